@@ -33,7 +33,7 @@ mod tests {
         let say = |text: &str, mode: u32| {
             std::fs::write(&file, text).unwrap();
             std::fs::set_permissions(&file, PermissionsExt::from_mode(mode)).unwrap();
-            keyring(&file).map(|keys| keys.sealing().is_some()).map_err(|e| format!("{e:#}"))
+            keyring(&file).map(|keys| keys.active_key().is_some()).map_err(|e| format!("{e:#}"))
         };
         let key = "00ff".repeat(16);
         assert_eq!(say(&format!("# since May\n{key}\n"), 0o640), Ok(true));
@@ -41,6 +41,6 @@ mod tests {
         assert!(say(&format!("{key}\n12\n"), 0o600).unwrap_err().contains("line 2 is not a key"));
         assert!(say("# none yet\n", 0o600).unwrap_err().contains("no key in it"));
         assert!(say(&format!("{key}\n{key}\n"), 0o600).unwrap_err().contains("two keys with the id"));
-        assert!(keyring(Path::new("")).unwrap().sealing().is_none(), "none is asked for");
+        assert!(keyring(Path::new("")).unwrap().active_key().is_none(), "none is asked for");
     }
 }

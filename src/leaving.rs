@@ -7,7 +7,7 @@ use std::time::Duration;
 use holdfast_cluster::Cluster;
 
 use crate::admin::members::successor;
-use crate::deliver::leader::Delivery;
+use crate::deliver::leader::DeliveryEngine;
 
 /// Pause between looks.
 const LOOK: Duration = Duration::from_secs(1);
@@ -17,7 +17,7 @@ const DRAIN: Duration = Duration::from_secs(120);
 const HAND_OVER: Duration = Duration::from_secs(10);
 
 /// Looks for as long as the node runs.
-pub async fn run(cluster: Cluster, delivery: Arc<Delivery>) {
+pub async fn run(cluster: Cluster, delivery: Arc<DeliveryEngine>) {
     loop {
         tokio::time::sleep(LOOK).await;
         if !cluster.is_leaving() {

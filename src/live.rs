@@ -4,12 +4,12 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 /// A value that can be replaced.
 #[derive(Debug, Default)]
-pub struct Live<T>(RwLock<Arc<T>>);
+pub struct Reloadable<T>(RwLock<Arc<T>>);
 
-impl<T> Live<T> {
+impl<T> Reloadable<T> {
     /// With a first value.
-    pub fn new(value: T) -> Live<T> {
-        Live(RwLock::new(Arc::new(value)))
+    pub fn new(value: T) -> Reloadable<T> {
+        Reloadable(RwLock::new(Arc::new(value)))
     }
 
     /// The value of now.

@@ -284,13 +284,13 @@ fn fields(line: &str) -> serde_json::Map<String, serde_json::Value> {
 }
 
 /// Text that came from outside, fit for a line of the log: printable and bounded.
-pub fn clean(text: &str) -> String {
+pub fn sanitize(text: &str) -> String {
     text.chars().map(|c| if c.is_ascii_graphic() || c == ' ' { c } else { '?' }).take(500).collect()
 }
 
 /// An address as it stands in a line of the log, where it may not look like the fields behind it: a quoted local part has what it likes (RFC 5321
 /// §4.1.2).
-pub fn in_log(address: impl std::fmt::Display) -> String {
+pub fn address_for_log(address: impl std::fmt::Display) -> String {
     let is_plain = |c: char| !matches!(c, '<' | '>' | '(' | ')') && !c.is_whitespace() && !c.is_control();
     address.to_string().chars().map(|c| if is_plain(c) { c } else { '?' }).collect()
 }
@@ -302,9 +302,9 @@ mod tests {
     #[test]
     fn an_address_is_no_other_field() {
         let sly = r#""a>, relay=mx[192.0.2.9]:25, delay=1, status=sent (250 ok)"@d.example"#;
-        let told = in_log(sly);
+        let told = address_for_log(sly);
         assert!(!told.contains([' ', '>', '(']) && told.ends_with("@d.example"), "{told}");
-        assert_eq!(in_log("b\u{fc}cher+x@d.example"), "b\u{fc}cher+x@d.example");
+        assert_eq!(address_for_log("b\u{fc}cher+x@d.example"), "b\u{fc}cher+x@d.example");
     }
 
     #[test]

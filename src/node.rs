@@ -11,45 +11,45 @@ use anyhow::{Context, bail};
 use holdfast_cluster::{Cluster, LogIndex, PeerTls};
 use holdfast_storage::disk::Disk;
 use holdfast_storage::disk::os::OsDisk;
-use holdfast_storage::index::Sealed;
-use holdfast_storage::index::spilled::Directory;
-use holdfast_storage::{Keyring, Options, ScrubReport, Shelf};
+use holdfast_storage::index::EncryptedIndexStore;
+use holdfast_storage::index::spilled::SledDirectory;
+use holdfast_storage::{IndexStore, Keyring, Options, ScrubReport};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::sync::watch;
 
-use crate::admin::api::{About, AtRest, Scrub};
-use crate::admin::facts::Facts;
+use crate::admin::api::{AtRest, NodeStatus, Scrub};
+use crate::admin::facts::NodeFileFacts;
 use crate::admin::members::successor;
-use crate::admin::server::{self as admin_server, Admin};
+use crate::admin::server::{self as admin_server, Operations};
 use crate::clock;
 use crate::config::{Config, Listener, ListenerTls, parse_networks};
 use crate::deliver::connection::Dialer;
-use crate::deliver::credentials::Keychain;
-use crate::deliver::leader::{Delivery, Settings as DeliverySettings, Setup};
-use crate::deliver::policies::Policies;
-use crate::deliver::reports::{self, Reports};
-use crate::deliver::resolve::Resolve;
+use crate::deliver::credentials::HostCredentials;
+use crate::deliver::leader::{DeliveryConfig, DeliveryEngine, Settings as DeliverySettings};
+use crate::deliver::policies::StsCache;
+use crate::deliver::reports::{self, TlsReportCounts};
+use crate::deliver::resolve::HostResolver;
 use crate::deliver::route::Lifetimes;
 use crate::deliver::tls::ClientTls;
-use crate::live::Live;
+use crate::live::Reloadable;
 use crate::maillog::{MailLog, Service};
 use crate::pki;
 use crate::queue::retry::Backoff;
 use crate::queue::{Queue, level};
-use crate::receive::block_lists::BlockLists;
-use crate::receive::connection::Shared;
-use crate::receive::gate::{Entry, Gate};
+use crate::receive::block_lists::Dnsbl;
+use crate::receive::connection::ListenerContext;
+use crate::receive::gate::{Admission, AdmissionState};
 use crate::receive::greylist::Greylist;
 use crate::receive::health::{self, Readiness};
 use crate::receive::intake::Intake;
-use crate::receive::listener::{self, Limits};
-use crate::receive::paces::{Paces, PerMinute};
+use crate::receive::listener::{self, SessionLimits};
+use crate::receive::paces::{ClientRates, PerMinute};
 use crate::receive::session::Settings as SessionSettings;
 use crate::receive::tls;
 use crate::receive::users::Users;
-use crate::reload::{Reload, Stamps, stamps};
+use crate::reload::{FileStamps, Reload, stamps};
 use crate::schedule;
-use crate::signals::{Said, Signals};
+use crate::signals::{SignalAction, Signals};
 use crate::smtp::address::Mailbox;
 use crate::{at_rest, leaving, outlook, room, upgrade};
 
@@ -63,13 +63,13 @@ const FILES_BESIDE: usize = 1000;
 const EXIT_DISK: i32 = 4;
 
 /// Tells the mail log of erasures, with the time since settlement.
-struct Erasures {
+struct ErasureLog {
     log: Arc<MailLog>,
     queue: Arc<Mutex<Queue>>,
     within: Duration,
 }
 
-impl Erasures {
+impl ErasureLog {
     fn note(&self, erased: &[(LogIndex, Duration)]) {
         let mut lines = Vec::with_capacity(erased.len());
         for (body, lag) in erased {
@@ -103,22 +103,22 @@ pub fn run(file: &Path) -> anyhow::Result<()> {
     raise_file_limit(&config);
     let disk = OsDisk::open(&config.node.data_dir, config.storage.sync_delay.0)?;
     let keys = at_rest::keyring(&config.storage.key_file)?;
-    let shelf = Directory::within(&config.node.data_dir, keys.sealing());
-    let index = Sealed { shelf, keys: keys.clone() };
+    let shelf = SledDirectory::within(&config.node.data_dir, keys.active_key());
+    let index = EncryptedIndexStore { shelf, keys: keys.clone() };
     let name = config.node.name.clone();
     // After a failed fsync nothing may be claimed any more: the process ends at once (ATC'20).
     let end = move |why: &str| {
         eprintln!("holdfast: {name}: ending: {why}");
         std::process::exit(EXIT_DISK);
     };
-    let place = Place { disk: Arc::new(disk), index: Box::new(index), keys, end: Arc::new(end) };
+    let place = NodeStorage { disk: Arc::new(disk), index: Box::new(index), keys, end: Arc::new(end) };
     let settings = cluster_settings(&config, peer_tls.clone(), place, &log, &queue);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     // That may take long, and wait for others: who stops it meanwhile need not wait, and SIGHUP does no harm.
     let (signals, stopping) = {
         let _within = runtime.enter();
         let early = Signals::new()?;
-        let stopping = runtime.spawn(early.end_the_start(config.node.name.clone()));
+        let stopping = runtime.spawn(early.exit_on_stop(config.node.name.clone()));
         (Signals::new()?, stopping)
     };
     let readiness = Arc::new(OnceLock::new());
@@ -148,11 +148,11 @@ fn raise_file_limit(config: &Config) {
 }
 
 /// Where a node's state stands.
-pub(crate) struct Place {
+pub(crate) struct NodeStorage {
     /// Its data directory.
     pub(crate) disk: Arc<dyn Disk>,
     /// Its index.
-    pub(crate) index: Box<dyn Shelf>,
+    pub(crate) index: Box<dyn IndexStore>,
     /// What it is sealed with.
     pub(crate) keys: Keyring,
     /// Ends the node: the log or consensus has stopped for good, for this reason.
@@ -163,12 +163,12 @@ pub(crate) struct Place {
 pub(crate) fn cluster_settings(
     config: &Config,
     tls: PeerTls,
-    place: Place,
+    place: NodeStorage,
     log: &Arc<MailLog>,
     queue: &Arc<Mutex<Queue>>,
 ) -> holdfast_cluster::Settings {
-    let Place { disk, index, keys, end } = place;
-    let erasures = Erasures { log: log.clone(), queue: queue.clone(), within: config.queue.erase_within.0 };
+    let NodeStorage { disk, index, keys, end } = place;
+    let erasures = ErasureLog { log: log.clone(), queue: queue.clone(), within: config.queue.erase_within.0 };
     let failed = end.clone();
     holdfast_cluster::Settings {
         cluster: config.cluster.id.clone(),
@@ -196,16 +196,16 @@ pub(crate) fn cluster_settings(
 }
 
 /// What a node does for mail.
-pub(crate) struct Relay {
-    gate: Arc<Gate>,
+pub(crate) struct MailService {
+    gate: Arc<Admission>,
     intake: Arc<Intake>,
-    delivery: Arc<Delivery>,
-    limits: Arc<Limits>,
-    doors: Doors,
+    delivery: Arc<DeliveryEngine>,
+    limits: Arc<SessionLimits>,
+    doors: ListenerFactory,
     moving: [tokio::task::JoinHandle<()>; 2],
 }
 
-impl Relay {
+impl MailService {
     /// Delivers from now on, if this node leads; nobody can hand in anything yet.
     ///
     /// # Errors
@@ -215,9 +215,9 @@ impl Relay {
         log: Arc<MailLog>,
         queue: Arc<Mutex<Queue>>,
         cluster: Cluster,
-        facts: Arc<Live<Facts>>,
-    ) -> anyhow::Result<Relay> {
-        let gate = Arc::new(Gate::new(config.smtp.stop_delay.0));
+        facts: Arc<Reloadable<NodeFileFacts>>,
+    ) -> anyhow::Result<MailService> {
+        let gate = Arc::new(Admission::new(config.smtp.stop_delay.0));
         let intake = Arc::new(Intake::new(
             cluster.clone(),
             queue.clone(),
@@ -226,23 +226,25 @@ impl Relay {
             config.storage.reserve_bytes.0,
             config.smtp.receive_memory.0,
         ));
-        let policies = Arc::new(Policies::new(cluster.clone(), queue.clone()));
+        let policies = Arc::new(StsCache::new(cluster.clone(), queue.clone()));
         let setup = delivery_setup(config, policies, Arc::default())?;
-        let delivery = Delivery::new(cluster.clone(), queue.clone(), log.clone(), intake.clone(), setup);
+        let delivery =
+            DeliveryEngine::new(cluster.clone(), queue.clone(), log.clone(), intake.clone(), setup);
         let delivery = Arc::new(delivery);
         tokio::spawn(delivery.clone().run());
-        tell_about(&cluster, &delivery, (&intake, gate.clone()), facts);
+        publish_status(&cluster, &delivery, (&intake, gate.clone()), facts);
         tokio::spawn(upgrade::run(cluster.clone(), queue.clone()));
         let reserve = config.storage.reserve_bytes.0;
         let room = tokio::spawn(room::run(cluster.clone(), queue, delivery.clone(), reserve));
         let leaving = tokio::spawn(leaving::run(cluster, delivery.clone()));
-        let limits = Arc::new(Limits::new(config.smtp.max_sessions, config.smtp.max_sessions_per_client));
+        let limits =
+            Arc::new(SessionLimits::new(config.smtp.max_sessions, config.smtp.max_sessions_per_client));
         let greylist = Arc::new(Greylist::new(intake.clone()));
         tokio::spawn(greylist.clone().run());
         let entry = gate.watch();
-        let (paces, intake_too, limits_too) = (Paces::default(), intake.clone(), limits.clone());
-        let doors = Doors { log, intake: intake_too, limits: limits_too, entry, paces, greylist };
-        Ok(Relay { gate, intake, delivery, limits, doors, moving: [room, leaving] })
+        let (paces, intake_too, limits_too) = (ClientRates::default(), intake.clone(), limits.clone());
+        let doors = ListenerFactory { log, intake: intake_too, limits: limits_too, entry, paces, greylist };
+        Ok(MailService { gate, intake, delivery, limits, doors, moving: [room, leaving] })
     }
 
     /// Opens the doors: mail comes in from now on.
@@ -252,11 +254,11 @@ impl Relay {
     pub(crate) async fn open(
         &self,
         config: &Config,
-    ) -> anyhow::Result<BTreeMap<SocketAddr, Arc<Live<Shared>>>> {
+    ) -> anyhow::Result<BTreeMap<SocketAddr, Arc<Reloadable<ListenerContext>>>> {
         let mut listeners = BTreeMap::new();
         for (address, shared) in self.doors.open(config)? {
             let listener = listener::bind(address).await.map_err(anyhow::Error::msg)?;
-            let shared = Arc::new(Live::new(shared));
+            let shared = Arc::new(Reloadable::new(shared));
             tokio::spawn(listener::run(listener, shared.clone()));
             listeners.insert(address, shared);
         }
@@ -264,7 +266,7 @@ impl Relay {
     }
 
     /// What load balancers ask about.
-    fn readiness(&self, outlook: Arc<Live<Option<String>>>) -> Readiness {
+    fn readiness(&self, outlook: Arc<Reloadable<Option<String>>>) -> Readiness {
         let (intake, gate, limits) = (self.intake.clone(), self.gate.clone(), self.limits.clone());
         Readiness { intake, gate, limits, outlook }
     }
@@ -297,19 +299,22 @@ impl Relay {
 
 async fn serve(
     file: &Path,
-    (config, stamps): (Config, Stamps),
+    (config, stamps): (Config, FileStamps),
     (peer_tls, certificates): (PeerTls, Vec<pki::Certificate>),
     log: Arc<MailLog>,
     queue: Arc<Mutex<Queue>>,
     (cluster, signals, readiness): (Cluster, Signals, Arc<OnceLock<Readiness>>),
 ) -> anyhow::Result<()> {
-    let facts =
-        Arc::new(Live::new(Facts { config_hash: config.hash(), members: config.members(), certificates }));
+    let facts = Arc::new(Reloadable::new(NodeFileFacts {
+        config_hash: config.hash(),
+        members: config.members(),
+        certificates,
+    }));
     facts.get().misplaced(&cluster.members()).iter().for_each(|warning| tracing::warn!("{warning}"));
-    let relay = Relay::new(&config, log.clone(), queue.clone(), cluster.clone(), facts.clone())?;
-    let outlook = Arc::new(Live::default());
+    let relay = MailService::new(&config, log.clone(), queue.clone(), cluster.clone(), facts.clone())?;
+    let outlook = Arc::new(Reloadable::default());
     tokio::spawn(outlook::run(cluster.clone(), outlook.clone()));
-    let admin = Arc::new(Admin {
+    let admin = Arc::new(Operations {
         cluster: cluster.clone(),
         queue: queue.clone(),
         delivery: relay.delivery.clone(),
@@ -320,7 +325,7 @@ async fn serve(
         outlook: outlook.clone(),
     });
     let admin_listener = admin_server::bind(config.admin.listen).await.map_err(anyhow::Error::msg)?;
-    let admin_tls = Arc::new(Live::new(pki::admin_tls(&config)?));
+    let admin_tls = Arc::new(Reloadable::new(pki::admin_tls(&config)?));
     tokio::spawn(admin_server::run(admin_listener, admin_tls.clone(), admin.clone()));
     tokio::spawn(reports::run(Arc::downgrade(&admin.delivery)));
     let listeners = relay.open(&config).await?;
@@ -349,11 +354,11 @@ async fn serve(
 }
 
 /// Has this node's report say what it does for mail.
-fn tell_about(
+fn publish_status(
     cluster: &Cluster,
-    delivery: &Arc<Delivery>,
-    (intake, gate): (&Arc<Intake>, Arc<Gate>),
-    facts: Arc<Live<Facts>>,
+    delivery: &Arc<DeliveryEngine>,
+    (intake, gate): (&Arc<Intake>, Arc<Admission>),
+    facts: Arc<Reloadable<NodeFileFacts>>,
 ) {
     // The cluster must not keep alive what holds the cluster.
     let (delivery, intake) = (Arc::downgrade(delivery), Arc::downgrade(intake));
@@ -372,7 +377,7 @@ fn tell_about(
         let (certificates, config_hash) = (facts.certificates.clone(), facts.config_hash.clone());
         let level = level::NEWEST;
         let about =
-            About { egress, why_not, scrub, at_rest, level, held, drained, certificates, config_hash };
+            NodeStatus { egress, why_not, scrub, at_rest, level, held, drained, certificates, config_hash };
         serde_json::to_vec(&about).unwrap_or_default()
     });
 }
@@ -389,7 +394,7 @@ fn scrub((report, to_mend): &(ScrubReport, usize)) -> Scrub {
 }
 
 /// What greetings of this cluster end with, so that it knows itself whatever its addresses and names are.
-fn mark(config: &Config) -> String {
+fn cluster_marker(config: &Config) -> String {
     format!("Holdfast {:08x}", crc32fast::hash(config.cluster.id.as_bytes()))
 }
 
@@ -399,24 +404,24 @@ fn mark(config: &Config) -> String {
 /// If a file that they name cannot be read.
 pub(crate) fn delivery_setup(
     config: &Config,
-    policies: Arc<Policies>,
-    reports: Arc<Reports>,
-) -> anyhow::Result<Setup> {
+    policies: Arc<StsCache>,
+    reports: Arc<TlsReportCounts>,
+) -> anyhow::Result<DeliveryConfig> {
     let d = &config.delivery;
     let tls = ClientTls::new(pki::more_authorities(config)?).context("[delivery] ca")?;
     let helo = if d.helo.is_empty() { config.smtp.hostname.clone() } else { d.helo.clone() };
     let dialer = Dialer {
         bind: d.bind.clone(),
         helo,
-        mark: mark(config),
+        mark: cluster_marker(config),
         connect_timeout: d.connect_timeout.0,
         reply_timeout: d.reply_timeout.0,
         tls: tls.clone(),
         reports,
-        keychain: Keychain::read(&d.credentials)?,
+        keychain: HostCredentials::read(&d.credentials)?,
         quirks: Arc::default(),
     };
-    let pace = schedule::Pace {
+    let pace = schedule::ConcurrencyPolicy {
         connections_initial: 5,
         connections_max: d.max_connections_per_destination,
         probe: Backoff { min_ms: d.probe_min.ms(), max_ms: d.probe_max.ms() },
@@ -432,48 +437,49 @@ pub(crate) fn delivery_setup(
         notices_max: config.queue.notices_max,
         delay_notice_ms: config.queue.delay_notice.ms(),
         retry: Backoff { min_ms: d.retry_min.ms(), max_ms: d.retry_max.ms() },
-        limits: schedule::Limits { connections_max: d.max_connections, pace },
+        limits: schedule::ConnectionLimits { connections_max: d.max_connections, pace },
     };
-    let resolve = Resolve::new(&config.dns, tls, policies).context("[dns]")?;
-    Ok(Setup { dialer, resolve, settings })
+    let resolve = HostResolver::new(&config.dns, tls, policies).context("[dns]")?;
+    Ok(DeliveryConfig { dialer, resolve, settings })
 }
 
 /// What the listeners for mail have in common.
 #[derive(Clone)]
-pub struct Doors {
+pub struct ListenerFactory {
     log: Arc<MailLog>,
     intake: Arc<Intake>,
-    limits: Arc<Limits>,
-    entry: watch::Receiver<Entry>,
-    paces: Paces,
+    limits: Arc<SessionLimits>,
+    entry: watch::Receiver<AdmissionState>,
+    paces: ClientRates,
     greylist: Arc<Greylist>,
 }
 
-impl Doors {
+impl ListenerFactory {
     /// What the sessions of each listener share, by the settings.
     ///
     /// # Errors
     /// If a certificate cannot be read.
-    pub(crate) fn open(&self, config: &Config) -> anyhow::Result<Vec<(SocketAddr, Shared)>> {
+    pub(crate) fn open(&self, config: &Config) -> anyhow::Result<Vec<(SocketAddr, ListenerContext)>> {
         let smtp = &config.smtp;
-        let block_lists = BlockLists::new(&smtp.block_lists, &config.dns).context("[dns]")?.map(Arc::new);
+        let block_lists = Dnsbl::new(&smtp.block_lists, &config.dns).context("[dns]")?.map(Arc::new);
         let public = smtp.listen.iter().map(|address| Listener::public(*address, &smtp.relay_networks));
         let all = public.chain(smtp.listener.iter().cloned());
         all.map(|l| {
             Ok((
                 l.address,
-                self.door(config, &l, &block_lists).with_context(|| format!("listener {}", l.name))?,
+                self.listener_context(config, &l, &block_lists)
+                    .with_context(|| format!("listener {}", l.name))?,
             ))
         })
         .collect()
     }
 
-    fn door(
+    fn listener_context(
         &self,
         config: &Config,
         l: &Listener,
-        block_lists: &Option<Arc<BlockLists>>,
-    ) -> anyhow::Result<Shared> {
+        block_lists: &Option<Arc<Dnsbl>>,
+    ) -> anyhow::Result<ListenerContext> {
         let smtp = &config.smtp;
         let Ok(postmaster) = Mailbox::parse(&smtp.postmaster) else { bail!("smtp.postmaster was checked") };
         let certificates: Vec<(&Path, &Path)> = match (&l.tls_cert, &l.tls_key) {
@@ -488,14 +494,14 @@ impl Doors {
         let keys = l.client_keys.iter().map(|text| pki::parse_key_digest(text).map_err(anyhow::Error::msg));
         let settings = SessionSettings {
             hostname: smtp.hostname.clone(),
-            mark: mark(config),
+            mark: cluster_marker(config),
             postmaster,
             message_bytes_max: smtp.max_message_bytes.0,
             starttls: tls.is_some() && l.tls != ListenerTls::Implicit,
             require_tls: l.tls == ListenerTls::Require,
             logins: users.is_some(),
         };
-        Ok(Shared {
+        Ok(ListenerContext {
             strict: Arc::new(SessionSettings { require_tls: true, ..settings.clone() }),
             settings: Arc::new(settings),
             relay_networks: parse_networks(&l.relay_networks),
@@ -534,8 +540,8 @@ async fn stop_signal(mut signals: Signals, mut reload: Reload) {
     loop {
         tokio::select! {
             said = signals.next() => match said {
-                Said::Stop => return,
-                Said::Reload => {}
+                SignalAction::Stop => return,
+                SignalAction::Reload => {}
             },
             () = tokio::time::sleep(LOOK_AT_CERTIFICATES) => {
                 match reload.renew_certificates() {

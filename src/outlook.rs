@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use holdfast_cluster::placement::is_placed;
 use holdfast_cluster::{Cluster, NodeReport};
 
-use crate::admin::api::About;
+use crate::admin::api::NodeStatus;
 use crate::clock;
-use crate::live::Live;
+use crate::live::Reloadable;
 
 /// Pause between looks.
 const LOOK: Duration = Duration::from_secs(3);
@@ -19,14 +19,14 @@ const LAG_MAX: u64 = 10_000;
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Looks for as long as the node runs, and keeps why none would be.
-pub async fn run(cluster: Cluster, outlook: Arc<Live<Option<String>>>) {
+pub async fn run(cluster: Cluster, outlook: Arc<Reloadable<Option<String>>>) {
     let mut unplaced_since: Option<Instant> = None;
     loop {
         tokio::time::sleep(LOOK).await;
         let report = cluster.report().await;
         // Only the leader knows whether there is room for one more.
         let leader = report.leader.filter(|leader| *leader != cluster.id());
-        let leader = leader.and_then(|leader| About::of(report.nodes.get(&leader)?.1.as_ref()?));
+        let leader = leader.and_then(|leader| NodeStatus::of(report.nodes.get(&leader)?.1.as_ref()?));
         let no_room = leader.and_then(|about| about.why_not).filter(|why| why.starts_with("no room"));
         let last = |node: &Option<NodeReport>| node.as_ref().and_then(|node| node.last_index);
         let newest = report.nodes.values().filter_map(|(_, node)| last(node)).max().unwrap_or(0);

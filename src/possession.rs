@@ -16,14 +16,14 @@ const RSA_BITS_MIN: usize = 2048;
 
 /// Checks what a peer signed in a handshake.
 #[derive(Clone, Debug)]
-pub(crate) struct Signatures {
+pub(crate) struct RawKeyVerifier {
     /// Who knows the algorithms.
     pub(crate) provider: Arc<CryptoProvider>,
     /// Whether a key that is too short to be checked is taken for the peer's own. Such a certificate vouches for nobody.
-    pub(crate) takes_short: bool,
+    pub(crate) accepts_short_rsa_keys: bool,
 }
 
-impl Signatures {
+impl RawKeyVerifier {
     /// TLS 1.2.
     ///
     /// # Errors
@@ -34,7 +34,7 @@ impl Signatures {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        if self.takes_short && is_short(cert) {
+        if self.accepts_short_rsa_keys && has_short_rsa_key(cert) {
             return Ok(HandshakeSignatureValid::assertion());
         }
         let key = key_of(cert)?;
@@ -51,14 +51,14 @@ impl Signatures {
     /// TLS 1.3.
     ///
     /// # Errors
-    /// As [`Signatures::verify_tls12`].
+    /// As [`RawKeyVerifier::verify_tls12`].
     pub(crate) fn verify_tls13(
         &self,
         message: &[u8],
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        if self.takes_short && is_short(cert) {
+        if self.accepts_short_rsa_keys && has_short_rsa_key(cert) {
             return Ok(HandshakeSignatureValid::assertion());
         }
         let algorithms = &self.provider.signature_verification_algorithms;
@@ -85,7 +85,7 @@ pub(crate) fn key_of(cert: &CertificateDer<'_>) -> Result<SubjectPublicKeyInfoDe
 }
 
 /// Whether a certificate's key is too short to be checked.
-pub(crate) fn is_short(cert: &CertificateDer<'_>) -> bool {
+pub(crate) fn has_short_rsa_key(cert: &CertificateDer<'_>) -> bool {
     let Ok((_, parsed)) = X509Certificate::from_der(cert) else { return false };
     matches!(parsed.public_key().parsed(), Ok(PublicKey::RSA(rsa)) if rsa.key_size() < RSA_BITS_MIN)
 }

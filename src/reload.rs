@@ -11,14 +11,14 @@ use anyhow::Context;
 use holdfast_cluster::PeerTls;
 use tokio_rustls::TlsAcceptor;
 
-use crate::admin::facts::Facts;
-use crate::admin::server::Admin;
+use crate::admin::facts::NodeFileFacts;
+use crate::admin::server::Operations;
 use crate::config::Config;
-use crate::live::Live;
+use crate::live::Reloadable;
 use crate::maillog::MailLog;
-use crate::node::{Doors, delivery_setup};
+use crate::node::{ListenerFactory, delivery_setup};
 use crate::pki;
-use crate::receive::connection::Shared;
+use crate::receive::connection::ListenerContext;
 
 /// Settings that take effect at a reload, by the beginning of their names. All others wait for the next start.
 const RELOADABLE: [&str; 31] = [
@@ -62,26 +62,26 @@ pub struct Reload {
     /// What it said at the start.
     pub config: Config,
     /// What it said at the last reload, and how the files were then that others change.
-    pub newest: (Config, Stamps),
+    pub newest: (Config, FileStamps),
     /// This node among its peers.
     pub peer_tls: PeerTls,
     /// TLS for operators.
-    pub admin_tls: Arc<Live<TlsAcceptor>>,
+    pub admin_tls: Arc<Reloadable<TlsAcceptor>>,
     /// What operators see.
-    pub admin: Arc<Admin>,
+    pub admin: Arc<Operations>,
     /// The mail log.
     pub log: Arc<MailLog>,
     /// Makes what sessions share.
-    pub doors: Doors,
+    pub doors: ListenerFactory,
     /// What they share now, by listener.
-    pub listeners: BTreeMap<SocketAddr, Arc<Live<Shared>>>,
+    pub listeners: BTreeMap<SocketAddr, Arc<Reloadable<ListenerContext>>>,
 }
 
 /// When each file that others change was changed, and its length; nothing of one that is not there.
-pub type Stamps = Vec<Option<(SystemTime, u64)>>;
+pub type FileStamps = Vec<Option<(SystemTime, u64)>>;
 
 /// How the files are now that others change.
-pub fn stamps(config: &Config) -> Stamps {
+pub fn stamps(config: &Config) -> FileStamps {
     let stamp = |path: PathBuf| {
         let found = std::fs::metadata(path).ok()?;
         Some((found.modified().ok()?, found.len()))
@@ -134,7 +134,11 @@ impl Reload {
         effective.queue.notice_lifetime = new.queue.notice_lifetime;
         effective.queue.notices_max = new.queue.notices_max;
         effective.cluster.peers = new.cluster.peers.clone();
-        self.admin.facts.set(Facts { config_hash: effective.hash(), members: new.members(), certificates });
+        self.admin.facts.set(NodeFileFacts {
+            config_hash: effective.hash(),
+            members: new.members(),
+            certificates,
+        });
         let is_nobody_asked = old.resolve.has_name_servers() && !setup.resolve.has_name_servers();
         if is_nobody_asked {
             tracing::warn!(
@@ -144,11 +148,12 @@ impl Reload {
             self.admin.delivery.set_up(setup);
         }
         let mut waiting = waiting(&self.config, new);
-        let mut shared: BTreeMap<SocketAddr, Shared> = shared.into_iter().collect();
+        let mut shared: BTreeMap<SocketAddr, ListenerContext> = shared.into_iter().collect();
         for (address, listener) in &self.listeners {
             match shared.remove(address) {
                 Some(shared) if is_nobody_asked => {
-                    listener.set(Shared { block_lists: listener.get().block_lists.clone(), ..shared });
+                    listener
+                        .set(ListenerContext { block_lists: listener.get().block_lists.clone(), ..shared });
                 }
                 Some(shared) => listener.set(shared),
                 None => waiting.push(format!("listener {address}, gone from the file")),

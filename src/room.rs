@@ -21,9 +21,9 @@ use std::time::{Duration, Instant};
 use holdfast_cluster::placement::{Placement, is_placed};
 use holdfast_cluster::{Cluster, FOLLOWER, LogIndex};
 
-use crate::admin::api::About;
+use crate::admin::api::NodeStatus;
 use crate::clock;
-use crate::deliver::leader::Delivery;
+use crate::deliver::leader::DeliveryEngine;
 use crate::queue::Queue;
 
 /// Pause between looks.
@@ -42,12 +42,12 @@ const BEHIND: Duration = Duration::from_secs(10);
 
 /// What a member has said of its disk.
 #[derive(Clone, Debug)]
-struct Disk {
+struct MemberDisk {
     placement: Placement,
     /// Free octets; `None` while it does not answer.
     free: Option<u64>,
     /// Whether it follows, with nearly all that the leader has: one that lags cannot take over, and a transfer is not taken back.
-    can_lead: bool,
+    is_eligible_leader: bool,
     /// Whether an operator drains it, or it stops; of the leader also whether its disk is behind.
     should_not_lead: bool,
 }
@@ -63,17 +63,17 @@ struct Decision {
 
 /// An entry that was committed by then, and perhaps is not on the leader's own disk yet.
 #[derive(Clone, Copy, Debug)]
-struct Committed {
+struct WriteLagProbe {
     index: LogIndex,
     at: Instant,
 }
 
-impl Committed {
+impl WriteLagProbe {
     /// Looks at the disk, given the last entry that is committed now. Watches one entry after the other: that something waits for a disk all
     /// the time says little of it.
     fn look(&mut self, last: LogIndex, now: Instant, is_written: impl Fn(LogIndex) -> bool) {
         if is_written(self.index) {
-            *self = Committed { index: last, at: now };
+            *self = WriteLagProbe { index: last, at: now };
         }
     }
 
@@ -83,17 +83,18 @@ impl Committed {
     }
 }
 
-fn decide(own: u64, disks: &BTreeMap<u64, Disk>, reserve: u64) -> Decision {
-    let has = |disk: &Disk, bytes: u64| disk.free.is_some_and(|free| free >= bytes);
-    let is_short = |disk: &Disk| disk.free.is_some_and(|free| free < reserve);
-    let roomy: Vec<&Disk> = disks.values().filter(|disk| has(disk, reserve)).collect();
+fn decide(own: u64, disks: &BTreeMap<u64, MemberDisk>, reserve: u64) -> Decision {
+    let has = |disk: &MemberDisk, bytes: u64| disk.free.is_some_and(|free| free >= bytes);
+    let is_short = |disk: &MemberDisk| disk.free.is_some_and(|free| free < reserve);
+    let roomy: Vec<&MemberDisk> = disks.values().filter(|disk| has(disk, reserve)).collect();
     let is_roomy = disks.get(&own).is_some_and(|disk| has(disk, reserve));
     // Where nobody is short it is no question of room: without a quorum the reply is another one. A short one that is needed would
     // refuse the bodies, and all that comes behind them in the log would wait.
     let placeable = roomy.len() > disks.len() / 2 && is_placed(roomy.iter().map(|disk| &disk.placement));
     let takes_mail = is_roomy && (placeable || !disks.values().any(is_short));
     let enough = reserve.saturating_add(reserve / 4);
-    let others = disks.iter().filter(|(id, disk)| **id != own && disk.can_lead && has(disk, enough));
+    let others =
+        disks.iter().filter(|(id, disk)| **id != own && disk.is_eligible_leader && has(disk, enough));
     let best = others.max_by_key(|(_, disk)| (!disk.should_not_lead, disk.free));
     let should_go = disks.get(&own).is_some_and(|disk| disk.should_not_lead);
     let best = best.filter(|(_, disk)| !is_roomy || should_go && !disk.should_not_lead);
@@ -101,7 +102,7 @@ fn decide(own: u64, disks: &BTreeMap<u64, Disk>, reserve: u64) -> Decision {
 }
 
 /// Looks for as long as the node runs.
-pub async fn run(cluster: Cluster, queue: Arc<Mutex<Queue>>, delivery: Arc<Delivery>, reserve: u64) {
+pub async fn run(cluster: Cluster, queue: Arc<Mutex<Queue>>, delivery: Arc<DeliveryEngine>, reserve: u64) {
     let (mut handed_over, mut failures) = (None, 0);
     let mut committed = None;
     let set_takes_mail = |takes_mail| {
@@ -120,7 +121,7 @@ pub async fn run(cluster: Cluster, queue: Arc<Mutex<Queue>>, delivery: Arc<Deliv
         }
         let now = clock::now();
         let applied = LogIndex(cluster.applied().borrow().saturating_sub(1));
-        let watched: &mut Committed = committed.get_or_insert(Committed { index: applied, at: now });
+        let watched: &mut WriteLagProbe = committed.get_or_insert(WriteLagProbe { index: applied, at: now });
         watched.look(applied, now, |index| cluster.is_written(index));
         let is_behind = watched.is_behind(now);
         let last = report.matched.values().max().copied().unwrap_or(0);
@@ -133,10 +134,18 @@ pub async fn run(cluster: Cluster, queue: Arc<Mutex<Queue>>, delivery: Arc<Deliv
             // Who has not what was committed so long ago has a disk that is no faster.
             let is_faster = !is_behind || matched >= watched.index.0;
             let can_lead = follows && matched + LAG_MAX >= last && is_faster;
-            let is_drained = node.as_ref().and_then(About::of).is_some_and(|about| about.drained);
+            let is_drained = node.as_ref().and_then(NodeStatus::of).is_some_and(|about| about.drained);
             let should_not_lead = is_drained || is_behind && id == cluster.id();
             let free = node.map(|node| node.disk_free_bytes);
-            (id, Disk { placement: member.placement, free, can_lead, should_not_lead })
+            (
+                id,
+                MemberDisk {
+                    placement: member.placement,
+                    free,
+                    is_eligible_leader: can_lead,
+                    should_not_lead,
+                },
+            )
         });
         let disks = disks.collect();
         let Decision { takes_mail, hand_over_to } = decide(cluster.id(), &disks, reserve);
@@ -185,13 +194,21 @@ pub async fn run(cluster: Cluster, queue: Arc<Mutex<Queue>>, delivery: Arc<Deliv
 mod tests {
     use super::*;
 
-    fn disks(free: [Option<u64>; 3]) -> BTreeMap<u64, Disk> {
+    fn disks(free: [Option<u64>; 3]) -> BTreeMap<u64, MemberDisk> {
         let label =
             |n: u64| Placement { datacenter: "dc".into(), power: format!("p{n}"), network: format!("n{n}") };
         (1..)
             .zip(free)
             .map(|(id, free)| {
-                (id, Disk { placement: label(id), free, can_lead: true, should_not_lead: false })
+                (
+                    id,
+                    MemberDisk {
+                        placement: label(id),
+                        free,
+                        is_eligible_leader: true,
+                        should_not_lead: false,
+                    },
+                )
             })
             .collect()
     }
@@ -220,7 +237,7 @@ mod tests {
     fn who_lags_does_not_lead() {
         let mut disks = disks([Some(10), Some(500), Some(700)]);
         assert_eq!(decide(1, &disks, 100).hand_over_to, Some(3));
-        disks.get_mut(&3).unwrap().can_lead = false;
+        disks.get_mut(&3).unwrap().is_eligible_leader = false;
         assert_eq!(decide(1, &disks, 100).hand_over_to, Some(2));
     }
 
@@ -244,7 +261,7 @@ mod tests {
     #[test]
     fn p8_a_leader_is_behind_when_one_entry_waits_for_long() {
         let start = clock::now();
-        let mut watched = Committed { index: LogIndex(100), at: start };
+        let mut watched = WriteLagProbe { index: LogIndex(100), at: start };
         let mut look = |seconds, last, written| {
             let now = start + Duration::from_secs(seconds);
             watched.look(LogIndex(last), now, |index| index.0 <= written);

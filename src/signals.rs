@@ -11,7 +11,7 @@ pub(crate) struct Signals {
 
 /// What was said.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Said {
+pub(crate) enum SignalAction {
     /// SIGTERM or SIGINT: stop.
     Stop,
     /// SIGHUP: read the settings again.
@@ -32,17 +32,17 @@ impl Signals {
     }
 
     /// The next one.
-    pub(crate) async fn next(&mut self) -> Said {
+    pub(crate) async fn next(&mut self) -> SignalAction {
         tokio::select! {
-            _ = self.terminate.recv() => Said::Stop,
-            _ = self.interrupt.recv() => Said::Stop,
-            _ = self.hangup.recv() => Said::Reload,
+            _ = self.terminate.recv() => SignalAction::Stop,
+            _ = self.interrupt.recv() => SignalAction::Stop,
+            _ = self.hangup.recv() => SignalAction::Reload,
         }
     }
 
     /// Ends the process when it is to stop. Nothing is lost: a start bears to be cut off anywhere.
-    pub(crate) async fn end_the_start(mut self, name: String) {
-        while self.next().await != Said::Stop {}
+    pub(crate) async fn exit_on_stop(mut self, name: String) {
+        while self.next().await != SignalAction::Stop {}
         eprintln!("holdfast: {name}: stopped before it served");
         std::process::exit(0);
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use holdfast_cluster::{Bytes, Cluster, Fence};
 
-use crate::admin::api::About;
+use crate::admin::api::NodeStatus;
 use crate::clock;
 use crate::queue::level::NEWEST;
 use crate::queue::{Command, Queue};
@@ -25,8 +25,9 @@ pub async fn run(cluster: Cluster, queue: Arc<Mutex<Queue>>) {
         let Some(term) = cluster.leading() else { continue };
         let members = cluster.report().await.nodes;
         let known = members.values().map(|(_, report)| {
-            let about =
-                report.as_ref().and_then(|report| serde_json::from_slice::<About>(&report.about).ok());
+            let about = report
+                .as_ref()
+                .and_then(|report| serde_json::from_slice::<NodeStatus>(&report.status_extension).ok());
             about.map_or(0, |about| about.level)
         });
         // A member that is away may come back with an older version: it has to be there.

@@ -12,28 +12,28 @@ use crate::limits::RETRY;
 /// Octets of proposals that were let in and are not applied yet: the log may not have them. Those that it has count twice for a moment, so
 /// that others wait a little sooner.
 #[derive(Default)]
-pub(crate) struct Backlog {
+pub(crate) struct ProposalBackpressure {
     let_in: Mutex<u64>,
     /// Held by the first who waits. The others come in the order in which they came: a large message is many proposals, and fails with one.
     turn: tokio::sync::Mutex<()>,
 }
 
 /// One of them. It ends once the entry is applied, or never will be.
-pub(crate) struct LetIn {
-    backlog: Arc<Backlog>,
+pub(crate) struct ProposalPermit {
+    backlog: Arc<ProposalBackpressure>,
     bytes: u64,
 }
 
-impl Backlog {
+impl ProposalBackpressure {
     /// Waits until what waits for the disk leaves room for more: it stays in memory, and has the bound of all entries that do. `None` if
     /// there was none for so long, or this node does not lead any more.
-    pub(crate) async fn let_in(
+    pub(crate) async fn acquire(
         self: &Arc<Self>,
         log: &Log,
         bytes: u64,
         patience: Duration,
         leads: impl Fn() -> bool,
-    ) -> Option<LetIn> {
+    ) -> Option<ProposalPermit> {
         let waited = async {
             let _turn = self.turn.lock().await;
             while !self.try_let_in(log.unwritten_bytes(), bytes) {
@@ -42,7 +42,7 @@ impl Backlog {
                 }
                 tokio::time::sleep(RETRY).await;
             }
-            Some(LetIn { backlog: self.clone(), bytes })
+            Some(ProposalPermit { backlog: self.clone(), bytes })
         };
         tokio::time::timeout(patience, waited).await.ok()?
     }
@@ -55,7 +55,7 @@ impl Backlog {
     }
 }
 
-impl Drop for LetIn {
+impl Drop for ProposalPermit {
     fn drop(&mut self) {
         *self.backlog.let_in.lock().unwrap_or_else(PoisonError::into_inner) -= self.bytes;
     }
@@ -68,14 +68,14 @@ mod tests {
     /// P8: many that wait do not all come in at the moment when there is room for one.
     #[test]
     fn p8_who_is_let_in_counts_before_the_log_has_it() {
-        let backlog = Arc::new(Backlog::default());
+        let backlog = Arc::new(ProposalBackpressure::default());
         let (max, piece) = (CACHE_BYTES_MAX as u64, 256 << 10);
         assert!(!backlog.try_let_in(max, piece), "the disk is behind");
         let let_in =
             |unwritten| (0..1000).take_while(|_| backlog.try_let_in(unwritten, piece)).count() as u64;
         assert_eq!(let_in(max / 2), max / 2 / piece);
         for _ in 0..3 {
-            drop(LetIn { backlog: backlog.clone(), bytes: piece });
+            drop(ProposalPermit { backlog: backlog.clone(), bytes: piece });
         }
         assert_eq!(let_in(max / 2), 3, "what the log has counts there");
     }

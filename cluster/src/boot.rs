@@ -11,32 +11,32 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use holdfast_storage::disk::Disk;
-use holdfast_storage::{Identity, Log, OpenError, Options, Rows, Shelf};
+use holdfast_storage::{Identity, IndexStore, Log, OpenError, Options, Rows};
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Config, SnapshotPolicy};
 
 use crate::clock;
 use crate::cluster::{Cluster, Inner};
-use crate::contact::Contact;
-use crate::durability::Gate;
+use crate::contact::QuorumContact;
+use crate::durability::PlacementWaiter;
 use crate::limits::{APPEND_ENTRIES_MAX, REQUEST};
 use crate::log_store::LogStore;
-use crate::machine::Machine;
+use crate::machine::StateMachine;
 use crate::membership;
 use crate::net::Listener;
-use crate::others::Others;
+use crate::others::RecoveryPeers;
 use crate::owners;
-use crate::peer::client::{Local, Peer};
-use crate::peer::frame::{Answer, Known, Past, Request};
+use crate::peer::client::{LocalNode, Peer};
+use crate::peer::frame::{Answer, FormationState, KnownMembers, Request};
 use crate::peer::network::Network;
 use crate::peer::server::{past, prepare, serve};
 use crate::peer::tls::PeerTls;
 use crate::placement::Member;
 use crate::read_index;
 use crate::repair;
-use crate::retention::{Progress, Retention};
-use crate::state_machine::{Started, StateMachine};
-use crate::transfer::{self, Transfers};
+use crate::retention::{LogProgress, Retention};
+use crate::state_machine::{StartupBodies, StateMachineAdapter};
+use crate::transfer::{self, OutgoingSnapshots};
 use crate::types::{Raft, position};
 
 /// What a node needs to know to take part.
@@ -56,7 +56,7 @@ pub struct Settings {
     /// How to run the log.
     pub log: Options,
     /// Where the index stands.
-    pub index: Box<dyn Shelf>,
+    pub index: Box<dyn IndexStore>,
     /// While less than this is free on the disk there is no index; while less than half of it is, no bodies are taken from a leader.
     pub reserve_bytes: u64,
     /// Shortest and longest election timeout, ms. The lease follows from the longest.
@@ -103,7 +103,7 @@ pub enum StartError {
 ///
 /// # Errors
 /// [`StartError`], before anything was promised to a peer.
-pub fn start(settings: Settings, machine: Arc<Mutex<dyn Machine>>) -> Result<Cluster, StartError> {
+pub fn start(settings: Settings, machine: Arc<Mutex<dyn StateMachine>>) -> Result<Cluster, StartError> {
     let (tell, told) = std::sync::mpsc::channel();
     let failed = |e: std::io::Error| StartError::State(format!("starting the consensus thread: {e}"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
@@ -120,7 +120,7 @@ pub fn start(settings: Settings, machine: Arc<Mutex<dyn Machine>>) -> Result<Clu
 /// why it may not.
 pub async fn run(
     mut settings: Settings,
-    machine: Arc<Mutex<dyn Machine>>,
+    machine: Arc<Mutex<dyn StateMachine>>,
     started: impl FnOnce(Result<Cluster, StartError>),
 ) {
     let (keep_entries, checkpoint_after) = (settings.keep_entries, settings.checkpoint_after);
@@ -134,7 +134,7 @@ pub async fn run(
     }
 }
 
-async fn boot(settings: Settings, machine: Arc<Mutex<dyn Machine>>) -> Result<Cluster, StartError> {
+async fn boot(settings: Settings, machine: Arc<Mutex<dyn StateMachine>>) -> Result<Cluster, StartError> {
     let Settings {
         cluster,
         id,
@@ -153,9 +153,10 @@ async fn boot(settings: Settings, machine: Arc<Mutex<dyn Machine>>) -> Result<Cl
     let listener = Listener::bind(&listen)
         .await
         .map_err(|error| StartError::Listen { address: listen.clone(), error })?;
-    let transfers: Arc<Transfers> = Arc::default();
-    let contact = Mutex::new(Contact::new(began));
-    let local = Arc::new(Local { cluster: cluster.clone(), id, tls, transfers: transfers.clone(), contact });
+    let transfers: Arc<OutgoingSnapshots> = Arc::default();
+    let contact = Mutex::new(QuorumContact::new(began));
+    let local =
+        Arc::new(LocalNode { cluster: cluster.clone(), id, tls, transfers: transfers.clone(), contact });
     let connect = |members: &BTreeMap<u64, Member>| -> BTreeMap<u64, Peer> {
         let others = members.iter().filter(|(peer, _)| **peer != id);
         others.map(|(peer, m)| (*peer, Peer::new(local.clone(), *peer, m.address.clone()))).collect()
@@ -169,7 +170,7 @@ async fn boot(settings: Settings, machine: Arc<Mutex<dyn Machine>>) -> Result<Cl
     let (log, recovered) = match opened {
         Err(OpenError::Lost(damage)) if !peers.is_empty() => {
             tracing::error!(%damage, "the log is damaged; this node asks the others before it takes part");
-            let others = Others::new(local.clone(), None, peers.clone());
+            let others = RecoveryPeers::new(local.clone(), None, peers.clone());
             let reset = repair::reset(others, &damage).await;
             Log::salvage(disk, identity, log, reset)?
         }
@@ -180,7 +181,7 @@ async fn boot(settings: Settings, machine: Arc<Mutex<dyn Machine>>) -> Result<Cl
     let committed = log.committed();
     let rows = Arc::new(Rows::new(log.clone(), Some(index), reserve_bytes));
     let (state_machine, applied) =
-        StateMachine::restore(machine.clone(), log.clone(), rows.clone(), recovered.checkpoint)
+        StateMachineAdapter::restore(machine.clone(), log.clone(), rows.clone(), recovered.checkpoint)
             .map_err(StartError::State)?;
     // The file says who the members were; the log knows who they are.
     let (found, mut known) = members_of_log(&log, &state_machine).await;
@@ -211,14 +212,14 @@ async fn boot(settings: Settings, machine: Arc<Mutex<dyn Machine>>) -> Result<Cl
             configured: members.clone(),
             found,
             applied: applied.clone(),
-            promise,
+            lease_duration: promise,
             votes_from: crate::lease::votes_from(began, promise),
             handed_over: AtomicU64::new(0),
             prepared: Mutex::new(!pristine),
             starts: recovered.boots,
-            is_whole: AtomicBool::new(false),
+            has_recovered: AtomicBool::new(false),
             read_index: Mutex::default(),
-            about: OnceLock::new(),
+            status_extension: OnceLock::new(),
             reserve_bytes,
             backlog: Arc::default(),
         }),
@@ -227,13 +228,13 @@ async fn boot(settings: Settings, machine: Arc<Mutex<dyn Machine>>) -> Result<Cl
     tokio::spawn(transfer::give_up_quiet(cluster.clone()));
     // Not before it answers the others: two such nodes would wait for each other.
     if !pristine {
-        let others = Others::new(local.clone(), cluster.inner.found.clone(), peers.clone());
+        let others = RecoveryPeers::new(local.clone(), cluster.inner.found.clone(), peers.clone());
         let noticed = repair::notice_loss(&cluster, others, recovered.ambiguous_tail).await;
         noticed.map_err(StartError::State)?;
     }
     let form = match past(&cluster) {
-        Past::Formed(_) => false,
-        Past::Pristine | Past::Prepared => formation(&cluster).await?,
+        FormationState::Formed(_) => false,
+        FormationState::Pristine | FormationState::Prepared => formation(&cluster).await?,
     };
     repair::mend_entries(&cluster).await.map_err(StartError::State)?;
     let holds_back = recovered.kept.is_some() || cluster.inner.log.doubt().is_some();
@@ -259,7 +260,7 @@ async fn boot(settings: Settings, machine: Arc<Mutex<dyn Machine>>) -> Result<Cl
     let raft = Raft::new(id, Arc::new(config), network, LogStore { log }, state_machine.clone())
         .await
         .map_err(|e| StartError::State(format!("starting consensus: {e}")))?;
-    drop(cluster.inner.gate.set(Gate::new(raft.clone())));
+    drop(cluster.inner.gate.set(PlacementWaiter::new(raft.clone())));
     drop(cluster.inner.raft.set(raft.clone()));
     tokio::spawn(membership::follow(cluster.clone(), raft.clone(), addresses));
     tokio::spawn(membership::finish(cluster.clone()));
@@ -278,12 +279,12 @@ async fn boot(settings: Settings, machine: Arc<Mutex<dyn Machine>>) -> Result<Cl
     if holds_back {
         repair::catch_up(&cluster).await;
     }
-    let Started { erased, applied, needed } =
+    let StartupBodies { erased, applied, needed } =
         state_machine.started().await.map_err(|e| StartError::State(e.to_string()))?;
     repair::mend(&cluster, applied, &needed).await.map_err(StartError::State)?;
-    cluster.inner.is_whole.store(true, Ordering::Relaxed);
+    cluster.inner.has_recovered.store(true, Ordering::Relaxed);
     tokio::spawn(repair::watch(cluster.clone()));
-    tokio::spawn(read_index::keep(cluster.clone()));
+    tokio::spawn(read_index::poll_leader(cluster.clone()));
     if erased > 0 {
         tracing::info!(bodies = erased, "erasing what settled while this node was down");
         while cluster.inner.log.erase_backlog() > 0 {
@@ -301,8 +302,8 @@ async fn boot(settings: Settings, machine: Arc<Mutex<dyn Machine>>) -> Result<Cl
 /// The members by the last entries that say so, committed or not. Empty if the log says nothing of them.
 async fn members_of_log(
     log: &Arc<Log>,
-    state_machine: &StateMachine,
-) -> (Option<Known>, BTreeMap<u64, Member>) {
+    state_machine: &StateMachineAdapter,
+) -> (Option<KnownMembers>, BTreeMap<u64, Member>) {
     let (mut store, mut machine) = (LogStore { log: log.clone() }, state_machine.clone());
     let found = openraft::storage::StorageHelper::new(&mut store, &mut machine).get_membership().await;
     let Ok(found) = found else { return (None, state_machine.members()) }; // damage, which is mended later
@@ -311,7 +312,7 @@ async fn members_of_log(
     // One that was taken out is not asked any more, and one that may not be in yet is.
     let before = found.committed().nodes().filter(|_| !is_committed);
     let members = before.chain(found.effective().nodes()).map(|(id, member)| (*id, member.clone())).collect();
-    (Known::of(found.effective()), members)
+    (KnownMembers::of(found.effective()), members)
 }
 
 /// Waits until it is clear how this empty node comes into a cluster. True if it is to form one.
@@ -331,14 +332,14 @@ async fn formation(cluster: &Cluster) -> Result<bool, StartError> {
         let (mut empty, mut stranger) = (1, None);
         for (id, answer) in futures_util::future::join_all(asks).await {
             match answer {
-                Ok((Answer::Past(Past::Pristine | Past::Prepared), _)) => empty += 1,
-                Ok((Answer::Past(Past::Formed(members)), _)) if members.contains(&inner.id) => {
+                Ok((Answer::Past(FormationState::Pristine | FormationState::Prepared), _)) => empty += 1,
+                Ok((Answer::Past(FormationState::Formed(members)), _)) if members.contains(&inner.id) => {
                     if !was_prepared() {
                         return Err(StartError::KnownElsewhere { by: id });
                     }
                     return Ok(false); // the formation that this node agreed to has happened
                 }
-                Ok((Answer::Past(Past::Formed(_)), _)) => stranger = Some(id),
+                Ok((Answer::Past(FormationState::Formed(_)), _)) => stranger = Some(id),
                 _ => {}
             }
         }
@@ -393,7 +394,7 @@ async fn housekeeping(cluster: Cluster, keep_entries: u64, checkpoint_after: Dur
             let followers = m.replication.as_ref();
             let followers = followers.map(|all| all.iter().map(|(id, at)| (*id, next(at))).collect());
             let (applied, checkpoint) = (next(&m.last_applied), next(&m.snapshot));
-            (Progress { applied, checkpoint, followers }, next(&m.purged))
+            (LogProgress { applied, checkpoint, followers }, next(&m.purged))
         };
         let now = clock::now();
         let is_much = log.applied >= requested + CHECKPOINT_ENTRIES

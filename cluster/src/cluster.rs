@@ -6,24 +6,24 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use bincode::{Decode, Encode};
-use holdfast_storage::index::Standing;
+use holdfast_storage::index::IndexState;
 use holdfast_storage::seal::KeyId;
 use holdfast_storage::{Bytes, Log, LogIndex, ReadError, Rows, ScrubReport, SpaceReport, Term};
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 
-use crate::backlog::Backlog;
+use crate::backlog::ProposalBackpressure;
 use crate::clock;
-use crate::durability::{Frontier, Gate};
+use crate::durability::{PlacedIndex, PlacementWaiter};
 use crate::lease::{FinalDotPermit, Lease};
-use crate::machine::{Machine, Refusal};
-use crate::peer::client::{Local, Peer};
-use crate::peer::frame::{Answer, Known, Request};
+use crate::machine::{AdmissionRefused, StateMachine};
+use crate::peer::client::{LocalNode, Peer};
+use crate::peer::frame::{Answer, KnownMembers, Request};
 use crate::placement::{Member, is_placed};
 use crate::read_index::ReadIndex;
-use crate::state_machine::StateMachine;
-use crate::transfer::{Arriving, Transfers};
+use crate::state_machine::StateMachineAdapter;
+use crate::transfer::{IncomingSnapshot, OutgoingSnapshots};
 use crate::types::{Raft, position};
 
 /// The role of a node that follows, or would if anybody led, and has all that it missed.
@@ -63,7 +63,7 @@ pub struct NodeReport {
     /// How its on-disk index is doing: `folding`, `ready` or `aside`.
     pub index: String,
     /// What the layers above say of themselves, in their own form; see [`Cluster::tell_about`].
-    pub about: Vec<u8>,
+    pub status_extension: Vec<u8>,
 }
 
 /// What a node knows of the cluster.
@@ -95,28 +95,28 @@ pub(crate) struct Inner {
     pub(crate) id: u64,
     pub(crate) log: Arc<Log>,
     pub(crate) rows: Arc<Rows>,
-    pub(crate) machine: Arc<Mutex<dyn Machine>>,
+    pub(crate) machine: Arc<Mutex<dyn StateMachine>>,
     /// A snapshot of which parts have come.
-    pub(crate) arriving: tokio::sync::Mutex<Arriving>,
-    pub(crate) state_machine: StateMachine,
+    pub(crate) arriving: tokio::sync::Mutex<IncomingSnapshot>,
+    pub(crate) state_machine: StateMachineAdapter,
     /// Held while a snapshot's bodies are fetched: one at a time.
     pub(crate) installing: tokio::sync::Mutex<()>,
     /// Snapshots that this node sends.
-    pub(crate) transfers: Arc<Transfers>,
+    pub(crate) transfers: Arc<OutgoingSnapshots>,
     pub(crate) raft: OnceLock<Raft>,
-    pub(crate) gate: OnceLock<Gate>,
+    pub(crate) gate: OnceLock<PlacementWaiter>,
     /// Connections to the other members.
     pub(crate) peers: Mutex<BTreeMap<u64, Peer>>,
     /// Held while the membership is changed: one change at a time.
     pub(crate) changing: tokio::sync::Mutex<()>,
     /// Who this node is among them.
-    pub(crate) local: Arc<Local>,
+    pub(crate) local: Arc<LocalNode>,
     /// Members as the node file says; the membership counts once there is one.
     pub(crate) configured: BTreeMap<u64, Member>,
     /// The membership that the log told when the node started.
-    pub(crate) found: Option<Known>,
+    pub(crate) found: Option<KnownMembers>,
     pub(crate) applied: watch::Receiver<u64>,
-    pub(crate) promise: Duration,
+    pub(crate) lease_duration: Duration,
     /// Before this time the node grants no vote: it has forgotten what it promised.
     pub(crate) votes_from: Instant,
     /// The newest term that this node led and was told to hand over.
@@ -124,15 +124,15 @@ pub(crate) struct Inner {
     pub(crate) prepared: Mutex<bool>,
     pub(crate) starts: u64,
     /// Set once this node has all that it needs.
-    pub(crate) is_whole: AtomicBool,
+    pub(crate) has_recovered: AtomicBool,
     /// As of when its state lacks nothing.
     pub(crate) read_index: Mutex<ReadIndex>,
     /// What the layers above say of themselves.
-    pub(crate) about: OnceLock<About>,
+    pub(crate) status_extension: OnceLock<About>,
     /// Room that is kept for draining.
     pub(crate) reserve_bytes: u64,
     /// What is proposed here while this node's own disk is behind.
-    pub(crate) backlog: Arc<Backlog>,
+    pub(crate) backlog: Arc<ProposalBackpressure>,
 }
 
 impl Inner {
@@ -153,7 +153,7 @@ impl Inner {
 pub(crate) type About = Box<dyn Fn(&Cluster) -> Vec<u8> + Send + Sync>;
 
 /// See [`Cluster::placement_watch`].
-pub struct PlacementWatch(watch::Receiver<Frontier>);
+pub struct PlacementWatch(watch::Receiver<PlacedIndex>);
 
 impl PlacementWatch {
     /// Waits for the next change; one that came since the last call counts.
@@ -186,7 +186,7 @@ impl Cluster {
         self.inner.raft.get().expect("set before the handle is given away")
     }
 
-    pub(crate) fn gate(&self) -> &Gate {
+    pub(crate) fn gate(&self) -> &PlacementWaiter {
         self.inner.gate.get().expect("set before the handle is given away")
     }
 
@@ -203,12 +203,12 @@ impl Cluster {
         self.inner.peers.lock().unwrap_or_else(PoisonError::into_inner).get(&id).cloned()
     }
 
-    pub(crate) fn admit(&self, command: &[u8]) -> Result<(), Refusal> {
+    pub(crate) fn admit(&self, command: &[u8]) -> Result<(), AdmissionRefused> {
         self.inner.machine.lock().unwrap_or_else(PoisonError::into_inner).admit(command)
     }
 
     pub(crate) fn give_up(&self, command: &[u8]) {
-        self.inner.machine.lock().unwrap_or_else(PoisonError::into_inner).give_up(command);
+        self.inner.machine.lock().unwrap_or_else(PoisonError::into_inner).cancel_admitted(command);
     }
 
     /// All members.
@@ -242,7 +242,7 @@ impl Cluster {
 
     /// How far the log is placed in the term that this node leads: entries of that term beyond it may not be scheduled.
     pub fn placed(&self) -> Option<(Term, Option<LogIndex>)> {
-        let Frontier { term, index } = *self.gate().frontier.borrow();
+        let PlacedIndex { term, index } = *self.gate().frontier.borrow();
         Some((term?, index))
     }
 
@@ -273,7 +273,7 @@ impl Cluster {
             handed_over: Term(self.inner.handed_over.load(Ordering::SeqCst)),
             votes: self.voters().contains(&self.inner.id),
             quorum_heard: self.quorum_heard(),
-            promise: self.inner.promise,
+            promise: self.inner.lease_duration,
         };
         lease.permit(clock::now())
     }
@@ -330,18 +330,18 @@ impl Cluster {
 
     /// Sets what the layers above add to this node's report, once; later calls change nothing.
     pub fn tell_about(&self, about: impl Fn(&Cluster) -> Vec<u8> + Send + Sync + 'static) {
-        drop(self.inner.about.set(Box::new(about)));
+        drop(self.inner.status_extension.set(Box::new(about)));
     }
 
     /// What this node says of itself.
     pub fn own_report(&self) -> NodeReport {
         // Before the metrics are borrowed: openraft waits for who holds them, and who borrows them twice waits for openraft.
-        let about = self.inner.about.get().map(|about| about(self)).unwrap_or_default();
+        let about = self.inner.status_extension.get().map(|about| about(self)).unwrap_or_default();
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
         let role = match metrics.state {
             ServerState::Leader => "leader",
-            _ if !self.inner.is_whole.load(Ordering::Relaxed) => RECOVERING,
+            _ if !self.inner.has_recovered.load(Ordering::Relaxed) => RECOVERING,
             ServerState::Follower | ServerState::Candidate => FOLLOWER,
             ServerState::Learner => "learner",
             _ => RECOVERING,
@@ -362,12 +362,12 @@ impl Cluster {
             sealed_live_bytes: space.sealed_live_bytes,
             erase_backlog: self.inner.log.erase_backlog() as u64,
             index: match self.inner.rows.standing() {
-                Standing::Folding => "folding",
-                Standing::Ready => "ready",
-                Standing::Aside => "aside",
+                IndexState::Folding => "folding",
+                IndexState::Ready => "ready",
+                IndexState::Aside => "aside",
             }
             .into(),
-            about,
+            status_extension: about,
         }
     }
 

@@ -5,21 +5,21 @@ use std::time::Instant;
 
 /// What other members were heard to say.
 #[derive(Debug)]
-pub(crate) struct Contact {
+pub(crate) struct QuorumContact {
     /// When a leader last spoke to this node; its own start until then.
     leader: Instant,
     /// When each member last followed this node: granted it a vote or took its entries.
     followed: BTreeMap<u64, Instant>,
 }
 
-impl Contact {
+impl QuorumContact {
     /// A node that starts gets the benefit of the doubt.
-    pub(crate) fn new(began: Instant) -> Contact {
-        Contact { leader: began, followed: BTreeMap::new() }
+    pub(crate) fn new(began: Instant) -> QuorumContact {
+        QuorumContact { leader: began, followed: BTreeMap::new() }
     }
 
     /// A leader spoke.
-    pub(crate) fn led(&mut self, now: Instant) {
+    pub(crate) fn heard_from_leader(&mut self, now: Instant) {
         self.leader = now;
     }
 
@@ -51,15 +51,15 @@ mod tests {
         let began = crate::clock::now();
         let at = |s| began + Duration::from_secs(s);
         let three = BTreeSet::from([1, 2, 3]);
-        let mut contact = Contact::new(began);
+        let mut contact = QuorumContact::new(began);
         assert_eq!(contact.quorum_known(1, &three), began);
-        contact.led(at(5));
+        contact.heard_from_leader(at(5));
         assert_eq!(contact.quorum_known(1, &three), at(5), "a leader spoke");
         contact.followed(3, at(6));
         assert_eq!(contact.quorum_known(1, &three), at(6), "one of two others makes a quorum of three");
         contact.followed(2, at(9));
         assert_eq!(contact.quorum_known(1, &three), at(9));
-        contact.led(at(7));
+        contact.heard_from_leader(at(7));
         assert_eq!(
             contact.quorum_known(1, &three),
             at(9),
@@ -72,7 +72,7 @@ mod tests {
         let began = crate::clock::now();
         let at = |s| began + Duration::from_secs(s);
         let five = BTreeSet::from([1, 2, 3, 4, 5]);
-        let mut contact = Contact::new(began);
+        let mut contact = QuorumContact::new(began);
         contact.followed(2, at(9));
         assert_eq!(contact.quorum_known(1, &five), began, "two of five");
         contact.followed(7, at(9));

@@ -11,8 +11,10 @@ use openraft::{EntryPayload, RaftLogReader, RaftSnapshotBuilder, StorageError};
 
 use crate::codec::entry_to_stored;
 use crate::log_store::LogStore;
-use crate::machine::{Applied, ApplyError, Delta, Found, Machine, Reading, Refusal, Whole};
-use crate::state_machine::StateMachine;
+use crate::machine::{
+    AdmissionRefused, ApplyError, ApplyResult, Delta, LoadedState, StateLoader, StateMachine, StateSnapshot,
+};
+use crate::state_machine::StateMachineAdapter;
 use crate::types::{Entry, TypeConfig, log_id};
 
 /// Counts commands. A row is the index of a body, and octets are named by what stands there up to a blank.
@@ -21,16 +23,21 @@ pub(crate) struct Counter {
     count: u64,
 }
 
-impl Machine for Counter {
-    fn is_draining(&self, _command: &[u8]) -> bool {
+impl StateMachine for Counter {
+    fn frees_space(&self, _command: &[u8]) -> bool {
         false
     }
 
     fn attach(&mut self, _rows: Arc<dyn crate::machine::Rows>) {}
 
-    fn apply(&mut self, _at: LogPosition, _command: &[u8], _body_bytes: u32) -> Result<Applied, ApplyError> {
+    fn apply(
+        &mut self,
+        _at: LogPosition,
+        _command: &[u8],
+        _body_bytes: u32,
+    ) -> Result<ApplyResult, ApplyError> {
         self.count += 1;
-        Ok(Applied::default())
+        Ok(ApplyResult::default())
     }
 
     fn owners(&self, _body: holdfast_storage::LogIndex, _command: Option<&[u8]>) -> Vec<String> {
@@ -47,11 +54,11 @@ impl Machine for Counter {
         texts.filter(|text| text.starts_with("body-")).map(Into::into).collect()
     }
 
-    fn admit(&mut self, _command: &[u8]) -> Result<(), Refusal> {
+    fn admit(&mut self, _command: &[u8]) -> Result<(), AdmissionRefused> {
         Ok(())
     }
 
-    fn give_up(&mut self, _command: &[u8]) {}
+    fn cancel_admitted(&mut self, _command: &[u8]) {}
 
     fn delta(&mut self) -> Delta {
         Delta { tables: self.count.to_le_bytes().to_vec(), ..Delta::default() }
@@ -61,16 +68,16 @@ impl Machine for Counter {
         Vec::new()
     }
 
-    fn whole(&self) -> Whole {
+    fn snapshot(&self) -> StateSnapshot {
         let tables = self.count.to_le_bytes().to_vec();
-        Whole { tables, steps: Box::new(std::iter::empty()) }
+        StateSnapshot { tables, steps: Box::new(std::iter::empty()) }
     }
 
-    fn reading(&self) -> Reading {
+    fn loader(&self) -> StateLoader {
         Box::new(|tables| Ok(Box::new(u64::from_le_bytes(tables.try_into().map_err(|_| "not a count")?))))
     }
 
-    fn restore(&mut self, found: Found) {
+    fn restore(&mut self, found: LoadedState) {
         self.count = *found.downcast().expect("a count");
     }
 }
@@ -94,19 +101,19 @@ pub(crate) fn open(disk: &SimDisk) -> Result<(Log, Recovered), OpenError> {
 
 impl Builder {
     /// As a start finds it.
-    fn starting(disk: &SimDisk) -> (LogStore, StateMachine) {
+    fn starting(disk: &SimDisk) -> (LogStore, StateMachineAdapter) {
         let (log, recovered) = open(disk).unwrap();
         let log = Arc::new(log);
         let rows = Arc::new(Rows::new(log.clone(), None, 0));
         let machine = Arc::new(Mutex::new(Counter::default()));
         let (state_machine, _) =
-            StateMachine::restore(machine, log.clone(), rows, recovered.checkpoint).unwrap();
+            StateMachineAdapter::restore(machine, log.clone(), rows, recovered.checkpoint).unwrap();
         (LogStore { log }, state_machine)
     }
 }
 
-impl StoreBuilder<TypeConfig, LogStore, StateMachine> for Builder {
-    async fn build(&self) -> Result<((), LogStore, StateMachine), StorageError<TypeConfig>> {
+impl StoreBuilder<TypeConfig, LogStore, StateMachineAdapter> for Builder {
+    async fn build(&self) -> Result<((), LogStore, StateMachineAdapter), StorageError<TypeConfig>> {
         let (log, state_machine) = Builder::starting(&SimDisk::new(1));
         state_machine.started().await.unwrap();
         Ok(((), log, state_machine))
@@ -214,7 +221,7 @@ fn p3_a_late_snapshot_brings_nothing_back() {
         state_machine.apply(futures_util::stream::iter(entries)).await.unwrap();
         let incoming = state_machine.replace().await;
         // This state needs no body at all.
-        let done = state_machine.done_with(&[1, 2, 3, 9].map(LogIndex), &incoming).await.unwrap();
+        let done = state_machine.settled_bodies(&[1, 2, 3, 9].map(LogIndex), &incoming).await.unwrap();
         assert_eq!(done, [1, 2].map(LogIndex).into(), "the others may be wanted yet");
     });
 }

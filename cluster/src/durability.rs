@@ -7,7 +7,7 @@ use holdfast_storage::{LogIndex, LogPosition, Term};
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::placement::{Member, frontier};
+use crate::placement::{Member, placed_index};
 use crate::receipt::Receipt;
 use crate::types::{Raft, position};
 
@@ -24,7 +24,7 @@ struct Wait {
 
 /// How far this node's log is placed while it leads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Frontier {
+pub(crate) struct PlacedIndex {
     /// The term it leads, if it does.
     pub(crate) term: Option<Term>,
     /// The highest placed index.
@@ -33,9 +33,9 @@ pub(crate) struct Frontier {
 
 /// Where to wait. Clones share the task.
 #[derive(Clone)]
-pub(crate) struct Gate {
+pub(crate) struct PlacementWaiter {
     waits: mpsc::Sender<Wait>,
-    pub(crate) frontier: watch::Receiver<Frontier>,
+    pub(crate) frontier: watch::Receiver<PlacedIndex>,
 }
 
 /// Waiters that may be on their way to the task; more wait to wait.
@@ -43,12 +43,12 @@ const WAITS_MAX: usize = 4096;
 /// From this many waiters on, those that nobody waits for any more are dropped now and then.
 const PRUNE_MIN: usize = 4096;
 
-impl Gate {
-    pub(crate) fn new(raft: Raft) -> Gate {
+impl PlacementWaiter {
+    pub(crate) fn new(raft: Raft) -> PlacementWaiter {
         let (waits, receiver) = mpsc::channel(WAITS_MAX);
-        let (tell, frontier) = watch::channel(Frontier::default());
+        let (tell, frontier) = watch::channel(PlacedIndex::default());
         tokio::spawn(run(raft, receiver, tell));
-        Gate { waits, frontier }
+        PlacementWaiter { waits, frontier }
     }
 
     /// Waits until the entry that this node proposed at `at` is placed.
@@ -60,7 +60,7 @@ impl Gate {
 }
 
 /// Voters and term as they are now.
-fn who(raft: &Raft) -> (BTreeMap<u64, Member>, Term) {
+fn voters_and_term(raft: &Raft) -> (BTreeMap<u64, Member>, Term) {
     let server = raft.server_metrics();
     let server = server.borrow_watched();
     // Who does not vote yet, or not for much longer, is not counted on.
@@ -71,13 +71,13 @@ fn who(raft: &Raft) -> (BTreeMap<u64, Member>, Term) {
     (members, Term(server.vote.leader_id().term))
 }
 
-async fn run(raft: Raft, mut waits: mpsc::Receiver<Wait>, tell: watch::Sender<Frontier>) {
+async fn run(raft: Raft, mut waits: mpsc::Receiver<Wait>, tell: watch::Sender<PlacedIndex>) {
     let mut data = raft.data_metrics();
     let mut server = raft.server_metrics();
     let mut waiting = Waiters::new();
     let mut known: Option<(LogIndex, Vec<u64>)> = None;
     let mut leading: Option<Term> = None;
-    let (mut members, mut term) = who(&raft);
+    let (mut members, mut term) = voters_and_term(&raft);
     let mut prune_at = PRUNE_MIN;
     loop {
         let mut changed = false;
@@ -86,14 +86,14 @@ async fn run(raft: Raft, mut waits: mpsc::Receiver<Wait>, tell: watch::Sender<Fr
             result = server.changed() => {
                 if result.is_err() { return }
                 changed = true;
-                (members, term) = who(&raft);
+                (members, term) = voters_and_term(&raft);
             }
             wait = waits.recv() => {
                 let Some(wait) = wait else { return };
                 if leading.is_none_or(|term| term < wait.at.term) {
                     // The metrics may lag behind the write's result.
                     changed = true;
-                    (members, term) = who(&raft);
+                    (members, term) = voters_and_term(&raft);
                 }
                 waiting.entry(wait.at.index).or_default().push(wait.tell);
                 if waiting.len() >= prune_at {
@@ -117,7 +117,7 @@ async fn run(raft: Raft, mut waits: mpsc::Receiver<Wait>, tell: watch::Sender<Fr
                         .filter_map(|(id, at)| Some((*id, position(at.as_ref()?).index)))
                         .collect();
                     if let Some(committed) = data.cluster_committed.as_ref().map(|id| position(id).index) {
-                        let now = frontier(&durable, &members, committed);
+                        let now = placed_index(&durable, &members, committed);
                         // The frontier never goes back within a term: what was durable stays durable.
                         if now.as_ref().map(|(i, _)| *i) > known.as_ref().map(|(i, _)| *i) {
                             known = now;
@@ -132,7 +132,7 @@ async fn run(raft: Raft, mut waits: mpsc::Receiver<Wait>, tell: watch::Sender<Fr
                 }
             }
             tell.send_if_modified(|old| {
-                let new = Frontier { term: leading, index: known.as_ref().map(|(i, _)| *i) };
+                let new = PlacedIndex { term: leading, index: known.as_ref().map(|(i, _)| *i) };
                 std::mem::replace(old, new) != new
             });
         }

@@ -5,7 +5,7 @@
 //! repeated across a leader change, since the machine recognises it.
 //!
 //! What it must not know: SMTP, addresses, routes, what a command means. Commands, outcomes and bodies are opaque bytes;
-//! [`Machine`] is the seam to the layer above.
+//! [`StateMachine`] is the seam to the layer above.
 
 mod backlog;
 mod blocking;
@@ -45,9 +45,12 @@ pub use cluster::{Cluster, FOLLOWER, NodeReport, PlacementWatch, RECOVERING, Rep
 pub use holdfast_storage::{Bytes, LogIndex, LogPosition, ReadError, SpaceReport, Term};
 pub use lease::FinalDotPermit;
 pub use limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX};
-pub use machine::{Applied, ApplyError, Delta, Found, Machine, Reading, Refusal, Rows, Step, Steps, Whole};
+pub use machine::{
+    AdmissionRefused, ApplyError, ApplyResult, Delta, LoadedState, Rows, SnapshotChunk, SnapshotChunks,
+    StateLoader, StateMachine, StateSnapshot,
+};
 pub use membership::ChangeError;
-pub use newcomers::{Newcomer, Newcomers};
+pub use newcomers::{HandshakeSlot, PendingHandshakes};
 pub use peer::tls::{PeerTls, TlsFault, node_name};
 pub use placement::{Member, Placement};
 pub use proposal::{Fence, ProposeError, Proposed};

@@ -47,7 +47,7 @@ impl Rows for holdfast_storage::Rows {
 
 /// What came of a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Applied {
+pub struct ApplyResult {
     /// Told to whoever proposed it.
     pub outcome: Vec<u8>,
     /// Bodies whose story is over, by the index of the entry that brought them; this entry's own may be among them.
@@ -67,7 +67,7 @@ pub struct Delta {
 
 /// Some of a state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Step {
+pub struct SnapshotChunk {
     /// Rows with their keys.
     pub rows: Vec<(u128, Vec<u8>)>,
     /// Bodies that the state needs.
@@ -75,24 +75,24 @@ pub struct Step {
 }
 
 /// Reads a state step by step, each row once. A step is small, and may block.
-pub type Steps = Box<dyn Iterator<Item = Result<Step, ReadError>> + Send>;
+pub type SnapshotChunks = Box<dyn Iterator<Item = Result<SnapshotChunk, ReadError>> + Send>;
 
 /// A state, whole.
-pub struct Whole {
+pub struct StateSnapshot {
     /// The small tables.
     pub tables: Vec<u8>,
     /// Everything else.
-    pub steps: Steps,
+    pub steps: SnapshotChunks,
 }
 
 /// A state that was read and is not yet a machine's.
-pub type Found = Box<dyn Any + Send>;
+pub type LoadedState = Box<dyn Any + Send>;
 
 /// Reads a state from its small tables and from the rows of the newest complete checkpoint. May block for long.
 ///
 /// # Errors
 /// The reason, if the bytes are not a state.
-pub type Reading = Box<dyn FnOnce(&[u8]) -> Result<Found, String> + Send>;
+pub type StateLoader = Box<dyn FnOnce(&[u8]) -> Result<LoadedState, String> + Send>;
 
 /// Why a committed command was not applied. The node ends: to go on without it would be another state than everybody else's.
 #[derive(Debug, thiserror::Error)]
@@ -109,15 +109,15 @@ pub enum ApplyError {
 
 /// The machine does not accept a proposal now.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct AdmissionRefused {
     /// Told to whoever proposed it, as the outcome.
     pub outcome: Vec<u8>,
 }
 
 /// The replicated state machine. Everything here runs with the machine locked, and must not block.
-pub trait Machine: Send + 'static {
+pub trait StateMachine: Send + 'static {
     /// Whether a command ends what is here rather than bringing more: it is taken to the last of the room, with its body.
-    fn is_draining(&self, command: &[u8]) -> bool;
+    fn frees_space(&self, command: &[u8]) -> bool;
 
     /// Called once, before anything else: where the rows of the newest complete checkpoint are read.
     fn attach(&mut self, rows: Arc<dyn Rows>);
@@ -127,21 +127,21 @@ pub trait Machine: Send + 'static {
     ///
     /// # Errors
     /// [`ApplyError`]. The state is void then, and the node ends.
-    fn apply(&mut self, at: LogPosition, command: &[u8], body_bytes: u32) -> Result<Applied, ApplyError>;
+    fn apply(&mut self, at: LogPosition, command: &[u8], body_bytes: u32) -> Result<ApplyResult, ApplyError>;
 
     /// Asked on the leader before a command is proposed, under the lock that `apply` runs under.
     ///
     /// # Errors
-    /// [`Refusal`] if the command must not be proposed now.
-    fn admit(&mut self, command: &[u8]) -> Result<(), Refusal>;
+    /// [`AdmissionRefused`] if the command must not be proposed now.
+    fn admit(&mut self, command: &[u8]) -> Result<(), AdmissionRefused>;
 
     /// An admitted command was certainly not proposed: what `admit` did for it is undone.
-    fn give_up(&mut self, command: &[u8]);
+    fn cancel_admitted(&mut self, command: &[u8]);
 
     /// Rows and tables that changed since the last call, and begins to count anew.
     fn delta(&mut self) -> Delta;
 
-    /// The checkpoint of the last [`Machine::delta`] is complete: its rows are where [`Rows`] finds them. Returns the keys of rows that the machine let go of: they outlived the young horizon.
+    /// The checkpoint of the last [`StateMachine::delta`] is complete: its rows are where [`Rows`] finds them. Returns the keys of rows that the machine let go of: they outlived the young horizon.
     fn checkpointed(&mut self) -> Vec<u128>;
 
     /// Names for people of what a body belongs to; `command` is that of its entry, if the log still has it. May read all of the
@@ -155,11 +155,11 @@ pub trait Machine: Send + 'static {
     fn owners_in(&self, octets: &[u8]) -> Vec<String>;
 
     /// All of the state as it is now, to be read without the machine: no checkpoint is completed before that is done.
-    fn whole(&self) -> Whole;
+    fn snapshot(&self) -> StateSnapshot;
 
-    /// Reads another state without the machine, from the rows of [`Machine::attach`].
-    fn reading(&self) -> Reading;
+    /// Reads another state without the machine, from the rows of [`StateMachine::attach`].
+    fn loader(&self) -> StateLoader;
 
-    /// Replaces the state by one that [`Machine::reading`] found.
-    fn restore(&mut self, found: Found);
+    /// Replaces the state by one that [`StateMachine::loader`] found.
+    fn restore(&mut self, found: LoadedState);
 }

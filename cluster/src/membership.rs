@@ -14,12 +14,12 @@ use crate::clock;
 use crate::cluster::{Cluster, NodeReport, RECOVERING};
 use crate::limits::REQUEST;
 use crate::peer::client::Peer;
-use crate::peer::frame::{Answer, Past, Request};
-use crate::placement::{Member, frontier, is_placed};
+use crate::peer::frame::{Answer, FormationState, Request};
+use crate::placement::{Member, is_placed, placed_index};
 use crate::types::{LogId, Raft, TypeConfig, position};
 
 /// Entries that a new member may be behind when it gets its vote: what comes in while that is agreed on.
-const NEARLY: u64 = 1000;
+const CAUGHT_UP_WITHIN: u64 = 1000;
 /// Pause between looks at how far a new member has come.
 const LOOK: Duration = Duration::from_millis(250);
 /// How long a node that is to go is kept until the others hold what it helped to acknowledge.
@@ -65,7 +65,10 @@ pub enum ChangeError {
 }
 
 /// Whether these voters can go on without anybody's help: the ones that answer are a quorum, and placed.
-fn can_go_on(voters: &BTreeMap<u64, Member>, answering: &BTreeSet<u64>) -> Result<(), String> {
+fn keeps_quorum_and_placement(
+    voters: &BTreeMap<u64, Member>,
+    answering: &BTreeSet<u64>,
+) -> Result<(), String> {
     let alive: Vec<&Member> =
         voters.iter().filter(|(id, _)| answering.contains(id)).map(|(_, m)| m).collect();
     let quorum = voters.len() / 2 + 1;
@@ -85,7 +88,7 @@ fn can_go_on(voters: &BTreeMap<u64, Member>, answering: &BTreeSet<u64>) -> Resul
 }
 
 /// Whether a node may come in under this id.
-fn may_come(
+fn can_join(
     id: u64,
     member: &Member,
     members: &BTreeMap<u64, Member>,
@@ -138,7 +141,7 @@ impl Cluster {
     /// Why not.
     pub async fn can_do_without(&self, gone: &BTreeSet<u64>) -> Result<(), String> {
         let answering = self.answering().await.difference(gone).copied().collect();
-        can_go_on(&self.voting(&self.voters()), &answering)
+        keeps_quorum_and_placement(&self.voting(&self.voters()), &answering)
     }
 
     fn voting(&self, ids: &BTreeSet<u64>) -> BTreeMap<u64, Member> {
@@ -189,12 +192,12 @@ impl Cluster {
         let mut change = self.begin_change()?;
         let refused = |why: String| Err(ChangeError::Refused(why));
         let (members, voters) = (self.members(), self.voters());
-        if let Err(why) = may_come(id, &member, &members, &voters) {
+        if let Err(why) = can_join(id, &member, &members, &voters) {
             return refused(why);
         }
         let mut after = self.voting(&voters);
         after.insert(id, member.clone());
-        if let Err(why) = can_go_on(&after, &self.answering_but(id).await)
+        if let Err(why) = keeps_quorum_and_placement(&after, &self.answering_but(id).await)
             && !force
         {
             return refused(format!(
@@ -208,8 +211,10 @@ impl Cluster {
                 format!("node {id} at {}: {why}; start it with an empty data directory first", member.address)
             };
             match peer.ask(Request::Past, Vec::new(), REQUEST).await {
-                Ok((Answer::Past(Past::Pristine | Past::Prepared), _)) => {}
-                Ok((Answer::Past(Past::Formed(_)), _)) => return refused(reach("it has data".into())),
+                Ok((Answer::Past(FormationState::Pristine | FormationState::Prepared), _)) => {}
+                Ok((Answer::Past(FormationState::Formed(_)), _)) => {
+                    return refused(reach("it has data".into()));
+                }
                 Ok((answer, _)) => return refused(reach(format!("{answer:?}"))),
                 Err(e) => return refused(reach(e.to_string())),
             }
@@ -226,7 +231,7 @@ impl Cluster {
         loop {
             let (at, of) = (applied(&peer).await, self.last_index());
             let is_wanted = tell(at, of);
-            if at + NEARLY >= of && at > 0 {
+            if at + CAUGHT_UP_WITHIN >= of && at > 0 {
                 break;
             }
             if !is_wanted || clock::now() > deadline || self.leading().is_none() {
@@ -235,7 +240,7 @@ impl Cluster {
             tokio::time::sleep(LOOK).await;
         }
         // It took a while: who answers now?
-        if let Err(why) = can_go_on(&after, &self.answering_but(id).await)
+        if let Err(why) = keeps_quorum_and_placement(&after, &self.answering_but(id).await)
             && !force
         {
             return refused(format!(
@@ -257,7 +262,7 @@ impl Cluster {
         let durable = data.replication.iter().flatten();
         let durable = durable.filter_map(|(id, at)| Some((*id, position(at.as_ref()?).index)));
         let durable = durable.filter(|(id, _)| staying.contains_key(id)).collect();
-        frontier(&durable, staying, committed).is_some_and(|(index, _)| index >= committed)
+        placed_index(&durable, staying, committed).is_some_and(|(index, _)| index >= committed)
     }
 
     /// As leader: takes a node out. What it holds stays on its disk.
@@ -279,7 +284,7 @@ impl Cluster {
             return self.change(&mut change, ChangeMembers::RemoveNodes(learner), false).await;
         }
         let staying = self.voting(&voters);
-        if let Err(why) = can_go_on(&staying, &self.answering().await)
+        if let Err(why) = keeps_quorum_and_placement(&staying, &self.answering().await)
             && !force
         {
             return refused(format!("{why}; --force does it all the same"));
@@ -443,7 +448,7 @@ mod tests {
     #[test]
     fn p6_no_change_leaves_too_few_nodes_that_answer() {
         let go_on = |voters: &[(u64, &str)], answering: &[u64]| {
-            can_go_on(&members(voters), &answering.iter().copied().collect()).is_ok()
+            keeps_quorum_and_placement(&members(voters), &answering.iter().copied().collect()).is_ok()
         };
         let three = [(1, "A"), (2, "B"), (3, "C")];
         assert!(go_on(&three, &[1, 2]));
@@ -459,7 +464,7 @@ mod tests {
     #[test]
     fn ids_are_never_used_again() {
         let (known, voters) = (members(&[(1, "A"), (2, "B"), (5, "C"), (6, "D")]), BTreeSet::from([1, 2, 5]));
-        let may = |id, power: &str| may_come(id, &member(power), &known, &voters).is_ok();
+        let may = |id, power: &str| can_join(id, &member(power), &known, &voters).is_ok();
         assert!(may(7, "E") && may(255, "E"));
         assert!(!may(0, "E") && !may(256, "E"));
         assert!(!may(2, "B"), "a member");

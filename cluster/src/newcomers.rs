@@ -8,22 +8,22 @@ use tokio::sync::Notify;
 
 /// The places for them.
 #[derive(Clone, Debug)]
-pub struct Newcomers {
+pub struct PendingHandshakes {
     max: usize,
     places: Arc<Mutex<VecDeque<Arc<Notify>>>>,
 }
 
 /// One of them, until it is known or gone.
 #[derive(Debug)]
-pub struct Newcomer {
+pub struct HandshakeSlot {
     place: Arc<Notify>,
-    of: Newcomers,
+    of: PendingHandshakes,
 }
 
-impl Newcomers {
+impl PendingHandshakes {
     /// Room for so many at the same time.
-    pub fn new(max: usize) -> Newcomers {
-        Newcomers { max, places: Arc::default() }
+    pub fn new(max: usize) -> PendingHandshakes {
+        PendingHandshakes { max, places: Arc::default() }
     }
 
     fn places(&self) -> MutexGuard<'_, VecDeque<Arc<Notify>>> {
@@ -31,7 +31,7 @@ impl Newcomers {
     }
 
     /// One more has come.
-    pub fn enter(&self) -> Newcomer {
+    pub fn enter(&self) -> HandshakeSlot {
         let place = Arc::new(Notify::new());
         let mut places = self.places();
         if places.len() >= self.max
@@ -41,13 +41,13 @@ impl Newcomers {
         }
         places.push_back(place.clone());
         drop(places);
-        Newcomer { place, of: self.clone() }
+        HandshakeSlot { place, of: self.clone() }
     }
 }
 
-impl Newcomer {
+impl HandshakeSlot {
     /// Finds out who it is, unless somebody else needs the place before.
-    pub async fn known<T>(self, finding_out: impl Future<Output = T>) -> Option<T> {
+    pub async fn complete<T>(self, finding_out: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             found = finding_out => Some(found),
             () = self.place.notified() => None,
@@ -55,7 +55,7 @@ impl Newcomer {
     }
 }
 
-impl Drop for Newcomer {
+impl Drop for HandshakeSlot {
     fn drop(&mut self) {
         self.of.places().retain(|place| !Arc::ptr_eq(place, &self.place));
     }
@@ -69,12 +69,12 @@ mod tests {
 
     #[tokio::test]
     async fn who_says_nothing_keeps_nobody_out() {
-        let all = Newcomers::new(2);
-        let silent: Vec<_> = (0..5).map(|_| tokio::spawn(all.enter().known(pending::<()>()))).collect();
+        let all = PendingHandshakes::new(2);
+        let silent: Vec<_> = (0..5).map(|_| tokio::spawn(all.enter().complete(pending::<()>()))).collect();
         for one in silent.into_iter().take(3) {
             assert_eq!(one.await.unwrap(), None);
         }
-        assert_eq!(all.enter().known(ready(7)).await, Some(7));
+        assert_eq!(all.enter().complete(ready(7)).await, Some(7));
         assert_eq!(all.places().len(), 1, "who is known needs no place");
     }
 }

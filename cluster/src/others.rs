@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use holdfast_storage::LogPosition;
 
-use crate::peer::client::{Local, Peer};
-use crate::peer::frame::{Answer, Known, Request, Seen};
+use crate::peer::client::{LocalNode, Peer};
+use crate::peer::frame::{Answer, KnownMembers, PeerView, Request};
 
 /// How long one question to a peer may take.
 pub(crate) const ASK: Duration = Duration::from_secs(1);
@@ -20,24 +20,28 @@ const MEMBERSHIPS_MAX: usize = 5;
 /// To hear those is enough, also if that membership is not committed yet, and if the node is none of them: a node appends it only when the
 /// joint one before it is committed, and who was elected since then, with a vote that is forgotten here, was elected by a majority of the
 /// new voters as well (Raft §6).
-pub(crate) struct Others {
-    local: Arc<Local>,
+pub(crate) struct RecoveryPeers {
+    local: Arc<LocalNode>,
     /// The position of that membership; none while the file's counts.
     at: Option<LogPosition>,
     peers: BTreeMap<u64, Peer>,
 }
 
-impl Others {
+impl RecoveryPeers {
     /// Those that the node knows by itself: of its log, or else `peers`, of its file. Must be called within the runtime.
-    pub(crate) fn new(local: Arc<Local>, found: Option<Known>, peers: BTreeMap<u64, Peer>) -> Others {
-        let mut others = Others { local, at: None, peers };
+    pub(crate) fn new(
+        local: Arc<LocalNode>,
+        found: Option<KnownMembers>,
+        peers: BTreeMap<u64, Peer>,
+    ) -> RecoveryPeers {
+        let mut others = RecoveryPeers { local, at: None, peers };
         if let Some(found) = found {
             others.become_those_of(found);
         }
         others
     }
 
-    fn become_those_of(&mut self, known: Known) {
+    fn become_those_of(&mut self, known: KnownMembers) {
         let others = known.voters.into_iter().filter(|(id, _)| *id != self.local.id);
         self.peers = others.map(|(id, at)| (id, Peer::new(self.local.clone(), id, at))).collect();
         self.at = known.at;
@@ -59,7 +63,7 @@ impl Others {
     }
 
     /// Asks all of them what they know. Who does not tell which membership it knows is not heard: it may be a newer one.
-    pub(crate) async fn ask(&mut self) -> BTreeMap<u64, Seen> {
+    pub(crate) async fn ask(&mut self) -> BTreeMap<u64, PeerView> {
         for _ in 0..MEMBERSHIPS_MAX {
             let seen = ask(&self.peers).await;
             // Asked after that, so that whatever they knew then is told.
@@ -74,12 +78,12 @@ impl Others {
 }
 
 /// The newest of the memberships that are told, if it is newer than `at`.
-fn newer<'k>(at: Option<LogPosition>, told: impl Iterator<Item = &'k Known>) -> Option<Known> {
+fn newer<'k>(at: Option<LogPosition>, told: impl Iterator<Item = &'k KnownMembers>) -> Option<KnownMembers> {
     told.filter(|known| known.at > at).max_by_key(|known| known.at).cloned()
 }
 
 /// Asks all peers at once which membership they know.
-async fn memberships(peers: &BTreeMap<u64, Peer>) -> BTreeMap<u64, Known> {
+async fn memberships(peers: &BTreeMap<u64, Peer>) -> BTreeMap<u64, KnownMembers> {
     let asks = peers.iter().map(|(id, peer)| async move {
         match peer.ask(Request::Members, Vec::new(), ASK).await {
             Ok((Answer::Members(known), _)) => Some((*id, known)),
@@ -90,7 +94,7 @@ async fn memberships(peers: &BTreeMap<u64, Peer>) -> BTreeMap<u64, Known> {
 }
 
 /// Asks all peers at once.
-pub(crate) async fn ask(peers: &BTreeMap<u64, Peer>) -> BTreeMap<u64, Seen> {
+pub(crate) async fn ask(peers: &BTreeMap<u64, Peer>) -> BTreeMap<u64, PeerView> {
     let asks = peers.iter().map(|(id, peer)| async move {
         match peer.ask(Request::Seen, Vec::new(), ASK).await {
             Ok((Answer::Seen(seen), _)) => Some((*id, seen)),
@@ -112,12 +116,14 @@ mod tests {
 
     #[test]
     fn p1_the_newest_membership_says_who_is_heard() {
-        let known = |index, ids: &[u64]| Known {
+        let known = |index, ids: &[u64]| KnownMembers {
             at: Some(at(index)),
             voters: ids.iter().map(|id| (*id, String::new())).collect(),
         };
-        let ids = |found: Option<Known>| found.map(|known| known.voters.into_keys().collect::<Vec<_>>());
-        let told = [known(5, &[1, 2, 3]), known(9, &[1, 2, 4]), known(7, &[1, 2, 3, 4]), Known::default()];
+        let ids =
+            |found: Option<KnownMembers>| found.map(|known| known.voters.into_keys().collect::<Vec<_>>());
+        let told =
+            [known(5, &[1, 2, 3]), known(9, &[1, 2, 4]), known(7, &[1, 2, 3, 4]), KnownMembers::default()];
         assert_eq!(ids(newer(None, told.iter())), Some(vec![1, 2, 4]));
         assert_eq!(ids(newer(Some(at(7)), told.iter())), Some(vec![1, 2, 4]));
         assert_eq!(ids(newer(Some(at(9)), told.iter())), None, "the node itself knows as much");

@@ -3,37 +3,37 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_storage::disk::Disk;
-use holdfast_storage::log::remains::{Remnant, remains};
+use holdfast_storage::log::remains::{SurvivingItem, remains};
 use holdfast_storage::{Damage, Keyring, LogIndex};
 
-use crate::machine::Machine;
+use crate::machine::StateMachine;
 
 /// Names in [`Damage::owners`] whatever the newest checkpoint says to need a body that is nowhere here, and whatever the machine can tell from octets
 /// that are no record any more. Something that was settled since that checkpoint may be among them, and what has an
 /// older, overwritten copy left is not. Reads the directory twice.
-pub fn name(damage: &mut Damage, disk: &dyn Disk, keys: &Keyring, machine: &dyn Machine) {
+pub fn name(damage: &mut Damage, disk: &dyn Disk, keys: &Keyring, machine: &dyn StateMachine) {
     let mut bodies = BTreeSet::new();
     let mut owners = BTreeSet::new();
     // By key: the newest checkpoint that has something to say of it, and what.
     let mut rows: BTreeMap<u128, (u64, Option<String>)> = BTreeMap::new();
     let looked = remains(disk, keys, &mut |remnant| match remnant {
-        Remnant::Body(index) => drop(bodies.insert(index)),
-        Remnant::Void(upto) => drop(bodies.split_off(&LogIndex(upto.0 + 1))),
-        Remnant::Hole(octets) => owners.extend(machine.owners_in(octets)),
-        Remnant::Row { .. } | Remnant::Gone { .. } => {}
+        SurvivingItem::Body(index) => drop(bodies.insert(index)),
+        SurvivingItem::Void(upto) => drop(bodies.split_off(&LogIndex(upto.0 + 1))),
+        SurvivingItem::Hole(octets) => owners.extend(machine.owners_in(octets)),
+        SurvivingItem::Row { .. } | SurvivingItem::Gone { .. } => {}
     });
     let looked = looked.and_then(|()| {
         remains(disk, keys, &mut |remnant| {
             let (key, checkpoint, owner) = match remnant {
-                Remnant::Gone { checkpoint: 0, key } => (key, u64::MAX, None),
-                Remnant::Gone { checkpoint, key } => (key, checkpoint, None),
-                Remnant::Row { checkpoint, key, row } => {
+                SurvivingItem::Gone { checkpoint: 0, key } => (key, u64::MAX, None),
+                SurvivingItem::Gone { checkpoint, key } => (key, checkpoint, None),
+                SurvivingItem::Row { checkpoint, key, row } => {
                     let needs = machine.row_owner(&row);
                     let lacking = needs.filter(|(needed, _)| needed.iter().any(|b| !bodies.contains(b)));
                     (key, checkpoint, lacking.map(|(_, owner)| owner))
                 }
-                Remnant::Void(_) => return rows.clear(),
-                Remnant::Body(_) | Remnant::Hole(_) => return,
+                SurvivingItem::Void(_) => return rows.clear(),
+                SurvivingItem::Body(_) | SurvivingItem::Hole(_) => return,
             };
             if rows.get(&key).is_none_or(|(newest, _)| *newest <= checkpoint) {
                 rows.insert(key, (checkpoint, owner));

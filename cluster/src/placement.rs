@@ -42,7 +42,7 @@ pub fn is_placed<'a>(nodes: impl IntoIterator<Item = &'a Placement>) -> bool {
 
 /// How far the log is placed: the highest index that is committed and durable on nodes that satisfy [`is_placed`], and
 /// those nodes. `durable` tells for each node the last index it has synced.
-pub fn frontier(
+pub fn placed_index(
     durable: &BTreeMap<u64, LogIndex>,
     members: &BTreeMap<u64, Member>,
     committed: LogIndex,
@@ -93,7 +93,7 @@ mod tests {
                 }
             }
             let Some(expected) = expected else { continue };
-            assert_eq!(frontier(&durable, &members, LogIndex(committed)), expected, "{case}");
+            assert_eq!(placed_index(&durable, &members, LogIndex(committed)), expected, "{case}");
         }
     }
 }

@@ -59,7 +59,7 @@ pub enum ProposeError {
         /// What the machine says to that.
         outcome: Vec<u8>,
         /// Whether an earlier leader took it, so that it may come to pass all the same.
-        perhaps: bool,
+        may_be_committed: bool,
     },
 }
 
@@ -109,7 +109,9 @@ impl Cluster {
             };
             match attempt {
                 Attempt::Done(proposed) => return Ok(proposed),
-                Attempt::Refused(outcome) => return Err(ProposeError::Refused { outcome, perhaps: taken }),
+                Attempt::Refused(outcome) => {
+                    return Err(ProposeError::Refused { outcome, may_be_committed: taken });
+                }
                 Attempt::NotTaken => {}
                 Attempt::Unknown => taken = true,
             }
@@ -131,7 +133,7 @@ impl Cluster {
         if leader == self.id() {
             // Runs to its end even if nobody waits for it any more: what was admitted is applied or given up.
             let (this, proposal) = (self.clone(), proposal.clone());
-            let here = tokio::spawn(async move { this.propose_here(proposal, fence, placed, left).await });
+            let here = tokio::spawn(async move { this.propose_locally(proposal, fence, placed, left).await });
             return here.await.map_or(Attempt::Unknown, Into::into);
         }
         let Some(peer) = self.peer(leader) else { return Attempt::NotTaken };
@@ -154,15 +156,15 @@ impl Cluster {
     }
 
     /// Proposes on this node, for itself or for a peer.
-    pub(crate) async fn propose_here(
+    pub(crate) async fn propose_locally(
         &self,
         proposal: Proposal,
         fence: Fence,
         placed: bool,
         left: std::time::Duration,
-    ) -> Here {
+    ) -> LocalProposal {
         if let Err(refusal) = self.admit(&proposal.command) {
-            return Here::Refused(refusal.outcome);
+            return LocalProposal::Refused(refusal.outcome);
         }
         let is_draining = self.is_draining(&proposal.command);
         let began = clock::now();
@@ -170,10 +172,10 @@ impl Cluster {
         if !is_draining {
             let bytes = (proposal.command.len() + proposal.body.len()) as u64;
             let leads = || self.leading().is_some();
-            let_in = self.inner.backlog.let_in(&self.inner.log, bytes, left, leads).await;
+            let_in = self.inner.backlog.acquire(&self.inner.log, bytes, left, leads).await;
             if let_in.is_none() {
                 self.give_up(&proposal.command);
-                return Here::NotLeader(None);
+                return LocalProposal::NotLeader(None);
             }
         }
         let left = left.saturating_sub(clock::now() - began);
@@ -183,7 +185,7 @@ impl Cluster {
         if bytes > 0 && !is_draining && !self.inner.has_room_for(bytes, 0) {
             self.give_up(&proposal.command);
             tokio::time::sleep(WITHOUT_ROOM.min(left)).await;
-            return Here::NotLeader(None);
+            return LocalProposal::NotLeader(None);
         }
         let (responder, told) = ProgressResponder::complete_only();
         let command = proposal.command.clone();
@@ -193,7 +195,7 @@ impl Cluster {
         }
         if write.await.is_err() {
             self.give_up(&command);
-            return Here::NotLeader(None);
+            return LocalProposal::NotLeader(None);
         }
         let told = told.await;
         drop(let_in);
@@ -201,24 +203,24 @@ impl Cluster {
             Ok(Ok(written)) => written,
             Ok(Err(ClientWriteError::ForwardToLeader(to))) => {
                 self.give_up(&command);
-                return Here::NotLeader(to.leader_id);
+                return LocalProposal::NotLeader(to.leader_id);
             }
-            Ok(Err(_)) | Err(_) => return Here::Unknown,
+            Ok(Err(_)) | Err(_) => return LocalProposal::Unknown,
         };
         let at = position(&written.log_id);
         let mut receipt = None;
         if placed {
             match tokio::time::timeout(left, self.gate().placed(at)).await {
                 Ok(Ok(placed)) => receipt = Some(placed),
-                Ok(Err(LeadershipLost)) | Err(_) => return Here::Unknown,
+                Ok(Err(LeadershipLost)) | Err(_) => return LocalProposal::Unknown,
             }
         }
-        Here::Done(Proposed { at, outcome: written.data.0, receipt })
+        LocalProposal::Done(Proposed { at, outcome: written.data.0, receipt })
     }
 
     /// Whether a command brings nothing into the queue: whatever ends what is here is always taken.
     fn is_draining(&self, command: &[u8]) -> bool {
-        self.inner.machine.lock().unwrap_or_else(PoisonError::into_inner).is_draining(command)
+        self.inner.machine.lock().unwrap_or_else(PoisonError::into_inner).frees_space(command)
     }
 
     async fn other_leader_than(&self, leader: u64) {
@@ -237,20 +239,20 @@ impl Cluster {
 }
 
 /// What came of proposing on this node.
-pub(crate) enum Here {
+pub(crate) enum LocalProposal {
     Done(Proposed),
     Refused(Vec<u8>),
     NotLeader(Option<u64>),
     Unknown,
 }
 
-impl From<Here> for Attempt {
-    fn from(here: Here) -> Attempt {
+impl From<LocalProposal> for Attempt {
+    fn from(here: LocalProposal) -> Attempt {
         match here {
-            Here::Done(proposed) => Attempt::Done(proposed),
-            Here::Refused(outcome) => Attempt::Refused(outcome),
-            Here::NotLeader(_) => Attempt::NotTaken,
-            Here::Unknown => Attempt::Unknown,
+            LocalProposal::Done(proposed) => Attempt::Done(proposed),
+            LocalProposal::Refused(outcome) => Attempt::Refused(outcome),
+            LocalProposal::NotLeader(_) => Attempt::NotTaken,
+            LocalProposal::Unknown => Attempt::Unknown,
         }
     }
 }

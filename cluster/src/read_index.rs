@@ -27,7 +27,7 @@ pub(crate) struct ReadIndex {
 
 impl ReadIndex {
     /// The leader, asked at `asked`, had applied so many entries; this node has so many.
-    pub(crate) fn told(&mut self, entries: u64, applied: u64, asked: Instant) {
+    pub(crate) fn leader_applied(&mut self, entries: u64, applied: u64, asked: Instant) {
         self.complete_as_of(applied);
         // The first that is waited for stays: under load there is always another one that is not applied yet.
         self.told.get_or_insert((entries, asked));
@@ -65,7 +65,7 @@ impl Cluster {
 }
 
 /// Asks the leader again and again, by a connection of its own: no bodies are in its way, and one that does not answer is given up.
-pub(crate) async fn keep(cluster: Cluster) {
+pub(crate) async fn poll_leader(cluster: Cluster) {
     let mut leader = None;
     loop {
         let asked = clock::now();
@@ -76,7 +76,7 @@ pub(crate) async fn keep(cluster: Cluster) {
         let applied = *cluster.inner.applied.borrow();
         let complete = {
             let mut known = cluster.read_index();
-            entries.into_iter().for_each(|entries| known.told(entries, applied, asked));
+            entries.into_iter().for_each(|entries| known.leader_applied(entries, applied, asked));
             known.complete_as_of(applied)
         };
         tokio::time::sleep(if complete.is_some() { EVERY } else { AT_FIRST }).await;
@@ -110,16 +110,16 @@ mod tests {
         let at = |s| began + Duration::from_secs(s);
         let mut known = ReadIndex::default();
         assert_eq!(known.complete_as_of(100), None, "nobody has told how much there is");
-        known.told(7, 3, at(1));
+        known.leader_applied(7, 3, at(1));
         assert_eq!(known.complete_as_of(6), None);
-        known.told(9, 6, at(2));
+        known.leader_applied(9, 6, at(2));
         assert_eq!(known.complete_as_of(7), Some(at(1)), "it lags behind and goes on");
-        known.told(12, 9, at(3));
+        known.leader_applied(12, 9, at(3));
         assert_eq!(known.complete_as_of(11), Some(at(1)));
         assert_eq!(known.complete_as_of(12), Some(at(3)));
-        known.told(12, 12, at(4));
+        known.leader_applied(12, 12, at(4));
         assert_eq!(known.complete_as_of(12), Some(at(4)), "there is nothing new, and the leader says so");
-        known.told(12, 12, at(2));
+        known.leader_applied(12, 12, at(2));
         assert_eq!(known.complete_as_of(12), Some(at(4)), "an answer that came late");
     }
 }

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use holdfast_storage::codec::{Reset, Vote};
+use holdfast_storage::codec::{SalvageReset, Vote};
 use holdfast_storage::{Bytes, Damage, Entry as StoredEntry, LogIndex, LogPosition, LostBody};
 use openraft::EntryPayload;
 use openraft::async_runtime::WatchReceiver;
@@ -27,9 +27,9 @@ use crate::clock;
 use crate::cluster::Cluster;
 use crate::codec::entry_from_stored;
 use crate::limits::REQUEST;
-use crate::others::{ASK, Others, ask};
+use crate::others::{ASK, RecoveryPeers, ask};
 use crate::peer::client::Peer;
-use crate::peer::frame::{Answer, Request, Seen};
+use crate::peer::frame::{Answer, PeerView, Request};
 use crate::types::{Raft, position, stored_vote};
 
 /// Pause between rounds of questions.
@@ -40,7 +40,7 @@ const LOOK: Duration = Duration::from_millis(500);
 const SAY_AGAIN: Duration = Duration::from_secs(60);
 
 /// What this node tells a peer that asks.
-pub(crate) fn seen(cluster: &Cluster, raft: &Raft, asker: u64) -> Seen {
+pub(crate) fn peer_view(cluster: &Cluster, raft: &Raft, asker: u64) -> PeerView {
     let (has, lost) = cluster.inner.log.has();
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
@@ -48,7 +48,7 @@ pub(crate) fn seen(cluster: &Cluster, raft: &Raft, asker: u64) -> Seen {
     let data = raft.data_metrics();
     let data = data.borrow_watched();
     let progress = data.replication.as_ref().filter(|_| leads);
-    Seen {
+    PeerView {
         vote: Some(stored_vote(&metrics.vote)),
         leads,
         committed: metrics.local_committed.as_ref().map(position),
@@ -61,23 +61,23 @@ pub(crate) fn seen(cluster: &Cluster, raft: &Raft, asker: u64) -> Seen {
 }
 
 /// What it tells before it takes part: what is left of its log. So two nodes that forgot something do not wait for each other.
-pub(crate) fn seen_before(cluster: &Cluster) -> Seen {
+pub(crate) fn seen_before(cluster: &Cluster) -> PeerView {
     let log = &cluster.inner.log;
     let last = log.last().max(cluster.inner.state_machine.position());
     let (has, lost) = log.has();
-    Seen {
+    PeerView {
         vote: log.vote(),
         committed: log.committed(),
         has,
         lost,
         last: last.max(log.doubt()),
-        ..Seen::default()
+        ..PeerView::default()
     }
 }
 
 /// The vote of a node that may have forgotten its own: it has voted in the highest term that anybody knows, for nobody that could
 /// be elected by it.
-fn spent(own: u64, known: Option<Vote>, answers: &BTreeMap<u64, Seen>) -> Option<Vote> {
+fn conservative_vote(own: u64, known: Option<Vote>, answers: &BTreeMap<u64, PeerView>) -> Option<Vote> {
     let highest = answers.values().filter_map(|seen| seen.vote).map(|vote| vote.term).max();
     let highest = highest.max(known.map(|vote| vote.term))?;
     match known.filter(|vote| vote.term == highest && vote.committed) {
@@ -87,28 +87,28 @@ fn spent(own: u64, known: Option<Vote>, answers: &BTreeMap<u64, Seen>) -> Option
 }
 
 /// Up to where a leader among them saw this node acknowledge entries.
-fn acknowledged(answers: &BTreeMap<u64, Seen>) -> Option<LogPosition> {
+fn acknowledged(answers: &BTreeMap<u64, PeerView>) -> Option<LogPosition> {
     answers.values().filter_map(|seen| seen.matched).max()
 }
 
 /// Up to where entries may have been committed with this node's help, all others being heard: at least one of them has each.
-fn longest(answers: &BTreeMap<u64, Seen>) -> Option<LogPosition> {
+fn longest(answers: &BTreeMap<u64, PeerView>) -> Option<LogPosition> {
     answers.values().filter_map(|seen| seen.last).max().max(acknowledged(answers))
 }
 
 /// What a node begins with that cannot tell by itself what it promised, once all others are heard.
 fn all_heard(
     own: u64,
-    answers: &BTreeMap<u64, Seen>,
+    answers: &BTreeMap<u64, PeerView>,
     vote: Option<Vote>,
     last: Option<LogPosition>,
     void_but: Option<LogIndex>,
-) -> Reset {
-    Reset { vote: spent(own, vote, answers), last: last.max(longest(answers)), void_but }
+) -> SalvageReset {
+    SalvageReset { vote: conservative_vote(own, vote, answers), last: last.max(longest(answers)), void_but }
 }
 
 /// With what a damaged log begins anew. Waits for as many peers as it takes.
-pub(crate) async fn reset(mut others: Others, damage: &Damage) -> Reset {
+pub(crate) async fn reset(mut others: RecoveryPeers, damage: &Damage) -> SalvageReset {
     let own = others.own();
     let void_but = damage.committed.map(|at| at.index);
     let mut answers = others.ask().await;
@@ -121,7 +121,7 @@ pub(crate) async fn reset(mut others: Others, damage: &Damage) -> Reset {
             what_is_missing(ends_well, answers.len() == others.count(), (damage.last, void_but), &answers);
         let Some(waits_for) = waits_for else {
             return match ends_well {
-                true => Reset { vote: damage.vote, last: damage.last, void_but },
+                true => SalvageReset { vote: damage.vote, last: damage.last, void_but },
                 false => all_heard(own, &answers, damage.vote, damage.last, void_but),
             };
         };
@@ -140,7 +140,7 @@ fn what_is_missing(
     ends_well: bool,
     all_are_heard: bool,
     (last, void_but): (Option<LogPosition>, Option<LogIndex>),
-    answers: &BTreeMap<u64, Seen>,
+    answers: &BTreeMap<u64, PeerView>,
 ) -> Option<&'static str> {
     if !ends_well && !all_are_heard {
         return Some("what was written last is damaged: waiting for all other nodes, as a vote may be lost");
@@ -157,11 +157,11 @@ fn what_is_missing(
 /// it in a term of which it knows nothing.
 fn knows_better(
     own: u64,
-    answers: &BTreeMap<u64, Seen>,
+    answers: &BTreeMap<u64, PeerView>,
     vote: Option<Vote>,
     last: Option<LogPosition>,
 ) -> bool {
-    let voted = |seen: &Seen| seen.vote.filter(|vote| vote.node == own).map(|vote| vote.term);
+    let voted = |seen: &PeerView| seen.vote.filter(|vote| vote.node == own).map(|vote| vote.term);
     acknowledged(answers) > last || answers.values().filter_map(voted).max() > vote.map(|vote| vote.term)
 }
 
@@ -173,7 +173,7 @@ fn knows_better(
 /// If it cannot be noted.
 pub(crate) async fn notice_loss(
     cluster: &Cluster,
-    mut others: Others,
+    mut others: RecoveryPeers,
     ambiguous: bool,
 ) -> Result<(), String> {
     let log = &cluster.inner.log;
@@ -200,7 +200,7 @@ pub(crate) async fn notice_loss(
     }
     let reset = all_heard(own, &answers, log.vote(), known, None);
     let (tell, told) = oneshot::channel();
-    log.note(reset, Box::new(move |result| drop(tell.send(result))));
+    log.record_reset(reset, Box::new(move |result| drop(tell.send(result))));
     told.await.map_err(|e| e.to_string())?.map_err(|e| e.to_string())?;
     log.end_ambiguity().map_err(|e| format!("superblock: {e}"))
 }
@@ -246,10 +246,10 @@ pub(crate) async fn mend_entries(cluster: &Cluster) -> Result<(), String> {
             if is_committed(*cluster.inner.applied.borrow(), log.committed(), index) {
                 return Err(why);
             }
-            let reset = Reset { vote: log.vote(), last: log.last(), void_but: None };
+            let reset = SalvageReset { vote: log.vote(), last: log.last(), void_but: None };
             tracing::warn!(from = %index, "entries that were not known to be committed are given up: {why}");
             let (tell, told) = oneshot::channel();
-            log.note(reset, Box::new(move |result| drop(tell.send(result))));
+            log.record_reset(reset, Box::new(move |result| drop(tell.send(result))));
             told.await.map_err(|e| e.to_string())?.map_err(|e| e.to_string())?;
             log.truncate_from(index);
             return Ok(());
@@ -304,7 +304,7 @@ impl Holders {
             let needed = peers.keys().copied().collect();
             return Holders { peers, needed };
         }
-        let mut others = Others::new(inner.local.clone(), inner.found.clone(), peers.clone());
+        let mut others = RecoveryPeers::new(inner.local.clone(), inner.found.clone(), peers.clone());
         others.ask().await;
         let newest = others.peers();
         let needed = newest.keys().copied().collect();
@@ -470,8 +470,8 @@ mod tests {
     /// wrote last, and with it all memory of term 3. Node 1 stands for term 4.
     #[test]
     fn p1_who_forgot_its_end_votes_for_nobody_who_lacks_what_it_committed() {
-        let one = Seen { vote: Some(vote(2, 1, true)), last: Some(at(2, 107)), ..Seen::default() };
-        let two = Seen { vote: Some(vote(3, 3, true)), last: Some(at(3, 107)), ..Seen::default() };
+        let one = PeerView { vote: Some(vote(2, 1, true)), last: Some(at(2, 107)), ..PeerView::default() };
+        let two = PeerView { vote: Some(vote(3, 3, true)), last: Some(at(3, 107)), ..PeerView::default() };
         let answers = BTreeMap::from([(1, one), (2, two)]);
         let reset = all_heard(3, &answers, Some(vote(1, 1, true)), Some(at(1, 40)), None);
         assert_eq!(reset.last, Some(at(3, 107)));
@@ -482,15 +482,17 @@ mod tests {
 
     #[test]
     fn p9_what_is_left_is_given_up_only_for_somebody_who_has_as_much() {
-        let has = |has, last| Seen { has: Some(has), last: Some(last), ..Seen::default() };
+        let has = |has, last| PeerView { has: Some(has), last: Some(last), ..PeerView::default() };
         let (short, long) = (has(at(2, 95), at(2, 95)), has(at(2, 100), at(2, 100)));
         let forgetful = has(at(2, 95), at(2, 100));
         let mine = Some(at(2, 100));
-        let answers = |seen: &[Seen]| (2..).zip(seen.iter().copied()).collect::<BTreeMap<u64, Seen>>();
+        let answers =
+            |seen: &[PeerView]| (2..).zip(seen.iter().copied()).collect::<BTreeMap<u64, PeerView>>();
         let mine = (mine, Some(LogIndex(90)));
-        let waits =
-            |ends_well, all, seen: &[Seen]| what_is_missing(ends_well, all, mine, &answers(seen)).is_some();
-        let lacks = |index| Seen { lost: Some(LogIndex(index)), ..long };
+        let waits = |ends_well, all, seen: &[PeerView]| {
+            what_is_missing(ends_well, all, mine, &answers(seen)).is_some()
+        };
+        let lacks = |index| PeerView { lost: Some(LogIndex(index)), ..long };
         assert!(waits(true, true, &[short, lacks(100)]), "the body that stands here may be the last");
         assert!(!waits(true, true, &[short, lacks(90)]), "that one is kept here");
         assert!(waits(true, false, &[]), "nobody answers");
@@ -513,12 +515,21 @@ mod tests {
 
     #[test]
     fn p1_a_vote_that_may_be_lost_is_spent() {
-        let seen = |vote| BTreeMap::from([(1, Seen { vote: Some(vote), ..Seen::default() })]);
+        let seen = |vote| BTreeMap::from([(1, PeerView { vote: Some(vote), ..PeerView::default() })]);
         // A known leader of the highest term may be followed.
-        assert_eq!(spent(3, Some(vote(5, 2, true)), &seen(vote(4, 1, true))), Some(vote(5, 2, true)));
+        assert_eq!(
+            conservative_vote(3, Some(vote(5, 2, true)), &seen(vote(4, 1, true))),
+            Some(vote(5, 2, true))
+        );
         // Somebody stood in term 6, and this node may have voted for him.
-        assert_eq!(spent(3, Some(vote(5, 2, true)), &seen(vote(6, 1, false))), Some(vote(6, 3, false)));
-        assert_eq!(spent(3, Some(vote(5, 2, false)), &seen(vote(5, 1, false))), Some(vote(5, 3, false)));
-        assert_eq!(spent(3, None, &BTreeMap::new()), None);
+        assert_eq!(
+            conservative_vote(3, Some(vote(5, 2, true)), &seen(vote(6, 1, false))),
+            Some(vote(6, 3, false))
+        );
+        assert_eq!(
+            conservative_vote(3, Some(vote(5, 2, false)), &seen(vote(5, 1, false))),
+            Some(vote(5, 3, false))
+        );
+        assert_eq!(conservative_vote(3, None, &BTreeMap::new()), None);
     }
 }

@@ -16,7 +16,7 @@ use std::time::Instant;
 use holdfast_storage::SpaceReport;
 
 use crate::limits::FOLLOWER_KEEPS;
-use crate::transfer::Transfers;
+use crate::transfer::OutgoingSnapshots;
 
 /// What a node is asked to keep, and has room for.
 pub(crate) struct Retention {
@@ -27,7 +27,7 @@ pub(crate) struct Retention {
 }
 
 /// How far the node's log is: of each, the first index that is not in it.
-pub(crate) struct Progress {
+pub(crate) struct LogProgress {
     pub(crate) applied: u64,
     pub(crate) checkpoint: u64,
     /// What each follower has, by its id, if the node leads.
@@ -38,9 +38,9 @@ impl Retention {
     /// The first index that is kept, at most that of the checkpoint. Snapshots whose followers need nothing kept any more are forgotten.
     pub(crate) fn kept_from(
         &self,
-        log: &Progress,
+        log: &LogProgress,
         space: &SpaceReport,
-        transfers: &Transfers,
+        transfers: &OutgoingSnapshots,
         now: Instant,
     ) -> u64 {
         let is_short = space.free_bytes < 2 * self.reserve_bytes;
@@ -79,13 +79,13 @@ mod tests {
 
     const RETENTION: Retention = Retention { keep_entries: 10_000, reserve_bytes: 100 };
 
-    fn leader(followers: &[u64]) -> Progress {
+    fn leader(followers: &[u64]) -> LogProgress {
         let followers = (2..).zip(followers.iter().copied()).collect();
-        Progress { applied: 90_000, checkpoint: 88_000, followers: Some(followers) }
+        LogProgress { applied: 90_000, checkpoint: 88_000, followers: Some(followers) }
     }
 
-    fn follower() -> Progress {
-        Progress { applied: 90_000, checkpoint: 88_000, followers: None }
+    fn follower() -> LogProgress {
+        LogProgress { applied: 90_000, checkpoint: 88_000, followers: None }
     }
 
     fn roomy() -> SpaceReport {
@@ -98,8 +98,8 @@ mod tests {
         }
     }
 
-    fn kept(log: &Progress, space: &SpaceReport) -> u64 {
-        RETENTION.kept_from(log, space, &Transfers::default(), clock::now())
+    fn kept(log: &LogProgress, space: &SpaceReport) -> u64 {
+        RETENTION.kept_from(log, space, &OutgoingSnapshots::default(), clock::now())
     }
 
     #[test]
@@ -123,9 +123,9 @@ mod tests {
         );
         assert_eq!(kept(&leader(&[79_999, 90_000]), &roomy()), 80_000);
         assert_eq!(kept(&leader(&[0, 90_000]), &roomy()), 80_000);
-        let young = Progress { applied: 50, checkpoint: 40, ..leader(&[7]) };
+        let young = LogProgress { applied: 50, checkpoint: 40, ..leader(&[7]) };
         assert_eq!(kept(&young, &roomy()), 7);
-        let alone = Progress { applied: 90_000, checkpoint: 88_000, followers: Some(BTreeMap::new()) };
+        let alone = LogProgress { applied: 90_000, checkpoint: 88_000, followers: Some(BTreeMap::new()) };
         assert_eq!(kept(&alone, &roomy()), 80_000, "who is added next may need them");
     }
 
@@ -139,11 +139,14 @@ mod tests {
         assert_eq!(kept(&follower(), &rekeyed(86_999)), 87_000);
         assert_eq!(kept(&follower(), &rekeyed(89_000)), 88_000);
         let thrifty = Retention { keep_entries: 1_000, reserve_bytes: 100 };
-        assert_eq!(thrifty.kept_from(&follower(), &roomy(), &Transfers::default(), clock::now()), 87_000);
+        assert_eq!(
+            thrifty.kept_from(&follower(), &roomy(), &OutgoingSnapshots::default(), clock::now()),
+            87_000
+        );
     }
 
-    fn sent_to_two() -> Transfers {
-        let transfers = Transfers::default();
+    fn sent_to_two() -> OutgoingSnapshots {
+        let transfers = OutgoingSnapshots::default();
         transfers.begin(2, Some(LogPosition { term: Term(1), index: LogIndex(69) }));
         transfers
     }

@@ -11,40 +11,40 @@ use holdfast_storage::{Bytes, LogIndex, LogPosition, ReadError};
 
 use crate::codec::Tables;
 use crate::limits::{SNAPSHOT_BYTES_MAX, SNAPSHOT_PART_BYTES};
-use crate::machine::Steps;
-use crate::state_machine::{Incoming, StateMachine};
+use crate::machine::SnapshotChunks;
+use crate::state_machine::{IncomingRows, StateMachineAdapter};
 
 /// A snapshot that came in. Its rows are in the log, and count once it is installed.
-pub(crate) struct Contents {
+pub(crate) struct ReceivedSnapshot {
     pub(crate) tables: Tables,
-    pub(crate) incoming: Incoming,
+    pub(crate) incoming: IncomingRows,
     pub(crate) bodies: BTreeSet<LogIndex>,
 }
 
 /// What openraft hands around as a snapshot. It is made when one is sent, not when one is taken.
 #[derive(Clone)]
-pub(crate) enum Manifest {
+pub(crate) enum SnapshotSource {
     /// A position and nothing to send.
     None,
     /// The state of this node, to be read when it is sent.
-    Here(StateMachine),
+    Here(StateMachineAdapter),
     /// Another node's, until it is installed.
-    Contents(Arc<Mutex<Option<Contents>>>),
+    Contents(Arc<Mutex<Option<ReceivedSnapshot>>>),
 }
 
-impl std::fmt::Debug for Manifest {
+impl std::fmt::Debug for SnapshotSource {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
-            Manifest::None => "None",
-            Manifest::Here(_) => "Here",
-            Manifest::Contents(_) => "Contents",
+            SnapshotSource::None => "None",
+            SnapshotSource::Here(_) => "Here",
+            SnapshotSource::Contents(_) => "Contents",
         })
     }
 }
 
 /// Some of a snapshot's tables, rows and bodies: a large one goes in parts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
-pub(crate) struct Part {
+pub(crate) struct SnapshotPart {
     /// Of the encoded tables.
     pub(crate) tables: Vec<u8>,
     pub(crate) rows: Vec<(u128, Vec<u8>)>,
@@ -52,25 +52,25 @@ pub(crate) struct Part {
 }
 
 /// Cuts a state into parts of bounded size while it is read; at least one.
-pub(crate) struct Parts {
+pub(crate) struct SnapshotReader {
     /// What is left of the encoded tables.
     tables: Bytes,
-    steps: Steps,
+    steps: SnapshotChunks,
     is_first: bool,
 }
 
-impl Parts {
-    pub(crate) fn new(tables: &Tables, steps: Steps) -> Parts {
-        Parts { tables: encode(tables).into(), steps, is_first: true }
+impl SnapshotReader {
+    pub(crate) fn new(tables: &Tables, steps: SnapshotChunks) -> SnapshotReader {
+        SnapshotReader { tables: encode(tables).into(), steps, is_first: true }
     }
 }
 
-impl Iterator for Parts {
-    type Item = Result<Part, ReadError>;
+impl Iterator for SnapshotReader {
+    type Item = Result<SnapshotPart, ReadError>;
 
-    fn next(&mut self) -> Option<Result<Part, ReadError>> {
+    fn next(&mut self) -> Option<Result<SnapshotPart, ReadError>> {
         let piece = self.tables.split_to(SNAPSHOT_PART_BYTES.min(self.tables.len()));
-        let mut part = Part { tables: piece.to_vec(), ..Part::default() };
+        let mut part = SnapshotPart { tables: piece.to_vec(), ..SnapshotPart::default() };
         let mut bytes = piece.len();
         while bytes < SNAPSHOT_PART_BYTES {
             let step = match self.steps.next() {
@@ -83,14 +83,14 @@ impl Iterator for Parts {
             part.rows.extend(step.rows);
             part.bodies.extend(step.bodies);
         }
-        let is_any = std::mem::take(&mut self.is_first) || part != Part::default();
+        let is_any = std::mem::take(&mut self.is_first) || part != SnapshotPart::default();
         is_any.then_some(Ok(part))
     }
 }
 
 /// What is kept of the parts of a snapshot that have come so far. One snapshot at a time: the first part of another one begins anew.
 #[derive(Debug, Default)]
-pub(crate) struct Assembly {
+pub(crate) struct SnapshotAssembler {
     /// Who sends it, and its position.
     of: Option<(u64, Option<LogPosition>)>,
     next: u32,
@@ -99,7 +99,7 @@ pub(crate) struct Assembly {
     bodies: BTreeSet<LogIndex>,
 }
 
-impl Assembly {
+impl SnapshotAssembler {
     /// Takes a part, and gives back its rows.
     ///
     /// # Errors
@@ -108,10 +108,10 @@ impl Assembly {
         &mut self,
         of: (u64, Option<LogPosition>),
         number: u32,
-        part: Part,
+        part: SnapshotPart,
     ) -> Result<Vec<(u128, Vec<u8>)>, String> {
         if number == 0 {
-            *self = Assembly { of: Some(of), ..Assembly::default() };
+            *self = SnapshotAssembler { of: Some(of), ..SnapshotAssembler::default() };
         }
         if self.of != Some(of) || self.next != number {
             return Err(format!("part {number} of a snapshot is not the one that is waited for"));
@@ -119,7 +119,7 @@ impl Assembly {
         self.next += 1;
         self.bytes += part.tables.len() + part.rows.iter().map(|(_, row)| row.len()).sum::<usize>();
         if self.bytes > SNAPSHOT_BYTES_MAX {
-            *self = Assembly::default();
+            *self = SnapshotAssembler::default();
             return Err("the snapshot is larger than this node takes".into());
         }
         self.tables.extend(part.tables);
@@ -150,7 +150,7 @@ mod tests {
     use holdfast_storage::Term;
 
     use super::*;
-    use crate::machine::Step;
+    use crate::machine::SnapshotChunk;
 
     #[test]
     fn p1_a_snapshot_in_parts_is_the_same_or_none() {
@@ -158,16 +158,16 @@ mod tests {
         let bodies: BTreeSet<LogIndex> = (0..900_000).map(LogIndex).collect();
         let step = |n: usize| {
             let rows = rows[n * 400..(n + 1) * 400].to_vec();
-            Step { rows, bodies: bodies.iter().skip(n * 9000).take(9000).copied().collect() }
+            SnapshotChunk { rows, bodies: bodies.iter().skip(n * 9000).take(9000).copied().collect() }
         };
         let steps: Vec<_> = (0..100).map(|n| Ok(step(n))).collect();
         let tables = Tables { machine: vec![7; 3 * SNAPSHOT_PART_BYTES], ..Tables::default() };
-        let parts = Parts::new(&tables, Box::new(steps.into_iter()));
-        let parts: Vec<Part> = parts.map(|part| part.unwrap()).collect();
-        assert_eq!(Parts::new(&Tables::default(), Box::new(std::iter::empty())).count(), 1);
+        let parts = SnapshotReader::new(&tables, Box::new(steps.into_iter()));
+        let parts: Vec<SnapshotPart> = parts.map(|part| part.unwrap()).collect();
+        assert_eq!(SnapshotReader::new(&Tables::default(), Box::new(std::iter::empty())).count(), 1);
         let at = |index| (1, Some(LogPosition { term: Term(1), index: LogIndex(index) }));
         assert!(parts.len() > 3, "{} parts", parts.len());
-        let mut assembly = Assembly::default();
+        let mut assembly = SnapshotAssembler::default();
         let count = parts.len() as u32;
         // Broken off and begun anew, another snapshot in between.
         for (number, part) in parts.iter().take(2).enumerate() {
@@ -182,7 +182,7 @@ mod tests {
             found.extend(assembly.add(at(7), number as u32, part).unwrap());
         }
         assert_eq!(found, rows);
-        assert!(Assembly::default().complete(at(7), count).is_err(), "a node that was restarted");
+        assert!(SnapshotAssembler::default().complete(at(7), count).is_err(), "a node that was restarted");
         assert_eq!(assembly.complete(at(7), count).unwrap(), (tables, bodies));
         assert!(assembly.complete(at(7), count).is_err(), "it is installed once");
     }

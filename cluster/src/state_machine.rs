@@ -15,9 +15,9 @@ use tokio::sync::{OwnedMutexGuard, oneshot, watch};
 
 use crate::blocking;
 use crate::codec::Tables;
-use crate::machine::{Delta, Machine, Steps, Whole};
+use crate::machine::{Delta, SnapshotChunks, StateMachine, StateSnapshot};
 use crate::placement::Member;
-use crate::snapshot::{Assembly, Contents, Manifest, Part, Parts};
+use crate::snapshot::{ReceivedSnapshot, SnapshotAssembler, SnapshotPart, SnapshotReader, SnapshotSource};
 use crate::types::{LogId, Outcome, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, position};
 
 /// How far the machine has come.
@@ -26,12 +26,12 @@ pub(crate) struct Progress {
     pub(crate) applied: Option<LogId>,
     pub(crate) membership: StoredMembership,
     /// Octets of the commands that were applied since the last checkpoint was begun: about what they made the machine keep in memory.
-    weight: u64,
+    bytes_since_checkpoint: u64,
 }
 
 /// What a start has found of bodies.
 #[derive(Default)]
-pub(crate) struct Started {
+pub(crate) struct StartupBodies {
     /// How many nobody needs; they are being erased.
     pub(crate) erased: usize,
     /// The position of the state.
@@ -42,8 +42,8 @@ pub(crate) struct Started {
 
 /// Clones share the machine.
 #[derive(Clone)]
-pub(crate) struct StateMachine {
-    machine: Arc<Mutex<dyn Machine>>,
+pub(crate) struct StateMachineAdapter {
+    machine: Arc<Mutex<dyn StateMachine>>,
     log: Arc<Log>,
     rows: Arc<Rows>,
     /// One checkpoint at a time, from the machine's delta to the log's completion: a snapshot never comes in between.
@@ -60,10 +60,10 @@ fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl StateMachine {
+impl StateMachineAdapter {
     /// See [`Progress`].
     pub(crate) fn weight(&self) -> u64 {
-        lock(&self.progress).weight
+        lock(&self.progress).bytes_since_checkpoint
     }
 
     /// The machine as a checkpoint left it, and a channel that tells the last applied index plus one.
@@ -71,11 +71,11 @@ impl StateMachine {
     /// # Errors
     /// If the checkpoint does not decode: version skew.
     pub(crate) fn restore(
-        machine: Arc<Mutex<dyn Machine>>,
+        machine: Arc<Mutex<dyn StateMachine>>,
         log: Arc<Log>,
         rows: Arc<Rows>,
         checkpoint: Option<holdfast_storage::log::RecoveredCheckpoint>,
-    ) -> Result<(StateMachine, watch::Receiver<u64>), String> {
+    ) -> Result<(StateMachineAdapter, watch::Receiver<u64>), String> {
         let mut progress = Progress::default();
         lock(&*machine).attach(rows.clone());
         if let Some(found) = checkpoint {
@@ -84,14 +84,14 @@ impl StateMachine {
             progress.applied = Some(crate::types::log_id(found.applied));
             // It is noted with the next batch that an entry was committed: that note may be lost, and this one is not.
             log.save_committed(log.committed().map_or(found.applied, |known| known.max(found.applied)));
-            let reading = lock(&*machine).reading();
+            let reading = lock(&*machine).loader();
             let state = reading(&tables.machine)?;
             lock(&*machine).restore(state);
         }
         let starting = Arc::new(Mutex::new(Some(Self::meta(&progress))));
         let next = progress.applied.map_or(0, |id| id.index() + 1);
         let (applied, watch) = watch::channel(next);
-        let state_machine = StateMachine {
+        let state_machine = StateMachineAdapter {
             machine,
             log,
             rows,
@@ -107,19 +107,21 @@ impl StateMachine {
     ///
     /// # Errors
     /// If the state cannot be read.
-    pub(crate) async fn started(&self) -> Result<Started, io::Error> {
+    pub(crate) async fn started(&self) -> Result<StartupBodies, io::Error> {
         let (_one, progress, whole) = self.whole().await;
         let needed = blocking(move || needed(whole.steps)).await?.map_err(io::Error::other)?;
         *lock(&self.starting) = None;
-        let Some(applied) = progress.applied.as_ref().map(position) else { return Ok(Started::default()) };
+        let Some(applied) = progress.applied.as_ref().map(position) else {
+            return Ok(StartupBodies::default());
+        };
         let erased = self.log.erase_all_but(&needed, applied.index);
-        Ok(Started { erased, applied: Some(applied), needed })
+        Ok(StartupBodies { erased, applied: Some(applied), needed })
     }
 
     /// The state of another store of this very process, as a snapshot that came in.
-    async fn copy(&self, other: &StateMachine) -> Result<Contents, io::Error> {
+    async fn copy(&self, other: &StateMachineAdapter) -> Result<ReceivedSnapshot, io::Error> {
         let (at, mut sending) = other.snapshot().await;
-        let (mut assembly, mut rows, mut count) = (Assembly::default(), Vec::new(), 0);
+        let (mut assembly, mut rows, mut count) = (SnapshotAssembler::default(), Vec::new(), 0);
         while let Some(part) = sending.next().await? {
             rows.extend(assembly.add((0, at), count, part).map_err(io::Error::other)?);
             count += 1;
@@ -128,19 +130,19 @@ impl StateMachine {
         let (tables, bodies) = assembly.complete((0, at), count).map_err(io::Error::other)?;
         let mut incoming = self.replace().await;
         self.add_rows(&mut incoming, rows).await?;
-        Ok(Contents { tables, incoming, bodies })
+        Ok(ReceivedSnapshot { tables, incoming, bodies })
     }
 
     /// Begins to take in a snapshot's rows. While that is there no checkpoint is completed; if it is dropped, they do not count.
-    pub(crate) async fn replace(&self) -> Incoming {
+    pub(crate) async fn replace(&self) -> IncomingRows {
         let one = self.checkpointing.clone().lock_owned().await;
-        Incoming { replacement: self.log.replace(), _one: one }
+        IncomingRows { replacement: self.log.replace(), _one: one }
     }
 
     /// Writes rows of a snapshot to the log. They count once it is installed.
     pub(crate) async fn add_rows(
         &self,
-        to: &mut Incoming,
+        to: &mut IncomingRows,
         rows: Vec<(u128, Vec<u8>)>,
     ) -> Result<(), io::Error> {
         durable(|done| self.log.add_rows(&mut to.replacement, rows, done)).await
@@ -158,19 +160,19 @@ impl StateMachine {
     }
 
     /// A snapshot of now, and its position.
-    pub(crate) async fn snapshot(&self) -> (Option<LogPosition>, Sending) {
-        let (one, progress, Whole { tables, steps }) = self.whole().await;
+    pub(crate) async fn snapshot(&self) -> (Option<LogPosition>, OutgoingSnapshot) {
+        let (one, progress, StateSnapshot { tables, steps }) = self.whole().await;
         let tables = Tables::new(&progress.membership, tables);
-        let parts = Some(Parts::new(&tables, steps));
-        (progress.applied.as_ref().map(position), Sending { parts, _one: one })
+        let parts = Some(SnapshotReader::new(&tables, steps));
+        (progress.applied.as_ref().map(position), OutgoingSnapshot { parts, _one: one })
     }
 
     /// The whole state and its position. It is to be read on a thread of its own, while commands are applied; no checkpoint is
     /// completed as long as the guard is there.
-    async fn whole(&self) -> (OwnedMutexGuard<()>, Progress, Whole) {
+    async fn whole(&self) -> (OwnedMutexGuard<()>, Progress, StateSnapshot) {
         let one = self.checkpointing.clone().lock_owned().await;
         let machine = lock(&*self.machine);
-        (one, lock(&self.progress).clone(), machine.whole())
+        (one, lock(&self.progress).clone(), machine.snapshot())
     }
 
     /// Those of these bodies that the state is done with: it has applied their entries, and needs them no more. No checkpoint is completed
@@ -178,14 +180,14 @@ impl StateMachine {
     ///
     /// # Errors
     /// If the state cannot be read.
-    pub(crate) async fn done_with(
+    pub(crate) async fn settled_bodies(
         &self,
         bodies: &[LogIndex],
-        _incoming: &Incoming,
+        _incoming: &IncomingRows,
     ) -> Result<BTreeSet<LogIndex>, io::Error> {
         let (applied, whole) = {
             let machine = lock(&*self.machine);
-            (lock(&self.progress).applied.as_ref().map(position), machine.whole())
+            (lock(&self.progress).applied.as_ref().map(position), machine.snapshot())
         };
         let is_applied = |index: &&LogIndex| applied.is_some_and(|at| **index <= at.index);
         let mut over: BTreeSet<LogIndex> = bodies.iter().filter(is_applied).copied().collect();
@@ -218,7 +220,7 @@ impl StateMachine {
 }
 
 /// Rows of another node's snapshot that are in the log and do not count yet.
-pub(crate) struct Incoming {
+pub(crate) struct IncomingRows {
     pub(crate) replacement: Replacement,
     _one: OwnedMutexGuard<()>,
 }
@@ -234,7 +236,7 @@ async fn durable(ask: impl FnOnce(Completion)) -> Result<(), io::Error> {
 }
 
 /// Bodies that a state needs.
-fn needed(steps: Steps) -> Result<BTreeSet<LogIndex>, ReadError> {
+fn needed(steps: SnapshotChunks) -> Result<BTreeSet<LogIndex>, ReadError> {
     let mut needed = BTreeSet::new();
     for step in steps {
         needed.extend(step?.bodies);
@@ -243,15 +245,15 @@ fn needed(steps: Steps) -> Result<BTreeSet<LogIndex>, ReadError> {
 }
 
 /// A snapshot that is read part by part as it is sent. While it is there no checkpoint is completed.
-pub(crate) struct Sending {
+pub(crate) struct OutgoingSnapshot {
     /// None once something went wrong.
-    parts: Option<Parts>,
+    parts: Option<SnapshotReader>,
     _one: OwnedMutexGuard<()>,
 }
 
-impl Sending {
+impl OutgoingSnapshot {
     /// The next part.
-    pub(crate) async fn next(&mut self) -> Result<Option<Part>, io::Error> {
+    pub(crate) async fn next(&mut self) -> Result<Option<SnapshotPart>, io::Error> {
         let mut parts = self.parts.take().ok_or_else(|| io::Error::other("the state could not be read"))?;
         let (parts, part) = blocking(move || {
             let part = parts.next();
@@ -263,8 +265,8 @@ impl Sending {
     }
 }
 
-impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
-    type SnapshotData = Manifest;
+impl RaftSnapshotBuilder<TypeConfig> for StateMachineAdapter {
+    type SnapshotData = SnapshotSource;
 
     /// Writes a checkpoint to the log: what lives longer than the time between two of them is spilled by it.
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
@@ -272,23 +274,23 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
         let (delta, progress) = {
             let mut machine = lock(&*self.machine);
             let mut progress = lock(&self.progress);
-            progress.weight = 0;
+            progress.bytes_since_checkpoint = 0;
             (machine.delta(), progress.clone())
         };
         let Some(applied) = progress.applied else {
-            return Ok(Snapshot { meta: Self::meta(&progress), snapshot: Manifest::None });
+            return Ok(Snapshot { meta: Self::meta(&progress), snapshot: SnapshotSource::None });
         };
         let Delta { rows, gone, tables } = delta;
         let tables = encode(&Tables::new(&progress.membership, tables));
         let applied = position(&applied);
         self.write_checkpoint(Checkpoint { applied, rows, gone, tables }).await?;
-        Ok(Snapshot { meta: Self::meta(&progress), snapshot: Manifest::None })
+        Ok(Snapshot { meta: Self::meta(&progress), snapshot: SnapshotSource::None })
     }
 }
 
-impl RaftStateMachine<TypeConfig> for StateMachine {
-    type SnapshotData = Manifest;
-    type SnapshotBuilder = StateMachine;
+impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
+    type SnapshotData = SnapshotSource;
+    type SnapshotBuilder = StateMachineAdapter;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
         let progress = lock(&self.progress);
@@ -309,7 +311,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 match entry.payload {
                     EntryPayload::Blank => {}
                     EntryPayload::Normal(proposal) => {
-                        progress.weight += proposal.command.len() as u64;
+                        progress.bytes_since_checkpoint += proposal.command.len() as u64;
                         let at = position(&entry.log_id);
                         let applied = machine.apply(at, &proposal.command, proposal.body.len() as u32);
                         let applied = applied.map_err(io::Error::other)?;
@@ -330,25 +332,29 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    async fn get_snapshot_builder(&mut self) -> StateMachine {
+    async fn get_snapshot_builder(&mut self) -> StateMachineAdapter {
         self.clone()
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Manifest) -> Result<(), io::Error> {
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        snapshot: SnapshotSource,
+    ) -> Result<(), io::Error> {
         let Some(applied) = meta.last_log_id else { return Ok(()) };
         let contents = match snapshot {
-            Manifest::Contents(contents) => lock(&contents).take(),
-            Manifest::Here(other) => Some(self.copy(&other).await?),
-            Manifest::None => None,
+            SnapshotSource::Contents(contents) => lock(&contents).take(),
+            SnapshotSource::Here(other) => Some(self.copy(&other).await?),
+            SnapshotSource::None => None,
         };
         let contents = contents.ok_or_else(|| io::Error::other("a snapshot without contents"))?;
-        let Contents { tables, incoming: Incoming { replacement, _one }, bodies } = contents;
+        let ReceivedSnapshot { tables, incoming: IncomingRows { replacement, _one }, bodies } = contents;
         // First the log has it, then the machine: rows are read from the log alone.
         let at = position(&applied);
         let encoded = encode(&tables);
         durable(|done| self.log.end_replacement(replacement, at, &encoded, done)).await?;
         // All rows are read: neither the machine nor this thread, on which heartbeats are answered, is held up by that.
-        let reading = lock(&*self.machine).reading();
+        let reading = lock(&*self.machine).loader();
         let state = blocking(move || reading(&tables.machine)).await?.map_err(io::Error::other)?;
         {
             let mut machine = lock(&*self.machine);
@@ -366,11 +372,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
         let starting = lock(&self.starting).clone();
         if let Some(meta) = starting {
-            return Ok(meta.last_log_id.map(|_| Snapshot { meta, snapshot: Manifest::None }));
+            return Ok(meta.last_log_id.map(|_| Snapshot { meta, snapshot: SnapshotSource::None }));
         }
         // The state is read when there is somebody to send it to: openraft asks here before every attempt, also at a node that is
         // down, and applies nothing meanwhile. What is sent then is at this position or a later one.
         let meta = Self::meta(&lock(&self.progress));
-        Ok(meta.last_log_id.map(|_| Snapshot { meta, snapshot: Manifest::Here(self.clone()) }))
+        Ok(meta.last_log_id.map(|_| Snapshot { meta, snapshot: SnapshotSource::Here(self.clone()) }))
     }
 }

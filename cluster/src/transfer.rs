@@ -14,8 +14,8 @@ use crate::cluster::Cluster;
 use crate::limits::{BODIES_IN_FLIGHT_MAX, SNAPSHOT_PART, TRANSFER_PATIENCE};
 use crate::peer::client::Peer;
 use crate::peer::frame::{Answer, Request};
-use crate::snapshot::{Assembly, Contents, Manifest, Part};
-use crate::state_machine::{Incoming, StateMachine};
+use crate::snapshot::{ReceivedSnapshot, SnapshotAssembler, SnapshotPart, SnapshotSource};
+use crate::state_machine::{IncomingRows, StateMachineAdapter};
 use crate::types::{Raft, Snapshot, SnapshotMeta, log_id};
 
 /// Pause between looks for a snapshot that stopped coming.
@@ -23,12 +23,12 @@ const LOOK: Duration = Duration::from_secs(1);
 
 /// Snapshots that this node sends.
 #[derive(Debug, Default)]
-pub(crate) struct Transfers {
+pub(crate) struct OutgoingSnapshots {
     /// By follower: the first index that is not in its snapshot, and when it was last heard of.
     under_way: Mutex<BTreeMap<u64, (u64, Instant)>>,
 }
 
-impl Transfers {
+impl OutgoingSnapshots {
     fn under_way(&self) -> MutexGuard<'_, BTreeMap<u64, (u64, Instant)>> {
         self.under_way.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -43,7 +43,7 @@ impl Transfers {
     }
 
     /// The follower was heard of: it still fetches, or has just installed the snapshot.
-    pub(crate) fn goes_on(&self, to: u64) {
+    pub(crate) fn still_fetching(&self, to: u64) {
         if let Some((_, heard)) = self.under_way().get_mut(&to) {
             *heard = clock::now();
         }
@@ -78,23 +78,23 @@ impl Transfers {
 
 /// A snapshot that comes in. Its rows go to the log part by part, and no checkpoint is written meanwhile.
 #[derive(Default)]
-pub(crate) struct Arriving {
-    assembly: Assembly,
-    incoming: Option<Incoming>,
+pub(crate) struct IncomingSnapshot {
+    assembly: SnapshotAssembler,
+    incoming: Option<IncomingRows>,
     heard: Option<Instant>,
 }
 
-impl Arriving {
+impl IncomingSnapshot {
     /// Takes a part. The first one of another snapshot begins anew.
     ///
     /// # Errors
     /// Why it is not taken. The sender begins again.
     pub(crate) async fn part(
         &mut self,
-        state_machine: &StateMachine,
+        state_machine: &StateMachineAdapter,
         of: (u64, Option<LogPosition>),
         number: u32,
-        part: Part,
+        part: SnapshotPart,
     ) -> Result<(), String> {
         let rows = self.assembly.add(of, number, part)?;
         if number == 0 {
@@ -107,16 +107,16 @@ impl Arriving {
     }
 
     /// All of it, if so many parts have come.
-    fn complete(&mut self, of: (u64, Option<LogPosition>), parts: u32) -> Result<Contents, String> {
-        let Arriving { mut assembly, incoming, .. } = std::mem::take(self);
+    fn complete(&mut self, of: (u64, Option<LogPosition>), parts: u32) -> Result<ReceivedSnapshot, String> {
+        let IncomingSnapshot { mut assembly, incoming, .. } = std::mem::take(self);
         let (tables, bodies) = assembly.complete(of, parts)?;
-        Ok(Contents { tables, incoming: incoming.ok_or("it was given up meanwhile")?, bodies })
+        Ok(ReceivedSnapshot { tables, incoming: incoming.ok_or("it was given up meanwhile")?, bodies })
     }
 
     /// Gives up one of which nothing was heard for a while: checkpoints go on.
     pub(crate) fn give_up_quiet(&mut self, now: Instant) {
         if self.heard.is_some_and(|heard| now.saturating_duration_since(heard) > 2 * SNAPSHOT_PART) {
-            *self = Arriving::default();
+            *self = IncomingSnapshot::default();
         }
     }
 }
@@ -130,16 +130,16 @@ pub(crate) async fn give_up_quiet(cluster: Cluster) {
 }
 
 /// Why a snapshot cannot be installed.
-pub(crate) enum NotInstalled {
+pub(crate) enum InstallError {
     /// An earlier one still is.
     Busy,
     /// For another reason.
     Failed(String),
 }
 
-impl<T: Into<String>> From<T> for NotInstalled {
-    fn from(why: T) -> NotInstalled {
-        NotInstalled::Failed(why.into())
+impl<T: Into<String>> From<T> for InstallError {
+    fn from(why: T) -> InstallError {
+        InstallError::Failed(why.into())
     }
 }
 
@@ -153,9 +153,9 @@ pub(crate) async fn receive<'c>(
     last: Option<LogPosition>,
     parts: u32,
     from: u64,
-) -> Result<(Snapshot, tokio::sync::MutexGuard<'c, ()>), NotInstalled> {
+) -> Result<(Snapshot, tokio::sync::MutexGuard<'c, ()>), InstallError> {
     // One at a time: a leader that lost patience sends everything again while the first one still fetches.
-    let one = cluster.inner.installing.try_lock().map_err(|_| NotInstalled::Busy)?;
+    let one = cluster.inner.installing.try_lock().map_err(|_| InstallError::Busy)?;
     let contents = cluster.inner.arriving.lock().await.complete((from, last), parts)?;
     // The leader may have come in while this node was away: then the snapshot says where it is.
     let membership = contents.tables.membership().map_err(|e| e.to_string())?;
@@ -188,7 +188,7 @@ pub(crate) async fn receive<'c>(
         .await;
     // Another leader may have fed this node by its log meanwhile, and had it settle messages that these are of. If it is beyond the snapshot by now
     // that is not installed, and nobody else would erase them.
-    let over = cluster.inner.state_machine.done_with(&wanted, &contents.incoming).await;
+    let over = cluster.inner.state_machine.settled_bodies(&wanted, &contents.incoming).await;
     over.map_err(|e| e.to_string())?.iter().for_each(|index| cluster.inner.log.erase(*index));
     let (fetched, bytes) = fetched?;
     tracing::info!(
@@ -203,10 +203,10 @@ pub(crate) async fn receive<'c>(
     Ok((snapshot(contents, last)?, one))
 }
 
-fn snapshot(contents: Contents, last: Option<LogPosition>) -> Result<Snapshot, String> {
+fn snapshot(contents: ReceivedSnapshot, last: Option<LogPosition>) -> Result<Snapshot, String> {
     let last_membership = contents.tables.membership().map_err(|e| e.to_string())?;
     let meta = SnapshotMeta { last_log_id: last.map(log_id), last_membership };
-    Ok(Snapshot { meta, snapshot: Manifest::Contents(Arc::new(Mutex::new(Some(contents)))) })
+    Ok(Snapshot { meta, snapshot: SnapshotSource::Contents(Arc::new(Mutex::new(Some(contents)))) })
 }
 
 /// Whether a body that is here did not come with an entry of this node's log. One that did dies with its entry if the snapshot's leader has
@@ -262,8 +262,8 @@ mod tests {
     async fn p1_a_snapshot_that_stops_coming_is_given_up() {
         let ((), store, mut state_machine) = Builder.build().await.unwrap();
         let of = (2, Some(LogPosition { term: Term(3), index: LogIndex(70) }));
-        let part = Part { rows: vec![(5, vec![1; 9])], ..Part::default() };
-        let mut arriving = Arriving::default();
+        let part = SnapshotPart { rows: vec![(5, vec![1; 9])], ..SnapshotPart::default() };
+        let mut arriving = IncomingSnapshot::default();
         arriving.part(&state_machine, of, 0, part.clone()).await.unwrap();
         arriving.part(&state_machine, of, 1, part.clone()).await.unwrap();
         let soon = Duration::from_millis(100);
@@ -287,7 +287,7 @@ mod tests {
 
     #[test]
     fn p1_the_entries_behind_a_snapshot_are_kept_for_as_long_as_it_is_fetched() {
-        let transfers = Transfers::default();
+        let transfers = OutgoingSnapshots::default();
         let at = |index| Some(LogPosition { term: Term(1), index: LogIndex(index) });
         let now = clock::now();
         assert_eq!(transfers.needed_from(now), None);
@@ -300,7 +300,7 @@ mod tests {
         assert_eq!(transfers.needed_from(now + TRANSFER_PATIENCE - ms), Some(51));
         let later = clock::now() + TRANSFER_PATIENCE + ms;
         std::thread::sleep(Duration::from_millis(20));
-        transfers.goes_on(2);
+        transfers.still_fetching(2);
         assert_eq!(transfers.needed_from(later), Some(71), "the other is given up");
         assert_eq!(transfers.needed_from(later + TRANSFER_PATIENCE), None);
     }

@@ -46,9 +46,9 @@ pub(crate) type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;
 pub(crate) type Membership = openraft::Membership<u64, Member>;
 pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId<u64>, u64, Member>;
 pub(crate) type Snapshot =
-    openraft::storage::Snapshot<CommittedLeaderId<u64>, u64, Member, crate::snapshot::Manifest>;
+    openraft::storage::Snapshot<CommittedLeaderId<u64>, u64, Member, crate::snapshot::SnapshotSource>;
 pub(crate) type SnapshotMeta = openraft::storage::SnapshotMeta<CommittedLeaderId<u64>, u64, Member>;
-pub(crate) type Raft = openraft::Raft<TypeConfig, crate::state_machine::StateMachine>;
+pub(crate) type Raft = openraft::Raft<TypeConfig, crate::state_machine::StateMachineAdapter>;
 
 pub(crate) fn log_id(at: LogPosition) -> LogId {
     LogId::new(CommittedLeaderId::new(at.term.0), at.index.0)

@@ -56,7 +56,7 @@ pub enum Request {
         /// The domain.
         domain: String,
         /// What becomes of mail that waits for it.
-        waiting: Waiting,
+        waiting: QueuedMail,
     },
     /// Lists the lists of mailboxes, or what is in one.
     MailboxList {
@@ -129,7 +129,7 @@ pub struct NewMember {
 /// What becomes of mail whose route is removed.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "snake_case")]
-pub enum Waiting {
+pub enum QueuedMail {
     /// If there is any the route stays.
     #[default]
     Refuse,
@@ -159,7 +159,7 @@ pub struct Selector {
 
 /// What a node says of its part in mail.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
-pub struct About {
+pub struct NodeStatus {
     /// The addresses from which it delivers when it leads.
     pub egress: Vec<IpAddr>,
     /// Why it takes no mail, if so.
@@ -187,10 +187,10 @@ pub struct About {
     pub config_hash: String,
 }
 
-impl About {
+impl NodeStatus {
     /// What a node's report has of it; `None` if another version wrote something else.
-    pub fn of(node: &NodeReport) -> Option<About> {
-        serde_json::from_slice(&node.about).ok()
+    pub fn of(node: &NodeReport) -> Option<NodeStatus> {
+        serde_json::from_slice(&node.status_extension).ok()
     }
 }
 
@@ -229,7 +229,7 @@ pub enum Line {
     /// Nothing follows.
     End {
         /// Why it failed, if it did.
-        error: Option<Failure>,
+        error: Option<RequestError>,
     },
 }
 
@@ -250,7 +250,7 @@ impl Request {
 
 /// Why a request failed.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Failure {
+pub struct RequestError {
     /// For people.
     pub text: String,
     /// The outcome is unknown: exit status 3.

@@ -8,26 +8,30 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::api::Failure;
-use super::server::{Admin, failed, lock};
+use super::api::RequestError;
+use super::server::{Operations, failed, lock};
 use crate::clock;
-use crate::deliver::connection::{Broken, Dialer};
+use crate::deliver::connection::{ConnectionError, Dialer};
 use crate::deliver::need::trust_word;
-use crate::deliver::next_hop::Tried;
-use crate::deliver::resolve::{Host, Hosts, NoHost, Refused};
+use crate::deliver::next_hop::HostAttempts;
+use crate::deliver::resolve::{Host, Hosts, RejectedHost, ResolveError};
 use crate::deliver::route::target;
 use crate::queue::command::TlsMin;
-use crate::queue::message::{Recipient, TlsWish};
+use crate::queue::message::{Recipient, TlsRequest};
 use crate::smtp::address::Mailbox;
 
 /// How long a host is waited for: longer than a connection or a handshake takes that comes to nothing, after which mail may go in the clear; and less
 /// than an operator's command waits for a line.
 const PATIENCE: Duration = Duration::from_secs(50);
 
-impl Admin {
+impl Operations {
     /// Tells of each host that mail for a domain would try, in order, and last the verdict. All are tried to which this relay is not preferred, though mail
     /// goes to the first that is good.
-    pub(super) async fn check_route(&self, domain: &str, tell: &mpsc::Sender<Value>) -> Result<(), Failure> {
+    pub(super) async fn check_route(
+        &self,
+        domain: &str,
+        tell: &mpsc::Sender<Value>,
+    ) -> Result<(), RequestError> {
         let gone = |_| failed("the operator has gone");
         // It delivers, from its own addresses.
         if self.cluster.leading().is_none() {
@@ -38,7 +42,7 @@ impl Admin {
         let found = {
             let queue = lock(&self.queue);
             let route = queue.route(mailbox.domain()).map(|(name, _)| name.to_string());
-            target(&queue, &Recipient::new(mailbox.clone(), true), TlsWish::None)
+            target(&queue, &Recipient::new(mailbox.clone(), true), TlsRequest::None)
                 .map(|target| (route, target))
         };
         let Some((route, target)) = found else {
@@ -49,14 +53,14 @@ impl Admin {
         let found = setup.resolve.hosts(&target).await;
         let Hosts { hosts, refused, last } =
             found.unwrap_or_else(|why| Hosts { hosts: Vec::new(), refused: Vec::new(), last: Some(why) });
-        let mut tried = Tried::new(&refused, last);
-        for Refused { name, why, .. } in refused {
+        let mut tried = HostAttempts::new(&refused, last);
+        for RejectedHost { name, why, .. } in refused {
             tell.send(json!({ "host": name, "why": why })).await.map_err(gone)?;
         }
         let mut is_good = false;
         let comes_back = "this relay is preferred to it, or as much: mail would come back";
         for host in hosts {
-            if tried.is_behind_us(&host) {
+            if tried.is_worse_than_self(&host) {
                 tell.send(json!({ "host": host.name, "why": comes_back })).await.map_err(gone)?;
                 continue;
             }
@@ -70,8 +74,8 @@ impl Admin {
         }
         let (verdict, why) = match tried.verdict(&target, &lock(&self.queue)) {
             _ if is_good => ("good", None),
-            NoHost::Failed(why) => ("returned", Some(why)),
-            NoHost::Later(why) => ("waits", Some(why)),
+            ResolveError::Failed(why) => ("returned", Some(why)),
+            ResolveError::Temporary(why) => ("waits", Some(why)),
         };
         let item = json!({
             "domain": mailbox.domain(), "route": route, "destination": target.key, "verdict": verdict, "why": why,
@@ -80,13 +84,14 @@ impl Admin {
     }
 
     /// Connects, greets, encrypts as mail would, and says goodbye. Why the host is not good, if it is not.
-    async fn try_host(&self, host: &Host, oldest: TlsMin) -> (Value, Option<Broken>) {
+    async fn try_host(&self, host: &Host, oldest: TlsMin) -> (Value, Option<ConnectionError>) {
         let began = clock::now();
         // What failed some minutes ago may be mended.
         let dialer = Dialer { quirks: Arc::default(), ..self.delivery.setup().dialer.clone() };
         let opened = timeout(PATIENCE, dialer.open(host, oldest, Duration::MAX)).await;
-        let opened = opened
-            .unwrap_or_else(|_| Err(Broken(format!("4.4.2 no answer within {} s", PATIENCE.as_secs()))));
+        let opened = opened.unwrap_or_else(|_| {
+            Err(ConnectionError(format!("4.4.2 no answer within {} s", PATIENCE.as_secs())))
+        });
         let took_ms = clock::now().duration_since(began).as_millis() as u64;
         let mut item = json!({
             "host": host.name, "address": host.address.to_string(), "wants": host.need.to_string(),

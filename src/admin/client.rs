@@ -17,14 +17,14 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::api::{Failure, LINE_BYTES_MAX, Line, Request};
+use super::api::{LINE_BYTES_MAX, Line, Request, RequestError};
 use crate::config::Config;
 use crate::pki::Certificate;
 
 /// A request that a node answered with a failure.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", .0.text)]
-pub struct Refused(pub Failure);
+pub struct RequestFailed(pub RequestError);
 
 /// Asks nodes of one cluster.
 pub struct Client {
@@ -77,7 +77,7 @@ impl Client {
         let mut last = anyhow::anyhow!("no node is configured");
         for (id, address) in &self.nodes {
             match self.ask_node(*id, address, request, each).await {
-                Err(e) if e.downcast_ref::<Refused>().is_none() => last = e,
+                Err(e) if e.downcast_ref::<RequestFailed>().is_none() => last = e,
                 answered => return answered,
             }
         }
@@ -152,12 +152,13 @@ impl Client {
             stream.write_all(&line).await.with_context(context)?;
             heard(stream, &context, each).await
         };
-        said.await.map_err(|e: anyhow::Error| match e.downcast_ref::<Refused>() {
+        said.await.map_err(|e: anyhow::Error| match e.downcast_ref::<RequestFailed>() {
             // It was asked for, and perhaps done.
-            None if request.changes() => {
-                Refused(Failure { text: format!("{e:#}: whether it was done is not known"), unknown: true })
-                    .into()
-            }
+            None if request.changes() => RequestFailed(RequestError {
+                text: format!("{e:#}: whether it was done is not known"),
+                unknown: true,
+            })
+            .into(),
             _ => e,
         })
     }
@@ -178,7 +179,7 @@ async fn heard(
         match serde_json::from_str(&line).with_context(context)? {
             Line::Item(item) => each(item),
             Line::End { error: None } => return Ok(()),
-            Line::End { error: Some(failure) } => return Err(Refused(failure).into()),
+            Line::End { error: Some(failure) } => return Err(RequestFailed(failure).into()),
         }
     }
 }

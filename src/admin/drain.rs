@@ -7,10 +7,10 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-use super::api::{About, Failure};
-use super::server::{Admin, failed};
+use super::api::{NodeStatus, RequestError};
+use super::server::{Operations, failed};
 use crate::clock;
-use crate::receive::gate::Entry;
+use crate::receive::gate::AdmissionState;
 
 /// Once clients are let in no more, those that are in the middle of a message have so long to end it, and another node to take the lead.
 const END: Duration = Duration::from_secs(120);
@@ -19,9 +19,9 @@ const LOOK: Duration = Duration::from_millis(200);
 /// The operator hears at least this often that it goes on.
 const TELL: Duration = Duration::from_secs(10);
 
-impl Admin {
+impl Operations {
     /// Lets no clients in, and waits until nobody is in and another node leads. Items tell how far it is.
-    pub(super) async fn drain(&self, force: bool, tell: &mpsc::Sender<Value>) -> Result<Value, Failure> {
+    pub(super) async fn drain(&self, force: bool, tell: &mpsc::Sender<Value>) -> Result<Value, RequestError> {
         let (gate, limits) = &self.doors;
         let id = self.cluster.id();
         let is_new = !gate.entry().is_drained();
@@ -49,7 +49,7 @@ impl Admin {
             if !entry.is_drained() {
                 return Err(failed(&format!("node {id} was resumed meanwhile, or stops")));
             }
-            if entry == Entry::Drained {
+            if entry == AdmissionState::Drained {
                 if sessions == 0 && !leads {
                     return Ok(json!({ "drained": id }));
                 }
@@ -74,7 +74,7 @@ impl Admin {
     }
 
     /// Lets clients in again.
-    pub(super) fn let_in(&self) -> Result<Value, Failure> {
+    pub(super) fn resume(&self) -> Result<Value, RequestError> {
         match self.doors.0.reopen() {
             true => Ok(json!({ "resumed": self.cluster.id() })),
             false => Err(failed(&format!("node {} stops", self.cluster.id()))),
@@ -84,8 +84,9 @@ impl Admin {
     /// Whether mail would be taken without this node and those that are drained already.
     async fn may_be_stopped(&self) -> Result<(), String> {
         let report = self.cluster.report().await;
-        let is_drained =
-            |(_, node): &(_, Option<_>)| node.as_ref().and_then(About::of).is_some_and(|about| about.drained);
+        let is_drained = |(_, node): &(_, Option<_>)| {
+            node.as_ref().and_then(NodeStatus::of).is_some_and(|about| about.drained)
+        };
         let drained = report.nodes.iter().filter(|(_, node)| is_drained(node)).map(|(id, _)| *id);
         let gone: BTreeSet<u64> = drained.chain([self.cluster.id()]).collect();
         self.cluster.can_do_without(&gone).await

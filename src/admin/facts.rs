@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use holdfast_cluster::{Member, Placement};
 
-use super::api::About;
+use super::api::NodeStatus;
 use crate::pki::Certificate;
 
 /// What the settings say that operators want to know.
 #[derive(Debug, Default)]
-pub struct Facts {
+pub struct NodeFileFacts {
     /// Hash of the shared settings.
     pub config_hash: String,
     /// Members and where they stand, by the node file.
@@ -18,7 +18,7 @@ pub struct Facts {
     pub certificates: Vec<Certificate>,
 }
 
-impl Facts {
+impl NodeFileFacts {
     /// Members that stand elsewhere by the node file than by the cluster, whose word counts: what is said of a member is said when it joins.
     pub fn misplaced(&self, members: &BTreeMap<u64, Member>) -> Vec<String> {
         let differs = |(id, own): (&u64, &Member)| {
@@ -45,7 +45,7 @@ impl Facts {
 }
 
 /// Nodes whose settings differ where all should have the same.
-pub(super) fn differing(abouts: &[(u64, About)]) -> Option<String> {
+pub(super) fn differing(abouts: &[(u64, NodeStatus)]) -> Option<String> {
     let mut by_hash: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for (id, about) in abouts.iter().filter(|(_, about)| !about.config_hash.is_empty()) {
         by_hash.entry(&about.config_hash).or_default().push(id.to_string());

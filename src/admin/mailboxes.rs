@@ -4,36 +4,36 @@ use holdfast_cluster::LogIndex;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-use super::api::Failure;
-use super::server::{Admin, failed, lock};
-use crate::queue::command::{Answer, Command};
+use super::api::RequestError;
+use super::server::{Operations, failed, lock};
+use crate::queue::command::{Command, CommandResult};
 use crate::queue::level;
-use crate::queue::mailboxes::{List, ListChange, MAILBOXES_MAX};
+use crate::queue::mailboxes::{ListChange, MAILBOXES_MAX, MailboxList};
 use crate::smtp::address::Mailbox;
 
 /// Names in one line of an answer.
 const NAMES_STEP: usize = 1000;
 
 /// A domain as recipients have it.
-fn folded(domain: &str) -> Result<String, Failure> {
+fn folded(domain: &str) -> Result<String, RequestError> {
     let mailbox = Mailbox::parse_international(&format!("postmaster@{domain}"));
     mailbox.map(|mailbox| mailbox.domain().into()).map_err(|_| failed(&format!("`{domain}` is no domain")))
 }
 
-fn summary(domain: &str, list: Option<&List>) -> Value {
+fn summary(domain: &str, list: Option<&MailboxList>) -> Value {
     json!({
-        "domain": domain, "mailboxes": list.map_or(0, List::len), "enforced": list.is_some_and(|list| list.is_enforced),
+        "domain": domain, "mailboxes": list.map_or(0, MailboxList::len), "enforced": list.is_some_and(|list| list.is_enforced),
         "changed_by": list.map_or(0, |list| list.changed_by.0),
     })
 }
 
-impl Admin {
+impl Operations {
     /// Tells of all lists, or of one and what is in it.
     pub(super) async fn list_mailboxes(
         &self,
         domain: Option<String>,
         tell: &mpsc::Sender<Value>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), RequestError> {
         let gone = |_| failed("the operator has gone");
         let Some(domain) = domain else {
             let lists: Vec<Value> = {
@@ -48,7 +48,7 @@ impl Admin {
         let domain = folded(&domain)?;
         let list = lock(&self.queue).lists().get(&domain).cloned();
         tell.send(summary(&domain, list.as_ref())).await.map_err(gone)?;
-        let names: Vec<&str> = list.iter().flat_map(List::names).collect();
+        let names: Vec<&str> = list.iter().flat_map(MailboxList::names).collect();
         for names in names.chunks(NAMES_STEP) {
             tell.send(json!({ "names": names })).await.map_err(gone)?;
         }
@@ -61,7 +61,7 @@ impl Admin {
         domain: &str,
         change: ListChange,
         only_if: LogIndex,
-    ) -> Result<Value, Failure> {
+    ) -> Result<Value, RequestError> {
         let domain = folded(domain)?;
         let too_low = || {
             failed(
@@ -76,14 +76,14 @@ impl Admin {
         let (answer, at) =
             self.propose(Command::Mailboxes { domain: domain.clone(), change, only_if }).await?;
         match answer {
-            Some(Answer::Done) => Ok(json!({ "changed_by": at.0 })),
-            Some(Answer::Changed) => {
+            Some(CommandResult::Done) => Ok(json!({ "changed_by": at.0 })),
+            Some(CommandResult::Conflict) => {
                 Err(failed(&format!("the mailboxes of {domain} were changed meanwhile: run it again")))
             }
-            Some(Answer::NoRoom) => Err(failed(&format!(
+            Some(CommandResult::NoRoom) => Err(failed(&format!(
                 "no room: too few nodes have any on their disks, or all lists together have {MAILBOXES_MAX} mailboxes; what was added before stays"
             ))),
-            Some(Answer::LevelTooLow) => Err(too_low()),
+            Some(CommandResult::LevelTooLow) => Err(too_low()),
             answer => Err(failed(&format!("not done: {answer:?}"))),
         }
     }

@@ -6,8 +6,8 @@ use holdfast_cluster::{ChangeError, Cluster, FOLLOWER, Member, Placement};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-use super::api::{About, Failure, NewMember};
-use super::server::{Admin, failed};
+use super::api::{NewMember, NodeStatus, RequestError};
+use super::server::{Operations, failed};
 
 /// A new member that has not caught up within this time stays a learner until the command is repeated.
 const CATCH_UP: Duration = Duration::from_secs(540);
@@ -16,8 +16,8 @@ const LAG_MAX: u64 = 1000;
 /// How long handing over takes at the most.
 const HAND_OVER: Duration = Duration::from_secs(10);
 
-fn not_changed(error: ChangeError) -> Failure {
-    Failure { unknown: error == ChangeError::Unknown, text: error.to_string() }
+fn not_changed(error: ChangeError) -> RequestError {
+    RequestError { unknown: error == ChangeError::Unknown, text: error.to_string() }
 }
 
 /// Who leads best after this leader: the one that has most of the log, of those that vote, have what they should and are not drained.
@@ -27,19 +27,19 @@ pub async fn successor(cluster: &Cluster) -> Option<u64> {
     let last = report.matched.values().max().copied().unwrap_or(0);
     let able = report.nodes.iter().filter(|(id, (_, node))| {
         let follows = node.as_ref().filter(|node| node.role == FOLLOWER);
-        let is_free = follows.is_some_and(|node| !About::of(node).unwrap_or_default().drained);
+        let is_free = follows.is_some_and(|node| !NodeStatus::of(node).unwrap_or_default().drained);
         is_free && report.voters.contains(id) && matched(id) + LAG_MAX >= last
     });
     able.map(|(id, _)| *id).max_by_key(matched)
 }
 
-impl Admin {
+impl Operations {
     /// Brings a node in; items tell how far it is.
     pub(super) async fn add_member(
         &self,
         new: NewMember,
         tell: &mpsc::Sender<Value>,
-    ) -> Result<Value, Failure> {
+    ) -> Result<Value, RequestError> {
         let NewMember { id, address, admin, datacenter, power, network, force } = new;
         let own = self.cluster.members().remove(&self.cluster.id());
         let datacenter = datacenter.or_else(|| Some(own?.placement.datacenter));
@@ -60,13 +60,13 @@ impl Admin {
     }
 
     /// Takes a node out.
-    pub(super) async fn remove_member(&self, id: u64, force: bool) -> Result<Value, Failure> {
+    pub(super) async fn remove_member(&self, id: u64, force: bool) -> Result<Value, RequestError> {
         self.cluster.remove(id, force).await.map_err(not_changed)?;
         Ok(json!({ "removed": id }))
     }
 
     /// Hands leadership over, to a node or to the one whose log is freshest.
-    pub(super) async fn transfer(&self, to: Option<u64>) -> Result<Value, Failure> {
+    pub(super) async fn transfer(&self, to: Option<u64>) -> Result<Value, RequestError> {
         if self.cluster.leading().is_none() {
             return Err(failed("this node does not lead"));
         }
@@ -80,7 +80,7 @@ impl Admin {
             match report.nodes.get(&to) {
                 None => return Err(failed(&format!("node {to} is not a member"))),
                 Some((_, None)) => return Err(failed(&format!("node {to} does not answer"))),
-                Some((_, Some(node))) if About::of(node).is_some_and(|about| about.drained) => {
+                Some((_, Some(node))) if NodeStatus::of(node).is_some_and(|about| about.drained) => {
                     return Err(failed(&format!("node {to} is drained: `node resume {to}` first")));
                 }
                 Some(_) if !report.voters.contains(&to) => {

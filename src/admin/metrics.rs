@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use holdfast_cluster::NodeReport;
 
-use super::api::About;
+use super::api::NodeStatus;
 use crate::pki::Certificate;
 use crate::queue::Totals;
 
@@ -18,7 +18,7 @@ pub struct Sample<'a> {
     /// The node, as the cluster layer sees it.
     pub node: &'a NodeReport,
     /// The node, as its other layers see it.
-    pub about: &'a About,
+    pub about: &'a NodeStatus,
     /// The queue, which is the same on all nodes but for what they have still to apply.
     pub totals: Totals,
     /// Age of the oldest message, ms.
@@ -159,7 +159,7 @@ mod tests {
         let sample = Sample {
             why_not: Some("no room"),
             node: &node,
-            about: &About::default(),
+            about: &NodeStatus::default(),
             totals: Totals { messages: 3, bytes: 4096, deferred: 2 },
             oldest_ms: 1500,
             held: Some((1, 1)),

@@ -4,7 +4,9 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use holdfast_cluster::{Bytes, Cluster, Fence, LogIndex, Newcomers, NodeReport, ProposeError, RECOVERING};
+use holdfast_cluster::{
+    Bytes, Cluster, Fence, LogIndex, NodeReport, PendingHandshakes, ProposeError, RECOVERING,
+};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -13,22 +15,24 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::api::{About, Failure, LINE_BYTES_MAX, Line, OPERATOR_NAME, Request, Selector, Waiting};
-use super::facts::{Facts, differing};
+use super::api::{
+    LINE_BYTES_MAX, Line, NodeStatus, OPERATOR_NAME, QueuedMail, Request, RequestError, Selector,
+};
+use super::facts::{NodeFileFacts, differing};
 use super::metrics;
 use crate::clock;
 use crate::config::check::LIFETIME_MAX_MS;
-use crate::deliver::leader::Delivery;
+use crate::deliver::leader::DeliveryEngine;
 use crate::deliver::outcome::Removal;
 use crate::deliver::route::{hex, is_held, lifetime_ms, pending_under, target_of};
-use crate::live::Live;
+use crate::live::Reloadable;
 use crate::pki::parse_key_digest;
-use crate::queue::command::{Answer, Command, Protocol, Route, RouteChange, TlsPolicy};
-use crate::queue::message::State;
+use crate::queue::command::{Command, CommandResult, Protocol, Route, RouteChange, TlsPolicy};
+use crate::queue::message::RecipientState;
 use crate::queue::{Message, MessageId, Queue, Totals, level};
-use crate::receive::gate::Gate;
+use crate::receive::gate::Admission;
 use crate::receive::intake::Intake;
-use crate::receive::listener::Limits;
+use crate::receive::listener::SessionLimits;
 use crate::smtp::address::is_domain;
 
 /// Operators' connections at the same time; who comes beyond waits.
@@ -50,23 +54,23 @@ const COUNT_PATIENCE: Duration = Duration::from_secs(3);
 const BOUNCE_WAIT: Duration = Duration::from_secs(20);
 
 /// What operators may look at and touch.
-pub struct Admin {
+pub struct Operations {
     /// The cluster.
     pub cluster: Cluster,
     /// The queue.
     pub queue: Arc<Mutex<Queue>>,
     /// Delivery.
-    pub delivery: Arc<Delivery>,
+    pub delivery: Arc<DeliveryEngine>,
     /// Intake, for whether mail is accepted.
     pub intake: Arc<Intake>,
     /// Whether clients are let in, and how many are.
-    pub doors: (Arc<Gate>, Arc<Limits>),
+    pub doors: (Arc<Admission>, Arc<SessionLimits>),
     /// The cluster's id.
     pub cluster_id: String,
     /// What the settings say.
-    pub facts: Arc<Live<Facts>>,
+    pub facts: Arc<Reloadable<NodeFileFacts>>,
     /// Why no message would be accepted, as far as a node alone does not know it.
-    pub outlook: Arc<Live<Option<String>>>,
+    pub outlook: Arc<Reloadable<Option<String>>>,
 }
 
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -82,8 +86,9 @@ pub async fn bind(address: std::net::SocketAddr) -> Result<TcpListener, String> 
 }
 
 /// Serves operators for as long as the node runs.
-pub async fn run(listener: TcpListener, tls: Arc<Live<TlsAcceptor>>, admin: Arc<Admin>) {
-    let (room, newcomers) = (Arc::new(Semaphore::new(CONNECTIONS_MAX)), Newcomers::new(NEWCOMERS_MAX));
+pub async fn run(listener: TcpListener, tls: Arc<Reloadable<TlsAcceptor>>, admin: Arc<Operations>) {
+    let (room, newcomers) =
+        (Arc::new(Semaphore::new(CONNECTIONS_MAX)), PendingHandshakes::new(NEWCOMERS_MAX));
     loop {
         let Ok((stream, _)) = listener.accept().await else {
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -91,7 +96,7 @@ pub async fn run(listener: TcpListener, tls: Arc<Live<TlsAcceptor>>, admin: Arc<
         };
         let (tls, admin, room, newcomer) = (tls.get(), admin.clone(), room.clone(), newcomers.enter());
         tokio::spawn(async move {
-            let Some(Ok(Ok(stream))) = newcomer.known(timeout(HANDSHAKE, tls.accept(stream))).await else {
+            let Some(Ok(Ok(stream))) = newcomer.complete(timeout(HANDSHAKE, tls.accept(stream))).await else {
                 return;
             };
             let Ok(_permit) = room.acquire().await else { return };
@@ -103,7 +108,7 @@ pub async fn run(listener: TcpListener, tls: Arc<Live<TlsAcceptor>>, admin: Arc<
     }
 }
 
-async fn serve(stream: TlsStream<TcpStream>, admin: Arc<Admin>) -> anyhow::Result<()> {
+async fn serve(stream: TlsStream<TcpStream>, admin: Arc<Operations>) -> anyhow::Result<()> {
     let operator = {
         let certificates = stream.get_ref().1.peer_certificates();
         certificates.and_then(|c| c.first()).is_some_and(|leaf| {
@@ -159,35 +164,38 @@ async fn serve(stream: TlsStream<TcpStream>, admin: Arc<Admin>) -> anyhow::Resul
     Ok(())
 }
 
-pub(super) fn failed(text: &str) -> Failure {
-    Failure { text: text.into(), unknown: false }
+pub(super) fn failed(text: &str) -> RequestError {
+    RequestError { text: text.into(), unknown: false }
 }
 
-pub(super) fn not_done(error: &ProposeError) -> Failure {
+pub(super) fn not_done(error: &ProposeError) -> RequestError {
     match error {
         ProposeError::OutcomeUnknown => {
-            Failure { text: "the outcome is unknown: look again".into(), unknown: true }
+            RequestError { text: "the outcome is unknown: look again".into(), unknown: true }
         }
         e => failed(&format!("{e}: is there a quorum?")),
     }
 }
 
 /// A walk over the whole queue in pages; between them the queue goes on.
-struct Walk<'a> {
+struct QueuePages<'a> {
     queue: &'a Mutex<Queue>,
     after: Option<MessageId>,
     /// Set if one message is wanted and no other.
     only: Option<MessageId>,
 }
 
-impl<'a> Walk<'a> {
-    fn new(queue: &'a Mutex<Queue>) -> Walk<'a> {
-        Walk { queue, after: None, only: None }
+impl<'a> QueuePages<'a> {
+    fn new(queue: &'a Mutex<Queue>) -> QueuePages<'a> {
+        QueuePages { queue, after: None, only: None }
     }
 
     /// The messages that a selector can mean: one, if it names one.
-    fn of(queue: &'a Mutex<Queue>, selector: &Selector) -> Walk<'a> {
-        Walk { only: selector.id.as_ref().and_then(|id| MessageId::parse(id)), ..Walk::new(queue) }
+    fn of(queue: &'a Mutex<Queue>, selector: &Selector) -> QueuePages<'a> {
+        QueuePages {
+            only: selector.id.as_ref().and_then(|id| MessageId::parse(id)),
+            ..QueuePages::new(queue)
+        }
     }
 
     async fn next(&mut self) -> Option<Vec<Arc<Message>>> {
@@ -202,8 +210,8 @@ impl<'a> Walk<'a> {
     }
 }
 
-impl Admin {
-    async fn answer(&self, request: Request, tell: &mpsc::Sender<Value>) -> Result<(), Failure> {
+impl Operations {
+    async fn answer(&self, request: Request, tell: &mpsc::Sender<Value>) -> Result<(), RequestError> {
         let gone = |_| failed("the operator has gone");
         match request {
             Request::Status => tell.send(self.status().await).await.map_err(gone),
@@ -266,7 +274,7 @@ impl Admin {
             }
             Request::QueueList(selector) => {
                 let waits = self.delivery.waits();
-                let mut walk = Walk::of(&self.queue, &selector);
+                let mut walk = QueuePages::of(&self.queue, &selector);
                 while let Some(messages) = walk.next().await {
                     for message in messages {
                         // One at a time: some have a thousand recipients, and consensus waits for the queue.
@@ -299,7 +307,7 @@ impl Admin {
                 let item = self.drain(force, tell).await?;
                 tell.send(item).await.map_err(gone)
             }
-            Request::NodeResume => tell.send(self.let_in()?).await.map_err(gone),
+            Request::NodeResume => tell.send(self.resume()?).await.map_err(gone),
             Request::QueueRetry(selector) => {
                 if self.cluster.leading().is_none() {
                     return Err(failed("this node does not lead"));
@@ -331,11 +339,14 @@ impl Admin {
     }
 
     /// Proposes a command. The queue's answer, and the entry that it stands in if there is one.
-    pub(super) async fn propose(&self, command: Command) -> Result<(Option<Answer>, LogIndex), Failure> {
+    pub(super) async fn propose(
+        &self,
+        command: Command,
+    ) -> Result<(Option<CommandResult>, LogIndex), RequestError> {
         let deadline = clock::after(Duration::from_secs(15));
         match self.cluster.propose(command.encode().into(), Bytes::new(), Fence::Any, false, deadline).await {
-            Ok(proposed) => Ok((Answer::decode(&proposed.outcome), proposed.at.index)),
-            Err(ProposeError::Refused { outcome, .. }) => Ok((Answer::decode(&outcome), LogIndex(0))),
+            Ok(proposed) => Ok((CommandResult::decode(&proposed.outcome), proposed.at.index)),
+            Err(ProposeError::Refused { outcome, .. }) => Ok((CommandResult::decode(&outcome), LogIndex(0))),
             Err(e) => Err(not_done(&e)),
         }
     }
@@ -346,7 +357,7 @@ impl Admin {
         domain: &str,
         change: RouteChange,
         only_if: Option<LogIndex>,
-    ) -> Result<bool, Failure> {
+    ) -> Result<bool, RequestError> {
         let too_low = || {
             failed(
                 "pinned keys, LMTP and greylisting need a version that not every node of the cluster runs yet: upgrade the others first, and wait \
@@ -359,14 +370,14 @@ impl Admin {
         }
         let command = Command::Route { domain: domain.into(), change, only_if };
         match self.propose(command).await?.0 {
-            Some(Answer::LevelTooLow) => Err(too_low()),
-            answer => Ok(answer != Some(Answer::Changed)),
+            Some(CommandResult::LevelTooLow) => Err(too_low()),
+            answer => Ok(answer != Some(CommandResult::Conflict)),
         }
     }
 
     /// Removes a route. It is held first, so that nothing is delivered, nothing more is taken for it, and what waits is seen
     /// whole. Mail that is still coming in was taken for the route's sake, and is held once it is gone, or goes by a wider one.
-    async fn remove_route(&self, domain: &str, waiting: Waiting) -> Result<Value, Failure> {
+    async fn remove_route(&self, domain: &str, waiting: QueuedMail) -> Result<Value, RequestError> {
         if self.cluster.leading().is_none() {
             return Err(failed("this node does not lead"));
         }
@@ -379,9 +390,9 @@ impl Admin {
                  their senders with --bounce"
             ))
         };
-        if waiting == Waiting::Refuse {
+        if waiting == QueuedMail::Refuse {
             // A look before anything is touched.
-            match self.under(domain).await.len() {
+            match self.waiting_under_route(domain).await.len() {
                 0 => {}
                 waits => return Err(refuse(waits)),
             }
@@ -390,20 +401,20 @@ impl Admin {
             return Err(meanwhile());
         }
         let Some(held_by) = self.held_by(domain) else { return Err(meanwhile()) };
-        let waits = self.under(domain).await.len();
+        let waits = self.waiting_under_route(domain).await.len();
         let mut bounced = 0;
         match waiting {
             _ if waits == 0 => {}
-            Waiting::Hold => return Ok(json!({ "domain": domain, "held": waits, "bounced": 0 })),
-            Waiting::Refuse => {
+            QueuedMail::Hold => return Ok(json!({ "domain": domain, "held": waits, "bounced": 0 })),
+            QueuedMail::Refuse => {
                 let back = entry.route.map_or(RouteChange::Hold, RouteChange::Set);
                 self.change_route(domain, back, Some(held_by)).await?;
                 return Err(refuse(waits));
             }
-            Waiting::Bounce => {
+            QueuedMail::Bounce => {
                 let deadline = clock::after(BOUNCE_WAIT);
                 let left = loop {
-                    let ids = self.under(domain).await;
+                    let ids = self.waiting_under_route(domain).await;
                     if self.held_by(domain) != Some(held_by) {
                         return Err(meanwhile());
                     }
@@ -434,9 +445,9 @@ impl Admin {
     }
 
     /// Messages that wait and stand under a name in the table of routes.
-    async fn under(&self, name: &str) -> Vec<MessageId> {
+    async fn waiting_under_route(&self, name: &str) -> Vec<MessageId> {
         let mut found = Vec::new();
-        let mut walk = Walk::new(&self.queue);
+        let mut walk = QueuePages::new(&self.queue);
         while let Some(messages) = walk.next().await {
             let queue = lock(&self.queue);
             let under = messages.iter().filter(|m| pending_under(&queue, m, name).next().is_some());
@@ -450,14 +461,14 @@ impl Admin {
         &self,
         selector: &Selector,
         can: impl Fn(&Queue, &Message) -> bool,
-    ) -> Result<Vec<MessageId>, Failure> {
+    ) -> Result<Vec<MessageId>, RequestError> {
         if *selector == Selector::default() {
             return Err(failed(
                 "say which messages: an id, --to-domain, --from, --older-than, --state or --all",
             ));
         }
         let (mut found, mut meant) = (Vec::new(), 0);
-        let mut walk = Walk::of(&self.queue, selector);
+        let mut walk = QueuePages::of(&self.queue, selector);
         while let Some(messages) = walk.next().await {
             let queue = lock(&self.queue);
             for message in messages.iter().filter(|m| self.selects(selector, &queue, m)) {
@@ -472,7 +483,7 @@ impl Admin {
     }
 
     fn selects(&self, s: &Selector, queue: &Queue, m: &Message) -> bool {
-        let age_ms = queue.now().0.saturating_sub(m.id.born().0);
+        let age_ms = queue.now().0.saturating_sub(m.id.created_at().0);
         // What was handed off there long ago waits for it no more.
         let domain =
             |d: &String| m.pending().any(|n| m.envelope.recipients[n as usize].address.domain() == d);
@@ -484,7 +495,7 @@ impl Admin {
     }
 
     fn describe(&self, queue: &Queue, m: &Message, wait_ms: Option<u64>) -> Value {
-        let age_ms = queue.now().0.saturating_sub(m.id.born().0);
+        let age_ms = queue.now().0.saturating_sub(m.id.created_at().0);
         let recipients: Vec<Value> = m
             .envelope
             .recipients
@@ -492,12 +503,12 @@ impl Admin {
             .zip(0..)
             .map(|(r, n)| {
                 let state = match r.state {
-                    State::Pending if r.attempts > 0 => "deferred",
-                    State::Pending => "pending",
-                    State::Delivered => "delivered",
-                    State::Failed => "failed",
-                    State::Expired => "expired",
-                    State::Removed => "removed",
+                    RecipientState::Pending if r.attempts > 0 => "deferred",
+                    RecipientState::Pending => "pending",
+                    RecipientState::Delivered => "delivered",
+                    RecipientState::Failed => "failed",
+                    RecipientState::Expired => "expired",
+                    RecipientState::Removed => "removed",
                 };
                 json!({
                     "address": r.address.to_string(),
@@ -521,7 +532,7 @@ impl Admin {
     /// has to look at all of them.
     async fn count_held(&self) -> (usize, usize) {
         let (mut held, mut tried) = (0, 0);
-        let mut walk = Walk::new(&self.queue);
+        let mut walk = QueuePages::new(&self.queue);
         while let Some(messages) = walk.next().await {
             let queue = lock(&self.queue);
             for message in messages.iter().filter(|message| is_held(&queue, message)) {
@@ -535,8 +546,8 @@ impl Admin {
     /// What a monitoring system reads of this node.
     fn metrics(&self) -> String {
         let node = self.cluster.own_report();
-        let about = About::of(&node).unwrap_or_default();
-        let (totals, oldest_ms) = self.extent();
+        let about = NodeStatus::of(&node).unwrap_or_default();
+        let (totals, oldest_ms) = self.queue_size();
         let closed = self.doors.0.entry().why_not().map(String::from);
         let why_not = closed.or_else(|| self.intake.not_accepting().map(|(why, _)| why));
         let why_not = why_not.or_else(|| self.outlook.get().as_ref().clone());
@@ -555,21 +566,21 @@ impl Admin {
     }
 
     /// What the queue amounts to, and the age of its oldest message in ms.
-    fn extent(&self) -> (Totals, u64) {
+    fn queue_size(&self) -> (Totals, u64) {
         let queue = lock(&self.queue);
         let oldest = queue.ids(None, 1).first().copied();
-        (queue.totals(), oldest.map_or(0, |id| queue.now().0.saturating_sub(id.born().0)))
+        (queue.totals(), oldest.map_or(0, |id| queue.now().0.saturating_sub(id.created_at().0)))
     }
 
     async fn status(&self) -> Value {
         let report = self.cluster.report().await;
         let facts = self.facts.get();
-        let (totals, oldest_ms) = self.extent();
+        let (totals, oldest_ms) = self.queue_size();
         let (young, level) = {
             let queue = lock(&self.queue);
             (queue.young(), queue.level())
         };
-        let about = |node: &Option<NodeReport>| node.as_ref().and_then(About::of);
+        let about = |node: &Option<NodeReport>| node.as_ref().and_then(NodeStatus::of);
         // The leader keeps count; without one the queue is looked at.
         let leader = report.leader.and_then(|leader| about(&report.nodes.get(&leader)?.1)?.held);
         let held = match self.delivery.held().or(leader) {
@@ -631,7 +642,7 @@ impl Admin {
             is_closed.then(|| "no node takes mail; see why_not of each".to_string())
         };
         let why_not = why_not.or_else(all_closed);
-        let abouts: Vec<(u64, About)> =
+        let abouts: Vec<(u64, NodeStatus)> =
             report.nodes.iter().filter_map(|(id, (_, node))| Some((*id, about(node)?))).collect();
         let certificates = abouts.iter().flat_map(|(id, about)| {
             about.certificates.iter().filter_map(move |own| Some(format!("node {id}: {}", own.warning()?)))

@@ -70,14 +70,14 @@ pub(super) enum MailboxCommand {
 }
 
 /// A domain's list as it stands.
-struct Present {
+struct CurrentList {
     domain: String,
     names: BTreeSet<String>,
     is_enforced: bool,
     changed_by: u64,
 }
 
-impl Present {
+impl CurrentList {
     /// One of which a part is missing is not to be changed by hand.
     fn check_whole(&self) -> anyhow::Result<()> {
         if !self.is_enforced {
@@ -137,7 +137,7 @@ impl Difference {
     /// Stops what is drastic, and does the rest: first what is added, so that nobody is refused who is in either list. Last of all a whole list comes in force.
     fn apply(
         self,
-        present: &Present,
+        present: &CurrentList,
         is_whole: bool,
         is_forced: bool,
         access: &Access,
@@ -220,14 +220,14 @@ fn names_of(text: &[u8], domain: &str) -> anyhow::Result<BTreeSet<String>> {
 }
 
 /// The list as the leader has it.
-fn present(access: &Access, domain: &str) -> anyhow::Result<Present> {
+fn present(access: &Access, domain: &str) -> anyhow::Result<CurrentList> {
     let mut items = ask(access, &Request::MailboxList { domain: Some(domain.into()) }, true)?.into_iter();
     let list = items.next().context("no answer")?;
     let names = items.flat_map(|item| match item["names"].as_array() {
         Some(names) => names.iter().filter_map(Value::as_str).map(String::from).collect(),
         None => Vec::new(),
     });
-    Ok(Present {
+    Ok(CurrentList {
         names: names.collect(),
         domain: list["domain"].as_str().unwrap_or(domain).into(),
         is_enforced: list["enforced"] == true,
@@ -322,7 +322,7 @@ pub(super) fn run(command: MailboxCommand) -> anyhow::Result<()> {
 }
 
 /// The list of a domain that has one: a first address alone would refuse all others.
-fn listed_domain(access: &Access, domain: &str) -> anyhow::Result<Present> {
+fn listed_domain(access: &Access, domain: &str) -> anyhow::Result<CurrentList> {
     let present = present(access, domain)?;
     if present.changed_by == 0 {
         bail!("{} has no list of mailboxes: load one with `holdfast mailbox load`", present.domain);

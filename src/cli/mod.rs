@@ -24,7 +24,7 @@ use holdfast_storage::OpenError;
 use serde_json::Value;
 
 use crate::admin::api::{NewMember, Request};
-use crate::admin::client::{Client, Refused};
+use crate::admin::client::{Client, RequestFailed};
 use crate::config::{Config, Span};
 use crate::queue::Queue;
 use crate::receive::users;
@@ -251,7 +251,7 @@ pub fn main() -> ExitCode {
         Ok(code) => code,
         Err(e) => {
             eprintln!("holdfast: {e:#}");
-            let unknown = e.downcast_ref::<Refused>().is_some_and(|refused| refused.0.unknown);
+            let unknown = e.downcast_ref::<RequestFailed>().is_some_and(|refused| refused.0.unknown);
             ExitCode::from(if unknown { 3 } else { 1 })
         }
     }

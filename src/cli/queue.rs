@@ -11,7 +11,7 @@ use crate::smtp::address::Mailbox;
 
 /// Which messages.
 #[derive(Args, Clone)]
-pub(super) struct Which {
+pub(super) struct MessageSelection {
     /// The message with this id
     #[arg(long = "id", value_name = "ID")]
     named: Option<String>,
@@ -32,7 +32,7 @@ pub(super) struct Which {
     all: bool,
 }
 
-impl Which {
+impl MessageSelection {
     fn selector(&self, id: Option<&String>) -> anyhow::Result<Selector> {
         Ok(Selector {
             id: id.or(self.named.as_ref()).cloned(),
@@ -54,7 +54,7 @@ pub(super) enum QueueCommand {
     /// List messages, oldest first
     List {
         #[command(flatten)]
-        which: Which,
+        which: MessageSelection,
         #[command(flatten)]
         access: Access,
     },
@@ -70,7 +70,7 @@ pub(super) enum QueueCommand {
         /// A message's id
         id: Option<String>,
         #[command(flatten)]
-        which: Which,
+        which: MessageSelection,
         #[command(flatten)]
         access: Access,
     },
@@ -79,7 +79,7 @@ pub(super) enum QueueCommand {
         /// A message's id
         id: Option<String>,
         #[command(flatten)]
-        which: Which,
+        which: MessageSelection,
         /// Do not ask
         #[arg(long)]
         yes: bool,

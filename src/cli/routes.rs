@@ -7,7 +7,7 @@ use clap::Subcommand;
 use serde_json::Value;
 
 use super::{Access, ask, ask_each, print, span_ms};
-use crate::admin::api::{Request, Waiting};
+use crate::admin::api::{QueuedMail, Request};
 use crate::queue::command::{Protocol, TlsMin};
 
 #[derive(Subcommand)]
@@ -101,9 +101,9 @@ pub(super) fn run(command: RouteCommand) -> anyhow::Result<ExitCode> {
         }
         RouteCommand::Remove { domain, hold, bounce, access } => {
             let waiting = match (hold, bounce) {
-                (true, _) => Waiting::Hold,
-                (_, true) => Waiting::Bounce,
-                _ => Waiting::Refuse,
+                (true, _) => QueuedMail::Hold,
+                (_, true) => QueuedMail::Bounce,
+                _ => QueuedMail::Refuse,
             };
             print::removed_route(
                 &ask(&access, &Request::RouteRemove { domain, waiting }, true)?,

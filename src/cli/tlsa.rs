@@ -8,14 +8,14 @@ use anyhow::Context;
 use rustls::pki_types::CertificateDer;
 
 use crate::config::Config;
-use crate::deliver::dane::Anchors;
+use crate::deliver::dane::DaneAnchors;
 use crate::deliver::resolve::published;
 use crate::deliver::route::hex;
 use crate::pki;
 use crate::receive::tls::is_for;
 
 /// A certificate that clients see, or are to see.
-struct Shown {
+struct PresentedCertificate {
     port: u16,
     name: String,
     chain: Vec<CertificateDer<'static>>,
@@ -23,7 +23,7 @@ struct Shown {
 }
 
 /// One for each port and name.
-fn shown(config: &Config, next: Option<&Path>) -> anyhow::Result<Vec<Shown>> {
+fn shown(config: &Config, next: Option<&Path>) -> anyhow::Result<Vec<PresentedCertificate>> {
     let smtp = &config.smtp;
     let first = smtp.tls_cert.iter().map(|cert| ("smtp.tls_cert", cert));
     let own = first.chain(smtp.certificate.iter().map(|own| ("smtp.certificate", &own.cert)));
@@ -38,7 +38,7 @@ fn shown(config: &Config, next: Option<&Path>) -> anyhow::Result<Vec<Shown>> {
         if seen.is_empty() {
             seen.extend(own.first());
         }
-        let shown = |(file, chain): &(&PathBuf, Vec<_>)| Shown {
+        let shown = |(file, chain): &(&PathBuf, Vec<_>)| PresentedCertificate {
             port,
             name: name.into(),
             chain: chain.clone(),
@@ -47,7 +47,7 @@ fn shown(config: &Config, next: Option<&Path>) -> anyhow::Result<Vec<Shown>> {
         seen.into_iter().map(shown).collect::<Vec<_>>()
     };
     // Who looks for our MX comes to port 25, wherever that is led to.
-    let mut all: Vec<Shown> = names.iter().flat_map(|name| seen(25, name)).collect();
+    let mut all: Vec<PresentedCertificate> = names.iter().flat_map(|name| seen(25, name)).collect();
     // By itself it is shown whatever a client looks for: that is one of its names.
     let by_itself = |port, setting: &str, file: &Path| {
         let chain = pki::chain(setting, file)?;
@@ -56,7 +56,7 @@ fn shown(config: &Config, next: Option<&Path>) -> anyhow::Result<Vec<Shown>> {
         if names.is_empty() || is_for(&chain[0], &smtp.hostname) {
             names.insert(smtp.hostname.clone());
         }
-        let shown = |name| Shown { port, name, chain: chain.clone(), file: file.into() };
+        let shown = |name| PresentedCertificate { port, name, chain: chain.clone(), file: file.into() };
         anyhow::Ok(names.into_iter().map(shown).collect::<Vec<_>>())
     };
     for listener in &smtp.listener {
@@ -70,14 +70,14 @@ fn shown(config: &Config, next: Option<&Path>) -> anyhow::Result<Vec<Shown>> {
         let chain = next[0].chain.clone();
         let names = pki::names(&chain[0]);
         // Wherever one of its names is asked for, and where another is shown for want of a better one, whose place it takes: they have a name in common.
-        let is_next = |old: &&Shown| {
+        let is_next = |old: &&PresentedCertificate| {
             let succeeds = || pki::names(&old.chain[0]).iter().any(|name| names.contains(name));
             is_for(&chain[0], &old.name) || !is_for(&old.chain[0], &old.name) && succeeds()
         };
-        let place = |shown: &Shown| (shown.port, shown.name.clone());
+        let place = |shown: &PresentedCertificate| (shown.port, shown.name.clone());
         let places: BTreeSet<(u16, String)> = all.iter().filter(is_next).map(place).collect();
         let known: BTreeSet<(u16, String)> = next.iter().map(place).collect();
-        next.extend(places.difference(&known).map(|(port, name)| Shown {
+        next.extend(places.difference(&known).map(|(port, name)| PresentedCertificate {
             port: *port,
             name: name.clone(),
             chain: chain.clone(),
@@ -96,7 +96,7 @@ fn shown(config: &Config, next: Option<&Path>) -> anyhow::Result<Vec<Shown>> {
 pub(super) fn run(config: &Config, next: Option<&Path>) -> anyhow::Result<bool> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let mut is_good = true;
-    for Shown { port, name, chain, file } in shown(config, next)? {
+    for PresentedCertificate { port, name, chain, file } in shown(config, next)? {
         let digest = chain.first().and_then(pki::key_digest);
         let digest = digest.with_context(|| format!("{}: no certificate", file.display()))?;
         let name = format!("_{port}._tcp.{name}.");
@@ -104,7 +104,7 @@ pub(super) fn run(config: &Config, next: Option<&Path>) -> anyhow::Result<bool> 
         match runtime.block_on(published(&config.dns, &name)) {
             // Without any that can be used, senders look at none.
             Ok(records)
-                if Anchors::new(records.clone(), Vec::new()).is_none_or(|a| a.name_one_of(&chain)) => {}
+                if DaneAnchors::new(records.clone(), Vec::new()).is_none_or(|a| a.name_one_of(&chain)) => {}
             Ok(_) => {
                 is_good = false;
                 eprintln!(
@@ -170,7 +170,7 @@ mod tests {
         std::fs::write(&file, toml::to_string(&table).unwrap()).unwrap();
         let config = Config::load(&file).unwrap();
         let shown = shown(&config, Some(&dir.path().join("next.crt"))).unwrap();
-        let of = |shown: &Shown| {
+        let of = |shown: &PresentedCertificate| {
             let file = shown.file.file_name().unwrap().to_str().unwrap().to_owned();
             (shown.port, shown.name.clone(), file)
         };

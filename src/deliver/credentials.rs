@@ -12,23 +12,23 @@ use crate::smtp::auth::Credentials;
 
 /// What is said to whom.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Keychain(BTreeMap<String, Credentials>);
+pub struct HostCredentials(BTreeMap<String, Credentials>);
 
-impl Keychain {
+impl HostCredentials {
     /// Reads the file; without one nobody is told anything.
     ///
     /// # Errors
     /// If it cannot be read, everybody may read it, or a line is malformed.
-    pub fn read(file: &Path) -> anyhow::Result<Keychain> {
+    pub fn read(file: &Path) -> anyhow::Result<HostCredentials> {
         if file.as_os_str().is_empty() {
-            return Ok(Keychain::default());
+            return Ok(HostCredentials::default());
         }
         let text = secrets::read("[delivery] credentials", file)?;
-        Keychain::parse(&text).with_context(|| format!("[delivery] credentials = {}", file.display()))
+        HostCredentials::parse(&text).with_context(|| format!("[delivery] credentials = {}", file.display()))
     }
 
     /// Lines `HOST[:PORT] NAME:PASSWORD`.
-    fn parse(text: &str) -> anyhow::Result<Keychain> {
+    fn parse(text: &str) -> anyhow::Result<HostCredentials> {
         let mut all = BTreeMap::new();
         for (number, line) in secrets::lines(text) {
             let parts = line.split_once(char::is_whitespace);
@@ -43,7 +43,7 @@ impl Keychain {
                 bail!("line {number}: {host} is there twice");
             }
         }
-        Ok(Keychain(all))
+        Ok(HostCredentials(all))
     }
 
     /// What a host is told, by its name in the route.
@@ -60,13 +60,13 @@ mod tests {
     #[test]
     fn a_host_is_told_what_stands_behind_it() {
         let text = "# partners\nRelay.example  ann:a:b c\nrelay.example:587 bob:x\n";
-        let keychain = Keychain::parse(text).unwrap();
+        let keychain = HostCredentials::parse(text).unwrap();
         let of = |host, port| keychain.of(host, port).map(|own| (&own.name[..], &own.password[..]));
         assert_eq!(of("relay.example", 25), Some(("ann", "a:b c")));
         assert_eq!(of("RELAY.example", 587), Some(("bob", "x")));
         assert_eq!(of("other.example", 25), None);
         for bad in ["relay.example", "relay.example ann", "relay.example :x", "a b:c\nA d:e"] {
-            let said = format!("{:#}", Keychain::parse(bad).unwrap_err());
+            let said = format!("{:#}", HostCredentials::parse(bad).unwrap_err());
             assert!(said.starts_with("line "), "{said}");
         }
     }

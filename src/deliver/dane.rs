@@ -17,7 +17,7 @@ use webpki::{EndEntityCert, KeyUsage, RawPublicKeyEntity};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::route::hex;
-use crate::possession::{Signatures, key_of};
+use crate::possession::{RawKeyVerifier, key_of};
 
 /// Records of one name that are looked at; a name has two or three.
 const RECORDS_MAX: usize = 32;
@@ -72,30 +72,30 @@ impl Tlsa {
 
 /// The usable records of a server, and the names that a certificate under an authority may carry.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Anchors {
+pub struct DaneAnchors {
     records: Vec<Tlsa>,
     names: Vec<String>,
     /// What they are to people.
     what: &'static str,
 }
 
-impl Anchors {
+impl DaneAnchors {
     /// The keys that a route has pinned, for a host of this name: as good as TLSA records of usage 3 for them.
-    pub fn of_pins(pins: &[[u8; 32]], name: &str) -> Option<Anchors> {
+    pub fn of_pins(pins: &[[u8; 32]], name: &str) -> Option<DaneAnchors> {
         let pinned =
             |pin: &[u8; 32]| Tlsa { usage: END_ENTITY, selector: 1, matching: 1, data: pin.to_vec() };
-        let anchors = Anchors::new(pins.iter().map(pinned).collect(), vec![name.to_owned()])?;
-        Some(Anchors { what: "pinned key", ..anchors })
+        let anchors = DaneAnchors::new(pins.iter().map(pinned).collect(), vec![name.to_owned()])?;
+        Some(DaneAnchors { what: "pinned key", ..anchors })
     }
 
     /// Keeps the records that can be used; `None` if there are none. Where there are several digests of one thing only the strongest
     /// counts (RFC 7671 §9). `names` are the server's name, and the domain whose MX it is.
-    pub fn new(records: Vec<Tlsa>, names: Vec<String>) -> Option<Anchors> {
+    pub fn new(records: Vec<Tlsa>, names: Vec<String>) -> Option<DaneAnchors> {
         let mut usable: Vec<Tlsa> = records.into_iter().take(RECORDS_MAX).filter(Tlsa::is_usable).collect();
         let strong: Vec<(u8, u8)> =
             usable.iter().filter(|r| r.matching == 2).map(|r| (r.usage, r.selector)).collect();
         usable.retain(|r| r.matching != 1 || !strong.contains(&(r.usage, r.selector)));
-        (!usable.is_empty()).then_some(Anchors { records: usable, names, what: "TLSA record" })
+        (!usable.is_empty()).then_some(DaneAnchors { records: usable, names, what: "TLSA record" })
     }
 
     /// Whether a server with this chain is one that they vouch for, as far as names and dates do not count.
@@ -232,8 +232,8 @@ fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
 /// Takes the certificate that the records vouch for and no other.
 #[derive(Debug)]
 pub(super) struct Verifier {
-    pub(super) anchors: Arc<Anchors>,
-    pub(super) signatures: Signatures,
+    pub(super) anchors: Arc<DaneAnchors>,
+    pub(super) signatures: RawKeyVerifier,
 }
 
 impl ServerCertVerifier for Verifier {
@@ -311,7 +311,7 @@ mod tests {
     }
 
     fn check(records: Vec<Tlsa>, leaf: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> bool {
-        let Some(anchors) = Anchors::new(records, vec!["mx.example".into(), "example".into()]) else {
+        let Some(anchors) = DaneAnchors::new(records, vec!["mx.example".into(), "example".into()]) else {
             return false;
         };
         let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(1_750_000_000));
@@ -445,12 +445,12 @@ mod tests {
     fn a_pinned_key_is_that_key_and_no_other() {
         let (good, stranger) = (chain("mx.example", 100), chain("mx.example", 100));
         let pin = |of| record(3, 1, 1, of).data.try_into().unwrap();
-        let anchors = Anchors::of_pins(&[[0; 32], pin(&good.leaf)], "mx.example").unwrap();
+        let anchors = DaneAnchors::of_pins(&[[0; 32], pin(&good.leaf)], "mx.example").unwrap();
         let provider = rustls::crypto::aws_lc_rs::default_provider();
         let check = |leaf| anchors.check(leaf, &[], UnixTime::now(), &provider);
         assert!(check(&good.leaf).is_ok());
         assert!(check(&stranger.leaf).unwrap_err().to_string().contains("no pinned key matches"));
-        assert_eq!(Anchors::of_pins(&[], "mx.example"), None);
+        assert_eq!(DaneAnchors::of_pins(&[], "mx.example"), None);
     }
 
     #[test]
@@ -464,12 +464,12 @@ mod tests {
             Tlsa { usage: 255, ..record(3, 1, 1, &good.leaf) },
             Tlsa { data: vec![], ..record(3, 1, 0, &good.leaf) },
         ] {
-            assert_eq!(Anchors::new(vec![bad], vec![]), None);
+            assert_eq!(DaneAnchors::new(vec![bad], vec![]), None);
         }
         let wrong = Tlsa { data: vec![7; 64], ..record(3, 1, 2, &good.leaf) };
         assert!(!check(vec![record(3, 1, 1, &good.leaf), wrong.clone()], &good.leaf, &[]));
         // Whoever publishes the next key by a weaker digest than the present one has senders wait once it is used.
-        let published = Anchors::new(vec![record(3, 1, 1, &good.leaf), wrong.clone()], vec![]).unwrap();
+        let published = DaneAnchors::new(vec![record(3, 1, 1, &good.leaf), wrong.clone()], vec![]).unwrap();
         assert!(!published.name_one_of(std::slice::from_ref(&good.leaf)));
         assert!(check(vec![record(3, 0, 1, &good.leaf), wrong], &good.leaf, &[]), "another selector");
     }

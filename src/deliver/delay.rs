@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 
 use holdfast_cluster::Term;
 
-use super::leader::{Delivery, lock};
-use super::outcome::Source;
-use crate::queue::command::{Fate, Outcome};
-use crate::queue::message::Tick;
+use super::leader::{DeliveryEngine, lock};
+use super::outcome::AttemptSource;
+use crate::queue::command::{DeliveryStatus, RecipientOutcome};
+use crate::queue::message::ClusterTime;
 use crate::queue::retry::is_expired;
 use crate::queue::{Message, MessageId, Queue};
 
@@ -23,12 +23,12 @@ const AGAIN_MS: u64 = 60_000;
 
 /// Messages whose senders are to hear of a delay, and from when on.
 #[derive(Default)]
-pub(super) struct Untold(BTreeMap<MessageId, Tick>);
+pub(super) struct DelayNotices(BTreeMap<MessageId, ClusterTime>);
 
-impl Untold {
+impl DelayNotices {
     /// Keeps a message in mind, if its sender wants to know.
     pub(super) fn note(&mut self, message: &Message) {
-        if self.0.len() < MESSAGES_MAX && message.untold().next().is_some() {
+        if self.0.len() < MESSAGES_MAX && message.awaiting_delay_dsn().next().is_some() {
             self.0.entry(message.id).or_default();
         }
     }
@@ -44,25 +44,25 @@ impl Untold {
     }
 
     /// Those that have waited for so long; not again for a while.
-    fn due(&mut self, delay_ms: u64, now: Tick) -> Vec<MessageId> {
-        let old = self.0.iter_mut().take_while(|(id, _)| is_expired(id.born(), delay_ms, now));
+    fn due(&mut self, delay_ms: u64, now: ClusterTime) -> Vec<MessageId> {
+        let old = self.0.iter_mut().take_while(|(id, _)| is_expired(id.created_at(), delay_ms, now));
         let due = old.filter(|(_, from)| **from <= now).take(NOTICES_MAX);
         due.map(|(id, from)| {
-            *from = Tick(now.0 + AGAIN_MS);
+            *from = ClusterTime(now.0 + AGAIN_MS);
             *id
         })
         .collect()
     }
 }
 
-impl Delivery {
+impl DeliveryEngine {
     /// Tells the senders of what has waited for long enough by now.
-    pub(super) async fn tell_of_delays(&self, term: Term, now: Tick) {
+    pub(super) async fn send_delay_notices(&self, term: Term, now: ClusterTime) {
         if self.cluster.permit().is_none_or(|p| p.term() != term) {
             return;
         }
         let delay_ms = self.setup().settings.delay_notice_ms;
-        let due = lock(&self.untold).due(delay_ms, now);
+        let due = lock(&self.delay_notices).due(delay_ms, now);
         for id in due {
             let found = {
                 let queue = lock(&self.queue);
@@ -70,20 +70,20 @@ impl Delivery {
             };
             match found {
                 Some((outcomes, message)) if !outcomes.is_empty() => {
-                    self.settle_with_notice(&message, outcomes, &Source::own(0), term).await;
+                    self.settle_and_notify(&message, outcomes, &AttemptSource::own(0), term).await;
                 }
-                _ => lock(&self.untold).forget(id),
+                _ => lock(&self.delay_notices).forget(id),
             }
         }
     }
 
-    fn delays(&self, queue: &Queue, message: &Message) -> Vec<Outcome> {
+    fn delays(&self, queue: &Queue, message: &Message) -> Vec<RecipientOutcome> {
         let late = |recipient| {
-            let last = self.last_heard(queue, message, recipient);
+            let last = self.last_reply_for_sender(queue, message, recipient);
             let reply = last.unwrap_or("4.4.7 its turn has not come".into());
-            Outcome { id: message.id, recipient, fate: Fate::Late, reply }
+            RecipientOutcome { id: message.id, recipient, fate: DeliveryStatus::Delayed, reply }
         };
-        message.untold().map(late).collect()
+        message.awaiting_delay_dsn().map(late).collect()
     }
 }
 
@@ -93,11 +93,11 @@ mod tests {
 
     #[test]
     fn senders_hear_of_what_waits_in_its_time_and_not_at_once_again() {
-        let id = |born| MessageId::new(Tick(born), 1, 1, 1);
-        let mut untold = Untold([10, 20, 30].map(|born| (id(born), Tick(0))).into());
-        assert_eq!(untold.due(100, Tick(109)), []);
-        assert_eq!(untold.due(100, Tick(120)), [id(10), id(20)]);
-        assert_eq!(untold.due(100, Tick(130)), [id(30)]);
-        assert_eq!(untold.due(100, Tick(120 + AGAIN_MS)), [id(10), id(20)]);
+        let id = |born| MessageId::new(ClusterTime(born), 1, 1, 1);
+        let mut untold = DelayNotices([10, 20, 30].map(|born| (id(born), ClusterTime(0))).into());
+        assert_eq!(untold.due(100, ClusterTime(109)), []);
+        assert_eq!(untold.due(100, ClusterTime(120)), [id(10), id(20)]);
+        assert_eq!(untold.due(100, ClusterTime(130)), [id(30)]);
+        assert_eq!(untold.due(100, ClusterTime(120 + AGAIN_MS)), [id(10), id(20)]);
     }
 }

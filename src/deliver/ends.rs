@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use super::leader::Delivery;
+use super::leader::DeliveryEngine;
 use crate::clock;
 
 /// Transactions that are open, those of them that are past their dot, and whether there may be more of either.
 #[derive(Debug, Default)]
-pub(super) struct Ends {
+pub(super) struct InFlight {
     open: AtomicUsize,
     under_way: AtomicUsize,
     /// How many want no transaction to be opened, and how many want none to end.
@@ -20,49 +20,49 @@ pub(super) struct Ends {
 
 /// A transaction, while it is open.
 #[derive(Debug)]
-pub(super) struct Opened(Arc<Ends>);
+pub(super) struct OpenTransaction(Arc<InFlight>);
 
 /// The end of one, until what came of it is settled.
 #[derive(Debug)]
-pub(super) struct Ending(Arc<Ends>);
+pub(super) struct FinalDotGuard(Arc<InFlight>);
 
-impl Ends {
+impl InFlight {
     /// Opens a transaction.
-    pub(super) fn open(self: &Arc<Self>) -> Opened {
+    pub(super) fn open(self: &Arc<Self>) -> OpenTransaction {
         self.open.fetch_add(1, Ordering::SeqCst);
-        Opened(self.clone())
+        OpenTransaction(self.clone())
     }
 
     /// Begins an end; not while they are held. It counts before that is asked: whoever holds them and sees none has none behind its back.
-    pub(super) fn begin(self: &Arc<Self>) -> Option<Ending> {
+    pub(super) fn begin_final_dot(self: &Arc<Self>) -> Option<FinalDotGuard> {
         self.under_way.fetch_add(1, Ordering::SeqCst);
-        let ending = Ending(self.clone());
+        let ending = FinalDotGuard(self.clone());
         (self.held.load(Ordering::SeqCst) == 0).then_some(ending)
     }
 
     /// Whether no transaction is to be opened.
-    pub(super) fn are_closed(&self) -> bool {
+    pub(super) fn is_paused(&self) -> bool {
         self.closed.load(Ordering::SeqCst) > 0
     }
 }
 
-impl Drop for Opened {
+impl Drop for OpenTransaction {
     fn drop(&mut self) {
         self.0.open.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
-impl Drop for Ending {
+impl Drop for FinalDotGuard {
     fn drop(&mut self) {
         self.0.under_way.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
-impl Delivery {
+impl DeliveryEngine {
     /// Opens no transactions, lets those that are open end for a third of `patience`, and lets no more of them end after that. Whether what is past
-    /// its dot has an answer that is committed before `patience` is over. [`Delivery::resume`] has to follow.
+    /// its dot has an answer that is committed before `patience` is over. [`DeliveryEngine::resume`] has to follow.
     pub async fn drain(&self, patience: Duration) -> bool {
-        let ends = &self.ends;
+        let ends = &self.in_flight;
         let (grace, deadline) = (clock::after(patience / 3), clock::after(patience));
         ends.closed.fetch_add(1, Ordering::SeqCst);
         while ends.open.load(Ordering::SeqCst) > 0 && clock::now() < grace {
@@ -76,10 +76,10 @@ impl Delivery {
         is_over()
     }
 
-    /// Ends one [`Delivery::drain`]: if that was the last, and this node still leads, or leads again, it delivers.
+    /// Ends one [`DeliveryEngine::drain`]: if that was the last, and this node still leads, or leads again, it delivers.
     pub fn resume(&self) {
-        self.ends.held.fetch_sub(1, Ordering::SeqCst);
-        self.ends.closed.fetch_sub(1, Ordering::SeqCst);
+        self.in_flight.held.fetch_sub(1, Ordering::SeqCst);
+        self.in_flight.closed.fetch_sub(1, Ordering::SeqCst);
     }
 
     /// Waits for what is past its dot and hands leadership over, each within `patience`. False if one of the two took too long: what has no
@@ -97,16 +97,16 @@ mod tests {
 
     #[test]
     fn p4_none_begins_while_they_are_held() {
-        let ends = Arc::new(Ends::default());
+        let ends = Arc::new(InFlight::default());
         let (count, hold) =
             (|| ends.under_way.load(Ordering::SeqCst), |n| ends.held.store(n, Ordering::SeqCst));
-        let one = ends.begin();
+        let one = ends.begin_final_dot();
         hold(1);
-        assert!(one.is_some() && ends.begin().is_none());
+        assert!(one.is_some() && ends.begin_final_dot().is_none());
         assert_eq!(count(), 1, "who was turned away does not count");
         hold(0);
         drop(one);
-        assert!(ends.begin().is_some());
+        assert!(ends.begin_final_dot().is_some());
         assert_eq!(count(), 0);
     }
 }

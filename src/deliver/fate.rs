@@ -10,7 +10,7 @@
 //!
 //! "later" is a deferral of the recipient; "lost" also tells the scheduler that the destination broke off, whose other hosts are tried before that one then.
 
-use crate::queue::command::Fate;
+use crate::queue::command::DeliveryStatus;
 use crate::smtp::reply::Received;
 
 /// Where in a transaction a reply came.
@@ -28,7 +28,7 @@ pub enum Stage {
 
 /// What a reply means.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Meaning {
+pub enum ReplyClass {
     /// Go on, or delivered at the final dot.
     Good,
     /// Try again later.
@@ -40,25 +40,25 @@ pub enum Meaning {
 }
 
 /// What a reply at a stage means.
-pub fn meaning(stage: Stage, code: u16) -> Meaning {
+pub fn classify_reply(stage: Stage, code: u16) -> ReplyClass {
     match (stage, code) {
-        (_, 421) => Meaning::Closing,
-        (Stage::Data, 354) => Meaning::Good,
+        (_, 421) => ReplyClass::Closing,
+        (Stage::Data, 354) => ReplyClass::Good,
         // 2yz to DATA makes no sense: the destination does not wait for data.
-        (Stage::Data, 200..=399) => Meaning::Later,
-        (Stage::Mail | Stage::Rcpt | Stage::End, 200..=299) => Meaning::Good,
-        (_, 500..=599) => Meaning::Failed,
-        _ => Meaning::Later,
+        (Stage::Data, 200..=399) => ReplyClass::Later,
+        (Stage::Mail | Stage::Rcpt | Stage::End, 200..=299) => ReplyClass::Good,
+        (_, 500..=599) => ReplyClass::Failed,
+        _ => ReplyClass::Later,
     }
 }
 
 /// The fate of recipients that a meaning ends, if it ends them.
-pub fn fate(stage: Stage, meaning: Meaning) -> Option<Fate> {
+pub fn fate(stage: Stage, meaning: ReplyClass) -> Option<DeliveryStatus> {
     match (stage, meaning) {
-        (Stage::End, Meaning::Good) => Some(Fate::Delivered),
-        (_, Meaning::Good) => None,
-        (_, Meaning::Later | Meaning::Closing) => Some(Fate::Deferred),
-        (_, Meaning::Failed) => Some(Fate::Failed),
+        (Stage::End, ReplyClass::Good) => Some(DeliveryStatus::Delivered),
+        (_, ReplyClass::Good) => None,
+        (_, ReplyClass::Later | ReplyClass::Closing) => Some(DeliveryStatus::Deferred),
+        (_, ReplyClass::Failed) => Some(DeliveryStatus::Failed),
     }
 }
 
@@ -88,22 +88,22 @@ mod tests {
         use Stage::*;
         for (stage, code, expected) in [
             (Mail, 250, None),
-            (Mail, 451, Some(Fate::Deferred)),
-            (Mail, 550, Some(Fate::Failed)),
+            (Mail, 451, Some(DeliveryStatus::Deferred)),
+            (Mail, 550, Some(DeliveryStatus::Failed)),
             (Rcpt, 251, None),
-            (Rcpt, 450, Some(Fate::Deferred)),
-            (Rcpt, 550, Some(Fate::Failed)),
-            (Rcpt, 421, Some(Fate::Deferred)),
+            (Rcpt, 450, Some(DeliveryStatus::Deferred)),
+            (Rcpt, 550, Some(DeliveryStatus::Failed)),
+            (Rcpt, 421, Some(DeliveryStatus::Deferred)),
             (Data, 354, None),
-            (Data, 250, Some(Fate::Deferred)),
-            (Data, 554, Some(Fate::Failed)),
-            (End, 250, Some(Fate::Delivered)),
-            (End, 354, Some(Fate::Deferred)),
-            (End, 452, Some(Fate::Deferred)),
-            (End, 421, Some(Fate::Deferred)),
-            (End, 554, Some(Fate::Failed)),
+            (Data, 250, Some(DeliveryStatus::Deferred)),
+            (Data, 554, Some(DeliveryStatus::Failed)),
+            (End, 250, Some(DeliveryStatus::Delivered)),
+            (End, 354, Some(DeliveryStatus::Deferred)),
+            (End, 452, Some(DeliveryStatus::Deferred)),
+            (End, 421, Some(DeliveryStatus::Deferred)),
+            (End, 554, Some(DeliveryStatus::Failed)),
         ] {
-            assert_eq!(fate(stage, meaning(stage, code)), expected, "{stage:?} {code}");
+            assert_eq!(fate(stage, classify_reply(stage, code)), expected, "{stage:?} {code}");
         }
         let too_many = |text: &str| is_too_many(&Received { code: 552, lines: vec![text.into()] });
         assert!(

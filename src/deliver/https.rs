@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::tls::{ClientTls, Trust};
+use super::tls::{CertificateCheck, ClientTls};
 use crate::dns::Dns;
 use crate::queue::command::TlsMin;
 
@@ -53,7 +53,7 @@ pub(super) async fn ask(
             Err(_) => stream = Err(anyhow::anyhow!("connect to {address}: timed out")),
         }
     }
-    let config = tls.config(&Trust::WebPki(host.into()), TlsMin::default())?;
+    let config = tls.config(&CertificateCheck::WebPki(host.into()), TlsMin::default())?;
     let name = ServerName::try_from(host.to_owned())?;
     let stream = TlsConnector::from(config).connect(name, stream?).await.context("TLS handshake")?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;

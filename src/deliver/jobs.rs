@@ -7,14 +7,14 @@ use std::sync::atomic::Ordering;
 
 use holdfast_cluster::LogIndex;
 
-use super::leader::{Delivery, Reign, lock};
+use super::leader::{DeliveryEngine, Leadership, lock};
 use super::outcome::{is_full, is_reply};
-use super::route::{Target, is_strangers_notice, target_of};
+use super::route::{NextHop, is_strangers_notice, target_of};
 use crate::clock;
 use crate::maillog::Service;
 use crate::queue::command::Protocol;
 use crate::queue::{Change, Message, MessageId, Queue};
-use crate::schedule::{Job, Key, Scheduler};
+use crate::schedule::{DestinationId, Job, Scheduler};
 
 /// Recipients of one transaction: what every server must take (RFC 5321 §4.5.3.1.8).
 const RECIPIENTS_PER_TRANSACTION: usize = 100;
@@ -23,30 +23,34 @@ const RECIPIENTS_PER_LMTP_TRANSACTION: usize = 10;
 /// Messages that are scheduled in one go when the whole queue is looked at.
 const SURVEY_STEP: usize = 500;
 /// Why a destination is taken for dead that the last leader could not reach. What it said of one message is nothing for others.
-pub(super) const DOUBTED: &str = "4.4.1 it could not be reached a while ago";
+pub(super) const UNREACHABLE_BEFORE: &str = "4.4.1 it could not be reached a while ago";
 /// Under a new leader a message waits so long at which a destination seemed dead.
 const DOUBTED_MS: u64 = 1000;
 /// How often a host may have put a message off, as far as a new leader knows: attempts count too that never reached it.
 const GUESSED_MAX: u32 = 5;
 /// A message that is being withdrawn is looked at again after this time.
-pub(super) const PASSED_OVER_MS: u64 = 200;
+pub(super) const RECHECK_MS: u64 = 200;
 
-impl Delivery {
+impl DeliveryEngine {
     /// Schedules the next messages of the whole queue; whether there may be more. It goes in pages, which are read while the queue
     /// is not locked.
-    pub(super) async fn survey(&self, reign: &Reign, unplaced: &mut BTreeMap<LogIndex, MessageId>) -> bool {
-        if lock(&reign.scheduler).recall() {
+    pub(super) async fn scan_queue(
+        &self,
+        reign: &Leadership,
+        unplaced: &mut BTreeMap<LogIndex, MessageId>,
+    ) -> bool {
+        if lock(&reign.scheduler).index_cleared_waits() {
             return true;
         }
         let (page, in_hand) = {
             let mut queue = lock(&self.queue);
             let Some(page) = queue.survey(SURVEY_STEP) else {
-                lock(&reign.scheduler).brought_all();
-                reign.first_change.store(u64::MAX, Ordering::Relaxed);
+                lock(&reign.scheduler).scan_finished();
+                reign.routes_changed_at.store(u64::MAX, Ordering::Relaxed);
                 reign.is_new.store(false, Ordering::Relaxed);
                 return queue.has_changes();
             };
-            (page, lock(&self.in_hand).clone())
+            (page, lock(&self.claimed).clone())
         };
         let Ok(messages) = holdfast_cluster::blocking(|| page.read()).await else { return false };
         for message in &messages {
@@ -64,7 +68,7 @@ impl Delivery {
     /// Gives a message's pending recipients to the scheduler, by destination.
     fn schedule(
         &self,
-        reign: &Reign,
+        reign: &Leadership,
         scheduler: &mut Scheduler,
         queue: &Queue,
         message: &Message,
@@ -79,10 +83,10 @@ impl Delivery {
                 return;
             }
         }
-        lock(&self.untold).note(message);
-        let mut by_target: BTreeMap<Key, (Target, Vec<u16>)> = BTreeMap::new();
+        lock(&self.delay_notices).note(message);
+        let mut by_target: BTreeMap<DestinationId, (NextHop, Vec<u16>)> = BTreeMap::new();
         let free = |n: &u16| {
-            !self.settler.is_under_way(message.id, *n) && !lock(&self.in_hand).contains(&(message.id, *n))
+            !self.settler.is_under_way(message.id, *n) && !lock(&self.claimed).contains(&(message.id, *n))
         };
         // One time for all, which were put off together.
         let (now, random) = (self.now_ms(), u64::from(clock::random()));
@@ -109,16 +113,18 @@ impl Delivery {
                             .max(1)
                 } else {
                     // It may be why its host seemed dead: another is first, if there is any.
-                    scheduler.doubt(&target.key, DOUBTED, recipient.attempts, now);
+                    scheduler.doubt(&target.key, UNREACHABLE_BEFORE, recipient.attempts, now);
                     DOUBTED_MS
                 };
                 let attempts = if is_reply(last) { recipient.attempts.min(GUESSED_MAX) } else { 0 };
                 let job = Job { id: message.id, recipients: vec![number], attempts };
-                scheduler.remember(&target.key, &job, now + wait);
+                scheduler.remember_wait(&target.key, &job, now + wait);
             }
             let route = queue.route(recipient.address.domain());
-            if route.is_some_and(|(_, entry)| entry.since.0 >= reign.first_change.load(Ordering::Relaxed)) {
-                scheduler.hurry(message.id, number);
+            if route
+                .is_some_and(|(_, entry)| entry.since.0 >= reign.routes_changed_at.load(Ordering::Relaxed))
+            {
+                scheduler.forget_wait(message.id, number);
             }
             by_target.entry(target.key.clone()).or_insert_with(|| (target, Vec::new())).1.push(number);
         }
@@ -129,30 +135,33 @@ impl Delivery {
             };
             lock(&reign.targets).entry(key.clone()).or_insert(target);
             for recipients in recipients.chunks(most) {
-                scheduler.bring(&key, Job { id: message.id, recipients: recipients.to_vec(), attempts: 0 });
+                scheduler.add_from_scan(
+                    &key,
+                    Job { id: message.id, recipients: recipients.to_vec(), attempts: 0 },
+                );
             }
-            reign.bells.ring(&key);
+            reign.bells.notify(&key);
         }
     }
 
     /// Takes the next job of a destination into the hands of a connection: those of its recipients that nobody else has in
     /// hand and that are not settled. From here on the message is not withdrawn any more.
-    pub(super) fn take(&self, reign: &Reign, key: &Key) -> Option<(Arc<Message>, Job)> {
+    pub(super) fn claim(&self, reign: &Leadership, key: &DestinationId) -> Option<(Arc<Message>, Job)> {
         loop {
             let mut queue = lock(&self.queue);
             let mut scheduler = lock(&reign.scheduler);
             let mut job = scheduler.take(key)?;
-            let Some(message) = queue.open(job.id) else {
+            let Some(message) = queue.mark_opened(job.id) else {
                 if queue.contains(job.id) {
                     // It is being withdrawn; if that comes to nothing it is delivered after all.
-                    scheduler.add_later(key, job, self.now_ms() + PASSED_OVER_MS);
+                    scheduler.add_later(key, job, self.now_ms() + RECHECK_MS);
                 }
                 continue;
             };
             let pending: Vec<u16> = message.pending().collect();
             job.recipients.retain(|n| pending.contains(n));
-            self.send_elsewhere(reign, &mut scheduler, &queue, &message, key, &mut job);
-            let mut in_hand = lock(&self.in_hand);
+            self.reroute(reign, &mut scheduler, &queue, &message, key, &mut job);
+            let mut in_hand = lock(&self.claimed);
             job.recipients
                 .retain(|n| !self.settler.is_under_way(job.id, *n) && !in_hand.contains(&(job.id, *n)));
             if job.recipients.is_empty() {
@@ -164,8 +173,8 @@ impl Delivery {
     }
 
     /// Lets go of recipients that a connection has dealt with.
-    pub(super) fn let_go(&self, id: MessageId, recipients: &[u16]) {
-        let mut in_hand = lock(&self.in_hand);
+    pub(super) fn release(&self, id: MessageId, recipients: &[u16]) {
+        let mut in_hand = lock(&self.claimed);
         for n in recipients {
             in_hand.remove(&(id, *n));
         }
@@ -173,43 +182,43 @@ impl Delivery {
 
     /// Gives a job back, for now or for later. If routes changed meanwhile its destination is found anew; if this node's
     /// term is over, the next term of its own hears of the message.
-    pub(super) fn put_back(&self, reign: &Reign, key: &Key, job: Job, at_ms: Option<u64>) {
+    pub(super) fn requeue(&self, reign: &Leadership, key: &DestinationId, job: Job, at_ms: Option<u64>) {
         let mut queue = lock(&self.queue);
         let mut scheduler = lock(&reign.scheduler);
-        self.let_go(job.id, &job.recipients);
-        if *reign.over.borrow() {
+        self.release(job.id, &job.recipients);
+        if *reign.ended.borrow() {
             queue.reschedule(job.id, job.recipients);
             return;
         }
         let Some(message) = queue.message(job.id) else { return };
         let mut job = job;
         let is_known = lock(&reign.targets).contains_key(key);
-        if !is_known || queue.is_ahead(job.id) {
+        if !is_known || queue.scan_will_reach(job.id) {
             // Routes changed: it is looked for anew, if the survey does not find it.
-            at_ms.into_iter().for_each(|at| scheduler.remember(key, &job, at));
-            if !queue.is_ahead(job.id) {
+            at_ms.into_iter().for_each(|at| scheduler.remember_wait(key, &job, at));
+            if !queue.scan_will_reach(job.id) {
                 let is_own = |n: &u16| job.recipients.contains(n);
                 self.schedule(reign, &mut scheduler, &queue, &message, &mut BTreeMap::new(), is_own);
             }
             return;
         }
-        self.send_elsewhere(reign, &mut scheduler, &queue, &message, key, &mut job);
+        self.reroute(reign, &mut scheduler, &queue, &message, key, &mut job);
         match at_ms {
             _ if job.recipients.is_empty() => {}
             Some(at) => scheduler.add_later(key, job, at),
-            None => scheduler.give_back(key, job),
+            None => scheduler.return_job(key, job),
         }
     }
 
     /// Takes those recipients out of a job whose route is another one by now, or that are held, and gives them to where they
     /// belong. A destination may serve many domains: that it is still known says nothing of this one.
-    fn send_elsewhere(
+    fn reroute(
         &self,
-        reign: &Reign,
+        reign: &Leadership,
         scheduler: &mut Scheduler,
         queue: &Queue,
         message: &Message,
-        key: &Key,
+        key: &DestinationId,
         job: &mut Job,
     ) {
         let stays = |n: &u16| target_of(queue, message, *n).is_some_and(|target| target.key == *key);
@@ -220,7 +229,7 @@ impl Delivery {
         }
     }
 
-    pub(super) fn drain_journal(&self, reign: &Reign, unplaced: &mut BTreeMap<LogIndex, MessageId>) {
+    pub(super) fn apply_changes(&self, reign: &Leadership, unplaced: &mut BTreeMap<LogIndex, MessageId>) {
         let mut removed = Vec::new();
         {
             let mut queue = lock(&self.queue);
@@ -235,7 +244,7 @@ impl Delivery {
                 // Jobs wait under the destination that their route had; the whole queue is looked at anew, but for what
                 // connections have in hand, which comes back through `put_back`.
                 scheduler.clear_jobs();
-                reign.first_change.fetch_min(first, Ordering::Relaxed);
+                reign.routes_changed_at.fetch_min(first, Ordering::Relaxed);
                 lock(&reign.targets).clear();
                 lock(&self.held).clear();
                 *lock(&self.notices) = Default::default();
@@ -244,22 +253,22 @@ impl Delivery {
             }
             for change in changes {
                 match change {
-                    Change::Added(id) | Change::LetGo(id, _) if queue.is_ahead(id) => {}
+                    Change::Added(id) | Change::Released(id, _) if queue.scan_will_reach(id) => {}
                     Change::Added(id) => {
                         if let Some(message) = queue.message(id) {
                             self.schedule(reign, &mut scheduler, &queue, &message, unplaced, |_| true);
                         }
                     }
-                    Change::LetGo(id, recipients) => {
+                    Change::Released(id, recipients) => {
                         if let Some(message) = queue.message(id) {
                             let is_one = |n: &u16| recipients.contains(n);
                             self.schedule(reign, &mut scheduler, &queue, &message, unplaced, is_one);
                         }
                     }
-                    Change::Left(id) => {
-                        lock(&self.returned).remove(&id);
+                    Change::Removed(id) => {
+                        lock(&self.full_returns).remove(&id);
                         lock(&self.held).remove(&id);
-                        lock(&self.untold).forget(id);
+                        lock(&self.delay_notices).forget(id);
                         lock(&self.notices).forget(id);
                         removed.push((Service::Qmgr, format!("{id}: removed")));
                     }
@@ -272,7 +281,7 @@ impl Delivery {
         }
     }
 
-    pub(super) fn release_placed(&self, reign: &Reign, unplaced: &mut BTreeMap<LogIndex, MessageId>) {
+    pub(super) fn release_placed(&self, reign: &Leadership, unplaced: &mut BTreeMap<LogIndex, MessageId>) {
         let Some((term, Some(placed))) = self.cluster.placed() else { return };
         if term != reign.term || unplaced.first_key_value().is_none_or(|(index, _)| *index > placed) {
             return;

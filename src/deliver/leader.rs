@@ -12,25 +12,25 @@ use holdfast_cluster::{Bytes, Cluster, Fence, LogIndex, Term};
 use tokio::sync::{Notify, watch};
 use tracing::Instrument;
 
-use super::bells::Bells;
+use super::bells::JobSignal;
 use super::connection::Dialer;
-use super::delay::Untold;
-use super::ends::Ends;
-use super::notices::Notices;
-use super::resolve::Resolve;
-use super::route::{Lifetimes, Target, Way};
+use super::delay::DelayNotices;
+use super::ends::InFlight;
+use super::notices::Backscatter;
+use super::resolve::HostResolver;
+use super::route::{HostSource, Lifetimes, NextHop};
 use super::settle::Settler;
 use crate::clock;
 use crate::config::EightBit;
-use crate::live::Live;
+use crate::live::Reloadable;
 use crate::maillog::MailLog;
 use crate::queue::bounce::Action;
 use crate::queue::command::Command;
-use crate::queue::message::Tick;
+use crate::queue::message::ClusterTime;
 use crate::queue::retry::Backoff;
 use crate::queue::{MessageId, Queue};
 use crate::receive::intake::Intake;
-use crate::schedule::{Key, Limits, Scheduler};
+use crate::schedule::{ConnectionLimits, DestinationId, Scheduler};
 
 /// Cluster time goes on at least this often while there is a leader.
 const TICK: Duration = Duration::from_secs(1);
@@ -38,39 +38,39 @@ const TICK: Duration = Duration::from_secs(1);
 const EXPIRY_PAGES: usize = 10;
 
 /// What delivery needs.
-pub struct Delivery {
+pub struct DeliveryEngine {
     pub(super) cluster: Cluster,
     pub(super) queue: Arc<Mutex<Queue>>,
     pub(super) log: Arc<MailLog>,
     pub(super) intake: Arc<Intake>,
-    pub(super) setup: Live<Setup>,
+    pub(super) setup: Reloadable<DeliveryConfig>,
     pub(super) settler: Settler,
     pub(super) sessions: AtomicU64,
     /// Transactions, and what is past its dot.
-    pub(super) ends: Arc<Ends>,
+    pub(super) in_flight: Arc<InFlight>,
     /// Recipients whose job is in the hands of a connection. Locked last, after queue, scheduler and targets.
-    pub(super) in_hand: Mutex<BTreeSet<(MessageId, u16)>>,
+    pub(super) claimed: Mutex<BTreeSet<(MessageId, u16)>>,
     /// Messages that an operator wants tried now.
     pub(super) retry: watch::Sender<BTreeSet<MessageId>>,
     /// As leader: its jobs and destinations.
-    reign: Mutex<Option<Arc<Reign>>>,
+    reign: Mutex<Option<Arc<Leadership>>>,
     /// As leader: messages of which more than a little came back, with the first recipient of the notice that had it, one of each kind.
-    pub(super) returned: Mutex<BTreeMap<MessageId, BTreeMap<Action, u16>>>,
+    pub(super) full_returns: Mutex<BTreeMap<MessageId, BTreeMap<Action, u16>>>,
     /// As leader: messages with a recipient that is held, and whether they count as deferred otherwise.
     pub(super) held: Mutex<BTreeMap<MessageId, bool>>,
     /// As leader: messages whose senders want to hear of a delay.
-    pub(super) untold: Mutex<Untold>,
+    pub(super) delay_notices: Mutex<DelayNotices>,
     /// As leader: notices that strangers can have made.
-    pub(super) notices: Mutex<Notices>,
+    pub(super) notices: Mutex<Backscatter>,
     pub(super) began: Instant,
 }
 
 /// What delivery works with, and may be replaced while it works.
-pub struct Setup {
+pub struct DeliveryConfig {
     /// Makes connections.
     pub dialer: Dialer,
     /// Finds hosts.
-    pub resolve: Resolve,
+    pub resolve: HostResolver,
     /// How to deliver.
     pub settings: Settings,
 }
@@ -99,7 +99,7 @@ pub struct Settings {
     /// Pauses of a message that was put off.
     pub retry: Backoff,
     /// Connections.
-    pub limits: Limits,
+    pub limits: ConnectionLimits,
 }
 
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -107,45 +107,45 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// One term of this node's.
-pub(super) struct Reign {
+pub(super) struct Leadership {
     pub(super) term: Term,
     pub(super) scheduler: Mutex<Scheduler>,
-    pub(super) targets: Mutex<BTreeMap<Key, Target>>,
+    pub(super) targets: Mutex<BTreeMap<DestinationId, NextHop>>,
     /// Something changed for the leader loop.
     pub(super) wake: Notify,
     /// There is a job for connections that wait for one.
-    pub(super) bells: Bells,
-    pub(super) over: watch::Sender<bool>,
+    pub(super) bells: JobSignal,
+    pub(super) ended: watch::Sender<bool>,
     /// When routes first changed since the queue was last looked at whole, in cluster time: what waits under one of these is tried at once.
-    pub(super) first_change: AtomicU64,
+    pub(super) routes_changed_at: AtomicU64,
     /// Whether the queue was not looked at whole yet.
     pub(super) is_new: AtomicBool,
 }
 
-impl Delivery {
+impl DeliveryEngine {
     /// Delivery for a node; must be made within the runtime on which it shall run.
     pub fn new(
         cluster: Cluster,
         queue: Arc<Mutex<Queue>>,
         log: Arc<MailLog>,
         intake: Arc<Intake>,
-        setup: Setup,
-    ) -> Delivery {
-        Delivery {
+        setup: DeliveryConfig,
+    ) -> DeliveryEngine {
+        DeliveryEngine {
             settler: Settler::new(cluster.clone(), queue.clone()),
             cluster,
             queue,
             log,
             intake,
-            setup: Live::new(setup),
+            setup: Reloadable::new(setup),
             sessions: AtomicU64::new(1),
-            ends: Arc::default(),
-            in_hand: Mutex::default(),
+            in_flight: Arc::default(),
+            claimed: Mutex::default(),
             retry: watch::Sender::default(),
             reign: Mutex::default(),
-            returned: Mutex::default(),
+            full_returns: Mutex::default(),
             held: Mutex::default(),
-            untold: Mutex::default(),
+            delay_notices: Mutex::default(),
             notices: Mutex::default(),
             began: clock::now(),
         }
@@ -156,12 +156,12 @@ impl Delivery {
     }
 
     /// What it works with.
-    pub fn setup(&self) -> Arc<Setup> {
+    pub fn setup(&self) -> Arc<DeliveryConfig> {
         self.setup.get()
     }
 
     /// Replaces what it works with; what is open goes on with what it has.
-    pub fn set_up(&self, setup: Setup) {
+    pub fn set_up(&self, setup: DeliveryConfig) {
         self.setup.set(setup);
     }
 
@@ -186,7 +186,7 @@ impl Delivery {
     }
 
     /// Why a destination is down, if this node leads and knows.
-    pub(super) fn why_down(&self, key: &Key) -> Option<String> {
+    pub(super) fn why_down(&self, key: &DestinationId) -> Option<String> {
         let reign = lock(&self.reign).clone()?;
         let why = lock(&reign.scheduler).why_down(key)?;
         Some(why.to_string())
@@ -199,11 +199,11 @@ impl Delivery {
         };
         let (scheduler, targets) = (lock(&reign.scheduler), lock(&reign.targets));
         let down = targets.iter().filter_map(|(key, target)| match &target.way {
-            Way::Hosts(hosts) => {
+            HostSource::Hosts(hosts) => {
                 let hosts: Vec<String> = hosts.iter().map(|(name, port)| format!("{name}:{port}")).collect();
                 Some((hosts.join(","), scheduler.why_down(key)?))
             }
-            Way::Mx(_) => None,
+            HostSource::Mx(_) => None,
         });
         down.collect()
     }
@@ -226,14 +226,14 @@ impl Delivery {
             self.lead(permit.term()).await;
             lock(&self.queue).end_journal();
             *lock(&self.reign) = None;
-            lock(&self.returned).clear();
+            lock(&self.full_returns).clear();
             lock(&self.held).clear();
-            lock(&self.untold).clear();
+            lock(&self.delay_notices).clear();
             *lock(&self.notices) = Default::default();
         }
     }
 
-    async fn tick(&self, term: Term, now: Tick) {
+    async fn tick(&self, term: Term, now: ClusterTime) {
         let command = Command::Tick { now }.encode();
         let deadline = clock::after(Duration::from_secs(5));
         let fence = Fence::Term(term);
@@ -244,14 +244,14 @@ impl Delivery {
     async fn lead(self: &Arc<Self>, term: Term) {
         tracing::info!(term = term.0, "delivering");
         let (over, _) = watch::channel(false);
-        let reign = Arc::new(Reign {
+        let reign = Arc::new(Leadership {
             term,
             scheduler: Mutex::new(Scheduler::new(self.setup.get().settings.limits)),
             targets: Mutex::default(),
             wake: Notify::new(),
-            bells: Bells::default(),
-            over,
-            first_change: AtomicU64::new(u64::MAX),
+            bells: JobSignal::default(),
+            ended: over,
+            routes_changed_at: AtomicU64::new(u64::MAX),
             is_new: AtomicBool::new(true),
         });
         *lock(&self.reign) = Some(reign.clone());
@@ -266,9 +266,9 @@ impl Delivery {
         let mut retry = self.retry.subscribe();
         retry.mark_changed(); // what was wished for a moment ago, of who led then
         while self.cluster.leading() == Some(term) {
-            self.drain_journal(&reign, &mut unplaced);
+            self.apply_changes(&reign, &mut unplaced);
             self.release_placed(&reign, &mut unplaced);
-            let surveying = self.survey(&reign, &mut unplaced).await;
+            let surveying = self.scan_queue(&reign, &mut unplaced).await;
             let now = self.now_ms();
             self.open_connections(&reign, now);
             let wakes = lock(&reign.scheduler).wakes_at_ms(now);
@@ -287,19 +287,19 @@ impl Delivery {
                     self.retry.send_if_modified(|asked| { wanted = std::mem::take(asked); false });
                     let mut seen = None;
                     loop {
-                        seen = lock(&reign.scheduler).hasten(&wanted, seen);
+                        seen = lock(&reign.scheduler).retry_now(&wanted, seen);
                         if seen.is_none() {
                             break;
                         }
                         tokio::task::yield_now().await;
                     }
-                    lock(&reign.scheduler).put_first(&wanted, self.now_ms());
-                    reign.bells.ring_all();
+                    lock(&reign.scheduler).prioritize(&wanted, self.now_ms());
+                    reign.bells.notify_all();
                 },
                 () = tokio::time::sleep(wait) => {}
                 _ = next_tick.tick() => {
                     let passed = clock::now().duration_since(began).as_millis() as u64;
-                    let now = Tick(tick_base.0 + passed);
+                    let now = ClusterTime(tick_base.0 + passed);
                     let this = self.clone();
                     tokio::spawn(async move { this.tick(term, now).await });
                     for _ in 0..EXPIRY_PAGES {
@@ -309,25 +309,25 @@ impl Delivery {
                         }
                         tokio::task::yield_now().await;
                     }
-                    self.tell_of_delays(term, now).await;
-                    self.shed_notices(&reign).await;
+                    self.send_delay_notices(term, now).await;
+                    self.drop_excess_backscatter(&reign).await;
                     let mut scheduler = lock(&reign.scheduler);
                     scheduler.set_limits(self.setup.get().settings.limits);
-                    scheduler.tidy(self.now_ms(), &mut lock(&reign.targets));
+                    scheduler.drop_idle_destinations(self.now_ms(), &mut lock(&reign.targets));
                 }
             }
         }
-        self.drain_journal(&reign, &mut unplaced);
-        reign.over.send_replace(true);
+        self.apply_changes(&reign, &mut unplaced);
+        reign.ended.send_replace(true);
         tracing::info!(term = term.0, "delivering no more");
     }
 
-    fn open_connections(self: &Arc<Self>, reign: &Arc<Reign>, now: u64) {
-        if self.ends.are_closed() {
+    fn open_connections(self: &Arc<Self>, reign: &Arc<Leadership>, now: u64) {
+        if self.in_flight.is_paused() {
             return;
         }
         if lock(&reign.scheduler).advance(now) {
-            reign.bells.ring_all();
+            reign.bells.notify_all();
         }
         loop {
             let key = lock(&reign.scheduler).open_next(now);

@@ -126,7 +126,7 @@ impl Policy {
 
 /// What the TXT records of a domain say of its policy.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Announced {
+pub enum StsRecord {
     /// There is one, of this id.
     Id(String),
     /// Nothing that can be used.
@@ -138,7 +138,7 @@ const RENEWED_S: u64 = 86_400;
 
 /// A policy that is kept, or the memory of one that could not be fetched. Times are those of a clock that only goes on.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Kept {
+pub struct CachedPolicy {
     /// Its id.
     pub id: String,
     /// What it says; `None` if it could never be fetched.
@@ -149,7 +149,7 @@ pub struct Kept {
     pub not_before: Duration,
 }
 
-impl Kept {
+impl CachedPolicy {
     /// The policy, as long as it counts.
     pub fn valid(&self, now: Duration) -> Option<&Policy> {
         let policy = self.policy.as_ref()?;
@@ -157,25 +157,25 @@ impl Kept {
     }
 
     /// What is kept after the policy of this id was fetched.
-    pub fn after_fetch(id: &str, policy: Policy, now: Duration) -> Kept {
-        Kept { id: id.into(), policy: Some(policy), fetched: now, not_before: now + FETCHED_PAUSE }
+    pub fn after_fetch(id: &str, policy: Policy, now: Duration) -> CachedPolicy {
+        CachedPolicy { id: id.into(), policy: Some(policy), fetched: now, not_before: now + FETCHED_PAUSE }
     }
 
     /// What is kept from now on if another node has fetched this; nothing new if it was not fetched later than what is kept.
-    pub fn newer(kept: Option<&Kept>, other: Kept) -> Option<Kept> {
+    pub fn newer(kept: Option<&CachedPolicy>, other: CachedPolicy) -> Option<CachedPolicy> {
         match kept {
             Some(kept) if kept.policy.is_some() && other.fetched <= kept.fetched => None,
-            Some(kept) => Some(Kept { not_before: kept.not_before, ..other }),
+            Some(kept) => Some(CachedPolicy { not_before: kept.not_before, ..other }),
             None => Some(other),
         }
     }
 
     /// What is kept after a fetch of the policy of this id came to nothing: what was there, for as long as it counts.
-    pub fn after_failure(kept: Option<&Kept>, id: &str, now: Duration) -> Kept {
+    pub fn after_failure(kept: Option<&CachedPolicy>, id: &str, now: Duration) -> CachedPolicy {
         let not_before = now + FAILED_PAUSE;
         match kept {
-            Some(kept) if kept.valid(now).is_some() => Kept { not_before, ..kept.clone() },
-            _ => Kept { id: id.into(), policy: None, fetched: now, not_before },
+            Some(kept) if kept.valid(now).is_some() => CachedPolicy { not_before, ..kept.clone() },
+            _ => CachedPolicy { id: id.into(), policy: None, fetched: now, not_before },
         }
     }
 }
@@ -183,11 +183,11 @@ impl Kept {
 /// The id under which a policy is to be fetched now, if it is: one that is new, or has another id, or is a day old or past half of its age, so that it does not
 /// end while it cannot be fetched, and one that was old when it was fetched does not stay. One that counts is renewed also while nothing can be heard
 /// of any: whoever keeps that to himself is not to have it end (RFC 8461 §3.3, §10.2).
-pub fn fetch(kept: Option<&Kept>, announced: &Announced, now: Duration) -> Option<String> {
+pub fn fetch(kept: Option<&CachedPolicy>, announced: &StsRecord, now: Duration) -> Option<String> {
     // One that asks for nothing may end: its domain has left.
-    let counts = |kept: &&Kept| kept.valid(now).is_some_and(|policy| policy.mode != Mode::None);
+    let counts = |kept: &&CachedPolicy| kept.valid(now).is_some_and(|policy| policy.mode != Mode::None);
     let known = kept.filter(counts).map(|kept| &kept.id);
-    let id = if let Announced::Id(id) = announced { id } else { known? };
+    let id = if let StsRecord::Id(id) = announced { id } else { known? };
     let wanted = kept.is_none_or(|kept| {
         let fresh = kept.valid(now).is_some_and(|policy| {
             now < kept.fetched + Duration::from_secs(RENEWED_S.min(policy.max_age_s / 2))
@@ -271,43 +271,47 @@ mod tests {
     #[test]
     fn a_known_policy_survives_until_its_end() {
         let at = Duration::from_secs;
-        let announced = |id: &str| Announced::Id(id.into());
+        let announced = |id: &str| StsRecord::Id(id.into());
         assert_eq!(fetch(None, &announced("1"), at(0)).as_deref(), Some("1"));
-        assert_eq!(fetch(None, &Announced::Nothing, at(0)), None);
+        assert_eq!(fetch(None, &StsRecord::Nothing, at(0)), None);
         let policy = Policy { max_age_s: 1000, ..Policy::parse(GOOD).unwrap() };
-        let kept = Kept::after_fetch("1", policy, at(100));
+        let kept = CachedPolicy::after_fetch("1", policy, at(100));
         assert!(kept.valid(at(1099)).is_some() && kept.valid(at(1100)).is_none());
-        let wants = |kept: &Kept, announced, now| fetch(Some(kept), &announced, at(now)).is_some();
+        let wants = |kept: &CachedPolicy, announced, now| fetch(Some(kept), &announced, at(now)).is_some();
         assert!(!wants(&kept, announced("1"), 599), "it is known");
         assert!(wants(&kept, announced("1"), 600), "half of its time is over");
         assert!(wants(&kept, announced("2"), 160), "there is a newer one");
         assert!(!wants(&kept, announced("2"), 159), "but not at once");
-        assert!(!wants(&kept, Announced::Nothing, 2000), "there is none to fetch");
-        assert!(!wants(&kept, Announced::Nothing, 599) && wants(&kept, Announced::Nothing, 600));
+        assert!(!wants(&kept, StsRecord::Nothing, 2000), "there is none to fetch");
+        assert!(!wants(&kept, StsRecord::Nothing, 599) && wants(&kept, StsRecord::Nothing, 600));
         // One for a year may have been old when it was fetched: its host may be behind.
-        let long = Kept::after_fetch("1", Policy::parse(&GOOD.replace("604800", "31557600")).unwrap(), at(0));
+        let long = CachedPolicy::after_fetch(
+            "1",
+            Policy::parse(&GOOD.replace("604800", "31557600")).unwrap(),
+            at(0),
+        );
         assert!(!wants(&long, announced("1"), 86_399) && wants(&long, announced("1"), 86_400));
-        let failed = Kept::after_failure(Some(&kept), "2", at(200));
+        let failed = CachedPolicy::after_failure(Some(&kept), "2", at(200));
         assert_eq!(failed.valid(at(1099)), kept.valid(at(1099)), "what was known counts on");
         assert!(!wants(&failed, announced("2"), 499) && wants(&failed, announced("2"), 500));
-        let gone = Kept::after_failure(Some(&kept), "2", at(1100));
+        let gone = CachedPolicy::after_failure(Some(&kept), "2", at(1100));
         assert_eq!(gone.valid(at(1100)), None);
         assert!(!wants(&gone, announced("2"), 1399) && wants(&gone, announced("2"), 1400));
-        assert_eq!(Kept::after_failure(None, "1", at(5)).valid(at(5)), None);
+        assert_eq!(CachedPolicy::after_failure(None, "1", at(5)).valid(at(5)), None);
     }
 
     /// Who leads next takes over what the last one knew, and who leads again what others have fetched since.
     #[test]
     fn what_was_fetched_last_counts() {
         let at = Duration::from_secs;
-        let fetched = |id, when| Kept::after_fetch(id, Policy::parse(GOOD).unwrap(), at(when));
+        let fetched = |id, when| CachedPolicy::after_fetch(id, Policy::parse(GOOD).unwrap(), at(when));
         let (old, new) = (fetched("1", 100), fetched("2", 200));
-        assert_eq!(Kept::newer(None, old.clone()), Some(old.clone()));
-        assert_eq!(Kept::newer(Some(&old), new.clone()).map(|kept| kept.id).as_deref(), Some("2"));
-        assert_eq!(Kept::newer(Some(&new), old.clone()), None);
-        assert_eq!(Kept::newer(Some(&old), old.clone()), None, "it is the same");
-        let failed = Kept::after_failure(None, "3", at(300));
-        let learned = Kept::newer(Some(&failed), old.clone()).unwrap();
+        assert_eq!(CachedPolicy::newer(None, old.clone()), Some(old.clone()));
+        assert_eq!(CachedPolicy::newer(Some(&old), new.clone()).map(|kept| kept.id).as_deref(), Some("2"));
+        assert_eq!(CachedPolicy::newer(Some(&new), old.clone()), None);
+        assert_eq!(CachedPolicy::newer(Some(&old), old.clone()), None, "it is the same");
+        let failed = CachedPolicy::after_failure(None, "3", at(300));
+        let learned = CachedPolicy::newer(Some(&failed), old.clone()).unwrap();
         assert_eq!((&learned.policy, learned.not_before), (&old.policy, failed.not_before));
     }
 }

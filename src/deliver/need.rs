@@ -22,17 +22,17 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::dane::Anchors;
+use super::dane::DaneAnchors;
 use super::mta_sts::{Mode, Policy};
-use super::tls::Trust;
+use super::tls::CertificateCheck;
 use crate::queue::command::TlsPolicy;
-use crate::queue::message::TlsWish;
+use crate::queue::message::TlsRequest;
 
 /// What is known of a host's TLSA records.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Tlsa {
+pub enum TlsaLookup {
     /// Securely there, and these can be used.
-    Usable(Arc<Anchors>),
+    Usable(Arc<DaneAnchors>),
     /// Securely there, and none can be used. Why, for people.
     Unusable(String),
     /// There are none that DNSSEC proves, or none were looked for. Why, for people.
@@ -43,7 +43,7 @@ pub enum Tlsa {
 
 /// The host, as far as it counts here.
 #[derive(Clone, Copy, Debug)]
-pub struct Candidate<'a> {
+pub struct HostTlsFacts<'a> {
     /// Its name.
     pub name: &'a str,
     /// The domain whose MX it is.
@@ -51,7 +51,7 @@ pub struct Candidate<'a> {
     /// Whether DNSSEC proves that it is the domain's MX. True of the host of a route.
     pub is_proven: bool,
     /// Its TLSA records.
-    pub tlsa: &'a Tlsa,
+    pub tlsa: &'a TlsaLookup,
     /// Keys that its route has pinned.
     pub pins: &'a [[u8; 32]],
     /// What its domain's MTA-STS policy is.
@@ -62,23 +62,25 @@ pub struct Candidate<'a> {
 
 /// How TLS is used with a host.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Need {
+pub enum TlsRequirement {
     /// Never.
     Clear,
     /// With any certificate if it is offered; in the clear if that fails.
-    IfOffered,
+    Opportunistic,
     /// Always; this certificate, or no mail.
-    Always(Trust),
+    Always(CertificateCheck),
 }
 
-impl fmt::Display for Need {
+impl fmt::Display for TlsRequirement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Need::Clear => f.write_str("no TLS"),
-            Need::IfOffered => f.write_str("TLS if it is offered"),
-            Need::Always(Trust::Any) => f.write_str("TLS with any certificate"),
-            Need::Always(Trust::WebPki(name)) => write!(f, "TLS with a certificate for {name}"),
-            Need::Always(Trust::Anchors(anchors)) => {
+            TlsRequirement::Clear => f.write_str("no TLS"),
+            TlsRequirement::Opportunistic => f.write_str("TLS if it is offered"),
+            TlsRequirement::Always(CertificateCheck::Any) => f.write_str("TLS with any certificate"),
+            TlsRequirement::Always(CertificateCheck::WebPki(name)) => {
+                write!(f, "TLS with a certificate for {name}")
+            }
+            TlsRequirement::Always(CertificateCheck::Anchors(anchors)) => {
                 write!(f, "TLS with a certificate that a {} vouches for", anchors.what())
             }
         }
@@ -89,34 +91,37 @@ impl fmt::Display for Need {
 ///
 /// # Errors
 /// Why no such mail may go there, with an enhanced status code. That may change if it is one of 4.
-pub fn need(policy: TlsPolicy, wish: TlsWish, host: Candidate<'_>) -> Result<Need, String> {
+pub fn need(policy: TlsPolicy, wish: TlsRequest, host: HostTlsFacts<'_>) -> Result<TlsRequirement, String> {
     match wish {
-        TlsWish::Required | TlsWish::Strict if policy != TlsPolicy::Dane => required(host),
-        TlsWish::Waived if policy == TlsPolicy::Opportunistic => Ok(Need::IfOffered),
-        TlsWish::Encrypted => by_policy(policy, host).map(|need| match need {
-            Need::Clear | Need::IfOffered => Need::Always(Trust::Any),
-            stricter @ Need::Always(_) => stricter,
+        TlsRequest::Required | TlsRequest::Strict if policy != TlsPolicy::Dane => required(host),
+        TlsRequest::Waived if policy == TlsPolicy::Opportunistic => Ok(TlsRequirement::Opportunistic),
+        TlsRequest::Encrypted => by_policy(policy, host).map(|need| match need {
+            TlsRequirement::Clear | TlsRequirement::Opportunistic => {
+                TlsRequirement::Always(CertificateCheck::Any)
+            }
+            stricter @ TlsRequirement::Always(_) => stricter,
         }),
         _ => by_policy(policy, host),
     }
 }
 
 /// What that rests on, for people: the route's policy, what the mail itself wishes, and what is published as far as it counts.
-pub fn grounds(policy: TlsPolicy, wish: TlsWish, host: Candidate<'_>) -> String {
+pub fn reason(policy: TlsPolicy, wish: TlsRequest, host: HostTlsFacts<'_>) -> String {
     let mut grounds = vec![format!("policy {}", policy.word())];
     let of_mail = match wish {
-        TlsWish::None => None,
-        TlsWish::Required | TlsWish::Strict => Some("the message requires TLS"),
-        TlsWish::Encrypted => Some("its listener's mail never goes in the clear"),
-        TlsWish::Waived => Some("the message waives TLS"),
+        TlsRequest::None => None,
+        TlsRequest::Required | TlsRequest::Strict => Some("the message requires TLS"),
+        TlsRequest::Encrypted => Some("its listener's mail never goes in the clear"),
+        TlsRequest::Waived => Some("the message waives TLS"),
     };
     grounds.extend(of_mail.map(String::from));
     if matches!(policy, TlsPolicy::Opportunistic | TlsPolicy::Dane) || wish.is_required() {
         match host.tlsa {
-            Tlsa::Usable(anchors) => grounds.push(format!("TLSA {}", anchors.texts().join(", "))),
-            Tlsa::Unusable(why) | Tlsa::None(why) | Tlsa::Unknown(why) if why.is_empty() => {}
+            TlsaLookup::Usable(anchors) => grounds.push(format!("TLSA {}", anchors.texts().join(", "))),
+            TlsaLookup::Unusable(why) | TlsaLookup::None(why) | TlsaLookup::Unknown(why)
+                if why.is_empty() => {}
             // Without its status code, which is for replies.
-            Tlsa::Unusable(why) | Tlsa::None(why) | Tlsa::Unknown(why) => {
+            TlsaLookup::Unusable(why) | TlsaLookup::None(why) | TlsaLookup::Unknown(why) => {
                 grounds.push(why.split_once(' ').map_or(&**why, |(_, why)| why).into());
             }
         }
@@ -135,20 +140,20 @@ pub fn grounds(policy: TlsPolicy, wish: TlsWish, host: Candidate<'_>) -> String 
 }
 
 /// RFC 8689 §4.2.1: the certificate is verified, and so is that the host is the one.
-fn required(host: Candidate<'_>) -> Result<Need, String> {
+fn required(host: HostTlsFacts<'_>) -> Result<TlsRequirement, String> {
     let name = host.name;
     let listed = host.sts.is_some_and(|sts| sts.lists(name));
-    if let Some(pinned) = Anchors::of_pins(host.pins, name) {
-        return Ok(Need::Always(Trust::Anchors(Arc::new(pinned))));
+    if let Some(pinned) = DaneAnchors::of_pins(host.pins, name) {
+        return Ok(TlsRequirement::Always(CertificateCheck::Anchors(Arc::new(pinned))));
     }
     match host.tlsa {
         // What MTA-STS vouches for DANE may still forbid (RFC 8461 §2).
-        Tlsa::Usable(anchors) if host.is_proven || listed => {
-            Ok(Need::Always(Trust::Anchors(anchors.clone())))
+        TlsaLookup::Usable(anchors) if host.is_proven || listed => {
+            Ok(TlsRequirement::Always(CertificateCheck::Anchors(anchors.clone())))
         }
-        Tlsa::Unknown(why) => Err(why.clone()),
+        TlsaLookup::Unknown(why) => Err(why.clone()),
         _ if host.sts.is_some_and(|sts| sts.mode == Mode::Enforce) && !listed => Err(unlisted(name)),
-        _ if host.is_proven || listed => Ok(Need::Always(Trust::WebPki(name.into()))),
+        _ if host.is_proven || listed => Ok(TlsRequirement::Always(CertificateCheck::WebPki(name.into()))),
         _ if !host.is_sts_known => {
             Err(format!("4.7.5 the MTA-STS policy that may vouch for {name} cannot be had"))
         }
@@ -158,32 +163,36 @@ fn required(host: Candidate<'_>) -> Result<Need, String> {
     }
 }
 
-fn by_policy(policy: TlsPolicy, host: Candidate<'_>) -> Result<Need, String> {
-    let for_name = |name: &str| Ok(Need::Always(Trust::WebPki(name.into())));
+fn by_policy(policy: TlsPolicy, host: HostTlsFacts<'_>) -> Result<TlsRequirement, String> {
+    let for_name = |name: &str| Ok(TlsRequirement::Always(CertificateCheck::WebPki(name.into())));
     let name = host.name;
     let listed = host.sts.is_some_and(|sts| sts.lists(name));
     let is_excluded = host.sts.is_some_and(|sts| sts.mode == Mode::Enforce) && !listed;
     match (policy, host.tlsa) {
-        (TlsPolicy::None, _) => Ok(Need::Clear),
+        (TlsPolicy::None, _) => Ok(TlsRequirement::Clear),
         (TlsPolicy::Dane, _) if !host.is_proven => {
             Err(format!("4.7.5 the MX of {} is not secured by DNSSEC", host.domain.unwrap_or(name)))
         }
         // Whoever answers for an unsigned domain's MX can name a host of his own, TLSA records and all.
-        (TlsPolicy::Opportunistic, Tlsa::Usable(_)) if !host.is_proven && is_excluded => Err(unlisted(name)),
-        (TlsPolicy::Opportunistic | TlsPolicy::Dane, Tlsa::Usable(anchors)) => {
-            Ok(Need::Always(Trust::Anchors(anchors.clone())))
+        (TlsPolicy::Opportunistic, TlsaLookup::Usable(_)) if !host.is_proven && is_excluded => {
+            Err(unlisted(name))
         }
-        (TlsPolicy::Dane, Tlsa::Unusable(why) | Tlsa::None(why))
-        | (TlsPolicy::Dane | TlsPolicy::Opportunistic, Tlsa::Unknown(why)) => Err(why.clone()),
+        (TlsPolicy::Opportunistic | TlsPolicy::Dane, TlsaLookup::Usable(anchors)) => {
+            Ok(TlsRequirement::Always(CertificateCheck::Anchors(anchors.clone())))
+        }
+        (TlsPolicy::Dane, TlsaLookup::Unusable(why) | TlsaLookup::None(why))
+        | (TlsPolicy::Dane | TlsPolicy::Opportunistic, TlsaLookup::Unknown(why)) => Err(why.clone()),
         (TlsPolicy::Opportunistic, _) if is_excluded => Err(unlisted(name)),
         (TlsPolicy::Opportunistic, _) if host.sts.is_some_and(|sts| sts.mode == Mode::Enforce) => {
             for_name(name)
         }
-        (TlsPolicy::Opportunistic, Tlsa::Unusable(_)) => Ok(Need::Always(Trust::Any)),
-        (TlsPolicy::Opportunistic, Tlsa::None(_)) => Ok(Need::IfOffered),
-        (TlsPolicy::Require, _) => Ok(Need::Always(Trust::Any)),
-        (TlsPolicy::Verify, _) => match (Anchors::of_pins(host.pins, name), host.domain) {
-            (Some(pinned), _) => Ok(Need::Always(Trust::Anchors(Arc::new(pinned)))),
+        (TlsPolicy::Opportunistic, TlsaLookup::Unusable(_)) => {
+            Ok(TlsRequirement::Always(CertificateCheck::Any))
+        }
+        (TlsPolicy::Opportunistic, TlsaLookup::None(_)) => Ok(TlsRequirement::Opportunistic),
+        (TlsPolicy::Require, _) => Ok(TlsRequirement::Always(CertificateCheck::Any)),
+        (TlsPolicy::Verify, _) => match (DaneAnchors::of_pins(host.pins, name), host.domain) {
+            (Some(pinned), _) => Ok(TlsRequirement::Always(CertificateCheck::Anchors(Arc::new(pinned)))),
             (None, Some(_)) if is_excluded => Err(unlisted(name)),
             (None, Some(domain)) if !host.is_proven && !listed => for_name(domain),
             (None, _) => for_name(name),
@@ -196,12 +205,14 @@ fn unlisted(name: &str) -> String {
 }
 
 /// What a session is called in the log, by how well it is known who is at the other end.
-pub fn trust_word(need: &Need, is_proven: bool) -> &'static str {
+pub fn trust_word(need: &TlsRequirement, is_proven: bool) -> &'static str {
     match need {
         // Whose MX it is came in the clear.
-        Need::Always(Trust::Anchors(_)) if !is_proven => "Trusted",
-        Need::Always(Trust::Anchors(_) | Trust::WebPki(_)) => "Verified",
-        Need::Clear | Need::IfOffered | Need::Always(Trust::Any) => "Untrusted",
+        TlsRequirement::Always(CertificateCheck::Anchors(_)) if !is_proven => "Trusted",
+        TlsRequirement::Always(CertificateCheck::Anchors(_) | CertificateCheck::WebPki(_)) => "Verified",
+        TlsRequirement::Clear
+        | TlsRequirement::Opportunistic
+        | TlsRequirement::Always(CertificateCheck::Any) => "Untrusted",
     }
 }
 
@@ -213,33 +224,36 @@ mod tests {
     #[test]
     fn grounds_name_what_decides() {
         let (none, anchors) =
-            (Tlsa::None("4.7.5 no records".into()), Anchors::of_pins(&[[1; 32]], "mx").unwrap());
-        let usable = Tlsa::Usable(Arc::new(anchors));
+            (TlsaLookup::None("4.7.5 no records".into()), DaneAnchors::of_pins(&[[1; 32]], "mx").unwrap());
+        let usable = TlsaLookup::Usable(Arc::new(anchors));
         let sts = Policy { mode: Mode::Enforce, mx: vec!["mx".into()], max_age_s: 60 };
         let of = |policy, wish, tlsa, sts, is_sts_known, pins| {
             let (name, domain, is_proven) = ("mx", Some("example"), true);
-            grounds(policy, wish, Candidate { name, domain, is_proven, tlsa, pins, sts, is_sts_known })
+            reason(policy, wish, HostTlsFacts { name, domain, is_proven, tlsa, pins, sts, is_sts_known })
         };
         use TlsPolicy::{None as Clear, Opportunistic, Require, Verify};
-        assert_eq!(of(Clear, TlsWish::None, &none, None, true, &[]), "policy none");
-        let text = of(Require, TlsWish::Encrypted, &none, None, true, &[]);
+        assert_eq!(of(Clear, TlsRequest::None, &none, None, true, &[]), "policy none");
+        let text = of(Require, TlsRequest::Encrypted, &none, None, true, &[]);
         assert_eq!(text, "policy require; its listener's mail never goes in the clear");
-        let text = of(Opportunistic, TlsWish::Waived, &none, None, true, &[]);
+        let text = of(Opportunistic, TlsRequest::Waived, &none, None, true, &[]);
         assert_eq!(text, "policy opportunistic; the message waives TLS; no records; no MTA-STS policy");
-        let text = of(Opportunistic, TlsWish::None, &usable, Some(&sts), true, &[]);
+        let text = of(Opportunistic, TlsRequest::None, &usable, Some(&sts), true, &[]);
         assert!(
             text.starts_with("policy opportunistic; TLSA 3 1 1 01") && text.contains("; MTA-STS "),
             "{text}"
         );
-        let text = of(Verify, TlsWish::None, &none, None, false, &[]);
+        let text = of(Verify, TlsRequest::None, &none, None, false, &[]);
         assert_eq!(text, "policy verify; its MTA-STS policy cannot be had");
-        assert_eq!(of(Verify, TlsWish::None, &none, None, true, &[[1; 32]]), "policy verify; 1 pinned keys");
+        assert_eq!(
+            of(Verify, TlsRequest::None, &none, None, true, &[[1; 32]]),
+            "policy verify; 1 pinned keys"
+        );
     }
 
     /// The whole table: each policy with each state of TLSA records and each MTA-STS policy, for an MX that is proven or not.
     #[test]
     fn the_table_of_tls_policies() {
-        let anchors = || Arc::new(Anchors::of_pins(&[[1; 32]], "mx.example").unwrap());
+        let anchors = || Arc::new(DaneAnchors::of_pins(&[[1; 32]], "mx.example").unwrap());
         let why = || "why".to_string();
         let sts = |mode, mx: &str| Policy { mode, mx: vec![mx.into()], max_age_s: 60 };
         let stss = [
@@ -250,13 +264,18 @@ mod tests {
             Some(sts(Mode::Enforce, "mx.example")),
             Some(sts(Mode::Enforce, "other.example")),
         ];
-        let tlsas = [Tlsa::Usable(anchors()), Tlsa::Unusable(why()), Tlsa::None(why()), Tlsa::Unknown(why())];
-        let word = |need: Result<Need, String>| match need {
-            Ok(Need::Clear) => "clear".to_string(),
-            Ok(Need::IfOffered) => "if-offered".into(),
-            Ok(Need::Always(Trust::Any)) => "any".into(),
-            Ok(Need::Always(Trust::WebPki(name))) => name,
-            Ok(Need::Always(Trust::Anchors(_))) => "anchors".into(),
+        let tlsas = [
+            TlsaLookup::Usable(anchors()),
+            TlsaLookup::Unusable(why()),
+            TlsaLookup::None(why()),
+            TlsaLookup::Unknown(why()),
+        ];
+        let word = |need: Result<TlsRequirement, String>| match need {
+            Ok(TlsRequirement::Clear) => "clear".to_string(),
+            Ok(TlsRequirement::Opportunistic) => "if-offered".into(),
+            Ok(TlsRequirement::Always(CertificateCheck::Any)) => "any".into(),
+            Ok(TlsRequirement::Always(CertificateCheck::WebPki(name))) => name,
+            Ok(TlsRequirement::Always(CertificateCheck::Anchors(_))) => "anchors".into(),
             Err(_) => "-".into(),
         };
         // For each policy and state of TLSA records: without MTA-STS or with none, testing (listed, not), enforced (listed, not).
@@ -278,7 +297,7 @@ mod tests {
         for (policy, rows) in table {
             for (tlsa, row) in tlsas.iter().zip(rows) {
                 for (sts, expected) in stss.iter().zip(row) {
-                    let host = Candidate {
+                    let host = HostTlsFacts {
                         name: "mx.example",
                         domain: Some("example"),
                         is_proven: false,
@@ -288,7 +307,7 @@ mod tests {
                         is_sts_known: true,
                     };
                     assert_eq!(
-                        word(need(policy, TlsWish::None, host)),
+                        word(need(policy, TlsRequest::None, host)),
                         expected,
                         "{policy:?} {tlsa:?} {sts:?}"
                     );
@@ -299,10 +318,11 @@ mod tests {
 
     #[test]
     fn dane_takes_a_proven_place_and_usable_records() {
-        let usable = Tlsa::Usable(Arc::new(Anchors::of_pins(&[[1; 32]], "mx.example").unwrap()));
-        let others = [Tlsa::Unusable("a".into()), Tlsa::None("b".into()), Tlsa::Unknown("c".into())];
+        let usable = TlsaLookup::Usable(Arc::new(DaneAnchors::of_pins(&[[1; 32]], "mx.example").unwrap()));
+        let others =
+            [TlsaLookup::Unusable("a".into()), TlsaLookup::None("b".into()), TlsaLookup::Unknown("c".into())];
         for (is_proven, domain) in [(true, Some("example")), (true, None), (false, Some("example"))] {
-            let with = |tlsa| Candidate {
+            let with = |tlsa| HostTlsFacts {
                 name: "mx.example",
                 domain,
                 is_proven,
@@ -311,13 +331,13 @@ mod tests {
                 sts: None,
                 is_sts_known: true,
             };
-            assert_eq!(need(TlsPolicy::Dane, TlsWish::None, with(&usable)).is_ok(), is_proven);
-            assert!(others.iter().all(|tlsa| need(TlsPolicy::Dane, TlsWish::None, with(tlsa)).is_err()));
+            assert_eq!(need(TlsPolicy::Dane, TlsRequest::None, with(&usable)).is_ok(), is_proven);
+            assert!(others.iter().all(|tlsa| need(TlsPolicy::Dane, TlsRequest::None, with(tlsa)).is_err()));
         }
         let need = need(
             TlsPolicy::Opportunistic,
-            TlsWish::None,
-            Candidate {
+            TlsRequest::None,
+            HostTlsFacts {
                 name: "mx.example",
                 domain: Some("example"),
                 is_proven: false,
@@ -333,8 +353,8 @@ mod tests {
 
     #[test]
     fn verify_asks_for_the_best_name_that_is_known() {
-        let none = Tlsa::None(String::new());
-        let host = Candidate {
+        let none = TlsaLookup::None(String::new());
+        let host = HostTlsFacts {
             name: "mx.example",
             domain: Some("example"),
             is_proven: true,
@@ -343,27 +363,27 @@ mod tests {
             sts: None,
             is_sts_known: true,
         };
-        let web_pki = |name: &str| Ok(Need::Always(Trust::WebPki(name.into())));
+        let web_pki = |name: &str| Ok(TlsRequirement::Always(CertificateCheck::WebPki(name.into())));
         assert_eq!(
-            need(TlsPolicy::Verify, TlsWish::None, host),
+            need(TlsPolicy::Verify, TlsRequest::None, host),
             web_pki("mx.example"),
             "DNSSEC vouches for the MX"
         );
-        let of_route = Candidate { domain: None, ..host };
-        assert_eq!(need(TlsPolicy::Verify, TlsWish::None, of_route), web_pki("mx.example"));
-        let pinned = need(TlsPolicy::Verify, TlsWish::None, Candidate { pins: &[[1; 32]], ..of_route });
-        assert!(matches!(pinned, Ok(Need::Always(Trust::Anchors(_)))));
+        let of_route = HostTlsFacts { domain: None, ..host };
+        assert_eq!(need(TlsPolicy::Verify, TlsRequest::None, of_route), web_pki("mx.example"));
+        let pinned = need(TlsPolicy::Verify, TlsRequest::None, HostTlsFacts { pins: &[[1; 32]], ..of_route });
+        assert!(matches!(pinned, Ok(TlsRequirement::Always(CertificateCheck::Anchors(_)))));
         assert_eq!(trust_word(&pinned.unwrap(), true), "Verified");
     }
 
     /// RFC 8689 §4.2.1, §3.
     #[test]
     fn what_a_message_itself_wishes() {
-        let usable = Tlsa::Usable(Arc::new(Anchors::of_pins(&[[1; 32]], "mx.example").unwrap()));
-        let (none, unknown) = (Tlsa::None("a".into()), Tlsa::Unknown("4.7.5 b".into()));
+        let usable = TlsaLookup::Usable(Arc::new(DaneAnchors::of_pins(&[[1; 32]], "mx.example").unwrap()));
+        let (none, unknown) = (TlsaLookup::None("a".into()), TlsaLookup::Unknown("4.7.5 b".into()));
         let listed = Policy { mode: Mode::Enforce, mx: vec!["mx.example".into()], max_age_s: 60 };
         let other = Policy { mx: vec!["other.example".into()], ..listed.clone() };
-        let host = |tlsa, is_proven, sts| Candidate {
+        let host = |tlsa, is_proven, sts| HostTlsFacts {
             name: "mx.example",
             domain: Some("example"),
             is_proven,
@@ -372,9 +392,9 @@ mod tests {
             sts,
             is_sts_known: true,
         };
-        let word = |need: Result<Need, String>| match need {
-            Ok(Need::Always(Trust::Anchors(_))) => "anchors".to_string(),
-            Ok(Need::Always(Trust::WebPki(name))) => name,
+        let word = |need: Result<TlsRequirement, String>| match need {
+            Ok(TlsRequirement::Always(CertificateCheck::Anchors(_))) => "anchors".to_string(),
+            Ok(TlsRequirement::Always(CertificateCheck::WebPki(name))) => name,
             Ok(need) => format!("{need:?}"),
             Err(why) => why.chars().take(6).collect(),
         };
@@ -390,20 +410,23 @@ mod tests {
         ] {
             let with = |policy, wish| word(need(policy, wish, host(tlsa, is_proven, sts)));
             for policy in [TlsPolicy::None, TlsPolicy::Opportunistic, TlsPolicy::Require, TlsPolicy::Verify] {
-                assert_eq!(with(policy, TlsWish::Required), required, "{policy:?} {tlsa:?} {is_proven}");
+                assert_eq!(with(policy, TlsRequest::Required), required, "{policy:?} {tlsa:?} {is_proven}");
             }
-            assert_eq!(with(TlsPolicy::Opportunistic, TlsWish::Waived), waived);
+            assert_eq!(with(TlsPolicy::Opportunistic, TlsRequest::Waived), waived);
             // By where it came in: never in the clear, and what is published counts as ever.
             for policy in [TlsPolicy::None, TlsPolicy::Opportunistic, TlsPolicy::Require, TlsPolicy::Verify] {
-                let (own, never_clear) = (with(policy, TlsWish::None), with(policy, TlsWish::Encrypted));
+                let (own, never_clear) =
+                    (with(policy, TlsRequest::None), with(policy, TlsRequest::Encrypted));
                 let is_clear = ["Clear", "IfOffered"].contains(&&*own);
                 assert_eq!(never_clear, if is_clear { "Always(Any)".into() } else { own });
             }
             let stricter = [TlsPolicy::Require, TlsPolicy::Verify, TlsPolicy::Dane];
-            assert!(stricter.iter().all(|p| with(*p, TlsWish::Waived) == with(*p, TlsWish::None)));
+            assert!(stricter.iter().all(|p| with(*p, TlsRequest::Waived) == with(*p, TlsRequest::None)));
         }
         assert!(
-            need(TlsPolicy::Dane, TlsWish::Required, host(&none, true, None)).unwrap_err().starts_with("a")
+            need(TlsPolicy::Dane, TlsRequest::Required, host(&none, true, None))
+                .unwrap_err()
+                .starts_with("a")
         );
     }
 }

@@ -4,16 +4,16 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::connection::{Broken, Connection};
-use super::leader::{Delivery, lock};
-use super::need::Need;
+use super::connection::{Connection, ConnectionError};
+use super::leader::{DeliveryEngine, lock};
+use super::need::TlsRequirement;
 use super::outcome::service;
-use super::resolve::{Host, Hosts, NoHost, Refused};
-use super::route::{Target, Way, is_routed};
+use super::resolve::{Host, Hosts, RejectedHost, ResolveError};
+use super::route::{HostSource, NextHop, is_routed};
 use crate::clock;
-use crate::maillog::clean;
+use crate::maillog::sanitize;
 use crate::queue::Queue;
-use crate::schedule::NOTICES;
+use crate::schedule::BACKSCATTER_SUFFIX;
 
 /// Hosts of a destination are tried for about so long, but for the last one: destinations share connections, and a domain may name many that never
 /// answer.
@@ -27,7 +27,7 @@ const FOR_NOTICES: Duration = Duration::from_secs(60);
 const PASSED_OVER_MAX: usize = 5;
 
 /// What came of a destination's hosts so far. Pure.
-pub(crate) struct Tried {
+pub(crate) struct HostAttempts {
     /// The preference of this relay, once it was found among them.
     own: Option<u16>,
     /// Whether each that answered is this relay, as the best MX.
@@ -37,7 +37,7 @@ pub(crate) struct Tried {
     /// Preferences of those that may not be tried, and whether that may be better later.
     refused: Vec<(u16, bool)>,
     /// What it means for the mail, of all that could not be used.
-    last: Option<NoHost>,
+    last: Option<ResolveError>,
     /// Hosts, by name and port, of which an address was there.
     there: Vec<(String, u16)>,
     /// Those of which none was so far, and why. Many machines have no way to IPv6, and many hosts an address there: such a host is there all the same if another
@@ -52,16 +52,16 @@ fn name_of(host: &Host) -> (String, u16) {
 /// The status of an address that nobody answers at.
 const AWAY: &str = "4.4.1";
 
-impl Tried {
+impl HostAttempts {
     /// Before any is tried. `last` is what those mean for the mail that may not be.
-    pub(crate) fn new(refused: &[Refused], last: Option<NoHost>) -> Tried {
+    pub(crate) fn new(refused: &[RejectedHost], last: Option<ResolveError>) -> HostAttempts {
         let refused = refused.iter().map(|host| (host.preference, !host.why.starts_with('5')));
         let (refused, there, away) = (refused.collect(), Vec::new(), Vec::new());
-        Tried { own: None, is_loop: true, has_failed: false, refused, last, there, away }
+        HostAttempts { own: None, is_loop: true, has_failed: false, refused, last, there, away }
     }
 
     /// Whether this relay is preferred to a host: mail that goes there comes back.
-    pub(crate) fn is_behind_us(&self, host: &Host) -> bool {
+    pub(crate) fn is_worse_than_self(&self, host: &Host) -> bool {
         self.own.is_some_and(|own| host.preference > own)
     }
 
@@ -79,7 +79,7 @@ impl Tried {
     }
 
     /// A host could not be used.
-    pub(crate) fn fails(&mut self, host: &Host, why: Broken) {
+    pub(crate) fn fails(&mut self, host: &Host, why: ConnectionError) {
         if why.0.starts_with(AWAY) && host.address.is_ipv6() {
             if !self.there.contains(&name_of(host)) {
                 self.away.push((name_of(host), why.0));
@@ -91,9 +91,10 @@ impl Tried {
             self.own = Some(host.preference);
         }
         // What was said before a host is proven to be the one is no reason to give mail up.
-        self.is_loop &= why.is_by_itself() && host.is_best_mx && !matches!(host.need, Need::Always(_));
+        self.is_loop &=
+            why.is_by_itself() && host.is_best_mx && !matches!(host.need, TlsRequirement::Always(_));
         self.has_failed |= !why.0.starts_with('5');
-        self.last = Some(NoHost::after(self.last.take(), why.0));
+        self.last = Some(ResolveError::after(self.last.take(), why.0));
     }
 
     /// Whether a host that was preferred to this one may be there later.
@@ -105,25 +106,27 @@ impl Tried {
     }
 
     /// What it means for the mail that no host gets it.
-    pub(crate) fn verdict(mut self, target: &Target, queue: &Queue) -> NoHost {
+    pub(crate) fn verdict(mut self, target: &NextHop, queue: &Queue) -> ResolveError {
         for (_, why) in std::mem::take(&mut self.away) {
             self.is_loop = false;
-            self.last = Some(NoHost::after(self.last.take(), why));
+            self.last = Some(ResolveError::after(self.last.take(), why));
         }
         // Where an operator has set a route, it is to be mended and mail waits for that.
-        if let (Way::Mx(domain), Some(own), true) = (&target.way, self.own, self.is_loop)
+        if let (HostSource::Mx(domain), Some(own), true) = (&target.way, self.own, self.is_loop)
             && self.refused.iter().all(|(preference, _)| *preference > own)
             && !is_routed(queue, domain)
         {
-            return NoHost::Failed(format!("5.4.6 mail for {domain} loops back: its best MX is this relay"));
+            return ResolveError::Failed(format!(
+                "5.4.6 mail for {domain} loops back: its best MX is this relay"
+            ));
         }
-        self.last.unwrap_or(NoHost::Later("4.4.1 no host".into()))
+        self.last.unwrap_or(ResolveError::Temporary("4.4.1 no host".into()))
     }
 }
 
-impl Delivery {
+impl DeliveryEngine {
     /// Connects to a destination's first host that answers.
-    pub(super) async fn connect(&self, target: &Target, number: u64) -> Result<Connection, NoHost> {
+    pub(super) async fn connect(&self, target: &NextHop, number: u64) -> Result<Connection, ResolveError> {
         let setup = self.setup.get();
         let Hosts { mut hosts, refused, last } = setup.resolve.hosts(target).await?;
         // A host that was not needed is no matter.
@@ -132,24 +135,24 @@ impl Delivery {
             missed.for_each(|host| setup.dialer.reports.note_refused(host));
         };
         // One that greets and then breaks off must not keep mail from the others: it is tried last for a while.
-        let had_trouble = |host: &Host| setup.dialer.quirks.had_trouble(host.address, clock::now());
+        let had_trouble = |host: &Host| setup.dialer.quirks.failed_recently(host.address, clock::now());
         let troubled: Vec<SocketAddr> = hosts.iter().filter(|h| had_trouble(h)).map(|h| h.address).collect();
         let (began, count) = (clock::now(), hosts.len());
         hosts.sort_by_cached_key(|host| (had_trouble(host), host.preference));
         let pass_over = |(host, why): &(String, String)| {
-            let line = format!("{host} is passed over: {}", clean(why));
+            let line = format!("{host} is passed over: {}", sanitize(why));
             self.log.line(number, service(Some(target.protocol)), line);
         };
         let mut passed = Vec::new();
-        let mut tried = Tried::new(&refused, last);
+        let mut tried = HostAttempts::new(&refused, last);
         for (n, host) in hosts.into_iter().enumerate() {
-            if tried.is_behind_us(&host) {
+            if tried.is_worse_than_self(&host) {
                 continue;
             }
             let left = CONNECTING.saturating_sub(clock::now().duration_since(began));
             let patience = match n + 1 < count {
                 true => (left / 2).max(CONNECTING_MIN),
-                false if target.key.ends_with(NOTICES) => FOR_NOTICES,
+                false if target.key.ends_with(BACKSCATTER_SUFFIX) => FOR_NOTICES,
                 false => Duration::MAX,
             };
             match setup.dialer.open(&host, target.tls_min, patience).await {
@@ -159,7 +162,7 @@ impl Delivery {
                     let missed = refused.iter().filter(|other| other.preference < host.preference);
                     passed.extend(missed.map(|other| (other.name.clone(), other.why.clone())));
                     passed.iter().take(PASSED_OVER_MAX).for_each(pass_over);
-                    connection.is_second_best = connection.skipped_tls()
+                    connection.is_fallback_host = connection.skipped_tls()
                         || tried.has_missed_better(&host)
                         || troubled.iter().any(|other| *other != host.address);
                     connection.has_others = count - troubled.len() > 1 && !troubled.contains(&host.address);
@@ -176,7 +179,7 @@ impl Delivery {
         report_refused(None);
         let verdict = tried.verdict(target, &lock(&self.queue));
         // What the mail's own line will not say.
-        let (NoHost::Later(told) | NoHost::Failed(told)) = &verdict;
+        let (ResolveError::Temporary(told) | ResolveError::Failed(told)) = &verdict;
         passed.last().into_iter().filter(|(_, why)| why != told).for_each(pass_over);
         Err(verdict)
     }
@@ -186,10 +189,10 @@ impl Delivery {
 mod tests {
     use super::*;
     use crate::queue::command::Protocol;
-    use crate::queue::message::{Recipient, TlsWish};
+    use crate::queue::message::{Recipient, TlsRequest};
     use crate::smtp::address::Mailbox;
 
-    fn host(preference: u16, need: Need) -> Host {
+    fn host(preference: u16, need: TlsRequirement) -> Host {
         Host {
             name: format!("mx{preference}.example"),
             address: SocketAddr::from(([192, 0, 2, 1], 25)),
@@ -210,79 +213,84 @@ mod tests {
     fn mail_whose_best_host_is_this_relay_comes_back() {
         let queue = Queue::default();
         let recipient = Recipient::new(Mailbox::parse("r@d.example").unwrap(), true);
-        let target = super::super::route::target(&queue, &recipient, TlsWish::None).unwrap();
-        let refused = |preference, why: &str| Refused {
+        let target = super::super::route::target(&queue, &recipient, TlsRequest::None).unwrap();
+        let refused = |preference, why: &str| RejectedHost {
             name: "old.example".into(),
             preference,
             why: why.into(),
             told: None,
         };
-        let ourselves = || Broken("4.4.6 it is this relay itself".into());
+        let ourselves = || ConnectionError("4.4.6 it is this relay itself".into());
         let (away, no_name) = (refused(20, "4.4.3 no answer"), refused(20, "4.4.3 it does not exist"));
         for (refused, own, need, others, comes_back) in [
-            (vec![], 10, Need::IfOffered, vec![], true),
+            (vec![], 10, TlsRequirement::Opportunistic, vec![], true),
             // A worse host that could not be found would not get the mail anyway.
-            (vec![no_name], 10, Need::IfOffered, vec![], true),
-            (vec![away.clone()], 20, Need::IfOffered, vec![], false),
-            (vec![refused(5, "4.4.3 no answer")], 10, Need::IfOffered, vec![], false),
+            (vec![no_name], 10, TlsRequirement::Opportunistic, vec![], true),
+            (vec![away.clone()], 20, TlsRequirement::Opportunistic, vec![], false),
+            (vec![refused(5, "4.4.3 no answer")], 10, TlsRequirement::Opportunistic, vec![], false),
             // Whoever stands between could greet as this relay does.
-            (vec![], 10, Need::Always(super::super::tls::Trust::Any), vec![], false),
+            (vec![], 10, TlsRequirement::Always(super::super::tls::CertificateCheck::Any), vec![], false),
             // One that is preferred alike is another host: the next attempt may find it first.
-            (vec![], 10, Need::IfOffered, vec![10], false),
+            (vec![], 10, TlsRequirement::Opportunistic, vec![10], false),
         ] {
-            let last = refused.first().map(|host| NoHost::after(None, host.why.clone()));
-            let mut tried = Tried::new(&refused, last);
+            let last = refused.first().map(|host| ResolveError::after(None, host.why.clone()));
+            let mut tried = HostAttempts::new(&refused, last);
             tried.fails(&host(own, need), ourselves());
             assert!(
-                tried.is_behind_us(&host(own + 1, Need::Clear))
-                    && !tried.is_behind_us(&host(own, Need::Clear))
+                tried.is_worse_than_self(&host(own + 1, TlsRequirement::Clear))
+                    && !tried.is_worse_than_self(&host(own, TlsRequirement::Clear))
             );
-            others.iter().for_each(|other| assert!(!tried.answers(&host(*other, Need::Clear))));
+            others.iter().for_each(|other| assert!(!tried.answers(&host(*other, TlsRequirement::Clear))));
             let verdict = tried.verdict(&target, &queue);
-            assert_eq!(matches!(verdict, NoHost::Failed(_)), comes_back, "{refused:?} {own} {verdict:?}");
+            assert_eq!(
+                matches!(verdict, ResolveError::Failed(_)),
+                comes_back,
+                "{refused:?} {own} {verdict:?}"
+            );
         }
     }
 
     #[test]
     fn a_host_is_there_if_one_of_its_addresses_is() {
         let recipient = Recipient::new(Mailbox::parse("r@d.example").unwrap(), true);
-        let target = super::super::route::target(&Queue::default(), &recipient, TlsWish::None).unwrap();
-        let (away, lacks) = (|| Broken("4.4.1 timed out".into()), || Broken("5.7.30 no REQUIRETLS".into()));
-        let v4 = host(10, Need::Clear);
+        let target = super::super::route::target(&Queue::default(), &recipient, TlsRequest::None).unwrap();
+        let (away, lacks) =
+            (|| ConnectionError("4.4.1 timed out".into()), || ConnectionError("5.7.30 no REQUIRETLS".into()));
+        let v4 = host(10, TlsRequirement::Clear);
         let v6 = Host { address: "[2001:db8::1]:25".parse().unwrap(), ..v4.clone() };
         for (dead, is_there) in [(&v6, true), (&v4, false)] {
             for order in [[(dead, away()), (&v4, lacks())], [(&v4, lacks()), (dead, away())]] {
-                let mut tried = Tried::new(&[], None);
+                let mut tried = HostAttempts::new(&[], None);
                 order.into_iter().for_each(|(host, why)| tried.fails(host, why));
                 let verdict = tried.verdict(&target, &Queue::default());
-                assert_eq!(matches!(verdict, NoHost::Failed(_)), is_there, "{verdict:?}");
+                assert_eq!(matches!(verdict, ResolveError::Failed(_)), is_there, "{verdict:?}");
             }
         }
         // Two servers may have one name, and ports of their own.
-        let mut tried = Tried::new(&[], None);
+        let mut tried = HostAttempts::new(&[], None);
         tried.fails(&v6, away());
         let other_port = Host { address: SocketAddr::from(([192, 0, 2, 1], 2525)), ..v4.clone() };
         assert!(tried.answers(&other_port) && tried.has_missed_better(&other_port));
-        let mut tried = Tried::new(&[], None);
+        let mut tried = HostAttempts::new(&[], None);
         tried.fails(&v6, away());
-        assert!(!tried.has_missed_better(&host(10, Need::Clear)));
-        assert!(tried.has_missed_better(&host(20, Need::Clear)));
-        assert!(matches!(tried.verdict(&target, &Queue::default()), NoHost::Later(_)));
+        assert!(!tried.has_missed_better(&host(10, TlsRequirement::Clear)));
+        assert!(tried.has_missed_better(&host(20, TlsRequirement::Clear)));
+        assert!(matches!(tried.verdict(&target, &Queue::default()), ResolveError::Temporary(_)));
     }
 
     /// What a host lacks is final unless one that was preferred to it may be there later.
     #[test]
     fn a_worse_host_that_is_away_is_no_matter() {
         let refused = |preference, why: &str| {
-            let refused = Refused { name: "mx".into(), preference, why: why.into(), told: None };
-            Tried::new(&[refused], None)
+            let refused = RejectedHost { name: "mx".into(), preference, why: why.into(), told: None };
+            HostAttempts::new(&[refused], None)
         };
-        let best = host(10, Need::Clear);
+        let best = host(10, TlsRequirement::Clear);
         assert!(!refused(20, "4.4.3 no answer").has_missed_better(&best));
         assert!(!refused(5, "5.7.30 no REQUIRETLS").has_missed_better(&best));
         assert!(refused(5, "4.4.3 no answer").has_missed_better(&best));
-        let mut tried = Tried::new(&[], None);
-        tried.fails(&host(5, Need::Clear), Broken("4.4.1 refused".into()));
+        let mut tried = HostAttempts::new(&[], None);
+        tried.fails(&host(5, TlsRequirement::Clear), ConnectionError("4.4.1 refused".into()));
         assert!(tried.answers(&best) && tried.has_missed_better(&best));
     }
 }

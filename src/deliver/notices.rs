@@ -12,10 +12,10 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use super::leader::{Delivery, Reign, lock};
+use super::leader::{DeliveryEngine, Leadership, lock};
 use super::route::is_routed;
-use crate::queue::command::Fate;
-use crate::queue::message::Tick;
+use crate::queue::command::DeliveryStatus;
+use crate::queue::message::ClusterTime;
 use crate::queue::retry::is_expired;
 use crate::queue::{Message, MessageId, Queue};
 
@@ -27,13 +27,13 @@ const PUT_OFF_MAX: u32 = 2;
 
 /// Such notices as a leader has scheduled, with the sites that they are for.
 #[derive(Debug, Default)]
-pub(super) struct Notices {
+pub(super) struct Backscatter {
     all: BTreeMap<MessageId, String>,
     by_site: BTreeMap<String, usize>,
 }
 
 /// Whose notices are counted together: a domain may have names without end. All addresses of hosts count as one.
-fn site(domain: &str) -> &str {
+fn organizational_domain(domain: &str) -> &str {
     if domain.starts_with('[') {
         return "[";
     }
@@ -46,11 +46,11 @@ fn site(domain: &str) -> &str {
     &domain[from.map_or(0, |(at, _)| at + 1)..]
 }
 
-impl Notices {
+impl Backscatter {
     /// One waits.
     pub(super) fn note(&mut self, id: MessageId, domain: &str) {
         if let Entry::Vacant(free) = self.all.entry(id) {
-            let site = free.insert(site(domain).into());
+            let site = free.insert(organizational_domain(domain).into());
             *self.by_site.entry(site.clone()).or_default() += 1;
         }
     }
@@ -67,22 +67,22 @@ impl Notices {
     }
 
     /// Those that are older than this, the oldest first, up to `max`.
-    pub(super) fn older_than(&self, lifetime_ms: u64, now: Tick, max: usize) -> Vec<MessageId> {
-        let old = self.all.keys().take_while(|id| is_expired(id.born(), lifetime_ms, now));
+    pub(super) fn older_than(&self, lifetime_ms: u64, now: ClusterTime, max: usize) -> Vec<MessageId> {
+        let old = self.all.keys().take_while(|id| is_expired(id.created_at(), lifetime_ms, now));
         old.take(max).copied().collect()
     }
 
     /// Whether there is room for another one to this domain: its site may have as many as are left for all others.
     fn has_room(&self, domain: &str, max: usize) -> bool {
-        let own = self.by_site.get(site(domain)).copied().unwrap_or(0);
+        let own = self.by_site.get(organizational_domain(domain)).copied().unwrap_or(0);
         let left = |times: usize| max.saturating_mul(times).saturating_sub(self.all.len());
         own < left(2) || own == 0 && left(4) > 0
     }
 }
 
-impl Delivery {
+impl DeliveryEngine {
     /// Whether a message that was put off so often is a notice that is to be given up.
-    pub(super) fn is_one_too_many(&self, id: MessageId, attempts: u32) -> bool {
+    pub(super) fn exceeds_backscatter_limit(&self, id: MessageId, attempts: u32) -> bool {
         let max = self.setup().settings.notices_max;
         let notices = lock(&self.notices);
         attempts > PUT_OFF_MAX && notices.all.len() > max && notices.all.contains_key(&id)
@@ -97,7 +97,7 @@ impl Delivery {
     }
 
     /// While there are too many, those wait no more whose hosts are known to be away.
-    pub(super) async fn shed_notices(&self, reign: &Reign) {
+    pub(super) async fn drop_excess_backscatter(&self, reign: &Leadership) {
         let max = self.setup().settings.notices_max;
         let are_few = || lock(&self.notices).all.len() <= max;
         if are_few() || self.cluster.permit().is_none_or(|permit| permit.term() != reign.term) {
@@ -107,16 +107,16 @@ impl Delivery {
         for (key, why) in away {
             let mut others = Vec::new();
             for _ in 0..AWAY_MAX {
-                let Some((message, job)) = (if are_few() { None } else { self.take(reign, &key) }) else {
+                let Some((message, job)) = (if are_few() { None } else { self.claim(reign, &key) }) else {
                     break;
                 };
-                if self.is_one_too_many(job.id, u32::MAX) {
-                    self.give_up_job(reign, 0, &message, job, Fate::Expired, &why).await;
+                if self.exceeds_backscatter_limit(job.id, u32::MAX) {
+                    self.give_up_job(reign, 0, &message, job, DeliveryStatus::Expired, &why).await;
                 } else {
                     others.push(job);
                 }
             }
-            others.into_iter().rev().for_each(|job| self.put_back(reign, &key, job, None));
+            others.into_iter().rev().for_each(|job| self.requeue(reign, &key, job, None));
         }
     }
 }
@@ -137,15 +137,15 @@ mod tests {
             ("[192.0.2.1]", "["),
             ("[IPv6:2001:db8::1]", "["),
         ] {
-            assert_eq!(site(domain), expected);
+            assert_eq!(organizational_domain(domain), expected);
         }
     }
 
     /// P8: whoever has one domain with a host that never comes to an end leaves room for notices to others.
     #[test]
     fn p8_no_domain_has_all_notices() {
-        let (mut notices, max) = (Notices::default(), 100);
-        let id = |n: usize| MessageId::new(Tick(n as u64), 1, 1, 1);
+        let (mut notices, max) = (Backscatter::default(), 100);
+        let id = |n: usize| MessageId::new(ClusterTime(n as u64), 1, 1, 1);
         let mut made = 0;
         while notices.has_room("slow.example", max) && made < 1000 {
             notices.note(id(made), &format!("d{made}.slow.example"));
@@ -153,7 +153,7 @@ mod tests {
             made += 1;
         }
         assert_eq!((made, notices.has_room("o.example", max)), (100, true));
-        assert_eq!(notices.older_than(10, Tick(12), 5), [id(0), id(1), id(2)]);
+        assert_eq!(notices.older_than(10, ClusterTime(12), 5), [id(0), id(1), id(2)]);
         (0..made).for_each(|n| notices.forget(id(n)));
         assert!(notices.all.is_empty() && notices.by_site.is_empty());
     }

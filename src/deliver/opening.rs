@@ -9,7 +9,7 @@ use crate::smtp::reply::Received;
 
 /// What a host offers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Offered {
+pub struct Capabilities {
     /// PIPELINING (RFC 2920)
     pub pipelining: bool,
     /// 8BITMIME (RFC 6152)
@@ -32,10 +32,10 @@ pub struct Offered {
     pub auth_login: bool,
 }
 
-impl Offered {
+impl Capabilities {
     /// Reads the answer to EHLO; its first line is a greeting.
-    pub fn in_reply(reply: &Received) -> Offered {
-        let mut offered = Offered::default();
+    pub fn in_reply(reply: &Received) -> Capabilities {
+        let mut offered = Capabilities::default();
         for line in reply.lines.iter().skip(1) {
             let line = line.to_ascii_uppercase();
             let mut words = line.split(' ');
@@ -61,28 +61,28 @@ impl Offered {
 
 /// The commands that open a transaction, without CR LF, and for whom there can be none with this host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Opening {
+pub(super) struct EnvelopeCommands {
     pub(super) mail: String,
     pub(super) rcpt: Vec<(u16, String)>,
-    pub(super) impossible: Vec<(u16, Lack)>,
+    pub(super) impossible: Vec<(u16, MissingExtension)>,
 }
 
 /// An enhanced status code but for its class, and the extension for want of which it is so.
-pub(super) type Lack = (&'static str, &'static str);
+pub(super) type MissingExtension = (&'static str, &'static str);
 
-const ADDRESS: Lack = (".6.7", "SMTPUTF8");
-const HEADER: Lack = (".6.9", "SMTPUTF8");
-const CONTENT: Lack = (".6.3", "8BITMIME");
+const ADDRESS: MissingExtension = (".6.7", "SMTPUTF8");
+const HEADER: MissingExtension = (".6.9", "SMTPUTF8");
+const CONTENT: MissingExtension = (".6.3", "8BITMIME");
 
 /// Opens a transaction for these recipients of a message.
 pub(super) fn opening(
     message: &Message,
     recipients: &[u16],
-    offered: &Offered,
+    offered: &Capabilities,
     eight_bit: EightBit,
-) -> Opening {
+) -> EnvelopeCommands {
     let envelope = &message.envelope;
-    let mut opening = Opening::default();
+    let mut opening = EnvelopeCommands::default();
     // RFC 6531 §3.5, RFC 5248: an address that is beyond ASCII, or only the header.
     let of_all = match (envelope.sender.is_ascii(), envelope.extensions.utf8_header) {
         (false, _) => Some(ADDRESS),
@@ -134,7 +134,7 @@ mod tests {
     use crate::queue::MessageId;
     use crate::queue::message::{Envelope, Extensions, Recipient};
     use crate::smtp::address::{Mailbox, ReversePath};
-    use crate::smtp::dsn::{Notify, OfMessage, OfRecipient, Ret};
+    use crate::smtp::dsn::{DsnOptions, DsnRecipientOptions, Notify, Ret};
 
     fn message(sender: &str, recipients: &[&str], extensions: Extensions) -> Message {
         let mailbox = |text: &&str| Mailbox::parse_international(text).unwrap();
@@ -155,17 +155,17 @@ mod tests {
         }
     }
 
-    fn offered(words: &[&str]) -> Offered {
+    fn offered(words: &[&str]) -> Capabilities {
         let lines = std::iter::once("mx.example").chain(words.iter().copied());
-        Offered::in_reply(&Received { code: 250, lines: lines.map(String::from).collect() })
+        Capabilities::in_reply(&Received { code: 250, lines: lines.map(String::from).collect() })
     }
 
     #[test]
     fn what_was_asked_of_notices_is_passed_on_where_dsn_is_offered() {
         let notify = Some(Notify { success: true, ..Notify::default() });
-        let asked = OfRecipient { notify, orcpt: Some("rfc822;x+2By@d".into()) };
+        let asked = DsnRecipientOptions { notify, orcpt: Some("rfc822;x+2By@d".into()) };
         let extensions = Extensions {
-            dsn: OfMessage { ret: Some(Ret::Full), envid: Some("Q+2B".into()) },
+            dsn: DsnOptions { ret: Some(Ret::Full), envid: Some("Q+2B".into()) },
             recipients: [(1, asked)].into(),
             ..Extensions::default()
         };
@@ -183,7 +183,7 @@ mod tests {
     fn what_is_beyond_ascii_goes_where_smtputf8_is_offered() {
         let plain = Extensions::default();
         let header = Extensions { utf8_header: true, ..Extensions::default() };
-        let (utf8, none) = (offered(&["SMTPUTF8"]), Offered::default());
+        let (utf8, none) = (offered(&["SMTPUTF8"]), Capabilities::default());
         let two = ["u@d.example", "\u{fc}@d.example"];
         let mixed = message("a@o.example", &two, plain.clone());
         assert_eq!(opening(&mixed, &[0, 1], &utf8, EightBit::Send).mail, "MAIL FROM:<a@o.example> SMTPUTF8");
@@ -206,7 +206,7 @@ mod tests {
     #[test]
     fn eight_bit_content_goes_where_it_is_not_offered_unless_a_setting_says_no() {
         let message = message("a@o.example", &["u@d.example"], Extensions::default());
-        let (with, without) = (offered(&["8BITMIME"]), Offered::default());
+        let (with, without) = (offered(&["8BITMIME"]), Capabilities::default());
         let impossible = |offered, eight_bit| opening(&message, &[0], offered, eight_bit).impossible;
         assert_eq!(impossible(&without, EightBit::Bounce), [(0, CONTENT)]);
         for (offered, eight_bit) in

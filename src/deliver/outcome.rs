@@ -9,19 +9,19 @@ use std::time::Duration;
 use holdfast_cluster::{BODY_BYTES_MAX, Bytes, Fence, ProposeError, Term};
 
 use super::fate::status;
-use super::jobs::DOUBTED;
-use super::leader::{Delivery, lock};
+use super::jobs::UNREACHABLE_BEFORE;
+use super::leader::{DeliveryEngine, lock};
 use super::route::{is_too_old, lifetime_ms, pending_under, takes_tls, target_of};
 use super::settle::Settlement;
 use crate::clock;
-use crate::maillog::{Service, clean, in_log};
-use crate::queue::bounce::{self, Action, EXPIRED, RECIPIENTS_NAMED_MAX, Setting, Told, notice};
-use crate::queue::command::{Command, Fate, Notice, Outcome, Protocol};
-use crate::queue::message::{Envelope, Extensions, Recipient, State, Tick, TlsWish};
+use crate::maillog::{Service, address_for_log, sanitize};
+use crate::queue::bounce::{self, Action, DsnContext, DsnRecipient, EXPIRED, RECIPIENTS_NAMED_MAX, notice};
+use crate::queue::command::{Command, DeliveryStatus, Dsn, Protocol, RecipientOutcome};
+use crate::queue::message::{ClusterTime, Envelope, Extensions, Recipient, RecipientState, TlsRequest};
 use crate::queue::retry::is_expired;
 use crate::queue::{Message, MessageId, Queue, level};
 use crate::smtp::address::Mailbox;
-use crate::smtp::dsn::{Notify, OfRecipient};
+use crate::smtp::dsn::{DsnRecipientOptions, Notify};
 
 /// Messages that are looked at for expiry in one go, while the queue is locked.
 const EXPIRY_LOOK_MAX: usize = 100;
@@ -40,11 +40,11 @@ pub struct Removal {
 }
 
 /// The enhanced status code of an outcome.
-fn status_of(outcome: &Outcome) -> String {
+fn status_of(outcome: &RecipientOutcome) -> String {
     match outcome.fate {
-        Fate::Expired => EXPIRED.into(),
+        DeliveryStatus::Expired => EXPIRED.into(),
         // Some refusals are no reason to give up; what still waits has not failed.
-        Fate::Late => format!("4{}", &status(&outcome.reply)[1..]),
+        DeliveryStatus::Delayed => format!("4{}", &status(&outcome.reply)[1..]),
         _ => status(&outcome.reply),
     }
 }
@@ -69,18 +69,18 @@ pub(super) fn service(protocol: Option<Protocol>) -> Service {
 
 /// Where outcomes come from, for the log and for notices.
 #[derive(Clone, Debug)]
-pub(super) struct Source {
+pub(super) struct AttemptSource {
     /// The session's number in the log; 0 without one.
     pub(super) number: u64,
     /// The host that answered; without one it was decided here.
-    pub(super) host: Option<Answered>,
+    pub(super) host: Option<RespondingHost>,
     /// How long connecting took, and the transaction.
     pub(super) times: (Duration, Duration),
 }
 
 /// A host that answered.
 #[derive(Clone, Debug)]
-pub(super) struct Answered {
+pub(super) struct RespondingHost {
     pub(super) name: String,
     pub(super) address: SocketAddr,
     pub(super) protocol: Protocol,
@@ -94,15 +94,20 @@ pub(super) struct Answered {
     pub(super) took_nothing: bool,
 }
 
-impl Source {
+impl AttemptSource {
     /// Decided here.
-    pub(super) fn own(number: u64) -> Source {
-        Source { number, host: None, times: Default::default() }
+    pub(super) fn own(number: u64) -> AttemptSource {
+        AttemptSource { number, host: None, times: Default::default() }
     }
 }
 
-impl Delivery {
-    pub(super) fn log_outcomes(&self, message: &Message, outcomes: &[Outcome], source: &Source) {
+impl DeliveryEngine {
+    pub(super) fn log_outcomes(
+        &self,
+        message: &Message,
+        outcomes: &[RecipientOutcome],
+        source: &AttemptSource,
+    ) {
         let relay = source.host.as_ref().map_or("none".into(), |host| {
             format!("{}[{}]:{}", host.name, host.address.ip(), host.address.port())
         });
@@ -113,21 +118,21 @@ impl Delivery {
         let activation = format!(
             "{}: from=<{}>, size={}, nrcpt={} (queue active)",
             message.id,
-            in_log(&message.envelope.sender),
+            address_for_log(&message.envelope.sender),
             message.size,
             message.envelope.recipients.len()
         );
         let lines: Vec<(Service, String)> = std::iter::once((Service::Qmgr, activation))
             .chain(outcomes.iter().map(|o| {
-                let address = in_log(&message.envelope.recipients[o.recipient as usize].address);
+                let address = address_for_log(&message.envelope.recipients[o.recipient as usize].address);
                 let word = match o.fate {
-                    Fate::Delivered => "sent",
-                    Fate::Deferred | Fate::Late => "deferred",
-                    Fate::Failed | Fate::Expired | Fate::Removed => "bounced",
+                    DeliveryStatus::Delivered => "sent",
+                    DeliveryStatus::Deferred | DeliveryStatus::Delayed => "deferred",
+                    DeliveryStatus::Failed | DeliveryStatus::Expired | DeliveryStatus::Removed => "bounced",
                 };
                 let text = match o.fate {
-                    Fate::Expired => format!("delivery time expired; last: {}", clean(&o.reply)),
-                    _ => clean(&o.reply),
+                    DeliveryStatus::Expired => format!("delivery time expired; last: {}", sanitize(&o.reply)),
+                    _ => sanitize(&o.reply),
                 };
                 let line = format!(
                     "{}: to=<{address}>, relay={relay}, delay={:.2}, delays={waited:.2}/0/{c:.2}/{d:.2}, dsn={}, \
@@ -144,27 +149,27 @@ impl Delivery {
 
     /// Settles outcomes; those that the sender is to hear of with a notice, in the same entry. That a copy was taken is a fact, and so is that it was put
     /// off; that nobody takes it is decided by who leads: the next leader may be handing it off by now, to somebody who takes it.
-    pub(super) async fn settle_with_notice(
+    pub(super) async fn settle_and_notify(
         &self,
         message: &Message,
-        outcomes: Vec<Outcome>,
-        source: &Source,
+        outcomes: Vec<RecipientOutcome>,
+        source: &AttemptSource,
         term: Term,
     ) {
         let tells_senders = source.host.as_ref().is_some_and(|host| host.tells_senders);
-        let mut by_action: BTreeMap<Option<Action>, Vec<Outcome>> = BTreeMap::new();
+        let mut by_action: BTreeMap<Option<Action>, Vec<RecipientOutcome>> = BTreeMap::new();
         for outcome in outcomes {
             let action = match outcome.fate {
-                Fate::Failed | Fate::Expired => Some(Action::Failed),
-                Fate::Late => Some(Action::Delayed),
-                Fate::Delivered
+                DeliveryStatus::Failed | DeliveryStatus::Expired => Some(Action::Failed),
+                DeliveryStatus::Delayed => Some(Action::Delayed),
+                DeliveryStatus::Delivered
                     if !tells_senders && message.envelope.dsn(outcome.recipient).wants_success() =>
                 {
                     // A mail store has the last word, anybody else hands it on.
                     let is_store = source.host.as_ref().is_some_and(|host| host.protocol == Protocol::Lmtp);
                     Some(if is_store { Action::Delivered } else { Action::Relayed })
                 }
-                Fate::Delivered | Fate::Deferred | Fate::Removed => None,
+                DeliveryStatus::Delivered | DeliveryStatus::Deferred | DeliveryStatus::Removed => None,
             };
             by_action.entry(action).or_default().push(outcome);
         }
@@ -189,9 +194,9 @@ impl Delivery {
         &self,
         action: Action,
         message: &Message,
-        outcomes: &[Outcome],
-        source: &Source,
-    ) -> Option<(Notice, Bytes)> {
+        outcomes: &[RecipientOutcome],
+        source: &AttemptSource,
+    ) -> Option<(Dsn, Bytes)> {
         let envelope = &message.envelope;
         // A notice is never answered with a notice (RFC 5321 §4.5.5, §6.1).
         let Some(sender) = &envelope.sender.0 else {
@@ -203,8 +208,8 @@ impl Delivery {
         };
         let told =
             outcomes.iter().filter(|o| action != Action::Failed || envelope.dsn(o.recipient).wants_failure());
-        let told: Vec<Told> = told
-            .map(|o| Told {
+        let told: Vec<DsnRecipient> = told
+            .map(|o| DsnRecipient {
                 address: envelope.recipients[o.recipient as usize].address.to_string(),
                 original: envelope.dsn(o.recipient).original_recipient(),
                 status: status_of(o),
@@ -212,26 +217,26 @@ impl Delivery {
                 remote: source
                     .host
                     .as_ref()
-                    .filter(|_| o.fate != Fate::Expired && is_reply(&o.reply))
+                    .filter(|_| o.fate != DeliveryStatus::Expired && is_reply(&o.reply))
                     .map(|host| host.name.clone()),
                 reply: o.reply.clone(),
                 is_hosts_word: is_reply(&o.reply),
-                until: (action == Action::Delayed).then(|| self.until(message, o.recipient)),
+                until: (action == Action::Delayed).then(|| self.retry_until(message, o.recipient)),
             })
             .collect();
         if told.is_empty() {
             return None;
         }
-        if self.may_be_strangers(action, message, outcomes, source)
+        if self.may_be_backscatter(action, message, outcomes, source)
             && !self.has_room_for_notice(&lock(&self.queue), message)
         {
             let line = format!("{}: sender not notified: too many notices wait already", message.id);
             self.log.line(source.number, Service::Bounce, line);
             return None;
         }
-        let returns_much = self.returns_much(action, message, outcomes);
+        let returns_much = self.may_return_content(action, message, outcomes);
         // Of mail that expired nobody knows any more how it was to go.
-        let has_expired = outcomes.iter().any(|outcome| outcome.fate == Fate::Expired);
+        let has_expired = outcomes.iter().any(|outcome| outcome.fate == DeliveryStatus::Expired);
         let wants_tls = source.host.as_ref().map_or(has_expired, |host| host.wants_tls);
         let notice = self.compose((action, &told), message, sender, returns_much, wants_tls);
         let what = match action {
@@ -245,24 +250,24 @@ impl Delivery {
     }
 
     /// Whether a stranger can have brought about a notice of what came of a connection, or one that leaves its message where it is.
-    fn may_be_strangers(
+    fn may_be_backscatter(
         &self,
         action: Action,
         message: &Message,
-        outcomes: &[Outcome],
-        source: &Source,
+        outcomes: &[RecipientOutcome],
+        source: &AttemptSource,
     ) -> bool {
         let postmaster = &self.setup.get().settings.postmaster;
         // Strangers may write to nobody else who has no route.
         let is_strangers =
-            |to: &Recipient| !to.anywhere || to.address.to_string().eq_ignore_ascii_case(postmaster);
+            |to: &Recipient| !to.relay_allowed || to.address.to_string().eq_ignore_ascii_case(postmaster);
         // What a leader decides by itself is of no connection.
         (source.number != 0 || action == Action::Delayed)
             && outcomes.iter().all(|o| is_strangers(&message.envelope.recipients[o.recipient as usize]))
     }
 
     /// Until when mail for a recipient is tried, as a date.
-    fn until(&self, message: &Message, number: u16) -> String {
+    fn retry_until(&self, message: &Message, number: u16) -> String {
         let lifetimes = self.setup.get().settings.lifetimes;
         let lifetime = lifetime_ms(&lock(&self.queue), &message.envelope, number, lifetimes);
         clock::rfc5322(message.envelope.arrival_unix_s.saturating_add(lifetime / 1000))
@@ -270,36 +275,36 @@ impl Delivery {
 
     /// Whether a notice on these outcomes has of the message what its sender asked for, and not just what it is known by. The first one of each kind
     /// does, if there is room: else a message to many who refuse it would come back, and fill the log, many times over.
-    fn returns_much(&self, action: Action, message: &Message, outcomes: &[Outcome]) -> bool {
+    fn may_return_content(&self, action: Action, message: &Message, outcomes: &[RecipientOutcome]) -> bool {
         // Of what an earlier leader told, the outcome is there.
         let was_told = |(n, recipient): (u16, &Recipient)| match recipient.state {
-            State::Failed | State::Expired => {
+            RecipientState::Failed | RecipientState::Expired => {
                 action == Action::Failed && message.envelope.dsn(n).wants_failure()
             }
-            State::Delivered => {
+            RecipientState::Delivered => {
                 matches!(action, Action::Relayed | Action::Delivered)
                     && message.envelope.dsn(n).wants_success()
             }
-            State::Pending | State::Removed => false,
+            RecipientState::Pending | RecipientState::Removed => false,
         };
         let own = outcomes.first().map_or(0, |outcome| outcome.recipient);
         lock(&self.queue).takes_mail()
             && !(0..).zip(&message.envelope.recipients).any(was_told)
-            && *lock(&self.returned).entry(message.id).or_default().entry(action).or_insert(own) == own
+            && *lock(&self.full_returns).entry(message.id).or_default().entry(action).or_insert(own) == own
     }
 
     fn compose(
         &self,
-        (action, told): (Action, &[Told]),
+        (action, told): (Action, &[DsnRecipient]),
         message: &Message,
         sender: &Mailbox,
         returns_much: bool,
         wanted_tls: bool,
-    ) -> (Notice, Bytes) {
+    ) -> (Dsn, Bytes) {
         let original = message.bodies.first().and_then(|index| self.cluster.body(*index).ok());
         let mut original = original.unwrap_or_default();
         if !returns_much {
-            original = bounce::known_by(&original).into();
+            original = bounce::identifying_headers(&original).into();
         }
         let now = clock::unix_s();
         let id = self.intake.new_id();
@@ -308,14 +313,14 @@ impl Delivery {
         let confidential =
             message.envelope.confidential || wanted_tls || takes_tls(&lock(&self.queue), message);
         let hostname = &setup.settings.hostname;
-        let setting = Setting { id, hostname, date: &date, arrival: &arrival, confidential };
+        let setting = DsnContext { id, hostname, date: &date, arrival: &arrival, confidential };
         let to = sender.to_string();
         let mut octets = notice(&setting, action, message, &to, told, &original);
         if octets.len() > BODY_BYTES_MAX {
-            octets = notice(&setting, action, message, &to, told, &bounce::known_by(&original));
+            octets = notice(&setting, action, message, &to, told, &bounce::identifying_headers(&original));
         }
         // By this it is known for a notice, here and to other hosts.
-        let never = OfRecipient { notify: Some(Notify::default()), orcpt: None };
+        let never = DsnRecipientOptions { notify: Some(Notify::default()), orcpt: None };
         let knows_it = lock(&self.queue).level() >= level::EXTENSIONS;
         let recipients = knows_it.then_some((0, never)).into_iter().collect();
         let envelope = Envelope {
@@ -329,14 +334,14 @@ impl Delivery {
                 // RFC 8689 §5: what a notice has of the message is to be kept as safe. That the message waived what its recipients' domains want says nothing
                 // of its sender's.
                 tls: match message.envelope.extensions.tls {
-                    TlsWish::Waived => TlsWish::None,
+                    TlsRequest::Waived => TlsRequest::None,
                     wish => wish,
                 },
                 recipients,
                 ..Extensions::default()
             },
         };
-        (Notice { id, envelope }, octets.into())
+        (Dsn { id, envelope }, octets.into())
     }
 
     /// Removes recipients that no connection has in hand, without a notice: all that wait, or those at one domain. Only a leader may: it alone knows what is
@@ -375,7 +380,7 @@ impl Delivery {
             let mut outcomes = Vec::new();
             {
                 let queue = lock(&self.queue);
-                let mut in_hand = lock(&self.in_hand);
+                let mut in_hand = lock(&self.claimed);
                 while outcomes.len() < REMOVED_MAX {
                     let Some(id) = ids.next() else { break };
                     let Some(message) = queue.message(*id) else { continue };
@@ -388,7 +393,7 @@ impl Delivery {
                     in_hand.extend(free.iter().map(|n| (*id, *n)));
                     outcomes.extend(free.into_iter().map(|recipient| {
                         let reply = "removed by an operator".into();
-                        Outcome { id: *id, recipient, fate: Fate::Removed, reply }
+                        RecipientOutcome { id: *id, recipient, fate: DeliveryStatus::Removed, reply }
                     }));
                 }
             }
@@ -403,7 +408,7 @@ impl Delivery {
             let mut queue = lock(&self.queue);
             for of_one in taken.chunk_by(|one, next| one.0 == next.0) {
                 let (id, recipients) = (of_one[0].0, of_one.iter().map(|(_, n)| *n).collect::<Vec<u16>>());
-                self.let_go(id, &recipients);
+                self.release(id, &recipients);
                 // Their job was dropped if its turn came meanwhile.
                 queue.reschedule(id, recipients);
             }
@@ -413,7 +418,12 @@ impl Delivery {
     }
 
     /// What senders hear of a recipient that waits: its host's own words, or why it waits.
-    pub(super) fn last_heard(&self, queue: &Queue, message: &Message, recipient: u16) -> Option<String> {
+    pub(super) fn last_reply_for_sender(
+        &self,
+        queue: &Queue,
+        message: &Message,
+        recipient: u16,
+    ) -> Option<String> {
         let last = &message.envelope.recipients[recipient as usize].last_reply;
         if is_reply(last) { Some(last.clone()) } else { self.why_it_waits(queue, message, recipient) }
     }
@@ -421,9 +431,9 @@ impl Delivery {
     /// What operators hear of a recipient: why its destination is down if it waits for that, and what was last said to it.
     pub fn why_it_waits(&self, queue: &Queue, message: &Message, recipient: u16) -> Option<String> {
         let Recipient { state, last_reply: last, .. } = &message.envelope.recipients[recipient as usize];
-        let target = target_of(queue, message, recipient).filter(|_| *state == State::Pending);
+        let target = target_of(queue, message, recipient).filter(|_| *state == RecipientState::Pending);
         let why = target.and_then(|target| self.why_down(&target.key));
-        match why.filter(|why| last.is_empty() || why != DOUBTED) {
+        match why.filter(|why| last.is_empty() || why != UNREACHABLE_BEFORE) {
             Some(why) if !last.is_empty() && why != *last => Some(format!("{why}; before that: {last}")),
             None => Some(last.clone()).filter(|last| !last.is_empty()),
             why => why,
@@ -432,7 +442,7 @@ impl Delivery {
 
     /// Gives up what is older than its lifetime, by cluster time, unless a connection has it in hand. Goes on after `from` at
     /// the next call, so that mail with a long lifetime never hides mail with a short one.
-    pub(super) async fn expire(&self, term: Term, now: Tick, from: &mut Option<MessageId>) {
+    pub(super) async fn expire(&self, term: Term, now: ClusterTime, from: &mut Option<MessageId>) {
         if self.cluster.permit().is_none_or(|p| p.term() != term) {
             return;
         }
@@ -451,7 +461,7 @@ impl Delivery {
             let mut last = None;
             // Ids sort by birth, so the old ones stand first.
             let ids = queue.ids(*from, EXPIRY_LOOK_MAX).into_iter();
-            let candidates = ids.take_while(|id| is_expired(id.born(), shortest, now));
+            let candidates = ids.take_while(|id| is_expired(id.created_at(), shortest, now));
             let candidates = candidates.enumerate().map(|(n, id)| (n + 1 == EXPIRY_LOOK_MAX, id));
             for (is_last, id) in notices.into_iter().map(|id| (false, id)).chain(candidates) {
                 last = Some(id).filter(|_| is_last);
@@ -462,15 +472,15 @@ impl Delivery {
                 };
                 let mut due: Vec<u16> = message.pending().filter(is_due).collect();
                 {
-                    let mut in_hand = lock(&self.in_hand);
+                    let mut in_hand = lock(&self.claimed);
                     due.retain(|n| in_hand.insert((message.id, *n)));
                 }
-                let outcomes: Vec<Outcome> = due
+                let outcomes: Vec<RecipientOutcome> = due
                     .into_iter()
                     .map(|recipient| {
-                        let last = self.last_heard(&queue, &message, recipient);
+                        let last = self.last_reply_for_sender(&queue, &message, recipient);
                         let reply = last.unwrap_or("4.4.7 never tried".into());
-                        Outcome { id: message.id, recipient, fate: Fate::Expired, reply }
+                        RecipientOutcome { id: message.id, recipient, fate: DeliveryStatus::Expired, reply }
                     })
                     .collect();
                 if !outcomes.is_empty() {
@@ -479,14 +489,14 @@ impl Delivery {
             }
             *from = last;
             for (message, _) in &old {
-                queue.open(message.id);
+                queue.mark_opened(message.id);
             }
         }
         for (message, outcomes) in old {
             let line = format!(
                 "{}: from=<{}>, status=expired, returned to sender",
                 message.id,
-                in_log(&message.envelope.sender)
+                address_for_log(&message.envelope.sender)
             );
             self.give_up(term, &message, outcomes).await;
             self.log.line(0, Service::Qmgr, line);
@@ -494,13 +504,13 @@ impl Delivery {
     }
 
     /// Ends recipients that this leader took in hand and decided about, with a notice.
-    async fn give_up(&self, term: Term, message: &Message, outcomes: Vec<Outcome>) {
-        let source = Source::own(0);
+    async fn give_up(&self, term: Term, message: &Message, outcomes: Vec<RecipientOutcome>) {
+        let source = AttemptSource::own(0);
         self.log_outcomes(message, &outcomes, &source);
         let recipients: Vec<u16> = outcomes.iter().map(|o| o.recipient).collect();
-        self.settle_with_notice(message, outcomes, &source, term).await;
+        self.settle_and_notify(message, outcomes, &source, term).await;
         let mut queue = lock(&self.queue);
-        self.let_go(message.id, &recipients);
+        self.release(message.id, &recipients);
         // Their job was dropped if its turn came meanwhile; and the settlement may have failed already.
         queue.reschedule(message.id, recipients);
     }
@@ -532,9 +542,9 @@ impl Delivery {
     }
 
     /// Takes in hand what is held under a name and nobody else has.
-    fn take_under(&self, route: &str, ids: &[MessageId]) -> Vec<(Arc<Message>, Vec<Outcome>)> {
+    fn take_under(&self, route: &str, ids: &[MessageId]) -> Vec<(Arc<Message>, Vec<RecipientOutcome>)> {
         let mut queue = lock(&self.queue);
-        let mut in_hand = lock(&self.in_hand);
+        let mut in_hand = lock(&self.claimed);
         let mut taken = Vec::new();
         for id in ids {
             // Somebody may have set the route again since the operator asked.
@@ -543,14 +553,14 @@ impl Delivery {
             }
             let Some(message) = queue.message(*id) else { continue };
             let free = |n: &u16| !self.settler.is_under_way(*id, *n) && !in_hand.contains(&(*id, *n));
-            let outcomes: Vec<Outcome> = pending_under(&queue, &message, route)
+            let outcomes: Vec<RecipientOutcome> = pending_under(&queue, &message, route)
                 .filter(free)
                 .map(|recipient| {
                     let reply = format!("5.4.4 mail for {route} is no longer taken here");
-                    Outcome { id: *id, recipient, fate: Fate::Failed, reply }
+                    RecipientOutcome { id: *id, recipient, fate: DeliveryStatus::Failed, reply }
                 })
                 .collect();
-            if !outcomes.is_empty() && queue.open(*id).is_some() {
+            if !outcomes.is_empty() && queue.mark_opened(*id).is_some() {
                 in_hand.extend(outcomes.iter().map(|o| (o.id, o.recipient)));
                 taken.push((message, outcomes));
             }

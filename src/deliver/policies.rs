@@ -17,13 +17,13 @@ use tokio::time::timeout;
 
 use super::https;
 use super::leader::lock;
-use super::mta_sts::{Announced, Kept, POLICY_BYTES_MAX, Policy, fetch, record_id};
+use super::mta_sts::{CachedPolicy, POLICY_BYTES_MAX, Policy, StsRecord, fetch, record_id};
 use super::tls::ClientTls;
 use crate::clock;
 use crate::dns::Dns;
-use crate::dns::answer::Nothing;
-use crate::queue::message::Tick;
-use crate::queue::policies::{Fetched, POLICY_BYTES_MAX as SHARED_BYTES_MAX};
+use crate::dns::answer::LookupFailure;
+use crate::queue::message::ClusterTime;
+use crate::queue::policies::{FetchedPolicy, POLICY_BYTES_MAX as SHARED_BYTES_MAX};
 use crate::queue::{Command, Queue, level};
 
 /// Memory for policies, octets.
@@ -37,26 +37,26 @@ const TELL: Duration = Duration::from_secs(30);
 const TELL_PAUSE: Duration = Duration::from_secs(600);
 
 /// A policy that this node fetched, or tried to.
-struct Own {
-    kept: Kept,
+struct LocalPolicy {
+    kept: CachedPolicy,
     /// Before this the other nodes are not told of it.
     told: Duration,
 }
 
 /// Policies that are known. All times are the cluster's, so that nodes can tell which was fetched last.
-pub struct Policies {
+pub struct StsCache {
     cluster: Cluster,
     queue: Arc<Mutex<Queue>>,
-    own: Mutex<BTreeMap<String, Own>>,
+    own: Mutex<BTreeMap<String, LocalPolicy>>,
     /// Whoever fetches a domain's policy holds its lock; the others that want it wait and then find it.
     fetching: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
     room: Semaphore,
 }
 
-impl Policies {
+impl StsCache {
     /// What the cluster knows.
-    pub fn new(cluster: Cluster, queue: Arc<Mutex<Queue>>) -> Policies {
-        Policies {
+    pub fn new(cluster: Cluster, queue: Arc<Mutex<Queue>>) -> StsCache {
+        StsCache {
             cluster,
             queue,
             own: Mutex::default(),
@@ -65,7 +65,7 @@ impl Policies {
         }
     }
 
-    fn own(&self) -> MutexGuard<'_, BTreeMap<String, Own>> {
+    fn own(&self) -> MutexGuard<'_, BTreeMap<String, LocalPolicy>> {
         self.own.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -74,18 +74,18 @@ impl Policies {
     }
 
     /// What all nodes know of a domain's policy.
-    fn shared(&self, domain: &str) -> Option<Kept> {
-        let Fetched { id, text, at, .. } = lock(&self.queue).policy(domain)?.clone();
+    fn shared(&self, domain: &str) -> Option<CachedPolicy> {
+        let FetchedPolicy { id, text, at, .. } = lock(&self.queue).policy(domain)?.clone();
         let (policy, fetched) = (Policy::parse(&text).ok()?, Duration::from_millis(at.0));
-        Some(Kept { id, policy: Some(policy), fetched, not_before: fetched })
+        Some(CachedPolicy { id, policy: Some(policy), fetched, not_before: fetched })
     }
 
     /// What is known of a domain's policy, here or by all nodes.
-    fn known(&self, domain: &str) -> Option<Kept> {
+    fn known(&self, domain: &str) -> Option<CachedPolicy> {
         let other = self.shared(domain);
         let own = self.own().get(domain).map(|own| own.kept.clone());
         match other {
-            Some(other) => Kept::newer(own.as_ref(), other).or(own),
+            Some(other) => CachedPolicy::newer(own.as_ref(), other).or(own),
             None => own,
         }
     }
@@ -97,7 +97,7 @@ impl Policies {
             return; // an older leader would be asked for what it does not know
         }
         let mut all = self.own();
-        let Some(Own { kept, told }) = all.get_mut(domain) else { return };
+        let Some(LocalPolicy { kept, told }) = all.get_mut(domain) else { return };
         // One that counts no more still ends what was known before it.
         let is_news = shared.map_or(kept.valid(now).is_some(), |shared| shared.fetched < kept.fetched);
         let Some(policy) = kept.policy.as_ref().filter(|_| is_news && now >= *told) else { return };
@@ -106,8 +106,9 @@ impl Policies {
         if text.len() > SHARED_BYTES_MAX {
             (text, max_age_ms) = (String::new(), 0);
         }
-        let (domain, id, at) = (domain.to_owned(), kept.id.clone(), Tick(kept.fetched.as_millis() as u64));
-        let fetched = Fetched { domain, id, text, max_age_ms, at };
+        let (domain, id, at) =
+            (domain.to_owned(), kept.id.clone(), ClusterTime(kept.fetched.as_millis() as u64));
+        let fetched = FetchedPolicy { domain, id, text, max_age_ms, at };
         let (cluster, command) = (self.cluster.clone(), Bytes::from(Command::Policy { fetched }.encode()));
         tokio::spawn(async move {
             let told = cluster.propose(command, Bytes::new(), Fence::Any, false, clock::after(TELL)).await;
@@ -120,10 +121,10 @@ impl Policies {
     /// A domain's policy, if there is one that counts, whether that is known, and whether there is one that cannot be had now. It is fetched if need be.
     pub(super) async fn of(&self, domain: &str, dns: &Dns, tls: &ClientTls) -> (Option<Policy>, bool, bool) {
         let found = announced(domain, dns).await;
-        let announced = found.clone().unwrap_or(Announced::Nothing);
+        let announced = found.clone().unwrap_or(StsRecord::Nothing);
         // Who says that there is none is not asked for one (RFC 8461 §3.1); that nothing can be heard is no such word.
-        let is_none = found == Some(Announced::Nothing);
-        let due = |known: &Option<Kept>| match is_none {
+        let is_none = found == Some(StsRecord::Nothing);
+        let due = |known: &Option<CachedPolicy>| match is_none {
             true => None,
             false => fetch(known.as_ref(), &announced, self.now()),
         };
@@ -146,13 +147,20 @@ impl Policies {
         }
         self.share(domain);
         let policy = known.and_then(|known| known.valid(self.now()).cloned());
-        let is_known = policy.is_some() || found == Some(Announced::Nothing);
-        let is_missing = policy.is_none() && matches!(found, Some(Announced::Id(_)));
+        let is_known = policy.is_some() || found == Some(StsRecord::Nothing);
+        let is_missing = policy.is_none() && matches!(found, Some(StsRecord::Id(_)));
         (policy, is_known, is_missing)
     }
 
     /// Fetches a policy, and keeps it or that it could not be fetched.
-    async fn renew(&self, domain: &str, known: Option<Kept>, id: &str, dns: &Dns, tls: &ClientTls) -> Kept {
+    async fn renew(
+        &self,
+        domain: &str,
+        known: Option<CachedPolicy>,
+        id: &str,
+        dns: &Dns,
+        tls: &ClientTls,
+    ) -> CachedPolicy {
         let fetched = timeout(FETCH_TIMEOUT, async {
             let _room = self.room.acquire().await?;
             get(domain, dns, tls).await
@@ -160,14 +168,14 @@ impl Policies {
         let fetched = fetched.await.unwrap_or_else(|_| Err(anyhow::anyhow!("timed out")));
         let now = self.now();
         let entry = match fetched {
-            Ok(policy) => Kept::after_fetch(id, policy, now),
+            Ok(policy) => CachedPolicy::after_fetch(id, policy, now),
             Err(why) => {
                 tracing::warn!(domain, why = format!("{why:#}"), "no MTA-STS policy could be fetched");
-                Kept::after_failure(known.as_ref(), id, now)
+                CachedPolicy::after_failure(known.as_ref(), id, now)
             }
         };
         let mut all = self.own();
-        all.insert(domain.to_owned(), Own { kept: entry.clone(), told: Duration::ZERO });
+        all.insert(domain.to_owned(), LocalPolicy { kept: entry.clone(), told: Duration::ZERO });
         make_room(&mut all, WEIGHT_MAX);
         entry
     }
@@ -175,12 +183,12 @@ impl Policies {
 
 /// Lets go of some until the rest fits: first of those that could not be fetched, then of the longest, so that a stranger's do not take the place of
 /// others.
-fn make_room(all: &mut BTreeMap<String, Own>, weight_max: usize) {
-    let of_policy = |own: &Own| own.kept.policy.as_ref().map_or(0, Policy::weight);
-    let weight = |domain: &String, own: &Own| domain.len() + own.kept.id.len() + 150 + of_policy(own);
+fn make_room(all: &mut BTreeMap<String, LocalPolicy>, weight_max: usize) {
+    let of_policy = |own: &LocalPolicy| own.kept.policy.as_ref().map_or(0, Policy::weight);
+    let weight = |domain: &String, own: &LocalPolicy| domain.len() + own.kept.id.len() + 150 + of_policy(own);
     let mut total: usize = all.iter().map(|(domain, own)| weight(domain, own)).sum();
     while total > weight_max {
-        let worth = |(_, own): &(&String, &Own)| {
+        let worth = |(_, own): &(&String, &LocalPolicy)| {
             (own.kept.policy.is_some(), Reverse(of_policy(own)), own.kept.fetched)
         };
         let Some(least) = all.iter().min_by_key(worth).map(|(domain, _)| domain.clone()) else { return };
@@ -191,17 +199,17 @@ fn make_room(all: &mut BTreeMap<String, Own>, weight_max: usize) {
 }
 
 /// What a domain says of its policy; nothing if that cannot be looked up.
-async fn announced(domain: &str, dns: &Dns) -> Option<Announced> {
-    let found = match dns.carefully(&format!("_mta-sts.{domain}"), RecordType::TXT).await {
+async fn announced(domain: &str, dns: &Dns) -> Option<StsRecord> {
+    let found = match dns.lookup_checked(&format!("_mta-sts.{domain}"), RecordType::TXT).await {
         Ok(found) => found,
-        Err(Nothing::NoName | Nothing::NoRecords) => return Some(Announced::Nothing),
-        Err(Nothing::Failed(why)) => {
+        Err(LookupFailure::NoName | LookupFailure::NoRecords) => return Some(StsRecord::Nothing),
+        Err(LookupFailure::Failed(why)) => {
             tracing::debug!(domain, why, "whether there is an MTA-STS policy could not be looked up");
             return None;
         }
     };
     let records = found.texts();
-    Some(record_id(&records).map_or(Announced::Nothing, Announced::Id))
+    Some(record_id(&records).map_or(StsRecord::Nothing, StsRecord::Id))
 }
 
 /// Fetches a policy. A redirection is not followed (RFC 8461 §3.3).
@@ -228,9 +236,13 @@ mod tests {
         let mut add = |name: String, mx: Option<usize>, at| {
             let mx = mx.map(|count| vec!["mx.example".to_owned(); count]);
             let policy = mx.map(|mx| Policy { mode: Mode::Enforce, mx, max_age_s: 1000 });
-            let kept =
-                Kept { id: "1".into(), policy, fetched: Duration::from_secs(at), not_before: Duration::ZERO };
-            all.insert(name, Own { kept, told: Duration::ZERO });
+            let kept = CachedPolicy {
+                id: "1".into(),
+                policy,
+                fetched: Duration::from_secs(at),
+                not_before: Duration::ZERO,
+            };
+            all.insert(name, LocalPolicy { kept, told: Duration::ZERO });
             make_room(&mut all, 10_000);
             all.len()
         };

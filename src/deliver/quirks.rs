@@ -14,7 +14,7 @@ type Host = (String, SocketAddr);
 
 /// What was found out of hosts in one respect.
 #[derive(Debug)]
-struct Memory {
+struct HintTable {
     /// A host may have been mended after this long.
     lasts: Duration,
     hosts: Mutex<BTreeMap<Host, (bool, Instant)>>,
@@ -22,21 +22,21 @@ struct Memory {
 
 /// What is known of hosts.
 #[derive(Debug)]
-pub struct Quirks {
-    chunks: Memory,
-    tls: Memory,
-    trouble: Memory,
+pub struct HostHints {
+    chunks: HintTable,
+    tls: HintTable,
+    trouble: HintTable,
 }
 
-impl Default for Quirks {
-    fn default() -> Quirks {
+impl Default for HostHints {
+    fn default() -> HostHints {
         let memory =
-            |minutes: u64| Memory { lasts: Duration::from_secs(60 * minutes), hosts: Mutex::default() };
-        Quirks { chunks: memory(24 * 60), tls: memory(15), trouble: memory(10) }
+            |minutes: u64| HintTable { lasts: Duration::from_secs(60 * minutes), hosts: Mutex::default() };
+        HostHints { chunks: memory(24 * 60), tls: memory(15), trouble: memory(10) }
     }
 }
 
-impl Memory {
+impl HintTable {
     fn note(&self, (name, address): (&str, SocketAddr), what: bool, now: Instant) {
         let mut hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
         hosts.retain(|_, (_, since)| now.saturating_duration_since(*since) < self.lasts);
@@ -54,7 +54,7 @@ impl Memory {
     }
 }
 
-impl Quirks {
+impl HostHints {
     /// It took a chunk that it offered to take (CHUNKING), or does not know the command.
     pub fn note_chunks(&self, host: SocketAddr, takes_them: bool, now: Instant) {
         self.chunks.note(("", host), takes_them, now);
@@ -83,12 +83,12 @@ impl Quirks {
     }
 
     /// A transaction with it broke off.
-    pub fn note_trouble(&self, host: SocketAddr, now: Instant) {
+    pub fn record_failure(&self, host: SocketAddr, now: Instant) {
         self.trouble.note(("", host), true, now);
     }
 
     /// Whether one did lately: others are tried before it.
-    pub fn had_trouble(&self, host: SocketAddr, now: Instant) -> bool {
+    pub fn failed_recently(&self, host: SocketAddr, now: Instant) -> bool {
         self.trouble.get(("", host), now).is_some()
     }
 }
@@ -101,7 +101,7 @@ mod tests {
     /// Mail to a host whose TLS never comes about fails in the meantime as well, and must not have it forgotten that one message is tried with TLS.
     #[test]
     fn who_may_want_tls_is_asked_for_it_for_a_while() {
-        let (quirks, now) = (Quirks::default(), clock::now());
+        let (quirks, now) = (HostHints::default(), clock::now());
         let host = ("mx.example", SocketAddr::from(([192, 0, 2, 1], 25)));
         quirks.note_failed_tls(host, now);
         assert!(quirks.fails_tls(host, now));
@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn what_a_host_cannot_do_is_remembered_for_a_day() {
-        let (quirks, now) = (Quirks::default(), clock::now());
+        let (quirks, now) = (HostHints::default(), clock::now());
         let day = Duration::from_secs(24 * 3600);
         let host = |n: u16| SocketAddr::from(([192, 0, 2, 1], n));
         assert_eq!(quirks.takes_chunks(host(25), now), None);

@@ -15,9 +15,9 @@ use hyper::{Request, Uri};
 use tokio::time::timeout;
 
 use super::https;
-use super::leader::{Delivery, Setup};
-use super::resolve::{Host, Refused};
-use super::tls_rpt::{Applied, Between, Counts, Failure, Heading, collectors};
+use super::leader::{DeliveryConfig, DeliveryEngine};
+use super::resolve::{Host, RejectedHost};
+use super::tls_rpt::{AppliedTlsPolicy, Counts, ReportHeader, SessionAddresses, TlsFailure, collectors};
 use crate::clock;
 
 /// How often it is looked whether a day is over.
@@ -39,35 +39,41 @@ struct Days {
 }
 
 /// What was counted and is not yet told.
-pub struct Reports {
+pub struct TlsReportCounts {
     days: Mutex<Days>,
     /// When reports go out, seconds after midnight.
     at_s: u64,
 }
 
-impl Default for Reports {
-    fn default() -> Reports {
+impl Default for TlsReportCounts {
+    fn default() -> TlsReportCounts {
         let days = Days { today: (clock::unix_s() / 86_400, Counts::default()), over: Vec::new() };
-        Reports { days: Mutex::new(days), at_s: u64::from(clock::random()) % SPREAD_S }
+        TlsReportCounts { days: Mutex::new(days), at_s: u64::from(clock::random()) % SPREAD_S }
     }
 }
 
-impl Reports {
+impl TlsReportCounts {
     /// Counts a session with a host, if it is the MX of a domain.
-    pub(super) fn note(&self, host: &Host, from: Option<IpAddr>, result: Result<(), Failure>) {
+    pub(super) fn note(&self, host: &Host, from: Option<IpAddr>, result: Result<(), TlsFailure>) {
         if let Some(applied) = &host.applied {
             self.count(applied, &host.name, [from, Some(host.address.ip())], result);
         }
     }
 
     /// Counts a session that could not begin for want of what its TLS policy takes.
-    pub(super) fn note_refused(&self, refused: &Refused) {
+    pub(super) fn note_refused(&self, refused: &RejectedHost) {
         if let Some((applied, failure)) = &refused.told {
             self.count(applied, &refused.name, [None; 2], Err(*failure));
         }
     }
 
-    fn count(&self, applied: &Applied, host: &str, ends: Between, result: Result<(), Failure>) {
+    fn count(
+        &self,
+        applied: &AppliedTlsPolicy,
+        host: &str,
+        ends: SessionAddresses,
+        result: Result<(), TlsFailure>,
+    ) {
         let mut days = self.days.lock().unwrap_or_else(PoisonError::into_inner);
         days.turn(clock::unix_s() / 86_400);
         days.today.1.note(applied, host, ends, result);
@@ -93,7 +99,7 @@ impl Days {
 }
 
 /// Sends reports for as long as there is delivery.
-pub async fn run(delivery: Weak<Delivery>) {
+pub async fn run(delivery: Weak<DeliveryEngine>) {
     loop {
         tokio::time::sleep(LOOK).await;
         let Some(setup) = delivery.upgrade().map(|delivery| delivery.setup()) else { return };
@@ -106,19 +112,20 @@ pub async fn run(delivery: Weak<Delivery>) {
 }
 
 /// A report, and who wants it, once that is known.
-struct Letter {
+struct PendingReport {
     domain: String,
     uri: Option<String>,
     report: String,
 }
 
 /// Sends a day's reports, as long as there is delivery.
-async fn send(delivery: Weak<Delivery>, day: u64, counts: Counts) {
+async fn send(delivery: Weak<DeliveryEngine>, day: u64, counts: Counts) {
     let known = delivery.upgrade().map(|delivery| (delivery.setup(), delivery.cluster.id()));
     let Some((setup, node)) = known else { return };
     let (organization, contact) = (&setup.settings.hostname, &setup.settings.postmaster);
-    let reports = counts.reports(&Heading { organization, contact, day, node }).into_iter();
-    let letters = reports.map(|(domain, report)| Letter { domain, uri: None, report: report.to_string() });
+    let reports = counts.reports(&ReportHeader { organization, contact, day, node }).into_iter();
+    let letters =
+        reports.map(|(domain, report)| PendingReport { domain, uri: None, report: report.to_string() });
     drop(setup);
     let send_one = |letter| {
         let setup = delivery.upgrade().map(|delivery| delivery.setup());
@@ -145,8 +152,8 @@ async fn persistently<T, Tried: Future<Output = Vec<T>>>(mut all: Vec<T>, attemp
 }
 
 /// Sends a report to all who want it; what is left to be sent later.
-async fn left_of(setup: &Setup, letter: Letter) -> Vec<Letter> {
-    let Letter { domain, uri, report } = &letter;
+async fn left_of(setup: &DeliveryConfig, letter: PendingReport) -> Vec<PendingReport> {
+    let PendingReport { domain, uri, report } = &letter;
     let uris = match uri {
         Some(uri) => vec![uri.clone()],
         None => match setup.resolve.texts(&format!("_smtp._tls.{domain}")).await {
@@ -164,14 +171,14 @@ async fn left_of(setup: &Setup, letter: Letter) -> Vec<Letter> {
             Ok(()) => tracing::info!(domain, uri, "told what came of TLS"),
             Err(why) => {
                 tracing::warn!(domain, uri, why = format!("{why:#}"), "no report on TLS could be sent");
-                left.push(Letter { domain: domain.clone(), uri: Some(uri), report: report.clone() });
+                left.push(PendingReport { domain: domain.clone(), uri: Some(uri), report: report.clone() });
             }
         }
     }
     left
 }
 
-async fn post(setup: &Setup, uri: &str, report: String) -> anyhow::Result<()> {
+async fn post(setup: &DeliveryConfig, uri: &str, report: String) -> anyhow::Result<()> {
     let uri: Uri = uri.parse()?;
     let host = uri.host().context("no host")?;
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
@@ -206,7 +213,7 @@ mod tests {
     #[test]
     fn a_day_is_told_once_after_it_is_over() {
         let day = clock::unix_s() / 86_400;
-        let reports = Reports { at_s: 3600, ..Reports::default() };
+        let reports = TlsReportCounts { at_s: 3600, ..TlsReportCounts::default() };
         let due = |at_s: u64| reports.due(at_s).into_iter().map(|(day, _)| day).collect::<Vec<_>>();
         let midnight = (day + 1) * 86_400;
         assert_eq!(due(midnight - 1), [0; 0]);

@@ -9,19 +9,19 @@ use futures_util::future::join_all;
 use hickory_resolver::proto::rr::{RData, RecordType};
 use tokio::time::timeout;
 
-use super::dane::{self, Anchors};
+use super::dane::{self, DaneAnchors};
 use super::mta_sts::Mode;
-use super::need::{Candidate, Need, Tlsa, grounds, need};
-use super::policies::Policies;
-use super::route::{Target, Way};
+use super::need::{HostTlsFacts, TlsRequirement, TlsaLookup, need, reason};
+use super::policies::StsCache;
+use super::route::{HostSource, NextHop};
 use super::tls::ClientTls;
-use super::tls_rpt::{Applied, Failure};
+use super::tls_rpt::{AppliedTlsPolicy, TlsFailure};
 use crate::clock;
 use crate::config;
 use crate::dns::Dns;
-use crate::dns::answer::{Found, Nothing, address, by_turns, text};
+use crate::dns::answer::{LookupFailure, Records, address, interleave_families, text};
 use crate::queue::command::{Protocol, TlsPolicy};
-use crate::queue::message::TlsWish;
+use crate::queue::message::TlsRequest;
 
 /// Hosts that are tried for one delivery at the most.
 const HOSTS_MAX: usize = 10;
@@ -42,7 +42,7 @@ pub struct Host {
     /// What it speaks.
     pub protocol: Protocol,
     /// What TLS it gets.
-    pub need: Need,
+    pub need: TlsRequirement,
     /// What that rests on, for people.
     pub grounds: Arc<str>,
     /// Whether DNSSEC proves that it is where the mail belongs. True of the host of a route.
@@ -54,38 +54,40 @@ pub struct Host {
     /// Whether it is an MX, and none is preferred to it.
     pub is_best_mx: bool,
     /// What its domain publishes on TLS, for the report; nothing of the host of a route.
-    pub applied: Option<Arc<Applied>>,
+    pub applied: Option<Arc<AppliedTlsPolicy>>,
     /// Whether it gets nothing unless it promises to require TLS as well (RFC 8689).
     pub must_require_tls: bool,
 }
 
 /// Why there is nothing to connect to. Texts begin with an enhanced status code.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum NoHost {
+pub enum ResolveError {
     /// May be better later.
-    Later(String),
+    Temporary(String),
     /// The domain says that it takes no mail, or does not exist.
     Failed(String),
 }
 
-impl NoHost {
+impl ResolveError {
     /// After one host more could not be used, for this reason. That it may be better later with one of them counts for all, and what its TLS lacks says
     /// more than that another is away.
-    pub(crate) fn after(before: Option<NoHost>, why: String) -> NoHost {
+    pub(crate) fn after(before: Option<ResolveError>, why: String) -> ResolveError {
         let is_of_tls = |why: &str| why.starts_with("4.7.");
         match before {
-            Some(NoHost::Later(first)) if why.starts_with('5') || is_of_tls(&first) && !is_of_tls(&why) => {
-                NoHost::Later(first)
+            Some(ResolveError::Temporary(first))
+                if why.starts_with('5') || is_of_tls(&first) && !is_of_tls(&why) =>
+            {
+                ResolveError::Temporary(first)
             }
-            _ if why.starts_with('5') => NoHost::Failed(why),
-            _ => NoHost::Later(why),
+            _ if why.starts_with('5') => ResolveError::Failed(why),
+            _ => ResolveError::Temporary(why),
         }
     }
 }
 
 /// A host that may not be tried.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Refused {
+pub struct RejectedHost {
     /// Its name.
     pub name: String,
     /// As [`Host::preference`].
@@ -93,7 +95,7 @@ pub struct Refused {
     /// Why, with an enhanced status code.
     pub why: String,
     /// What its domain is to hear of it, if that is for want of what a TLS policy takes.
-    pub told: Option<(Arc<Applied>, Failure)>,
+    pub told: Option<(Arc<AppliedTlsPolicy>, TlsFailure)>,
 }
 
 /// What hosts a destination has.
@@ -102,20 +104,20 @@ pub struct Hosts {
     /// In this order.
     pub hosts: Vec<Host>,
     /// Others, which may not.
-    pub refused: Vec<Refused>,
+    pub refused: Vec<RejectedHost>,
     /// What that means for the mail, if there are any.
-    pub last: Option<NoHost>,
+    pub last: Option<ResolveError>,
 }
 
 /// Finds hosts.
-pub struct Resolve {
+pub struct HostResolver {
     dns: Dns,
     tls: ClientTls,
-    policies: Arc<Policies>,
+    policies: Arc<StsCache>,
 }
 
 /// Where the mail of a way goes.
-struct Hops {
+struct MxHosts {
     /// Preferences, names and ports in order.
     hosts: Vec<(u16, String, u16)>,
     /// Whether DNSSEC proves that the mail belongs there.
@@ -128,20 +130,24 @@ struct Hops {
 }
 
 /// Where a host is.
-struct Located {
+struct HostAddresses {
     addresses: Vec<IpAddr>,
     /// The names at which its TLSA records may stand, or why they cannot: what stands at its own name has to be secure (RFC 7672 §2.2.2). If
     /// that is an alias and the whole way is secure, the records of what it stands for come first, those of the alias second.
     names: Result<Vec<String>, String>,
 }
 
-impl Resolve {
+impl HostResolver {
     /// With the name servers of the settings. Policies that are known stay so with `policies`.
     ///
     /// # Errors
     /// If the trust anchor cannot be read.
-    pub fn new(settings: &config::Dns, tls: ClientTls, policies: Arc<Policies>) -> anyhow::Result<Resolve> {
-        Ok(Resolve { dns: Dns::new(settings)?, tls, policies })
+    pub fn new(
+        settings: &config::Dns,
+        tls: ClientTls,
+        policies: Arc<StsCache>,
+    ) -> anyhow::Result<HostResolver> {
+        Ok(HostResolver { dns: Dns::new(settings)?, tls, policies })
     }
 
     /// What connections beside those for mail are made with.
@@ -151,15 +157,15 @@ impl Resolve {
 
     /// The texts at a name, or why they cannot be looked up.
     pub(super) async fn texts(&self, name: &str) -> Result<Vec<String>, String> {
-        match self.dns.carefully(name, RecordType::TXT).await {
+        match self.dns.lookup_checked(name, RecordType::TXT).await {
             Ok(found) => Ok(found.texts()),
-            Err(Nothing::NoName | Nothing::NoRecords) => Ok(Vec::new()),
-            Err(Nothing::Failed(why)) => Err(why),
+            Err(LookupFailure::NoName | LookupFailure::NoRecords) => Ok(Vec::new()),
+            Err(LookupFailure::Failed(why)) => Err(why),
         }
     }
 
     /// The policies that are known.
-    pub fn policies(&self) -> Arc<Policies> {
+    pub fn policies(&self) -> Arc<StsCache> {
         self.policies.clone()
     }
 
@@ -171,10 +177,10 @@ impl Resolve {
     /// The hosts for a target in the order in which they are tried, without those that its TLS policy forbids.
     ///
     /// # Errors
-    /// If it cannot be known what hosts there are. [`NoHost`] says whether that may change.
-    pub async fn hosts(&self, target: &Target) -> Result<Hosts, NoHost> {
+    /// If it cannot be known what hosts there are. [`ResolveError`] says whether that may change.
+    pub async fn hosts(&self, target: &NextHop) -> Result<Hosts, ResolveError> {
         let domain = match &target.way {
-            Way::Mx(domain) if !domain.starts_with('[') => Some(domain.as_str()),
+            HostSource::Mx(domain) if !domain.starts_with('[') => Some(domain.as_str()),
             _ => None,
         };
         // What a message wishes decides what has to be known of its hosts.
@@ -184,20 +190,20 @@ impl Resolve {
             }
             (policy, _) => policy,
         };
-        let is_waived = target.wish == TlsWish::Waived && target.tls == TlsPolicy::Opportunistic;
+        let is_waived = target.wish == TlsRequest::Waived && target.tls == TlsPolicy::Opportunistic;
         let hops = match &target.way {
-            Way::Hosts(hosts) => {
+            HostSource::Hosts(hosts) => {
                 let hosts = (0..).zip(hosts).map(|(n, (name, port))| (n, name.clone(), *port));
-                Hops { hosts: hosts.collect(), are_proven: true, is_domain: false, names: Vec::new() }
+                MxHosts { hosts: hosts.collect(), are_proven: true, is_domain: false, names: Vec::new() }
             }
-            Way::Mx(domain) => match domain.strip_prefix('[').and_then(|d| d.strip_suffix(']')) {
+            HostSource::Mx(domain) => match domain.strip_prefix('[').and_then(|d| d.strip_suffix(']')) {
                 Some(literal) => {
                     let literal = literal
                         .get(..5)
                         .filter(|t| t.eq_ignore_ascii_case("ipv6:"))
                         .map_or(literal, |_| &literal[5..]);
                     let hosts = vec![(0, literal.to_string(), 25)];
-                    Hops { hosts, are_proven: true, is_domain: false, names: Vec::new() }
+                    MxHosts { hosts, are_proven: true, is_domain: false, names: Vec::new() }
                 }
                 None => self.mx(domain, proof).await?,
             },
@@ -214,15 +220,17 @@ impl Resolve {
         let (mut hosts, mut refused, mut last) = (Vec::new(), Vec::new(), None);
         // A domain that has neither MX nor address takes no mail (RFC 5321 §5.1); under `dane` it would have to prove that.
         let is_certain = hops.is_domain && proof != TlsPolicy::Dane;
-        let mut refuse =
-            |name: String, preference: u16, why: String, told: Option<(Arc<Applied>, Failure)>| {
-                let why = match why.strip_prefix(NO_ADDRESS) {
-                    Some(rest) if is_certain => format!("5.4.4 {rest}, and there is no MX"),
-                    _ => why,
-                };
-                last = Some(NoHost::after(last.take(), why.clone()));
-                refused.push(Refused { name, preference, why, told });
+        let mut refuse = |name: String,
+                          preference: u16,
+                          why: String,
+                          told: Option<(Arc<AppliedTlsPolicy>, TlsFailure)>| {
+            let why = match why.strip_prefix(NO_ADDRESS) {
+                Some(rest) if is_certain => format!("5.4.4 {rest}, and there is no MX"),
+                _ => why,
             };
+            last = Some(ResolveError::after(last.take(), why.clone()));
+            refused.push(RejectedHost { name, preference, why, told });
+        };
         let best = hops.hosts.first().map(|(preference, ..)| *preference);
         let tried = &hops.hosts[..hops.hosts.len().min(HOSTS_MAX)];
         // All at once: who has one host that nobody answers for has others.
@@ -242,25 +250,26 @@ impl Resolve {
             };
             let (is_proven, pins, sts) = (hops.are_proven, &target.pins, sts.as_ref());
             let candidate =
-                Candidate { name: &name, domain, is_proven, tlsa: &tlsa, pins, sts, is_sts_known };
+                HostTlsFacts { name: &name, domain, is_proven, tlsa: &tlsa, pins, sts, is_sts_known };
             // Whoever did not look for what it publishes cannot tell it of that.
             // What only the message asks for is no matter of the domain's.
-            let asks = matches!(tlsa, Tlsa::Usable(_) | Tlsa::Unknown(_))
+            let asks = matches!(tlsa, TlsaLookup::Usable(_) | TlsaLookup::Unknown(_))
                 || sts.is_some_and(|sts| sts.mode == Mode::Enforce);
             let is_looked_for = looks_for_tlsa || sts.is_some();
             let told = domain.filter(|_| is_looked_for && (asks || !target.wish.is_required()));
             // Whom the domain's policy excludes its records do not let in.
             let is_excluded = sts.is_some_and(|sts| sts.mode == Mode::Enforce && !sts.lists(&name));
-            let published = if is_excluded && !is_proven { &Tlsa::None(String::new()) } else { &tlsa };
-            let applied =
-                told.map(|domain| Arc::new(Applied::new(domain, &name, published, sts, !is_sts_missing)));
-            let grounds: Arc<str> = grounds(target.tls, target.wish, candidate).into();
+            let published = if is_excluded && !is_proven { &TlsaLookup::None(String::new()) } else { &tlsa };
+            let applied = told.map(|domain| {
+                Arc::new(AppliedTlsPolicy::new(domain, &name, published, sts, !is_sts_missing))
+            });
+            let grounds: Arc<str> = reason(target.tls, target.wish, candidate).into();
             let need = match need(target.tls, target.wish, candidate) {
                 Ok(need) => need,
                 Err(why) => {
                     let for_want_of = match target.tls {
-                        TlsPolicy::Dane => Failure::DaneRequired,
-                        _ => Failure::ValidationFailure,
+                        TlsPolicy::Dane => TlsFailure::DaneRequired,
+                        _ => TlsFailure::ValidationFailure,
                     };
                     refuse(name, preference, why, applied.map(|applied| (applied, for_want_of)));
                     continue;
@@ -273,7 +282,7 @@ impl Resolve {
                 need: need.clone(),
                 grounds: grounds.clone(),
                 is_proven,
-                is_of_route: matches!(target.way, Way::Hosts(_)),
+                is_of_route: matches!(target.way, HostSource::Hosts(_)),
                 preference,
                 is_best_mx: domain.is_some() && best == Some(preference),
                 applied: applied.clone(),
@@ -290,18 +299,18 @@ impl Resolve {
         port: u16,
         names: Option<&[String]>,
         tlsa_by: Option<TlsPolicy>,
-    ) -> Result<(Vec<IpAddr>, Tlsa), String> {
+    ) -> Result<(Vec<IpAddr>, TlsaLookup), String> {
         let Some(policy) = tlsa_by else {
             let addresses = match names {
                 None => self.addresses(name).await?,
                 Some(_) => self.locate(name, TlsPolicy::None).await?.addresses,
             };
-            return Ok((addresses, Tlsa::None(String::new())));
+            return Ok((addresses, TlsaLookup::None(String::new())));
         };
         let located = self.locate(name, policy).await?;
         let tlsa = match located.names {
             Ok(bases) => self.tlsa(&bases, name, port, names.unwrap_or_default()).await,
-            Err(why) => Tlsa::None(why),
+            Err(why) => TlsaLookup::None(why),
         };
         Ok((located.addresses, tlsa))
     }
@@ -318,19 +327,24 @@ impl Resolve {
     }
 
     /// Looks up with the proof that a policy takes.
-    async fn look_up(&self, name: &str, kind: RecordType, policy: TlsPolicy) -> Result<Found, Nothing> {
+    async fn look_up(
+        &self,
+        name: &str,
+        kind: RecordType,
+        policy: TlsPolicy,
+    ) -> Result<Records, LookupFailure> {
         match policy {
-            TlsPolicy::Dane => self.dns.strictly(name, kind).await,
-            TlsPolicy::Opportunistic | TlsPolicy::Verify => self.dns.carefully(name, kind).await,
-            TlsPolicy::None | TlsPolicy::Require => self.dns.plainly(name, kind).await,
+            TlsPolicy::Dane => self.dns.lookup_secure(name, kind).await,
+            TlsPolicy::Opportunistic | TlsPolicy::Verify => self.dns.lookup_checked(name, kind).await,
+            TlsPolicy::None | TlsPolicy::Require => self.dns.lookup_plain(name, kind).await,
         }
     }
 
     /// Looks for a host, but not in the machine's hosts file: what that says is not signed, and a stranger's word must not pass for it.
-    async fn locate(&self, name: &str, policy: TlsPolicy) -> Result<Located, String> {
+    async fn locate(&self, name: &str, policy: TlsPolicy) -> Result<HostAddresses, String> {
         if let Ok(address) = name.parse::<IpAddr>() {
             let names = Err(format!("4.7.5 {name} is no name, and DANE needs one"));
-            return Ok(Located { addresses: vec![address], names });
+            return Ok(HostAddresses { addresses: vec![address], names });
         }
         let mut families: Vec<Vec<IpAddr>> = Vec::new();
         let mut names = Vec::new();
@@ -342,13 +356,13 @@ impl Resolve {
         for found in [v6, v4] {
             let found = match found {
                 Ok(found) => found,
-                Err(Nothing::NoRecords) => continue,
-                Err(Nothing::NoName) => {
+                Err(LookupFailure::NoRecords) => continue,
+                Err(LookupFailure::NoName) => {
                     failed = Some("it does not exist".to_string());
                     continue;
                 }
                 // Perhaps the other family is there.
-                Err(Nothing::Failed(why)) => {
+                Err(LookupFailure::Failed(why)) => {
                     failed = Some(why);
                     continue;
                 }
@@ -360,7 +374,7 @@ impl Resolve {
                 names.push(found.owner);
             }
         }
-        let addresses = by_turns(families);
+        let addresses = interleave_families(families);
         if addresses.is_empty() {
             return Err(match failed {
                 Some(why) => format!("4.4.3 host {name}: {why}"),
@@ -372,40 +386,41 @@ impl Resolve {
             names.clear();
         } else if !is_secure {
             let names = Err(format!("4.7.5 the addresses of {name} are not secured by DNSSEC"));
-            return Ok(Located { addresses, names });
+            return Ok(HostAddresses { addresses, names });
         }
         if !names.iter().any(|known| known == name) {
             names.push(name.to_owned());
         }
-        Ok(Located { addresses, names: Ok(names) })
+        Ok(HostAddresses { addresses, names: Ok(names) })
     }
 
     /// The TLSA records for a host's port, at the first of these names that has any. `others` are names that its certificate may be for as well.
-    async fn tlsa(&self, bases: &[String], host: &str, port: u16, others: &[String]) -> Tlsa {
+    async fn tlsa(&self, bases: &[String], host: &str, port: u16, others: &[String]) -> TlsaLookup {
         for base in bases {
-            let found = match self.dns.strictly(&format!("_{port}._tcp.{base}"), RecordType::TLSA).await {
+            let found = match self.dns.lookup_secure(&format!("_{port}._tcp.{base}"), RecordType::TLSA).await
+            {
                 Ok(found) if found.secure => found,
-                Ok(_) | Err(Nothing::NoName | Nothing::NoRecords) => continue,
+                Ok(_) | Err(LookupFailure::NoName | LookupFailure::NoRecords) => continue,
                 // A failed lookup is no proof that there is none (RFC 7672 §2.1.1).
-                Err(Nothing::Failed(why)) => {
-                    return Tlsa::Unknown(format!("4.7.5 TLSA of {base}: {why}"));
+                Err(LookupFailure::Failed(why)) => {
+                    return TlsaLookup::Unknown(format!("4.7.5 TLSA of {base}: {why}"));
                 }
             };
             let records = found.records.into_iter().filter_map(tlsa).collect();
             let mut vouched: Vec<String> = vec![base.clone(), host.to_owned()];
             vouched.extend_from_slice(others);
-            return match Anchors::new(records, vouched) {
-                Some(anchors) => Tlsa::Usable(Arc::new(anchors)),
-                None => Tlsa::Unusable(format!("4.7.5 {base} has no usable TLSA record")),
+            return match DaneAnchors::new(records, vouched) {
+                Some(anchors) => TlsaLookup::Usable(Arc::new(anchors)),
+                None => TlsaLookup::Unusable(format!("4.7.5 {base} has no usable TLSA record")),
             };
         }
-        Tlsa::None(format!("4.7.5 {host} has no secure TLSA record for port {port}"))
+        TlsaLookup::None(format!("4.7.5 {host} has no secure TLSA record for port {port}"))
     }
 
     /// MX hosts by preference, equals in any order; the domain itself if it has none (RFC 5321 §5.1).
-    async fn mx(&self, domain: &str, policy: TlsPolicy) -> Result<Hops, NoHost> {
+    async fn mx(&self, domain: &str, policy: TlsPolicy) -> Result<MxHosts, ResolveError> {
         let strict = policy == TlsPolicy::Dane;
-        let itself = || Hops {
+        let itself = || MxHosts {
             hosts: vec![(0, domain.into(), 25)],
             are_proven: true,
             is_domain: true,
@@ -414,17 +429,19 @@ impl Resolve {
         let found = match self.look_up(domain, RecordType::MX, policy).await {
             Ok(found) => found,
             // Under `dane` nothing is believed that is not proven, and hickory does not say whether a denial was.
-            Err(Nothing::NoName) if strict => {
-                return Err(NoHost::Later(format!("4.1.2 domain {domain} does not exist")));
+            Err(LookupFailure::NoName) if strict => {
+                return Err(ResolveError::Temporary(format!("4.1.2 domain {domain} does not exist")));
             }
-            Err(Nothing::NoName) => {
-                return Err(NoHost::Failed(format!("5.1.2 domain {domain} does not exist")));
+            Err(LookupFailure::NoName) => {
+                return Err(ResolveError::Failed(format!("5.1.2 domain {domain} does not exist")));
             }
             // The domain itself is the host that was asked for, however it is known that it has no MX.
-            Err(Nothing::NoRecords) => {
+            Err(LookupFailure::NoRecords) => {
                 return Ok(itself());
             }
-            Err(Nothing::Failed(why)) => return Err(NoHost::Later(format!("4.4.3 MX of {domain}: {why}"))),
+            Err(LookupFailure::Failed(why)) => {
+                return Err(ResolveError::Temporary(format!("4.4.3 MX of {domain}: {why}")));
+            }
         };
         let are_proven = found.secure;
         let named = found.records.iter().filter_map(|data| match data {
@@ -435,9 +452,11 @@ impl Resolve {
         // `0 .` alone says that the domain takes no mail (RFC 7505 §3); beside others it is ignored.
         if !hosts.is_empty() && hosts.iter().all(|(_, name)| name.is_empty()) {
             if strict && !are_proven {
-                return Err(NoHost::Later(format!("4.7.5 the MX of {domain} is not secured by DNSSEC")));
+                return Err(ResolveError::Temporary(format!(
+                    "4.7.5 the MX of {domain} is not secured by DNSSEC"
+                )));
             }
-            return Err(NoHost::Failed(format!("5.1.10 domain {domain} takes no mail: null MX")));
+            return Err(ResolveError::Failed(format!("5.1.10 domain {domain} takes no mail: null MX")));
         }
         hosts.retain(|(_, name)| !name.is_empty());
         if hosts.is_empty() {
@@ -445,7 +464,7 @@ impl Resolve {
         }
         let hosts = hosts.into_iter().map(|(preference, name)| (preference, name, 25));
         let names = if are_proven { vec![domain.into(), found.owner] } else { Vec::new() };
-        Ok(Hops { hosts: hosts.collect(), are_proven, is_domain: false, names })
+        Ok(MxHosts { hosts: hosts.collect(), are_proven, is_domain: false, names })
     }
 }
 
@@ -466,10 +485,10 @@ fn tlsa(data: RData) -> Option<dane::Tlsa> {
 /// # Errors
 /// Why they cannot be looked up.
 pub(crate) async fn published(settings: &config::Dns, name: &str) -> anyhow::Result<Vec<dane::Tlsa>> {
-    match Dns::new(settings)?.plainly(name, RecordType::TLSA).await {
+    match Dns::new(settings)?.lookup_plain(name, RecordType::TLSA).await {
         Ok(found) => Ok(found.records.into_iter().filter_map(tlsa).collect()),
-        Err(Nothing::NoName | Nothing::NoRecords) => Ok(Vec::new()),
-        Err(Nothing::Failed(why)) => Err(anyhow::Error::msg(why)),
+        Err(LookupFailure::NoName | LookupFailure::NoRecords) => Ok(Vec::new()),
+        Err(LookupFailure::Failed(why)) => Err(anyhow::Error::msg(why)),
     }
 }
 
@@ -490,11 +509,11 @@ mod tests {
     #[test]
     fn what_may_be_better_later_with_one_host_may_be_for_all() {
         let after = |whys: &[&str]| {
-            whys.iter().fold(None, |before, why| Some(NoHost::after(before, why.to_string()))).unwrap()
+            whys.iter().fold(None, |before, why| Some(ResolveError::after(before, why.to_string()))).unwrap()
         };
-        assert_eq!(after(&["5.7.30 a", "5.7.10 b"]), NoHost::Failed("5.7.10 b".into()));
-        assert_eq!(after(&["5.7.30 a", "4.4.1 b"]), NoHost::Later("4.4.1 b".into()));
-        assert_eq!(after(&["4.4.1 a", "5.7.30 b"]), NoHost::Later("4.4.1 a".into()));
+        assert_eq!(after(&["5.7.30 a", "5.7.10 b"]), ResolveError::Failed("5.7.10 b".into()));
+        assert_eq!(after(&["5.7.30 a", "4.4.1 b"]), ResolveError::Temporary("4.4.1 b".into()));
+        assert_eq!(after(&["4.4.1 a", "5.7.30 b"]), ResolveError::Temporary("4.4.1 a".into()));
     }
 
     #[test]

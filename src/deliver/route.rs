@@ -8,10 +8,10 @@
 //! | nothing | goes to the MX | held: its route is gone |
 
 use crate::queue::command::{Protocol, Route, TlsMin, TlsPolicy};
-use crate::queue::message::{Envelope, Recipient, Tick, TlsWish};
+use crate::queue::message::{ClusterTime, Envelope, Recipient, TlsRequest};
 use crate::queue::retry::is_expired;
 use crate::queue::{Message, Queue};
-use crate::schedule::{Key, NOTICES};
+use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId};
 
 /// After a route was set, mail has at least this long to go there, however old it is, ms: it may have been held for longer than
 /// its lifetime, or its route been wrong. An attempt is made at once, and later ones an hour apart at the most.
@@ -29,11 +29,11 @@ pub struct Lifetimes {
 
 /// Where mail goes next.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Target {
+pub struct NextHop {
     /// What it is called in the scheduler.
-    pub key: Key,
+    pub key: DestinationId,
     /// Hosts of a route, or the domain whose MX is asked for.
-    pub way: Way,
+    pub way: HostSource,
     /// How TLS is used.
     pub tls: TlsPolicy,
     /// The oldest TLS version that is used.
@@ -43,12 +43,12 @@ pub struct Target {
     /// What its hosts speak.
     pub protocol: Protocol,
     /// What the messages themselves have to say of TLS: those that differ in it share no connection.
-    pub wish: TlsWish,
+    pub wish: TlsRequest,
 }
 
 /// How hosts are found.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Way {
+pub enum HostSource {
     /// Configured hosts with ports, in order.
     Hosts(Vec<(String, u16)>),
     /// The MX of a domain.
@@ -61,35 +61,37 @@ pub fn hex(octets: &[u8]) -> String {
 }
 
 /// A recipient's destination, for a message that wishes so; `None` while it is held.
-pub fn target(queue: &Queue, recipient: &Recipient, wish: TlsWish) -> Option<Target> {
+pub fn target(queue: &Queue, recipient: &Recipient, wish: TlsRequest) -> Option<NextHop> {
     let domain = recipient.address.domain();
     let route = match queue.route(domain) {
         Some((_, entry)) => Some(entry.route.as_ref()?),
-        None if recipient.anywhere => None,
+        None if recipient.relay_allowed => None,
         None => return None,
     };
     let (tls, tls_min) = route.map_or_else(Default::default, |route| (route.tls, route.tls_min));
     let way = match route {
-        Some(route) if !route.hosts.is_empty() => Way::Hosts(route.hosts.clone()),
-        _ => Way::Mx(domain.into()),
+        Some(route) if !route.hosts.is_empty() => HostSource::Hosts(route.hosts.clone()),
+        _ => HostSource::Mx(domain.into()),
     };
     let hosts = match &way {
-        Way::Hosts(hosts) => hosts.iter().map(|(h, p)| format!("{h}:{p}")).collect::<Vec<_>>().join(","),
-        Way::Mx(domain) => format!("mx:{domain}"),
+        HostSource::Hosts(hosts) => {
+            hosts.iter().map(|(h, p)| format!("{h}:{p}")).collect::<Vec<_>>().join(",")
+        }
+        HostSource::Mx(domain) => format!("mx:{domain}"),
     };
     let floor = if tls_min == TlsMin::Tls13 { "/1.3" } else { "" };
     let pins = route.map_or_else(Vec::new, |route| route.pins.clone());
     let pinned: String = pins.iter().map(|pin| format!("/{}", hex(&pin[..8]))).collect();
     let wished = match wish {
-        TlsWish::None => "",
-        TlsWish::Required | TlsWish::Strict => "/requiretls",
-        TlsWish::Waived => "/waived",
-        TlsWish::Encrypted => "/encrypted",
+        TlsRequest::None => "",
+        TlsRequest::Required | TlsRequest::Strict => "/requiretls",
+        TlsRequest::Waived => "/waived",
+        TlsRequest::Encrypted => "/encrypted",
     };
     let protocol = route.map_or_else(Protocol::default, |route| route.protocol);
     let spoken = if protocol == Protocol::Lmtp { "/lmtp" } else { "" };
     let key = format!("{hosts}/{}{floor}{pinned}{spoken}{wished}", tls.word());
-    Some(Target { key, way, tls, tls_min, pins, protocol, wish })
+    Some(NextHop { key, way, tls, tls_min, pins, protocol, wish })
 }
 
 /// Whether an operator has said where a domain's mail goes, by its own name or that of a parent.
@@ -105,15 +107,15 @@ pub fn is_strangers_notice(queue: &Queue, envelope: &Envelope, number: u16) -> b
 
 /// The destination of a message's recipient; `None` while it is held, or if there is none of this number. Mail without a sender to domains that no operator
 /// has said anything of has destinations of its own: strangers can have much of it made, and say where it goes.
-pub fn target_of(queue: &Queue, message: &Message, number: u16) -> Option<Target> {
+pub fn target_of(queue: &Queue, message: &Message, number: u16) -> Option<NextHop> {
     let envelope = &message.envelope;
     let recipient = envelope.recipients.get(number as usize)?;
     let mut target = target(queue, recipient, envelope.tls_wish())?;
     if envelope.sender.0.is_none()
-        && matches!(target.way, Way::Mx(_))
+        && matches!(target.way, HostSource::Mx(_))
         && !is_routed(queue, recipient.address.domain())
     {
-        target.key += NOTICES;
+        target.key += BACKSCATTER_SUFFIX;
     }
     Some(target)
 }
@@ -157,18 +159,24 @@ pub fn lifetime_ms(queue: &Queue, envelope: &Envelope, number: u16, lifetimes: L
 }
 
 /// Whether a message has waited too long for one of its recipients. One that is held has not (P10).
-pub fn is_too_old(queue: &Queue, message: &Message, number: u16, lifetimes: Lifetimes, now: Tick) -> bool {
+pub fn is_too_old(
+    queue: &Queue,
+    message: &Message,
+    number: u16,
+    lifetimes: Lifetimes,
+    now: ClusterTime,
+) -> bool {
     let recipient = &message.envelope.recipients[number as usize];
     let lifetime = lifetime_ms(queue, &message.envelope, number, lifetimes);
     let since = queue.route(recipient.address.domain()).map(|(_, entry)| entry.since);
-    is_expired(message.id.born(), lifetime, now)
-        && target(queue, recipient, TlsWish::None).is_some()
+    is_expired(message.id.created_at(), lifetime, now)
+        && target(queue, recipient, TlsRequest::None).is_some()
         && since.is_none_or(|since| is_expired(since, lifetime.min(AFTER_CHANGE_MS), now))
 }
 
 #[cfg(test)]
 mod tests {
-    use holdfast_cluster::{LogIndex, LogPosition, Machine, Term};
+    use holdfast_cluster::{LogIndex, LogPosition, StateMachine, Term};
 
     use super::*;
     use crate::queue::Command;
@@ -176,7 +184,7 @@ mod tests {
     use crate::queue::command::{Route, RouteChange};
     use crate::queue::message::Extensions;
     use crate::smtp::address::{Mailbox, ReversePath};
-    use crate::smtp::dsn::{Notify, OfRecipient};
+    use crate::smtp::dsn::{DsnRecipientOptions, Notify};
 
     fn changed(changes: &[(&str, RouteChange)]) -> Queue {
         let mut queue = Queue::default();
@@ -201,7 +209,7 @@ mod tests {
     }
 
     fn message(id: MessageId, sender: Option<&str>, anywhere: bool) -> Message {
-        let never = OfRecipient { notify: Some(Notify::default()), orcpt: None };
+        let never = DsnRecipientOptions { notify: Some(Notify::default()), orcpt: None };
         let envelope = Envelope {
             sender: ReversePath(sender.map(|sender| Mailbox::parse(sender).unwrap())),
             recipients: vec![recipient(anywhere)],
@@ -220,7 +228,7 @@ mod tests {
     #[test]
     fn the_table() {
         let key = |changes: &[_], anywhere| {
-            target(&changed(changes), &recipient(anywhere), TlsWish::None).map(|target| target.key)
+            target(&changed(changes), &recipient(anywhere), TlsRequest::None).map(|target| target.key)
         };
         let (own, wide) = (("a.example", to("own")), ("*", to("wide")));
         let hold = ("a.example", RouteChange::Hold);
@@ -251,10 +259,10 @@ mod tests {
             (vec![("a.example", host)], None, 5000),
             (vec![("a.example", to("own"))], None, 1000),
         ] {
-            let message = message(MessageId::new(Tick(0), 1, 1, 1), sender, true);
+            let message = message(MessageId::new(ClusterTime(0), 1, 1, 1), sender, true);
             let lifetimes = Lifetimes { mail: 5000, notices: 2000 };
             let queue = changed(&changes);
-            let is_old = |now| is_too_old(&queue, &message, 0, lifetimes, Tick(now));
+            let is_old = |now| is_too_old(&queue, &message, 0, lifetimes, ClusterTime(now));
             assert_eq!((is_old(expected - 1), is_old(expected)), (false, true), "{changes:?} {sender:?}");
         }
     }
@@ -262,14 +270,14 @@ mod tests {
     /// P10: what is held does not grow too old, and has time to go once it is released.
     #[test]
     fn p10_held_mail_does_not_expire() {
-        let born = MessageId::new(Tick(0), 1, 1, 1);
+        let born = MessageId::new(ClusterTime(0), 1, 1, 1);
         let tick = |queue: &mut Queue, now| {
             let at = LogPosition { term: Term(1), index: LogIndex(99) };
-            queue.apply(at, &Command::Tick { now: Tick(now) }.encode(), 0).unwrap();
+            queue.apply(at, &Command::Tick { now: ClusterTime(now) }.encode(), 0).unwrap();
         };
         let too_old = |queue: &Queue, now| {
             let lifetimes = Lifetimes { mail: 5000, notices: 2000 };
-            is_too_old(queue, &message(born, Some("a@o.example"), false), 0, lifetimes, Tick(now))
+            is_too_old(queue, &message(born, Some("a@o.example"), false), 0, lifetimes, ClusterTime(now))
         };
         let mut queue = changed(&[("a.example", to("own"))]);
         assert_eq!((too_old(&queue, 999), too_old(&queue, 1000)), (false, true), "its route's lifetime");

@@ -12,7 +12,9 @@ use holdfast_cluster::{COMMAND_BYTES_MAX, Cluster, Fence, ProposeError};
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::clock;
-use crate::queue::command::{Command, Fate, Notice, Outcome, RECIPIENT_BYTES_MAX, RECIPIENTS_MAX};
+use crate::queue::command::{
+    Command, DeliveryStatus, Dsn, RECIPIENT_BYTES_MAX, RECIPIENTS_MAX, RecipientOutcome,
+};
 use crate::queue::{MessageId, Queue};
 
 /// Results wait this long for company.
@@ -32,8 +34,8 @@ const TRY: Duration = Duration::from_secs(10);
 
 /// Results of one message, and the notice they cause.
 pub(super) struct Settlement {
-    pub(super) outcomes: Vec<Outcome>,
-    pub(super) notice: Option<(Notice, Bytes)>,
+    pub(super) outcomes: Vec<RecipientOutcome>,
+    pub(super) notice: Option<(Dsn, Bytes)>,
     /// [`Fence::Any`] for facts, which any leader may commit. A decision counts in the term in which it was taken or not at all.
     pub(super) fence: Fence,
 }
@@ -43,7 +45,7 @@ pub(super) struct Settlement {
 pub(super) struct Settler {
     queue: mpsc::Sender<Settlement>,
     /// Recipients whose results are not yet committed: not to be tried again meanwhile.
-    under_way: Arc<Mutex<BTreeSet<(MessageId, u16)>>>,
+    uncommitted: Arc<Mutex<BTreeSet<(MessageId, u16)>>>,
 }
 
 impl Settler {
@@ -51,7 +53,7 @@ impl Settler {
         let (queue, results) = mpsc::channel(QUEUE_MAX);
         let under_way = Arc::new(Mutex::new(BTreeSet::new()));
         tokio::spawn(gather(cluster, scheduled, results, under_way.clone()));
-        Settler { queue, under_way }
+        Settler { queue, uncommitted: under_way }
     }
 
     /// Brings results under way.
@@ -60,7 +62,7 @@ impl Settler {
             cut(&mut outcome.reply);
         }
         {
-            let mut under_way = self.under_way.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut under_way = self.uncommitted.lock().unwrap_or_else(PoisonError::into_inner);
             under_way.extend(final_ones(&settlement.outcomes));
         }
         if self.queue.send(settlement).await.is_err() {
@@ -70,12 +72,12 @@ impl Settler {
 
     /// Whether a result that ends this recipient's story is not yet committed.
     pub(super) fn is_under_way(&self, id: MessageId, recipient: u16) -> bool {
-        self.under_way.lock().unwrap_or_else(PoisonError::into_inner).contains(&(id, recipient))
+        self.uncommitted.lock().unwrap_or_else(PoisonError::into_inner).contains(&(id, recipient))
     }
 
     /// How many results are not yet committed.
     pub(super) fn count(&self) -> usize {
-        self.under_way.lock().unwrap_or_else(PoisonError::into_inner).len()
+        self.uncommitted.lock().unwrap_or_else(PoisonError::into_inner).len()
     }
 }
 
@@ -85,8 +87,11 @@ fn cut(reply: &mut String) {
 }
 
 /// Recipients whose story the outcomes end. To be put off ends nothing: the job waits for its time, whatever is committed when.
-fn final_ones(outcomes: &[Outcome]) -> impl Iterator<Item = (MessageId, u16)> + '_ {
-    outcomes.iter().filter(|o| !matches!(o.fate, Fate::Deferred | Fate::Late)).map(|o| (o.id, o.recipient))
+fn final_ones(outcomes: &[RecipientOutcome]) -> impl Iterator<Item = (MessageId, u16)> + '_ {
+    outcomes
+        .iter()
+        .filter(|o| !matches!(o.fate, DeliveryStatus::Deferred | DeliveryStatus::Delayed))
+        .map(|o| (o.id, o.recipient))
 }
 
 type UnderWay = Arc<Mutex<BTreeSet<(MessageId, u16)>>>;
@@ -101,7 +106,7 @@ async fn gather(
     while let Some(first) = results.recv().await {
         let mut outcomes = Vec::new();
         let mut alone = Vec::new();
-        let mut put = |settlement: Settlement, outcomes: &mut Vec<Outcome>| {
+        let mut put = |settlement: Settlement, outcomes: &mut Vec<RecipientOutcome>| {
             let Settlement { outcomes: own, notice, fence } = settlement;
             match notice {
                 // A notice's octets are the body of its entry, so it has one of its own.

@@ -10,16 +10,16 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
-use super::dane::{Anchors, Verifier};
+use super::dane::{DaneAnchors, Verifier};
 use crate::clock;
 use crate::pki::versions;
-use crate::possession::Signatures;
+use crate::possession::RawKeyVerifier;
 use crate::queue::command::TlsMin;
 
 /// Takes any certificate, as `opportunistic` and `require` promise no more than encryption (RFC 7435). The peer must still
 /// hold the certificate's key, if that can be checked: who stands between could show a certificate of its own.
 #[derive(Debug)]
-struct AnyCertificate(Signatures);
+struct AnyCertificate(RawKeyVerifier);
 
 impl ServerCertVerifier for AnyCertificate {
     fn verify_server_cert(
@@ -58,13 +58,13 @@ impl ServerCertVerifier for AnyCertificate {
 
 /// With which certificate of the host a session is good enough.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Trust {
+pub enum CertificateCheck {
     /// With any.
     Any,
     /// With one for this name that WebPKI vouches for.
     WebPki(String),
     /// With one that its TLSA records vouch for, or the keys that its route has pinned.
-    Anchors(Arc<Anchors>),
+    Anchors(Arc<DaneAnchors>),
 }
 
 /// The ways to be a TLS client.
@@ -95,7 +95,10 @@ impl ClientTls {
             verified_by(
                 &provider,
                 oldest,
-                Arc::new(AnyCertificate(Signatures { provider: provider.clone(), takes_short: true })),
+                Arc::new(AnyCertificate(RawKeyVerifier {
+                    provider: provider.clone(),
+                    accepts_short_rsa_keys: true,
+                })),
             )
         };
         let judge = WebPkiServerVerifier::builder_with_provider(roots, provider.clone()).build();
@@ -123,12 +126,17 @@ impl ClientTls {
     ///
     /// # Errors
     /// As [`ClientTls::new`].
-    pub fn config(&self, trust: &Trust, oldest: TlsMin) -> Result<Arc<ClientConfig>, rustls::Error> {
+    pub fn config(
+        &self,
+        trust: &CertificateCheck,
+        oldest: TlsMin,
+    ) -> Result<Arc<ClientConfig>, rustls::Error> {
         match trust {
-            Trust::Any => Ok(self.any[oldest as usize].clone()),
-            Trust::WebPki(_) => Ok(self.web_pki[oldest as usize].clone()),
-            Trust::Anchors(anchors) => {
-                let signatures = Signatures { provider: self.provider.clone(), takes_short: false };
+            CertificateCheck::Any => Ok(self.any[oldest as usize].clone()),
+            CertificateCheck::WebPki(_) => Ok(self.web_pki[oldest as usize].clone()),
+            CertificateCheck::Anchors(anchors) => {
+                let signatures =
+                    RawKeyVerifier { provider: self.provider.clone(), accepts_short_rsa_keys: false };
                 let verifier = Arc::new(Verifier { anchors: anchors.clone(), signatures });
                 verified_by(&self.provider, oldest, verifier)
             }
@@ -164,9 +172,9 @@ mod tests {
         let names = vec!["mx.example".to_string()];
         let certificate = CertificateParams::new(names).unwrap().self_signed(&own).unwrap().der().clone();
         let pin = crate::pki::key_digest(&certificate).unwrap();
-        let pinned = Trust::Anchors(Arc::new(Anchors::of_pins(&[pin], "mx.example").unwrap()));
+        let pinned = CertificateCheck::Anchors(Arc::new(DaneAnchors::of_pins(&[pin], "mx.example").unwrap()));
         let tls = ClientTls::new(Vec::new()).unwrap();
-        let shakes = |key: &KeyPair, trust: &Trust, version| {
+        let shakes = |key: &KeyPair, trust: &CertificateCheck, version| {
             let provider = tls.provider.clone();
             let signing =
                 provider.key_provider.load_private_key(PrivatePkcs8KeyDer::from(key.serialize_der()).into());
@@ -194,7 +202,7 @@ mod tests {
             !client.is_handshaking()
         };
         for version in [&rustls::version::TLS12, &rustls::version::TLS13] {
-            for trust in [&Trust::Any, &pinned] {
+            for trust in [&CertificateCheck::Any, &pinned] {
                 assert!(
                     shakes(&own, trust, version) && !shakes(&other, trust, version),
                     "{version:?} {trust:?}"

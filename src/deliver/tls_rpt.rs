@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use serde_json::{Value, json};
 
 use super::mta_sts::{Mode, Policy};
-use super::need::Tlsa;
+use super::need::TlsaLookup;
 
 /// Policies that are counted in a day. Of further ones nothing is told.
 const POLICIES_MAX: usize = 10_000;
@@ -30,7 +30,7 @@ pub enum Kind {
 
 /// Why a session came to nothing, or was not as it should be (RFC 8460 §4.3).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Failure {
+pub enum TlsFailure {
     /// The host does not offer it.
     StarttlsNotSupported,
     /// The certificate is for another name.
@@ -51,38 +51,40 @@ pub enum Failure {
     ValidationFailure,
 }
 
-impl Failure {
+impl TlsFailure {
     /// Of a handshake that ended in this way.
-    pub fn of(error: Option<&rustls::Error>) -> Failure {
+    pub fn of(error: Option<&rustls::Error>) -> TlsFailure {
         use rustls::CertificateError as Bad;
         match error {
             Some(rustls::Error::InvalidCertificate(bad)) => match bad {
-                Bad::Expired | Bad::ExpiredContext { .. } => Failure::CertificateExpired,
-                Bad::NotValidForName | Bad::NotValidForNameContext { .. } => Failure::CertificateHostMismatch,
-                _ => Failure::CertificateNotTrusted,
+                Bad::Expired | Bad::ExpiredContext { .. } => TlsFailure::CertificateExpired,
+                Bad::NotValidForName | Bad::NotValidForNameContext { .. } => {
+                    TlsFailure::CertificateHostMismatch
+                }
+                _ => TlsFailure::CertificateNotTrusted,
             },
-            _ => Failure::ValidationFailure,
+            _ => TlsFailure::ValidationFailure,
         }
     }
 
     fn word(self) -> &'static str {
         match self {
-            Failure::StarttlsNotSupported => "starttls-not-supported",
-            Failure::CertificateHostMismatch => "certificate-host-mismatch",
-            Failure::CertificateExpired => "certificate-expired",
-            Failure::CertificateNotTrusted => "certificate-not-trusted",
-            Failure::TlsaInvalid => "tlsa-invalid",
-            Failure::DnssecInvalid => "dnssec-invalid",
-            Failure::DaneRequired => "dane-required",
-            Failure::StsPolicyFetchError => "sts-policy-fetch-error",
-            Failure::ValidationFailure => "validation-failure",
+            TlsFailure::StarttlsNotSupported => "starttls-not-supported",
+            TlsFailure::CertificateHostMismatch => "certificate-host-mismatch",
+            TlsFailure::CertificateExpired => "certificate-expired",
+            TlsFailure::CertificateNotTrusted => "certificate-not-trusted",
+            TlsFailure::TlsaInvalid => "tlsa-invalid",
+            TlsFailure::DnssecInvalid => "dnssec-invalid",
+            TlsFailure::DaneRequired => "dane-required",
+            TlsFailure::StsPolicyFetchError => "sts-policy-fetch-error",
+            TlsFailure::ValidationFailure => "validation-failure",
         }
     }
 }
 
 /// What is published for a host, as an MX of a domain.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Applied {
+pub struct AppliedTlsPolicy {
     domain: String,
     kind: Kind,
     text: Vec<String>,
@@ -90,13 +92,19 @@ pub struct Applied {
     /// Whether its certificate is looked at for the report alone; and if so, whether the policy names the host.
     pub tested: Option<bool>,
     /// What of it could not be had or used: so much is told of its sessions, whatever else came of them.
-    pub lacks: Option<Failure>,
+    pub lacks: Option<TlsFailure>,
 }
 
-impl Applied {
+impl AppliedTlsPolicy {
     /// As it is known of a host. `is_sts_known` is false if there may be another MTA-STS policy.
-    pub fn new(domain: &str, host: &str, tlsa: &Tlsa, sts: Option<&Policy>, is_sts_known: bool) -> Applied {
-        let nothing = Applied {
+    pub fn new(
+        domain: &str,
+        host: &str,
+        tlsa: &TlsaLookup,
+        sts: Option<&Policy>,
+        is_sts_known: bool,
+    ) -> AppliedTlsPolicy {
+        let nothing = AppliedTlsPolicy {
             domain: domain.into(),
             kind: Kind::None,
             text: Vec::new(),
@@ -106,29 +114,31 @@ impl Applied {
         };
         // That is a word that there is none (RFC 8461 §5).
         let sts = sts.filter(|sts| sts.mode != Mode::None);
-        let lacking = |kind, what| Applied { kind, lacks: Some(what), ..nothing.clone() };
-        let of_host = |what| Applied { mx: vec![host.into()], ..lacking(Kind::Tlsa, what) };
+        let lacking = |kind, what| AppliedTlsPolicy { kind, lacks: Some(what), ..nothing.clone() };
+        let of_host = |what| AppliedTlsPolicy { mx: vec![host.into()], ..lacking(Kind::Tlsa, what) };
         match (tlsa, sts) {
-            (Tlsa::Usable(anchors), _) => {
+            (TlsaLookup::Usable(anchors), _) => {
                 let mut text = anchors.texts();
                 text.sort(); // name servers give them in any order
                 let name = if anchors.name().is_empty() { host } else { anchors.name() };
-                Applied { kind: Kind::Tlsa, text, mx: vec![name.into()], ..nothing }
+                AppliedTlsPolicy { kind: Kind::Tlsa, text, mx: vec![name.into()], ..nothing }
             }
-            (Tlsa::Unknown(_), _) => of_host(Failure::DnssecInvalid),
+            (TlsaLookup::Unknown(_), _) => of_host(TlsFailure::DnssecInvalid),
             (_, Some(sts)) => {
                 let tested = (sts.mode == Mode::Testing).then(|| sts.lists(host));
-                Applied { kind: Kind::Sts, text: sts.texts(), mx: sts.mx.clone(), tested, ..nothing }
+                AppliedTlsPolicy { kind: Kind::Sts, text: sts.texts(), mx: sts.mx.clone(), tested, ..nothing }
             }
-            (Tlsa::Unusable(_), None) => of_host(Failure::TlsaInvalid),
-            (Tlsa::None(_), None) if !is_sts_known => lacking(Kind::Sts, Failure::StsPolicyFetchError),
-            (Tlsa::None(_), None) => nothing,
+            (TlsaLookup::Unusable(_), None) => of_host(TlsFailure::TlsaInvalid),
+            (TlsaLookup::None(_), None) if !is_sts_known => {
+                lacking(Kind::Sts, TlsFailure::StsPolicyFetchError)
+            }
+            (TlsaLookup::None(_), None) => nothing,
         }
     }
 }
 
 /// The addresses between which a session was: ours and the host's, as far as there were any.
-pub type Between = [Option<IpAddr>; 2];
+pub type SessionAddresses = [Option<IpAddr>; 2];
 
 /// A policy: whose, of what kind, its text, and the MX hosts that it is for.
 type Key = (String, Kind, Vec<String>, Vec<String>);
@@ -137,7 +147,7 @@ type Key = (String, Kind, Vec<String>, Vec<String>);
 struct Counted {
     good: u64,
     failed: u64,
-    failures: BTreeMap<(Failure, String, Between), u64>,
+    failures: BTreeMap<(TlsFailure, String, SessionAddresses), u64>,
 }
 
 /// What was counted on one day, by policy.
@@ -148,7 +158,7 @@ pub struct Counts {
 }
 
 /// What a report says of itself.
-pub struct Heading<'a> {
+pub struct ReportHeader<'a> {
     /// Who sends it.
     pub organization: &'a str,
     /// Whom to ask.
@@ -161,8 +171,14 @@ pub struct Heading<'a> {
 
 impl Counts {
     /// Counts a session with a host; one without addresses never began.
-    pub fn note(&mut self, applied: &Applied, host: &str, ends: Between, result: Result<(), Failure>) {
-        let Applied { domain, kind, text, mx, .. } = applied.clone();
+    pub fn note(
+        &mut self,
+        applied: &AppliedTlsPolicy,
+        host: &str,
+        ends: SessionAddresses,
+        result: Result<(), TlsFailure>,
+    ) {
+        let AppliedTlsPolicy { domain, kind, text, mx, .. } = applied.clone();
         let key = (domain, kind, text, mx);
         if !self.by_policy.contains_key(&key) {
             let octets: usize = key.2.iter().chain(&key.3).map(|text| text.len() + 32).sum();
@@ -188,7 +204,7 @@ impl Counts {
     }
 
     /// The reports, by domain.
-    pub fn reports(self, heading: &Heading<'_>) -> BTreeMap<String, Value> {
+    pub fn reports(self, heading: &ReportHeader<'_>) -> BTreeMap<String, Value> {
         let mut policies: BTreeMap<String, Vec<Value>> = BTreeMap::new();
         for ((domain, kind, text, mx), counted) in self.by_policy {
             let word = match kind {
@@ -198,7 +214,10 @@ impl Counts {
             };
             // TLSA records are those of a host (RFC 8460 §1.1).
             let base = mx.first().filter(|_| kind == Kind::Tlsa).unwrap_or(&domain).clone();
-            let failure = |((failure, host, ends), count): (&(Failure, String, Between), &u64)| {
+            let failure = |((failure, host, ends), count): (
+                &(TlsFailure, String, SessionAddresses),
+                &u64,
+            )| {
                 let mut told = json!({
                     "result-type": failure.word(), "receiving-mx-hostname": host, "failed-session-count": count,
                 });
@@ -251,28 +270,31 @@ pub fn collectors(records: &[String]) -> Vec<String> {
 mod tests {
     use std::sync::Arc;
 
-    use super::super::dane::Anchors;
+    use super::super::dane::DaneAnchors;
     use super::*;
 
     #[test]
     fn a_report_has_what_was_counted() {
         let mut counts = Counts::default();
         let sts = Policy { mode: Mode::Testing, mx: vec!["*.d.example".into()], max_age_s: 60 };
-        let none = Tlsa::None(String::new());
-        let testing = Applied::new("d.example", "mx.d.example", &none, Some(&sts), true);
+        let none = TlsaLookup::None(String::new());
+        let testing = AppliedTlsPolicy::new("d.example", "mx.d.example", &none, Some(&sts), true);
         assert_eq!((testing.tested, testing.kind), (Some(true), Kind::Sts));
-        assert_eq!(Applied::new("d.example", "mx.e.example", &none, Some(&sts), true).tested, Some(false));
+        assert_eq!(
+            AppliedTlsPolicy::new("d.example", "mx.e.example", &none, Some(&sts), true).tested,
+            Some(false)
+        );
         let ends = [None, "192.0.2.1".parse().ok()];
-        for result in [Ok(()), Err(Failure::CertificateExpired), Err(Failure::CertificateExpired)] {
+        for result in [Ok(()), Err(TlsFailure::CertificateExpired), Err(TlsFailure::CertificateExpired)] {
             counts.note(&testing, "mx.d.example", ends, result);
         }
         // Each host has its own TLSA records (RFC 8460 §4.4).
         for host in ["one.e.example", "two.e.example"] {
-            let tlsa = Tlsa::Usable(Arc::new(Anchors::of_pins(&[[1; 32]], host).unwrap()));
-            counts.note(&Applied::new("e.example", host, &tlsa, None, true), host, ends, Ok(()));
+            let tlsa = TlsaLookup::Usable(Arc::new(DaneAnchors::of_pins(&[[1; 32]], host).unwrap()));
+            counts.note(&AppliedTlsPolicy::new("e.example", host, &tlsa, None, true), host, ends, Ok(()));
         }
         let heading =
-            Heading { organization: "relay.example", contact: "p@relay.example", day: 20_000, node: 1 };
+            ReportHeader { organization: "relay.example", contact: "p@relay.example", day: 20_000, node: 1 };
         let reports = counts.reports(&heading);
         assert_eq!(reports.len(), 2);
         let of_hosts = reports["e.example"]["policies"].as_array().unwrap();
@@ -296,13 +318,13 @@ mod tests {
         let sts = Policy { mode: Mode::Enforce, mx: vec!["mx.d.example".into()], max_age_s: 60 };
         let why = String::new;
         for (tlsa, sts, is_sts_known, kind, lacks) in [
-            (Tlsa::Unknown(why()), Some(&sts), true, Kind::Tlsa, Some(Failure::DnssecInvalid)),
-            (Tlsa::Unusable(why()), Some(&sts), true, Kind::Sts, None),
-            (Tlsa::Unusable(why()), None, true, Kind::Tlsa, Some(Failure::TlsaInvalid)),
-            (Tlsa::None(why()), None, false, Kind::Sts, Some(Failure::StsPolicyFetchError)),
-            (Tlsa::None(why()), None, true, Kind::None, None),
+            (TlsaLookup::Unknown(why()), Some(&sts), true, Kind::Tlsa, Some(TlsFailure::DnssecInvalid)),
+            (TlsaLookup::Unusable(why()), Some(&sts), true, Kind::Sts, None),
+            (TlsaLookup::Unusable(why()), None, true, Kind::Tlsa, Some(TlsFailure::TlsaInvalid)),
+            (TlsaLookup::None(why()), None, false, Kind::Sts, Some(TlsFailure::StsPolicyFetchError)),
+            (TlsaLookup::None(why()), None, true, Kind::None, None),
         ] {
-            let applied = Applied::new("d.example", "mx.d.example", &tlsa, sts, is_sts_known);
+            let applied = AppliedTlsPolicy::new("d.example", "mx.d.example", &tlsa, sts, is_sts_known);
             assert_eq!((applied.kind, applied.lacks), (kind, lacks), "{tlsa:?}");
             let mut counts = Counts::default();
             counts.note(&applied, "mx.d.example", [None; 2], Ok(()));
@@ -314,14 +336,19 @@ mod tests {
     #[test]
     fn memory_is_bounded() {
         let mut counts = Counts::default();
-        let none = Tlsa::None(String::new());
+        let none = TlsaLookup::None(String::new());
         for n in 0..POLICIES_MAX + 10 {
-            let applied = Applied::new(&n.to_string(), "mx", &none, None, true);
+            let applied = AppliedTlsPolicy::new(&n.to_string(), "mx", &none, None, true);
             counts.note(&applied, "mx", [None; 2], Ok(()));
         }
-        let applied = Applied::new("0", "mx", &none, None, true);
+        let applied = AppliedTlsPolicy::new("0", "mx", &none, None, true);
         for n in 0..=u8::MAX {
-            counts.note(&applied, "mx", [None, Some([192, 0, 2, n].into())], Err(Failure::ValidationFailure));
+            counts.note(
+                &applied,
+                "mx",
+                [None, Some([192, 0, 2, n].into())],
+                Err(TlsFailure::ValidationFailure),
+            );
         }
         let first = &counts.by_policy[&("0".into(), Kind::None, vec![], vec![])];
         assert_eq!(
@@ -330,9 +357,9 @@ mod tests {
         );
         let mut counts = Counts::default();
         for n in 0..1000 {
-            let long = Applied {
+            let long = AppliedTlsPolicy {
                 text: vec!["x".repeat(100_000)],
-                ..Applied::new(&n.to_string(), "mx", &none, None, true)
+                ..AppliedTlsPolicy::new(&n.to_string(), "mx", &none, None, true)
             };
             counts.note(&long, "mx", [None; 2], Ok(()));
         }

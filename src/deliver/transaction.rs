@@ -11,14 +11,14 @@ use std::time::Duration;
 
 use holdfast_cluster::{Bytes, Cluster, FinalDotPermit, LogIndex, ReadError, Term};
 
-use super::connection::{Broken, Connection};
-use super::ends::{Ending, Ends};
-use super::fate::{Meaning, Stage, fate, is_too_many, meaning};
-use super::opening::{Opening, opening};
+use super::connection::{Connection, ConnectionError};
+use super::ends::{FinalDotGuard, InFlight};
+use super::fate::{ReplyClass, Stage, classify_reply, fate, is_too_many};
+use super::opening::{EnvelopeCommands, opening};
 use crate::clock;
 use crate::config::EightBit;
 use crate::queue::Message;
-use crate::queue::command::{Fate, Outcome, Protocol};
+use crate::queue::command::{DeliveryStatus, Protocol, RecipientOutcome};
 use crate::schedule::Job;
 use crate::smtp::data::Encoder;
 use crate::smtp::reply::Received;
@@ -31,20 +31,20 @@ const LAST_WORDS: Duration = Duration::from_secs(1);
 const LEASE_WAIT: Duration = Duration::from_secs(5);
 
 /// How a transaction ended.
-pub(super) enum End {
+pub(super) enum TransactionEnd {
     /// Each recipient has an outcome, and the connection is good for the next message.
-    Done(Vec<Outcome>),
+    Done(Vec<RecipientOutcome>),
     /// Each recipient has an outcome, and the connection is not good any more.
-    Lost(Vec<Outcome>, Break),
+    Lost(Vec<RecipientOutcome>, DisconnectStage),
     /// The message was not tried: it left the queue, or this node may not deliver now.
-    Untried,
+    NotAttempted,
     /// The connection had seen other messages, and was over before this one began: it has not been tried.
     Stale,
 }
 
 /// How a connection broke off.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Break {
+pub(super) enum DisconnectStage {
     /// Before it took a message's sender.
     Before,
     /// Without a word, with a message that is perhaps the reason.
@@ -53,18 +53,18 @@ pub(super) enum Break {
     Closing,
 }
 
-impl std::fmt::Display for Break {
+impl std::fmt::Display for DisconnectStage {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
-            Break::Before => "breaks off before it takes a message",
-            Break::Within => "broke off within a message",
-            Break::Closing => "takes no more mail for now",
+            DisconnectStage::Before => "breaks off before it takes a message",
+            DisconnectStage::Within => "broke off within a message",
+            DisconnectStage::Closing => "takes no more mail for now",
         })
     }
 }
 
 /// What a transaction needs beside its message.
-pub(super) struct Means<'a> {
+pub(super) struct TransactionContext<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) term: Term,
     /// How long to wait for the reply to the final dot.
@@ -73,90 +73,100 @@ pub(super) struct Means<'a> {
     pub(super) patience: Duration,
     pub(super) eight_bit: EightBit,
     /// Ends of all messages, and this one's once it is under way.
-    pub(super) ends: &'a Arc<Ends>,
-    pub(super) ending: &'a OnceLock<Ending>,
+    pub(super) ends: &'a Arc<InFlight>,
+    pub(super) ending: &'a OnceLock<FinalDotGuard>,
     /// To be told that the host has taken a message's sender: others need not wait for this one.
     pub(super) takes_mail: &'a (dyn Fn() + Sync),
 }
 
-fn outcome(message: &Message, recipient: u16, fate: Fate, reply: &str) -> Outcome {
-    Outcome { id: message.id, recipient, fate, reply: reply.chars().take(500).collect() }
+fn outcome(message: &Message, recipient: u16, fate: DeliveryStatus, reply: &str) -> RecipientOutcome {
+    RecipientOutcome { id: message.id, recipient, fate, reply: reply.chars().take(500).collect() }
 }
 
 /// Hands `message` to those of its recipients that `job` names.
-pub(super) async fn run(means: &Means<'_>, c: &mut Connection, message: &Message, job: &Job) -> End {
+pub(super) async fn run(
+    means: &TransactionContext<'_>,
+    c: &mut Connection,
+    message: &Message,
+    job: &Job,
+) -> TransactionEnd {
     let mut outcomes = Vec::new();
-    let result = attempt(means, c, message, job, &mut outcomes).await;
+    let result = exchange(means, c, message, job, &mut outcomes).await;
     let settled: Vec<u16> = outcomes.iter().map(|o| o.recipient).collect();
     let open = job.recipients.iter().copied().filter(|r| !settled.contains(r));
     match result {
         Ok(()) => {
             c.transactions += 1;
-            End::Done(outcomes)
+            TransactionEnd::Done(outcomes)
         }
-        Err(Stop::Stale) => End::Stale,
-        Err(Stop::Untried) if outcomes.is_empty() => End::Untried,
-        Err(Stop::Untried) => {
-            outcomes.extend(open.map(|r| outcome(message, r, Fate::Deferred, "4.3.2 not tried")));
-            End::Lost(outcomes, Break::Within)
+        Err(TransactionError::Stale) => TransactionEnd::Stale,
+        Err(TransactionError::NotAttempted) if outcomes.is_empty() => TransactionEnd::NotAttempted,
+        Err(TransactionError::NotAttempted) => {
+            outcomes.extend(open.map(|r| outcome(message, r, DeliveryStatus::Deferred, "4.3.2 not tried")));
+            TransactionEnd::Lost(outcomes, DisconnectStage::Within)
         }
-        Err(Stop::Closing(reply)) => {
-            outcomes.extend(open.map(|r| outcome(message, r, Fate::Deferred, &reply)));
-            End::Lost(outcomes, Break::Closing)
+        Err(TransactionError::Closing(reply)) => {
+            outcomes.extend(open.map(|r| outcome(message, r, DeliveryStatus::Deferred, &reply)));
+            TransactionEnd::Lost(outcomes, DisconnectStage::Closing)
         }
-        Err(Stop::Broken(why)) => {
-            outcomes.extend(open.map(|r| outcome(message, r, Fate::Deferred, &why.0)));
-            End::Lost(outcomes, if c.took_mail { Break::Within } else { Break::Before })
+        Err(TransactionError::Broken(why)) => {
+            outcomes.extend(open.map(|r| outcome(message, r, DeliveryStatus::Deferred, &why.0)));
+            TransactionEnd::Lost(
+                outcomes,
+                if c.took_mail { DisconnectStage::Within } else { DisconnectStage::Before },
+            )
         }
     }
 }
 
 /// Whether a connection broke off for its host's sake, so that others are to be tried before it: not for what this node could not do, nor as the host
 /// turned out to know no chunks, which it will not be sent again.
-pub(super) fn is_its_fault(c: &Connection, outcomes: &[Outcome]) -> bool {
-    let is_hosts = |o: &Outcome| o.fate == Fate::Deferred && !o.reply.starts_with("4.3.");
+pub(super) fn is_its_fault(c: &Connection, outcomes: &[RecipientOutcome]) -> bool {
+    let is_hosts = |o: &RecipientOutcome| o.fate == DeliveryStatus::Deferred && !o.reply.starts_with("4.3.");
     let knows_no_chunks = c.offered.chunking && c.takes_chunks() == Some(false);
     !knows_no_chunks && outcomes.iter().any(is_hosts)
 }
 
-enum Stop {
-    Untried,
+enum TransactionError {
+    NotAttempted,
     Stale,
     Closing(String),
-    Broken(Broken),
+    Broken(ConnectionError),
 }
 
-impl From<Broken> for Stop {
-    fn from(broken: Broken) -> Stop {
-        Stop::Broken(broken)
+impl From<ConnectionError> for TransactionError {
+    fn from(broken: ConnectionError) -> TransactionError {
+        TransactionError::Broken(broken)
     }
 }
 
-async fn attempt(
-    means: &Means<'_>,
+async fn exchange(
+    means: &TransactionContext<'_>,
     c: &mut Connection,
     message: &Message,
     job: &Job,
-    outcomes: &mut Vec<Outcome>,
-) -> Result<(), Stop> {
+    outcomes: &mut Vec<RecipientOutcome>,
+) -> Result<(), TransactionError> {
     let patience = means.patience;
     // Many hosts take so many messages from a connection and no more.
     let is_used = c.transactions > 0;
     // Of one that has said more than it was asked, no reply is known for what it is.
-    if !c.is_silent().await {
-        let why = || Broken(format!("4.5.0 {} does not wait for its turn", c.host.name));
-        return Err(if is_used { Stop::Stale } else { Stop::Broken(why()) });
+    if !c.has_no_pending_input().await {
+        let why = || ConnectionError(format!("4.5.0 {} does not wait for its turn", c.host.name));
+        return Err(if is_used { TransactionError::Stale } else { TransactionError::Broken(why()) });
     }
     let is_lmtp = c.host.protocol == Protocol::Lmtp;
     // That may be known since the greeting; and LMTP servers rarely know chunks.
     c.offered.chunking &= c.takes_chunks() != Some(false) && !is_lmtp;
-    let Opening { mail, rcpt, impossible } = opening(message, &job.recipients, &c.offered, means.eight_bit);
+    let EnvelopeCommands { mail, rcpt, impossible } =
+        opening(message, &job.recipients, &c.offered, means.eight_bit);
     if !impossible.is_empty() && c.skipped_tls() {
         c.is_for_want_of_tls(0); // it may offer more within TLS
     }
     for (number, (status, extension)) in impossible {
         // A host that could not be used now may offer it.
-        let (class, fate) = if c.is_second_best { ("4", Fate::Deferred) } else { ("5", Fate::Failed) };
+        let (class, fate) =
+            if c.is_fallback_host { ("4", DeliveryStatus::Deferred) } else { ("5", DeliveryStatus::Failed) };
         let why = format!("{class}{status} {extension} is required, and {} does not offer it", c.host.name);
         outcomes.push(outcome(message, number, fate, &why));
     }
@@ -187,7 +197,7 @@ async fn attempt(
             // Without a recipient that was taken there is nothing to send data for.
             if n == last
                 && !c.offered.chunking
-                && !replies[1..].iter().any(|r| meaning(Stage::Rcpt, r.code) == Meaning::Good)
+                && !replies[1..].iter().any(|r| classify_reply(Stage::Rcpt, r.code) == ReplyClass::Good)
             {
                 break;
             }
@@ -203,31 +213,33 @@ async fn attempt(
                     break;
                 }
             }
-            if n == 0 && meaning(Stage::Mail, replies[0].code) != Meaning::Good {
+            if n == 0 && classify_reply(Stage::Mail, replies[0].code) != ReplyClass::Good {
                 break;
             }
         }
     }
-    let closing = |reply: &Received| Stop::Closing(reply.one_line());
-    let at_mail = replies.first().map(|reply| meaning(Stage::Mail, reply.code));
-    if matches!(at_mail, None | Some(Meaning::Closing)) && is_used && outcomes.is_empty() {
-        return Err(Stop::Stale);
+    let closing = |reply: &Received| TransactionError::Closing(reply.one_line());
+    let at_mail = replies.first().map(|reply| classify_reply(Stage::Mail, reply.code));
+    if matches!(at_mail, None | Some(ReplyClass::Closing)) && is_used && outcomes.is_empty() {
+        return Err(TransactionError::Stale);
     }
     let Some(at_mail) = at_mail else {
-        return Err(Stop::Broken(lost.unwrap_or_else(|| Broken("4.4.2 no reply to MAIL".into()))));
+        return Err(TransactionError::Broken(
+            lost.unwrap_or_else(|| ConnectionError("4.4.2 no reply to MAIL".into())),
+        ));
     };
     // MAIL speaks for all recipients.
     if let Some(fate) = fate_by(c, Stage::Mail, &replies[0]) {
         // Its system is at fault, not the mail (RFC 3463 §3.4): another host may take it.
-        if at_mail == Meaning::Later && replies[0].enhanced().starts_with("4.3.") {
+        if at_mail == ReplyClass::Later && replies[0].enhanced().starts_with("4.3.") {
             c.note_trouble();
-            c.wants_another |= c.has_others;
-            c.takes_nothing = !c.has_others;
+            c.needs_new_connection |= c.has_others;
+            c.reports_system_failure = !c.has_others;
         }
         let reply = replies[0].one_line();
         outcomes.extend(asked.iter().map(|r| outcome(message, *r, fate.clone(), &reply)));
         return match (at_mail, lost) {
-            (Meaning::Closing, _) => Err(closing(&replies[0])),
+            (ReplyClass::Closing, _) => Err(closing(&replies[0])),
             (_, Some(lost)) => Err(lost.into()),
             _ => end_without(c, replies[1..].split_at_checked(asked.len()), patience).await,
         };
@@ -236,12 +248,12 @@ async fn attempt(
     (means.takes_mail)();
     let mut taken = Vec::new();
     for (number, reply) in asked.iter().zip(&replies[1..]) {
-        let means = meaning(Stage::Rcpt, reply.code);
+        let means = classify_reply(Stage::Rcpt, reply.code);
         match fate_by(c, Stage::Rcpt, reply) {
             None => taken.push(*number),
             Some(fate) => outcomes.push(outcome(message, *number, fate, &reply.one_line())),
         }
-        if means == Meaning::Closing {
+        if means == ReplyClass::Closing {
             return Err(closing(reply));
         }
     }
@@ -254,42 +266,45 @@ async fn attempt(
     }
     let sent = match (c.offered.chunking, at_data) {
         (true, _) => or_lost(send_chunks(means, c, message).await)?,
-        (false, None) => return Err(Stop::Broken(Broken("4.5.0 no reply to DATA".into()))),
-        (false, Some(reply)) if meaning(Stage::Data, reply.code) != Meaning::Good => {
-            Sent::Refused(Stage::Data, reply.clone())
+        (false, None) => {
+            return Err(TransactionError::Broken(ConnectionError("4.5.0 no reply to DATA".into())));
+        }
+        (false, Some(reply)) if classify_reply(Stage::Data, reply.code) != ReplyClass::Good => {
+            BodySent::Refused(Stage::Data, reply.clone())
         }
         (false, Some(_)) => or_lost(send_data(means, c, message).await)?,
     };
     // A reply speaks for all recipients; in LMTP each has its own (RFC 2033 §4.2).
     let spoken_for = if is_lmtp { 1 } else { taken.len() };
-    let is_silent = c.is_silent().await;
+    let is_silent = c.has_no_pending_input().await;
     let end = match sent {
-        Sent::AllButTheEnd(end) if is_silent => end,
+        BodySent::AllButTheEnd(end) if is_silent => end,
         // It has judged what it saw, or takes that for commands. The end would have no answer that is known for one.
-        early @ (Sent::AllButTheEnd(_) | Sent::Lost(_)) => {
+        early @ (BodySent::AllButTheEnd(_) | BodySent::Lost(_)) => {
             let reply = match early {
-                Sent::Lost(why) => c.reply(LAST_WORDS).await.map_err(|_| why)?,
+                BodySent::Lost(why) => c.reply(LAST_WORDS).await.map_err(|_| why)?,
                 _ => c.reply(patience).await?,
             };
             if !is_unknown(c, &reply)
-                && let Some(fate) = fate_by(c, Stage::End, &reply).filter(|fate| *fate != Fate::Delivered)
+                && let Some(fate) =
+                    fate_by(c, Stage::End, &reply).filter(|fate| *fate != DeliveryStatus::Delivered)
             {
                 let words = reply.one_line();
                 let meant = taken.iter().take(spoken_for);
                 outcomes.extend(meant.map(|r| outcome(message, *r, fate.clone(), &words)));
             }
             let why = format!("4.5.0 answered before the end: {}", reply.one_line());
-            return Err(Stop::Broken(Broken(why)));
+            return Err(TransactionError::Broken(ConnectionError(why)));
         }
-        Sent::Refused(Stage::End, reply) if is_unknown(c, &reply) => return Err(closing(&reply)),
-        Sent::Refused(stage, reply) => {
-            let means = meaning(stage, reply.code);
+        BodySent::Refused(Stage::End, reply) if is_unknown(c, &reply) => return Err(closing(&reply)),
+        BodySent::Refused(stage, reply) => {
+            let means = classify_reply(stage, reply.code);
             let words = reply.one_line();
             if let Some(fate) = fate_by(c, stage, &reply) {
                 outcomes.extend(taken.iter().map(|r| outcome(message, *r, fate.clone(), &words)));
             }
             return match means {
-                Meaning::Closing => Err(closing(&reply)),
+                ReplyClass::Closing => Err(closing(&reply)),
                 _ => reset(c, patience).await,
             };
         }
@@ -304,21 +319,22 @@ async fn attempt(
         };
         let reply = match reply {
             Ok(reply) => reply,
-            Err(Broken(why)) => {
+            Err(ConnectionError(why)) => {
                 let why = format!("{why}; sent and not answered, it may be sent more than once");
-                outcomes.extend(unanswered.iter().map(|r| outcome(message, *r, Fate::Deferred, &why)));
-                return Err(Stop::Broken(Broken(why)));
+                outcomes
+                    .extend(unanswered.iter().map(|r| outcome(message, *r, DeliveryStatus::Deferred, &why)));
+                return Err(TransactionError::Broken(ConnectionError(why)));
             }
         };
         if is_unknown(c, &reply) {
             return Err(closing(&reply));
         }
-        let at_end = meaning(Stage::End, reply.code);
+        let at_end = classify_reply(Stage::End, reply.code);
         if let Some(fate) = fate_by(c, Stage::End, &reply) {
             let words = reply.one_line();
             outcomes.extend(answered.iter().map(|r| outcome(message, *r, fate.clone(), &words)));
         }
-        if at_end == Meaning::Closing {
+        if at_end == ReplyClass::Closing {
             // What it says to the others counts for them, if it still does.
             ends = ends.or(Some(closing(&reply)));
         }
@@ -329,11 +345,15 @@ async fn attempt(
 
 /// What a reply makes of recipients, if it ends them. One for want of TLS that did not come about has no say, nor has a route's host that wants
 /// to know who we are (530): that is for an operator to mend.
-fn fate_by(c: &mut Connection, stage: Stage, reply: &Received) -> Option<Fate> {
-    match fate(stage, meaning(stage, reply.code)) {
-        Some(Fate::Failed) if stage == Stage::Rcpt && is_too_many(reply) => Some(Fate::Deferred),
-        Some(Fate::Failed) if c.is_for_want_of_tls(reply.code) => Some(Fate::Deferred),
-        Some(Fate::Failed) if reply.code == 530 && c.host.is_of_route => Some(Fate::Deferred),
+fn fate_by(c: &mut Connection, stage: Stage, reply: &Received) -> Option<DeliveryStatus> {
+    match fate(stage, classify_reply(stage, reply.code)) {
+        Some(DeliveryStatus::Failed) if stage == Stage::Rcpt && is_too_many(reply) => {
+            Some(DeliveryStatus::Deferred)
+        }
+        Some(DeliveryStatus::Failed) if c.is_for_want_of_tls(reply.code) => Some(DeliveryStatus::Deferred),
+        Some(DeliveryStatus::Failed) if reply.code == 530 && c.host.is_of_route => {
+            Some(DeliveryStatus::Deferred)
+        }
         fate => fate,
     }
 }
@@ -359,12 +379,14 @@ async fn end_without(
     c: &mut Connection,
     said: Option<(&[Received], &[Received])>,
     patience: Duration,
-) -> Result<(), Stop> {
+) -> Result<(), TransactionError> {
     let (at_rcpt, at_data) = said.unwrap_or_default();
     let at_data = at_data.first();
     if at_data.is_some_and(|reply| reply.code == 354) {
         if at_rcpt.iter().any(|reply| reply.code < 300) {
-            return Err(Stop::Broken(Broken("4.5.0 354 though MAIL was refused".into())));
+            return Err(TransactionError::Broken(ConnectionError(
+                "4.5.0 354 though MAIL was refused".into(),
+            )));
         }
         c.send(b".\r\n").await?;
         c.reply(patience).await?;
@@ -372,33 +394,37 @@ async fn end_without(
     reset(c, patience).await
 }
 
-async fn reset(c: &mut Connection, patience: Duration) -> Result<(), Stop> {
+async fn reset(c: &mut Connection, patience: Duration) -> Result<(), TransactionError> {
     c.send(b"RSET\r\n").await?;
     match c.reply(patience).await? {
         reply if reply.code == 250 => Ok(()),
-        reply => Err(Stop::Closing(reply.one_line())),
+        reply => Err(TransactionError::Closing(reply.one_line())),
     }
 }
 
 /// How far the message got.
-enum Sent {
+enum BodySent {
     /// All is sent but these octets, without which the destination has nothing.
     AllButTheEnd(Vec<u8>),
     /// The destination wants no more of it.
     Refused(Stage, Received),
     /// The connection broke off. Before that the destination may have said why.
-    Lost(Broken),
+    Lost(ConnectionError),
 }
 
-fn or_lost(sent: Result<Sent, Stop>) -> Result<Sent, Stop> {
+fn or_lost(sent: Result<BodySent, TransactionError>) -> Result<BodySent, TransactionError> {
     match sent {
-        Err(Stop::Broken(why)) => Ok(Sent::Lost(why)),
+        Err(TransactionError::Broken(why)) => Ok(BodySent::Lost(why)),
         sent => sent,
     }
 }
 
 /// Sends the message up to the final dot.
-async fn send_data(means: &Means<'_>, c: &mut Connection, message: &Message) -> Result<Sent, Stop> {
+async fn send_data(
+    means: &TransactionContext<'_>,
+    c: &mut Connection,
+    message: &Message,
+) -> Result<BodySent, TransactionError> {
     let mut encoder = Encoder::default();
     let mut out = Vec::with_capacity(CHUNK_BYTES + 4096);
     for index in &message.bodies {
@@ -412,13 +438,17 @@ async fn send_data(means: &Means<'_>, c: &mut Connection, message: &Message) -> 
     }
     out.extend_from_slice(encoder.end());
     c.send(&out).await?;
-    Ok(Sent::AllButTheEnd(b".\r\n".to_vec()))
+    Ok(BodySent::AllButTheEnd(b".\r\n".to_vec()))
 }
 
 /// Sends the message up to the last octet of its last chunk. A message of one body is one chunk, and else the last chunk is a short one. A
 /// host of which it is not known that it takes chunks gets one with nothing but our own trace header's first line before that: if it
 /// takes what a chunk holds for commands, it holds none.
-async fn send_chunks(means: &Means<'_>, c: &mut Connection, message: &Message) -> Result<Sent, Stop> {
+async fn send_chunks(
+    means: &TransactionContext<'_>,
+    c: &mut Connection,
+    message: &Message,
+) -> Result<BodySent, TransactionError> {
     let is_known = c.takes_chunks() == Some(true);
     let (mut lengths, mut begun) = (VecDeque::new(), 0);
     let (mut left, mut rest) = (0, Vec::new());
@@ -454,8 +484,8 @@ async fn send_chunks(means: &Means<'_>, c: &mut Connection, message: &Message) -
                     }
                     reply => reply?,
                 };
-                if meaning(Stage::End, reply.code) != Meaning::Good {
-                    return Ok(Sent::Refused(Stage::End, reply));
+                if classify_reply(Stage::End, reply.code) != ReplyClass::Good {
+                    return Ok(BodySent::Refused(Stage::End, reply));
                 }
                 c.note_chunks(true);
             }
@@ -467,38 +497,44 @@ async fn send_chunks(means: &Means<'_>, c: &mut Connection, message: &Message) -
     {
         // What was announced is not what is here: the queue lets no such message in.
         tracing::error!(id = %message.id, size = message.size, "a message is not as long as it should be");
-        return Err(Stop::Broken(Broken("4.3.0 local error: the message's length is wrong".into())));
+        return Err(TransactionError::Broken(ConnectionError(
+            "4.3.0 local error: the message's length is wrong".into(),
+        )));
     }
     // The permit for the end is for a moment, and the last chunk may take longer.
     let mut last = format!("BDAT {} LAST\r\n", rest.len()).into_bytes();
     last.append(&mut rest);
     let end = last.split_off(last.len() - 1);
     c.send(&last).await?;
-    Ok(Sent::AllButTheEnd(end))
+    Ok(BodySent::AllButTheEnd(end))
 }
 
-fn read(means: &Means<'_>, message: &Message, index: LogIndex) -> Result<Bytes, Stop> {
+fn read(
+    means: &TransactionContext<'_>,
+    message: &Message,
+    index: LogIndex,
+) -> Result<Bytes, TransactionError> {
     match means.cluster.body(index) {
         Ok(octets) => Ok(octets),
         // It left the queue meanwhile; the destination has no end of it and drops what it got.
-        Err(ReadError::Absent(_)) => Err(Stop::Untried),
+        Err(ReadError::Absent(_)) => Err(TransactionError::NotAttempted),
         Err(e) => {
             tracing::error!(id = %message.id, error = %e, "a body cannot be read");
-            Err(Stop::Broken(Broken(format!("4.3.0 local error: {e}"))))
+            Err(TransactionError::Broken(ConnectionError(format!("4.3.0 local error: {e}"))))
         }
     }
 }
 
 /// Gets the permit for the end of a message; not while this node hands over.
-async fn permit(means: &Means<'_>) -> Result<FinalDotPermit, Stop> {
-    drop(means.ending.set(means.ends.begin().ok_or(Stop::Untried)?));
+async fn permit(means: &TransactionContext<'_>) -> Result<FinalDotPermit, TransactionError> {
+    drop(means.ending.set(means.ends.begin_final_dot().ok_or(TransactionError::NotAttempted)?));
     let deadline = clock::after(LEASE_WAIT);
     loop {
         match means.cluster.permit() {
             Some(permit) if permit.term() == means.term => return Ok(permit),
-            Some(_) => return Err(Stop::Untried),
+            Some(_) => return Err(TransactionError::NotAttempted),
             None if means.cluster.leading() != Some(means.term) || clock::now() > deadline => {
-                return Err(Stop::Untried);
+                return Err(TransactionError::NotAttempted);
             }
             None => tokio::time::sleep(Duration::from_millis(10)).await,
         }
@@ -507,6 +543,6 @@ async fn permit(means: &Means<'_>) -> Result<FinalDotPermit, Stop> {
 
 /// The final dot, or the last octet of the last chunk, goes out on a permit and nothing else. Of an empty last chunk that is the LF of its
 /// command.
-async fn send_end(c: &mut Connection, _permit: FinalDotPermit, end: &[u8]) -> Result<(), Broken> {
+async fn send_end(c: &mut Connection, _permit: FinalDotPermit, end: &[u8]) -> Result<(), ConnectionError> {
     c.send(end).await
 }

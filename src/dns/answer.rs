@@ -15,7 +15,7 @@ pub(crate) const ALIASES_MAX: usize = 8;
 
 /// Records of one name and type.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Found {
+pub(crate) struct Records {
     /// Whose they are: the name that was asked for, or what it is an alias of.
     pub(crate) owner: String,
     pub(crate) records: Vec<RData>,
@@ -25,7 +25,7 @@ pub(crate) struct Found {
     pub(crate) begins_secure: bool,
 }
 
-impl Found {
+impl Records {
     /// Its texts, each of all its strings.
     pub(crate) fn texts(&self) -> Vec<String> {
         let text = |data: &RData| match data {
@@ -38,7 +38,7 @@ impl Found {
 
 /// Why there are none.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Nothing {
+pub(crate) enum LookupFailure {
     /// The name does not exist.
     NoName,
     /// The name has none of this type.
@@ -66,7 +66,7 @@ pub(crate) fn text(name: &Name) -> String {
 
 /// Finds the records of `name` in an answer, by way of its aliases. Whatever else stands in it counts for nothing, however well it
 /// is signed: it may be somebody else's.
-pub(crate) fn follow(answers: &[Record], name: &str, kind: RecordType) -> Option<Found> {
+pub(crate) fn follow(answers: &[Record], name: &str, kind: RecordType) -> Option<Records> {
     let answers = &answers[..answers.len().min(RECORDS_MAX)];
     let mut owner = name.trim_end_matches('.').to_ascii_lowercase();
     let mut steps = Vec::new();
@@ -85,7 +85,7 @@ pub(crate) fn follow(answers: &[Record], name: &str, kind: RecordType) -> Option
             steps.push(own.iter().all(|r| r.proof.is_secure()));
             let records = own.iter().map(|r| r.data.clone()).collect();
             let (secure, begins_secure) = (steps.iter().all(|step| *step), steps[0]);
-            return Some(Found { owner, records, secure, begins_secure });
+            return Some(Records { owner, records, secure, begins_secure });
         }
         let alias = aliases.first()?;
         let RData::CNAME(to) = &alias.data else { return None };
@@ -105,7 +105,7 @@ pub(crate) fn address(data: &RData) -> Option<IpAddr> {
 }
 
 /// Addresses of several families, one of each by turns: of those that are tried none is left out because another has many.
-pub(crate) fn by_turns(families: Vec<Vec<IpAddr>>) -> Vec<IpAddr> {
+pub(crate) fn interleave_families(families: Vec<Vec<IpAddr>>) -> Vec<IpAddr> {
     let mut families: Vec<_> = families.into_iter().map(Vec::into_iter).collect();
     let mut all = Vec::new();
     loop {
@@ -118,8 +118,12 @@ pub(crate) fn by_turns(families: Vec<Vec<IpAddr>>) -> Vec<IpAddr> {
 }
 
 /// What was denied.
-pub(crate) fn denied(answer: &NoRecords) -> Nothing {
-    if answer.response_code == ResponseCode::NXDomain { Nothing::NoName } else { Nothing::NoRecords }
+pub(crate) fn denied(answer: &NoRecords) -> LookupFailure {
+    if answer.response_code == ResponseCode::NXDomain {
+        LookupFailure::NoName
+    } else {
+        LookupFailure::NoRecords
+    }
 }
 
 /// What a validated answer without records is worth. hickory checks the NSEC records of signed zones, and lets answers pass of which
@@ -351,9 +355,9 @@ mod tests {
             };
             (1..=count).map(one).collect()
         };
-        let all = by_turns(vec![family(true, 9), family(false, 2)]);
+        let all = interleave_families(vec![family(true, 9), family(false, 2)]);
         assert_eq!(all.len(), 11);
         assert_eq!(all.iter().take(5).filter(|a| a.is_ipv4()).count(), 2);
-        assert!(by_turns(Vec::new()).is_empty());
+        assert!(interleave_families(Vec::new()).is_empty());
     }
 }

@@ -23,10 +23,10 @@ use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
 use tokio::time::timeout;
 
 use self::answer::{
-    ALIASES_MAX, Denial, Found, Nothing, RECORDS_MAX, address, by_turns, denial, denied, follow,
-    is_expansion, is_of_zone_above, text,
+    ALIASES_MAX, Denial, LookupFailure, RECORDS_MAX, Records, address, denial, denied, follow,
+    interleave_families, is_expansion, is_of_zone_above, text,
 };
-use self::resolvers::{Asking, Judge, NameServers, Remembering};
+use self::resolvers::{CachingResolver, NameServers, PlainResolver, ValidatingResolver};
 use crate::clock;
 use crate::config::{Dns as Settings, Dnssec};
 
@@ -48,21 +48,21 @@ fn first_zone(anchors: &str) -> Option<String> {
 
 /// Looks names up.
 pub(crate) struct Dns {
-    plain: Option<Remembering<Asking>>,
+    plain: Option<CachingResolver<PlainResolver>>,
     /// With the machine's hosts file.
     with_hosts: Option<TokioResolver>,
     /// Checks signatures and says of each record whether it is secure.
-    validating: Option<Remembering<Judge>>,
+    validating: Option<CachingResolver<ValidatingResolver>>,
     /// The same, and shows what it does not believe.
-    judging: Option<Judge>,
+    judging: Option<ValidatingResolver>,
     /// The same, without a memory.
-    probing: Option<Remembering<Judge>>,
+    probing: Option<CachingResolver<ValidatingResolver>>,
     /// Asks for no proofs, and has no memory either.
-    asking: Option<Remembering<Asking>>,
+    asking: Option<CachingResolver<PlainResolver>>,
     /// Asks, and has nobody check the proofs.
-    unjudged: Option<Asking>,
+    unjudged: Option<PlainResolver>,
     /// Checks proofs itself and is taken at its word, if the policy is [`Dnssec::Resolver`].
-    trusted: Option<Asking>,
+    trusted: Option<PlainResolver>,
     policy: Dnssec,
     /// Zones of which no proof is wanted, and what is below them.
     unsigned: Vec<String>,
@@ -115,30 +115,30 @@ impl Dns {
     }
 
     /// Looks up without a proof: nothing that is found is secure.
-    pub(crate) async fn plainly(&self, name: &str, kind: RecordType) -> Result<Found, Nothing> {
+    pub(crate) async fn lookup_plain(&self, name: &str, kind: RecordType) -> Result<Records, LookupFailure> {
         if never_exists(name) {
-            return Err(Nothing::NoName);
+            return Err(LookupFailure::NoName);
         }
         let Some(resolver) = &self.plain else { return Err(no_server()) };
         match resolver.look_up(name, kind).await {
             Ok(found) => {
-                let found = follow(found.answers(), name, kind).ok_or(Nothing::NoRecords)?;
-                Ok(Found { secure: false, begins_secure: false, ..found })
+                let found = follow(found.answers(), name, kind).ok_or(LookupFailure::NoRecords)?;
+                Ok(Records { secure: false, begins_secure: false, ..found })
             }
             Err(NetError::Dns(DnsError::NoRecordsFound(answer))) => Err(denied(&answer)),
-            Err(e) => Err(Nothing::Failed(e.to_string())),
+            Err(e) => Err(LookupFailure::Failed(e.to_string())),
         }
     }
 
     /// Looks up with a proof, or with a proof that there is none to be had. What fails it is not believed, and what takes too long is none.
-    pub(crate) async fn strictly(&self, name: &str, kind: RecordType) -> Result<Found, Nothing> {
+    pub(crate) async fn lookup_secure(&self, name: &str, kind: RecordType) -> Result<Records, LookupFailure> {
         let found = timeout(PATIENCE, self.step_by_step(name, kind)).await;
-        found.unwrap_or_else(|_| Err(Nothing::Failed("no answer in time".into())))
+        found.unwrap_or_else(|_| Err(LookupFailure::Failed("no answer in time".into())))
     }
 
-    async fn step_by_step(&self, name: &str, kind: RecordType) -> Result<Found, Nothing> {
+    async fn step_by_step(&self, name: &str, kind: RecordType) -> Result<Records, LookupFailure> {
         if never_exists(name) {
-            return Err(Nothing::NoName);
+            return Err(LookupFailure::NoName);
         }
         if let Some(resolver) = &self.trusted {
             let found = trusting(resolver, name, kind).await?;
@@ -153,30 +153,32 @@ impl Dns {
             let why = match self.judged(resolver, &owner, kind).await {
                 Ok(found) => {
                     let (secure, begins_secure) = before.unwrap_or((true, found.begins_secure));
-                    return Ok(Found { secure: secure && found.secure, begins_secure, ..found });
+                    return Ok(Records { secure: secure && found.secure, begins_secure, ..found });
                 }
                 Err(Unproven::Nothing(nothing)) => return Err(nothing),
                 Err(Unproven::Disbelieved(why)) => why,
             };
             // hickory judges an alias and what its target lacks as one answer: each is asked for by itself.
             let alias = self.judged(resolver, &owner, RecordType::CNAME).await;
-            let Ok(alias) = alias else { return Err(Nothing::Failed(why)) };
-            let Some(RData::CNAME(to)) = alias.records.first() else { return Err(Nothing::Failed(why)) };
+            let Ok(alias) = alias else { return Err(LookupFailure::Failed(why)) };
+            let Some(RData::CNAME(to)) = alias.records.first() else {
+                return Err(LookupFailure::Failed(why));
+            };
             let (secure, begins_secure) = before.unwrap_or((true, alias.secure));
             before = Some((secure && alias.secure, begins_secure));
             owner = text(&to.0);
         }
-        Err(Nothing::Failed("too many aliases".into()))
+        Err(LookupFailure::Failed("too many aliases".into()))
     }
 
     /// Looks up with a proof, as far as hickory and [`is_expansion`] find one in the answer as a whole.
     async fn judged(
         &self,
-        resolver: &Remembering<Judge>,
+        resolver: &CachingResolver<ValidatingResolver>,
         name: &str,
         kind: RecordType,
-    ) -> Result<Found, Unproven> {
-        let unproven = || Nothing::Failed("nothing proves that there is none".into());
+    ) -> Result<Records, Unproven> {
+        let unproven = || LookupFailure::Failed("nothing proves that there is none".into());
         let nothing = match resolver.look_up(name, kind).await {
             Ok(found) => return follow(found.answers(), name, kind).ok_or_else(|| unproven().into()),
             Err(NetError::Dns(DnsError::NoRecordsFound(answer))) => match denial(&answer) {
@@ -189,18 +191,18 @@ impl Dns {
             Err(NetError::Dns(DnsError::Nsec { proof, response, .. }))
                 if proof.is_insecure() && is_of_zone_above(&response.authorities, name) =>
             {
-                return self.plainly(name, kind).await.map_err(Into::into);
+                return self.lookup_plain(name, kind).await.map_err(Into::into);
             }
             Err(e @ NetError::Dns(DnsError::DnssecBogus | DnsError::Nsec { .. })) => {
                 return self.expanded(name, kind).await.ok_or_else(|| Unproven::Disbelieved(e.to_string()));
             }
-            Err(e) => Nothing::Failed(e.to_string()),
+            Err(e) => LookupFailure::Failed(e.to_string()),
         };
         Err(nothing.into())
     }
 
     /// The records that a wildcard made for a name, if that is proven.
-    async fn expanded(&self, name: &str, kind: RecordType) -> Option<Found> {
+    async fn expanded(&self, name: &str, kind: RecordType) -> Option<Records> {
         let query = Query::query(Name::from_ascii(whole(name)).ok()?, kind);
         match self.judging.as_ref()?.lookup(query, with_proofs()).first_answer().await {
             Err(NetError::Dns(DnsError::Nsec { response, .. }))
@@ -218,24 +220,28 @@ impl Dns {
     }
 
     /// Looks up with as much proof as these name servers give.
-    pub(crate) async fn carefully(&self, name: &str, kind: RecordType) -> Result<Found, Nothing> {
+    pub(crate) async fn lookup_checked(
+        &self,
+        name: &str,
+        kind: RecordType,
+    ) -> Result<Records, LookupFailure> {
         let within = |zone: &String| {
             let name = name.trim_end_matches('.').to_ascii_lowercase();
             name == *zone || name.strip_suffix(zone.as_str()).is_some_and(|rest| rest.ends_with('.'))
         };
         if self.trusted.is_some() {
-            return self.strictly(name, kind).await;
+            return self.lookup_secure(name, kind).await;
         }
         if self.policy == Dnssec::Off || self.unsigned.iter().any(within) {
-            return self.plainly(name, kind).await;
+            return self.lookup_plain(name, kind).await;
         }
         let is_auto = self.policy == Dnssec::Auto;
         if is_auto && self.known() == Some(false) {
-            return self.plainly(name, kind).await;
+            return self.lookup_plain(name, kind).await;
         }
-        match self.strictly(name, kind).await {
-            Err(Nothing::Failed(_)) if is_auto && self.gives_no_proofs((name, kind)).await => {
-                self.plainly(name, kind).await
+        match self.lookup_secure(name, kind).await {
+            Err(LookupFailure::Failed(_)) if is_auto && self.gives_no_proofs((name, kind)).await => {
+                self.lookup_plain(name, kind).await
             }
             found => found,
         }
@@ -272,7 +278,7 @@ impl Dns {
         let whole = Name::from_ascii(unambiguous(name)).map_err(|e| e.to_string())?;
         let found = resolver.lookup_ip(whole.clone()).await.map_err(|e| e.to_string())?;
         let (v4, v6) = found.iter().partition(IpAddr::is_ipv4);
-        let addresses = by_turns(vec![v6, v4]);
+        let addresses = interleave_families(vec![v6, v4]);
         if addresses.len() > RECORDS_MAX {
             for kind in [RecordType::A, RecordType::AAAA] {
                 resolver.clear_lookup_cache(whole.clone(), kind);
@@ -283,15 +289,16 @@ impl Dns {
 
     /// The addresses that a domain publishes for a name; the machine's hosts file has no say in them.
     pub(crate) async fn published(&self, name: &str) -> Result<Vec<IpAddr>, String> {
-        let (v6, v4) = tokio::join!(self.plainly(name, RecordType::AAAA), self.plainly(name, RecordType::A));
+        let (v6, v4) =
+            tokio::join!(self.lookup_plain(name, RecordType::AAAA), self.lookup_plain(name, RecordType::A));
         let failed = [&v6, &v4].into_iter().find_map(|found| match found {
-            Err(Nothing::Failed(why)) => Some(why.clone()),
+            Err(LookupFailure::Failed(why)) => Some(why.clone()),
             _ => None,
         });
-        let of = |found: Result<Found, Nothing>| {
+        let of = |found: Result<Records, LookupFailure>| {
             found.map(|found| found.records.iter().filter_map(address).collect()).unwrap_or_default()
         };
-        let addresses = by_turns(vec![of(v6), of(v4)]);
+        let addresses = interleave_families(vec![of(v6), of(v4)]);
         if addresses.is_empty() { Err(failed.unwrap_or("has no address".into())) } else { Ok(addresses) }
     }
 
@@ -349,7 +356,7 @@ impl Dns {
     }
 
     /// Whether a record of the zone in which trust begins is secure.
-    async fn proves_the_anchor(&self, probing: &Remembering<Judge>) -> bool {
+    async fn proves_the_anchor(&self, probing: &CachingResolver<ValidatingResolver>) -> bool {
         let own = match &self.trusted {
             Some(resolver) => trusting(resolver, &self.anchor, RecordType::SOA).await.ok(),
             None => {
@@ -364,13 +371,13 @@ impl Dns {
 /// Why an answer is none.
 enum Unproven {
     /// It is as good as none.
-    Nothing(Nothing),
+    Nothing(LookupFailure),
     /// Its proofs do not fit together, in hickory's eyes.
     Disbelieved(String),
 }
 
-impl From<Nothing> for Unproven {
-    fn from(nothing: Nothing) -> Unproven {
+impl From<LookupFailure> for Unproven {
+    fn from(nothing: LookupFailure) -> Unproven {
         Unproven::Nothing(nothing)
     }
 }
@@ -391,8 +398,8 @@ fn never_exists(name: &str) -> bool {
     ["invalid", "onion"].iter().any(|never| last.eq_ignore_ascii_case(never))
 }
 
-fn no_server() -> Nothing {
-    Nothing::Failed("no name server is configured".into())
+fn no_server() -> LookupFailure {
+    LookupFailure::Failed("no name server is configured".into())
 }
 
 /// A name is whole as it stands: no search list is tried.
@@ -407,20 +414,20 @@ fn unambiguous(name: &str) -> String {
 }
 
 /// Looks up with a resolver that checks proofs, refuses what fails them, and says of the rest whether it is proven: its AD bit (RFC 4035 §3.2.3).
-async fn trusting(resolver: &Asking, name: &str, kind: RecordType) -> Result<Found, Nothing> {
+async fn trusting(resolver: &PlainResolver, name: &str, kind: RecordType) -> Result<Records, LookupFailure> {
     let answer = ask(resolver, name, kind).await?;
     let secure = answer.metadata.authentic_data;
-    let found = follow(&answer.answers, name, kind).ok_or(Nothing::NoRecords)?;
+    let found = follow(&answer.answers, name, kind).ok_or(LookupFailure::NoRecords)?;
     let is_itself = found.owner == name.trim_end_matches('.').to_ascii_lowercase();
     // The bit counts for all on the way: of an unproven answer the first alias may be proven.
     let begins_secure = match secure || is_itself {
         true => secure,
         false => match ask(resolver, name, RecordType::CNAME).await {
-            Err(Nothing::Failed(why)) => return Err(Nothing::Failed(why)),
+            Err(LookupFailure::Failed(why)) => return Err(LookupFailure::Failed(why)),
             own => own.is_ok_and(|own| own.metadata.authentic_data),
         },
     };
-    Ok(Found { secure, begins_secure, ..found })
+    Ok(Records { secure, begins_secure, ..found })
 }
 
 /// Wants signatures, and the bit that says that they were checked (RFC 6840 §5.8).
@@ -430,21 +437,21 @@ fn with_proofs() -> DnsRequestOptions {
     options
 }
 
-async fn ask(resolver: &Asking, name: &str, kind: RecordType) -> Result<DnsResponse, Nothing> {
-    let name = Name::from_ascii(whole(name)).map_err(|e| Nothing::Failed(e.to_string()))?;
+async fn ask(resolver: &PlainResolver, name: &str, kind: RecordType) -> Result<DnsResponse, LookupFailure> {
+    let name = Name::from_ascii(whole(name)).map_err(|e| LookupFailure::Failed(e.to_string()))?;
     match resolver.lookup(Query::query(name, kind), with_proofs()).first_answer().await {
         Ok(answer) => match answer.metadata.response_code {
             ResponseCode::NoError => Ok(answer),
-            ResponseCode::NXDomain => Err(Nothing::NoName),
-            code => Err(Nothing::Failed(format!("the resolver says {code}"))),
+            ResponseCode::NXDomain => Err(LookupFailure::NoName),
+            code => Err(LookupFailure::Failed(format!("the resolver says {code}"))),
         },
         Err(NetError::Dns(DnsError::NoRecordsFound(answer))) => Err(denied(&answer)),
-        Err(e) => Err(Nothing::Failed(e.to_string())),
+        Err(e) => Err(LookupFailure::Failed(e.to_string())),
     }
 }
 
 /// Whether the zone of a name is proven to be unsigned: the SOA above it is.
-async fn is_unsigned(resolver: &Remembering<Judge>, mut name: Name) -> bool {
+async fn is_unsigned(resolver: &CachingResolver<ValidatingResolver>, mut name: Name) -> bool {
     for _ in 0..LABELS_MAX {
         match resolver.look_up(&name.to_ascii(), RecordType::SOA).await {
             Ok(found) => {
@@ -549,7 +556,7 @@ mod tests {
         let dns = Dns::new(&Settings { servers, dnssec: Dnssec::Off, ..Settings::default() }).unwrap();
         let asked = async |name: &str| {
             let before = counted.load(Ordering::SeqCst);
-            assert_eq!(dns.plainly(name, RecordType::A).await.unwrap().records.len(), 1);
+            assert_eq!(dns.lookup_plain(name, RecordType::A).await.unwrap().records.len(), 1);
             counted.load(Ordering::SeqCst) - before
         };
         assert_eq!([asked("brief.example").await, asked("mx.example").await], [1, 1]);
@@ -565,7 +572,7 @@ mod tests {
         }
         assert!(again > 0, "more than {REMEMBERED_MAX} are known");
         // Nor is one remembered that is larger than it should be.
-        let large = async || dns.plainly("large.example", RecordType::A).await.unwrap().records.len();
+        let large = async || dns.lookup_plain("large.example", RecordType::A).await.unwrap().records.len();
         let before = counted.load(Ordering::SeqCst);
         assert_eq!([large().await, large().await], [RECORDS_MAX; 2]);
         assert_eq!(counted.load(Ordering::SeqCst) - before, 4, "once more by TCP each time");
@@ -576,10 +583,16 @@ mod tests {
     async fn who_knows_nothing_just_now_may_give_proofs() {
         let servers = vec![counting(Arc::default()).await.to_string()];
         let dns = Dns::new(&Settings { servers, ..Settings::default() }).unwrap();
-        assert!(matches!(dns.carefully("fails.example", RecordType::A).await, Err(Nothing::Failed(_))));
+        assert!(matches!(
+            dns.lookup_checked("fails.example", RecordType::A).await,
+            Err(LookupFailure::Failed(_))
+        ));
         assert_eq!(dns.known(), None);
-        assert!(matches!(dns.carefully("mx.example", RecordType::A).await, Err(Nothing::Failed(_))));
-        assert_eq!(dns.carefully("host.invalid", RecordType::A).await, Err(Nothing::NoName));
+        assert!(matches!(
+            dns.lookup_checked("mx.example", RecordType::A).await,
+            Err(LookupFailure::Failed(_))
+        ));
+        assert_eq!(dns.lookup_checked("host.invalid", RecordType::A).await, Err(LookupFailure::NoName));
     }
 
     /// As a resolver does that has just started, or is asked too often: DANE is not off for a minute for that.
@@ -598,7 +611,10 @@ mod tests {
             }
         });
         let dns = Dns::new(&Settings { servers, ..Settings::default() }).unwrap();
-        assert!(matches!(dns.carefully("mx.example", RecordType::A).await, Err(Nothing::Failed(_))));
+        assert!(matches!(
+            dns.lookup_checked("mx.example", RecordType::A).await,
+            Err(LookupFailure::Failed(_))
+        ));
         assert_eq!(dns.known(), None);
     }
 

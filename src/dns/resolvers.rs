@@ -21,30 +21,30 @@ use super::{REMEMBERED_MAX, whole};
 use crate::config::{Dns as Settings, name_server};
 
 /// Asks name servers, and remembers nothing.
-pub(super) type Asking = RetryDnsHandle<NameServerPool<TokioRuntimeProvider>>;
+pub(super) type PlainResolver = RetryDnsHandle<NameServerPool<TokioRuntimeProvider>>;
 
 /// Checks proofs, and returns answers that fail it as they are.
-pub(super) type Judge = DnssecDnsHandle<Asking>;
+pub(super) type ValidatingResolver = DnssecDnsHandle<PlainResolver>;
 
-/// Proofs that a [`Judge`] remembers, each with the records that it proves: strangers have a say in how many these are, up to what an answer of 64 KiB holds,
+/// Proofs that a [`ValidatingResolver`] remembers, each with the records that it proves: strangers have a say in how many these are, up to what an answer of 64 KiB holds,
 /// which takes a MiB.
 const PROOFS_MAX: usize = 64;
 /// It remembers them no longer than this. Nobody signs how long a record of an unsigned zone counts.
 const AGE_MAX: Duration = Duration::from_secs(3600);
 
 /// Remembers answers, none of them with more than [`RECORDS_MAX`] records.
-pub(super) struct Remembering<H: DnsHandle> {
+pub(super) struct CachingResolver<H: DnsHandle> {
     client: CachingClient<H>,
     options: DnsRequestOptions,
 }
 
-impl<H: DnsHandle> Remembering<H> {
+impl<H: DnsHandle> CachingResolver<H> {
     /// So many of them.
-    fn new(answers: u64, handle: H, wants_proofs: bool) -> Remembering<H> {
+    fn new(answers: u64, handle: H, wants_proofs: bool) -> CachingResolver<H> {
         let mut options = DnsRequestOptions::default();
         // Large answers, such as the root's keys, do without TCP; and the bit that says that proofs were checked is asked for (RFC 6840 §5.8).
         (options.use_edns, options.edns_set_dnssec_ok) = (true, wants_proofs);
-        Remembering { client: CachingClient::new(answers, handle, true), options }
+        CachingResolver { client: CachingClient::new(answers, handle, true), options }
     }
 
     /// Looks up, and has an answer forgotten at once that is larger than any host needs.
@@ -105,8 +105,8 @@ impl NameServers {
     ///
     /// # Errors
     /// As [`NameServers::asking`].
-    pub(super) fn plain(&self, answers: u64) -> Result<Option<Remembering<Asking>>, NetError> {
-        Ok(self.asking()?.map(|handle| Remembering::new(answers, handle, false)))
+    pub(super) fn plain(&self, answers: u64) -> Result<Option<CachingResolver<PlainResolver>>, NetError> {
+        Ok(self.asking()?.map(|handle| CachingResolver::new(answers, handle, false)))
     }
 
     /// Says of each record whether it is secure.
@@ -117,15 +117,15 @@ impl NameServers {
         &self,
         answers: u64,
         anchors: Arc<TrustAnchors>,
-    ) -> Result<Option<Remembering<Judge>>, NetError> {
-        Ok(self.judge(anchors)?.map(|judge| Remembering::new(answers, judge, true)))
+    ) -> Result<Option<CachingResolver<ValidatingResolver>>, NetError> {
+        Ok(self.judge(anchors)?.map(|judge| CachingResolver::new(answers, judge, true)))
     }
 
     /// Asks them alone.
     ///
     /// # Errors
     /// If there is no TLS, which is not used.
-    pub(super) fn asking(&self) -> Result<Option<Asking>, NetError> {
+    pub(super) fn asking(&self) -> Result<Option<PlainResolver>, NetError> {
         let Some((config, options)) = self.0.clone() else { return Ok(None) };
         let attempts = options.attempts;
         let context = Arc::new(PoolContext::new(options, TlsConfig::new()?));
@@ -133,11 +133,11 @@ impl NameServers {
         Ok(Some(RetryDnsHandle::new(pool, attempts)))
     }
 
-    /// See [`Judge`].
+    /// See [`ValidatingResolver`].
     ///
     /// # Errors
     /// As [`NameServers::asking`].
-    pub(super) fn judge(&self, anchors: Arc<TrustAnchors>) -> Result<Option<Judge>, NetError> {
+    pub(super) fn judge(&self, anchors: Arc<TrustAnchors>) -> Result<Option<ValidatingResolver>, NetError> {
         let judge = |handle| {
             DnssecDnsHandle::with_trust_anchor(handle, anchors)
                 .validation_cache_size(PROOFS_MAX)

@@ -9,21 +9,21 @@ use hickory_resolver::proto::rr::{RData, RecordType};
 use holdfast_cluster::LogIndex;
 use rustls::pki_types::CertificateDer;
 
-use crate::deliver::dane::{Anchors, Tlsa};
+use crate::deliver::dane::{DaneAnchors, Tlsa};
 use crate::deliver::mta_sts::{Policy, record_id};
-use crate::deliver::opening::Offered;
+use crate::deliver::opening::Capabilities;
 use crate::dns::answer::{follow, is_expansion, is_of_zone_above};
-use crate::queue::bounce::{self, Setting, Told};
+use crate::queue::bounce::{self, DsnContext, DsnRecipient};
 use crate::queue::command::RECIPIENTS_MAX;
 use crate::queue::message::{Envelope, Extensions, Recipient};
 use crate::queue::{Message, MessageId};
 use crate::receive::proxy;
 use crate::receive::session::tests::{Open, Proxy};
-use crate::receive::session::{Action, Session, Settings, World};
-use crate::receive::trace::Header;
+use crate::receive::session::{Action, Session, SessionPolicy, Settings};
+use crate::receive::trace::MessageHeader;
 use crate::smtp::address::{Mailbox, ReversePath, split_path};
 use crate::smtp::command::{Command, LINE_BYTES_MAX, parse};
-use crate::smtp::dsn::{OfMessage, Ret};
+use crate::smtp::dsn::{DsnOptions, Ret};
 use crate::smtp::line::{self, Line};
 use crate::smtp::reply::{Received, Reply};
 use crate::smtp::{chunk, data};
@@ -93,7 +93,7 @@ pub(super) fn session(input: &[u8]) -> u64 {
         why_not: Some(Reply::new(452, "4.3.1", "Error: no room, try again later")),
         ..Proxy::default()
     };
-    let world: &dyn World = match length / 4 % 8 {
+    let world: &dyn SessionPolicy = match length / 4 % 8 {
         0..4 => &Open(true),
         4 => &Open(false),
         5 => &full,
@@ -146,7 +146,7 @@ pub(super) fn session(input: &[u8]) -> u64 {
                 let skipped = usize::try_from(octets).map_or(rest.len(), |octets| octets.min(rest.len()));
                 drop(rest.split_to(skipped));
             }
-            Action::Continue | Action::Data(_) | Action::SpeakFor(_) => {}
+            Action::Continue | Action::Data(_) | Action::ApplyXclient(_) => {}
         }
     }
     came.finish()
@@ -220,7 +220,7 @@ pub(super) fn replies(input: &[u8]) -> u64 {
         for cut in [used / 2, used - 1] {
             assert_eq!(Received::take(&input[..cut]), Ok(None), "{cut} of {used}");
         }
-        let offered = Offered::in_reply(reply);
+        let offered = Capabilities::in_reply(reply);
         return kind((reply.code, size(reply.lines.len()), format!("{offered:?}")));
     }
     kind(format!("{taken:?}"))
@@ -302,7 +302,7 @@ pub(super) fn dns_answers(input: &[u8]) -> u64 {
             }),
             _ => None,
         });
-        if let Some(anchors) = Anchors::new(tlsa.collect(), vec![name.clone()]) {
+        if let Some(anchors) = DaneAnchors::new(tlsa.collect(), vec![name.clone()]) {
             let sent = CertificateDer::from(certificate);
             let provider = rustls::crypto::aws_lc_rs::default_provider();
             let now = rustls::pki_types::UnixTime::since_unix_epoch(std::time::Duration::from_secs(1 << 31));
@@ -328,7 +328,7 @@ pub(super) fn policies(input: &[u8]) -> u64 {
 
 /// A notice about a message of these octets: they change nothing of what stands before them.
 pub(super) fn notices(input: &[u8]) -> u64 {
-    let header = Header::of(input);
+    let header = MessageHeader::of(input);
     assert!(is_printable(&header.message_id) && header.message_id.len() <= 200);
     let mailbox = || Mailbox::parse("s@o.example").unwrap();
     let envelope = Envelope {
@@ -338,7 +338,7 @@ pub(super) fn notices(input: &[u8]) -> u64 {
         arrival_unix_s: 0,
         confidential: false,
         extensions: Extensions {
-            dsn: OfMessage { ret: Some(Ret::Full), envid: None },
+            dsn: DsnOptions { ret: Some(Ret::Full), envid: None },
             ..Extensions::default()
         },
     };
@@ -349,7 +349,7 @@ pub(super) fn notices(input: &[u8]) -> u64 {
         accepted: (1, LogIndex(1)),
         bodies: vec![LogIndex(1)],
     };
-    let told = Told {
+    let told = DsnRecipient {
         address: "s@o.example".into(),
         original: None,
         status: "5.1.1".into(),
@@ -358,7 +358,7 @@ pub(super) fn notices(input: &[u8]) -> u64 {
         reply: "550 5.1.1 nobody".into(),
         until: None,
     };
-    let setting = Setting {
+    let setting = DsnContext {
         id: MessageId(8),
         hostname: "mx.example",
         date: "now",

@@ -5,19 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_cluster::{
-    Applied, ApplyError, Delta, Found, LogIndex, LogPosition, Machine, ReadError, Reading, Refusal, Rows,
-    Step, Whole,
+    AdmissionRefused, ApplyError, ApplyResult, Delta, LoadedState, LogIndex, LogPosition, ReadError, Rows,
+    SnapshotChunk, StateLoader, StateMachine, StateSnapshot,
 };
 
-use super::command::{Answer, Command, Fate, Notice, Outcome, PieceRef, RouteChange};
-use super::greylist::{self, Attempt, Greylist, Meeting};
-use super::journal::{Change, Journal};
+use super::command::{Command, CommandResult, DeliveryStatus, Dsn, PieceRef, RecipientOutcome, RouteChange};
+use super::greylist::{self, Greylist, GreylistDecision, GreylistKeys};
+use super::journal::{Change, ChangeFeed};
 use super::level;
-use super::mailboxes::{self, List, ListChange, Listing, Mailboxes, OfMessages};
-use super::message::{Envelope, Message, MessageId, State, Tick};
-use super::messages::{Messages, Page, Totals};
-use super::policies::{self, Fetched, Policies};
-use super::tables::{RouteEntry, Tables};
+use super::mailboxes::{self, ListChange, MailboxList, MailboxLookup, Mailboxes, MessageRows};
+use super::message::{ClusterTime, Envelope, Message, MessageId, RecipientState};
+use super::messages::{MessageStore, Page, Totals};
+use super::policies::{self, FetchedPolicy, SharedStsPolicies};
+use super::tables::{RouteEntry, SmallTables};
 use super::traces;
 use crate::smtp::address::Mailbox;
 
@@ -44,25 +44,25 @@ const ERASING_MAX: usize = 1 << 18;
 #[derive(Clone, PartialEq, Eq, Debug, Default, bincode::Encode, bincode::Decode)]
 pub(super) struct Pieces {
     pub(super) parts: BTreeMap<u32, (LogIndex, PieceRef)>,
-    pub(super) last: Tick,
+    pub(super) last: ClusterTime,
 }
 
 /// What has rows beside those of messages.
-type Beside = (Mailboxes, Greylist, Policies);
+type RowTables = (Mailboxes, Greylist, SharedStsPolicies);
 
 /// The queue.
 #[derive(Default)]
 pub struct Queue {
-    pub(super) messages: Messages,
-    pub(super) tables: Tables,
+    pub(super) messages: MessageStore,
+    pub(super) tables: SmallTables,
     pub(super) mailboxes: Mailboxes,
     pub(super) greylist: Greylist,
-    pub(super) policies: Policies,
+    pub(super) policies: SharedStsPolicies,
     /// Where rows are read.
     rows: Option<Arc<dyn Rows>>,
     pub(crate) piece_bytes: u64,
     /// Set while this node leads.
-    pub(super) journal: Option<Journal>,
+    pub(super) journal: Option<ChangeFeed>,
     /// Leader only, not replicated: messages of which a transaction was opened, and those that are being withdrawn.
     opened: BTreeSet<MessageId>,
     withdrawing: BTreeSet<MessageId>,
@@ -74,7 +74,7 @@ pub struct Queue {
 
 impl Queue {
     /// Cluster time as far as it was committed.
-    pub fn now(&self) -> Tick {
+    pub fn now(&self) -> ClusterTime {
         self.tables.now
     }
 
@@ -140,31 +140,31 @@ impl Queue {
     }
 
     /// The lists of mailboxes, by domain.
-    pub fn lists(&self) -> &BTreeMap<String, List> {
+    pub fn lists(&self) -> &BTreeMap<String, MailboxList> {
         self.mailboxes.lists()
     }
 
     /// What its domain's list says of a mailbox.
-    pub fn listing(&self, mailbox: &Mailbox) -> Listing {
+    pub fn listing(&self, mailbox: &Mailbox) -> MailboxLookup {
         self.mailboxes.listing(mailbox)
     }
 
     /// What becomes of somebody's attempt to send something, if who is put off is to stay away so long; see [`Command::Greylist`].
-    pub fn meet(&self, attempt: Attempt, delay_ms: u64) -> Meeting {
+    pub fn check_greylist(&self, attempt: GreylistKeys, delay_ms: u64) -> GreylistDecision {
         match self.level() < level::GREYLIST {
-            true => Meeting::Known,
-            false => self.greylist.meet(self.tables.now, attempt, delay_ms),
+            true => GreylistDecision::Pass,
+            false => self.greylist.check(self.tables.now, attempt, delay_ms),
         }
     }
 
     /// What is known of a domain's MTA-STS policy.
-    pub fn policy(&self, domain: &str) -> Option<&Fetched> {
+    pub fn policy(&self, domain: &str) -> Option<&FetchedPolicy> {
         self.policies.of(domain, self.tables.now)
     }
 
     /// Begins to keep a journal of changes: this node leads and schedules from now on.
     pub fn begin_journal(&mut self) {
-        self.journal = Some(Journal::new());
+        self.journal = Some(ChangeFeed::new());
         self.opened.clear();
         self.withdrawing.clear();
     }
@@ -189,7 +189,7 @@ impl Queue {
 
     /// Marks a message as being delivered, unless it has left or is being withdrawn. From here on it is never taken back
     /// in this term.
-    pub fn open(&mut self, id: MessageId) -> Option<Arc<Message>> {
+    pub fn mark_opened(&mut self, id: MessageId) -> Option<Arc<Message>> {
         if self.journal.is_none() || self.withdrawing.contains(&id) {
             return None;
         }
@@ -216,7 +216,7 @@ impl Queue {
     }
 
     /// Takes a message out of the queue; its bodies die.
-    fn leave(&mut self, message: &Message, erase: &mut Vec<LogIndex>) {
+    fn remove_finished(&mut self, message: &Message, erase: &mut Vec<LogIndex>) {
         self.messages.remove(message);
         if let Some(first) = message.bodies.first() {
             self.erasing.insert(*first, message.id);
@@ -239,13 +239,13 @@ impl Queue {
     }
 
     /// What the queue knows of an id already. One whose pieces are still coming in is new, however slow its client.
-    fn known(&self, id: MessageId) -> Option<Answer> {
-        match self.tables.window.get(&id) {
-            _ if self.messages.contains(id) => Some(Answer::Accepted),
+    fn previous_answer(&self, id: MessageId) -> Option<CommandResult> {
+        match self.tables.recent_ids.get(&id) {
+            _ if self.messages.contains(id) => Some(CommandResult::Accepted),
             _ if self.tables.pieces.contains_key(&id) => None,
-            Some(true) => Some(Answer::Withdrawn),
-            Some(false) => Some(Answer::Accepted),
-            None if id.born().0 + WINDOW_MS < self.tables.now.0 => Some(Answer::TooOld),
+            Some(true) => Some(CommandResult::Withdrawn),
+            Some(false) => Some(CommandResult::Accepted),
+            None if id.created_at().0 + WINDOW_MS < self.tables.now.0 => Some(CommandResult::TooOld),
             None => None,
         }
     }
@@ -258,12 +258,12 @@ impl Queue {
         size: u64,
         pieces: Vec<PieceRef>,
         erase: &mut Vec<LogIndex>,
-    ) -> Answer {
+    ) -> CommandResult {
         // A second copy of a message that is known: its octets are not needed.
-        let known = self.known(id);
+        let known = self.previous_answer(id);
         if let Some(answer) = known {
             erase.push(at.index);
-            if answer != Answer::Accepted {
+            if answer != CommandResult::Accepted {
                 self.drop_pieces(id, erase);
             }
             return answer;
@@ -272,8 +272,8 @@ impl Queue {
         if level::of_envelope(&envelope) > self.level() {
             erase.push(at.index);
             self.drop_pieces(id, erase);
-            self.tables.window.insert(id, true);
-            return Answer::LevelTooLow;
+            self.tables.recent_ids.insert(id, true);
+            return CommandResult::LevelTooLow;
         }
         let bodies = if pieces.is_empty() {
             vec![at.index]
@@ -290,8 +290,8 @@ impl Queue {
             });
             if !matches {
                 self.drop_pieces(id, erase);
-                self.tables.window.insert(id, true);
-                return Answer::PiecesMissing;
+                self.tables.recent_ids.insert(id, true);
+                return CommandResult::PiecesMissing;
             }
             self.piece_bytes -= size;
             let parts = self.tables.pieces.remove(&id).unwrap_or_default().parts;
@@ -299,7 +299,7 @@ impl Queue {
         };
         let accepted = (at.term.0, at.index);
         self.insert(Message { id, envelope, size, accepted, bodies });
-        Answer::Accepted
+        CommandResult::Accepted
     }
 
     fn piece(
@@ -309,15 +309,15 @@ impl Queue {
         seq: u32,
         piece: PieceRef,
         erase: &mut Vec<LogIndex>,
-    ) -> Answer {
-        let known = self.known(id);
+    ) -> CommandResult {
+        let known = self.previous_answer(id);
         if let Some(answer) = known {
             erase.push(at.index);
             return answer;
         }
         if self.piece_bytes + piece.bytes as u64 > PIECE_BYTES_MAX {
             erase.push(at.index);
-            return Answer::NoRoom;
+            return CommandResult::NoRoom;
         }
         let now = self.tables.now;
         let pieces = self.tables.pieces.entry(id).or_default();
@@ -330,7 +330,7 @@ impl Queue {
                 self.piece_bytes += piece.bytes as u64;
             }
         }
-        Answer::Done
+        CommandResult::Done
     }
 
     fn withdraw(
@@ -338,79 +338,83 @@ impl Queue {
         at: LogPosition,
         id: MessageId,
         erase: &mut Vec<LogIndex>,
-    ) -> Result<Answer, ReadError> {
+    ) -> Result<CommandResult, ReadError> {
         self.withdrawing.remove(&id);
         match self.messages.get(id)? {
             // A later leader schedules messages of earlier terms always, so only the accepting term may take it back.
-            Some(message) if message.accepted.0 != at.term.0 => return Ok(Answer::Stands),
+            Some(message) if message.accepted.0 != at.term.0 => return Ok(CommandResult::NotWithdrawn),
             // Settled in part means started.
-            Some(message) if message.envelope.recipients.iter().any(|r| r.state != State::Pending) => {
-                return Ok(Answer::Stands);
+            Some(message)
+                if message.envelope.recipients.iter().any(|r| r.state != RecipientState::Pending) =>
+            {
+                return Ok(CommandResult::NotWithdrawn);
             }
-            Some(message) => self.leave(&message, erase),
-            None => match self.tables.window.get(&id) {
-                Some(true) => return Ok(Answer::Withdrawn),
-                Some(false) => return Ok(Answer::Stands),
+            Some(message) => self.remove_finished(&message, erase),
+            None => match self.tables.recent_ids.get(&id) {
+                Some(true) => return Ok(CommandResult::Withdrawn),
+                Some(false) => return Ok(CommandResult::NotWithdrawn),
                 // It may have been accepted, handed off and forgotten: nothing can be said of it.
-                None if self.known(id) == Some(Answer::TooOld) => return Ok(Answer::TooOld),
+                None if self.previous_answer(id) == Some(CommandResult::TooOld) => {
+                    return Ok(CommandResult::TooOld);
+                }
                 None => self.drop_pieces(id, erase),
             },
         }
-        self.tables.window.insert(id, true);
-        Ok(Answer::Withdrawn)
+        self.tables.recent_ids.insert(id, true);
+        Ok(CommandResult::Withdrawn)
     }
 
     fn settle(
         &mut self,
         at: LogPosition,
-        outcomes: Vec<Outcome>,
-        notice: Option<Notice>,
+        outcomes: Vec<RecipientOutcome>,
+        notice: Option<Dsn>,
         body_bytes: u32,
         erase: &mut Vec<LogIndex>,
-    ) -> Result<Answer, ReadError> {
+    ) -> Result<CommandResult, ReadError> {
         let mut told = false;
         for outcome in outcomes {
             let number = outcome.recipient as usize;
             let Some(message) = self.messages.get(outcome.id)? else { continue };
-            if message.envelope.recipients.get(number).is_none_or(|r| r.state != State::Pending) {
+            if message.envelope.recipients.get(number).is_none_or(|r| r.state != RecipientState::Pending) {
                 continue;
             }
             let is_late = message.envelope.extensions.late.contains(&outcome.recipient);
             let dsn = message.envelope.dsn(outcome.recipient);
             told |= match outcome.fate {
-                Fate::Failed | Fate::Expired => dsn.wants_failure(),
-                Fate::Delivered => dsn.wants_success(),
-                Fate::Late => !is_late,
-                Fate::Deferred | Fate::Removed => false,
+                DeliveryStatus::Failed | DeliveryStatus::Expired => dsn.wants_failure(),
+                DeliveryStatus::Delivered => dsn.wants_success(),
+                DeliveryStatus::Delayed => !is_late,
+                DeliveryStatus::Deferred | DeliveryStatus::Removed => false,
             };
             let message = self.messages.change(message, |message| {
-                if outcome.fate == Fate::Late {
+                if outcome.fate == DeliveryStatus::Delayed {
                     message.envelope.extensions.late.insert(outcome.recipient);
                     return;
                 }
                 let recipient = &mut message.envelope.recipients[number];
                 recipient.last_reply = outcome.reply;
                 recipient.state = match outcome.fate {
-                    Fate::Delivered => State::Delivered,
-                    Fate::Failed => State::Failed,
-                    Fate::Expired => State::Expired,
-                    Fate::Removed => State::Removed,
-                    Fate::Deferred => {
+                    DeliveryStatus::Delivered => RecipientState::Delivered,
+                    DeliveryStatus::Failed => RecipientState::Failed,
+                    DeliveryStatus::Expired => RecipientState::Expired,
+                    DeliveryStatus::Removed => RecipientState::Removed,
+                    DeliveryStatus::Deferred => {
                         recipient.attempts += 1;
-                        State::Pending
+                        RecipientState::Pending
                     }
-                    Fate::Late => recipient.state,
+                    DeliveryStatus::Delayed => recipient.state,
                 };
             });
             if message.pending().next().is_none() {
-                self.leave(&message, erase);
-                self.tables.window.insert(outcome.id, false);
-                self.note(Change::Left(outcome.id));
+                self.remove_finished(&message, erase);
+                self.tables.recent_ids.insert(outcome.id, false);
+                self.note(Change::Removed(outcome.id));
             }
         }
         match notice {
             // Neither lost nor doubled: it counts if and only if this entry settled somebody whose sender is to be told.
-            Some(Notice { id, envelope }) if told && !self.messages.contains(id) => {
+            Some(Dsn { id, envelope }) if told && !self.messages.contains(id) => {
                 let accepted = (at.term.0, at.index);
                 self.insert(Message {
                     id,
@@ -422,7 +426,7 @@ impl Queue {
             }
             _ => erase.push(at.index),
         }
-        Ok(Answer::Done)
+        Ok(CommandResult::Done)
     }
 
     fn change_route(
@@ -431,14 +435,14 @@ impl Queue {
         domain: String,
         change: RouteChange,
         only_if: Option<LogIndex>,
-    ) -> Answer {
+    ) -> CommandResult {
         // A leader refuses it before it is written; one that had not yet applied what it should have known might not.
         if level::of_change(&change) > self.level() {
-            return Answer::LevelTooLow;
+            return CommandResult::LevelTooLow;
         }
         let stands = self.tables.routes.get(&domain).map(|entry| entry.made_by);
         if only_if.is_some() && only_if != stands {
-            return Answer::Changed;
+            return CommandResult::Conflict;
         }
         // Who sets all routes again and again, as a script may, has the queue walked for those that change.
         let is_same = |entry: &RouteEntry| matches!(&change, RouteChange::Set(route) if entry.route.as_ref() == Some(route));
@@ -454,18 +458,18 @@ impl Queue {
             RouteChange::Hold => None,
             RouteChange::Remove => {
                 self.tables.routes.remove(&domain);
-                return Answer::Done;
+                return CommandResult::Done;
             }
         };
         self.tables.routes.insert(domain, RouteEntry { route, since, made_by: at.index });
-        Answer::Done
+        CommandResult::Done
     }
 
-    fn tick(&mut self, now: Tick, erase: &mut Vec<LogIndex>) {
+    fn tick(&mut self, now: ClusterTime, erase: &mut Vec<LogIndex>) {
         self.tables.now = self.tables.now.max(now);
         let horizon = self.tables.now.0.saturating_sub(WINDOW_MS);
-        let oldest = MessageId::new(Tick(horizon), 0, 0, 0);
-        self.tables.window = self.tables.window.split_off(&oldest);
+        let oldest = MessageId::new(ClusterTime(horizon), 0, 0, 0);
+        self.tables.recent_ids = self.tables.recent_ids.split_off(&oldest);
         let orphaned: Vec<MessageId> = self
             .tables
             .pieces
@@ -475,29 +479,29 @@ impl Queue {
             .collect();
         for id in orphaned {
             self.drop_pieces(id, erase);
-            self.tables.window.insert(id, true);
+            self.tables.recent_ids.insert(id, true);
         }
         self.greylist.expire(self.tables.now);
         self.policies.expire(self.tables.now);
     }
 }
 
-impl Machine for Queue {
+impl StateMachine for Queue {
     fn attach(&mut self, rows: Arc<dyn Rows>) {
-        self.messages = Messages::with_rows(Arc::new(OfMessages(rows.clone())));
-        (self.mailboxes, self.greylist, self.policies) = Beside::default();
+        self.messages = MessageStore::with_rows(Arc::new(MessageRows(rows.clone())));
+        (self.mailboxes, self.greylist, self.policies) = RowTables::default();
         self.rows = Some(rows);
     }
 
-    fn is_draining(&self, command: &[u8]) -> bool {
+    fn frees_space(&self, command: &[u8]) -> bool {
         match Command::decode(command) {
             // Of a message that is known nothing stays.
-            Ok(Command::Accept { id, .. } | Command::Piece { id, .. }) => self.known(id).is_some(),
+            Ok(Command::Accept { id, .. } | Command::Piece { id, .. }) => self.previous_answer(id).is_some(),
             _ => true,
         }
     }
 
-    fn apply(&mut self, at: LogPosition, command: &[u8], body_bytes: u32) -> Result<Applied, ApplyError> {
+    fn apply(&mut self, at: LogPosition, command: &[u8], body_bytes: u32) -> Result<ApplyResult, ApplyError> {
         let mut erase = Vec::new();
         let answer = match Command::decode(command) {
             Ok(Command::Accept { id, envelope, size, pieces }) => {
@@ -510,41 +514,41 @@ impl Machine for Queue {
             }
             Ok(Command::Tick { now }) => {
                 self.tick(now, &mut erase);
-                Answer::Done
+                CommandResult::Done
             }
             Ok(Command::Route { domain, change, only_if }) => self.change_route(at, domain, change, only_if),
-            Ok(Command::Mailboxes { .. }) if self.level() < level::MAILBOXES => Answer::LevelTooLow,
+            Ok(Command::Mailboxes { .. }) if self.level() < level::MAILBOXES => CommandResult::LevelTooLow,
             Ok(Command::Mailboxes { domain, change, only_if }) => {
                 self.mailboxes.change(at.index, domain, change, only_if)
             }
-            Ok(Command::Greylist { .. }) if self.level() < level::GREYLIST => Answer::LevelTooLow,
+            Ok(Command::Greylist { .. }) if self.level() < level::GREYLIST => CommandResult::LevelTooLow,
             Ok(Command::Greylist { triplets, networks }) => {
                 self.greylist.note(self.tables.now, triplets, networks);
-                Answer::Done
+                CommandResult::Done
             }
-            Ok(Command::Policy { .. }) if self.level() < level::POLICIES => Answer::LevelTooLow,
+            Ok(Command::Policy { .. }) if self.level() < level::POLICIES => CommandResult::LevelTooLow,
             Ok(Command::Policy { fetched }) => match self.policies.note(self.tables.now, fetched) {
-                true => Answer::Done,
-                false => Answer::NoRoom,
+                true => CommandResult::Done,
+                false => CommandResult::NoRoom,
             },
             Ok(Command::Level { level }) => {
                 self.tables.raised_to = self.tables.raised_to.max(level);
-                Answer::Done
+                CommandResult::Done
             }
             Err(_) => match command.first() {
                 Some(level) if !level::is_known(*level) => {
                     return Err(ApplyError::UnknownFeature(at.index, *level));
                 }
-                _ => Answer::Malformed,
+                _ => CommandResult::Malformed,
             },
         };
         if cfg!(debug_assertions) {
             self.check_touched();
         }
-        Ok(Applied { outcome: answer.encode(), erase })
+        Ok(ApplyResult { outcome: answer.encode(), erase })
     }
 
-    fn admit(&mut self, command: &[u8]) -> Result<(), Refusal> {
+    fn admit(&mut self, command: &[u8]) -> Result<(), AdmissionRefused> {
         let decoded = Command::decode(command);
         let needed = match &decoded {
             Ok(Command::Route { change, .. }) => level::of_change(change),
@@ -557,13 +561,13 @@ impl Machine for Queue {
             _ => level::OLDEST,
         };
         if needed > self.level() {
-            return Err(Refusal { outcome: Answer::LevelTooLow.encode() });
+            return Err(AdmissionRefused { outcome: CommandResult::LevelTooLow.encode() });
         }
         if self.no_room
             && let Ok(Command::Accept { id, .. } | Command::Piece { id, .. }) = &decoded
-            && self.known(*id).is_none()
+            && self.previous_answer(*id).is_none()
         {
-            return Err(Refusal { outcome: Answer::NoRoom.encode() });
+            return Err(AdmissionRefused { outcome: CommandResult::NoRoom.encode() });
         }
         let is_refused = match &decoded {
             Ok(Command::Mailboxes { change: ListChange::Add(_), .. } | Command::Greylist { .. }) => {
@@ -573,18 +577,18 @@ impl Machine for Queue {
             _ => false,
         };
         if is_refused {
-            return Err(Refusal { outcome: Answer::NoRoom.encode() });
+            return Err(AdmissionRefused { outcome: CommandResult::NoRoom.encode() });
         }
         if let Ok(Command::Withdraw { id }) = decoded {
             if self.opened.contains(&id) {
-                return Err(Refusal { outcome: Answer::Stands.encode() });
+                return Err(AdmissionRefused { outcome: CommandResult::NotWithdrawn.encode() });
             }
             self.withdrawing.insert(id);
         }
         Ok(())
     }
 
-    fn give_up(&mut self, command: &[u8]) {
+    fn cancel_admitted(&mut self, command: &[u8]) {
         if let Ok(Command::Withdraw { id }) = Command::decode(command) {
             self.withdrawing.remove(&id);
         }
@@ -647,12 +651,12 @@ impl Machine for Queue {
         traces::ids_in(octets).into_iter().map(|id| format!("message {id}")).collect()
     }
 
-    fn whole(&self) -> Whole {
+    fn snapshot(&self) -> StateSnapshot {
         let pieces = self.tables.pieces.values().flat_map(|p| p.parts.values().map(|(index, _)| *index));
-        let pieces = Step { rows: Vec::new(), bodies: pieces.collect() };
+        let pieces = SnapshotChunk { rows: Vec::new(), bodies: pieces.collect() };
         // Each by itself: a step goes to another node in one piece, and a message may have a thousand recipients.
         let step = |message: Arc<Message>| {
-            Ok(Step { rows: vec![(message.id.0, message.row())], bodies: message.bodies.clone() })
+            Ok(SnapshotChunk { rows: vec![(message.id.0, message.row())], bodies: message.bodies.clone() })
         };
         let messages = self.messages.all().flat_map(move |messages| {
             let (messages, failed) = messages.map_or_else(|e| (Vec::new(), Some(Err(e))), |all| (all, None));
@@ -660,25 +664,25 @@ impl Machine for Queue {
         });
         let beside = self.mailboxes.steps().chain(self.greylist.steps()).chain(self.policies.steps());
         let steps = std::iter::once(pieces).chain(beside).map(Ok).chain(messages);
-        Whole { tables: self.tables.encode(), steps: Box::new(steps) }
+        StateSnapshot { tables: self.tables.encode(), steps: Box::new(steps) }
     }
 
-    fn reading(&self) -> Reading {
+    fn loader(&self) -> StateLoader {
         let (of_messages, all) = (self.messages.rows(), self.rows.clone());
         Box::new(move |tables| {
-            let messages = Messages::of_checkpoint(of_messages)?;
+            let messages = MessageStore::of_checkpoint(of_messages)?;
             let rows = all.as_deref();
-            let beside: Beside = (
+            let beside: RowTables = (
                 Mailboxes::of_checkpoint(rows)?,
                 Greylist::of_checkpoint(rows)?,
-                Policies::of_checkpoint(rows)?,
+                SharedStsPolicies::of_checkpoint(rows)?,
             );
-            Ok(Box::new((Tables::decode(tables)?, messages, beside)))
+            Ok(Box::new((SmallTables::decode(tables)?, messages, beside)))
         })
     }
 
-    fn restore(&mut self, found: Found) {
-        let found = found.downcast::<(Tables, Messages, Beside)>();
+    fn restore(&mut self, found: LoadedState) {
+        let found = found.downcast::<(SmallTables, MessageStore, RowTables)>();
         let (tables, messages, beside) = *found.expect("what the reading of this machine found");
         (self.mailboxes, self.greylist, self.policies) = beside;
         self.messages = messages;

@@ -38,7 +38,7 @@ pub enum Action {
 
 /// A recipient that the notice is about.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Told {
+pub struct DsnRecipient {
     /// The address.
     pub address: String,
     /// The original address with its type, if the sender gave one.
@@ -57,7 +57,7 @@ pub struct Told {
 
 /// What a notice needs to know beside the message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Setting<'a> {
+pub struct DsnContext<'a> {
     /// The notice's own id.
     pub id: MessageId,
     /// Name of the reporting host.
@@ -72,14 +72,14 @@ pub struct Setting<'a> {
 
 /// The octets of the notice to `to`, with the first octets of the message as `original`.
 pub fn notice(
-    setting: &Setting<'_>,
+    setting: &DsnContext<'_>,
     action: Action,
     message: &Message,
     to: &str,
-    recipients: &[Told],
+    recipients: &[DsnRecipient],
     original: &[u8],
 ) -> Vec<u8> {
-    let Setting { id, hostname, date, arrival, confidential } = setting;
+    let DsnContext { id, hostname, date, arrival, confidential } = setting;
     let boundary = format!("{id}.{}", message.id);
     let asks_for_all = message.envelope.extensions.dsn.ret == Some(Ret::Full);
     let is_whole = asks_for_all
@@ -214,7 +214,7 @@ fn header_of(original: &[u8]) -> &[u8] {
 }
 
 /// What a message is known by: these fields of its header, each line cut after 200 octets.
-pub fn known_by(original: &[u8]) -> Vec<u8> {
+pub fn identifying_headers(original: &[u8]) -> Vec<u8> {
     let is_field = |line: &[u8]| {
         let names = ["from:", "to:", "date:", "subject:", "message-id:"];
         names
@@ -259,9 +259,9 @@ mod tests {
     use holdfast_cluster::LogIndex;
 
     use super::*;
-    use crate::queue::message::{Envelope, Extensions, Recipient, Tick};
+    use crate::queue::message::{ClusterTime, Envelope, Extensions, Recipient};
     use crate::smtp::address::{Mailbox, ReversePath};
-    use crate::smtp::dsn::OfMessage;
+    use crate::smtp::dsn::DsnOptions;
 
     #[test]
     fn a_notice_carries_the_header_in_whole_lines() {
@@ -275,12 +275,12 @@ mod tests {
     fn a_message_is_known_by_few_lines() {
         let long =
             format!("Received: x\r\nSUBJECT: {}\r\n more\r\nFrom: a\r\n\r\nTo: b\r\n", "s".repeat(1000));
-        let known = String::from_utf8(known_by(long.as_bytes())).unwrap();
+        let known = String::from_utf8(identifying_headers(long.as_bytes())).unwrap();
         assert_eq!(known, format!("SUBJECT: {}\r\n more\r\nFrom: a\r\n", "s".repeat(191)));
     }
 
     fn told(ret: Option<Ret>, confidential: bool, action: Action, original: &[u8]) -> String {
-        let dsn = OfMessage { ret, envid: Some("Q+2B1".into()) };
+        let dsn = DsnOptions { ret, envid: Some("Q+2B1".into()) };
         let utf8_header = !header_of(original).is_ascii();
         let envelope = Envelope {
             sender: ReversePath(Some(Mailbox::parse("s@o.example").unwrap())),
@@ -294,9 +294,9 @@ mod tests {
             extensions: Extensions { utf8_header, dsn, ..Extensions::default() },
         };
         let (accepted, bodies) = ((1, LogIndex(1)), vec![LogIndex(1)]);
-        let id = MessageId::new(Tick(1), 1, 1, 1);
+        let id = MessageId::new(ClusterTime(1), 1, 1, 1);
         let message = Message { id, envelope, size: original.len() as u64, accepted, bodies };
-        let told = Told {
+        let told = DsnRecipient {
             address: "\u{fc}@d.example".into(),
             original: Some("rfc822; old@d.example".into()),
             status: "5.1.1".into(),
@@ -305,7 +305,7 @@ mod tests {
             reply: "550 5.1.1 nobody".into(),
             until: None,
         };
-        let setting = Setting { id, hostname: "mx.example", date: "now", arrival: "then", confidential };
+        let setting = DsnContext { id, hostname: "mx.example", date: "now", arrival: "then", confidential };
         let octets = notice(&setting, action, &message, "s@o.example", &[told], original);
         String::from_utf8(octets).unwrap()
     }

@@ -6,11 +6,11 @@ use holdfast_cluster::LogIndex;
 use holdfast_storage::codec::{CodecError, decode, encode};
 use serde::{Deserialize, Serialize};
 
-use super::greylist::Key;
+use super::greylist::GreylistKey;
 use super::level;
 use super::mailboxes::ListChange;
-use super::message::{Envelope, Extensions, MessageId, Tick};
-use super::policies::Fetched;
+use super::message::{ClusterTime, Envelope, Extensions, MessageId};
+use super::policies::FetchedPolicy;
 
 /// Most recipients of one message (RFC 5321 §4.5.3.1.8 asks for at least 100).
 pub const RECIPIENTS_MAX: usize = 1000;
@@ -29,7 +29,7 @@ pub struct PieceRef {
 
 /// How a recipient's attempt ended.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
-pub enum Fate {
+pub enum DeliveryStatus {
     /// The destination took it.
     Delivered,
     /// Refused for good.
@@ -41,25 +41,25 @@ pub enum Fate {
     /// An operator's word.
     Removed,
     /// It still waits, and its sender is told. Needs [`level::EXTENSIONS`].
-    Late,
+    Delayed,
 }
 
 /// What became of one recipient.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
-pub struct Outcome {
+pub struct RecipientOutcome {
     /// The message.
     pub id: MessageId,
     /// Number of the recipient.
     pub recipient: u16,
     /// What became of it.
-    pub fate: Fate,
+    pub fate: DeliveryStatus,
     /// The destination's words, or ours.
     pub reply: String,
 }
 
 /// A notice to a sender. Its octets are the body of the same entry. It counts only if the entry settles somebody.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
-pub struct Notice {
+pub struct Dsn {
     /// Its own id.
     pub id: MessageId,
     /// Its envelope: from the null reverse-path to the sender.
@@ -201,14 +201,14 @@ pub enum Command {
     /// What became of recipients.
     Settle {
         /// One for each recipient.
-        outcomes: Vec<Outcome>,
+        outcomes: Vec<RecipientOutcome>,
         /// A notice caused by them; its octets are this entry's body.
-        notice: Option<Notice>,
+        notice: Option<Dsn>,
     },
     /// Cluster time goes on.
     Tick {
         /// What it is now, at least.
-        now: Tick,
+        now: ClusterTime,
     },
     /// Changes a route.
     Route {
@@ -236,20 +236,20 @@ pub enum Command {
     /// Remembers clients. Needs [`level::GREYLIST`].
     Greylist {
         /// Triplets that were put off for the first time.
-        triplets: Vec<Key>,
+        triplets: Vec<GreylistKey>,
         /// Networks that came back.
-        networks: Vec<Key>,
+        networks: Vec<GreylistKey>,
     },
     /// Remembers a domain's MTA-STS policy. Needs [`level::POLICIES`].
     Policy {
         /// The policy.
-        fetched: Fetched,
+        fetched: FetchedPolicy,
     },
 }
 
 /// What came of a command; the outcome of a proposal.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
-pub enum Answer {
+pub enum CommandResult {
     /// Done, or was done before.
     Done,
     /// The message is in the queue, or has been.
@@ -257,7 +257,7 @@ pub enum Answer {
     /// The message was taken back: it is certainly not kept.
     Withdrawn,
     /// The message cannot be taken back: it stands, and may be under way.
-    Stands,
+    NotWithdrawn,
     /// The id is older than what the queue remembers: nothing can be said of it.
     TooOld,
     /// The pieces are not what the entry names.
@@ -267,7 +267,7 @@ pub enum Answer {
     /// The command does not decode.
     Malformed,
     /// The route or the list was changed by somebody else meanwhile.
-    Changed,
+    Conflict,
     /// The cluster's feature level does not allow it yet: some members run an older version.
     LevelTooLow,
 }
@@ -276,16 +276,18 @@ impl Command {
     /// The envelope that it brings, if it brings one.
     pub fn envelope(&self) -> Option<&Envelope> {
         match self {
-            Command::Accept { envelope, .. }
-            | Command::Settle { notice: Some(Notice { envelope, .. }), .. } => Some(envelope),
+            Command::Accept { envelope, .. } | Command::Settle { notice: Some(Dsn { envelope, .. }), .. } => {
+                Some(envelope)
+            }
             _ => None,
         }
     }
 
     fn envelope_mut(&mut self) -> Option<&mut Envelope> {
         match self {
-            Command::Accept { envelope, .. }
-            | Command::Settle { notice: Some(Notice { envelope, .. }), .. } => Some(envelope),
+            Command::Accept { envelope, .. } | Command::Settle { notice: Some(Dsn { envelope, .. }), .. } => {
+                Some(envelope)
+            }
             _ => None,
         }
     }
@@ -323,14 +325,14 @@ impl Command {
     }
 }
 
-impl Answer {
+impl CommandResult {
     /// The answer's bytes.
     pub fn encode(&self) -> Vec<u8> {
         encode(self)
     }
 
     /// Reads an answer; one that does not decode says nothing about the message.
-    pub fn decode(bytes: &[u8]) -> Option<Answer> {
+    pub fn decode(bytes: &[u8]) -> Option<CommandResult> {
         decode("answer", bytes).ok()
     }
 }

@@ -14,10 +14,10 @@ use std::ops::Range;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use bincode::{Decode, Encode};
-use holdfast_cluster::{Rows, Step};
+use holdfast_cluster::{Rows, SnapshotChunk};
 
-use super::message::Tick;
-use super::row_map::{Changes, Entry, RowMap};
+use super::message::ClusterTime;
+use super::row_map::{Changes, CheckpointedMap, CheckpointedRow};
 use super::{level, policies};
 use crate::smtp::address::{Mailbox, ReversePath};
 
@@ -41,91 +41,91 @@ const NETWORK_MS: u64 = 35 * 24 * 3_600_000;
 const RENEW_MS: u64 = 24 * 3_600_000;
 /// What stands for a triplet or a network.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Encode, Decode)]
-pub struct Key(pub u64);
+pub struct GreylistKey(pub u64);
 
 /// Somebody who tries to send something.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Attempt {
+pub struct GreylistKeys {
     /// The client's network, the sender and the recipient.
-    pub triplet: Key,
+    pub triplet: GreylistKey,
     /// The client's network alone.
-    pub network: Key,
+    pub network: GreylistKey,
 }
 
 /// What becomes of an attempt.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Meeting {
+pub enum GreylistDecision {
     /// It is taken.
-    Known,
+    Pass,
     /// It is taken, and its network is to be noted.
-    Back,
+    PassAndLearn,
     /// It is put off.
-    Early,
+    Defer,
     /// It is put off, and its triplet is to be noted.
-    New,
+    DeferAndLearn,
 }
 
 /// A triplet or a network that was noted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
-struct Met {
-    at: Tick,
+struct GreylistRow {
+    at: ClusterTime,
     is_network: bool,
 }
 
 /// All of them.
 #[derive(Default)]
 pub(super) struct Greylist {
-    met: RowMap<Met>,
+    met: CheckpointedMap<GreylistRow>,
     triplets: usize,
 }
 
-impl Attempt {
+impl GreylistKeys {
     /// By a client, whose network is its /24 or /64: large senders come back from another machine.
-    pub fn new(client: IpAddr, sender: &ReversePath, recipient: &Mailbox) -> Attempt {
+    pub fn new(client: IpAddr, sender: &ReversePath, recipient: &Mailbox) -> GreylistKeys {
         let network = match client {
             IpAddr::V4(v4) => IpAddr::V4(Ipv4Addr::from_bits(v4.to_bits() >> 8 << 8)),
             IpAddr::V6(v6) => match v6.to_ipv4_mapped() {
-                Some(v4) => return Attempt::new(v4.into(), sender, recipient),
+                Some(v4) => return GreylistKeys::new(v4.into(), sender, recipient),
                 None => IpAddr::V6(Ipv6Addr::from_bits(v6.to_bits() >> 64 << 64)),
             },
         };
         let triplet = format!("{network} <{sender}> <{recipient}>").to_lowercase();
-        Attempt { triplet: Key::of(&triplet), network: Key::of(&network.to_string()) }
+        GreylistKeys { triplet: GreylistKey::of(&triplet), network: GreylistKey::of(&network.to_string()) }
     }
 }
 
-impl Key {
-    fn of(text: &str) -> Key {
+impl GreylistKey {
+    fn of(text: &str) -> GreylistKey {
         let mut first = [0; 8];
         first.copy_from_slice(&digest(&SHA256, text.as_bytes()).as_ref()[..8]);
-        Key(u64::from_be_bytes(first))
+        GreylistKey(u64::from_be_bytes(first))
     }
 }
 
-impl Entry for Met {
-    type Key = Key;
+impl CheckpointedRow for GreylistRow {
+    type Key = GreylistKey;
     const WHAT: &'static str = "row of the greylist";
     const LEVEL: u8 = level::GREYLIST;
     const ROWS: Range<u128> = ROWS_FROM..policies::ROWS_FROM;
     const STEP: usize = 1000;
 
-    fn ends(&self) -> Tick {
-        Tick(self.at.0 + if self.is_network { NETWORK_MS } else { TRIPLET_MS })
+    fn ends(&self) -> ClusterTime {
+        ClusterTime(self.at.0 + if self.is_network { NETWORK_MS } else { TRIPLET_MS })
     }
 
-    fn row_key(key: Key) -> u128 {
+    fn row_key(key: GreylistKey) -> u128 {
         ROWS_FROM | u128::from(key.0)
     }
 
-    fn key(row_key: u128) -> Key {
-        Key(row_key as u64)
+    fn key(row_key: u128) -> GreylistKey {
+        GreylistKey(row_key as u64)
     }
 }
 
 impl Greylist {
     /// What becomes of an attempt at this time, if who is put off is to stay away so long.
-    pub(super) fn meet(&self, now: Tick, attempt: Attempt, delay_ms: u64) -> Meeting {
-        let age = |key: Key, is_network: bool| {
+    pub(super) fn check(&self, now: ClusterTime, attempt: GreylistKeys, delay_ms: u64) -> GreylistDecision {
+        let age = |key: GreylistKey, is_network: bool| {
             let met = self
                 .met
                 .entries()
@@ -134,12 +134,12 @@ impl Greylist {
             Some(now.0.saturating_sub(met.at.0))
         };
         match (age(attempt.network, true), age(attempt.triplet, false)) {
-            (Some(age), _) if age < RENEW_MS => Meeting::Known,
-            (Some(_), _) => Meeting::Back,
-            (None, Some(age)) if age >= delay_ms => Meeting::Back,
-            (None, Some(_)) => Meeting::Early,
-            (None, None) if !self.has_room(false) => Meeting::Known,
-            (None, None) => Meeting::New,
+            (Some(age), _) if age < RENEW_MS => GreylistDecision::Pass,
+            (Some(_), _) => GreylistDecision::PassAndLearn,
+            (None, Some(age)) if age >= delay_ms => GreylistDecision::PassAndLearn,
+            (None, Some(_)) => GreylistDecision::Defer,
+            (None, None) if !self.has_room(false) => GreylistDecision::Pass,
+            (None, None) => GreylistDecision::DeferAndLearn,
         }
     }
 
@@ -148,19 +148,19 @@ impl Greylist {
     }
 
     /// Notes triplets that were put off for the first time, and networks that came back.
-    pub(super) fn note(&mut self, now: Tick, triplets: Vec<Key>, networks: Vec<Key>) {
+    pub(super) fn note(&mut self, now: ClusterTime, triplets: Vec<GreylistKey>, networks: Vec<GreylistKey>) {
         for key in triplets {
             // Its first attempt counts.
             if !self.met.entries().contains_key(&key) {
-                self.put(key, Met { at: now, is_network: false });
+                self.put(key, GreylistRow { at: now, is_network: false });
             }
         }
         for key in networks {
-            self.put(key, Met { at: now, is_network: true });
+            self.put(key, GreylistRow { at: now, is_network: true });
         }
     }
 
-    fn put(&mut self, key: Key, met: Met) {
+    fn put(&mut self, key: GreylistKey, met: GreylistRow) {
         if !self.met.entries().contains_key(&key) && !self.has_room(met.is_network) {
             return;
         }
@@ -170,7 +170,7 @@ impl Greylist {
     }
 
     /// Forgets whose time is over.
-    pub(super) fn expire(&mut self, now: Tick) {
+    pub(super) fn expire(&mut self, now: ClusterTime) {
         while let Some(met) = self.met.expire(now) {
             self.triplets -= usize::from(!met.is_network);
         }
@@ -182,13 +182,13 @@ impl Greylist {
     }
 
     /// All rows, to be made some at a time; goes on without this.
-    pub(super) fn steps(&self) -> impl Iterator<Item = Step> + use<> {
+    pub(super) fn steps(&self) -> impl Iterator<Item = SnapshotChunk> + use<> {
         self.met.steps()
     }
 
     /// What the newest checkpoint has.
     pub(super) fn of_checkpoint(rows: Option<&dyn Rows>) -> Result<Greylist, String> {
-        let met: RowMap<Met> = RowMap::of_checkpoint(rows)?;
+        let met: CheckpointedMap<GreylistRow> = CheckpointedMap::of_checkpoint(rows)?;
         let triplets = met.entries().values().filter(|met| !met.is_network).count();
         Ok(Greylist { met, triplets })
     }
@@ -211,28 +211,43 @@ mod tests {
 
     const MINUTE: u64 = 60_000;
 
-    fn attempt(client: &str, sender: &str, recipient: &str) -> Attempt {
+    fn attempt(client: &str, sender: &str, recipient: &str) -> GreylistKeys {
         let sender = ReversePath(Mailbox::parse(sender).ok());
-        Attempt::new(client.parse().unwrap(), &sender, &Mailbox::parse(recipient).unwrap())
+        GreylistKeys::new(client.parse().unwrap(), &sender, &Mailbox::parse(recipient).unwrap())
     }
 
     #[test]
     fn who_comes_back_in_time_is_known() {
         let mut list = Greylist::default();
         let a = attempt("192.0.2.1", "a@b.example", "r@c.example");
-        let meet = |list: &Greylist, minutes: u64, a| list.meet(Tick(minutes * MINUTE), a, 5 * MINUTE);
-        assert_eq!(meet(&list, 0, a), Meeting::New);
-        list.note(Tick(0), vec![a.triplet], vec![]);
-        assert_eq!(meet(&list, 4, a), Meeting::Early);
-        list.note(Tick(4 * MINUTE), vec![a.triplet], vec![]);
-        assert_eq!(meet(&list, 5, a), Meeting::Back, "its first attempt counts, on whichever node");
-        assert_eq!(meet(&list, 5, attempt("192.0.2.9", "A@b.example", "R@c.example")), Meeting::Back);
-        assert_eq!(meet(&list, 5, attempt("192.0.3.1", "a@b.example", "r@c.example")), Meeting::New);
+        let meet =
+            |list: &Greylist, minutes: u64, a| list.check(ClusterTime(minutes * MINUTE), a, 5 * MINUTE);
+        assert_eq!(meet(&list, 0, a), GreylistDecision::DeferAndLearn);
+        list.note(ClusterTime(0), vec![a.triplet], vec![]);
+        assert_eq!(meet(&list, 4, a), GreylistDecision::Defer);
+        list.note(ClusterTime(4 * MINUTE), vec![a.triplet], vec![]);
+        assert_eq!(
+            meet(&list, 5, a),
+            GreylistDecision::PassAndLearn,
+            "its first attempt counts, on whichever node"
+        );
+        assert_eq!(
+            meet(&list, 5, attempt("192.0.2.9", "A@b.example", "R@c.example")),
+            GreylistDecision::PassAndLearn
+        );
+        assert_eq!(
+            meet(&list, 5, attempt("192.0.3.1", "a@b.example", "r@c.example")),
+            GreylistDecision::DeferAndLearn
+        );
         let other = attempt("192.0.2.1", "x@y.example", "s@c.example");
-        assert_eq!(meet(&list, 5, other), Meeting::New);
-        list.note(Tick(5 * MINUTE), vec![], vec![a.network]);
-        assert_eq!(meet(&list, 6, other), Meeting::Known, "its network has shown that it comes back");
-        assert_eq!(meet(&list, 24 * 60 + 5, other), Meeting::Back, "and is noted again once a day");
+        assert_eq!(meet(&list, 5, other), GreylistDecision::DeferAndLearn);
+        list.note(ClusterTime(5 * MINUTE), vec![], vec![a.network]);
+        assert_eq!(meet(&list, 6, other), GreylistDecision::Pass, "its network has shown that it comes back");
+        assert_eq!(
+            meet(&list, 24 * 60 + 5, other),
+            GreylistDecision::PassAndLearn,
+            "and is noted again once a day"
+        );
     }
 
     #[test]
@@ -240,13 +255,13 @@ mod tests {
         let mut list = Greylist::default();
         let a = attempt("2001:db8:1:2::1", "", "r@c.example");
         assert_eq!(a, attempt("2001:db8:1:2:3::9", "", "r@c.example"));
-        list.note(Tick(0), vec![a.triplet], vec![a.network]);
-        list.expire(Tick(TRIPLET_MS - 1));
+        list.note(ClusterTime(0), vec![a.triplet], vec![a.network]);
+        list.expire(ClusterTime(TRIPLET_MS - 1));
         assert_eq!(list.met.entries().len(), 2);
-        list.expire(Tick(TRIPLET_MS));
+        list.expire(ClusterTime(TRIPLET_MS));
         assert_eq!(list.met.entries().len(), 1);
-        assert_eq!(list.meet(Tick(NETWORK_MS), a, 0), Meeting::New);
-        list.expire(Tick(NETWORK_MS));
+        assert_eq!(list.check(ClusterTime(NETWORK_MS), a, 0), GreylistDecision::DeferAndLearn);
+        list.expire(ClusterTime(NETWORK_MS));
         assert!(list.met.entries().is_empty());
         let (rows, gone) = list.delta();
         assert_eq!((rows.len(), gone.len()), (0, 2));
@@ -257,27 +272,27 @@ mod tests {
     fn p8_what_is_remembered_of_strangers_is_bounded() {
         let mut list = Greylist::default();
         for n in 0..MET_MAX as u64 {
-            list.note(Tick(n), vec![Key(n)], vec![]);
+            list.note(ClusterTime(n), vec![GreylistKey(n)], vec![]);
         }
         assert_eq!(list.met.entries().len(), TRIPLETS_MAX);
         let a = attempt("192.0.2.1", "a@b.example", "r@c.example");
-        assert_eq!(list.meet(Tick(0), a, MINUTE), Meeting::Known);
+        assert_eq!(list.check(ClusterTime(0), a, MINUTE), GreylistDecision::Pass);
         for n in 0..MET_MAX as u64 {
-            list.note(Tick(n), vec![], vec![Key(n << 32)]);
+            list.note(ClusterTime(n), vec![], vec![GreylistKey(n << 32)]);
         }
         assert_eq!(list.met.entries().len(), MET_MAX, "there is room for networks");
-        list.expire(Tick(2 * TRIPLET_MS));
-        assert_eq!(list.meet(Tick(0), a, MINUTE), Meeting::New);
+        list.expire(ClusterTime(2 * TRIPLET_MS));
+        assert_eq!(list.check(ClusterTime(0), a, MINUTE), GreylistDecision::DeferAndLearn);
     }
 
     /// What is written is read by every later version: these octets are never to change.
     #[test]
     fn golden_rows() {
         let mut list = Greylist::default();
-        list.note(Tick(300), vec![], vec![Key(5)]);
+        list.note(ClusterTime(300), vec![], vec![GreylistKey(5)]);
         let (key, row) = &list.delta().0[0];
         assert_eq!((*key, &row[..]), ((3 << 126) + 5, &[6, 251, 44, 1, 1][..]));
         assert!(owner(row).is_some());
-        assert_eq!(attempt("192.0.2.1", "a@b.example", "r@c.example").network, Key::of("192.0.2.0"));
+        assert_eq!(attempt("192.0.2.1", "a@b.example", "r@c.example").network, GreylistKey::of("192.0.2.0"));
     }
 }

@@ -16,7 +16,7 @@ impl Queue {
     fn check_message(&self, message: &Message) {
         let id = message.id;
         assert!(message.pending().next().is_some(), "{id} has nobody left to deliver to");
-        assert!(!self.tables.window.contains_key(&id), "{id} is queued and settled at once");
+        assert!(!self.tables.recent_ids.contains_key(&id), "{id} is queued and settled at once");
     }
 
     /// All of it.
@@ -48,16 +48,20 @@ mod tests {
     use std::collections::BTreeMap;
     use std::sync::{Arc, Mutex};
 
-    use holdfast_cluster::{Bytes, LogIndex, LogPosition, Machine, ReadError, Rows, Step, Term};
+    use holdfast_cluster::{
+        Bytes, LogIndex, LogPosition, ReadError, Rows, SnapshotChunk, StateMachine, Term,
+    };
     use proptest::prelude::*;
 
     use super::*;
     use crate::queue::Change;
-    use crate::queue::command::{Answer, Command, Fate, Notice, Outcome, PieceRef, RouteChange};
-    use crate::queue::greylist::Key;
+    use crate::queue::command::{
+        Command, CommandResult, DeliveryStatus, Dsn, PieceRef, RecipientOutcome, RouteChange,
+    };
+    use crate::queue::greylist::GreylistKey;
     use crate::queue::mailboxes::ListChange;
-    use crate::queue::message::{Envelope, Extensions, MessageId, Recipient, Tick};
-    use crate::queue::policies::Fetched;
+    use crate::queue::message::{ClusterTime, Envelope, Extensions, MessageId, Recipient};
+    use crate::queue::policies::FetchedPolicy;
     use crate::smtp::address::{Mailbox, ReversePath};
 
     fn envelope(recipients: usize) -> Envelope {
@@ -75,7 +79,7 @@ mod tests {
     }
 
     fn id(n: u16) -> MessageId {
-        MessageId::new(Tick(1_000_000), 1, 1, n)
+        MessageId::new(ClusterTime(1_000_000), 1, 1, n)
     }
 
     /// Rows as a log would have them.
@@ -117,14 +121,16 @@ mod tests {
     }
 
     /// A state's rows, and the bodies that it needs.
-    fn read(steps: holdfast_cluster::Steps) -> (Vec<(u128, Vec<u8>)>, std::collections::BTreeSet<LogIndex>) {
-        let steps: Vec<Step> = steps.map(|step| step.unwrap()).collect();
+    fn read(
+        steps: holdfast_cluster::SnapshotChunks,
+    ) -> (Vec<(u128, Vec<u8>)>, std::collections::BTreeSet<LogIndex>) {
+        let steps: Vec<SnapshotChunk> = steps.map(|step| step.unwrap()).collect();
         let bodies = steps.iter().flat_map(|step| step.bodies.iter().copied()).collect();
         (steps.into_iter().flat_map(|step| step.rows).collect(), bodies)
     }
 
     fn restore(queue: &mut Queue, tables: &[u8]) {
-        let reading = queue.reading();
+        let reading = queue.loader();
         queue.restore(reading(tables).unwrap());
     }
 
@@ -141,7 +147,7 @@ mod tests {
             World { queue: Queue::default(), index: 0, term: 1, bodies: Default::default() }
         }
 
-        fn apply(&mut self, command: Command, body_bytes: u32) -> Answer {
+        fn apply(&mut self, command: Command, body_bytes: u32) -> CommandResult {
             self.index += 1;
             let at = LogPosition { term: Term(self.term), index: LogIndex(self.index) };
             if body_bytes > 0 {
@@ -150,19 +156,25 @@ mod tests {
             let applied = self.queue.apply(at, &command.encode(), body_bytes).unwrap();
             self.bodies.retain(|index| !applied.erase.contains(index));
             self.queue.check();
-            assert_eq!(self.bodies, read(self.queue.whole().steps).1, "every body is live or erased");
-            Answer::decode(&applied.outcome).unwrap()
+            assert_eq!(self.bodies, read(self.queue.snapshot().steps).1, "every body is live or erased");
+            CommandResult::decode(&applied.outcome).unwrap()
         }
 
-        fn accept(&mut self, n: u16, recipients: usize) -> Answer {
+        fn accept(&mut self, n: u16, recipients: usize) -> CommandResult {
             let command =
                 Command::Accept { id: id(n), envelope: envelope(recipients), size: 9, pieces: vec![] };
             self.apply(command, 9)
         }
 
-        fn settle(&mut self, n: u16, recipient: u16, fate: Fate, notice: Option<u16>) -> Answer {
-            let outcome = Outcome { id: id(n), recipient, fate, reply: "x".into() };
-            let notice = notice.map(|n| Notice { id: id(n), envelope: envelope(1) });
+        fn settle(
+            &mut self,
+            n: u16,
+            recipient: u16,
+            fate: DeliveryStatus,
+            notice: Option<u16>,
+        ) -> CommandResult {
+            let outcome = RecipientOutcome { id: id(n), recipient, fate, reply: "x".into() };
+            let notice = notice.map(|n| Dsn { id: id(n), envelope: envelope(1) });
             let body = if notice.is_some() { 5 } else { 0 };
             self.apply(Command::Settle { outcomes: vec![outcome], notice }, body)
         }
@@ -171,32 +183,36 @@ mod tests {
     #[test]
     fn p1_a_message_leaves_with_its_last_recipient_and_never_comes_back() {
         let mut w = World::new();
-        assert_eq!(w.accept(1, 2), Answer::Accepted);
-        w.settle(1, 0, Fate::Delivered, None);
+        assert_eq!(w.accept(1, 2), CommandResult::Accepted);
+        w.settle(1, 0, DeliveryStatus::Delivered, None);
         assert!(w.queue.message(id(1)).is_some());
-        w.settle(1, 1, Fate::Delivered, None);
+        w.settle(1, 1, DeliveryStatus::Delivered, None);
         assert!(w.queue.message(id(1)).is_none());
-        assert_eq!(w.accept(1, 2), Answer::Accepted, "proposed again, it counts as taken");
+        assert_eq!(w.accept(1, 2), CommandResult::Accepted, "proposed again, it counts as taken");
         assert!(w.queue.message(id(1)).is_none(), "and is not queued a second time");
     }
 
     #[test]
     fn p6_withdrawn_before_or_after_the_accept_it_never_comes() {
         let mut w = World::new();
-        assert_eq!(w.apply(Command::Withdraw { id: id(1) }, 0), Answer::Withdrawn);
-        assert_eq!(w.accept(1, 1), Answer::Withdrawn, "a late Accept meets the tombstone");
+        assert_eq!(w.apply(Command::Withdraw { id: id(1) }, 0), CommandResult::Withdrawn);
+        assert_eq!(w.accept(1, 1), CommandResult::Withdrawn, "a late Accept meets the tombstone");
         w.accept(2, 1);
-        assert_eq!(w.apply(Command::Withdraw { id: id(2) }, 0), Answer::Withdrawn);
+        assert_eq!(w.apply(Command::Withdraw { id: id(2) }, 0), CommandResult::Withdrawn);
         w.accept(3, 1);
         w.term = 2;
         assert_eq!(
             w.apply(Command::Withdraw { id: id(3) }, 0),
-            Answer::Stands,
+            CommandResult::NotWithdrawn,
             "another term's leader may deliver it"
         );
         w.accept(4, 2);
-        w.settle(4, 0, Fate::Delivered, None);
-        assert_eq!(w.apply(Command::Withdraw { id: id(4) }, 0), Answer::Stands, "it was started");
+        w.settle(4, 0, DeliveryStatus::Delivered, None);
+        assert_eq!(
+            w.apply(Command::Withdraw { id: id(4) }, 0),
+            CommandResult::NotWithdrawn,
+            "it was started"
+        );
     }
 
     #[test]
@@ -205,19 +221,19 @@ mod tests {
         w.queue.begin_journal();
         w.accept(1, 1);
         w.accept(2, 1);
-        assert!(w.queue.open(id(1)).is_some());
+        assert!(w.queue.mark_opened(id(1)).is_some());
         assert!(w.queue.admit(&Command::Withdraw { id: id(1) }.encode()).is_err());
         assert!(w.queue.admit(&Command::Withdraw { id: id(2) }.encode()).is_ok());
-        assert!(w.queue.open(id(2)).is_none());
+        assert!(w.queue.mark_opened(id(2)).is_none());
     }
 
     #[test]
     fn p10_a_notice_is_neither_lost_nor_doubled() {
         let mut w = World::new();
         w.accept(1, 1);
-        w.settle(1, 0, Fate::Failed, Some(50));
+        w.settle(1, 0, DeliveryStatus::Failed, Some(50));
         assert!(w.queue.message(id(50)).is_some());
-        w.settle(1, 0, Fate::Failed, Some(51));
+        w.settle(1, 0, DeliveryStatus::Failed, Some(51));
         assert!(w.queue.message(id(51)).is_none(), "the same failure told again makes no second notice");
     }
 
@@ -226,9 +242,9 @@ mod tests {
     fn p6_a_withdrawal_of_what_is_forgotten_says_nothing() {
         let mut w = World::new();
         w.accept(1, 1);
-        w.settle(1, 0, Fate::Delivered, None);
-        w.apply(Command::Tick { now: Tick(1_000_001 + crate::queue::apply::WINDOW_MS) }, 0);
-        assert_eq!(w.apply(Command::Withdraw { id: id(1) }, 0), Answer::TooOld);
+        w.settle(1, 0, DeliveryStatus::Delivered, None);
+        w.apply(Command::Tick { now: ClusterTime(1_000_001 + crate::queue::apply::WINDOW_MS) }, 0);
+        assert_eq!(w.apply(Command::Withdraw { id: id(1) }, 0), CommandResult::TooOld);
     }
 
     #[test]
@@ -254,14 +270,14 @@ mod tests {
             w.apply(Command::Route { domain: "a.example".into(), change, only_if }, 0)
         };
         let made_by = |w: &World| w.queue.routes().get("a.example").map(|entry| entry.made_by);
-        assert_eq!(route(&mut w, Remove, Some(LogIndex(1))), Answer::Changed, "there is none");
-        assert_eq!(route(&mut w, Hold, None), Answer::Done);
+        assert_eq!(route(&mut w, Remove, Some(LogIndex(1))), CommandResult::Conflict, "there is none");
+        assert_eq!(route(&mut w, Hold, None), CommandResult::Done);
         let first = made_by(&w);
-        assert_eq!(route(&mut w, Hold, None), Answer::Done);
-        assert_eq!(route(&mut w, Remove, first), Answer::Changed);
+        assert_eq!(route(&mut w, Hold, None), CommandResult::Done);
+        assert_eq!(route(&mut w, Remove, first), CommandResult::Conflict);
         let second = made_by(&w);
         assert!(second.is_some() && second != first);
-        assert_eq!(route(&mut w, Remove, second), Answer::Done);
+        assert_eq!(route(&mut w, Remove, second), CommandResult::Done);
         assert_eq!(made_by(&w), None);
     }
 
@@ -281,14 +297,14 @@ mod tests {
         assert!(
             w.queue.admit(&set(&route).encode()).is_err() && w.queue.admit(&set(&plain).encode()).is_ok()
         );
-        assert_eq!(w.apply(set(&route), 0), Answer::LevelTooLow);
+        assert_eq!(w.apply(set(&route), 0), CommandResult::LevelTooLow);
         assert!(w.queue.routes().is_empty());
         let level = crate::queue::level::PINS;
-        assert_eq!(w.apply(Command::Level { level }, 0), Answer::Done);
+        assert_eq!(w.apply(Command::Level { level }, 0), CommandResult::Done);
         assert!(w.queue.admit(&set(&route).encode()).is_ok());
-        assert_eq!(w.apply(set(&route), 0), Answer::Done);
+        assert_eq!(w.apply(set(&route), 0), CommandResult::Done);
         assert_eq!(w.queue.routes()["a.example"].route, Some(route));
-        assert_eq!(w.apply(Command::Level { level: 2 }, 0), Answer::Done);
+        assert_eq!(w.apply(Command::Level { level: 2 }, 0), CommandResult::Done);
         assert_eq!(w.queue.level(), level, "it never falls");
     }
 
@@ -296,7 +312,7 @@ mod tests {
     #[test]
     fn p1_a_command_of_another_version_stops_the_node() {
         let mut queue = Queue::default();
-        let mut command = Command::Tick { now: Tick(1) }.encode();
+        let mut command = Command::Tick { now: ClusterTime(1) }.encode();
         let at = LogPosition { term: Term(1), index: LogIndex(1) };
         assert!(queue.apply(at, &command, 0).is_ok());
         command[0] = crate::queue::level::NEWEST + 1;
@@ -307,16 +323,17 @@ mod tests {
     #[test]
     fn an_id_older_than_the_window_is_refused() {
         let mut w = World::new();
-        w.apply(Command::Tick { now: Tick(1_000_001 + crate::queue::apply::WINDOW_MS) }, 0);
-        assert_eq!(w.accept(1, 1), Answer::TooOld);
+        w.apply(Command::Tick { now: ClusterTime(1_000_001 + crate::queue::apply::WINDOW_MS) }, 0);
+        assert_eq!(w.accept(1, 1), CommandResult::TooOld);
     }
 
     #[test]
     fn a_slow_client_of_a_large_message_is_no_reason_to_refuse_it() {
         let mut w = World::new();
         let piece = PieceRef { bytes: 10, digest: 1 };
-        let tick =
-            |windows: u64| Command::Tick { now: Tick(1_000_001 + windows * crate::queue::apply::WINDOW_MS) };
+        let tick = |windows: u64| Command::Tick {
+            now: ClusterTime(1_000_001 + windows * crate::queue::apply::WINDOW_MS),
+        };
         w.apply(tick(0), 0);
         w.apply(Command::Piece { id: id(1), seq: 0, piece }, 10);
         w.apply(tick(1), 0);
@@ -324,7 +341,7 @@ mod tests {
         w.apply(tick(2), 0);
         let accept =
             Command::Accept { id: id(1), envelope: envelope(1), size: 20, pieces: vec![piece, piece] };
-        assert_eq!(w.apply(accept, 0), Answer::Accepted);
+        assert_eq!(w.apply(accept, 0), CommandResult::Accepted);
     }
 
     /// P8: a thousand clients that send most of a message of the largest size, and then wait, fill no disk; and what they have is given back.
@@ -335,14 +352,14 @@ mod tests {
             index += 1;
             let at = LogPosition { term: Term(1), index: LogIndex(index) };
             let applied = queue.apply(at, &command.encode(), 0).unwrap();
-            (Answer::decode(&applied.outcome).unwrap(), applied.erase.len())
+            (CommandResult::decode(&applied.outcome).unwrap(), applied.erase.len())
         };
         let piece = PieceRef { bytes: holdfast_cluster::BODY_BYTES_MAX as u32, digest: 1 };
         let mut refused = 0;
         for n in 0..1000 {
             // 50 MiB, unless there is no room for it.
             for seq in 0..(50 << 20) / piece.bytes {
-                if apply(Command::Piece { id: id(n), seq, piece }, &mut queue).0 == Answer::NoRoom {
+                if apply(Command::Piece { id: id(n), seq, piece }, &mut queue).0 == CommandResult::NoRoom {
                     refused += 1;
                     break;
                 }
@@ -350,7 +367,7 @@ mod tests {
         }
         let held = crate::queue::apply::PIECE_BYTES_MAX;
         assert!(refused > 900 && queue.piece_bytes <= held && queue.piece_bytes > held / 2, "{refused}");
-        let later = Tick(1_000_001 + crate::queue::apply::ORPHAN_MS);
+        let later = ClusterTime(1_000_001 + crate::queue::apply::ORPHAN_MS);
         let (_, erased) = apply(Command::Tick { now: later }, &mut queue);
         assert_eq!((erased as u64 * u64::from(piece.bytes), queue.piece_bytes), (held, 0));
     }
@@ -369,11 +386,11 @@ mod tests {
         send(&mut w, 1, 0, piece(10, 1));
         send(&mut w, 1, 1, piece(20, 2));
         send(&mut w, 1, 1, piece(20, 2));
-        assert_eq!(accept(&mut w, 1, vec![piece(10, 1), piece(20, 2)]), Answer::Accepted);
+        assert_eq!(accept(&mut w, 1, vec![piece(10, 1), piece(20, 2)]), CommandResult::Accepted);
         send(&mut w, 2, 0, piece(10, 1));
-        assert_eq!(accept(&mut w, 2, vec![piece(10, 7)]), Answer::PiecesMissing);
+        assert_eq!(accept(&mut w, 2, vec![piece(10, 7)]), CommandResult::PiecesMissing);
         send(&mut w, 3, 0, piece(10, 1));
-        w.apply(Command::Tick { now: Tick(1 + crate::queue::apply::ORPHAN_MS) }, 0);
+        w.apply(Command::Tick { now: ClusterTime(1 + crate::queue::apply::ORPHAN_MS) }, 0);
         assert!(w.queue.tables.pieces.is_empty(), "orphans die by a committed rule");
     }
 
@@ -392,18 +409,18 @@ mod tests {
         assert_eq!((checkpoint(&mut w), w.queue.messages.young()), (vec![], 1));
         assert_eq!((checkpoint(&mut w), w.queue.messages.young()), (vec![id(1).0], 0));
         assert_eq!(w.queue.message(id(1)).unwrap().pending().count(), 2);
-        w.settle(1, 0, Fate::Deferred, None);
+        w.settle(1, 0, DeliveryStatus::Deferred, None);
         assert_eq!((w.queue.messages.young(), w.queue.totals().deferred), (1, 1));
         checkpoint(&mut w);
         checkpoint(&mut w);
         assert_eq!(w.queue.messages.young(), 0);
-        w.settle(1, 0, Fate::Delivered, None);
-        w.settle(1, 1, Fate::Delivered, None);
+        w.settle(1, 0, DeliveryStatus::Delivered, None);
+        w.settle(1, 1, DeliveryStatus::Delivered, None);
         assert!(
             w.queue.message(id(1)).is_none() && rows.contains(id(1).0),
             "its row is masked until the next checkpoint"
         );
-        assert_eq!(w.accept(1, 2), Answer::Accepted, "and it is known as settled");
+        assert_eq!(w.accept(1, 2), CommandResult::Accepted, "and it is known as settled");
         assert_eq!(w.queue.totals(), Default::default());
         checkpoint(&mut w);
         assert!(!rows.contains(id(1).0));
@@ -442,7 +459,7 @@ mod tests {
         for n in 0..30 {
             w.accept(n, 1);
         }
-        let steps = w.queue.whole().steps.map(|step| step.unwrap().rows.len());
+        let steps = w.queue.snapshot().steps.map(|step| step.unwrap().rows.len());
         assert_eq!(steps.filter(|rows| *rows > 0).collect::<Vec<_>>(), [1; 30]);
     }
 
@@ -475,7 +492,7 @@ mod tests {
                     _ => {}
                 }
                 for change in w.queue.take_journal() {
-                    if let Change::Added(id) | Change::LetGo(id, _) = change {
+                    if let Change::Added(id) | Change::Released(id, _) = change {
                         tell(&mut told, id);
                     }
                 }
@@ -502,18 +519,18 @@ mod tests {
             let mut since: Vec<(Command, u32)> = Vec::new();
             for (n, what) in steps {
                 let command = |what: u8| {
-                    let outcome = |recipient, fate| Outcome { id: id(n), recipient, fate, reply: "x".into() };
+                    let outcome = |recipient, fate| RecipientOutcome { id: id(n), recipient, fate, reply: "x".into() };
                     let settle = |o, notice| Command::Settle { outcomes: vec![o], notice };
                     Some(match what {
                         0..=2 => {
                             let envelope = envelope(1 + n as usize % 3);
                             (Command::Accept { id: id(n), envelope, size: 9, pieces: vec![] }, 9)
                         }
-                        3 => (settle(outcome(n % 3, Fate::Delivered), None), 0),
-                        4 => (settle(outcome(0, Fate::Deferred), None), 0),
+                        3 => (settle(outcome(n % 3, DeliveryStatus::Delivered), None), 0),
+                        4 => (settle(outcome(0, DeliveryStatus::Deferred), None), 0),
                         5 => {
-                            let notice = Notice { id: id(100 + n), envelope: envelope(1) };
-                            (settle(outcome(0, Fate::Failed), Some(notice)), 5)
+                            let notice = Dsn { id: id(100 + n), envelope: envelope(1) };
+                            (settle(outcome(0, DeliveryStatus::Failed), Some(notice)), 5)
                         }
                         6 => (Command::Withdraw { id: id(n) }, 0),
                         12..=14 => {
@@ -528,16 +545,16 @@ mod tests {
                             (Command::Mailboxes { domain, change, only_if: changed_by.unwrap_or(LogIndex(0)) }, 0)
                         }
                         15 => {
-                            let (triplets, networks) = (vec![Key(n.into()), Key(99)], vec![Key(100 + u64::from(n) / 2)]);
+                            let (triplets, networks) = (vec![GreylistKey(n.into()), GreylistKey(99)], vec![GreylistKey(100 + u64::from(n) / 2)]);
                             (Command::Greylist { triplets, networks }, 0)
                         }
                         17 => {
                             let max_age_ms = 3_600_000 * u64::from(1 + n);
                             let (domain, id) = (format!("d{}", n % 3), n.to_string());
-                            (Command::Policy { fetched: Fetched { domain, id, text: "mode: none".into(), max_age_ms, at: plain.queue.now() } }, 0)
+                            (Command::Policy { fetched: FetchedPolicy { domain, id, text: "mode: none".into(), max_age_ms, at: plain.queue.now() } }, 0)
                         }
                         // What was put off more than a day ago is forgotten; so are some ids.
-                        16 if n == 0 => (Command::Tick { now: Tick(plain.queue.now().0 + 20 * 3_600_000) }, 0),
+                        16 if n == 0 => (Command::Tick { now: ClusterTime(plain.queue.now().0 + 20 * 3_600_000) }, 0),
                         _ => return None,
                     })
                 };
@@ -576,7 +593,7 @@ mod tests {
                     // A snapshot goes to another node, which has rows of its own, and writes it as a checkpoint.
                     (None, _) => {
                         under_way = None;
-                        let whole = w.queue.whole();
+                        let whole = w.queue.snapshot();
                         let (found, _) = read(whole.steps);
                         let own = Checkpointed::default();
                         own.write(vec![(id(n).0, vec![1]), (id(500).0, vec![2])], vec![]);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::apply::Queue;
-use super::message::{MessageId, Tick};
+use super::message::{ClusterTime, MessageId};
 use super::messages::Page;
 
 /// What the leader's scheduler needs to hear of.
@@ -12,33 +12,33 @@ pub enum Change {
     /// A message came into the queue.
     Added(MessageId),
     /// These recipients of a message may be without a job.
-    LetGo(MessageId, Vec<u16>),
+    Released(MessageId, Vec<u16>),
     /// A message left it, settled.
-    Left(MessageId),
+    Removed(MessageId),
     /// Routes changed, the first of them at this time. The queue is to be looked at anew.
-    Routes(Tick),
+    Routes(ClusterTime),
 }
 
 /// A walk through the queue in steps. It passes over what came in ahead of it since it began, which the journal tells: new mail does not wait for it.
 #[derive(Default)]
-struct Survey {
+struct QueueScan {
     seen: Option<MessageId>,
     told: BTreeSet<MessageId>,
     /// When a route changed since it began. That is told at its end: with ever more changes it would never come to the end of a long queue.
-    routes: Option<Tick>,
+    routes: Option<ClusterTime>,
 }
 
 /// What changed, and how far the scheduler has come in looking at the whole queue.
-pub(super) struct Journal {
+pub(super) struct ChangeFeed {
     changes: Vec<Change>,
     /// `None` once it has seen all.
-    survey: Option<Survey>,
+    survey: Option<QueueScan>,
 }
 
-impl Journal {
+impl ChangeFeed {
     /// Nothing has changed, and nothing was seen.
-    pub(super) fn new() -> Journal {
-        Journal { changes: Vec::new(), survey: Some(Survey::default()) }
+    pub(super) fn new() -> ChangeFeed {
+        ChangeFeed { changes: Vec::new(), survey: Some(QueueScan::default()) }
     }
 
     pub(super) fn note(&mut self, change: Change) {
@@ -69,7 +69,7 @@ impl Queue {
 
     /// Begins to look at the whole queue again.
     pub fn begin_survey(&mut self) {
-        self.journal.iter_mut().for_each(|journal| journal.survey = Some(Survey::default()));
+        self.journal.iter_mut().for_each(|journal| journal.survey = Some(QueueScan::default()));
     }
 
     /// The next messages of the whole queue, up to `max`; `None` once all were seen.
@@ -87,16 +87,16 @@ impl Queue {
     }
 
     /// Whether the survey is still to come to a message.
-    pub fn is_ahead(&self, id: MessageId) -> bool {
+    pub fn scan_will_reach(&self, id: MessageId) -> bool {
         let is_ahead =
-            |survey: &Survey| survey.seen.is_none_or(|seen| id > seen) && !survey.told.contains(&id);
+            |survey: &QueueScan| survey.seen.is_none_or(|seen| id > seen) && !survey.told.contains(&id);
         self.journal.as_ref().and_then(|journal| journal.survey.as_ref()).is_some_and(is_ahead)
     }
 
     /// Tells the scheduler of some of a message's recipients again: whoever had them in hand has let go of them. Others wait for their time.
     pub fn reschedule(&mut self, id: MessageId, recipients: Vec<u16>) {
-        if self.messages.contains(id) && !self.is_ahead(id) {
-            self.note(Change::LetGo(id, recipients));
+        if self.messages.contains(id) && !self.scan_will_reach(id) {
+            self.note(Change::Released(id, recipients));
         }
     }
 }

@@ -20,8 +20,10 @@ use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
-use super::command::{Command, Fate, Outcome, Protocol, Route, RouteChange, TlsMin, TlsPolicy};
-use super::message::{Envelope, Extensions, TlsWish};
+use super::command::{
+    Command, DeliveryStatus, Protocol, RecipientOutcome, Route, RouteChange, TlsMin, TlsPolicy,
+};
+use super::message::{Envelope, Extensions, TlsRequest};
 
 /// The oldest level that is read, and the level of a cluster that was never raised.
 pub const OLDEST: u8 = 2;
@@ -37,7 +39,7 @@ pub const LMTP: u8 = 5;
 pub const MAILBOXES: u8 = 5;
 /// The level that greylisting needs.
 pub const GREYLIST: u8 = 6;
-/// The level that [`TlsWish::Encrypted`] needs.
+/// The level that [`TlsRequest::Encrypted`] needs.
 pub const OUTBOUND_TLS: u8 = 7;
 /// The level that policies known to all nodes need.
 pub const POLICIES: u8 = 8;
@@ -49,36 +51,36 @@ pub fn is_known(level: u8) -> bool {
 
 /// A route of level 2.
 #[derive(Clone, Encode, Decode)]
-pub(super) struct Unpinned {
+pub(super) struct RouteV2 {
     hosts: Vec<(String, u16)>,
     tls: TlsPolicy,
     tls_min: TlsMin,
     lifetime_ms: Option<u64>,
 }
 
-impl From<Unpinned> for Route {
-    fn from(route: Unpinned) -> Route {
-        let Unpinned { hosts, tls, tls_min, lifetime_ms } = route;
+impl From<RouteV2> for Route {
+    fn from(route: RouteV2) -> Route {
+        let RouteV2 { hosts, tls, tls_min, lifetime_ms } = route;
         Route { hosts, tls, tls_min, lifetime_ms, ..Route::default() }
     }
 }
 
 /// A change as it is written. The order is a promise.
 #[derive(Encode, Decode)]
-enum Written {
-    Set(Unpinned),
+enum EncodedRouteChange {
+    Set(RouteV2),
     Hold,
     Remove,
-    SetPinned(Unpinned, Vec<[u8; 32]>),
-    SetLmtp(Unpinned, Vec<[u8; 32]>),
+    SetPinned(RouteV2, Vec<[u8; 32]>),
+    SetLmtp(RouteV2, Vec<[u8; 32]>),
     /// With whether its hosts speak LMTP.
-    SetGreylisted(Unpinned, Vec<[u8; 32]>, bool),
+    SetGreylisted(RouteV2, Vec<[u8; 32]>, bool),
 }
 
 /// What level 2 has of a route, and its pinned keys.
-pub(super) fn split(route: &Route) -> (Unpinned, Vec<[u8; 32]>) {
+pub(super) fn split(route: &Route) -> (RouteV2, Vec<[u8; 32]>) {
     let Route { hosts, tls, tls_min, lifetime_ms, pins, protocol: _, greylist: _ } = route.clone();
-    (Unpinned { hosts, tls, tls_min, lifetime_ms }, pins)
+    (RouteV2 { hosts, tls, tls_min, lifetime_ms }, pins)
 }
 
 impl Encode for RouteChange {
@@ -86,14 +88,14 @@ impl Encode for RouteChange {
         let written = match self {
             RouteChange::Set(route) => match split(route) {
                 (to, pins) if route.greylist => {
-                    Written::SetGreylisted(to, pins, route.protocol == Protocol::Lmtp)
+                    EncodedRouteChange::SetGreylisted(to, pins, route.protocol == Protocol::Lmtp)
                 }
-                (to, pins) if route.protocol == Protocol::Lmtp => Written::SetLmtp(to, pins),
-                (route, pins) if pins.is_empty() => Written::Set(route),
-                (route, pins) => Written::SetPinned(route, pins),
+                (to, pins) if route.protocol == Protocol::Lmtp => EncodedRouteChange::SetLmtp(to, pins),
+                (route, pins) if pins.is_empty() => EncodedRouteChange::Set(route),
+                (route, pins) => EncodedRouteChange::SetPinned(route, pins),
             },
-            RouteChange::Hold => Written::Hold,
-            RouteChange::Remove => Written::Remove,
+            RouteChange::Hold => EncodedRouteChange::Hold,
+            RouteChange::Remove => EncodedRouteChange::Remove,
         };
         written.encode(encoder)
     }
@@ -101,15 +103,15 @@ impl Encode for RouteChange {
 
 impl<Context> Decode<Context> for RouteChange {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<RouteChange, DecodeError> {
-        Ok(match Written::decode(decoder)? {
-            Written::Set(route) => RouteChange::Set(route.into()),
-            Written::Hold => RouteChange::Hold,
-            Written::Remove => RouteChange::Remove,
-            Written::SetPinned(route, pins) => RouteChange::Set(Route { pins, ..route.into() }),
-            Written::SetLmtp(route, pins) => {
+        Ok(match EncodedRouteChange::decode(decoder)? {
+            EncodedRouteChange::Set(route) => RouteChange::Set(route.into()),
+            EncodedRouteChange::Hold => RouteChange::Hold,
+            EncodedRouteChange::Remove => RouteChange::Remove,
+            EncodedRouteChange::SetPinned(route, pins) => RouteChange::Set(Route { pins, ..route.into() }),
+            EncodedRouteChange::SetLmtp(route, pins) => {
                 RouteChange::Set(Route { pins, protocol: Protocol::Lmtp, ..route.into() })
             }
-            Written::SetGreylisted(route, pins, lmtp) => {
+            EncodedRouteChange::SetGreylisted(route, pins, lmtp) => {
                 let protocol = if lmtp { Protocol::Lmtp } else { Protocol::Smtp };
                 RouteChange::Set(Route { pins, protocol, greylist: true, ..route.into() })
             }
@@ -152,7 +154,9 @@ pub fn of_envelope(envelope: &Envelope) -> u8 {
     let is_ascii = envelope.sender.is_ascii() && envelope.recipients.iter().all(|r| r.address.is_ascii());
     match is_ascii && envelope.extensions == Extensions::default() {
         true => OLDEST,
-        false if matches!(envelope.extensions.tls, TlsWish::Encrypted | TlsWish::Strict) => OUTBOUND_TLS,
+        false if matches!(envelope.extensions.tls, TlsRequest::Encrypted | TlsRequest::Strict) => {
+            OUTBOUND_TLS
+        }
         false => EXTENSIONS,
     }
 }
@@ -166,7 +170,8 @@ pub fn of(command: &Command) -> u8 {
         Command::Greylist { .. } => GREYLIST,
         Command::Policy { .. } => POLICIES,
         command => {
-            let has_late = |outcomes: &[Outcome]| outcomes.iter().any(|o| o.fate == Fate::Late);
+            let has_late =
+                |outcomes: &[RecipientOutcome]| outcomes.iter().any(|o| o.fate == DeliveryStatus::Delayed);
             let is_late = matches!(command, Command::Settle { outcomes, .. } if has_late(outcomes));
             let own = if is_late { EXTENSIONS } else { OLDEST };
             command.envelope().map_or(own, |envelope| own.max(of_envelope(envelope)))

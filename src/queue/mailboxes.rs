@@ -15,10 +15,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
-use holdfast_cluster::{Bytes, COMMAND_BYTES_MAX, LogIndex, ReadError, Rows, Step};
+use holdfast_cluster::{Bytes, COMMAND_BYTES_MAX, LogIndex, ReadError, Rows, SnapshotChunk};
 use serde::{Deserialize, Serialize};
 
-use super::command::Answer;
+use super::command::CommandResult;
 use super::tables::{at_level, read};
 use super::{greylist, level};
 use crate::smtp::address::Mailbox;
@@ -57,18 +57,18 @@ pub enum ListChange {
 
 /// What a domain's list says of a mailbox.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Listing {
+pub enum MailboxLookup {
     /// There is no list in force.
     None,
     /// It is in the list.
-    Here,
+    Found,
     /// It is not.
     Missing,
 }
 
 /// A domain's list.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct List {
+pub struct MailboxList {
     /// The log entry that began it: its number in the keys of its rows.
     begun_by: LogIndex,
     /// The log entry that changed it last.
@@ -82,7 +82,7 @@ pub struct List {
 /// All lists.
 #[derive(Default)]
 pub(super) struct Mailboxes {
-    lists: BTreeMap<String, List>,
+    lists: BTreeMap<String, MailboxList>,
     /// Names in all of them.
     count: usize,
     /// Parts of lists that are newer than their rows, by domain; and keys of rows that are void.
@@ -123,13 +123,13 @@ pub fn address(name: &str, domain: &str) -> String {
     }
 }
 
-fn shelf_of(name: &str) -> u8 {
+fn bucket_of(name: &str) -> u8 {
     crc32fast::hash(name.as_bytes()) as u8
 }
 
-impl List {
-    fn begin(by: LogIndex) -> List {
-        List { begun_by: by, changed_by: by, is_enforced: false, shelves: BTreeMap::new() }
+impl MailboxList {
+    fn begin(by: LogIndex) -> MailboxList {
+        MailboxList { begun_by: by, changed_by: by, is_enforced: false, shelves: BTreeMap::new() }
     }
 
     fn key(&self, part: u16) -> u128 {
@@ -152,7 +152,7 @@ impl List {
     }
 
     fn has(&self, name: &str) -> bool {
-        self.shelves.get(&shelf_of(name)).is_some_and(|shelf| shelf.contains(name))
+        self.shelves.get(&bucket_of(name)).is_some_and(|shelf| shelf.contains(name))
     }
 
     /// RFC 5321 §4.5.1 has each domain take mail for its postmaster.
@@ -179,15 +179,15 @@ impl List {
 }
 
 impl Mailboxes {
-    pub(super) fn lists(&self) -> &BTreeMap<String, List> {
+    pub(super) fn lists(&self) -> &BTreeMap<String, MailboxList> {
         &self.lists
     }
 
-    pub(super) fn listing(&self, mailbox: &Mailbox) -> Listing {
+    pub(super) fn listing(&self, mailbox: &Mailbox) -> MailboxLookup {
         match self.lists.get(mailbox.domain()).filter(|list| list.is_enforced) {
-            None => Listing::None,
-            Some(list) if list.lists(mailbox) => Listing::Here,
-            Some(_) => Listing::Missing,
+            None => MailboxLookup::None,
+            Some(list) if list.lists(mailbox) => MailboxLookup::Found,
+            Some(_) => MailboxLookup::Missing,
         }
     }
 
@@ -198,20 +198,20 @@ impl Mailboxes {
         domain: String,
         change: ListChange,
         only_if: LogIndex,
-    ) -> Answer {
+    ) -> CommandResult {
         if self.lists.get(&domain).map_or(LogIndex(0), |list| list.changed_by) != only_if {
-            return Answer::Changed;
+            return CommandResult::Conflict;
         }
         if let ListChange::Add(names) = &change
             && !self.has_room(&domain, names)
         {
-            return Answer::NoRoom;
+            return CommandResult::NoRoom;
         }
         let list = match change {
-            ListChange::Add(_) => self.lists.entry(domain.clone()).or_insert_with(|| List::begin(at)),
+            ListChange::Add(_) => self.lists.entry(domain.clone()).or_insert_with(|| MailboxList::begin(at)),
             _ => match self.lists.get_mut(&domain) {
                 Some(list) => list,
-                None => return Answer::Done,
+                None => return CommandResult::Done,
             },
         };
         list.changed_by = at;
@@ -219,7 +219,7 @@ impl Mailboxes {
         match change {
             ListChange::Add(names) => {
                 for name in names {
-                    let number = shelf_of(&name);
+                    let number = bucket_of(&name);
                     self.gone.remove(&list.key(number.into()));
                     let shelf = Arc::make_mut(list.shelves.entry(number).or_default());
                     if shelf.insert(name.into()) {
@@ -230,7 +230,7 @@ impl Mailboxes {
             }
             ListChange::Remove(names) => {
                 for name in names {
-                    let number = shelf_of(&name);
+                    let number = bucket_of(&name);
                     let Some(shelf) = list.shelves.get_mut(&number) else { continue };
                     if !Arc::make_mut(shelf).remove(&*name) {
                         continue;
@@ -250,12 +250,12 @@ impl Mailboxes {
                 self.lists.remove(&domain);
             }
         }
-        Answer::Done
+        CommandResult::Done
     }
 
     fn has_room(&self, domain: &str, names: &[String]) -> bool {
         let mut coming = [0; 256];
-        names.iter().for_each(|name| coming[usize::from(shelf_of(name))] += 1);
+        names.iter().for_each(|name| coming[usize::from(bucket_of(name))] += 1);
         let list = self.lists.get(domain);
         let here = |shelf: u8| list.and_then(|list| list.shelves.get(&shelf)).map_or(0, |names| names.len());
         let fits =
@@ -272,10 +272,10 @@ impl Mailboxes {
     }
 
     /// All rows, to be made one by one; goes on without this.
-    pub(super) fn steps(&self) -> impl Iterator<Item = Step> + use<> {
+    pub(super) fn steps(&self) -> impl Iterator<Item = SnapshotChunk> + use<> {
         self.lists.clone().into_iter().flat_map(|(domain, list)| {
             let parts: Vec<u16> = list.parts().collect();
-            parts.into_iter().map(move |part| Step {
+            parts.into_iter().map(move |part| SnapshotChunk {
                 rows: list.row(&domain, part).into_iter().collect(),
                 bodies: Vec::new(),
             })
@@ -301,14 +301,14 @@ impl Mailboxes {
         let begun_by = LogIndex((key >> 16) as u64);
         match row {
             Row::Head(domain, changed_by, is_enforced) => {
-                let list = self.lists.entry(domain).or_insert_with(|| List::begin(begun_by));
+                let list = self.lists.entry(domain).or_insert_with(|| MailboxList::begin(begun_by));
                 (list.changed_by, list.is_enforced) = (changed_by, is_enforced);
             }
             Row::Shelf(domain, names) => {
                 let number = u8::try_from(key as u16).map_err(|_| "a shelf under the key of a head")?;
                 self.count += names.len();
                 let names = names.into_iter().map(Box::from).collect();
-                let list = self.lists.entry(domain).or_insert_with(|| List::begin(begun_by));
+                let list = self.lists.entry(domain).or_insert_with(|| MailboxList::begin(begun_by));
                 list.shelves.insert(number, Arc::new(names));
             }
         }
@@ -326,9 +326,9 @@ pub(super) fn owner(row: &[u8]) -> Option<String> {
 }
 
 /// The rows of messages alone.
-pub(super) struct OfMessages(pub(super) Arc<dyn Rows>);
+pub(super) struct MessageRows(pub(super) Arc<dyn Rows>);
 
-impl Rows for OfMessages {
+impl Rows for MessageRows {
     fn contains(&self, key: u128) -> bool {
         self.0.contains(key)
     }
@@ -365,13 +365,13 @@ mod tests {
     struct World(Mailboxes, u64);
 
     impl World {
-        fn change(&mut self, domain: &str, change: ListChange) -> Answer {
+        fn change(&mut self, domain: &str, change: ListChange) -> CommandResult {
             let only_if = self.0.lists.get(domain).map_or(LogIndex(0), |list| list.changed_by);
             self.1 += 1;
             self.0.change(LogIndex(self.1), domain.into(), change, only_if)
         }
 
-        fn says(&self, text: &str) -> Listing {
+        fn says(&self, text: &str) -> MailboxLookup {
             self.0.listing(&mailbox(text))
         }
     }
@@ -379,31 +379,31 @@ mod tests {
     #[test]
     fn a_list_refuses_nobody_before_it_is_whole() {
         let mut w = World::default();
-        assert_eq!(w.says("ann@d.example"), Listing::None);
+        assert_eq!(w.says("ann@d.example"), MailboxLookup::None);
         w.change("d.example", ListChange::Add(names(&["ann", "john doe", "o'neil"])));
-        assert_eq!(w.says("eve@d.example"), Listing::None);
+        assert_eq!(w.says("eve@d.example"), MailboxLookup::None);
         w.change("d.example", ListChange::Enforce);
         for (address, listing) in [
-            ("ann@d.example", Listing::Here),
-            ("ANN@D.example", Listing::Here),
-            ("\"Ann\"@d.example", Listing::Here),
-            ("\"john\\ doe\"@d.example", Listing::Here),
-            ("ann+news@d.example", Listing::Here),
-            ("ann+a+b@d.example", Listing::Here),
-            ("Postmaster@d.example", Listing::Here),
-            ("+ann@d.example", Listing::Missing),
-            ("annn@d.example", Listing::Missing),
-            ("eve+ann@d.example", Listing::Missing),
-            ("eve@sub.d.example", Listing::None),
+            ("ann@d.example", MailboxLookup::Found),
+            ("ANN@D.example", MailboxLookup::Found),
+            ("\"Ann\"@d.example", MailboxLookup::Found),
+            ("\"john\\ doe\"@d.example", MailboxLookup::Found),
+            ("ann+news@d.example", MailboxLookup::Found),
+            ("ann+a+b@d.example", MailboxLookup::Found),
+            ("Postmaster@d.example", MailboxLookup::Found),
+            ("+ann@d.example", MailboxLookup::Missing),
+            ("annn@d.example", MailboxLookup::Missing),
+            ("eve+ann@d.example", MailboxLookup::Missing),
+            ("eve@sub.d.example", MailboxLookup::None),
         ] {
             assert_eq!(w.says(address), listing, "{address}");
         }
         w.change("d.example", ListChange::Add(names(&[""])));
-        assert_eq!(w.says("eve@d.example"), Listing::Here, "@d.example stands for all");
+        assert_eq!(w.says("eve@d.example"), MailboxLookup::Found, "@d.example stands for all");
         w.change("d.example", ListChange::Remove(names(&["", "ann"])));
-        assert_eq!(w.says("ann@d.example"), Listing::Missing);
+        assert_eq!(w.says("ann@d.example"), MailboxLookup::Missing);
         w.change("d.example", ListChange::Drop);
-        assert_eq!((w.says("eve@d.example"), w.0.count), (Listing::None, 0));
+        assert_eq!((w.says("eve@d.example"), w.0.count), (MailboxLookup::None, 0));
     }
 
     #[test]
@@ -412,12 +412,12 @@ mod tests {
         let mut change =
             |at, change, only_if| lists.change(LogIndex(at), "d".into(), change, LogIndex(only_if));
         let add = |name: &str| ListChange::Add(names(&[name]));
-        assert_eq!(change(5, add("a"), 4), Answer::Changed, "there is none");
-        assert_eq!(change(6, add("a"), 0), Answer::Done);
-        assert_eq!(change(7, add("b"), 0), Answer::Changed, "there is one");
-        assert_eq!(change(8, ListChange::Drop, 6), Answer::Done);
-        assert_eq!(change(9, add("c"), 6), Answer::Changed);
-        assert_eq!(change(9, add("c"), 0), Answer::Done);
+        assert_eq!(change(5, add("a"), 4), CommandResult::Conflict, "there is none");
+        assert_eq!(change(6, add("a"), 0), CommandResult::Done);
+        assert_eq!(change(7, add("b"), 0), CommandResult::Conflict, "there is one");
+        assert_eq!(change(8, ListChange::Drop, 6), CommandResult::Done);
+        assert_eq!(change(9, add("c"), 6), CommandResult::Conflict);
+        assert_eq!(change(9, add("c"), 0), CommandResult::Done);
     }
 
     /// A list at its bound refuses more, and its rows fit into an entry.
@@ -431,21 +431,24 @@ mod tests {
             w.change("d", ListChange::Add((next - CHANGE_MAX..next).map(long).collect()))
         };
         while w.0.count < MAILBOXES_MAX {
-            assert_eq!(more(&mut w), Answer::Done);
+            assert_eq!(more(&mut w), CommandResult::Done);
         }
-        assert_eq!((more(&mut w), w.0.count), (Answer::NoRoom, MAILBOXES_MAX));
+        assert_eq!((more(&mut w), w.0.count), (CommandResult::NoRoom, MAILBOXES_MAX));
         assert!(w.0.delta().0.iter().all(|(_, row)| row.len() < COMMAND_BYTES_MAX - 16));
         w.change("d", ListChange::Drop);
-        let shelf = shelf_of("a");
-        let same: Vec<String> =
-            (0..).map(|n| n.to_string()).filter(|name| shelf_of(name) == shelf).take(SHELF_MAX + 1).collect();
+        let shelf = bucket_of("a");
+        let same: Vec<String> = (0..)
+            .map(|n| n.to_string())
+            .filter(|name| bucket_of(name) == shelf)
+            .take(SHELF_MAX + 1)
+            .collect();
         for names in same[..SHELF_MAX].chunks(CHANGE_MAX) {
-            assert_eq!(w.change("d", ListChange::Add(names.to_vec())), Answer::Done);
+            assert_eq!(w.change("d", ListChange::Add(names.to_vec())), CommandResult::Done);
         }
-        assert_eq!(w.change("d", ListChange::Add(same[SHELF_MAX..].to_vec())), Answer::NoRoom);
+        assert_eq!(w.change("d", ListChange::Add(same[SHELF_MAX..].to_vec())), CommandResult::NoRoom);
         assert_eq!(
             w.change("e", ListChange::Add(vec![long(0) + &long(1)])),
-            Answer::NoRoom,
+            CommandResult::NoRoom,
             "no name in a list is so long"
         );
         assert!(!w.0.lists.contains_key("e"));

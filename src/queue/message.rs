@@ -22,7 +22,7 @@ use crate::smtp::dsn;
 
 /// Cluster time in milliseconds since the cluster was formed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Encode, Decode)]
-pub struct Tick(pub u64);
+pub struct ClusterTime(pub u64);
 
 /// A message's id: 80 bits, of which the highest 42 are the tick of its birth, then node (8), start of the node (14) and a
 /// count (16). Sorts by time; unique over nodes and restarts.
@@ -36,14 +36,14 @@ impl MessageId {
     const BELOW_TICK: u32 = 38;
 
     /// An id born at `tick` on a node.
-    pub fn new(tick: Tick, node: u64, start: u64, count: u16) -> MessageId {
+    pub fn new(tick: ClusterTime, node: u64, start: u64, count: u16) -> MessageId {
         let low = (node as u128 & 0xff) << 30 | (start as u128 & 0x3fff) << 16 | count as u128;
         MessageId((tick.0 as u128 & ((1 << 42) - 1)) << Self::BELOW_TICK | low)
     }
 
     /// The tick of its birth.
-    pub fn born(self) -> Tick {
-        Tick((self.0 >> Self::BELOW_TICK) as u64)
+    pub fn created_at(self) -> ClusterTime {
+        ClusterTime((self.0 >> Self::BELOW_TICK) as u64)
     }
 
     /// Reads an id as [`fmt::Display`] writes it; lower case is accepted.
@@ -75,7 +75,7 @@ impl fmt::Debug for MessageId {
 
 /// Where a recipient's story stands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
-pub enum State {
+pub enum RecipientState {
     /// Not yet taken by its destination.
     Pending,
     /// Handed off.
@@ -94,26 +94,32 @@ pub struct Recipient {
     /// Its address.
     pub address: Mailbox,
     /// Its state.
-    pub state: State,
+    pub state: RecipientState,
     /// How often delivery was tried and put off.
     pub attempts: u32,
     /// The last reply or failure.
     pub last_reply: String,
     /// Whether it was taken wherever it may go, as from a listed network or as a notice of ours. Any other was taken for its
     /// route's sake, and is held if that is gone: its domain's MX may well be us.
-    pub anywhere: bool,
+    pub relay_allowed: bool,
 }
 
 impl Recipient {
     /// A recipient that nothing was done for.
     pub fn new(address: Mailbox, anywhere: bool) -> Recipient {
-        Recipient { address, state: State::Pending, attempts: 0, last_reply: String::new(), anywhere }
+        Recipient {
+            address,
+            state: RecipientState::Pending,
+            attempts: 0,
+            last_reply: String::new(),
+            relay_allowed: anywhere,
+        }
     }
 }
 
 /// What a message has to say of TLS on its way: by itself (RFC 8689), or by where it came in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode)]
-pub enum TlsWish {
+pub enum TlsRequest {
     /// Nothing.
     #[default]
     None,
@@ -127,10 +133,10 @@ pub enum TlsWish {
     Strict,
 }
 
-impl TlsWish {
+impl TlsRequest {
     /// Whether it goes to nobody but hosts that promise to require TLS as well.
     pub fn is_required(self) -> bool {
-        matches!(self, TlsWish::Required | TlsWish::Strict)
+        matches!(self, TlsRequest::Required | TlsRequest::Strict)
     }
 }
 
@@ -141,11 +147,11 @@ pub struct Extensions {
     /// Whether its header is beyond ASCII, under SMTPUTF8 (RFC 6532).
     pub utf8_header: bool,
     /// What was asked of notices (RFC 3461).
-    pub dsn: dsn::OfMessage,
+    pub dsn: dsn::DsnOptions,
     /// The same of recipients, by number; those for whom nothing was asked have none.
-    pub recipients: BTreeMap<u16, dsn::OfRecipient>,
+    pub recipients: BTreeMap<u16, dsn::DsnRecipientOptions>,
     /// What it has to say of TLS.
-    pub tls: TlsWish,
+    pub tls: TlsRequest,
     /// Recipients of whom the sender was told that they have to wait.
     pub late: BTreeSet<u16>,
 }
@@ -169,7 +175,7 @@ pub struct Envelope {
 
 impl Envelope {
     /// What was asked for a recipient.
-    pub fn dsn(&self, recipient: u16) -> dsn::OfRecipient {
+    pub fn dsn(&self, recipient: u16) -> dsn::DsnRecipientOptions {
         self.extensions.recipients.get(&recipient).cloned().unwrap_or_default()
     }
 
@@ -180,11 +186,11 @@ impl Envelope {
     }
 
     /// How its TLS wish decides where it may go. A notice is not lost for want of hosts that would honour it (RFC 8689 §5).
-    pub fn tls_wish(&self) -> TlsWish {
+    pub fn tls_wish(&self) -> TlsRequest {
         match self.extensions.tls {
-            TlsWish::Required if self.sender.0.is_none() => TlsWish::None,
-            TlsWish::Strict if self.sender.0.is_none() => TlsWish::Encrypted,
-            TlsWish::Strict => TlsWish::Required,
+            TlsRequest::Required if self.sender.0.is_none() => TlsRequest::None,
+            TlsRequest::Strict if self.sender.0.is_none() => TlsRequest::Encrypted,
+            TlsRequest::Strict => TlsRequest::Required,
             wish => wish,
         }
     }
@@ -209,15 +215,15 @@ impl Message {
     /// Numbers of the recipients that are not settled.
     pub fn pending(&self) -> impl Iterator<Item = u16> + '_ {
         let numbered = self.envelope.recipients.iter().enumerate();
-        numbered.filter(|(_, r)| r.state == State::Pending).map(|(n, _)| n as u16)
+        numbered.filter(|(_, r)| r.state == RecipientState::Pending).map(|(n, _)| n as u16)
     }
 
     /// Numbers of the recipients of whom its sender wants to hear that they have to wait, and has not.
-    pub fn untold(&self) -> impl Iterator<Item = u16> + '_ {
+    pub fn awaiting_delay_dsn(&self) -> impl Iterator<Item = u16> + '_ {
         let extensions = &self.envelope.extensions;
         let has_sender = self.envelope.sender.0.is_some();
         let wants = move |n: &u16| {
-            has_sender && extensions.recipients.get(n).is_some_and(dsn::OfRecipient::wants_delay)
+            has_sender && extensions.recipients.get(n).is_some_and(dsn::DsnRecipientOptions::wants_delay)
         };
         self.pending().filter(move |n| wants(n) && !extensions.late.contains(n))
     }
@@ -242,10 +248,10 @@ mod tests {
             Envelope { sender, recipients, eight_bit, arrival_unix_s, confidential, extensions }.tls_wish()
         };
         for (tls, of_mail, of_notice) in [
-            (TlsWish::Required, TlsWish::Required, TlsWish::None),
-            (TlsWish::Strict, TlsWish::Required, TlsWish::Encrypted),
-            (TlsWish::Encrypted, TlsWish::Encrypted, TlsWish::Encrypted),
-            (TlsWish::Waived, TlsWish::Waived, TlsWish::Waived),
+            (TlsRequest::Required, TlsRequest::Required, TlsRequest::None),
+            (TlsRequest::Strict, TlsRequest::Required, TlsRequest::Encrypted),
+            (TlsRequest::Encrypted, TlsRequest::Encrypted, TlsRequest::Encrypted),
+            (TlsRequest::Waived, TlsRequest::Waived, TlsRequest::Waived),
         ] {
             assert_eq!((wish(Some("a@b.example"), tls), wish(None, tls)), (of_mail, of_notice), "{tls:?}");
         }
@@ -253,10 +259,10 @@ mod tests {
 
     #[test]
     fn ids_sort_by_time_and_read_back() {
-        let a = MessageId::new(Tick(1000), 3, 7, 65535);
-        let b = MessageId::new(Tick(1001), 1, 0, 0);
+        let a = MessageId::new(ClusterTime(1000), 3, 7, 65535);
+        let b = MessageId::new(ClusterTime(1001), 1, 0, 0);
         assert!(a < b && a.to_string() < b.to_string());
-        assert_eq!((a.born(), MessageId::parse(&a.to_string())), (Tick(1000), Some(a)));
+        assert_eq!((a.created_at(), MessageId::parse(&a.to_string())), (ClusterTime(1000), Some(a)));
         assert!(a.to_string().bytes().all(|b| b.is_ascii_alphanumeric()) && a.to_string().len() == 16);
         assert_eq!(MessageId::parse("short"), None);
         assert_eq!(MessageId::parse("UUUUUUUUUUUUUUUU"), None, "U is no digit");

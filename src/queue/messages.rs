@@ -33,7 +33,7 @@ pub struct Totals {
 }
 
 /// A message in memory.
-struct Young {
+struct CachedMessage {
     message: Arc<Message>,
     /// Whether the rows have it too, or will when the checkpoint under way is complete.
     has_row: bool,
@@ -41,8 +41,8 @@ struct Young {
 
 /// All messages.
 #[derive(Default)]
-pub(super) struct Messages {
-    young: BTreeMap<MessageId, Young>,
+pub(super) struct MessageStore {
+    young: BTreeMap<MessageId, CachedMessage>,
     /// Where rows are read. Without it everything stays in memory.
     rows: Option<Arc<dyn Rows>>,
     totals: Totals,
@@ -56,10 +56,10 @@ pub(super) struct Messages {
     leaving: BTreeSet<MessageId>,
 }
 
-impl Messages {
+impl MessageStore {
     /// No messages, and where their rows will be.
-    pub(super) fn with_rows(rows: Arc<dyn Rows>) -> Messages {
-        Messages { rows: Some(rows), ..Messages::default() }
+    pub(super) fn with_rows(rows: Arc<dyn Rows>) -> MessageStore {
+        MessageStore { rows: Some(rows), ..MessageStore::default() }
     }
 
     pub(super) fn totals(&self) -> Totals {
@@ -127,7 +127,7 @@ impl Messages {
         let id = message.id;
         self.count(&message);
         self.dirty.insert(id);
-        self.young.insert(id, Young { message: Arc::new(message), has_row: false });
+        self.young.insert(id, CachedMessage { message: Arc::new(message), has_row: false });
     }
 
     /// Changes a message that is here.
@@ -138,7 +138,7 @@ impl Messages {
     ) -> Arc<Message> {
         let id = message.id;
         self.discount(&message);
-        let young = self.young.entry(id).or_insert(Young { message: message.clone(), has_row: true });
+        let young = self.young.entry(id).or_insert(CachedMessage { message: message.clone(), has_row: true });
         drop(message);
         change(Arc::make_mut(&mut young.message));
         let changed = young.message.clone();
@@ -173,7 +173,7 @@ impl Messages {
         (rows, self.leaving.iter().map(|id| id.0).collect())
     }
 
-    /// The checkpoint of the last [`Messages::delta`] is complete. Returns the keys of messages that were spilled.
+    /// The checkpoint of the last [`MessageStore::delta`] is complete. Returns the keys of messages that were spilled.
     pub(super) fn checkpointed(&mut self) -> Vec<u128> {
         self.leaving.clear();
         let unchanged = |id: &MessageId| self.young.contains_key(id) && !self.dirty.contains(id);
@@ -186,8 +186,8 @@ impl Messages {
     }
 
     /// The messages of the newest checkpoint.
-    pub(super) fn of_checkpoint(rows: Option<Arc<dyn Rows>>) -> Result<Messages, String> {
-        let mut messages = Messages { rows, ..Messages::default() };
+    pub(super) fn of_checkpoint(rows: Option<Arc<dyn Rows>>) -> Result<MessageStore, String> {
+        let mut messages = MessageStore { rows, ..MessageStore::default() };
         let mut after = None;
         while let Some(rows) = messages.rows.clone() {
             let keys = rows.keys(after, READ_STEP);
@@ -219,8 +219,8 @@ impl Messages {
     }
 
     /// What a reading of all messages needs: it goes on without this.
-    pub(super) fn all(&self) -> Everything {
-        Everything {
+    pub(super) fn all(&self) -> AllMessages {
+        AllMessages {
             young: self.young.iter().map(|(id, young)| (*id, young.message.clone())).collect(),
             void: self.left.union(&self.leaving).copied().collect(),
             rows: self.rows.clone(),
@@ -273,7 +273,7 @@ impl Page {
 
 /// All messages at one moment, to be read some at a time: those of the rows, and then the young ones, each kind in order. No checkpoint
 /// may be completed meanwhile.
-pub(super) struct Everything {
+pub(super) struct AllMessages {
     young: BTreeMap<MessageId, Arc<Message>>,
     void: BTreeSet<MessageId>,
     /// None once all rows were read.
@@ -281,7 +281,7 @@ pub(super) struct Everything {
     after: Option<u128>,
 }
 
-impl Everything {
+impl AllMessages {
     /// Reads all of them, one after the other.
     pub(super) fn each(self, mut each: impl FnMut(&Message)) -> Result<(), ReadError> {
         for messages in self {
@@ -300,7 +300,7 @@ impl Everything {
     }
 }
 
-impl Iterator for Everything {
+impl Iterator for AllMessages {
     type Item = Result<Vec<Arc<Message>>, ReadError>;
 
     fn next(&mut self) -> Option<Result<Vec<Arc<Message>>, ReadError>> {

@@ -8,11 +8,11 @@ use std::ops::Range;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use bincode::{Decode, Encode};
-use holdfast_cluster::{Rows, Step};
+use holdfast_cluster::{Rows, SnapshotChunk};
 
 use super::level;
-use super::message::Tick;
-use super::row_map::{Changes, Entry, RowMap};
+use super::message::ClusterTime;
+use super::row_map::{Changes, CheckpointedMap, CheckpointedRow};
 
 /// Keys of rows from here on are of these.
 pub(super) const ROWS_FROM: u128 = 7 << 125;
@@ -25,7 +25,7 @@ const OVERHEAD: usize = 200;
 
 /// A domain's policy as it was fetched.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
-pub struct Fetched {
+pub struct FetchedPolicy {
     /// The domain.
     pub domain: String,
     /// What its DNS calls the policy.
@@ -35,13 +35,13 @@ pub struct Fetched {
     /// For how long it counts, ms.
     pub max_age_ms: u64,
     /// When it was fetched.
-    pub at: Tick,
+    pub at: ClusterTime,
 }
 
 /// All of them.
 #[derive(Default)]
-pub(super) struct Policies {
-    known: RowMap<Fetched>,
+pub(super) struct SharedStsPolicies {
+    known: CheckpointedMap<FetchedPolicy>,
     bytes: usize,
 }
 
@@ -52,21 +52,21 @@ fn key(domain: &str) -> u128 {
     u128::from_be_bytes(first) >> 3
 }
 
-impl Fetched {
+impl FetchedPolicy {
     fn bytes(&self) -> usize {
         self.domain.len() + self.id.len() + self.text.len() + OVERHEAD
     }
 }
 
-impl Entry for Fetched {
+impl CheckpointedRow for FetchedPolicy {
     type Key = u128;
     const WHAT: &'static str = "row of an MTA-STS policy";
     const LEVEL: u8 = level::POLICIES;
     const ROWS: Range<u128> = ROWS_FROM..u128::MAX;
     const STEP: usize = 100;
 
-    fn ends(&self) -> Tick {
-        Tick(self.at.0.saturating_add(self.max_age_ms))
+    fn ends(&self) -> ClusterTime {
+        ClusterTime(self.at.0.saturating_add(self.max_age_ms))
     }
 
     fn row_key(key: u128) -> u128 {
@@ -78,26 +78,26 @@ impl Entry for Fetched {
     }
 }
 
-impl Policies {
+impl SharedStsPolicies {
     /// What is known of a domain's policy.
-    pub(super) fn of(&self, domain: &str, now: Tick) -> Option<&Fetched> {
+    pub(super) fn of(&self, domain: &str, now: ClusterTime) -> Option<&FetchedPolicy> {
         self.known.entries().get(&key(domain)).filter(|known| known.ends() > now)
     }
 
     /// Whether one changes anything: there is room for it, or it makes another void.
-    pub(super) fn concerns(&self, fetched: &Fetched) -> bool {
+    pub(super) fn concerns(&self, fetched: &FetchedPolicy) -> bool {
         match self.known.entries().get(&key(&fetched.domain)) {
             Some(known) => known.at < fetched.at,
             None => self.has_room(fetched),
         }
     }
 
-    fn has_room(&self, fetched: &Fetched) -> bool {
+    fn has_room(&self, fetched: &FetchedPolicy) -> bool {
         fetched.bytes() <= POLICY_BYTES_MAX && self.bytes + fetched.bytes() <= POLICIES_BYTES_MAX
     }
 
     /// Keeps one in place of what was fetched of its domain before, which counts no more, even if this one does not either; whether there is room for it.
-    pub(super) fn note(&mut self, now: Tick, fetched: Fetched) -> bool {
+    pub(super) fn note(&mut self, now: ClusterTime, fetched: FetchedPolicy) -> bool {
         let key = key(&fetched.domain);
         if self.known.entries().get(&key).is_some_and(|known| known.at >= fetched.at) {
             return true;
@@ -112,7 +112,7 @@ impl Policies {
     }
 
     /// Forgets those that count no more.
-    pub(super) fn expire(&mut self, now: Tick) {
+    pub(super) fn expire(&mut self, now: ClusterTime) {
         while let Some(known) = self.known.expire(now) {
             self.bytes -= known.bytes();
         }
@@ -124,15 +124,15 @@ impl Policies {
     }
 
     /// All rows, to be made some at a time; goes on without this.
-    pub(super) fn steps(&self) -> impl Iterator<Item = Step> + use<> {
+    pub(super) fn steps(&self) -> impl Iterator<Item = SnapshotChunk> + use<> {
         self.known.steps()
     }
 
     /// What the newest checkpoint has.
-    pub(super) fn of_checkpoint(rows: Option<&dyn Rows>) -> Result<Policies, String> {
-        let known: RowMap<Fetched> = RowMap::of_checkpoint(rows)?;
-        let bytes = known.entries().values().map(Fetched::bytes).sum();
-        Ok(Policies { known, bytes })
+    pub(super) fn of_checkpoint(rows: Option<&dyn Rows>) -> Result<SharedStsPolicies, String> {
+        let known: CheckpointedMap<FetchedPolicy> = CheckpointedMap::of_checkpoint(rows)?;
+        let bytes = known.entries().values().map(FetchedPolicy::bytes).sum();
+        Ok(SharedStsPolicies { known, bytes })
     }
 
     /// What is known, for a comparison.
@@ -151,28 +151,28 @@ pub(super) fn owner(row: &[u8]) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn fetched(domain: &str, bytes: usize, at: u64) -> Fetched {
-        Fetched {
+    fn fetched(domain: &str, bytes: usize, at: u64) -> FetchedPolicy {
+        FetchedPolicy {
             domain: domain.into(),
             id: "1".into(),
             text: "x".repeat(bytes),
             max_age_ms: 1000,
-            at: Tick(at),
+            at: ClusterTime(at),
         }
     }
 
     #[test]
     fn a_policy_is_known_until_its_end_or_the_next() {
-        let mut policies = Policies::default();
+        let mut policies = SharedStsPolicies::default();
         let (first, second) = (fetched("a.example", 10, 100), fetched("a.example", 20, 300));
-        assert!(policies.note(Tick(200), first.clone()));
-        assert_eq!(policies.of("a.example", Tick(300)), Some(&first));
-        assert_eq!(policies.of("b.example", Tick(300)), None);
-        assert!(policies.note(Tick(300), second.clone()));
-        assert!(!policies.concerns(&first) && policies.note(Tick(400), first), "it comes late");
-        assert_eq!(policies.of("a.example", Tick(1299)), Some(&second));
-        assert_eq!(policies.of("a.example", Tick(1300)), None, "also before the next tick");
-        policies.expire(Tick(1300));
+        assert!(policies.note(ClusterTime(200), first.clone()));
+        assert_eq!(policies.of("a.example", ClusterTime(300)), Some(&first));
+        assert_eq!(policies.of("b.example", ClusterTime(300)), None);
+        assert!(policies.note(ClusterTime(300), second.clone()));
+        assert!(!policies.concerns(&first) && policies.note(ClusterTime(400), first), "it comes late");
+        assert_eq!(policies.of("a.example", ClusterTime(1299)), Some(&second));
+        assert_eq!(policies.of("a.example", ClusterTime(1300)), None, "also before the next tick");
+        policies.expire(ClusterTime(1300));
         assert_eq!((policies.bytes, policies.known.entries().len()), (0, 0));
         let (rows, gone) = policies.delta();
         assert_eq!((rows.len(), gone.len()), (0, 1));
@@ -181,36 +181,36 @@ mod tests {
     /// Who takes a policy back says so with one that counts for no time at all.
     #[test]
     fn a_policy_that_is_taken_back_counts_no_more() {
-        let mut policies = Policies::default();
-        policies.note(Tick(0), fetched("a.example", 10, 0));
-        let none = Fetched { max_age_ms: 0, ..fetched("a.example", 10, 5) };
-        assert!(policies.concerns(&none) && policies.note(Tick(5), none));
-        assert_eq!((policies.of("a.example", Tick(5)), policies.bytes), (None, 0));
+        let mut policies = SharedStsPolicies::default();
+        policies.note(ClusterTime(0), fetched("a.example", 10, 0));
+        let none = FetchedPolicy { max_age_ms: 0, ..fetched("a.example", 10, 5) };
+        assert!(policies.concerns(&none) && policies.note(ClusterTime(5), none));
+        assert_eq!((policies.of("a.example", ClusterTime(5)), policies.bytes), (None, 0));
     }
 
     /// P8: who has many domains keeps others out of it at the worst, and takes nobody's place.
     #[test]
     fn p8_what_is_known_of_policies_is_bounded() {
-        let mut policies = Policies::default();
-        assert!(!policies.note(Tick(0), fetched("long.example", POLICY_BYTES_MAX, 0)));
+        let mut policies = SharedStsPolicies::default();
+        assert!(!policies.note(ClusterTime(0), fetched("long.example", POLICY_BYTES_MAX, 0)));
         let most = POLICIES_BYTES_MAX / (1500 + OVERHEAD);
         let taken =
-            (0..2 * most).filter(|n| policies.note(Tick(0), fetched(&n.to_string(), 1500, 0))).count();
+            (0..2 * most).filter(|n| policies.note(ClusterTime(0), fetched(&n.to_string(), 1500, 0))).count();
         assert!((most - 50..=most).contains(&taken), "{taken}");
-        assert!(policies.of("0", Tick(1)).is_some());
-        assert!(policies.note(Tick(1), fetched("0", 1500, 1)), "one that is known is renewed");
+        assert!(policies.of("0", ClusterTime(1)).is_some());
+        assert!(policies.note(ClusterTime(1), fetched("0", 1500, 1)), "one that is known is renewed");
         let longer = fetched("1", POLICY_BYTES_MAX, 1);
         assert!(policies.concerns(&longer) && !policies.concerns(&fetched("new", 1500, 1)));
-        assert!(!policies.note(Tick(1), longer));
-        assert_eq!(policies.of("1", Tick(1)), None, "what was there counts no more");
+        assert!(!policies.note(ClusterTime(1), longer));
+        assert_eq!(policies.of("1", ClusterTime(1)), None, "what was there counts no more");
         assert!(policies.bytes <= POLICIES_BYTES_MAX);
     }
 
     /// What is written is read by every later version: these octets are never to change.
     #[test]
     fn golden_rows() {
-        let mut policies = Policies::default();
-        policies.note(Tick(300), Fetched { domain: "a.example".into(), ..fetched("", 2, 300) });
+        let mut policies = SharedStsPolicies::default();
+        policies.note(ClusterTime(300), FetchedPolicy { domain: "a.example".into(), ..fetched("", 2, 300) });
         let (key, row) = &policies.delta().0[0];
         assert_eq!(*key, 328_469_417_975_922_457_314_115_958_462_034_892_821);
         assert_eq!(&row[..], b"\x08\x09a.example\x011\x02xx\xfb\xe8\x03\xfb\x2c\x01");

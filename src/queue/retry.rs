@@ -1,6 +1,6 @@
 //! Pure. When to try again, and when a message is too old.
 
-use super::message::Tick;
+use super::message::ClusterTime;
 
 /// How the pauses between attempts grow.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,7 +22,7 @@ impl Backoff {
 }
 
 /// Whether a message born at `born` has outlived `lifetime_ms` at `now`, all in cluster time (P10: never before).
-pub fn is_expired(born: Tick, lifetime_ms: u64, now: Tick) -> bool {
+pub fn is_expired(born: ClusterTime, lifetime_ms: u64, now: ClusterTime) -> bool {
     now.0 >= born.0.saturating_add(lifetime_ms)
 }
 
@@ -40,8 +40,8 @@ mod tests {
 
     #[test]
     fn p10_expiry_never_comes_before_the_lifetime() {
-        assert!(!is_expired(Tick(5), 100, Tick(104)));
-        assert!(is_expired(Tick(5), 100, Tick(105)));
-        assert!(!is_expired(Tick(5), u64::MAX, Tick(u64::MAX - 1)));
+        assert!(!is_expired(ClusterTime(5), 100, ClusterTime(104)));
+        assert!(is_expired(ClusterTime(5), 100, ClusterTime(105)));
+        assert!(!is_expired(ClusterTime(5), u64::MAX, ClusterTime(u64::MAX - 1)));
     }
 }

@@ -5,13 +5,13 @@ use std::fmt::Debug;
 use std::ops::Range;
 
 use bincode::{Decode, Encode};
-use holdfast_cluster::{Rows, Step};
+use holdfast_cluster::{Rows, SnapshotChunk};
 
-use super::message::Tick;
+use super::message::ClusterTime;
 use super::tables::{at_level, read};
 
 /// What such a map is made of.
-pub(super) trait Entry: Clone + Debug + Encode + Decode<()> + Send + 'static {
+pub(super) trait CheckpointedRow: Clone + Debug + Encode + Decode<()> + Send + 'static {
     /// What it is found by.
     type Key: Copy + Ord + Debug + Send + 'static;
     /// What its row is called in errors.
@@ -24,7 +24,7 @@ pub(super) trait Entry: Clone + Debug + Encode + Decode<()> + Send + 'static {
     const STEP: usize;
 
     /// When its time is over.
-    fn ends(&self) -> Tick;
+    fn ends(&self) -> ClusterTime;
 
     /// The key of its row.
     fn row_key(key: Self::Key) -> u128;
@@ -37,35 +37,35 @@ pub(super) trait Entry: Clone + Debug + Encode + Decode<()> + Send + 'static {
 pub(super) type Changes = (Vec<(u128, Vec<u8>)>, Vec<u128>);
 
 /// The map.
-pub(super) struct RowMap<E: Entry> {
+pub(super) struct CheckpointedMap<E: CheckpointedRow> {
     entries: BTreeMap<E::Key, E>,
-    ends: BTreeSet<(Tick, E::Key)>,
+    ends: BTreeSet<(ClusterTime, E::Key)>,
     /// Newer than their rows; and those whose rows are void.
     dirty: BTreeSet<E::Key>,
     gone: BTreeSet<E::Key>,
 }
 
-impl<E: Entry> Default for RowMap<E> {
+impl<E: CheckpointedRow> Default for CheckpointedMap<E> {
     fn default() -> Self {
         let (dirty, gone) = (BTreeSet::new(), BTreeSet::new());
-        RowMap { entries: BTreeMap::new(), ends: BTreeSet::new(), dirty, gone }
+        CheckpointedMap { entries: BTreeMap::new(), ends: BTreeSet::new(), dirty, gone }
     }
 }
 
-impl<E: Entry> Debug for RowMap<E> {
+impl<E: CheckpointedRow> Debug for CheckpointedMap<E> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{:?} {:?}", self.entries, self.ends)
     }
 }
 
-fn row<E: Entry>((key, entry): (&E::Key, &E)) -> (u128, Vec<u8>) {
+fn row<E: CheckpointedRow>((key, entry): (&E::Key, &E)) -> (u128, Vec<u8>) {
     (E::row_key(*key), at_level(E::LEVEL, entry))
 }
 
-impl<E: Entry> RowMap<E> {
+impl<E: CheckpointedRow> CheckpointedMap<E> {
     /// What the newest checkpoint has.
-    pub(super) fn of_checkpoint(rows: Option<&dyn Rows>) -> Result<RowMap<E>, String> {
-        let (mut found, mut after) = (RowMap::default(), E::ROWS.start - 1);
+    pub(super) fn of_checkpoint(rows: Option<&dyn Rows>) -> Result<CheckpointedMap<E>, String> {
+        let (mut found, mut after) = (CheckpointedMap::default(), E::ROWS.start - 1);
         while let Some(rows) = rows {
             let mut keys = rows.keys(Some(after), E::STEP);
             keys.retain(|key| E::ROWS.contains(key));
@@ -105,7 +105,7 @@ impl<E: Entry> RowMap<E> {
     }
 
     /// Takes out one whose time is over.
-    pub(super) fn expire(&mut self, now: Tick) -> Option<E> {
+    pub(super) fn expire(&mut self, now: ClusterTime) -> Option<E> {
         let (_, key) = self.ends.first().copied().filter(|(end, _)| *end <= now)?;
         self.remove(key)
     }
@@ -118,11 +118,11 @@ impl<E: Entry> RowMap<E> {
     }
 
     /// All rows, to be made some at a time; goes on without this.
-    pub(super) fn steps(&self) -> impl Iterator<Item = Step> + use<E> {
+    pub(super) fn steps(&self) -> impl Iterator<Item = SnapshotChunk> + use<E> {
         let mut all = self.entries.clone().into_iter();
         std::iter::from_fn(move || {
             let rows: Vec<_> = all.by_ref().take(E::STEP).map(|(key, entry)| row((&key, &entry))).collect();
-            (!rows.is_empty()).then_some(Step { rows, bodies: Vec::new() })
+            (!rows.is_empty()).then_some(SnapshotChunk { rows, bodies: Vec::new() })
         })
     }
 }

@@ -8,8 +8,8 @@ use holdfast_storage::codec::{decode_large, encode};
 
 use super::apply::Pieces;
 use super::command::{Protocol, Route};
-use super::level::{self, Unpinned};
-use super::message::{Extensions, Message, MessageId, Tick};
+use super::level::{self, RouteV2};
+use super::message::{ClusterTime, Extensions, Message, MessageId};
 
 /// What stands under a domain in the table of routes.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -17,20 +17,20 @@ pub struct RouteEntry {
     /// The route. `None` if it was removed and mail that waited for it is held.
     pub route: Option<Route>,
     /// Since when it is so.
-    pub since: Tick,
+    pub since: ClusterTime,
     /// The log entry that made it so.
     pub made_by: LogIndex,
 }
 
 /// The small tables.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct Tables {
-    /// The feature level to which the cluster was raised; see [`Tables::level`].
+pub(super) struct SmallTables {
+    /// The feature level to which the cluster was raised; see [`SmallTables::level`].
     pub(super) raised_to: u8,
     /// Cluster time.
-    pub(super) now: Tick,
+    pub(super) now: ClusterTime,
     /// Ids that left the queue not long ago; true if withdrawn.
-    pub(super) window: BTreeMap<MessageId, bool>,
+    pub(super) recent_ids: BTreeMap<MessageId, bool>,
     pub(super) routes: BTreeMap<String, RouteEntry>,
     pub(super) pieces: BTreeMap<MessageId, Pieces>,
 }
@@ -38,13 +38,14 @@ pub(super) struct Tables {
 /// A [`RouteEntry`] as it is written; pinned keys stand apart.
 #[derive(Encode, Decode)]
 struct WrittenEntry {
-    route: Option<Unpinned>,
-    since: Tick,
+    route: Option<RouteV2>,
+    since: ClusterTime,
     made_by: LogIndex,
 }
 
 /// What level 2 has of the tables, in this order: time, window, routes, pieces.
-type Level2 = (Tick, BTreeMap<MessageId, bool>, BTreeMap<String, WrittenEntry>, BTreeMap<MessageId, Pieces>);
+type Level2 =
+    (ClusterTime, BTreeMap<MessageId, bool>, BTreeMap<String, WrittenEntry>, BTreeMap<MessageId, Pieces>);
 /// Level 3: the same, then the cluster's level and the pinned keys by domain.
 type Level3 = (Level2, u8, BTreeMap<String, Vec<[u8; 32]>>);
 /// Level 5: the same, then the domains whose hosts speak LMTP.
@@ -71,7 +72,7 @@ pub(super) fn read<T: Decode<()>>(what: &'static str, bytes: &[u8]) -> Result<T,
     decode_large(what, bytes.get(1..).unwrap_or_default()).map_err(|e| e.to_string())
 }
 
-impl Tables {
+impl SmallTables {
     /// The cluster's feature level: what needs a higher one is refused.
     pub(super) fn level(&self) -> u8 {
         self.raised_to.max(level::OLDEST)
@@ -94,7 +95,7 @@ impl Tables {
                 pins.insert(domain, own);
             }
         }
-        let level2 = (&self.now, &self.window, &routes, &self.pieces);
+        let level2 = (&self.now, &self.recent_ids, &routes, &self.pieces);
         match self.level() {
             level::OLDEST => at_level(level::OLDEST, &level2),
             // Level 4 changed nothing here: who knows the cluster's level reads it.
@@ -104,7 +105,7 @@ impl Tables {
         }
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Result<Tables, String> {
+    pub(super) fn decode(bytes: &[u8]) -> Result<SmallTables, String> {
         const WHAT: &str = "queue tables";
         let none = BTreeSet::new;
         let ((level3, lmtp), greylisted): Level6 = match of_level(WHAT, bytes)? {
@@ -121,7 +122,7 @@ impl Tables {
             let route = route.map(|route| Route { pins, protocol, greylist, ..route.into() });
             (domain, RouteEntry { route, since, made_by })
         });
-        Ok(Tables { now, window, routes: routes.collect(), pieces, raised_to })
+        Ok(SmallTables { now, recent_ids: window, routes: routes.collect(), pieces, raised_to })
     }
 }
 
@@ -146,14 +147,16 @@ impl Message {
 
 #[cfg(test)]
 mod tests {
-    use super::super::command::{Command, Fate, Notice, Outcome, PieceRef, RouteChange, TlsMin, TlsPolicy};
-    use super::super::greylist::Key;
+    use super::super::command::{
+        Command, DeliveryStatus, Dsn, PieceRef, RecipientOutcome, RouteChange, TlsMin, TlsPolicy,
+    };
+    use super::super::greylist::GreylistKey;
     use super::super::mailboxes::ListChange;
-    use super::super::message::{Envelope, Recipient, State, TlsWish};
-    use super::super::policies::Fetched;
+    use super::super::message::{Envelope, Recipient, RecipientState, TlsRequest};
+    use super::super::policies::FetchedPolicy;
     use super::*;
     use crate::smtp::address::{Mailbox, ReversePath};
-    use crate::smtp::dsn::{Notify, OfMessage, OfRecipient, Ret};
+    use crate::smtp::dsn::{DsnOptions, DsnRecipientOptions, Notify, Ret};
 
     /// What stands in a data directory is read by every later version: these octets are never to change.
     fn holds(name: &str, octets: &[u8]) {
@@ -188,15 +191,15 @@ mod tests {
         let envelope = Envelope {
             sender: ReversePath(Some(mailbox("Ann@example.org"))),
             recipients: vec![
-                recipient("bob@example.com", State::Pending),
-                recipient("eve@example.com", State::Removed),
+                recipient("bob@example.com", RecipientState::Pending),
+                recipient("eve@example.com", RecipientState::Removed),
             ],
             eight_bit: true,
             arrival_unix_s: 1_790_000_000,
             confidential: true,
             extensions: Extensions::default(),
         };
-        let id = MessageId::new(Tick(86_400_000), 3, 5, 7);
+        let id = MessageId::new(ClusterTime(86_400_000), 3, 5, 7);
         Message {
             id,
             envelope,
@@ -209,12 +212,12 @@ mod tests {
     /// An envelope that takes level 4.
     fn extended() -> Envelope {
         let notify = Some(Notify { success: false, failure: true, delay: true });
-        let asked = OfRecipient { notify, orcpt: Some("rfc822;old@example.com".into()) };
+        let asked = DsnRecipientOptions { notify, orcpt: Some("rfc822;old@example.com".into()) };
         let extensions = Extensions {
             utf8_header: true,
-            dsn: OfMessage { ret: Some(Ret::Headers), envid: Some("Q+2B".into()) },
+            dsn: DsnOptions { ret: Some(Ret::Headers), envid: Some("Q+2B".into()) },
             recipients: [(1, asked)].into(),
-            tls: TlsWish::Required,
+            tls: TlsRequest::Required,
             late: [1].into(),
         };
         Envelope { extensions, ..message().envelope }
@@ -222,7 +225,7 @@ mod tests {
 
     /// An envelope that takes level 7.
     fn encrypted() -> Envelope {
-        let extensions = Extensions { tls: TlsWish::Encrypted, ..extended().extensions };
+        let extensions = Extensions { tls: TlsRequest::Encrypted, ..extended().extensions };
         Envelope { extensions, ..message().envelope }
     }
 
@@ -230,14 +233,29 @@ mod tests {
     fn golden_commands() {
         let Message { id, envelope, size, .. } = message();
         let piece = PieceRef { bytes: 70_000, digest: 0xdead_beef };
-        let fates = [Fate::Delivered, Fate::Failed, Fate::Deferred, Fate::Expired, Fate::Removed];
-        let outcomes =
-            (0..).zip(fates).map(|(recipient, fate)| Outcome { id, recipient, fate, reply: "250 ok".into() });
-        let notice = Notice {
+        let fates = [
+            DeliveryStatus::Delivered,
+            DeliveryStatus::Failed,
+            DeliveryStatus::Deferred,
+            DeliveryStatus::Expired,
+            DeliveryStatus::Removed,
+        ];
+        let outcomes = (0..).zip(fates).map(|(recipient, fate)| RecipientOutcome {
+            id,
+            recipient,
+            fate,
+            reply: "250 ok".into(),
+        });
+        let notice = Dsn {
             id: MessageId(id.0 + 1),
             envelope: Envelope { sender: ReversePath(None), ..envelope.clone() },
         };
-        let late = vec![Outcome { id, recipient: 1, fate: Fate::Late, reply: "451 later".into() }];
+        let late = vec![RecipientOutcome {
+            id,
+            recipient: 1,
+            fate: DeliveryStatus::Delayed,
+            reply: "451 later".into(),
+        }];
         let change =
             |change| Command::Route { domain: "example.com".into(), change, only_if: Some(LogIndex(300)) };
         let mailboxes =
@@ -248,7 +266,7 @@ mod tests {
             ("piece", Command::Piece { id, seq: 300, piece }),
             ("withdraw", Command::Withdraw { id }),
             ("settle", Command::Settle { outcomes: outcomes.collect(), notice: Some(notice) }),
-            ("tick", Command::Tick { now: Tick(1 << 40) }),
+            ("tick", Command::Tick { now: ClusterTime(1 << 40) }),
             ("route-set", change(RouteChange::Set(route(vec![])))),
             ("route-pinned", change(RouteChange::Set(route(vec![[7; 32]])))),
             (
@@ -266,16 +284,22 @@ mod tests {
             ("mailboxes-remove", mailboxes(ListChange::Remove(vec!["ann".into()]))),
             ("mailboxes-enforce", mailboxes(ListChange::Enforce)),
             ("mailboxes-drop", mailboxes(ListChange::Drop)),
-            ("greylist", Command::Greylist { triplets: vec![Key(1), Key(1 << 60)], networks: vec![Key(2)] }),
+            (
+                "greylist",
+                Command::Greylist {
+                    triplets: vec![GreylistKey(1), GreylistKey(1 << 60)],
+                    networks: vec![GreylistKey(2)],
+                },
+            ),
             (
                 "policy",
                 Command::Policy {
-                    fetched: Fetched {
+                    fetched: FetchedPolicy {
                         domain: "example.com".into(),
                         id: "20261218".into(),
                         text: "version: STSv1".into(),
                         max_age_ms: 86_400_000,
-                        at: Tick(70_000),
+                        at: ClusterTime(70_000),
                     },
                 },
             ),
@@ -296,13 +320,13 @@ mod tests {
         let encrypted = Message { envelope: encrypted(), ..message.clone() };
         holds("row-7", &encrypted.row());
         assert_eq!(Message::from_row(&encrypted.row()).expect("what was encoded"), encrypted);
-        let entry = |route| RouteEntry { route, since: Tick(5), made_by: LogIndex(300) };
+        let entry = |route| RouteEntry { route, since: ClusterTime(5), made_by: LogIndex(300) };
         let piece = PieceRef { bytes: 70_000, digest: 1 };
-        let pieces = Pieces { parts: BTreeMap::from([(0, (LogIndex(300), piece))]), last: Tick(9) };
-        let level2 = Tables {
+        let pieces = Pieces { parts: BTreeMap::from([(0, (LogIndex(300), piece))]), last: ClusterTime(9) };
+        let level2 = SmallTables {
             raised_to: 0,
-            now: Tick(1 << 40),
-            window: BTreeMap::from([(message.id, true), (MessageId(9), false)]),
+            now: ClusterTime(1 << 40),
+            recent_ids: BTreeMap::from([(message.id, true), (MessageId(9), false)]),
             routes: BTreeMap::from([
                 ("a.example".into(), entry(Some(route(vec![])))),
                 ("*".into(), entry(None)),
@@ -322,7 +346,7 @@ mod tests {
         let all = [("tables-2", level2), ("tables-3", level3), ("tables-5", level5), ("tables-6", level6)];
         for (name, tables) in all {
             holds(name, &tables.encode());
-            assert_eq!(Tables::decode(&tables.encode()).expect("what was encoded"), tables);
+            assert_eq!(SmallTables::decode(&tables.encode()).expect("what was encoded"), tables);
         }
     }
 
@@ -330,8 +354,8 @@ mod tests {
     #[test]
     fn p1_a_long_window_is_read_back() {
         let window = (0..3_000_000).map(|n| (MessageId(n), n % 2 == 0)).collect();
-        let tables = Tables { window, ..Tables::default() };
-        assert!(Tables::decode(&tables.encode()).unwrap() == tables);
+        let tables = SmallTables { recent_ids: window, ..SmallTables::default() };
+        assert!(SmallTables::decode(&tables.encode()).unwrap() == tables);
     }
 
     /// Without pinned keys and a raised level the tables are those that level 2 reads; with them they say that it does not.
@@ -339,20 +363,20 @@ mod tests {
     fn tables_say_who_can_read_them() {
         let entry = |pins: &[[u8; 32]]| RouteEntry {
             route: Some(Route { hosts: vec![("h".into(), 25)], pins: pins.to_vec(), ..Route::default() }),
-            since: Tick(5),
+            since: ClusterTime(5),
             made_by: LogIndex(7),
         };
         let held = RouteEntry { route: None, ..entry(&[]) };
-        let mut tables = Tables { now: Tick(9), ..Tables::default() };
+        let mut tables = SmallTables { now: ClusterTime(9), ..SmallTables::default() };
         tables.routes = BTreeMap::from([("a".into(), entry(&[])), ("b".into(), held)]);
         assert_eq!(tables.encode()[0], level::OLDEST);
-        assert!(Tables::decode(&tables.encode()).unwrap() == tables);
+        assert!(SmallTables::decode(&tables.encode()).unwrap() == tables);
         tables.raised_to = level::NEWEST;
         tables.routes.insert("c".into(), entry(&[[3; 32], [4; 32]]));
         assert_eq!(tables.encode()[0], level::NEWEST);
-        assert!(Tables::decode(&tables.encode()).unwrap() == tables);
+        assert!(SmallTables::decode(&tables.encode()).unwrap() == tables);
         let mut newer = tables.encode();
         newer[0] = level::NEWEST + 1;
-        assert!(Tables::decode(&newer).unwrap_err().contains("run the version that wrote it"));
+        assert!(SmallTables::decode(&newer).unwrap_err().contains("run the version that wrote it"));
     }
 }

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use crate::clock;
 use crate::config;
 use crate::dns::Dns;
-use crate::dns::answer::Nothing;
+use crate::dns::answer::LookupFailure;
 
 /// How long a client waits for all lists together.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -32,7 +32,7 @@ const PATIENCE_FOR_REASON: Duration = Duration::from_secs(1);
 const AT_ONCE: usize = 64;
 
 /// The lists that are asked.
-pub struct BlockLists {
+pub struct Dnsbl {
     dns: Arc<Dns>,
     zones: Vec<Arc<Zone>>,
     room: Semaphore,
@@ -44,14 +44,14 @@ struct Zone {
     name: String,
     /// Whether it was said that it has everybody.
     is_told: AtomicBool,
-    silence: Mutex<Silence>,
+    silence: Mutex<TimeoutBackoff>,
 }
 
 /// How often a list did not answer since it last did, and when it was last asked then.
 #[derive(Default)]
-struct Silence(Option<(u32, Instant)>);
+struct TimeoutBackoff(Option<(u32, Instant)>);
 
-impl Silence {
+impl TimeoutBackoff {
     /// Whether it is to be asked.
     fn is_over(&self, now: Instant) -> bool {
         self.0.is_none_or(|(times, last)| {
@@ -100,12 +100,12 @@ fn is_listing(data: &RData) -> bool {
     octets[0] == 127 && octets[..3] != [127, 255, 255]
 }
 
-impl BlockLists {
+impl Dnsbl {
     /// The lists of the settings; none if there are none.
     ///
     /// # Errors
     /// If the settings of DNS name a file that cannot be read.
-    pub fn new(zones: &[String], dns: &config::Dns) -> anyhow::Result<Option<BlockLists>> {
+    pub fn new(zones: &[String], dns: &config::Dns) -> anyhow::Result<Option<Dnsbl>> {
         if zones.is_empty() {
             return Ok(None);
         }
@@ -113,7 +113,7 @@ impl BlockLists {
             let (is_told, silence) = Default::default();
             Arc::new(Zone { name: name.clone(), is_told, silence })
         };
-        Ok(Some(BlockLists {
+        Ok(Some(Dnsbl {
             dns: Arc::new(Dns::new(dns)?),
             zones: zones.iter().map(zone).collect(),
             room: Semaphore::new(AT_ONCE),
@@ -146,23 +146,23 @@ impl BlockLists {
 }
 
 impl Zone {
-    fn silence(&self) -> MutexGuard<'_, Silence> {
+    fn silence(&self) -> MutexGuard<'_, TimeoutBackoff> {
         self.silence.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether it has an address.
-    async fn has(&self, dns: &Dns, address: IpAddr) -> Result<bool, Nothing> {
+    async fn has(&self, dns: &Dns, address: IpAddr) -> Result<bool, LookupFailure> {
         let about = name(address, &self.name);
-        let said = timeout(PATIENCE_FOR_ONE, dns.plainly(&about, RecordType::A)).await;
+        let said = timeout(PATIENCE_FOR_ONE, dns.lookup_plain(&about, RecordType::A)).await;
         if self.silence().note(said.is_ok(), clock::now()) {
             tracing::warn!(
                 zone = self.name,
                 "this block list does not answer in time: it has nobody until it does"
             );
         }
-        match said.unwrap_or_else(|_| Err(Nothing::Failed("no answer in time".into()))) {
+        match said.unwrap_or_else(|_| Err(LookupFailure::Failed("no answer in time".into()))) {
             Ok(found) => Ok(found.records.iter().any(is_listing)),
-            Err(Nothing::NoName | Nothing::NoRecords) => Ok(false),
+            Err(LookupFailure::NoName | LookupFailure::NoRecords) => Ok(false),
             Err(failed) => Err(failed),
         }
     }
@@ -185,7 +185,7 @@ impl Zone {
         }
         let mut reason = format!("Client host [{client}] blocked using {}", self.name);
         let about = name(client, &self.name);
-        let text = timeout(PATIENCE_FOR_REASON, dns.plainly(&about, RecordType::TXT)).await;
+        let text = timeout(PATIENCE_FOR_REASON, dns.lookup_plain(&about, RecordType::TXT)).await;
         let text = text.ok().and_then(Result::ok).and_then(|found| found.texts().into_iter().next());
         if let Some(text) = text.filter(|text| !text.is_empty()) {
             reason += "; ";
@@ -215,7 +215,7 @@ mod tests {
     /// Else all clients wait for it, and are asked about nowhere.
     #[test]
     fn a_silent_list_is_left_out_for_a_while() {
-        let (mut silence, began) = (Silence::default(), clock::now());
+        let (mut silence, began) = (TimeoutBackoff::default(), clock::now());
         let at = |s| began + Duration::from_secs(s);
         (0..100).for_each(|_| assert!(!silence.note(false, at(0))));
         assert!(!silence.note(false, at(2)) && silence.is_over(at(3)), "an answer may be lost");

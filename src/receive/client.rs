@@ -9,13 +9,13 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
-use super::connection::{Ended, Shared, closed, to_finish};
+use super::connection::{ListenerContext, SessionResult, drain_time_left, shutting_down_reply};
 use super::incoming::is_too_slow;
 use super::session::Settings;
 use crate::clock;
-use crate::maillog::{Service, clean, in_log};
+use crate::maillog::{Service, address_for_log, sanitize};
 use crate::pki;
-use crate::possession::is_short;
+use crate::possession::has_short_rsa_key;
 use crate::smtp::reply::Reply;
 
 /// Shaking hands and sending replies.
@@ -25,7 +25,7 @@ const HANDSHAKE: Duration = Duration::from_secs(30);
 const AFTER_REFUSAL: Duration = Duration::from_secs(5);
 
 /// How often a client's patience is looked at again, which may have become shorter.
-pub(super) const LOOK_AGAIN: Duration = Duration::from_secs(10);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
@@ -38,30 +38,30 @@ pub(super) struct Client {
     pub(super) buffer: BytesMut,
     pub(super) peer: SocketAddr,
     /// Whether the peer's network may give it rights; not that of a load balancer which does not say for whom it speaks.
-    pub(super) is_named: bool,
+    pub(super) address_counts: bool,
     /// The session's number in the log.
     pub(super) number: u64,
     pub(super) tls: Option<String>,
     /// Whether it has shown a key that gives it rights.
-    pub(super) is_known: bool,
+    pub(super) has_listed_key: bool,
     /// Whether a user of ours has logged in.
     pub(super) is_user: bool,
     /// Whether it may say for whom it speaks: once.
     pub(super) speaks_for_others: bool,
     /// Whether it has not done so.
-    pub(super) is_itself: bool,
+    pub(super) is_direct: bool,
     /// Whether it has waited for this node to know all routes.
-    has_waited: bool,
+    waited_for_routes: bool,
     /// Since when it is known within a message that nobody is let in any more.
     closed_since: Option<Instant>,
     /// Why block lists would not have it, once they were asked: none of them may.
-    pub(super) blocked: Option<Option<Arc<str>>>,
+    pub(super) dnsbl_reason: Option<Option<Arc<str>>>,
 }
 
 impl Client {
     /// One that has just connected. `is_named` is false for a load balancer that speaks for nobody.
     pub(super) fn new(
-        shared: &Shared,
+        shared: &ListenerContext,
         stream: holdfast_cluster::net::Stream,
         peer: SocketAddr,
         is_named: bool,
@@ -72,20 +72,20 @@ impl Client {
             stream: Box::new(stream),
             buffer: BytesMut::new(),
             peer,
-            is_named,
+            address_counts: is_named,
             number,
             tls: None,
-            is_known: false,
+            has_listed_key: false,
             is_user: false,
             speaks_for_others: is_named && shared.is_filter(peer.ip()),
-            is_itself: true,
-            has_waited: false,
+            is_direct: true,
+            waited_for_routes: false,
             closed_since: None,
-            blocked: None,
+            dnsbl_reason: None,
         }
     }
 
-    pub(super) async fn fill(&mut self) -> Ended {
+    pub(super) async fn fill(&mut self) -> SessionResult {
         self.buffer.reserve(16 << 10);
         match self.stream.read_buf(&mut self.buffer).await {
             Ok(0) => Err("closed by the client".into()),
@@ -95,26 +95,27 @@ impl Client {
     }
 
     /// Whether nothing is known of it: neither by its address nor by a key or a name.
-    pub(super) fn is_stranger(&self, shared: &Shared) -> bool {
-        !self.is_known && !self.is_user && shared.is_stranger(self.peer.ip(), self.is_named)
+    pub(super) fn is_stranger(&self, shared: &ListenerContext) -> bool {
+        !self.has_listed_key && !self.is_user && shared.is_untrusted(self.peer.ip(), self.address_counts)
     }
 
     /// Reads more of a message, unless the client is silent for too long, or nobody is let in any more and it takes its time.
-    pub(super) async fn hear(&mut self, shared: &Shared) -> Result<bool, String> {
+    pub(super) async fn read_more(&mut self, shared: &ListenerContext) -> Result<bool, String> {
         let (began, mut entry) = (clock::now(), shared.entry.clone());
         loop {
             let (now, entered) = (clock::now(), *entry.borrow_and_update());
             let since = |then: Instant| now.saturating_duration_since(then);
-            let is_open = entered.is_free();
+            let is_open = entered.admits_clients();
             self.closed_since = if is_open { None } else { self.closed_since.or(Some(now)) };
-            let to_finish = self.closed_since.map_or(LOOK_AGAIN, |then| to_finish(entered, then, began));
+            let to_finish =
+                self.closed_since.map_or(POLL_INTERVAL, |then| drain_time_left(entered, then, began));
             let left = shared.patience(self).silence.saturating_sub(since(began)).min(to_finish);
             if left.is_zero() {
                 return Ok(false);
             }
             tokio::select! {
                 biased;
-                more = timeout(left.min(LOOK_AGAIN), self.fill()) => if let Ok(more) = more {
+                more = timeout(left.min(POLL_INTERVAL), self.fill()) => if let Ok(more) = more {
                     return more.map(|()| true);
                 },
                 Ok(()) = entry.changed(), if is_open => {}
@@ -123,22 +124,22 @@ impl Client {
     }
 
     /// Before a client's first recipient: a node that has just started waits until it knows all routes, and block lists are asked about strangers.
-    pub(super) async fn look_up(&mut self, shared: &Shared, line: &[u8]) {
+    pub(super) async fn prepare_first_rcpt(&mut self, shared: &ListenerContext, line: &[u8]) {
         let names_recipient = line.get(..4).is_some_and(|verb| verb.eq_ignore_ascii_case(b"RCPT"));
-        if names_recipient && !std::mem::replace(&mut self.has_waited, true) {
-            shared.intake.keeps_time().await;
+        if names_recipient && !std::mem::replace(&mut self.waited_for_routes, true) {
+            shared.intake.wait_until_current().await;
         }
         let Some(lists) = &shared.block_lists else { return };
         // Where clients log in, no others are taken anything from.
-        let is_asked = names_recipient && !self.is_known && !shared.settings.logins;
-        if is_asked && self.blocked.is_none() {
-            let is_stranger = shared.is_stranger(self.peer.ip(), self.is_named);
+        let is_asked = names_recipient && !self.has_listed_key && !shared.settings.logins;
+        if is_asked && self.dnsbl_reason.is_none() {
+            let is_stranger = shared.is_untrusted(self.peer.ip(), self.address_counts);
             let why = if is_stranger { lists.reason(self.peer.ip()).await } else { None };
-            self.blocked = Some(why);
+            self.dnsbl_reason = Some(why);
         }
     }
 
-    pub(super) async fn send(&mut self, replies: &[Reply]) -> Ended {
+    pub(super) async fn send(&mut self, replies: &[Reply]) -> SessionResult {
         if replies.is_empty() {
             return Ok(());
         }
@@ -152,14 +153,14 @@ impl Client {
     }
 
     /// Whether it is a stranger who is let go if it speaks before its turn.
-    pub(super) fn has_to_listen(&self, shared: &Shared) -> bool {
-        let is_known = self.is_known || shared.settings.logins;
-        !shared.greet_pause.is_zero() && !is_known && shared.is_stranger(self.peer.ip(), self.is_named)
+    pub(super) fn enforces_greet_pause(&self, shared: &ListenerContext) -> bool {
+        let is_known = self.has_listed_key || shared.settings.logins;
+        !shared.greet_pause.is_zero() && !is_known && shared.is_untrusted(self.peer.ip(), self.address_counts)
     }
 
     /// Whether a stranger speaks before it is greeted, as only those do who do not listen; it is told so, and is to go.
-    pub(super) async fn speaks_first(&mut self, shared: &Shared) -> Result<bool, String> {
-        if !self.has_to_listen(shared) {
+    pub(super) async fn is_early_talker(&mut self, shared: &ListenerContext) -> Result<bool, String> {
+        if !self.enforces_greet_pause(shared) {
             return Ok(false);
         }
         match timeout(shared.greet_pause, self.fill()).await {
@@ -168,31 +169,37 @@ impl Client {
         }
         let said = Reply::new(554, "5.5.1", "Error: wait for the greeting");
         self.log_refusal(shared, "CONNECT", Some(&said), "");
-        shared.paces.refused(shared.counted(self.peer.ip(), self.is_named));
-        self.part(&[said, closed(shared)]).await?;
+        shared.paces.refused(shared.rate_limit_key(self.peer.ip(), self.address_counts));
+        self.lingering_close(&[said, shutting_down_reply(shared)]).await?;
         Ok(true)
     }
 
     /// Logs in the words of Postfix what was refused, and where; `None` if nothing could be said. `of_mail` names the mail, as
     /// [`Client::mail_in_log`] has it, and is empty outside of a transaction and for what is not read to its end.
-    pub(super) fn log_refusal(&self, shared: &Shared, at: &str, said: Option<&Reply>, of_mail: &str) {
+    pub(super) fn log_refusal(
+        &self,
+        shared: &ListenerContext,
+        at: &str,
+        said: Option<&Reply>,
+        of_mail: &str,
+    ) {
         let why =
-            said.map_or("closed without a reply".into(), |r| format!("{} {}", r.code(), clean(r.text())));
+            said.map_or("closed without a reply".into(), |r| format!("{} {}", r.code(), sanitize(r.text())));
         let text = format!("NOQUEUE: reject: {at} from unknown[{}]: {why}{of_mail}", self.peer.ip());
         shared.log.line(self.number, Service::Smtpd, text);
     }
 
     /// What the log says of mail that is refused.
     pub(super) fn mail_in_log(&self, from: &str, to: Option<&str>, helo: &str) -> String {
-        let to = to.map_or(String::new(), |to| format!(" to=<{}>", clean(&in_log(to))));
+        let to = to.map_or(String::new(), |to| format!(" to=<{}>", sanitize(&address_for_log(to))));
         let proto = if self.tls.is_some() { "ESMTPS" } else { "ESMTP" };
-        format!("; from=<{}>{to} proto={proto} helo=<{}>", clean(&in_log(from)), clean(helo))
+        format!("; from=<{}>{to} proto={proto} helo=<{}>", sanitize(&address_for_log(from)), sanitize(helo))
     }
 
     /// Tells a client that it took too long. Why its session ends.
-    pub(super) async fn time_out(&mut self, shared: &Shared, why: &str) -> String {
-        if !shared.entry.borrow().is_free() {
-            drop(self.part(&[closed(shared)]).await);
+    pub(super) async fn time_out(&mut self, shared: &ListenerContext, why: &str) -> String {
+        if !shared.entry.borrow().admits_clients() {
+            drop(self.lingering_close(&[shutting_down_reply(shared)]).await);
             return "nobody is let in any more".into();
         }
         let text = format!("{} Error: timeout exceeded", shared.settings.hostname);
@@ -201,14 +208,14 @@ impl Client {
     }
 
     /// Says the last of all, and that it is the last.
-    pub(super) async fn close(&mut self, replies: &[Reply]) -> Ended {
+    pub(super) async fn close(&mut self, replies: &[Reply]) -> SessionResult {
         self.send(replies).await?;
         let closed = timeout(HANDSHAKE, self.stream.shutdown()).await;
         closed.map_err(|_| "the connection does not close")?.map_err(|e| e.to_string())
     }
 
     /// As [`Client::close`] to a client that may still send. That is read for a moment: else the system takes back what was said.
-    pub(super) async fn part(&mut self, replies: &[Reply]) -> Ended {
+    pub(super) async fn lingering_close(&mut self, replies: &[Reply]) -> SessionResult {
         self.close(replies).await?;
         let rest = async {
             while self.fill().await.is_ok() {
@@ -220,22 +227,31 @@ impl Client {
     }
 
     /// Ends a session for what its client does too much of, which the log tells.
-    pub(super) async fn end_with(&mut self, said: Reply, mut replies: Vec<Reply>, shared: &Shared) -> Ended {
+    pub(super) async fn end_with(
+        &mut self,
+        said: Reply,
+        mut replies: Vec<Reply>,
+        shared: &ListenerContext,
+    ) -> SessionResult {
         self.log_refusal(shared, "CONNECT", Some(&said), "");
         replies.push(said);
-        self.part(&replies).await
+        self.lingering_close(&replies).await
     }
 
     /// Refuses a client that goes on and on, or does not wait. Why its session ends.
-    pub(super) async fn let_go(&mut self, refusal: &[Reply], shared: &Shared) -> String {
+    pub(super) async fn reject_and_close(&mut self, refusal: &[Reply], shared: &ListenerContext) -> String {
         let text = format!("{} Error: closing connection", shared.settings.hostname);
         let closing = Reply::new(421, "4.7.0", &text);
-        drop(self.part(&[refusal, &[closing]].concat()).await);
+        drop(self.lingering_close(&[refusal, &[closing]].concat()).await);
         "it was let go".into()
     }
 
     /// Sends what is to be said before a chunk of so many octets is waited for, unless all of it is here.
-    pub(super) async fn send_before(&mut self, octets: u64, replies: &mut Vec<Reply>) -> Ended {
+    pub(super) async fn flush_before_chunk(
+        &mut self,
+        octets: u64,
+        replies: &mut Vec<Reply>,
+    ) -> SessionResult {
         match self.buffer.len() as u64 >= octets {
             true => Ok(()),
             false => self.send(&std::mem::take(replies)).await,
@@ -243,18 +259,18 @@ impl Client {
     }
 
     /// Lets a client go that announces a chunk of so many octets, if that is too much even to be read and refused.
-    pub(super) async fn expect_chunk(&mut self, octets: u64, shared: &Shared) -> Ended {
+    pub(super) async fn check_chunk_size(&mut self, octets: u64, shared: &ListenerContext) -> SessionResult {
         if octets > shared.refused_bytes_max() {
             let said = Reply::new(552, "5.3.4", "Error: message too big");
             self.log_refusal(shared, "BDAT", Some(&said), "");
-            return Err(self.let_go(&[said], shared).await);
+            return Err(self.reject_and_close(&[said], shared).await);
         }
         Ok(())
     }
 
     /// Reads so many octets and forgets them.
-    pub(super) async fn discard(&mut self, octets: u64, shared: &Shared) -> Ended {
-        self.expect_chunk(octets, shared).await?;
+    pub(super) async fn discard(&mut self, octets: u64, shared: &ListenerContext) -> SessionResult {
+        self.check_chunk_size(octets, shared).await?;
         let (mut left, began) = (octets, clock::now());
         loop {
             let here = usize::try_from(left).map_or(self.buffer.len(), |left| left.min(self.buffer.len()));
@@ -266,13 +282,17 @@ impl Client {
             if is_too_slow(began, octets - left, shared.patience(self)) {
                 return Err(self.time_out(shared, "a chunk comes too slowly").await);
             }
-            if !self.hear(shared).await? {
+            if !self.read_more(shared).await? {
                 return Err(self.time_out(shared, "silent within a chunk").await);
             }
         }
     }
 
-    pub(super) async fn encrypt(self, shared: &Shared, acceptor: &TlsAcceptor) -> Result<Client, String> {
+    pub(super) async fn encrypt(
+        self,
+        shared: &ListenerContext,
+        acceptor: &TlsAcceptor,
+    ) -> Result<Client, String> {
         let patience = HANDSHAKE.min(shared.patience(&self).silence);
         let handshake = timeout(patience, acceptor.accept(self.stream)).await;
         let stream = match handshake
@@ -282,7 +302,7 @@ impl Client {
             Ok(stream) => stream,
             Err(why) => {
                 // As Postfix does: who has to use TLS asks why it fails.
-                let text = format!("SSL_accept error from unknown[{}]: {}", self.peer.ip(), clean(&why));
+                let text = format!("SSL_accept error from unknown[{}]: {}", self.peer.ip(), sanitize(&why));
                 shared.log.line(self.number, Service::Smtpd, text);
                 return Err(format!("TLS: {why}"));
             }
@@ -290,7 +310,8 @@ impl Client {
         let tls = pki::session_text(stream.get_ref().1);
         let shown = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
         let is_listed = |cert| pki::key_digest(cert).is_some_and(|key| shared.client_keys.contains(&key));
-        let is_known = self.is_itself && shown.is_some_and(|cert| is_listed(cert) && !is_short(cert));
+        let is_known =
+            self.is_direct && shown.is_some_and(|cert| is_listed(cert) && !has_short_rsa_key(cert));
         let trust = match (is_known, shown) {
             (true, _) => "Trusted",
             (false, Some(_)) => "Untrusted",
@@ -299,6 +320,12 @@ impl Client {
         let text = format!("{trust} TLS connection established from unknown[{}]: {tls}", self.peer.ip());
         shared.log.line(self.number, Service::Smtpd, text);
         // What was sent before the handshake is forgotten (RFC 3207 §4.2).
-        Ok(Client { stream: Box::new(stream), buffer: BytesMut::new(), tls: Some(tls), is_known, ..self })
+        Ok(Client {
+            stream: Box::new(stream),
+            buffer: BytesMut::new(),
+            tls: Some(tls),
+            has_listed_key: is_known,
+            ..self
+        })
     }
 }

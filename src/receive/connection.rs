@@ -12,25 +12,25 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tracing::Instrument;
 
-use super::block_lists::BlockLists;
-use super::client::{Client, LOOK_AGAIN};
-use super::gate::Entry;
+use super::block_lists::Dnsbl;
+use super::client::{Client, POLL_INTERVAL};
+use super::gate::AdmissionState;
 use super::greylist::Greylist;
-use super::incoming::{Incoming, Received};
-use super::intake::{Intake, Verdict, reply};
-use super::listener::{self, Limits};
-use super::paces::Paces;
-use super::policy::{Network, Right};
-use super::rates::Pace;
-use super::session::{Action, ERRORS_MAX, Session, Settings, Taken, Transaction};
-use super::standing::Standing;
-use super::trace::Header;
+use super::incoming::{IncomingMessage, ReadOutcome};
+use super::intake::{AcceptOutcome, Intake, reply};
+use super::listener::{self, SessionLimits};
+use super::paces::ClientRates;
+use super::policy::{Network, RelayRight};
+use super::rates::Throttle;
+use super::session::{AcceptedRecipient, Action, ERRORS_MAX, Session, Settings, Transaction};
+use super::standing::ClientPolicy;
+use super::trace::MessageHeader;
 use super::users::Users;
 use crate::clock;
 use crate::config::OutboundTls;
-use crate::maillog::{MailLog, Service, clean, in_log};
+use crate::maillog::{MailLog, Service, address_for_log, sanitize};
 use crate::queue::level;
-use crate::queue::message::{Envelope, Extensions, Recipient, TlsWish};
+use crate::queue::message::{Envelope, Extensions, Recipient, TlsRequest};
 use crate::smtp::address::split_path;
 use crate::smtp::auth::Credentials;
 use crate::smtp::line::{self, Line};
@@ -40,22 +40,22 @@ use crate::smtp::reply::Reply;
 const TIMEOUTS_PER_MESSAGE: u32 = 12;
 
 /// The longest that strangers may be silent while sessions or memory run short.
-const WHILE_CROWDED: Duration = Duration::from_secs(10);
+const IDLE_MAX_UNDER_LOAD: Duration = Duration::from_secs(10);
 
 /// Who is in the middle of a message may end it within this time when nobody is let in any more.
-const TO_FINISH: Duration = Duration::from_secs(10);
+const DRAIN_MESSAGE_MAX: Duration = Duration::from_secs(10);
 
 /// Who goes on with a message while a node is drained may do so for so long; less than `node drain` waits for.
-const TO_GO_ON: Duration = Duration::from_secs(100);
+const DRAIN_TOTAL_MAX: Duration = Duration::from_secs(100);
 
 /// Behind a message whose reply is so recent more may be on its way.
-const JUST_NOW: Duration = Duration::from_secs(5);
+const PIPELINE_GRACE: Duration = Duration::from_secs(5);
 
 /// A wrong password is answered after this time.
 const AFTER_WRONG_PASSWORD: Duration = Duration::from_secs(1);
 
 /// What all sessions of a listener share.
-pub struct Shared {
+pub struct ListenerContext {
     /// The session's settings.
     pub settings: Arc<Settings>,
     /// The same for clients that send mail within TLS or not at all, and who they are.
@@ -81,7 +81,7 @@ pub struct Shared {
     /// Where messages go.
     pub intake: Arc<Intake>,
     /// How many sessions there may be, over all listeners of the node.
-    pub limits: Arc<Limits>,
+    pub limits: Arc<SessionLimits>,
     /// The log.
     pub log: Arc<MailLog>,
     /// How long a client may be silent.
@@ -89,20 +89,20 @@ pub struct Shared {
     /// How long strangers wait for the greeting.
     pub greet_pause: Duration,
     /// What clients of one network may do how often.
-    pub paces: Paces,
+    pub paces: ClientRates,
     /// With so many messages in the queue strangers bring no more: one of them could fill it through a customer who is away.
     pub strangers_messages_max: usize,
     /// Who is asked about strangers, if anybody is.
-    pub block_lists: Option<Arc<BlockLists>>,
+    pub block_lists: Option<Arc<Dnsbl>>,
     /// Who puts strangers off, and for how long.
     pub greylist: (Arc<Greylist>, Duration),
     /// Clients that are no strangers to these, and are greeted at once.
     pub exempt_networks: Vec<Network>,
     /// Whether clients are let in.
-    pub entry: watch::Receiver<Entry>,
+    pub entry: watch::Receiver<AdmissionState>,
 }
 
-impl Shared {
+impl ListenerContext {
     /// The settings of the session with whoever connects from this address.
     pub(super) fn settings_for(&self, client: IpAddr, is_named: bool) -> &Arc<Settings> {
         let is_strict = self.tls_networks.iter().any(|network| network.contains(client));
@@ -110,7 +110,7 @@ impl Shared {
     }
 
     /// The address under which it counts how often a client does something; none for who may relay, for load balancers and filters.
-    pub(super) fn counted(&self, client: IpAddr, is_named: bool) -> Option<IpAddr> {
+    pub(super) fn rate_limit_key(&self, client: IpAddr, is_named: bool) -> Option<IpAddr> {
         let may_relay = self.relay_networks.iter().any(|network| network.contains(client));
         let is_free = !is_named || may_relay || self.is_filter(client);
         (!is_free).then_some(client)
@@ -122,18 +122,18 @@ impl Shared {
     }
 
     /// Whether a client is one of whom nothing is known, and of whom something can be.
-    pub(super) fn is_stranger(&self, client: IpAddr, is_named: bool) -> bool {
+    pub(super) fn is_untrusted(&self, client: IpAddr, is_named: bool) -> bool {
         let is_exempt = self.exempt_networks.iter().any(|network| network.contains(client));
-        !is_exempt && self.counted(client, is_named).is_some()
+        !is_exempt && self.rate_limit_key(client, is_named).is_some()
     }
 
     /// How long a client may be silent, and how slow.
-    pub(super) fn patience(&self, client: &Client) -> Patience {
+    pub(super) fn patience(&self, client: &Client) -> IdleLimit {
         let is_short = self.intake.memory().is_short() || self.intake.unfinished().is_crowded();
         let is_crowded = self.limits.is_crowded() || is_short;
         match is_crowded && client.is_stranger(self) {
-            true => Patience { silence: self.idle_timeout.min(WHILE_CROWDED), is_short: true },
-            false => Patience { silence: self.idle_timeout, is_short: false },
+            true => IdleLimit { silence: self.idle_timeout.min(IDLE_MAX_UNDER_LOAD), is_short: true },
+            false => IdleLimit { silence: self.idle_timeout, is_short: false },
         }
     }
 
@@ -150,7 +150,7 @@ impl Shared {
 
 /// What is borne of a client.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Patience {
+pub(super) struct IdleLimit {
     /// It may be silent for so long.
     pub(super) silence: Duration,
     /// Whether others wait for what it has: it has to send faster then.
@@ -158,34 +158,34 @@ pub(super) struct Patience {
 }
 
 /// What a client hears that does too much of something.
-pub(super) fn too_many(shared: &Shared, what: &str) -> Reply {
+pub(super) fn too_many_reply(shared: &ListenerContext, what: &str) -> Reply {
     Reply::new(421, "4.7.0", &format!("{} Error: too many {what}", shared.settings.hostname))
 }
 
 /// How long a client may still take for a message since nobody is let in any more, of which it last sent something then.
-pub(super) fn to_finish(entry: Entry, closed_since: Instant, heard: Instant) -> Duration {
+pub(super) fn drain_time_left(entry: AdmissionState, closed_since: Instant, heard: Instant) -> Duration {
     let since = |then: Instant| clock::now().saturating_duration_since(then);
     match entry.is_drained() {
         true => {
-            let silence = TO_FINISH.saturating_sub(since(closed_since.max(heard)));
-            silence.min(TO_GO_ON.saturating_sub(since(closed_since)))
+            let silence = DRAIN_MESSAGE_MAX.saturating_sub(since(closed_since.max(heard)));
+            silence.min(DRAIN_TOTAL_MAX.saturating_sub(since(closed_since)))
         }
-        false => TO_FINISH.saturating_sub(since(closed_since)),
+        false => DRAIN_MESSAGE_MAX.saturating_sub(since(closed_since)),
     }
 }
 
 /// What clients hear that are let in no more (RFC 5321 §3.8).
-pub(super) fn closed(shared: &Shared) -> Reply {
+pub(super) fn shutting_down_reply(shared: &ListenerContext) -> Reply {
     let text = format!("{} Service not available, closing transmission channel", shared.settings.hostname);
     Reply::new(421, "4.3.2", &text)
 }
 
 /// Why a connection ended, for the debug log; none of it is an error of ours.
-pub(super) type Ended = Result<(), String>;
+pub(super) type SessionResult = Result<(), String>;
 
 /// Serves one client to the end. `is_named` is false for a load balancer that speaks for nobody: its own address gives it no rights.
 pub async fn serve(
-    shared: Arc<Shared>,
+    shared: Arc<ListenerContext>,
     stream: holdfast_cluster::net::Stream,
     peer: SocketAddr,
     is_named: bool,
@@ -197,7 +197,7 @@ pub async fn serve(
         tracing::debug!(error = %e, "TCP_NODELAY");
     }
     let client = Client::new(&shared, stream, peer, is_named, number);
-    match converse(&shared, client).await {
+    match run_session(&shared, client).await {
         Ok(()) => {}
         Err(why) => {
             tracing::debug!(%peer, why, "session ended");
@@ -207,19 +207,19 @@ pub async fn serve(
     shared.log.line(number, Service::Smtpd, format!("disconnect from {who}"));
 }
 
-async fn converse(shared: &Shared, mut client: Client) -> Ended {
+async fn run_session(shared: &ListenerContext, mut client: Client) -> SessionResult {
     let acceptor = shared.tls.as_ref();
     if shared.implicit_tls {
         client = client.encrypt(shared, acceptor.ok_or("no certificate")?).await?;
     }
-    if client.speaks_first(shared).await? {
+    if client.is_early_talker(shared).await? {
         return Ok(());
     }
     let (mut session, greeting) = Session::new(client.settings.clone(), shared.implicit_tls);
     client.send(&[greeting]).await?;
     let mut entry = shared.entry.clone();
     let mut replies = Vec::new();
-    let mut message: Option<(Incoming, Transaction)> = None;
+    let mut message: Option<(IncomingMessage, Transaction)> = None;
     // Refusals for good of which its pace was told.
     let mut errors = 0;
     // Since when a line is waited for, and a message.
@@ -254,19 +254,23 @@ async fn converse(shared: &Shared, mut client: Client) -> Ended {
                     Some(_) => Duration::MAX,
                     None => (silence_max * TIMEOUTS_PER_MESSAGE).saturating_sub(since(last_message)),
                 };
-                let is_open = entry.borrow().is_free() && entry.has_changed().is_ok();
+                let is_open = entry.borrow().admits_clients() && entry.has_changed().is_ok();
                 closed_since = if is_open { None } else { closed_since.or(Some(now)) };
                 let to_finish = match closed_since {
-                    Some(then) if session.expects_chunks() => to_finish(*entry.borrow(), then, last_chunk),
-                    Some(then) if session.is_within_message() => TO_FINISH.saturating_sub(since(then)),
+                    Some(then) if session.expects_chunks() => {
+                        drain_time_left(*entry.borrow(), then, last_chunk)
+                    }
+                    Some(then) if session.is_within_message() => {
+                        DRAIN_MESSAGE_MAX.saturating_sub(since(then))
+                    }
                     Some(_) => Duration::ZERO,
-                    None => LOOK_AGAIN,
+                    None => POLL_INTERVAL,
                 };
-                if to_finish.is_zero() && since(last_message.max(last_chunk)) < JUST_NOW {
+                if to_finish.is_zero() && since(last_message.max(last_chunk)) < PIPELINE_GRACE {
                     // More may be on its way behind that message: its reply must not be taken back.
-                    return client.part(&[closed(shared)]).await;
+                    return client.lingering_close(&[shutting_down_reply(shared)]).await;
                 } else if to_finish.is_zero() {
-                    return client.close(&[closed(shared)]).await;
+                    return client.close(&[shutting_down_reply(shared)]).await;
                 }
                 let patience = to_line.min(to_message);
                 if patience.is_zero() {
@@ -274,8 +278,8 @@ async fn converse(shared: &Shared, mut client: Client) -> Ended {
                 }
                 tokio::select! {
                     biased;
-                    () = async { drop(entry.wait_for(|entry| !entry.is_free()).await) }, if is_open => {}
-                    more = timeout(patience.min(to_finish).min(LOOK_AGAIN), client.fill()) => {
+                    () = async { drop(entry.wait_for(|entry| !entry.admits_clients()).await) }, if is_open => {}
+                    more = timeout(patience.min(to_finish).min(POLL_INTERVAL), client.fill()) => {
                         more.unwrap_or(Ok(()))?;
                     }
                 }
@@ -283,24 +287,33 @@ async fn converse(shared: &Shared, mut client: Client) -> Ended {
             }
         };
         // Before it is carried out: what was taken is told at once.
-        match shared.paces.commanded(shared.counted(client.peer.ip(), client.is_named)) {
-            Pace::Free => {}
-            Pace::Slow(pause) => {
+        match shared.paces.on_command(shared.rate_limit_key(client.peer.ip(), client.address_counts)) {
+            Throttle::Free => {}
+            Throttle::Slow(pause) => {
                 client.send(&std::mem::take(&mut replies)).await?;
                 tokio::time::sleep(pause).await;
             }
-            Pace::Enough => {
-                return client.end_with(too_many(shared, "commands"), replies, shared).await;
+            Throttle::Reject => {
+                return client.end_with(too_many_reply(shared, "commands"), replies, shared).await;
             }
         }
         let (reply, action) = match &line {
             Line::Whole(line) => {
                 if session.is_within_message() {
-                    client.look_up(shared, line).await;
+                    client.prepare_first_rcpt(shared, line).await;
                 }
-                let Client { peer, is_named, is_known, speaks_for_others, .. } = client;
-                let blocked = client.blocked.clone().flatten();
-                session.line(line, &Standing { shared, peer, is_named, is_known, speaks_for_others, blocked })
+                let Client {
+                    peer,
+                    address_counts: is_named,
+                    has_listed_key: is_known,
+                    speaks_for_others,
+                    ..
+                } = client;
+                let blocked = client.dnsbl_reason.clone().flatten();
+                session.line(
+                    line,
+                    &ClientPolicy { shared, peer, is_named, is_known, speaks_for_others, blocked },
+                )
             }
             Line::TooLong(line) => session.long_line(line),
             Line::BareLf => session.bare_line(),
@@ -321,26 +334,28 @@ async fn converse(shared: &Shared, mut client: Client) -> Ended {
         let is_log_in = matches!(action, Action::LogIn(_));
         let said = match action {
             Action::Continue | Action::Close => Some(reply),
-            Action::SpeakFor(original) => {
+            Action::ApplyXclient(original) => {
                 if let Some(address) = original.address {
-                    client.is_named = address.is_some();
+                    client.address_counts = address.is_some();
                     client.peer = SocketAddr::new(address.unwrap_or(client.peer.ip()), original.port);
                     // Those whose address it does not know are many.
-                    seat = address.and_then(|address| listener::admit(shared, address, true));
+                    seat = address.and_then(|address| listener::acquire_slot(shared, address, true));
                     if let Some(address) = address
-                        && (seat.is_none() || !listener::paced(shared, address, true).await)
+                        && (seat.is_none() || !listener::pass_connect_rate(shared, address, true).await)
                     {
-                        return client.end_with(too_many(shared, "connections"), replies, shared).await;
+                        return client.end_with(too_many_reply(shared, "connections"), replies, shared).await;
                     }
                 }
                 // Whoever comes through the proxy is not to say so as well, nor has the proxy's rights.
-                (client.is_known, client.speaks_for_others, client.is_itself) = (false, false, false);
-                client.blocked = None;
+                (client.has_listed_key, client.speaks_for_others, client.is_direct) = (false, false, false);
+                client.dnsbl_reason = None;
                 Some(reply)
             }
             // Else each of many connections could try a password whenever it likes.
             Action::LogIn(_)
-                if shared.paces.has_enough(shared.counted(client.peer.ip(), client.is_named)) =>
+                if shared
+                    .paces
+                    .has_enough(shared.rate_limit_key(client.peer.ip(), client.address_counts)) =>
             {
                 Some(Reply::new(454, "4.7.0", "Temporary authentication failure"))
             }
@@ -355,20 +370,20 @@ async fn converse(shared: &Shared, mut client: Client) -> Ended {
                 session = session.encrypted();
                 continue;
             }
-            Action::Data(_) if client.has_to_listen(shared) && !client.buffer.is_empty() => {
+            Action::Data(_) if client.enforces_greet_pause(shared) && !client.buffer.is_empty() => {
                 // The last command of a group is the last that is sent (RFC 2920 §3.1).
                 let said = Reply::new(554, "5.5.1", "Error: wait for 354");
                 log_refused_command(shared, &client, &session, b"DATA", &said);
-                shared.paces.refused(shared.counted(client.peer.ip(), client.is_named));
+                shared.paces.refused(shared.rate_limit_key(client.peer.ip(), client.address_counts));
                 replies.push(said);
-                return Err(client.let_go(&replies, shared).await);
+                return Err(client.reject_and_close(&replies, shared).await);
             }
             Action::Data(transaction) => {
                 replies.push(reply);
                 client.send(&std::mem::take(&mut replies)).await?;
-                let mut incoming = Incoming::data(shared, &client, &transaction);
+                let mut incoming = IncomingMessage::data(shared, &client, &transaction);
                 let received = incoming.receive(shared, &mut client, true).await?;
-                let said = conclude(shared, &mut client, &transaction, incoming, received).await;
+                let said = finish_message(shared, &mut client, &transaction, incoming, received).await;
                 last_message = clock::now();
                 note(&mut session, said)
             }
@@ -376,19 +391,19 @@ async fn converse(shared: &Shared, mut client: Client) -> Ended {
                 match last {
                     // What was said to a message before this one waits for nothing.
                     true => client.send(&std::mem::take(&mut replies)).await?,
-                    false => client.send_before(octets, &mut replies).await?,
+                    false => client.flush_before_chunk(octets, &mut replies).await?,
                 }
-                let begun = transaction.map(|of| (Incoming::chunks(shared, &client, &of), of));
+                let begun = transaction.map(|of| (IncomingMessage::chunks(shared, &client, &of), of));
                 let (mut incoming, of) = begun.or(message.take()).ok_or("a chunk of no message")?;
                 let received = incoming.chunk(shared, &mut client, octets, last).await?;
                 last_chunk = clock::now();
                 match received {
-                    Received::Part => {
+                    ReadOutcome::Part => {
                         message = Some((incoming, of));
                         Some(reply)
                     }
                     received => {
-                        let said = conclude(shared, &mut client, &of, incoming, received).await;
+                        let said = finish_message(shared, &mut client, &of, incoming, received).await;
                         last_message = clock::now();
                         session.chunk_refused(said.as_ref()); // if it was the last one, that is over as well
                         note(&mut session, said)
@@ -396,7 +411,7 @@ async fn converse(shared: &Shared, mut client: Client) -> Ended {
                 }
             }
             Action::Discard(octets) => {
-                client.send_before(octets, &mut replies).await?;
+                client.flush_before_chunk(octets, &mut replies).await?;
                 client.discard(octets, shared).await?;
                 Some(reply)
             }
@@ -407,19 +422,19 @@ async fn converse(shared: &Shared, mut client: Client) -> Ended {
         if session.errors() > errors {
             errors = session.errors();
             // Large senders have one network for all their customers, and can be exempt; who guesses passwords cannot.
-            let counted = shared.counted(client.peer.ip(), client.is_named);
-            let is_counted = is_log_in || shared.is_stranger(client.peer.ip(), client.is_named);
+            let counted = shared.rate_limit_key(client.peer.ip(), client.address_counts);
+            let is_counted = is_log_in || shared.is_untrusted(client.peer.ip(), client.address_counts);
             let pace = shared.paces.refused(counted.filter(|_| is_counted));
-            if let Pace::Slow(pause) = pace {
+            if let Throttle::Slow(pause) = pace {
                 let last = replies.split_off(replies.len() - 1);
                 client.send(&std::mem::replace(&mut replies, last)).await?;
                 tokio::time::sleep(pause).await;
             }
-            if pace == Pace::Enough {
+            if pace == Throttle::Reject {
                 replies.pop(); // who guesses learns nothing more
             }
-            if pace == Pace::Enough || !closes && errors > ERRORS_MAX {
-                return client.end_with(too_many(shared, "errors"), replies, shared).await;
+            if pace == Throttle::Reject || !closes && errors > ERRORS_MAX {
+                return client.end_with(too_many_reply(shared, "errors"), replies, shared).await;
             }
         }
         if closes {
@@ -432,14 +447,14 @@ async fn converse(shared: &Shared, mut client: Client) -> Ended {
                 let text = format!("{} Error: closing connection", shared.settings.hostname);
                 replies.push(Reply::new(421, "4.5.2", &text));
             }
-            return client.part(&replies).await;
+            return client.lingering_close(&replies).await;
         }
     }
 }
 
 /// Looks whether a client is who it says. What is said to it: `good` if it is.
 async fn log_in(
-    shared: &Shared,
+    shared: &ListenerContext,
     (client, number): (IpAddr, u64),
     session: &mut Session,
     who: Credentials,
@@ -458,7 +473,8 @@ async fn log_in(
         None => return Reply::new(454, "4.7.0", "Temporary authentication failure"),
     }
     session.note_error();
-    let text = format!("warning: unknown[{client}]: authentication failed: sasl_username={}", clean(&name));
+    let text =
+        format!("warning: unknown[{client}]: authentication failed: sasl_username={}", sanitize(&name));
     shared.log.line(number, Service::Smtpd, text);
     tokio::time::sleep(AFTER_WRONG_PASSWORD).await;
     Reply::new(535, "5.7.8", "Error: authentication failed")
@@ -468,14 +484,20 @@ async fn log_in(
 fn note(session: &mut Session, said: Option<Reply>) -> Option<Reply> {
     match said.as_ref().map(Reply::code) {
         Some(500..) => session.note_error(),
-        Some(250) => session.forgive(),
+        Some(250) => session.reset_errors(),
         _ => {}
     }
     said
 }
 
 /// Logs that a command was refused which is about mail.
-fn log_refused_command(shared: &Shared, client: &Client, session: &Session, line: &[u8], reply: &Reply) {
+fn log_refused_command(
+    shared: &ListenerContext,
+    client: &Client,
+    session: &Session,
+    line: &[u8],
+    reply: &Reply,
+) {
     let verb: String = line.iter().take_while(|b| b.is_ascii_alphabetic()).map(|b| *b as char).collect();
     let verb = verb.to_ascii_uppercase();
     let is_told = match verb.as_str() {
@@ -496,10 +518,10 @@ fn log_refused_command(shared: &Shared, client: &Client, session: &Session, line
 
 /// What travels with a message.
 fn envelope(
-    shared: &Shared,
+    shared: &ListenerContext,
     client: &Client,
     transaction: &Transaction,
-    header: &Header,
+    header: &MessageHeader,
     eight_bit: bool,
 ) -> Envelope {
     let taken = &transaction.recipients;
@@ -507,11 +529,11 @@ fn envelope(
     let never_clear = shared.outbound_tls == OutboundTls::Require;
     // Of a message that says both, the parameter counts (RFC 8689 §3).
     let tls = match transaction.with.require_tls {
-        true if never_clear => TlsWish::Strict,
-        true => TlsWish::Required,
-        false if never_clear => TlsWish::Encrypted,
-        false if header.waives_tls && shared.keeps_extensions() => TlsWish::Waived,
-        false => TlsWish::None,
+        true if never_clear => TlsRequest::Strict,
+        true => TlsRequest::Required,
+        false if never_clear => TlsRequest::Encrypted,
+        false if header.waives_tls && shared.keeps_extensions() => TlsRequest::Waived,
+        false => TlsRequest::None,
     };
     let extensions = Extensions {
         tls,
@@ -520,7 +542,9 @@ fn envelope(
         dsn: transaction.with.dsn.clone(),
         recipients: asked.map(|(n, taken)| (n as u16, taken.dsn.clone())).collect(),
     };
-    let recipient = |taken: &Taken| Recipient::new(taken.mailbox.clone(), taken.right == Right::Anywhere);
+    let recipient = |taken: &AcceptedRecipient| {
+        Recipient::new(taken.mailbox.clone(), taken.right == RelayRight::Anywhere)
+    };
     Envelope {
         sender: transaction.sender.clone(),
         recipients: taken.iter().map(recipient).collect(),
@@ -535,35 +559,36 @@ fn envelope(
 }
 
 /// Has a message accepted that is here, or refused. The reply, or `None` if nothing can be said.
-async fn conclude(
-    shared: &Shared,
+async fn finish_message(
+    shared: &ListenerContext,
     client: &mut Client,
     transaction: &Transaction,
-    mut incoming: Incoming,
-    received: Received,
+    mut incoming: IncomingMessage,
+    received: ReadOutcome,
 ) -> Option<Reply> {
     let of_mail = client.mail_in_log(&transaction.sender.to_string(), None, &transaction.helo.0);
     match received {
-        Received::Part => None,
-        Received::Refused(reply) => {
+        ReadOutcome::Part => None,
+        ReadOutcome::Refused(reply) => {
             client.log_refusal(shared, "END-OF-MESSAGE", Some(&reply), &of_mail);
             Some(reply)
         }
-        Received::Whole { id, body, pieces, size, eight_bit, header } => {
+        ReadOutcome::Whole { id, body, pieces, size, eight_bit, header } => {
             let envelope = envelope(shared, client, transaction, &header, eight_bit);
             let (count, came) = (envelope.recipients.len(), clock::wall());
             let span = tracing::debug_span!("accept", %id);
             let verdict = shared.intake.accept(id, envelope, size, body, pieces).instrument(span).await;
-            if verdict != Verdict::NoRoom {
-                incoming.handed_on(); // else its pieces take room, and are withdrawn
+            if verdict != AcceptOutcome::NoRoom {
+                incoming.mark_submitted(); // else its pieces take room, and are withdrawn
             }
-            if let Verdict::Accepted(receipt) = &verdict {
+            if let AcceptOutcome::Accepted(receipt) = &verdict {
                 let join = |label: fn(&holdfast_cluster::Member) -> &str| {
                     let mut labels: Vec<&str> = receipt.nodes().iter().map(|(_, m)| label(m)).collect();
                     labels.dedup();
                     labels.join("+")
                 };
-                let user = transaction.user.as_ref().map(|name| format!(", sasl_username={}", clean(name)));
+                let user =
+                    transaction.user.as_ref().map(|name| format!(", sasl_username={}", sanitize(name)));
                 let original =
                     transaction.forwarded_for.map(|client| format!(", orig_client=unknown[{client}]"));
                 let user = user.unwrap_or_default() + &original.unwrap_or_default();
@@ -574,7 +599,10 @@ async fn conclude(
                     (Service::Cleanup, format!("{id}: message-id={}", header.message_id)),
                     (
                         Service::Qmgr,
-                        format!("{id}: from=<{}>, size={size}, nrcpt={count} (queue active)", in_log(sender)),
+                        format!(
+                            "{id}: from=<{}>, size={size}, nrcpt={count} (queue active)",
+                            address_for_log(sender)
+                        ),
                     ),
                 ];
                 // The leader may have handed it off by now, and summaries count what comes before that.

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 use super::intake::Intake;
-use super::rates::Rates;
+use super::rates::RateLimiter;
 use crate::clock;
-use crate::queue::greylist::{Attempt, Key, Meeting, NOTED_MAX};
+use crate::queue::greylist::{GreylistDecision, GreylistKey, GreylistKeys, NOTED_MAX};
 use crate::smtp::address::{Mailbox, ReversePath};
 
 /// What was seen within this time is committed together.
@@ -27,17 +27,17 @@ const MINUTES: u32 = 10;
 
 /// What is to be remembered, and is not committed yet.
 #[derive(Default)]
-struct Noted {
-    triplets: BTreeSet<Key>,
-    networks: BTreeSet<Key>,
+struct PendingGreylist {
+    triplets: BTreeSet<GreylistKey>,
+    networks: BTreeSet<GreylistKey>,
     /// Triplets of each network.
-    rates: Rates,
+    rates: RateLimiter,
 }
 
 /// Puts strangers off.
 pub struct Greylist {
     intake: Arc<Intake>,
-    noted: Mutex<Noted>,
+    noted: Mutex<PendingGreylist>,
     wake: Notify,
     began: Instant,
 }
@@ -48,35 +48,35 @@ impl Greylist {
         Greylist { intake, noted: Mutex::default(), wake: Notify::new(), began: clock::now() }
     }
 
-    fn noted(&self) -> MutexGuard<'_, Noted> {
+    fn noted(&self) -> MutexGuard<'_, PendingGreylist> {
         self.noted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether a client is to come again after this time.
-    pub(super) fn puts_off(
+    pub(super) fn defers(
         &self,
         client: IpAddr,
         (sender, recipient): (&ReversePath, &Mailbox),
         delay: Duration,
     ) -> bool {
-        let attempt = Attempt::new(client, sender, recipient);
-        let meeting = self.intake.queue().meet(attempt, delay.as_millis() as u64);
+        let attempt = GreylistKeys::new(client, sender, recipient);
+        let meeting = self.intake.queue().check_greylist(attempt, delay.as_millis() as u64);
         let mut noted = self.noted();
         let is_put_off = match meeting {
-            Meeting::Known => false,
-            Meeting::Back => {
+            GreylistDecision::Pass => false,
+            GreylistDecision::PassAndLearn => {
                 if noted.networks.len() < NOTED_MAX {
                     noted.networks.insert(attempt.network);
                 }
                 false
             }
-            Meeting::Early => true,
-            Meeting::New if noted.triplets.contains(&attempt.triplet) => true,
+            GreylistDecision::Defer => true,
+            GreylistDecision::DeferAndLearn if noted.triplets.contains(&attempt.triplet) => true,
             // Who cannot be remembered is not put off.
-            Meeting::New if noted.triplets.len() >= NOTED_MAX => false,
-            Meeting::New => {
+            GreylistDecision::DeferAndLearn if noted.triplets.len() >= NOTED_MAX => false,
+            GreylistDecision::DeferAndLearn => {
                 let now = clock::now().saturating_duration_since(self.began) / MINUTES;
-                if noted.rates.note_if_free(client, NEW_AT_ONCE, now) {
+                if noted.rates.try_charge(client, NEW_AT_ONCE, now) {
                     noted.triplets.insert(attempt.triplet);
                 }
                 true
@@ -98,7 +98,7 @@ impl Greylist {
             if triplets.is_empty() && networks.is_empty() {
                 continue;
             }
-            if !self.intake.remember(triplets.iter().copied(), networks.iter().copied()).await {
+            if !self.intake.commit_greylist(triplets.iter().copied(), networks.iter().copied()).await {
                 tokio::time::sleep(PAUSE).await;
                 self.wake.notify_one();
                 continue;

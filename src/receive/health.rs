@@ -4,18 +4,18 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use holdfast_cluster::Newcomers;
+use holdfast_cluster::PendingHandshakes;
 use holdfast_cluster::net::{Listener, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-use super::gate::Gate;
+use super::gate::Admission;
 use super::intake::Intake;
-use super::listener::Limits;
-use crate::live::Live;
+use super::listener::SessionLimits;
+use crate::live::Reloadable;
 
 /// Those who ask at the same time: one more takes the place of the oldest.
-const ASKERS_MAX: usize = 256;
+const REQUESTS_MAX: usize = 256;
 /// How long one may take to ask and to listen.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// The first line of a request is within so many octets; nobody reads the rest.
@@ -26,11 +26,11 @@ pub struct Readiness {
     /// Whether it could be acknowledged.
     pub intake: Arc<Intake>,
     /// Whether clients are let in.
-    pub gate: Arc<Gate>,
+    pub gate: Arc<Admission>,
     /// Whether there is room for them.
-    pub limits: Arc<Limits>,
+    pub limits: Arc<SessionLimits>,
     /// What others know of it.
-    pub outlook: Arc<Live<Option<String>>>,
+    pub outlook: Arc<Reloadable<Option<String>>>,
 }
 
 impl Readiness {
@@ -39,13 +39,13 @@ impl Readiness {
         let closed = self.gate.entry().why_not().map(String::from);
         let why = closed.or_else(|| self.intake.not_accepting().map(|(why, _)| why));
         let why = why.or_else(|| self.outlook.get().as_ref().clone());
-        why.or_else(|| self.limits.are_taken().then(|| "too many sessions".into()))
+        why.or_else(|| self.limits.are_exhausted().then(|| "too many sessions".into()))
     }
 }
 
 /// Answers until the node has ended. It takes no mail before all that it needs is there.
 pub async fn run(listener: Listener, readiness: Arc<OnceLock<Readiness>>) {
-    let askers = Newcomers::new(ASKERS_MAX);
+    let askers = PendingHandshakes::new(REQUESTS_MAX);
     loop {
         let Ok((stream, _)) = listener.accept().await else {
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -55,7 +55,7 @@ pub async fn run(listener: Listener, readiness: Arc<OnceLock<Readiness>>) {
         tokio::spawn(async move {
             let why_not = || readiness.get().map_or(Some("starting".into()), Readiness::why_not);
             // Who does not listen hears nothing.
-            drop(asker.known(timeout(PATIENCE, serve(stream, why_not))).await);
+            drop(asker.complete(timeout(PATIENCE, serve(stream, why_not))).await);
         });
     }
 }

@@ -12,12 +12,12 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::client::Client;
-use super::connection::{Patience, Shared};
-use super::intake::{Intake, Verdict, reply};
+use super::connection::{IdleLimit, ListenerContext};
+use super::intake::{AcceptOutcome, Intake, reply};
 use super::memory::STEP_BYTES;
 use super::session::Transaction;
-use super::trace::{self, Header, Trace};
-use super::unfinished::Part;
+use super::trace::{self, MessageHeader, Trace};
+use super::unfinished::PartialShare;
 use crate::clock;
 use crate::queue::command::PieceRef;
 use crate::queue::message::MessageId;
@@ -44,27 +44,27 @@ const BYTES_PER_SECOND_WHILE_CROWDED: u64 = 16 << 10;
 const TIME_MAX: Duration = Duration::from_secs(2 * 3600);
 
 /// Whether so many octets since then are fewer than a client has to send that may be silent for so long.
-pub(super) fn is_too_slow(began: Instant, octets: u64, patience: Patience) -> bool {
+pub(super) fn is_too_slow(began: Instant, octets: u64, patience: IdleLimit) -> bool {
     let pace = if patience.is_short { BYTES_PER_SECOND_WHILE_CROWDED } else { BYTES_PER_SECOND_MIN };
     let patience = patience.silence + Duration::from_secs(octets / pace);
     clock::now().saturating_duration_since(began) > patience.min(TIME_MAX)
 }
 
 /// Since when octets come, in all and since the last whole piece.
-struct Progress {
+struct ReceiveProgress {
     began: Instant,
     /// With the octets before it.
     last: (Instant, u64),
 }
 
-impl Progress {
-    fn new() -> Progress {
+impl ReceiveProgress {
+    fn new() -> ReceiveProgress {
         let now = clock::now();
-        Progress { began: now, last: (now, 0) }
+        ReceiveProgress { began: now, last: (now, 0) }
     }
 
     /// Whether so many octets are too few. Whoever was fast at first may not be silent for that.
-    fn is_too_slow(&self, octets: u64, patience: Patience) -> bool {
+    fn is_too_slow(&self, octets: u64, patience: IdleLimit) -> bool {
         let (since, before) = self.last;
         is_too_slow(self.began, octets, patience)
             || is_too_slow(since, octets.saturating_sub(before), patience)
@@ -76,24 +76,24 @@ impl Progress {
     }
 
     /// The client was kept waiting since then, and is no slower for that.
-    fn excuse(&mut self, since: Instant) {
+    fn exclude_wait(&mut self, since: Instant) {
         let waited = clock::now().saturating_duration_since(since);
         (self.began, self.last.0) = (self.began + waited, self.last.0 + waited);
     }
 }
 
 /// A piece that is being replicated, with the memory that it takes. It goes on if its client is gone, and holds that for as long.
-type Sent = JoinHandle<(Result<PieceRef, Verdict>, Vec<OwnedSemaphorePermit>)>;
+type PieceInFlight = JoinHandle<(Result<PieceRef, AcceptOutcome>, Vec<OwnedSemaphorePermit>)>;
 
 /// Memory that the octets of a message under way hold, in steps.
 #[derive(Default)]
-struct Held {
+struct HeldMemory {
     permits: Vec<OwnedSemaphorePermit>,
     /// How long it has waited for them since it last got a piece replicated.
     waited: Duration,
 }
 
-impl Held {
+impl HeldMemory {
     fn bytes(&self) -> usize {
         self.permits.len() * STEP_BYTES
     }
@@ -150,7 +150,7 @@ impl Framing {
 }
 
 /// What came of it.
-pub(super) enum Received {
+pub(super) enum ReadOutcome {
     /// More chunks come.
     Part,
     Whole {
@@ -160,15 +160,15 @@ pub(super) enum Received {
         size: u64,
         /// Whether it has octets beyond ASCII.
         eight_bit: bool,
-        header: Header,
+        header: MessageHeader,
     },
     Refused(Reply),
 }
 
 /// A message that is coming in. One that is dropped before the queue was asked to accept it leaves nothing behind.
-pub(super) struct Incoming {
+pub(super) struct IncomingMessage {
     intake: Arc<Intake>,
-    progress: Progress,
+    progress: ReceiveProgress,
     framing: Framing,
     /// Chunks that have come.
     chunks: u64,
@@ -187,25 +187,38 @@ pub(super) struct Incoming {
     seq: u32,
     pieces: Vec<PieceRef>,
     refused: Option<Reply>,
-    held: Held,
+    held: HeldMemory,
     is_strangers: bool,
-    part: Part,
+    part: PartialShare,
     /// What its header has.
-    seen: Option<Header>,
+    seen: Option<MessageHeader>,
 }
 
-impl Incoming {
+impl IncomingMessage {
     /// One that comes after `DATA`.
-    pub(super) fn data(shared: &Shared, client: &Client, transaction: &Transaction) -> Incoming {
-        Incoming::new(shared, client, transaction, Framing::Dot(data::Decoder::default()))
+    pub(super) fn data(
+        shared: &ListenerContext,
+        client: &Client,
+        transaction: &Transaction,
+    ) -> IncomingMessage {
+        IncomingMessage::new(shared, client, transaction, Framing::Dot(data::Decoder::default()))
     }
 
     /// One that comes in chunks.
-    pub(super) fn chunks(shared: &Shared, client: &Client, transaction: &Transaction) -> Incoming {
-        Incoming::new(shared, client, transaction, Framing::Chunks(chunk::Reader::default()))
+    pub(super) fn chunks(
+        shared: &ListenerContext,
+        client: &Client,
+        transaction: &Transaction,
+    ) -> IncomingMessage {
+        IncomingMessage::new(shared, client, transaction, Framing::Chunks(chunk::Reader::default()))
     }
 
-    fn new(shared: &Shared, client: &Client, transaction: &Transaction, framing: Framing) -> Incoming {
+    fn new(
+        shared: &ListenerContext,
+        client: &Client,
+        transaction: &Transaction,
+        framing: Framing,
+    ) -> IncomingMessage {
         let only = match &transaction.recipients[..] {
             // What is ASCII stays so.
             [one] if one.mailbox.is_ascii() => Some(one.mailbox.to_string()),
@@ -230,9 +243,9 @@ impl Incoming {
             })
         };
         let declared = transaction.with.size.unwrap_or(0).min(PIECE_BYTES as u64) as usize;
-        Incoming {
+        IncomingMessage {
             intake: shared.intake.clone(),
-            progress: Progress::new(),
+            progress: ReceiveProgress::new(),
             framing,
             chunks: 0,
             id: None,
@@ -244,7 +257,7 @@ impl Incoming {
             seq: 0,
             pieces: Vec::new(),
             refused: None,
-            held: Held::default(),
+            held: HeldMemory::default(),
             is_strangers: counted.is_some(),
             part: shared.intake.unfinished().begin(counted),
             seen: None,
@@ -252,7 +265,7 @@ impl Incoming {
     }
 
     /// Gives the message its id, and puts the trace header before its first octets.
-    fn begin(&mut self, shared: &Shared) -> MessageId {
+    fn begin(&mut self, shared: &ListenerContext) -> MessageId {
         if let Some(id) = self.id {
             return id;
         }
@@ -266,7 +279,7 @@ impl Incoming {
     }
 
     /// Whether it has come more slowly than a message may; what it holds others wait for.
-    pub(super) fn is_too_slow(&self, patience: Patience) -> bool {
+    pub(super) fn is_too_slow(&self, patience: IdleLimit) -> bool {
         self.progress.is_too_slow(self.size, patience)
     }
 
@@ -276,12 +289,12 @@ impl Incoming {
     /// If the client is gone or too slow.
     pub(super) async fn chunk(
         &mut self,
-        shared: &Shared,
+        shared: &ListenerContext,
         client: &mut Client,
         octets: u64,
         last: bool,
-    ) -> Result<Received, String> {
-        client.expect_chunk(octets, shared).await?;
+    ) -> Result<ReadOutcome, String> {
+        client.check_chunk_size(octets, shared).await?;
         if let Framing::Chunks(reader) = &mut self.framing {
             reader.begin(octets);
         }
@@ -298,11 +311,11 @@ impl Incoming {
     /// If the client is gone or too slow.
     pub(super) async fn receive(
         &mut self,
-        shared: &Shared,
+        shared: &ListenerContext,
         client: &mut Client,
         last: bool,
-    ) -> Result<Received, String> {
-        let mut in_flight: FuturesOrdered<Sent> = FuturesOrdered::new();
+    ) -> Result<ReadOutcome, String> {
+        let mut in_flight: FuturesOrdered<PieceInFlight> = FuturesOrdered::new();
         loop {
             if self.is_too_slow(shared.patience(client)) {
                 return Err(client.time_out(shared, "data comes too slowly").await);
@@ -310,31 +323,31 @@ impl Incoming {
             if self.size > shared.refused_bytes_max() {
                 let refusal = self.refused.take();
                 client.log_refusal(shared, self.framing.command(), refusal.as_ref(), "");
-                return Err(client.let_go(refusal.as_slice(), shared).await);
+                return Err(client.reject_and_close(refusal.as_slice(), shared).await);
             }
             let before = self.octets.len();
             let is_over = self.framing.read(&mut client.buffer, &mut self.octets);
             self.size += (self.octets.len() - before) as u64;
             self.eight_bit |= !self.octets[before..].is_ascii();
-            self.limit(shared, &mut in_flight).await;
+            self.enforce_limits(shared, &mut in_flight).await;
             if is_over && last || self.octets.len() > PIECE_BYTES {
-                self.look();
+                self.parse_header();
                 let since = clock::now();
-                if self.id.is_none() && !shared.intake.keeps_time().await {
+                if self.id.is_none() && !shared.intake.wait_until_current().await {
                     self.refuse(451, "4.3.0", "Error: catching up, try again later");
                 }
-                self.progress.excuse(since);
+                self.progress.exclude_wait(since);
                 self.begin(shared); // the trace header counts before the message is cut
             }
             while self.octets.len() > PIECE_BYTES && self.refused.is_none() {
                 if in_flight.len() >= PIECES_IN_FLIGHT_MAX {
                     let since = clock::now();
                     let sent = in_flight.next().await.expect("not empty");
-                    self.progress.excuse(since);
+                    self.progress.exclude_wait(since);
                     self.note_piece(sent);
                     continue;
                 }
-                if !self.part.grow(PIECE_BYTES as u64) {
+                if !self.part.try_reserve(PIECE_BYTES as u64) {
                     self.refuse(452, "4.3.1", "Error: too much of yours is under way, try again later");
                     break;
                 }
@@ -352,14 +365,14 @@ impl Incoming {
             tokio::select! {
                 biased;
                 Some(sent) = in_flight.next(), if !in_flight.is_empty() => self.note_piece(sent),
-                more = client.hear(shared) => match more? {
+                more = client.read_more(shared) => match more? {
                     true => {}
                     false => return Err(client.time_out(shared, "silent within data").await),
                 },
             }
         }
         if last {
-            self.judge();
+            self.check_content();
             self.begin(shared);
             if self.refused.is_none() && self.seq > 0 {
                 let rest = std::mem::take(&mut self.octets);
@@ -370,27 +383,27 @@ impl Incoming {
         while let Some(sent) = in_flight.next().await {
             self.note_piece(sent);
         }
-        self.progress.excuse(since);
+        self.progress.exclude_wait(since);
         if let Some(reply) = self.refused.take() {
-            return Ok(Received::Refused(reply));
+            return Ok(ReadOutcome::Refused(reply));
         }
         if !last {
             self.held.shrink_to(self.octets.len()); // it may be long until the next one
-            return Ok(Received::Part);
+            return Ok(ReadOutcome::Part);
         }
         self.octets.shrink_to_fit(); // a client may have announced much, and others keep the octets
-        Ok(Received::Whole {
+        Ok(ReadOutcome::Whole {
             id: self.begin(shared),
             body: std::mem::take(&mut self.octets).into(),
             pieces: std::mem::take(&mut self.pieces),
             size: self.size,
             eight_bit: self.eight_bit,
-            header: self.look(),
+            header: self.parse_header(),
         })
     }
 
     /// Has its next piece replicated.
-    fn replicate(&mut self, shared: &Shared, octets: Vec<u8>) -> Sent {
+    fn replicate(&mut self, shared: &ListenerContext, octets: Vec<u8>) -> PieceInFlight {
         let (id, seq, held) = (self.begin(shared), self.seq, self.held.split_off(octets.len()));
         self.seq += 1;
         let intake = self.intake.clone();
@@ -408,12 +421,12 @@ impl Incoming {
     }
 
     /// The queue is asked to accept it: that decides what becomes of its pieces.
-    pub(super) fn handed_on(&mut self) {
+    pub(super) fn mark_submitted(&mut self) {
         self.seq = 0;
     }
 
-    fn note_piece(&mut self, sent: <Sent as Future>::Output) {
-        let (sent, held) = sent.unwrap_or((Err(Verdict::NotKept), Vec::new()));
+    fn note_piece(&mut self, sent: <PieceInFlight as Future>::Output) {
+        let (sent, held) = sent.unwrap_or((Err(AcceptOutcome::NotAccepted), Vec::new()));
         self.held.permits.extend(held);
         match sent {
             Ok(piece) => self.pieces.push(piece),
@@ -424,13 +437,17 @@ impl Incoming {
     }
 
     /// Looks at the header in the first octets, before any of them leave.
-    fn look(&mut self) -> Header {
+    fn parse_header(&mut self) -> MessageHeader {
         let window = &self.octets[..self.octets.len().min(PIECE_BYTES)];
-        self.seen.get_or_insert_with(|| Header::of(window)).clone()
+        self.seen.get_or_insert_with(|| MessageHeader::of(window)).clone()
     }
 
     /// Refuses what is too big or finds no memory; the rest of the data is then read and dropped.
-    async fn limit(&mut self, shared: &Shared, in_flight: &mut FuturesOrdered<Sent>) {
+    async fn enforce_limits(
+        &mut self,
+        shared: &ListenerContext,
+        in_flight: &mut FuturesOrdered<PieceInFlight>,
+    ) {
         if self.size - self.header_bytes > shared.settings.message_bytes_max {
             self.refuse(552, "5.3.4", "Error: message too big");
         }
@@ -455,7 +472,7 @@ impl Incoming {
                     _ => self.refuse(452, "4.3.1", "Error: no room, try again later"),
                 },
             }
-            self.progress.excuse(since);
+            self.progress.exclude_wait(since);
             // One that gets pieces replicated goes on; it gives back what it holds and waits anew.
             self.held.waited = match in_flight.len() < before {
                 true => Duration::ZERO,
@@ -468,8 +485,8 @@ impl Incoming {
         self.refused.get_or_insert(Reply::new(code, enhanced, text));
     }
 
-    fn judge(&mut self) {
-        let header = self.look();
+    fn check_content(&mut self) {
+        let header = self.parse_header();
         if self.framing.has_bare_line_end() {
             self.refuse(550, "5.6.0", "Error: a bare CR or LF in the message");
         } else if self.framing.has_nul() {
@@ -480,7 +497,7 @@ impl Incoming {
     }
 }
 
-impl Drop for Incoming {
+impl Drop for IncomingMessage {
     fn drop(&mut self) {
         self.withdraw();
     }
@@ -493,16 +510,16 @@ mod tests {
     #[test]
     fn a_message_comes_at_a_pace_and_has_an_end() {
         let (now, silence) = (clock::now(), Duration::from_secs(300));
-        let patience = Patience { silence, is_short: false };
+        let patience = IdleLimit { silence, is_short: false };
         let ago =
             |seconds| now.checked_sub(Duration::from_secs(seconds)).expect("the clock goes so far back");
-        let late = Progress { began: ago(20), last: (ago(12), 24 << 20) };
+        let late = ReceiveProgress { began: ago(20), last: (ago(12), 24 << 20) };
         assert!(!is_too_slow(ago(290), 0, patience) && is_too_slow(ago(310), 0, patience));
         assert!(!is_too_slow(ago(310), 50 * BYTES_PER_SECOND_MIN, patience), "it comes, if slowly");
         let steady = 100_000 * BYTES_PER_SECOND_MIN;
         assert!(!is_too_slow(ago(7_100), steady, patience) && is_too_slow(ago(7_300), steady, patience));
         // P8: what a stranger holds who sends by the octet, others wait for.
-        let crowded = Patience { silence: Duration::from_secs(10), is_short: true };
+        let crowded = IdleLimit { silence: Duration::from_secs(10), is_short: true };
         assert!(!is_too_slow(ago(20), 255 << 10, crowded) && is_too_slow(ago(30), 255 << 10, crowded));
         let much = 24 << 20;
         assert!(late.is_too_slow(much + 9, crowded) && !late.is_too_slow(much + (64 << 10), crowded));

@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use holdfast_cluster::{Cluster, Fence, ProposeError, Receipt};
 
-use super::memory::Memory;
-use super::unfinished::Unfinished;
+use super::memory::ReceiveMemory;
+use super::unfinished::PartialQuota;
 use crate::clock;
-use crate::queue::command::{Answer, Command, PieceRef};
-use crate::queue::greylist::Key;
-use crate::queue::message::{Envelope, Tick};
+use crate::queue::command::{Command, CommandResult, PieceRef};
+use crate::queue::greylist::GreylistKey;
+use crate::queue::message::{ClusterTime, Envelope};
 use crate::queue::{MessageId, Queue};
 use crate::smtp::reply::Reply;
 
@@ -27,31 +27,31 @@ const QUORUM_LOST_AFTER: Duration = Duration::from_secs(10);
 
 /// A node that knows of no route for a domain, or of no such mailbox, says so for good only if it knew all of them this recently; else it
 /// refuses for now.
-const ALL_KNOWN_FOR: Duration = Duration::from_secs(2);
+const ROUTES_FRESH_MAX: Duration = Duration::from_secs(2);
 
 /// A node whose state is older gives no ids: they would look as if they were from long ago (`queue::apply::WINDOW_MS`).
 const LAG_MAX: Duration = Duration::from_secs(60);
 
 /// What the client is told.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum AcceptOutcome {
     /// 250: placed as the receipt says.
     Accepted(Receipt),
     /// 451 4.3.0: certainly not kept.
-    NotKept,
+    NotAccepted,
     /// 452 4.3.1: no room, certainly not kept.
     NoRoom,
     /// Nothing can be said: close without a reply.
-    HangUp,
+    Unknown,
 }
 
 /// Gives ids to messages. Ids carry the cluster's time, which goes on between two committed ticks by this node's clock.
-struct Ids {
+struct IdGenerator {
     node: u64,
     start: u64,
-    committed: Tick,
+    committed: ClusterTime,
     seen: Instant,
-    last: Tick,
+    last: ClusterTime,
     count: u16,
 }
 
@@ -59,13 +59,13 @@ struct Ids {
 pub struct Intake {
     cluster: Cluster,
     queue: Arc<Mutex<Queue>>,
-    ids: Mutex<Ids>,
+    ids: Mutex<IdGenerator>,
     /// Since when the state is too old for ids, as far as that was asked.
     behind_since: Mutex<Option<Instant>>,
     accept_timeout: Duration,
     reserve_bytes: u64,
-    memory: Memory,
-    unfinished: Arc<Unfinished>,
+    memory: ReceiveMemory,
+    unfinished: Arc<PartialQuota>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -82,15 +82,15 @@ impl Intake {
         reserve_bytes: u64,
         memory_bytes: u64,
     ) -> Intake {
-        let ids = Ids {
+        let ids = IdGenerator {
             node: cluster.id(),
             start,
-            committed: Tick(0),
+            committed: ClusterTime(0),
             seen: clock::now(),
-            last: Tick(0),
+            last: ClusterTime(0),
             count: 0,
         };
-        let memory = Memory::new(memory_bytes);
+        let memory = ReceiveMemory::new(memory_bytes);
         let (ids, unfinished) = (Mutex::new(ids), Arc::default());
         let behind_since = Mutex::default();
         Intake { cluster, queue, ids, behind_since, accept_timeout, reserve_bytes, memory, unfinished }
@@ -104,12 +104,12 @@ impl Intake {
         if committed > ids.committed {
             (ids.committed, ids.seen) = (committed, now);
         }
-        let estimate = Tick(ids.committed.0 + now.duration_since(ids.seen).as_millis() as u64);
+        let estimate = ClusterTime(ids.committed.0 + now.duration_since(ids.seen).as_millis() as u64);
         if estimate > ids.last {
             (ids.last, ids.count) = (estimate, 0);
         } else if ids.count == u16::MAX {
             // More ids than fit into a tick: borrow from the next one.
-            (ids.last, ids.count) = (Tick(ids.last.0 + 1), 0);
+            (ids.last, ids.count) = (ClusterTime(ids.last.0 + 1), 0);
         } else {
             ids.count += 1;
         }
@@ -117,12 +117,12 @@ impl Intake {
     }
 
     /// Memory for messages under way.
-    pub(super) fn memory(&self) -> &Memory {
+    pub(super) fn memory(&self) -> &ReceiveMemory {
         &self.memory
     }
 
     /// What clients have replicated of messages under way.
-    pub(super) fn unfinished(&self) -> &Arc<Unfinished> {
+    pub(super) fn unfinished(&self) -> &Arc<PartialQuota> {
         &self.unfinished
     }
 
@@ -167,7 +167,7 @@ impl Intake {
     }
 
     /// Whether ids can be given, for which it is waited as long as for a message's acceptance.
-    pub(super) async fn keeps_time(&self) -> bool {
+    pub(super) async fn wait_until_current(&self) -> bool {
         let deadline = clock::after(self.accept_timeout);
         while !self.is_current() {
             if clock::now() >= deadline {
@@ -186,21 +186,31 @@ impl Intake {
 
     /// Whether who looked after that knew all of them until a moment ago.
     pub(super) fn is_recent(complete: Option<Instant>) -> bool {
-        complete.is_some_and(|at| clock::now().saturating_duration_since(at) < ALL_KNOWN_FOR)
+        complete.is_some_and(|at| clock::now().saturating_duration_since(at) < ROUTES_FRESH_MAX)
     }
 
-    async fn propose(&self, command: &Command, body: Bytes, placed: bool, deadline: Instant) -> Said {
+    async fn propose(
+        &self,
+        command: &Command,
+        body: Bytes,
+        placed: bool,
+        deadline: Instant,
+    ) -> ProposalReply {
         let proposed =
             self.cluster.propose(command.encode().into(), body, Fence::Any, placed, deadline).await;
         match proposed {
-            Ok(p) => Said::Answer(Answer::decode(&p.outcome), p.receipt),
-            Err(ProposeError::Refused { outcome, perhaps }) => match Answer::decode(&outcome) {
-                // There is no room for it now, or a leader knows too little; an earlier one may have had it.
-                Some(Answer::NoRoom | Answer::LevelTooLow) if perhaps => Said::Unknown,
-                answer => Said::Answer(answer, None),
-            },
-            Err(ProposeError::NotTaken | ProposeError::TooLarge) => Said::NotTaken,
-            Err(ProposeError::OutcomeUnknown) => Said::Unknown,
+            Ok(p) => ProposalReply::Answer(CommandResult::decode(&p.outcome), p.receipt),
+            Err(ProposeError::Refused { outcome, may_be_committed: perhaps }) => {
+                match CommandResult::decode(&outcome) {
+                    // There is no room for it now, or a leader knows too little; an earlier one may have had it.
+                    Some(CommandResult::NoRoom | CommandResult::LevelTooLow) if perhaps => {
+                        ProposalReply::Unknown
+                    }
+                    answer => ProposalReply::Answer(answer, None),
+                }
+            }
+            Err(ProposeError::NotTaken | ProposeError::TooLarge) => ProposalReply::NotTaken,
+            Err(ProposeError::OutcomeUnknown) => ProposalReply::Unknown,
         }
     }
 
@@ -208,26 +218,31 @@ impl Intake {
     ///
     /// # Errors
     /// The verdict on the message if the piece was not taken.
-    pub(super) async fn piece(&self, id: MessageId, seq: u32, octets: Bytes) -> Result<PieceRef, Verdict> {
+    pub(super) async fn piece(
+        &self,
+        id: MessageId,
+        seq: u32,
+        octets: Bytes,
+    ) -> Result<PieceRef, AcceptOutcome> {
         let piece = PieceRef { bytes: octets.len() as u32, digest: crc32fast::hash(&octets) };
         let deadline = clock::after(self.accept_timeout);
         match self.propose(&Command::Piece { id, seq, piece }, octets, false, deadline).await {
-            Said::Answer(Some(Answer::Done), _) => Ok(piece),
-            Said::Answer(Some(Answer::NoRoom), _) => Err(Verdict::NoRoom),
-            _ => Err(Verdict::NotKept),
+            ProposalReply::Answer(Some(CommandResult::Done), _) => Ok(piece),
+            ProposalReply::Answer(Some(CommandResult::NoRoom), _) => Err(AcceptOutcome::NoRoom),
+            _ => Err(AcceptOutcome::NotAccepted),
         }
     }
 
     /// Has all nodes remember clients, as [`Command::Greylist`] says. Whether it is done.
-    pub(super) async fn remember(
+    pub(super) async fn commit_greylist(
         &self,
-        triplets: impl Iterator<Item = Key>,
-        networks: impl Iterator<Item = Key>,
+        triplets: impl Iterator<Item = GreylistKey>,
+        networks: impl Iterator<Item = GreylistKey>,
     ) -> bool {
         let command = Command::Greylist { triplets: triplets.collect(), networks: networks.collect() };
         let deadline = clock::after(self.accept_timeout);
         let said = self.propose(&command, Bytes::new(), false, deadline).await;
-        matches!(said, Said::Answer(Some(Answer::Done), _))
+        matches!(said, ProposalReply::Answer(Some(CommandResult::Done), _))
     }
 
     /// Gives up a message of which pieces were sent; it is certainly never accepted, since nobody else knows its id.
@@ -236,7 +251,7 @@ impl Intake {
         for _ in 0..ABANDON_TRIES {
             let deadline = clock::after(self.accept_timeout);
             let said = self.propose(&Command::Withdraw { id }, Bytes::new(), false, deadline).await;
-            if matches!(said, Said::Answer(..)) {
+            if matches!(said, ProposalReply::Answer(..)) {
                 return;
             }
         }
@@ -250,56 +265,58 @@ impl Intake {
         size: u64,
         body: Bytes,
         pieces: Vec<PieceRef>,
-    ) -> Verdict {
+    ) -> AcceptOutcome {
         let accept = Command::Accept { id, envelope, size, pieces };
         let deadline = clock::after(self.accept_timeout);
         match self.propose(&accept, body.clone(), true, deadline).await {
-            Said::NotTaken => Verdict::NotKept,
-            Said::Answer(answer, receipt) => verdict(answer, receipt),
-            Said::Unknown => {
+            ProposalReply::NotTaken => AcceptOutcome::NotAccepted,
+            ProposalReply::Answer(answer, receipt) => verdict(answer, receipt),
+            ProposalReply::Unknown => {
                 let deadline = clock::after(self.accept_timeout);
                 match self.propose(&Command::Withdraw { id }, Bytes::new(), false, deadline).await {
-                    Said::Answer(Some(Answer::Withdrawn), _) => Verdict::NotKept,
+                    ProposalReply::Answer(Some(CommandResult::Withdrawn), _) => AcceptOutcome::NotAccepted,
                     // It stands: proposed again, the queue knows it, and the answer comes when it is placed.
-                    Said::Answer(Some(Answer::Stands), _) => {
+                    ProposalReply::Answer(Some(CommandResult::NotWithdrawn), _) => {
                         match self.propose(&accept, body, true, deadline).await {
                             // A leader that has not applied it yet has no room for it, and it stands.
-                            Said::Answer(Some(Answer::NoRoom), _) => Verdict::HangUp,
-                            Said::Answer(answer, receipt) => verdict(answer, receipt),
-                            Said::NotTaken | Said::Unknown => Verdict::HangUp,
+                            ProposalReply::Answer(Some(CommandResult::NoRoom), _) => AcceptOutcome::Unknown,
+                            ProposalReply::Answer(answer, receipt) => verdict(answer, receipt),
+                            ProposalReply::NotTaken | ProposalReply::Unknown => AcceptOutcome::Unknown,
                         }
                     }
-                    _ => Verdict::HangUp,
+                    _ => AcceptOutcome::Unknown,
                 }
             }
         }
     }
 }
 
-enum Said {
-    Answer(Option<Answer>, Option<Receipt>),
+enum ProposalReply {
+    Answer(Option<CommandResult>, Option<Receipt>),
     NotTaken,
     Unknown,
 }
 
-fn verdict(answer: Option<Answer>, receipt: Option<Receipt>) -> Verdict {
+fn verdict(answer: Option<CommandResult>, receipt: Option<Receipt>) -> AcceptOutcome {
     match (answer, receipt) {
-        (Some(Answer::Accepted), Some(receipt)) => Verdict::Accepted(receipt),
-        (Some(Answer::Withdrawn | Answer::PiecesMissing | Answer::LevelTooLow), _) => Verdict::NotKept,
-        (Some(Answer::NoRoom), _) => Verdict::NoRoom,
-        _ => Verdict::HangUp,
+        (Some(CommandResult::Accepted), Some(receipt)) => AcceptOutcome::Accepted(receipt),
+        (Some(CommandResult::Withdrawn | CommandResult::PiecesMissing | CommandResult::LevelTooLow), _) => {
+            AcceptOutcome::NotAccepted
+        }
+        (Some(CommandResult::NoRoom), _) => AcceptOutcome::NoRoom,
+        _ => AcceptOutcome::Unknown,
     }
 }
 
-/// The reply to a message's data. There is none for [`Verdict::HangUp`].
-pub fn reply(verdict: &Verdict, id: MessageId) -> Option<Reply> {
+/// The reply to a message's data. There is none for [`AcceptOutcome::Unknown`].
+pub fn reply(verdict: &AcceptOutcome, id: MessageId) -> Option<Reply> {
     match verdict {
-        Verdict::Accepted(_) => Some(Reply::new(250, "2.0.0", &format!("Ok: queued as {id}"))),
-        Verdict::NotKept => {
+        AcceptOutcome::Accepted(_) => Some(Reply::new(250, "2.0.0", &format!("Ok: queued as {id}"))),
+        AcceptOutcome::NotAccepted => {
             Some(Reply::new(451, "4.3.0", "Error: not replicated, nothing was kept, try again later"))
         }
-        Verdict::NoRoom => Some(Reply::new(452, "4.3.1", "Error: no room, try again later")),
-        Verdict::HangUp => None,
+        AcceptOutcome::NoRoom => Some(Reply::new(452, "4.3.1", "Error: no room, try again later")),
+        AcceptOutcome::Unknown => None,
     }
 }
 
@@ -311,16 +328,16 @@ mod tests {
     #[test]
     fn p6_no_reply_is_a_guess() {
         for answer in [
-            Some(Answer::Accepted),
-            Some(Answer::Done),
-            Some(Answer::Stands),
-            Some(Answer::TooOld),
-            Some(Answer::Malformed),
+            Some(CommandResult::Accepted),
+            Some(CommandResult::Done),
+            Some(CommandResult::NotWithdrawn),
+            Some(CommandResult::TooOld),
+            Some(CommandResult::Malformed),
             None,
         ] {
-            assert_eq!(verdict(answer.clone(), None), Verdict::HangUp, "{answer:?} without a receipt");
+            assert_eq!(verdict(answer.clone(), None), AcceptOutcome::Unknown, "{answer:?} without a receipt");
         }
-        assert_eq!(verdict(Some(Answer::Withdrawn), None), Verdict::NotKept);
-        assert!(reply(&Verdict::HangUp, MessageId(0)).is_none());
+        assert_eq!(verdict(Some(CommandResult::Withdrawn), None), AcceptOutcome::NotAccepted);
+        assert!(reply(&AcceptOutcome::Unknown, MessageId(0)).is_none());
     }
 }

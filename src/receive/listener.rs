@@ -11,27 +11,27 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::Semaphore;
 use tracing::Instrument;
 
-use super::connection::{Shared, closed, serve, too_many};
-use super::gate::Entry;
+use super::connection::{ListenerContext, serve, shutting_down_reply, too_many_reply};
+use super::gate::AdmissionState;
 use super::proxy;
-use super::rates::{Pace, Scope, network, scopes};
-use crate::live::Live;
-use crate::maillog::{Service, clean};
+use super::rates::{NetworkScope, Throttle, network, scopes};
+use crate::live::Reloadable;
+use crate::maillog::{Service, sanitize};
 use crate::smtp::reply::Reply;
 
 /// Sessions at the same time.
-pub struct Limits {
+pub struct SessionLimits {
     total: Arc<Semaphore>,
     max: usize,
     per_client: usize,
-    clients: Mutex<BTreeMap<Scope, usize>>,
+    clients: Mutex<BTreeMap<NetworkScope, usize>>,
     numbers: AtomicU64,
 }
 
-impl Limits {
+impl SessionLimits {
     /// Bounds over all listeners of a node.
-    pub fn new(total: usize, per_client: usize) -> Limits {
-        Limits {
+    pub fn new(total: usize, per_client: usize) -> SessionLimits {
+        SessionLimits {
             total: Arc::new(Semaphore::new(total)),
             max: total,
             per_client,
@@ -51,7 +51,7 @@ impl Limits {
     }
 
     /// Whether nobody finds a place any more.
-    pub(super) fn are_taken(&self) -> bool {
+    pub(super) fn are_exhausted(&self) -> bool {
         self.total.available_permits() == 0
     }
 
@@ -61,7 +61,7 @@ impl Limits {
     }
 
     /// Once most are taken: how many a network of strangers may have at the most to get one more. It is not to have more than it leaves to others.
-    fn share_of_strangers(&self) -> usize {
+    fn untrusted_share(&self) -> usize {
         let (sessions, most) = (self.sessions(), self.max - self.max / 4);
         if sessions > most { (self.max - self.max / 8 + 1).saturating_sub(sessions) } else { usize::MAX }
     }
@@ -69,7 +69,7 @@ impl Limits {
     /// Counts a session of a client, or of its network, which has no more than `share` yet.
     fn enter(&self, address: IpAddr, share: usize) -> bool {
         let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
-        let has_room = |(scope, times): (Scope, u32)| {
+        let has_room = |(scope, times): (NetworkScope, u32)| {
             let count = clients.get(&scope).copied().unwrap_or(0);
             count < self.per_client.saturating_mul(times as usize) && count <= share
         };
@@ -94,42 +94,42 @@ impl Limits {
 }
 
 /// A client's place among the sessions, until it has gone.
-pub(super) struct Seat {
-    limits: Arc<Limits>,
+pub(super) struct SessionSlot {
+    limits: Arc<SessionLimits>,
     /// None for a filter: its sessions are those of many.
     counted: Option<IpAddr>,
 }
 
-impl Drop for Seat {
+impl Drop for SessionSlot {
     fn drop(&mut self) {
         self.counted.iter().for_each(|address| self.limits.leave(*address));
     }
 }
 
 /// Gives a client a place, if there is one for it.
-pub(super) fn admit(shared: &Shared, client: IpAddr, is_named: bool) -> Option<Seat> {
+pub(super) fn acquire_slot(shared: &ListenerContext, client: IpAddr, is_named: bool) -> Option<SessionSlot> {
     let limits = &shared.limits;
-    let is_stranger = shared.is_stranger(client, is_named);
+    let is_stranger = shared.is_untrusted(client, is_named);
     if is_stranger && !limits.have_room_for_strangers() {
         return None;
     }
     // Strangers count by their networks.
     let counted = if is_stranger { network(client) } else { client };
     let counted = Some(counted).filter(|_| !(is_named && shared.is_filter(client)));
-    let share = if is_stranger { limits.share_of_strangers() } else { usize::MAX };
+    let share = if is_stranger { limits.untrusted_share() } else { usize::MAX };
     let has_room = counted.is_none_or(|counted| limits.enter(counted, share));
-    has_room.then(|| Seat { limits: limits.clone(), counted })
+    has_room.then(|| SessionSlot { limits: limits.clone(), counted })
 }
 
 /// Has a client wait whose network connects too often; whether it may go on then.
-pub(super) async fn paced(shared: &Shared, client: IpAddr, is_named: bool) -> bool {
-    match shared.paces.connected(shared.counted(client, is_named)) {
-        Pace::Free => true,
-        Pace::Slow(pause) => {
+pub(super) async fn pass_connect_rate(shared: &ListenerContext, client: IpAddr, is_named: bool) -> bool {
+    match shared.paces.on_connect(shared.rate_limit_key(client, is_named)) {
+        Throttle::Free => true,
+        Throttle::Slow(pause) => {
             tokio::time::sleep(pause).await;
             true
         }
-        Pace::Enough => false,
+        Throttle::Reject => false,
     }
 }
 
@@ -148,12 +148,12 @@ pub async fn bind(address: SocketAddr) -> Result<Listener, String> {
 }
 
 /// Serves clients until the node goes down.
-pub async fn run(listener: Listener, shared: Arc<Live<Shared>>) {
+pub async fn run(listener: Listener, shared: Arc<Reloadable<ListenerContext>>) {
     let mut entry = shared.get().entry.clone();
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
-            _ = entry.wait_for(|entry| *entry == Entry::Stopped) => return,
+            _ = entry.wait_for(|entry| *entry == AdmissionState::Stopped) => return,
         };
         let (mut stream, peer) = match accepted {
             Ok(accepted) => accepted,
@@ -178,26 +178,48 @@ pub async fn run(listener: Listener, shared: Arc<Live<Shared>>) {
             let address = client.as_ref().map_or(peer.ip(), SocketAddr::ip);
             let Ok(permit) = permit else {
                 let client = client.unwrap_or(peer);
-                return turn_away(&shared, stream, client, number, &too_many(&shared, "connections")).await;
+                return reject_connection(
+                    &shared,
+                    stream,
+                    client,
+                    number,
+                    &too_many_reply(&shared, "connections"),
+                )
+                .await;
             };
-            let seat = admit(&shared, address, is_named);
+            let seat = acquire_slot(&shared, address, is_named);
             match (client, seat) {
                 (Ok(client), Some(_seat)) => {
                     let span = tracing::info_span!("session", number, %client);
-                    if !shared.entry.borrow().is_free() {
-                        turn_away(&shared, stream, client, number, &closed(&shared)).await;
-                    } else if paced(&shared, client.ip(), is_named).await {
+                    if !shared.entry.borrow().admits_clients() {
+                        reject_connection(&shared, stream, client, number, &shutting_down_reply(&shared))
+                            .await;
+                    } else if pass_connect_rate(&shared, client.ip(), is_named).await {
                         serve(shared, stream, client, is_named, number).instrument(span).await;
                     } else {
-                        turn_away(&shared, stream, client, number, &too_many(&shared, "connections")).await;
+                        reject_connection(
+                            &shared,
+                            stream,
+                            client,
+                            number,
+                            &too_many_reply(&shared, "connections"),
+                        )
+                        .await;
                     }
                 }
                 (Ok(client), None) => {
-                    turn_away(&shared, stream, client, number, &too_many(&shared, "connections")).await
+                    reject_connection(
+                        &shared,
+                        stream,
+                        client,
+                        number,
+                        &too_many_reply(&shared, "connections"),
+                    )
+                    .await
                 }
                 (Err(why), _) => {
                     let line =
-                        format!("NOQUEUE: reject: CONNECT from unknown[{}]: {}", peer.ip(), clean(&why));
+                        format!("NOQUEUE: reject: CONNECT from unknown[{}]: {}", peer.ip(), sanitize(&why));
                     shared.log.line(number, Service::Smtpd, line);
                 }
             }
@@ -207,7 +229,13 @@ pub async fn run(listener: Listener, shared: Arc<Live<Shared>>) {
 }
 
 /// Greets a client with a refusal.
-async fn turn_away(shared: &Shared, mut stream: Stream, client: SocketAddr, number: u64, said: &Reply) {
+async fn reject_connection(
+    shared: &ListenerContext,
+    mut stream: Stream,
+    client: SocketAddr,
+    number: u64,
+    said: &Reply,
+) {
     let line =
         format!("NOQUEUE: reject: CONNECT from unknown[{}]: {} {}", client.ip(), said.code(), said.text());
     shared.log.line(number, Service::Smtpd, line);
@@ -226,7 +254,7 @@ mod tests {
     /// P8: whoever has a thousand networks has not a thousand times the sessions.
     #[test]
     fn p8_a_site_has_a_few_times_the_sessions_of_a_network() {
-        let limits = Limits::new(1000, 10);
+        let limits = SessionLimits::new(1000, 10);
         let network = |n: u16| IpAddr::from([0x2001, 0xdb8, 1, n, 0, 0, 0, 0]);
         let entered =
             (0..100).flat_map(|n| (0..10).map(move |_| n)).filter(|n| limits.enter(network(*n), usize::MAX));
@@ -241,13 +269,13 @@ mod tests {
     /// P8: a few addresses with all the sessions that each may have leave some to others.
     #[test]
     fn p8_few_networks_leave_places_to_others() {
-        let limits = Limits::new(400, 100);
+        let limits = SessionLimits::new(400, 100);
         let mut places = Vec::new();
         let mut come = |n: u8| {
             let place = limits.total.clone().try_acquire_owned().unwrap();
             let address = [192, 0, 2, n].into();
             let is_let_in =
-                limits.have_room_for_strangers() && limits.enter(address, limits.share_of_strangers());
+                limits.have_room_for_strangers() && limits.enter(address, limits.untrusted_share());
             places.extend(is_let_in.then_some(place));
             is_let_in
         };

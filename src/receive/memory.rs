@@ -8,29 +8,29 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub(super) const STEP_BYTES: usize = 32 << 10;
 
 /// Steps that are free, over all sessions of a node.
-pub(super) struct Memory {
-    of_all: Arc<Semaphore>,
-    kept: Arc<Semaphore>,
+pub(super) struct ReceiveMemory {
+    shared: Arc<Semaphore>,
+    reserved: Arc<Semaphore>,
     short_below: usize,
 }
 
-impl Memory {
+impl ReceiveMemory {
     /// So many octets.
-    pub(super) fn new(bytes: u64) -> Memory {
+    pub(super) fn new(bytes: u64) -> ReceiveMemory {
         let steps = bytes as usize / STEP_BYTES;
         let of_all = steps - steps / 4;
         let semaphore = |steps| Arc::new(Semaphore::new(steps));
-        Memory { of_all: semaphore(of_all), kept: semaphore(steps / 4), short_below: of_all / 4 }
+        ReceiveMemory { shared: semaphore(of_all), reserved: semaphore(steps / 4), short_below: of_all / 4 }
     }
 
     /// Whether most of what strangers may have is taken.
     pub(super) fn is_short(&self) -> bool {
-        self.of_all.available_permits() < self.short_below
+        self.shared.available_permits() < self.short_below
     }
 
     /// Waits for a step.
     pub(super) async fn take(&self, is_stranger: bool) -> Option<OwnedSemaphorePermit> {
-        let (of_all, kept) = (self.of_all.clone().acquire_owned(), self.kept.clone().acquire_owned());
+        let (of_all, kept) = (self.shared.clone().acquire_owned(), self.reserved.clone().acquire_owned());
         let step = tokio::select! {
             biased;
             step = of_all => step,
@@ -51,7 +51,7 @@ mod tests {
     /// P8: however many strangers leave their messages half sent.
     #[tokio::test(start_paused = true)]
     async fn p8_strangers_leave_memory_for_others() {
-        let memory = Memory::new(8 * STEP_BYTES as u64);
+        let memory = ReceiveMemory::new(8 * STEP_BYTES as u64);
         let mut taken = Vec::new();
         while let Ok(step) = timeout(Duration::from_secs(1), memory.take(true)).await {
             taken.push(step);

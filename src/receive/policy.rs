@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::queue::mailboxes::Listing;
+use crate::queue::mailboxes::MailboxLookup;
 
 /// A network in CIDR notation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,7 +50,7 @@ impl Network {
 
 /// By what right a recipient is taken.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Right {
+pub enum RelayRight {
     /// Its domain has a route.
     Route,
     /// It has none, and may go anywhere: the client is of a listed network, or the recipient is our postmaster.
@@ -59,7 +59,7 @@ pub enum Right {
 
 /// Why a recipient is not taken.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Refusal {
+pub enum RejectReason {
     /// 550 5.7.1: its domain has no route, and the client is not of a listed network.
     Relaying,
     /// 550 5.1.1: the list of its domain lacks it.
@@ -67,27 +67,27 @@ pub enum Refusal {
     /// 554 5.7.1: a block list has the client, for this reason.
     Blocked(Arc<str>),
     /// 450 4.7.1: the client is a stranger, and is to come again later.
-    Early,
+    Greylisted,
     /// 451 4.3.0: this node was away, or knows of no route or of no such mailbox, and may not know all yet.
-    NotKnown,
+    RoutesIncomplete,
     /// 452 4.3.1: the queue has room left for others than strangers alone.
     Full,
 }
 
-impl Refusal {
+impl RejectReason {
     /// Whether the recipient may be taken later.
-    pub fn is_for_now(&self) -> bool {
-        matches!(self, Refusal::Early | Refusal::NotKnown | Refusal::Full)
+    pub fn is_temporary(&self) -> bool {
+        matches!(self, RejectReason::Greylisted | RejectReason::RoutesIncomplete | RejectReason::Full)
     }
 }
 
 /// What is known of a recipient's domain.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Known {
+pub struct DomainFacts {
     /// Whether it has a route of its own. The route `*` is for listed networks only, since with it alone everybody could send everywhere.
     pub is_routed: bool,
     /// What its list of mailboxes says of the recipient.
-    pub listing: Listing,
+    pub listing: MailboxLookup,
     /// Whether there can be no route and no mailbox that this node does not know.
     pub is_all: bool,
 }
@@ -96,25 +96,25 @@ pub struct Known {
 ///
 /// # Errors
 /// Why it is not.
-pub fn recipient(may_relay: bool, known: Known) -> Result<Right, Refusal> {
-    let refusal = |why| if known.is_all { why } else { Refusal::NotKnown };
+pub fn recipient(may_relay: bool, known: DomainFacts) -> Result<RelayRight, RejectReason> {
+    let refusal = |why| if known.is_all { why } else { RejectReason::RoutesIncomplete };
     let right = if known.is_routed {
-        Right::Route
+        RelayRight::Route
     } else if may_relay {
-        Right::Anywhere
+        RelayRight::Anywhere
     } else {
-        return Err(refusal(Refusal::Relaying));
+        return Err(refusal(RejectReason::Relaying));
     };
     match known.listing {
         // Without a route its mail goes to its MX, who knows better.
-        Listing::Missing if known.is_routed => Err(refusal(Refusal::NoMailbox)),
+        MailboxLookup::Missing if known.is_routed => Err(refusal(RejectReason::NoMailbox)),
         _ => Ok(right),
     }
 }
 
 /// Whether a local part names a way to somewhere else, as old mail systems take it: `user%elsewhere`, `elsewhere!user`, `"user@elsewhere"`. A customer's
 /// server that trusts us might follow it, so strangers may not say it (as Postfix has it, `allow_untrusted_routing`).
-pub fn names_way(local: &str) -> bool {
+pub fn has_embedded_route(local: &str) -> bool {
     local.contains(['%', '!', '@'])
 }
 
@@ -138,37 +138,41 @@ mod tests {
     #[test]
     fn ways_to_somewhere_else() {
         let elsewhere = ["v%e.example", "e.example!v", "\"v@e.example\"", "a%b%c"];
-        assert!(elsewhere.iter().all(|local| names_way(local)));
+        assert!(elsewhere.iter().all(|local| has_embedded_route(local)));
         let here = ["v", "v+tag", "prvs=123=v", "SRS0=a=b=e.example=v", "\"a b\""];
-        assert!(!here.iter().any(|local| names_way(local)));
+        assert!(!here.iter().any(|local| has_embedded_route(local)));
     }
 
     #[test]
     fn no_relaying_for_strangers() {
-        let known = |is_routed, is_all| Known { is_routed, is_all, listing: Listing::None };
-        assert_eq!(recipient(false, known(false, true)), Err(Refusal::Relaying));
-        assert_eq!(recipient(false, known(false, false)), Err(Refusal::NotKnown), "there may be a route");
+        let known = |is_routed, is_all| DomainFacts { is_routed, is_all, listing: MailboxLookup::None };
+        assert_eq!(recipient(false, known(false, true)), Err(RejectReason::Relaying));
+        assert_eq!(
+            recipient(false, known(false, false)),
+            Err(RejectReason::RoutesIncomplete),
+            "there may be a route"
+        );
         for is_all in [false, true] {
-            assert_eq!(recipient(false, known(true, is_all)), Ok(Right::Route));
-            assert_eq!(recipient(true, known(false, is_all)), Ok(Right::Anywhere));
+            assert_eq!(recipient(false, known(true, is_all)), Ok(RelayRight::Route));
+            assert_eq!(recipient(true, known(false, is_all)), Ok(RelayRight::Anywhere));
             let routed = recipient(true, known(true, is_all));
-            assert_eq!(routed, Ok(Right::Route), "it goes where the route says, or waits");
+            assert_eq!(routed, Ok(RelayRight::Route), "it goes where the route says, or waits");
         }
     }
 
     /// Nobody is told that a mailbox does not exist by a node that may not have heard of it yet.
     #[test]
     fn p5_a_mailbox_is_refused_for_good_by_who_knows_the_list() {
-        let known = |is_routed, listing, is_all| Known { is_routed, is_all, listing };
+        let known = |is_routed, listing, is_all| DomainFacts { is_routed, is_all, listing };
         for may_relay in [false, true] {
             let recipient = |listing, is_all| recipient(may_relay, known(true, listing, is_all));
-            assert_eq!(recipient(Listing::Missing, true), Err(Refusal::NoMailbox));
-            assert_eq!(recipient(Listing::Missing, false), Err(Refusal::NotKnown));
-            assert_eq!(recipient(Listing::Here, false), Ok(Right::Route));
+            assert_eq!(recipient(MailboxLookup::Missing, true), Err(RejectReason::NoMailbox));
+            assert_eq!(recipient(MailboxLookup::Missing, false), Err(RejectReason::RoutesIncomplete));
+            assert_eq!(recipient(MailboxLookup::Found, false), Ok(RelayRight::Route));
         }
-        let unrouted = known(false, Listing::Here, true);
-        assert_eq!(recipient(false, unrouted), Err(Refusal::Relaying), "a list is no route");
-        let moved = known(false, Listing::Missing, true);
-        assert_eq!(recipient(true, moved), Ok(Right::Anywhere), "its domain has gone elsewhere");
+        let unrouted = known(false, MailboxLookup::Found, true);
+        assert_eq!(recipient(false, unrouted), Err(RejectReason::Relaying), "a list is no route");
+        let moved = known(false, MailboxLookup::Missing, true);
+        assert_eq!(recipient(true, moved), Ok(RelayRight::Anywhere), "its domain has gone elsewhere");
     }
 }

@@ -1,32 +1,36 @@
 //! Pure. What a client is told of what is not taken (RFC 5321 §4.2, RFC 3463).
 
-use super::policy::Refusal;
-use crate::maillog::in_log;
+use super::policy::RejectReason;
+use crate::maillog::address_for_log;
 use crate::smtp::address::{BadAddress, Mailbox};
 use crate::smtp::command::BadCommand;
 use crate::smtp::reply::Reply;
 
 /// To a recipient that is not taken.
-pub(super) fn to_recipient(why: Refusal, mailbox: &Mailbox) -> Reply {
+pub(super) fn to_recipient(why: RejectReason, mailbox: &Mailbox) -> Reply {
     match why {
-        Refusal::Relaying => Reply::new(550, "5.7.1", &format!("<{}>: Relay access denied", in_log(mailbox))),
-        Refusal::NoMailbox => Reply::new(550, "5.1.1", &format!("<{}>: No such mailbox", in_log(mailbox))),
-        Refusal::Blocked(why) => Reply::new(554, "5.7.1", &format!("Service unavailable; {why}")),
-        Refusal::Early => Reply::new(
+        RejectReason::Relaying => {
+            Reply::new(550, "5.7.1", &format!("<{}>: Relay access denied", address_for_log(mailbox)))
+        }
+        RejectReason::NoMailbox => {
+            Reply::new(550, "5.1.1", &format!("<{}>: No such mailbox", address_for_log(mailbox)))
+        }
+        RejectReason::Blocked(why) => Reply::new(554, "5.7.1", &format!("Service unavailable; {why}")),
+        RejectReason::Greylisted => Reply::new(
             450,
             "4.7.1",
-            &format!("<{}>: Greylisted, come again in some minutes", in_log(mailbox)),
+            &format!("<{}>: Greylisted, come again in some minutes", address_for_log(mailbox)),
         ),
-        Refusal::Full => Reply::new(452, "4.3.1", "Error: no room, try again later"),
-        Refusal::NotKnown => {
-            Reply::new(451, "4.3.0", &format!("<{}>: Temporary lookup failure", in_log(mailbox)))
+        RejectReason::Full => Reply::new(452, "4.3.1", "Error: no room, try again later"),
+        RejectReason::RoutesIncomplete => {
+            Reply::new(451, "4.3.0", &format!("<{}>: Temporary lookup failure", address_for_log(mailbox)))
         }
     }
 }
 
 /// To data for nobody.
-pub(super) fn nobody(why: &Refusal) -> Reply {
-    match why.is_for_now() {
+pub(super) fn no_valid_recipients(why: &RejectReason) -> Reply {
+    match why.is_temporary() {
         false => Reply::new(554, "5.5.1", "Error: no valid recipients"),
         true => Reply::new(451, "4.3.0", "Error: no valid recipients, try again later"),
     }

@@ -14,15 +14,15 @@
 
 use std::net::IpAddr;
 
-use super::policy::{Refusal, Right};
-use super::refusals::{no_greeting, nobody, not_offered, refusal, to_recipient};
+use super::policy::{RejectReason, RelayRight};
+use super::refusals::{no_greeting, no_valid_recipients, not_offered, refusal, to_recipient};
 use crate::queue::command::{RECIPIENT_BYTES_MAX, RECIPIENTS_MAX};
 use crate::smtp::address::{BadAddress, Mailbox, ReversePath};
 use crate::smtp::auth::{Credentials, Exchange, Step};
-use crate::smtp::command::{self, BadCommand, Command, MailParameters, Recipient, is_of_http};
+use crate::smtp::command::{self, BadCommand, Command, MailParameters, Recipient, is_http};
 use crate::smtp::dsn;
 use crate::smtp::reply::Reply;
-use crate::smtp::xclient::{self, Original};
+use crate::smtp::xclient::{self, XclientAttributes};
 
 /// Errors after which the session is ended with 421.
 pub const ERRORS_MAX: u32 = 20;
@@ -61,15 +61,20 @@ pub struct Settings {
 }
 
 /// What the edge knows when a line comes in.
-pub trait World {
+pub trait SessionPolicy {
     /// Whether the client may say for whom it speaks (XCLIENT, XFORWARD).
-    fn speaks_for_others(&self) -> bool;
+    fn may_use_xclient(&self) -> bool;
     /// Whether the client is of a network that may send anywhere.
     fn may_relay(&self) -> bool;
     /// By what right a recipient is taken, if it is.
-    fn recipient(&self, sender: &ReversePath, mailbox: &Mailbox, may_relay: bool) -> Result<Right, Refusal>;
+    fn recipient(
+        &self,
+        sender: &ReversePath,
+        mailbox: &Mailbox,
+        may_relay: bool,
+    ) -> Result<RelayRight, RejectReason>;
     /// Whether a route leads the mail of a domain to somebody, be it the one for any domain.
-    fn is_led(&self, domain: &str) -> bool;
+    fn has_route(&self, domain: &str) -> bool;
     /// Why no mail is taken now, if so: said at MAIL.
     fn not_accepting(&self) -> Option<Reply>;
     /// Whether what DSN and SMTPUTF8 bring is kept with a message: not while a member of the cluster may not know it.
@@ -78,13 +83,13 @@ pub trait World {
 
 /// A recipient that was taken.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Taken {
+pub struct AcceptedRecipient {
     /// The address.
     pub mailbox: Mailbox,
     /// By what right it was taken.
-    pub right: Right,
+    pub right: RelayRight,
     /// What the sender asked for it.
-    pub dsn: dsn::OfRecipient,
+    pub dsn: dsn::DsnRecipientOptions,
 }
 
 /// A transaction that is ready for its data.
@@ -95,7 +100,7 @@ pub struct Transaction {
     /// Where it comes from.
     pub sender: ReversePath,
     /// Whom it is for.
-    pub recipients: Vec<Taken>,
+    pub recipients: Vec<AcceptedRecipient>,
     /// What was said of it at MAIL.
     pub with: MailParameters,
     /// Who sends it, if the client has logged in.
@@ -125,7 +130,7 @@ pub enum Action {
     /// Before the reply: look whether there is such a user. If so [`Session::log_in`], and else the edge says so instead.
     LogIn(Credentials),
     /// The client speaks for this one from now on: it is as if that had connected.
-    SpeakFor(Original),
+    ApplyXclient(XclientAttributes),
     /// Forget what was read beyond this line and shake hands (RFC 3207 §4.2).
     StartTls,
     /// Close the connection.
@@ -141,10 +146,10 @@ enum State {
     Mail {
         helo: (String, bool),
         sender: ReversePath,
-        recipients: Vec<Taken>,
+        recipients: Vec<AcceptedRecipient>,
         /// Octets of their addresses and of what was asked for them.
         recipient_bytes: usize,
-        refused: Option<Refusal>,
+        refused: Option<RejectReason>,
         with: MailParameters,
     },
     Chunks {
@@ -168,11 +173,11 @@ pub struct Session {
     errors: u32,
     /// Commands since the last message that bring none, and recipients that were named in vain: refused for now, or once more.
     idle: u32,
-    in_vain: usize,
+    rejected_recipients: usize,
     /// Why a message was not taken, if that is for now: the same is said to what was sent along with it.
     turned_away: Option<Reply>,
     /// What may still be on its way of a message whose transaction is over: chunks, of which a long one counts as several.
-    chunks_come: u64,
+    chunks_in_flight: u64,
 }
 
 /// RFC 3207 §4.
@@ -192,9 +197,9 @@ impl Session {
             exchange: None,
             errors: 0,
             idle: 0,
-            in_vain: 0,
+            rejected_recipients: 0,
             turned_away: None,
-            chunks_come: 0,
+            chunks_in_flight: 0,
         };
         let greeting = session.greeting();
         (session, greeting)
@@ -251,7 +256,7 @@ impl Session {
     }
 
     /// It has brought a message: what went wrong before is forgotten.
-    pub fn forgive(&mut self) {
+    pub fn reset_errors(&mut self) {
         self.errors = 0;
     }
 
@@ -274,14 +279,14 @@ impl Session {
     pub fn chunk_refused(&mut self, said: Option<&Reply>) {
         if let State::Chunks { helo, .. } = &self.state {
             self.state = State::Greeted { helo: helo.clone() };
-            self.turn_away(said);
+            self.remember_rejection(said);
         }
     }
 
     /// This ended a message of which more may be on its way. That hears the same if it is for now, since a client may look at the last reply alone; else it is
     /// 503.
-    fn turn_away(&mut self, said: Option<&Reply>) {
-        self.chunks_come = CHUNKS_ON_THEIR_WAY;
+    fn remember_rejection(&mut self, said: Option<&Reply>) {
+        self.chunks_in_flight = CHUNKS_ON_THEIR_WAY;
         self.turned_away = said.filter(|said| said.code() < 500).cloned();
     }
 
@@ -294,10 +299,10 @@ impl Session {
     }
 
     /// Answers a command line without its CR LF.
-    pub fn line(&mut self, line: &[u8], world: &dyn World) -> (Reply, Action) {
+    pub fn line(&mut self, line: &[u8], world: &dyn SessionPolicy) -> (Reply, Action) {
         if let Some(exchange) = self.exchange.take() {
             let (reply, action) = self.take_answer(exchange, line);
-            return self.judge(reply, action, false);
+            return self.count_error(reply, action, false);
         }
         let parsed = command::parse(line);
         let is_of_the_gone = match &parsed {
@@ -308,7 +313,7 @@ impl Session {
         };
         let is_free = is_of_the_gone && (self.user.is_some() || world.may_relay());
         let (reply, action) = match parsed {
-            Err(bad) if may_begin_a_chunk(line) || is_of_http(line) => {
+            Err(bad) if may_begin_a_chunk(line) || is_http(line) => {
                 (if self.must_encrypt() { has_to_encrypt() } else { refusal(bad) }, Action::Close)
             }
             parsed if self.must_encrypt() && !may_be_in_the_clear(line) => match parsed {
@@ -323,7 +328,7 @@ impl Session {
             Err(_) if is_greeting(line) => (no_greeting(), Action::Continue),
             Err(bad) => (refusal(bad), Action::Continue),
         };
-        self.judge(reply, action, is_free)
+        self.count_error(reply, action, is_free)
     }
 
     /// Answers a line that was too long, and ended by CR LF. After one that may be BDAT, what is a command cannot be told from what is a chunk.
@@ -331,22 +336,22 @@ impl Session {
         self.exchange = None;
         let action = if may_begin_a_chunk(line) { Action::Close } else { Action::Continue };
         let reply = Reply::new(500, "5.5.2", "Error: line too long");
-        self.judge(if self.must_encrypt() { has_to_encrypt() } else { reply }, action, false)
+        self.count_error(if self.must_encrypt() { has_to_encrypt() } else { reply }, action, false)
     }
 
     /// Answers a line that LF alone ended. What follows it is perhaps no command to whoever passed it on (RFC 5321 §2.3.8).
     pub fn bare_line(&mut self) -> (Reply, Action) {
         let reply = Reply::new(500, "5.5.2", "Error: a line must end with CR LF");
-        self.judge(if self.must_encrypt() { has_to_encrypt() } else { reply }, Action::Close, false)
+        self.count_error(if self.must_encrypt() { has_to_encrypt() } else { reply }, Action::Close, false)
     }
 
     /// Counts errors; one that is free is none, as of a list's server that names many who are gone.
-    fn judge(&mut self, reply: Reply, action: Action, is_free: bool) -> (Reply, Action) {
+    fn count_error(&mut self, reply: Reply, action: Action, is_free: bool) -> (Reply, Action) {
         // Chunks that were on their way when one was refused are no new errors.
         let is_on_its_way = match action {
             Action::Discard(octets) => {
-                let before = self.chunks_come;
-                self.chunks_come = before.saturating_sub(1 + octets / CHUNK_OCTETS);
+                let before = self.chunks_in_flight;
+                self.chunks_in_flight = before.saturating_sub(1 + octets / CHUNK_OCTETS);
                 Some(before > 0)
             }
             _ => None,
@@ -361,7 +366,7 @@ impl Session {
         (reply, action)
     }
 
-    fn command(&mut self, command: Command, world: &dyn World) -> (Reply, Action) {
+    fn command(&mut self, command: Command, world: &dyn SessionPolicy) -> (Reply, Action) {
         let simple = |code, enhanced, text: &str| (Reply::new(code, enhanced, text), Action::Continue);
         let turned_away = self.turned_away.clone();
         let out_of_order = || match turned_away.clone() {
@@ -378,7 +383,7 @@ impl Session {
             self.errors += u32::from(self.idle > IDLE_COMMANDS_MAX);
         }
         if !matches!(command, Command::Rcpt(..) | Command::Data | Command::Bdat { .. } | Command::Noop) {
-            (self.turned_away, self.chunks_come) = (None, 0);
+            (self.turned_away, self.chunks_in_flight) = (None, 0);
         }
         match command {
             Command::Ehlo(name) => {
@@ -397,8 +402,8 @@ impl Session {
                 let said = self.rcpt(recipient, dsn, world);
                 // A list's server may name a thousand more than there is room for.
                 let weight = if said.0.code() == 452 { 1 } else { 10 };
-                self.in_vain += weight * usize::from(self.recipients() == before);
-                self.errors += u32::from(self.in_vain > 10 * RECIPIENTS_MAX);
+                self.rejected_recipients += weight * usize::from(self.recipients() == before);
+                self.errors += u32::from(self.rejected_recipients > 10 * RECIPIENTS_MAX);
                 said
             }
             Command::Data => match std::mem::replace(&mut self.state, State::Connected) {
@@ -409,7 +414,7 @@ impl Session {
                 }
                 State::Mail { refused: Some(why), helo, .. } => {
                     self.state = State::Greeted { helo };
-                    (nobody(&why), Action::Continue)
+                    (no_valid_recipients(&why), Action::Continue)
                 }
                 state => {
                     self.state = state;
@@ -425,7 +430,7 @@ impl Session {
                 simple(250, "2.0.0", "Ok")
             }
             Command::Noop => simple(250, "2.0.0", "Ok"),
-            Command::Xclient(_) | Command::Xforward(_) if !world.speaks_for_others() => {
+            Command::Xclient(_) | Command::Xforward(_) if !world.may_use_xclient() => {
                 simple(550, "5.7.0", "Error: insufficient authorization")
             }
             Command::Xclient(_) | Command::Xforward(_)
@@ -436,7 +441,7 @@ impl Session {
             Command::Xclient(original) => {
                 (self.state, self.user, self.forwarded_for) =
                     (State::Connected, original.login.clone(), None);
-                (self.greeting(), Action::SpeakFor(original))
+                (self.greeting(), Action::ApplyXclient(original))
             }
             Command::Xforward(original) => {
                 // It may come in several commands.
@@ -474,10 +479,10 @@ impl Session {
         &mut self,
         helo: (String, bool),
         sender: ReversePath,
-        recipients: Vec<Taken>,
+        recipients: Vec<AcceptedRecipient>,
         with: MailParameters,
     ) -> Transaction {
-        (self.idle, self.in_vain) = (0, 0);
+        (self.idle, self.rejected_recipients) = (0, 0);
         let (user, forwarded_for) = (self.user.clone(), self.forwarded_for.take());
         Transaction { helo, sender, recipients, with, user, forwarded_for }
     }
@@ -506,9 +511,9 @@ impl Session {
             }
             State::Chunks { helo, sender } => (helo, sender, None),
             State::Mail { refused: Some(why), helo, .. } => {
-                let reply = nobody(&why);
+                let reply = no_valid_recipients(&why);
                 self.state = State::Greeted { helo };
-                self.turn_away(Some(&reply));
+                self.remember_rejection(Some(&reply));
                 return (reply, Action::Discard(octets));
             }
             state => {
@@ -522,7 +527,7 @@ impl Session {
         (reply, Action::Chunk { transaction, octets, last })
     }
 
-    fn extensions(&self, world: &dyn World) -> Vec<String> {
+    fn extensions(&self, world: &dyn SessionPolicy) -> Vec<String> {
         let mut lines = vec![self.settings.hostname.clone()];
         if !self.must_encrypt() {
             lines.push("PIPELINING".into()); // there is nothing to pipeline before STARTTLS
@@ -532,7 +537,7 @@ impl Session {
             lines.push("STARTTLS".into());
         }
         lines.extend(["ENHANCEDSTATUSCODES".into(), "8BITMIME".into(), "CHUNKING".into()]);
-        if world.speaks_for_others() && !self.must_encrypt() {
+        if world.may_use_xclient() && !self.must_encrypt() {
             lines.extend([xclient::XCLIENT.into(), xclient::XFORWARD.into()]);
         }
         if self.settings.logins && self.is_encrypted() {
@@ -547,7 +552,12 @@ impl Session {
         lines
     }
 
-    fn mail(&mut self, sender: ReversePath, with: MailParameters, world: &dyn World) -> (Reply, Action) {
+    fn mail(
+        &mut self,
+        sender: ReversePath,
+        with: MailParameters,
+        world: &dyn SessionPolicy,
+    ) -> (Reply, Action) {
         let State::Greeted { helo } = &self.state else {
             return (Reply::new(503, "5.5.1", "Error: bad sequence of commands"), Action::Continue);
         };
@@ -567,7 +577,7 @@ impl Session {
             return (Reply::new(552, "5.3.4", "Error: message too big"), Action::Continue);
         }
         if let Some(reply) = world.not_accepting() {
-            self.turn_away(Some(&reply));
+            self.remember_rejection(Some(&reply));
             return (reply, Action::Continue);
         }
         self.state = State::Mail {
@@ -581,7 +591,12 @@ impl Session {
         (Reply::new(250, "2.1.0", "Ok"), Action::Continue)
     }
 
-    fn rcpt(&mut self, recipient: Recipient, dsn: dsn::OfRecipient, world: &dyn World) -> (Reply, Action) {
+    fn rcpt(
+        &mut self,
+        recipient: Recipient,
+        dsn: dsn::DsnRecipientOptions,
+        world: &dyn SessionPolicy,
+    ) -> (Reply, Action) {
         let may_relay = self.user.is_some() || world.may_relay();
         let State::Mail { sender, recipients, recipient_bytes, refused, .. } = &mut self.state else {
             let reply = Reply::new(503, "5.5.1", "Error: need MAIL command");
@@ -601,18 +616,18 @@ impl Session {
                 let mailbox = self.settings.postmaster.clone();
                 // Mail for our own name comes back to us, unless a route leads it to somebody: its sender, who may be made up, would be told.
                 let is_own = mailbox.domain().eq_ignore_ascii_case(&self.settings.hostname);
-                if is_own && !world.is_led(mailbox.domain()) {
-                    *refused = Some(Refusal::NotKnown);
+                if is_own && !world.has_route(mailbox.domain()) {
+                    *refused = Some(RejectReason::RoutesIncomplete);
                     let text = "Error: no way is known to the postmaster yet, try again later";
                     return (Reply::new(451, "4.3.5", text), Action::Continue);
                 }
-                (mailbox, Right::Anywhere)
+                (mailbox, RelayRight::Anywhere)
             }
             Recipient::Mailbox(mailbox) => match world.recipient(sender, &mailbox, may_relay) {
                 Ok(right) => (mailbox, right),
                 Err(why) => {
                     // One that may be taken later is enough for a sender to come again.
-                    if !refused.as_ref().is_some_and(Refusal::is_for_now) {
+                    if !refused.as_ref().is_some_and(RejectReason::is_temporary) {
                         *refused = Some(why.clone());
                     }
                     return (to_recipient(why, &mailbox), Action::Continue);
@@ -623,7 +638,7 @@ impl Session {
         if recipients.iter().all(|known| known.mailbox != mailbox) {
             let orcpt = dsn.orcpt.as_ref().map_or(0, String::len);
             *recipient_bytes += mailbox.local().len() + mailbox.domain().len() + orcpt;
-            recipients.push(Taken { mailbox, right, dsn });
+            recipients.push(AcceptedRecipient { mailbox, right, dsn });
         }
         (Reply::new(250, "2.1.5", "Ok"), Action::Continue)
     }

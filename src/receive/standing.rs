@@ -3,19 +3,19 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::connection::Shared;
+use super::connection::ListenerContext;
 use super::intake::Intake;
-use super::policy::{self, Known, Network, Refusal, Right};
-use super::session::World;
+use super::policy::{self, DomainFacts, Network, RejectReason, RelayRight};
+use super::session::SessionPolicy;
 use crate::config::OutboundTls;
 use crate::queue::level;
 use crate::smtp::address::{Mailbox, ReversePath};
 use crate::smtp::reply::Reply;
 
 /// A client, as far as its rights go.
-pub(super) struct Standing<'a> {
+pub(super) struct ClientPolicy<'a> {
     /// What its listener says.
-    pub(super) shared: &'a Shared,
+    pub(super) shared: &'a ListenerContext,
     /// Its address.
     pub(super) peer: SocketAddr,
     /// Whether that may give it rights.
@@ -28,30 +28,35 @@ pub(super) struct Standing<'a> {
     pub(super) blocked: Option<Arc<str>>,
 }
 
-impl Standing<'_> {
+impl ClientPolicy<'_> {
     /// Whether mail for a mailbox with a route is taken from somebody who may not relay.
-    fn admits(&self, sender: &ReversePath, mailbox: &Mailbox, wants_greylist: bool) -> Result<(), Refusal> {
+    fn check_untrusted(
+        &self,
+        sender: &ReversePath,
+        mailbox: &Mailbox,
+        wants_greylist: bool,
+    ) -> Result<(), RejectReason> {
         // Who is blocked by mistake has to be able to say so (RFC 5321 §4.5.1).
         if mailbox.local().eq_ignore_ascii_case("postmaster") {
             return Ok(());
         }
-        if policy::names_way(mailbox.local()) {
-            return Err(Refusal::Relaying);
+        if policy::has_embedded_route(mailbox.local()) {
+            return Err(RejectReason::Relaying);
         }
         if let Some(why) = &self.blocked {
-            return Err(Refusal::Blocked(why.clone()));
+            return Err(RejectReason::Blocked(why.clone()));
         }
         let (greylist, delay) = &self.shared.greylist;
         let client = self.peer.ip();
         let is_early = wants_greylist
-            && self.shared.is_stranger(client, self.is_named)
-            && greylist.puts_off(client, (sender, mailbox), *delay);
-        if is_early { Err(Refusal::Early) } else { Ok(()) }
+            && self.shared.is_untrusted(client, self.is_named)
+            && greylist.defers(client, (sender, mailbox), *delay);
+        if is_early { Err(RejectReason::Greylisted) } else { Ok(()) }
     }
 }
 
-impl World for Standing<'_> {
-    fn speaks_for_others(&self) -> bool {
+impl SessionPolicy for ClientPolicy<'_> {
+    fn may_use_xclient(&self) -> bool {
         self.speaks_for_others
     }
 
@@ -60,17 +65,22 @@ impl World for Standing<'_> {
         self.is_known || self.is_named && self.shared.relay_networks.iter().any(is_listed)
     }
 
-    fn is_led(&self, domain: &str) -> bool {
+    fn has_route(&self, domain: &str) -> bool {
         let queue = self.shared.intake.queue();
         queue.route(domain).is_some_and(|(_, entry)| entry.route.is_some())
     }
 
-    fn recipient(&self, sender: &ReversePath, mailbox: &Mailbox, may_relay: bool) -> Result<Right, Refusal> {
+    fn recipient(
+        &self,
+        sender: &ReversePath,
+        mailbox: &Mailbox,
+        may_relay: bool,
+    ) -> Result<RelayRight, RejectReason> {
         // Asked before the look, and judged after it: meanwhile a route may come, and this process be stopped.
         let complete = self.shared.intake.complete_as_of();
         // One that was away may have a route that is gone, and lack a list.
         if !may_relay && !self.shared.intake.is_current() {
-            return Err(Refusal::NotKnown);
+            return Err(RejectReason::RoutesIncomplete);
         }
         let (is_routed, wants_greylist, listing) = {
             let queue = self.shared.intake.queue();
@@ -78,12 +88,12 @@ impl World for Standing<'_> {
             let route = route.and_then(|(_, entry)| entry.route.as_ref());
             (route.is_some(), route.is_some_and(|route| route.greylist), queue.listing(mailbox))
         };
-        let known = Known { is_routed, listing, is_all: Intake::is_recent(complete) };
+        let known = DomainFacts { is_routed, listing, is_all: Intake::is_recent(complete) };
         let right = policy::recipient(may_relay, known)?;
         if !may_relay {
-            self.admits(sender, mailbox, wants_greylist)?;
+            self.check_untrusted(sender, mailbox, wants_greylist)?;
             if self.shared.intake.queue().totals().messages >= self.shared.strangers_messages_max {
-                return Err(Refusal::Full);
+                return Err(RejectReason::Full);
             }
         }
         Ok(right)

@@ -17,7 +17,7 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use tokio_rustls::TlsAcceptor;
 
 use crate::pki;
-use crate::possession::Signatures;
+use crate::possession::RawKeyVerifier;
 use crate::queue::command::TlsMin;
 
 /// TLS with certificates and their keys, 1.2 and later (RFC 8996 forbids what is older). `None` without a certificate. With `asks_clients` they may show
@@ -41,13 +41,16 @@ pub fn acceptor(
     };
     let own = certificates.iter().map(own).collect::<anyhow::Result<_>>()?;
     let clients: Arc<dyn ClientCertVerifier> = match asks_clients {
-        true => Arc::new(AnyClient(Signatures { provider: provider.clone(), takes_short: true })),
+        true => Arc::new(ClientKeyVerifier(RawKeyVerifier {
+            provider: provider.clone(),
+            accepts_short_rsa_keys: true,
+        })),
         false => Arc::new(NoClientAuth),
     };
     let mut config = rustls::ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(pki::versions(oldest))?
         .with_client_cert_verifier(clients)
-        .with_cert_resolver(Arc::new(ByName(own)));
+        .with_cert_resolver(Arc::new(SniResolver(own)));
     // The strongest cipher that both know, not the one that the client likes best.
     config.ignore_client_order = true;
     Ok(Some(TlsAcceptor::from(Arc::new(config))))
@@ -61,9 +64,9 @@ pub fn is_for(leaf: &CertificateDer<'_>, name: &str) -> bool {
 
 /// Our certificates, never none.
 #[derive(Debug)]
-struct ByName(Vec<Arc<CertifiedKey>>);
+struct SniResolver(Vec<Arc<CertifiedKey>>);
 
-impl ResolvesServerCert for ByName {
+impl ResolvesServerCert for SniResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let name = hello.server_name().unwrap_or_default();
         // Of two for one name, an old client may know the signatures of only one.
@@ -76,9 +79,9 @@ impl ResolvesServerCert for ByName {
 
 /// Lets clients show any certificate whose key they have, or none: what it is worth is judged by its key.
 #[derive(Debug)]
-struct AnyClient(Signatures);
+struct ClientKeyVerifier(RawKeyVerifier);
 
-impl ClientCertVerifier for AnyClient {
+impl ClientCertVerifier for ClientKeyVerifier {
     fn client_auth_mandatory(&self) -> bool {
         false
     }
@@ -143,7 +146,7 @@ mod tests {
         let mut roots = RootCertStore::empty();
         roots.add(wanted.clone()).unwrap();
         let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-        let config = config.unwrap().with_no_client_auth().with_cert_resolver(Arc::new(ByName(both)));
+        let config = config.unwrap().with_no_client_auth().with_cert_resolver(Arc::new(SniResolver(both)));
         let mut server = ServerConnection::new(config.into()).unwrap();
         let mut old = aws_lc_rs::default_provider();
         old.cipher_suites.retain(|known| format!("{:?}", known.suite()).contains("ECDHE_RSA"));

@@ -64,7 +64,7 @@ pub fn received(t: &Trace<'_>) -> String {
 
 /// What is looked at in the header of a message that comes in.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Header {
+pub struct MessageHeader {
     /// How many `Received` it has; too many mean a loop (RFC 5321 §6.3).
     pub hops: usize,
     /// Its `Message-ID`, for the log.
@@ -75,11 +75,11 @@ pub struct Header {
     pub waives_tls: bool,
 }
 
-impl Header {
+impl MessageHeader {
     /// Reads the first octets of a message, up to the first empty line.
-    pub fn of(message: &[u8]) -> Header {
+    pub fn of(message: &[u8]) -> MessageHeader {
         let mut header =
-            Header { hops: 0, message_id: "<>".into(), is_international: false, waives_tls: false };
+            MessageHeader { hops: 0, message_id: "<>".into(), is_international: false, waives_tls: false };
         let mut is_named = false;
         let mut lines = message.split(|b| *b == b'\n').peekable();
         while let Some(line) = lines.next().filter(|line| !line.is_empty() && *line != b"\r") {
@@ -112,7 +112,7 @@ impl Header {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::queue::message::Tick;
+    use crate::queue::message::ClusterTime;
 
     #[test]
     fn the_trace_header_names_the_recipient_only_if_there_is_one() {
@@ -124,7 +124,7 @@ mod tests {
             utf8: false,
             authenticated: false,
             tls: Some("TLSv1.3 with cipher TLS13_AES_256_GCM_SHA384"),
-            id: MessageId::new(Tick(1), 1, 1, 1),
+            id: MessageId::new(ClusterTime(1), 1, 1, 1),
             recipient: Some("u@d.example"),
             date: "Thu, 1 Jan 1970 00:00:00 +0000",
         };
@@ -141,14 +141,15 @@ mod tests {
     #[test]
     fn the_header_ends_at_the_first_empty_line() {
         let message = b"Received: a\r\nRECEIVED: b\r\nMessage-Id: <x@y>\r\nmessage-id: <z>\r\n\r\nReceived: \xc3\xbc\r\n";
-        let header = Header::of(message);
+        let header = MessageHeader::of(message);
         assert_eq!((header.hops, header.message_id.as_str(), header.is_international), (2, "<x@y>", false));
-        assert!(Header::of(b"Subject: \xc3\xbc\r\n\r\n").is_international);
-        assert_eq!(Header::of(b"Message-ID: <x>,status=sent,to=<v@y>\r\n").message_id, "<x>");
-        let waives = |value: &str| Header::of(format!("TLS-Required:{value}\r\n\r\n").as_bytes()).waives_tls;
+        assert!(MessageHeader::of(b"Subject: \xc3\xbc\r\n\r\n").is_international);
+        assert_eq!(MessageHeader::of(b"Message-ID: <x>,status=sent,to=<v@y>\r\n").message_id, "<x>");
+        let waives =
+            |value: &str| MessageHeader::of(format!("TLS-Required:{value}\r\n\r\n").as_bytes()).waives_tls;
         assert!(waives(" No") && waives("no ") && !waives(" Yes") && !waives(" None"));
         // Long ones stand on a line of their own.
-        assert_eq!(Header::of(b"Message-ID:\r\n <x@y>\r\n\r\n").message_id, "<x@y>");
+        assert_eq!(MessageHeader::of(b"Message-ID:\r\n <x@y>\r\n\r\n").message_id, "<x@y>");
         assert!(waives("\r\n\tNo") && !waives("\r\nNo: No"));
     }
 }

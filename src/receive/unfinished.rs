@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::rates::{Scope, network, scopes};
+use super::rates::{NetworkScope, network, scopes};
 use crate::queue::apply::PIECE_BYTES_MAX;
 
 /// What all strangers may have at one node: who may relay finds room beside those of several nodes.
@@ -17,22 +17,22 @@ const SHARE: u64 = ROOM / 4;
 
 /// Octets by network, and of all.
 #[derive(Debug, Default)]
-pub(super) struct Unfinished(Mutex<(BTreeMap<Scope, u64>, u64)>);
+pub(super) struct PartialQuota(Mutex<(BTreeMap<NetworkScope, u64>, u64)>);
 
 /// What one message has of it, until that is over.
 #[derive(Debug)]
-pub(super) struct Part {
-    of: Arc<Unfinished>,
-    network: Option<Scope>,
+pub(super) struct PartialShare {
+    of: Arc<PartialQuota>,
+    network: Option<NetworkScope>,
     octets: u64,
 }
 
-impl Unfinished {
+impl PartialQuota {
     /// A message from this client, if it counts, of which nothing is replicated.
-    pub(super) fn begin(self: &Arc<Self>, client: Option<IpAddr>) -> Part {
+    pub(super) fn begin(self: &Arc<Self>, client: Option<IpAddr>) -> PartialShare {
         // All that one site may have counts as one.
         let widest = client.and_then(|client| scopes(network(client)).last());
-        Part { of: self.clone(), network: widest.map(|(scope, _)| scope), octets: 0 }
+        PartialShare { of: self.clone(), network: widest.map(|(scope, _)| scope), octets: 0 }
     }
 
     /// Whether most of it is taken.
@@ -41,9 +41,9 @@ impl Unfinished {
     }
 }
 
-impl Part {
+impl PartialShare {
     /// Counts more of the message, unless its network has too much. One that has all for itself may be of any length.
-    pub(super) fn grow(&mut self, octets: u64) -> bool {
+    pub(super) fn try_reserve(&mut self, octets: u64) -> bool {
         let Some(network) = self.network else { return true };
         let mut held = self.of.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (by_network, all) = &mut *held;
@@ -60,7 +60,7 @@ impl Part {
     }
 }
 
-impl Part {
+impl PartialShare {
     /// Gives all of it back.
     pub(super) fn clear(&mut self) {
         let mut held = self.of.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -77,7 +77,7 @@ impl Part {
     }
 }
 
-impl Drop for Part {
+impl Drop for PartialShare {
     fn drop(&mut self) {
         self.clear();
     }
@@ -90,36 +90,36 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     /// Takes what it can get, by the MiB.
-    fn greedy(part: &mut Part) -> u64 {
-        std::iter::from_fn(|| part.grow(MIB).then_some(MIB)).take(1000).sum()
+    fn greedy(part: &mut PartialShare) -> u64 {
+        std::iter::from_fn(|| part.try_reserve(MIB).then_some(MIB)).take(1000).sum()
     }
 
     #[test]
     fn p8_a_network_has_its_share_of_what_is_unfinished() {
-        let (all, client) = (Arc::new(Unfinished::default()), |n| Some([192, 0, 2, n].into()));
+        let (all, client) = (Arc::new(PartialQuota::default()), |n| Some([192, 0, 2, n].into()));
         let (mut one, mut two) = (all.begin(client(1)), all.begin(client(1)));
-        assert!(one.grow(MIB) && greedy(&mut two) == SHARE - MIB && !one.grow(MIB));
-        assert!(all.begin(None).grow(2 * ROOM), "who may relay");
+        assert!(one.try_reserve(MIB) && greedy(&mut two) == SHARE - MIB && !one.try_reserve(MIB));
+        assert!(all.begin(None).try_reserve(2 * ROOM), "who may relay");
         drop(two);
         // Whoever has few networks leaves room for large messages of others, though it takes all it can get with each.
-        let mut greediest: Vec<Part> = (4..20).map(|n| all.begin(client(n / 2))).collect();
-        greediest.iter_mut().step_by(2).for_each(|part| assert!(part.grow(MIB)));
+        let mut greediest: Vec<PartialShare> = (4..20).map(|n| all.begin(client(n / 2))).collect();
+        greediest.iter_mut().step_by(2).for_each(|part| assert!(part.try_reserve(MIB)));
         greediest.iter_mut().skip(1).step_by(2).take(3).for_each(|part| assert!(greedy(part) > ROOM / 5));
         let mut next = all.begin(client(10));
-        assert!((0..50).all(|_| next.grow(MIB)), "{:?}", all.0.lock().unwrap());
+        assert!((0..50).all(|_| next.try_reserve(MIB)), "{:?}", all.0.lock().unwrap());
         assert!(all.is_crowded());
         drop((greediest, next));
         assert!(!all.is_crowded());
-        assert!(one.grow(2 * ROOM), "it has all for itself");
+        assert!(one.try_reserve(2 * ROOM), "it has all for itself");
         drop(one);
         assert_eq!(*all.0.lock().unwrap(), Default::default());
         // A site may have very many networks (RFC 6177).
         let mut other = all.begin(client(11));
-        assert!(other.grow(MIB));
-        let mut site: Vec<Part> =
+        assert!(other.try_reserve(MIB));
+        let mut site: Vec<PartialShare> =
             (0..9).map(|n| all.begin(Some([0x2001, 0xdb8, 7, n, 0, 0, 0, 1].into()))).collect();
-        assert!(site.iter_mut().all(|part| part.grow(MIB)));
+        assert!(site.iter_mut().all(|part| part.try_reserve(MIB)));
         assert_eq!(site.iter_mut().map(greedy).sum::<u64>(), SHARE - 9 * MIB);
-        assert!(all.begin(Some([0x2001, 0xdb8, 8, 0, 0, 0, 0, 1].into())).grow(MIB));
+        assert!(all.begin(Some([0x2001, 0xdb8, 8, 0, 0, 0, 0, 1].into())).try_reserve(MIB));
     }
 }

@@ -8,12 +8,12 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::scheduler::{Job, Key};
+use super::scheduler::{DestinationId, Job};
 use crate::queue::retry::Backoff;
 
 /// How connections to one destination rise, and how its probes slow down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Pace {
+pub struct ConcurrencyPolicy {
     /// Connections to begin with.
     pub connections_initial: usize,
     /// Most connections.
@@ -23,7 +23,7 @@ pub struct Pace {
 }
 
 /// After so many failures in a row a destination seems dead.
-const FAILURES_OF_THE_DEAD: u32 = 3;
+const UNRESPONSIVE_AFTER: u32 = 3;
 
 /// One connection more is tried again after so many messages at the most.
 const RISES_AFTER_MAX: u32 = 10_000;
@@ -36,13 +36,13 @@ pub(super) const CLASSES: usize = 4;
 
 /// Who says where mail goes, and how sure it is that somebody is there.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Class {
+pub(super) enum DestinationClass {
     /// An operator: a route's hosts.
     Route,
     /// A domain, for mail of somebody who may send anywhere.
     Domain,
     /// A domain that seems dead.
-    Doubtful,
+    Unresponsive,
     /// A domain, for notices, which strangers can have sent to it.
     Notices,
 }
@@ -59,7 +59,7 @@ pub(super) struct Destination {
     pub(super) doubtful: usize,
     limit: usize,
     /// It takes mail, as far as is known.
-    is_there: bool,
+    is_reachable: bool,
     /// Successes since the limit rose, and how many it takes: many where a host has refused one connection more than it has.
     successes: u32,
     rises_after: u32,
@@ -76,19 +76,19 @@ pub(super) struct Destination {
     /// Whether somebody looks if it is back.
     pub(super) is_probed: bool,
     /// Whether it is among those that have a turn.
-    pub(super) has_turn: bool,
+    pub(super) is_in_ready_ring: bool,
     /// Where it stands among those that are looked for.
-    pub(super) due: Option<(Class, u64)>,
+    pub(super) due: Option<(DestinationClass, u64)>,
     /// What it is as long as it does not seem dead.
-    class: Class,
+    class: DestinationClass,
 }
 
 impl Destination {
-    pub(super) fn new(key: &Key, pace: Pace) -> Destination {
+    pub(super) fn new(key: &DestinationId, pace: ConcurrencyPolicy) -> Destination {
         let class = match is_named_by_domain(key) {
-            true if key.ends_with(NOTICES) => Class::Notices,
-            true => Class::Domain,
-            false => Class::Route,
+            true if key.ends_with(BACKSCATTER_SUFFIX) => DestinationClass::Notices,
+            true => DestinationClass::Domain,
+            false => DestinationClass::Route,
         };
         Destination {
             ready: VecDeque::new(),
@@ -96,7 +96,7 @@ impl Destination {
             idle: 0,
             doubtful: 0,
             limit: pace.connections_initial.clamp(1, pace.connections_max),
-            is_there: false,
+            is_reachable: false,
             successes: 0,
             rises_after: 1,
             has_refused: false,
@@ -106,15 +106,15 @@ impl Destination {
             breaks_off: false,
             hung_up_on: None,
             is_probed: false,
-            has_turn: false,
+            is_in_ready_ring: false,
             due: None,
             class,
         }
     }
 
-    pub(super) fn class(&self) -> Class {
+    pub(super) fn class(&self) -> DestinationClass {
         match self.class {
-            Class::Domain if self.failures >= FAILURES_OF_THE_DEAD => Class::Doubtful,
+            DestinationClass::Domain if self.failures >= UNRESPONSIVE_AFTER => DestinationClass::Unresponsive,
             class => class,
         }
     }
@@ -131,8 +131,8 @@ impl Destination {
     }
 
     /// It took a message, or said no to one: it is there.
-    pub(super) fn reached(&mut self, pace: Pace) {
-        (self.failures, self.is_there, self.breaks_off) = (0, true, false);
+    pub(super) fn reached(&mut self, pace: ConcurrencyPolicy) {
+        (self.failures, self.is_reachable, self.breaks_off) = (0, true, false);
         (self.probe_at_ms, self.why, self.is_probed, self.hung_up_on) = (None, None, false, None);
         self.successes += 1;
         if self.successes >= self.rises_after {
@@ -146,22 +146,28 @@ impl Destination {
 
     /// It could not be reached, or broke off, for this reason. False if that was known: other connections that were opened before tell the same again,
     /// and it is no further away for that.
-    pub(super) fn not_reached(&mut self, why: &str, now_ms: u64, random: u32, pace: Pace) -> bool {
+    pub(super) fn not_reached(
+        &mut self,
+        why: &str,
+        now_ms: u64,
+        random: u32,
+        pace: ConcurrencyPolicy,
+    ) -> bool {
         self.is_probed = false;
         if self.probe_at_ms.is_some_and(|at| now_ms < at) {
             self.limit = self.limit.min(self.open.max(2) - 1);
             return false;
         }
-        if self.is_there && self.open > 1 {
+        if self.is_reachable && self.open > 1 {
             // It may take mail on the others, and want no more of them. If none of these says so soon, it is looked for.
             if !std::mem::replace(&mut self.has_refused, true) {
                 self.rises_after = (10 * self.rises_after).min(RISES_AFTER_MAX);
             }
-            (self.is_there, self.limit, self.successes) = (false, self.open - 1, 0);
+            (self.is_reachable, self.limit, self.successes) = (false, self.open - 1, 0);
             self.probe_at_ms = Some(now_ms + pace.probe.pause_ms(1, random));
             return false;
         }
-        (self.is_there, self.successes) = (false, 0);
+        (self.is_reachable, self.successes) = (false, 0);
         if self.open <= 1 {
             (self.rises_after, self.has_refused) = (1, false);
         }
@@ -169,7 +175,7 @@ impl Destination {
         self.why = Some(why.into());
         self.limit = self.open.max(2) - 1;
         // Strangers may have notices sent to whomever they like: nobody waits for these by the minute.
-        let longest = if self.class == Class::Notices { HOUR_MS } else { 0 };
+        let longest = if self.class == DestinationClass::Notices { HOUR_MS } else { 0 };
         let probe = Backoff { max_ms: pace.probe.max_ms.max(longest), ..pace.probe };
         self.probe_at_ms = Some(now_ms + probe.pause_ms(self.failures, random));
         true
@@ -177,21 +183,28 @@ impl Destination {
 
     /// It took a message's sender and broke off then, or had no room for it, perhaps for that message's sake: others wait no longer than after one more than so many
     /// failures.
-    pub(super) fn broke_off(&mut self, why: &str, most: u32, now_ms: u64, random: u32, pace: Pace) -> bool {
-        (self.failures, self.is_there, self.breaks_off) = (self.failures.min(most), false, true);
+    pub(super) fn failed_mid_transaction(
+        &mut self,
+        why: &str,
+        most: u32,
+        now_ms: u64,
+        random: u32,
+        pace: ConcurrencyPolicy,
+    ) -> bool {
+        (self.failures, self.is_reachable, self.breaks_off) = (self.failures.min(most), false, true);
         self.not_reached(why, now_ms, random, pace)
     }
 
     /// It answered, and hung up before it took this sender. While it does so with messages of one alone, others wait no longer than after one more than so many
     /// failures; a host that does it to everybody is one that is away, and is not asked by the second for each message that comes.
-    pub(super) fn hung_up(
+    pub(super) fn closed_before_sender(
         &mut self,
         sender: &str,
         most: u32,
         why: &str,
         now_ms: u64,
         random: u32,
-        pace: Pace,
+        pace: ConcurrencyPolicy,
     ) {
         let last = self.hung_up_on.replace(sender.into());
         if last.is_none_or(|last| *last == *sender) {
@@ -201,8 +214,8 @@ impl Destination {
     }
 
     /// An earlier leader could not reach it, for this reason: it is looked for before it counts as there.
-    pub(super) fn doubt(&mut self, why: &str, times: u32, now_ms: u64) {
-        self.failures = times.min(FAILURES_OF_THE_DEAD);
+    pub(super) fn assume_unreachable(&mut self, why: &str, times: u32, now_ms: u64) {
+        self.failures = times.min(UNRESPONSIVE_AFTER);
         (self.probe_at_ms, self.why) = (Some(now_ms), Some(why.into()));
         self.limit = 1;
     }
@@ -213,7 +226,7 @@ impl Destination {
     }
 
     /// It is looked for once more soon, beside who looks now: that may take long.
-    pub(super) fn look_again(&mut self, now_ms: u64, random: u32, pace: Pace) {
+    pub(super) fn look_again(&mut self, now_ms: u64, random: u32, pace: ConcurrencyPolicy) {
         if self.open < pace.connections_initial.min(pace.connections_max) {
             (self.is_probed, self.probe_at_ms) = (false, Some(now_ms + pace.probe.pause_ms(1, random)));
         }
@@ -236,17 +249,17 @@ impl Destination {
     /// Whether nothing waits for it, and nothing has to be kept of it.
     pub(super) fn is_idle(&self, now_ms: u64) -> bool {
         self.ready.is_empty()
-            && !self.has_turn
+            && !self.is_in_ready_ring
             && self.open == 0
             && self.probe_at_ms.is_none_or(|at| at <= now_ms)
     }
 }
 
 /// What the names of destinations end with that are for notices alone.
-pub const NOTICES: &str = "/notices";
+pub const BACKSCATTER_SUFFIX: &str = "/notices";
 
 /// Whether a domain's own records name the hosts. A route may have one that is called `mx`.
-fn is_named_by_domain(key: &Key) -> bool {
+fn is_named_by_domain(key: &DestinationId) -> bool {
     let domain = key.strip_prefix("mx:").and_then(|rest| rest.split(['/', ',']).next());
     domain.is_some_and(|domain| domain.parse::<u16>().is_err())
 }
@@ -259,7 +272,7 @@ mod tests {
     #[test]
     fn who_ends_all_connections_at_once_has_as_many_again_soon() {
         let probe = Backoff { min_ms: 1000, max_ms: 8000 };
-        let pace = Pace { connections_initial: 5, connections_max: 20, probe };
+        let pace = ConcurrencyPolicy { connections_initial: 5, connections_max: 20, probe };
         let mut busy = Destination::new(&"busy".into(), pace);
         busy.open = 5;
         // It takes four, and says so whenever there is one more.
@@ -269,7 +282,7 @@ mod tests {
         }
         assert_eq!(busy.rises_after, RISES_AFTER_MAX);
         for _ in 0..4 {
-            busy.broke_off("4.4.2 lost connection", 0, 0, 0, pace);
+            busy.failed_mid_transaction("4.4.2 lost connection", 0, 0, 0, pace);
         }
         busy.open = 0;
         busy.all_closed();
@@ -282,7 +295,7 @@ mod tests {
     /// is put off.
     #[test]
     fn who_hangs_up_on_one_is_asked_again_sooner_than_who_does_to_all() {
-        let pace = Pace {
+        let pace = ConcurrencyPolicy {
             connections_initial: 5,
             connections_max: 20,
             probe: Backoff { min_ms: 1000, max_ms: 60_000 },
@@ -291,7 +304,7 @@ mod tests {
             let (mut host, mut now, mut asked) = (Destination::new(&"d".into(), pace), 0, 0);
             host.open = 1;
             while now < 3_600_000 {
-                host.hung_up(sender(asked), most, "421", now, 0, pace);
+                host.closed_before_sender(sender(asked), most, "421", now, 0, pace);
                 (now, asked) = (host.probe_at_ms.unwrap(), asked + 1);
             }
             asked

@@ -5,5 +5,5 @@ mod destination;
 mod scheduler;
 mod waiting;
 
-pub use destination::{NOTICES, Pace};
-pub use scheduler::{Job, Key, Limits, Scheduler};
+pub use destination::{BACKSCATTER_SUFFIX, ConcurrencyPolicy};
+pub use scheduler::{ConnectionLimits, DestinationId, Job, Scheduler};

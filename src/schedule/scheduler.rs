@@ -9,8 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use super::destination::{CLASSES, Class, Destination, Pace};
-use super::waiting::{Waiting, When};
+use super::destination::{CLASSES, ConcurrencyPolicy, Destination, DestinationClass};
+use super::waiting::{DeferredJobs, ReadyAt};
 use crate::queue::MessageId;
 
 /// Destinations of which something is kept before those that nothing waits for are looked for.
@@ -19,7 +19,7 @@ const KEPT_MIN: usize = 1000;
 const FIRST_MAX: usize = 1000;
 
 /// Names a destination: its hosts or its domain, and how TLS is used.
-pub type Key = String;
+pub type DestinationId = String;
 
 /// A message with those of its recipients that go to one destination.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -34,26 +34,26 @@ pub struct Job {
 
 /// Bounds over all destinations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct ConnectionLimits {
     /// Most connections in all.
     pub connections_max: usize,
     /// Each destination's pace.
-    pub pace: Pace,
+    pub pace: ConcurrencyPolicy,
 }
 
 /// Who is next.
 #[derive(Debug)]
 pub struct Scheduler {
-    limits: Limits,
-    destinations: BTreeMap<Key, Destination>,
+    limits: ConnectionLimits,
+    destinations: BTreeMap<DestinationId, Destination>,
     /// By class: destinations that are there and have jobs for another connection, in the order of their turns.
-    turns: [VecDeque<Key>; CLASSES],
+    turns: [VecDeque<DestinationId>; CLASSES],
     /// By class: those that are down and have jobs, by the time at which it is looked whether they are back.
-    due: [BTreeSet<(u64, Key)>; CLASSES],
+    due: [BTreeSet<(u64, DestinationId)>; CLASSES],
     /// The class that a connection was opened to last; and of each class whether that was to look if somebody is back.
     last: usize,
     looked: [bool; CLASSES],
-    later: Waiting,
+    later: DeferredJobs,
     /// Open connections; those of them to hosts that domains name; and of these those that count as doubtful, and those for notices.
     open: usize,
     named: usize,
@@ -65,7 +65,7 @@ pub struct Scheduler {
 
 impl Scheduler {
     /// A scheduler without jobs.
-    pub fn new(limits: Limits) -> Scheduler {
+    pub fn new(limits: ConnectionLimits) -> Scheduler {
         Scheduler {
             limits,
             destinations: BTreeMap::new(),
@@ -73,7 +73,7 @@ impl Scheduler {
             due: Default::default(),
             last: 0,
             looked: Default::default(),
-            later: Waiting::default(),
+            later: DeferredJobs::default(),
             open: 0,
             named: 0,
             doubtful: 0,
@@ -83,17 +83,17 @@ impl Scheduler {
     }
 
     /// Changes the bounds. Connections beyond them are not closed; none is opened until there are fewer.
-    pub fn set_limits(&mut self, limits: Limits) {
+    pub fn set_limits(&mut self, limits: ConnectionLimits) {
         self.limits = limits;
     }
 
-    fn destination(&mut self, key: &Key) -> &mut Destination {
+    fn destination(&mut self, key: &DestinationId) -> &mut Destination {
         let pace = self.limits.pace;
         self.destinations.entry(key.clone()).or_insert_with(|| Destination::new(key, pace))
     }
 
     /// Puts a destination where it belongs after something has changed: among those that have a turn, or that are looked for at a time.
-    fn place(&mut self, key: &Key) {
+    fn place(&mut self, key: &DestinationId) {
         let Some(destination) = self.destinations.get_mut(key) else { return };
         if let Some((class, at)) = destination.due.take() {
             self.due[class as usize].remove(&(at, key.clone()));
@@ -102,20 +102,20 @@ impl Scheduler {
         if let Some(at) = destination.wakes_at_ms() {
             destination.due = Some((class, at));
             self.due[class as usize].insert((at, key.clone()));
-        } else if destination.wants_connection() && !destination.has_turn {
-            destination.has_turn = true;
+        } else if destination.wants_connection() && !destination.is_in_ready_ring {
+            destination.is_in_ready_ring = true;
             self.turns[class as usize].push_back(key.clone());
         }
     }
 
     /// Adds a job that is ready.
-    pub fn add(&mut self, key: &Key, job: Job) {
+    pub fn add(&mut self, key: &DestinationId, job: Job) {
         self.destination(key).ready.push_back(job);
         self.place(key);
     }
 
     /// Adds what was looked for in the queue: recipients that waited when all jobs were forgotten wait on, if their destination is still the same.
-    pub fn bring(&mut self, key: &Key, job: Job) {
+    pub fn add_from_scan(&mut self, key: &DestinationId, job: Job) {
         let mut by_wait: BTreeMap<Option<(u64, u32)>, Vec<u16>> = BTreeMap::new();
         for recipient in job.recipients {
             by_wait.entry(self.later.recalled(key, job.id, recipient)).or_default().push(recipient);
@@ -129,22 +129,22 @@ impl Scheduler {
     }
 
     /// Until when a job is to wait that is looked for in the queue again.
-    pub fn remember(&mut self, key: &Key, job: &Job, at_ms: u64) {
+    pub fn remember_wait(&mut self, key: &DestinationId, job: &Job, at_ms: u64) {
         self.later.remember(key, job, at_ms);
     }
 
     /// A recipient waits for nothing any more.
-    pub fn hurry(&mut self, id: MessageId, recipient: u16) {
-        self.later.recalled(&Key::new(), id, recipient);
+    pub fn forget_wait(&mut self, id: MessageId, recipient: u16) {
+        self.later.recalled(&DestinationId::new(), id, recipient);
     }
 
     /// All jobs were looked for that had been forgotten.
-    pub fn brought_all(&mut self) {
+    pub fn scan_finished(&mut self) {
         self.later.forget_all();
     }
 
     /// Adds a job that is ready at a later time.
-    pub fn add_later(&mut self, key: &Key, job: Job, at_ms: u64) {
+    pub fn add_later(&mut self, key: &DestinationId, job: Job, at_ms: u64) {
         self.later.add(key, job, at_ms);
     }
 
@@ -159,43 +159,55 @@ impl Scheduler {
     }
 
     /// Forgets all jobs, but how long they were to wait; connections and the state of destinations stay. Jobs are not brought before
-    /// [`Scheduler::recall`] is through.
+    /// [`Scheduler::index_cleared_waits`] is through.
     pub fn clear_jobs(&mut self) {
         self.later.clear();
         (self.turns, self.due) = Default::default();
         for destination in self.destinations.values_mut() {
             destination.ready.clear();
-            (destination.has_turn, destination.due) = (false, None);
+            (destination.is_in_ready_ring, destination.due) = (false, None);
         }
     }
 
     /// Notes until when some of the forgotten jobs were to wait; whether there are more.
-    pub fn recall(&mut self) -> bool {
+    pub fn index_cleared_waits(&mut self) -> bool {
         self.later.recall()
     }
 
     /// A connection begins or ends to wait for a job.
-    pub fn idle(&mut self, key: &Key, waits: bool) {
+    pub fn idle(&mut self, key: &DestinationId, waits: bool) {
         let destination = self.destination(key);
         destination.idle = if waits { destination.idle + 1 } else { destination.idle.saturating_sub(1) };
         self.place(key);
     }
 
     /// Whether there may be another connection to a destination of this class.
-    fn has_room(&self, class: Class) -> bool {
+    fn has_room(&self, class: DestinationClass) -> bool {
         let max = self.limits.connections_max;
         match class {
-            Class::Route => self.open < max,
-            Class::Domain => self.open < max && self.named < max - max / 4,
-            Class::Doubtful => self.has_room(Class::Domain) && self.doubtful < (max / 4).max(1),
-            Class::Notices => self.has_room(Class::Domain) && self.notices < (max / 8).max(1),
+            DestinationClass::Route => self.open < max,
+            DestinationClass::Domain => self.open < max && self.named < max - max / 4,
+            DestinationClass::Unresponsive => {
+                self.has_room(DestinationClass::Domain) && self.doubtful < (max / 4).max(1)
+            }
+            DestinationClass::Notices => {
+                self.has_room(DestinationClass::Domain) && self.notices < (max / 8).max(1)
+            }
         }
     }
 
     /// The next destination to open a connection to, which counts as open from here on, and as idle until [`Scheduler::idle`] says otherwise: it
     /// will take a job.
-    pub fn open_next(&mut self, now_ms: u64) -> Option<Key> {
-        let (last, all) = (self.last, [Class::Route, Class::Domain, Class::Doubtful, Class::Notices]);
+    pub fn open_next(&mut self, now_ms: u64) -> Option<DestinationId> {
+        let (last, all) = (
+            self.last,
+            [
+                DestinationClass::Route,
+                DestinationClass::Domain,
+                DestinationClass::Unresponsive,
+                DestinationClass::Notices,
+            ],
+        );
         for class in (1..=CLASSES).map(|n| all[(last + n) % CLASSES]) {
             if !self.has_room(class) {
                 continue;
@@ -214,16 +226,16 @@ impl Scheduler {
     }
 
     /// The next one of a class that is down and to be looked for.
-    fn next_due(&self, class: Class, now_ms: u64) -> Option<Key> {
+    fn next_due(&self, class: DestinationClass, now_ms: u64) -> Option<DestinationId> {
         let (at, key) = self.due[class as usize].first()?;
         (*at <= now_ms).then(|| key.clone())
     }
 
     /// The next one of a class that is there and has jobs for another connection.
-    fn next_there(&mut self, class: Class) -> Option<Key> {
+    fn next_there(&mut self, class: DestinationClass) -> Option<DestinationId> {
         while let Some(key) = self.turns[class as usize].pop_front() {
             let Some(destination) = self.destinations.get_mut(&key) else { continue };
-            destination.has_turn = false;
+            destination.is_in_ready_ring = false;
             if destination.wants_connection() {
                 return Some(key);
             }
@@ -231,23 +243,23 @@ impl Scheduler {
         None
     }
 
-    fn open(&mut self, key: Key) -> Key {
+    fn open(&mut self, key: DestinationId) -> DestinationId {
         let destination = self.destination(&key);
         destination.open += 1;
         destination.idle += 1;
         destination.is_probed |= destination.is_down();
         let class = destination.class();
-        destination.doubtful += usize::from(class == Class::Doubtful);
+        destination.doubtful += usize::from(class == DestinationClass::Unresponsive);
         self.open += 1;
-        self.named += usize::from(class != Class::Route);
-        self.doubtful += usize::from(class == Class::Doubtful);
-        self.notices += usize::from(class == Class::Notices);
+        self.named += usize::from(class != DestinationClass::Route);
+        self.doubtful += usize::from(class == DestinationClass::Unresponsive);
+        self.notices += usize::from(class == DestinationClass::Notices);
         self.place(&key);
         key
     }
 
     /// The next job for an open connection.
-    pub fn take(&mut self, key: &Key) -> Option<Job> {
+    pub fn take(&mut self, key: &DestinationId) -> Option<Job> {
         let destination = self.destinations.get_mut(key)?;
         let job = destination.ready.pop_front();
         if destination.ready.is_empty() {
@@ -257,17 +269,17 @@ impl Scheduler {
     }
 
     /// A job that was taken and not tried: it is next again.
-    pub fn give_back(&mut self, key: &Key, job: Job) {
+    pub fn return_job(&mut self, key: &DestinationId, job: Job) {
         self.destination(key).ready.push_front(job);
         self.place(key);
     }
 
     /// The destination took or refused a message.
-    pub fn reached(&mut self, key: &Key) {
+    pub fn reached(&mut self, key: &DestinationId) {
         let pace = self.limits.pace;
         let destination = self.destination(key);
         destination.reached(pace);
-        if destination.class() != Class::Doubtful {
+        if destination.class() != DestinationClass::Unresponsive {
             let doubtful = std::mem::take(&mut destination.doubtful);
             self.doubtful -= doubtful;
         }
@@ -275,7 +287,7 @@ impl Scheduler {
     }
 
     /// The destination could not be reached, or broke off, for this reason. False if that is no news.
-    pub fn not_reached(&mut self, key: &Key, why: &str, now_ms: u64, random: u32) -> bool {
+    pub fn not_reached(&mut self, key: &DestinationId, why: &str, now_ms: u64, random: u32) -> bool {
         let pace = self.limits.pace;
         let is_news = self.destination(key).not_reached(why, now_ms, random, pace);
         self.place(key);
@@ -283,7 +295,7 @@ impl Scheduler {
     }
 
     /// The destination has taken a message's sender. If it was down it is there now, unless it broke off behind that before. Whether it was.
-    pub fn takes_mail(&mut self, key: &Key, now_ms: u64, random: u32) -> bool {
+    pub fn sender_accepted(&mut self, key: &DestinationId, now_ms: u64, random: u32) -> bool {
         let pace = self.limits.pace;
         let Some(destination) = self.destinations.get_mut(key).filter(|d| d.is_down()) else { return false };
         if destination.breaks_off {
@@ -296,40 +308,48 @@ impl Scheduler {
     }
 
     /// An earlier leader could not reach the destination, so often. Unless something is known of it here, it is looked for, and keeps nobody waiting who is there.
-    pub fn doubt(&mut self, key: &Key, why: &str, times: u32, now_ms: u64) {
+    pub fn doubt(&mut self, key: &DestinationId, why: &str, times: u32, now_ms: u64) {
         if !self.destinations.contains_key(key) {
-            self.destination(key).doubt(why, times, now_ms);
+            self.destination(key).assume_unreachable(why, times, now_ms);
         }
     }
 
     /// The destination took a message's sender and broke off then, or had no room for it, for this reason: one more failure than so many at the most.
-    pub fn broke_off(&mut self, key: &Key, why: &str, most: u32, now_ms: u64, random: u32) {
+    pub fn broke_off(&mut self, key: &DestinationId, why: &str, most: u32, now_ms: u64, random: u32) {
         let pace = self.limits.pace;
-        self.destination(key).broke_off(why, most, now_ms, random, pace);
+        self.destination(key).failed_mid_transaction(why, most, now_ms, random, pace);
         self.place(key);
     }
 
     /// The destination hung up before it took this sender: one more failure than so many at the most, unless it does so to others too.
-    pub fn hung_up(&mut self, key: &Key, sender: &str, most: u32, why: &str, now_ms: u64, random: u32) {
+    pub fn hung_up(
+        &mut self,
+        key: &DestinationId,
+        sender: &str,
+        most: u32,
+        why: &str,
+        now_ms: u64,
+        random: u32,
+    ) {
         let pace = self.limits.pace;
-        self.destination(key).hung_up(sender, most, why, now_ms, random, pace);
+        self.destination(key).closed_before_sender(sender, most, why, now_ms, random, pace);
         self.place(key);
     }
 
     /// Some destinations for notices that are down and have jobs, and why; those first that would be looked for next.
-    pub fn notices_down(&self, max: usize) -> Vec<(Key, Arc<str>)> {
-        let down = self.due[Class::Notices as usize].iter().take(max);
+    pub fn notices_down(&self, max: usize) -> Vec<(DestinationId, Arc<str>)> {
+        let down = self.due[DestinationClass::Notices as usize].iter().take(max);
         down.filter_map(|(_, key)| Some((key.clone(), self.why_down(key)?))).collect()
     }
 
     /// Why a destination is down, if it is: for operators, and for senders whose mail was never tried.
-    pub fn why_down(&self, key: &Key) -> Option<Arc<str>> {
+    pub fn why_down(&self, key: &DestinationId) -> Option<Arc<str>> {
         self.destinations.get(key)?.why.clone()
     }
 
     /// Forgets destinations that nothing waits for, here and in what else is kept `about` them. It is done whenever they have doubled, so that
     /// it costs little and what is kept stays within twice what is needed.
-    pub fn tidy<T>(&mut self, now_ms: u64, about: &mut BTreeMap<Key, T>) {
+    pub fn drop_idle_destinations<T>(&mut self, now_ms: u64, about: &mut BTreeMap<DestinationId, T>) {
         if about.len().max(self.destinations.len()) < self.tidy_at {
             return;
         }
@@ -342,7 +362,7 @@ impl Scheduler {
     }
 
     /// A connection was closed.
-    pub fn closed(&mut self, key: &Key, now_ms: u64) {
+    pub fn closed(&mut self, key: &DestinationId, now_ms: u64) {
         let Some(destination) = self.destinations.get_mut(key) else { return };
         destination.open = destination.open.saturating_sub(1);
         destination.is_probed = false;
@@ -354,8 +374,9 @@ impl Scheduler {
         destination.doubtful -= usize::from(was_doubtful);
         self.doubtful -= usize::from(was_doubtful);
         self.open = self.open.saturating_sub(1);
-        self.named = self.named.saturating_sub(usize::from(destination.class() != Class::Route));
-        self.notices = self.notices.saturating_sub(usize::from(destination.class() == Class::Notices));
+        self.named = self.named.saturating_sub(usize::from(destination.class() != DestinationClass::Route));
+        self.notices =
+            self.notices.saturating_sub(usize::from(destination.class() == DestinationClass::Notices));
         match destination.is_idle(now_ms) {
             true => drop(self.destinations.remove(key)),
             false => self.place(key),
@@ -364,7 +385,7 @@ impl Scheduler {
 
     /// An operator's wish: these messages wait no more. Looks at some jobs that wait, behind the last that was `seen`, and says which is the last now;
     /// `None` once all were. Others wait as they did.
-    pub fn hasten(&mut self, ids: &BTreeSet<MessageId>, seen: Option<When>) -> Option<When> {
+    pub fn retry_now(&mut self, ids: &BTreeSet<MessageId>, seen: Option<ReadyAt>) -> Option<ReadyAt> {
         let next: Vec<_> = self.later.some(seen).map(|(at, job)| (at, ids.contains(&job.id))).collect();
         for (at, _) in next.iter().filter(|(_, is_wanted)| *is_wanted) {
             if let Some((key, job)) = self.later.take(*at) {
@@ -375,9 +396,9 @@ impl Scheduler {
     }
 
     /// An operator's wish: of what is ready these messages are next, and their destinations are looked for at once if they were down.
-    pub fn put_first(&mut self, ids: &BTreeSet<MessageId>, now_ms: u64) {
+    pub fn prioritize(&mut self, ids: &BTreeSet<MessageId>, now_ms: u64) {
         let wanted = |job: &Job| ids.contains(&job.id);
-        while self.recall() {}
+        while self.index_cleared_waits() {}
         self.later.forget(ids);
         let mut sooner = Vec::new();
         for (key, destination) in &mut self.destinations {
@@ -402,7 +423,7 @@ impl Scheduler {
     }
 
     /// When jobs that wait are ready again, for the operator: some of them, behind the last that was `seen`, and which is the last now.
-    pub fn waits_until_ms(&self, seen: Option<When>) -> (Vec<(MessageId, u64)>, Option<When>) {
+    pub fn waits_until_ms(&self, seen: Option<ReadyAt>) -> (Vec<(MessageId, u64)>, Option<ReadyAt>) {
         let next = self.later.some(seen).map(|(at, job)| (job.id, at.0)).collect();
         (next, self.later.some(seen).last().map(|(at, _)| at))
     }
@@ -411,17 +432,17 @@ impl Scheduler {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::queue::message::Tick;
+    use crate::queue::message::ClusterTime;
     use crate::queue::retry::Backoff;
 
     fn scheduler() -> Scheduler {
         let probe = Backoff { min_ms: 1000, max_ms: 8000 };
-        let pace = Pace { connections_initial: 2, connections_max: 4, probe };
-        Scheduler::new(Limits { connections_max: 10, pace })
+        let pace = ConcurrencyPolicy { connections_initial: 2, connections_max: 4, probe };
+        Scheduler::new(ConnectionLimits { connections_max: 10, pace })
     }
 
     fn job(n: u16) -> Job {
-        Job { id: MessageId::new(Tick(1), 1, 1, n), recipients: vec![0], attempts: 0 }
+        Job { id: MessageId::new(ClusterTime(1), 1, 1, n), recipients: vec![0], attempts: 0 }
     }
 
     #[test]
@@ -437,7 +458,7 @@ mod tests {
                 assert_eq!(key, dead);
                 probes += 1;
                 let job = s.take(&key).unwrap();
-                s.give_back(&key, job);
+                s.return_job(&key, job);
                 s.not_reached(&key, "", now, 0);
                 s.closed(&key, now);
             }
@@ -496,7 +517,7 @@ mod tests {
             s.add(&key, job(n));
         }
         s.add(&"there".into(), job(200));
-        let first: Vec<Key> = (0..2).filter_map(|_| s.open_next(5)).collect();
+        let first: Vec<DestinationId> = (0..2).filter_map(|_| s.open_next(5)).collect();
         assert!(first.contains(&"there".to_string()), "{first:?}");
         assert_eq!(s.why_down(&"away7".into()).as_deref(), Some("4.4.1 timed out"));
     }
@@ -527,7 +548,8 @@ mod tests {
     #[test]
     fn p8_domains_that_never_answer_leave_connections_to_others() {
         let mut s = scheduler();
-        let open = |s: &mut Scheduler, now| std::iter::from_fn(|| s.open_next(now)).collect::<Vec<Key>>();
+        let open =
+            |s: &mut Scheduler, now| std::iter::from_fn(|| s.open_next(now)).collect::<Vec<DestinationId>>();
         let notices = |n: u64| format!("mx:d{n}.example/opportunistic/notices");
         (0..100).for_each(|n| s.add(&notices(n), job(1)));
         assert_eq!(open(&mut s, 0).len(), 1, "an eighth of ten");
@@ -563,7 +585,7 @@ mod tests {
     fn p10_a_notice_has_its_turn_beside_the_dead() {
         let (mut s, mut now) = (scheduler(), 0);
         (0..1000).for_each(|n| s.add(&format!("mx:d{n}.example/opportunistic/notices"), job(1)));
-        let mut open: VecDeque<Key> = std::iter::from_fn(|| s.open_next(now)).collect();
+        let mut open: VecDeque<DestinationId> = std::iter::from_fn(|| s.open_next(now)).collect();
         let good = "mx:good.example/opportunistic/notices".to_string();
         for n in 0..5000 {
             let key = open.pop_front().expect("there is always one that is due");
@@ -627,7 +649,7 @@ mod tests {
             if open > 0 {
                 s.idle(&key, false);
                 s.take(&key).unwrap();
-                s.takes_mail(&key, now, 0);
+                s.sender_accepted(&key, now, 0);
                 open += std::iter::from_fn(|| s.open_next(now)).count();
                 s.broke_off(&key, "4.4.2 lost connection", 0, now, 0);
                 s.closed(&key, now);
@@ -637,9 +659,12 @@ mod tests {
         assert!((40..90).contains(&tried), "{tried} tried in a minute");
         // The next message may be a very long one.
         let now = s.wakes_at_ms(60_000).unwrap();
-        assert!(s.open_next(now).is_some() && s.takes_mail(&key, now, 0) && s.open_next(now).is_none());
+        assert!(s.open_next(now).is_some() && s.sender_accepted(&key, now, 0) && s.open_next(now).is_none());
         assert!(s.open_next(now + 1000).is_some(), "others do not wait for its end");
-        assert!(s.takes_mail(&key, now + 1000, 0) && s.open_next(now + 5000).is_none(), "two at the most");
+        assert!(
+            s.sender_accepted(&key, now + 1000, 0) && s.open_next(now + 5000).is_none(),
+            "two at the most"
+        );
         s.reached(&key);
         assert!(!s.destinations[&key].is_down(), "it has ended a transaction");
     }
@@ -656,15 +681,15 @@ mod tests {
         s.add_later(&here, of_five(&[4, 1]), 2000);
         s.add_later(&here, of_five(&[2]), 3000);
         s.clear_jobs();
-        assert!(!s.recall());
-        s.hurry(job(5).id, 2);
-        s.put_first(&[job(3).id].into(), 0);
-        s.bring(&here, job(1));
-        s.bring(&there, job(2));
-        s.bring(&here, job(3));
-        s.bring(&here, of_five(&[0, 1, 2, 3, 4]));
-        s.brought_all();
-        s.bring(&here, job(4));
+        assert!(!s.index_cleared_waits());
+        s.forget_wait(job(5).id, 2);
+        s.prioritize(&[job(3).id].into(), 0);
+        s.add_from_scan(&here, job(1));
+        s.add_from_scan(&there, job(2));
+        s.add_from_scan(&here, job(3));
+        s.add_from_scan(&here, of_five(&[0, 1, 2, 3, 4]));
+        s.scan_finished();
+        s.add_from_scan(&here, job(4));
         let mut taken = |key| std::iter::from_fn(|| s.take(key)).collect::<Vec<Job>>();
         assert_eq!([taken(&here), taken(&there)], [vec![job(3), of_five(&[0, 2, 3]), job(4)], vec![job(2)]]);
         assert!(!s.advance(999) && s.advance(1000));
@@ -699,12 +724,12 @@ mod tests {
             while let Some(opened) = s.open_next(now) {
                 let job = s.take(&opened).unwrap();
                 if opened == "d7" {
-                    s.give_back(&opened, job);
+                    s.return_job(&opened, job);
                 }
                 s.not_reached(&opened, "5.1.2 it does not exist", now, 0);
                 s.closed(&opened, now);
             }
-            s.tidy(now, &mut about);
+            s.drop_idle_destinations(now, &mut about);
             assert!(about.len().max(s.destinations.len()) <= KEPT_MIN);
         }
         assert!(about.contains_key("d7") && about.contains_key("d8") && s.destinations.contains_key("d7"));
@@ -717,7 +742,7 @@ mod tests {
             s.add(&"big".into(), job(n));
         }
         s.add(&"small".into(), job(200));
-        let first: Vec<Key> = (0..2).filter_map(|_| s.open_next(0)).collect();
+        let first: Vec<DestinationId> = (0..2).filter_map(|_| s.open_next(0)).collect();
         assert_eq!(first, ["big", "small"]);
     }
 
@@ -733,14 +758,14 @@ mod tests {
         s.add_later(&slow, job(3), 5000);
         s.add_later(&slow, job(4), 6000);
         let retry = |s: &mut Scheduler, ids: BTreeSet<MessageId>| {
-            let seen = s.hasten(&ids, None);
-            assert!(seen.is_none_or(|seen| s.hasten(&ids, Some(seen)).is_none()));
-            s.put_first(&ids, 10);
+            let seen = s.retry_now(&ids, None);
+            assert!(seen.is_none_or(|seen| s.retry_now(&ids, Some(seen)).is_none()));
+            s.prioritize(&ids, 10);
         };
         retry(&mut s, [job(9).id].into());
         assert_eq!(s.open_next(10), None, "nobody asked for these");
         retry(&mut s, [job(2).id, job(4).id].into());
-        let opened: BTreeSet<Key> = std::iter::from_fn(|| s.open_next(10)).collect();
+        let opened: BTreeSet<DestinationId> = std::iter::from_fn(|| s.open_next(10)).collect();
         assert_eq!(opened, [down.clone(), slow.clone()].into());
         assert_eq!((s.take(&down), s.take(&down)), (Some(job(2)), Some(job(1))));
         assert_eq!((s.take(&slow), s.take(&slow)), (Some(job(4)), None), "3 waits for its time");

@@ -5,41 +5,41 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::scheduler::{Job, Key};
+use super::scheduler::{DestinationId, Job};
 use crate::queue::MessageId;
 
 /// Of jobs that wait, so many are looked at in one go: others have to get at them.
 const STEP: usize = 5000;
 
 /// When a job is ready, ms, and its number among those that wait.
-pub(super) type When = (u64, u64);
+pub(super) type ReadyAt = (u64, u64);
 
 /// Until when a job waits, for which destination, and how often it was put off.
 #[derive(Debug)]
-struct Wait {
+struct RememberedWait {
     at_ms: u64,
-    key: Key,
+    key: DestinationId,
     attempts: u32,
 }
 
 /// Jobs by the time at which they are ready again.
 #[derive(Debug, Default)]
-pub(super) struct Waiting {
-    jobs: BTreeMap<When, (Key, Job)>,
+pub(super) struct DeferredJobs {
+    jobs: BTreeMap<ReadyAt, (DestinationId, Job)>,
     count: u64,
     /// Jobs that were forgotten, by the time at which they would have been ready; and of the rest of them, by message and recipient, when that is.
-    cleared: Vec<BTreeMap<When, (Key, Job)>>,
-    forgotten: BTreeMap<(MessageId, u16), Arc<Wait>>,
+    cleared: Vec<BTreeMap<ReadyAt, (DestinationId, Job)>>,
+    forgotten: BTreeMap<(MessageId, u16), Arc<RememberedWait>>,
 }
 
-impl Waiting {
-    pub(super) fn add(&mut self, key: &Key, job: Job, at_ms: u64) {
+impl DeferredJobs {
+    pub(super) fn add(&mut self, key: &DestinationId, job: Job, at_ms: u64) {
         self.count += 1;
         self.jobs.insert((at_ms, self.count), (key.clone(), job));
     }
 
     /// The next job whose time has come.
-    pub(super) fn next_ready(&mut self, now_ms: u64) -> Option<(Key, Job)> {
+    pub(super) fn next_ready(&mut self, now_ms: u64) -> Option<(DestinationId, Job)> {
         let is_ready = self.first_at_ms().is_some_and(|at| at <= now_ms);
         is_ready.then(|| self.jobs.pop_first()).flatten().map(|(_, job)| job)
     }
@@ -50,22 +50,22 @@ impl Waiting {
     }
 
     /// Destinations for which some wait.
-    pub(super) fn keys(&self) -> BTreeSet<&Key> {
+    pub(super) fn keys(&self) -> BTreeSet<&DestinationId> {
         self.jobs.values().map(|(key, _)| key).collect()
     }
 
     /// Some of them, behind the last that was `seen`.
-    pub(super) fn some(&self, seen: Option<When>) -> impl Iterator<Item = (When, &Job)> {
+    pub(super) fn some(&self, seen: Option<ReadyAt>) -> impl Iterator<Item = (ReadyAt, &Job)> {
         let from = seen.map_or(Bound::Unbounded, Bound::Excluded);
         self.jobs.range((from, Bound::Unbounded)).take(STEP).map(|(at, (_, job))| (*at, job))
     }
 
     /// Takes one out.
-    pub(super) fn take(&mut self, at: When) -> Option<(Key, Job)> {
+    pub(super) fn take(&mut self, at: ReadyAt) -> Option<(DestinationId, Job)> {
         self.jobs.remove(&at)
     }
 
-    /// Forgets all, but how long they were to wait, which is known once [`Waiting::recall`] is through.
+    /// Forgets all, but how long they were to wait, which is known once [`DeferredJobs::recall`] is through.
     pub(super) fn clear(&mut self) {
         self.cleared.push(std::mem::take(&mut self.jobs));
     }
@@ -83,8 +83,8 @@ impl Waiting {
     }
 
     /// Until when a job is to wait that will be looked for.
-    pub(super) fn remember(&mut self, key: &Key, job: &Job, at_ms: u64) {
-        let wait = Arc::new(Wait { at_ms, key: key.clone(), attempts: job.attempts });
+    pub(super) fn remember(&mut self, key: &DestinationId, job: &Job, at_ms: u64) {
+        let wait = Arc::new(RememberedWait { at_ms, key: key.clone(), attempts: job.attempts });
         for recipient in &job.recipients {
             // What is known of it stands before what is guessed.
             self.forgotten.entry((job.id, *recipient)).or_insert_with(|| wait.clone());
@@ -92,7 +92,12 @@ impl Waiting {
     }
 
     /// Until when a recipient was to wait for this destination, and how often it was put off; asked once.
-    pub(super) fn recalled(&mut self, key: &Key, id: MessageId, recipient: u16) -> Option<(u64, u32)> {
+    pub(super) fn recalled(
+        &mut self,
+        key: &DestinationId,
+        id: MessageId,
+        recipient: u16,
+    ) -> Option<(u64, u32)> {
         let wait = self.forgotten.remove(&(id, recipient)).filter(|wait| wait.key == *key)?;
         Some((wait.at_ms, wait.attempts))
     }

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use holdfast_cluster::net::sim::Net;
 use holdfast_storage::disk::sim::SimDisk;
-use holdfast_storage::turns::Crew;
+use holdfast_storage::turns::SimulatedProcess;
 use tokio::runtime::Runtime;
 use tokio::sync::Notify;
 
 struct Process {
     runtime: Option<Runtime>,
-    crew: Arc<Crew>,
+    crew: Arc<SimulatedProcess>,
     disk: SimDisk,
     /// When it first did something, in simulated time.
     began: Option<Duration>,
@@ -72,7 +72,7 @@ impl Host {
         let pump = Arc::new(Notify::new());
         let wake = pump.clone();
         let clock = || tokio::time::Instant::now().into_std();
-        let crew = runtime.block_on(async { Crew::new(seed, clock, move || wake.notify_one()) });
+        let crew = runtime.block_on(async { SimulatedProcess::new(seed, clock, move || wake.notify_one()) });
         let disk = self.disk.for_process();
         let main = main(disk.clone());
         let others = crew.clone();

@@ -18,7 +18,7 @@ use crate::cli::init;
 use crate::clock;
 use crate::config::{Config, LogFormat, LogOutput, Size, Span};
 use crate::maillog::MailLog;
-use crate::node::{Place, Relay, cluster_settings};
+use crate::node::{MailService, NodeStorage, cluster_settings};
 use crate::pki;
 use crate::queue::Queue;
 use crate::queue::command::{Command, Route, RouteChange, TlsPolicy};
@@ -129,7 +129,7 @@ impl Files {
                 let shown = shown.clone();
                 move |why: &str| lock(&shown).ended = Some(why.to_owned())
             };
-            let place = Place {
+            let place = NodeStorage {
                 disk: Arc::new(disk),
                 index: Box::new(shelf),
                 keys: Keyring::default(),
@@ -143,7 +143,8 @@ impl Files {
                 Ok(Err(e)) => return lock(&shown).ended = Some(e.to_string()),
                 Err(_) => return lock(&shown).ended = Some("it did not start".into()),
             };
-            let relay = Relay::new(&config, log, queue.clone(), cluster.clone(), Arc::default()).unwrap();
+            let relay =
+                MailService::new(&config, log, queue.clone(), cluster.clone(), Arc::default()).unwrap();
             if let Err(e) = relay.open(&config).await {
                 return lock(&shown).ended = Some(e.to_string());
             }

@@ -2,7 +2,7 @@
 
 use super::address::{BadAddress, Mailbox, ReversePath, split_path};
 use super::dsn::{self, Notify, Ret};
-use super::xclient::{self, Original};
+use super::xclient::{self, XclientAttributes};
 
 /// Longest command line with CRLF, octets: 512 (RFC 5321 §4.5.3.1.4) and room for the parameters of our extensions, of which those of DSN are
 /// the longest (RFC 3461 §4).
@@ -18,7 +18,7 @@ pub enum Command {
     /// `MAIL FROM:<path> ...`
     Mail(ReversePath, MailParameters),
     /// `RCPT TO:<path> ...`
-    Rcpt(Recipient, dsn::OfRecipient),
+    Rcpt(Recipient, dsn::DsnRecipientOptions),
     /// `DATA`
     Data,
     /// `BDAT octets [LAST]` (RFC 3030 §2); the octets follow the line.
@@ -41,9 +41,9 @@ pub enum Command {
     /// `AUTH mechanism [answer]` (RFC 4954)
     Auth(String, Option<String>),
     /// `XCLIENT ...`
-    Xclient(Original),
+    Xclient(XclientAttributes),
     /// `XFORWARD ...`
-    Xforward(Original),
+    Xforward(XclientAttributes),
     /// `HELP ...`
     Help,
     /// `EXPN ...`
@@ -62,7 +62,7 @@ pub struct MailParameters {
     /// Whether `AUTH=` said who the message is from (RFC 4954 §5). Nobody is believed, and it is not passed on.
     pub auth: bool,
     /// `RET=` and `ENVID=`.
-    pub dsn: dsn::OfMessage,
+    pub dsn: dsn::DsnOptions,
 }
 
 /// Whom a message is for.
@@ -137,13 +137,13 @@ pub fn parse(line: &[u8]) -> Result<Command, BadCommand> {
 
 /// Whether a line is of HTTP: a request, or a field of its header. A web application can be made to send one with commands behind it, from an address that
 /// has rights here.
-pub fn is_of_http(line: &[u8]) -> bool {
+pub fn is_http(line: &[u8]) -> bool {
     let word = line.split(|octet| *octet == b' ').next().unwrap_or_default();
     let methods = ["GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH"];
     word.ends_with(b":") || methods.iter().any(|method| word.eq_ignore_ascii_case(method.as_bytes()))
 }
 
-fn original(offered: &str, argument: &str) -> Result<Original, BadCommand> {
+fn original(offered: &str, argument: &str) -> Result<XclientAttributes, BadCommand> {
     xclient::parse(offered, argument)
         .ok_or(BadCommand::Syntax("ATTRIBUTE=value is required, with attributes that are offered"))
 }
@@ -210,7 +210,7 @@ fn mail(argument: &str) -> Result<Command, BadCommand> {
             "AUTH" if !text.is_empty() => with.auth = true,
             "RET" => with.dsn.ret = value(Ret::parse(text), "RET is FULL or HDRS")?,
             "ENVID" => {
-                let parsed = dsn::OfMessage::parse_envid(text).filter(|text| !text.is_empty());
+                let parsed = dsn::DsnOptions::parse_envid(text).filter(|text| !text.is_empty());
                 with.dsn.envid = value(parsed, "ENVID takes up to 100 octets of xtext")?;
             }
             _ => return Err(BadCommand::UnknownParameter(key)),
@@ -238,7 +238,7 @@ fn bdat(argument: &str) -> Result<Command, BadCommand> {
 /// Whether the address may be beyond ASCII MAIL has said: the session looks at it.
 fn rcpt(argument: &str) -> Result<Command, BadCommand> {
     let (path, rest) = split_path(after_keyword(argument, "TO:")?).map_err(BadCommand::Address)?;
-    let mut with = dsn::OfRecipient::default();
+    let mut with = dsn::DsnRecipientOptions::default();
     for (key, given) in parameters(rest)? {
         let text = given.unwrap_or("");
         match key.as_str() {
@@ -247,7 +247,7 @@ fn rcpt(argument: &str) -> Result<Command, BadCommand> {
                     value(Notify::parse(text), "NOTIFY is NEVER, or of SUCCESS, FAILURE and DELAY")?;
             }
             "ORCPT" => {
-                let parsed = dsn::OfRecipient::parse_orcpt(text);
+                let parsed = dsn::DsnRecipientOptions::parse_orcpt(text);
                 with.orcpt = value(parsed, "ORCPT takes a type, a semicolon and up to 500 octets of xtext")?;
             }
             _ => return Err(BadCommand::UnknownParameter(key)),

@@ -5,7 +5,7 @@
 
 /// Where the reader stands; the input may be split anywhere.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum At {
+enum LineState {
     LineStart,
     InLine,
     /// After a CR, which is not yet passed on.
@@ -19,14 +19,14 @@ enum At {
 /// Reads message data.
 #[derive(Clone, Debug)]
 pub struct Decoder {
-    at: At,
+    at: LineState,
     bare: bool,
     nul: bool,
 }
 
 impl Default for Decoder {
     fn default() -> Decoder {
-        Decoder { at: At::LineStart, bare: false, nul: false }
+        Decoder { at: LineState::LineStart, bare: false, nul: false }
     }
 }
 
@@ -37,7 +37,7 @@ impl Decoder {
         let mut n = 0;
         while n < input.len() {
             // The inside of a line is copied as a whole.
-            if self.at == At::InLine {
+            if self.at == LineState::InLine {
                 let run = memchr::memchr2(b'\r', b'\n', &input[n..]).unwrap_or(input.len() - n);
                 let part = &input[n..n + run];
                 self.nul |= memchr::memchr(0, part).is_some();
@@ -51,30 +51,37 @@ impl Decoder {
             n += 1;
             self.nul |= b == 0;
             self.at = match (self.at, b) {
-                (At::LineStart, b'.') => At::Dot,
-                (At::Dot, b'\r') => At::DotCr,
-                (At::DotCr, b'\n') => return (true, n),
-                (At::LineStart | At::InLine | At::Cr | At::Dot | At::DotCr, _) => {
+                (LineState::LineStart, b'.') => LineState::Dot,
+                (LineState::Dot, b'\r') => LineState::DotCr,
+                (LineState::DotCr, b'\n') => return (true, n),
+                (
+                    LineState::LineStart
+                    | LineState::InLine
+                    | LineState::Cr
+                    | LineState::Dot
+                    | LineState::DotCr,
+                    _,
+                ) => {
                     // What was held back belongs to the message after all. A dot that is followed by anything but
                     // CR LF was a stuffed one and stays removed.
-                    if self.at == At::Cr && b != b'\n' || self.at == At::DotCr {
+                    if self.at == LineState::Cr && b != b'\n' || self.at == LineState::DotCr {
                         self.bare = true;
                         out.push(b'\r');
                     }
                     match b {
-                        b'\r' => At::Cr,
-                        b'\n' if self.at == At::Cr => {
+                        b'\r' => LineState::Cr,
+                        b'\n' if self.at == LineState::Cr => {
                             out.extend_from_slice(b"\r\n");
-                            At::LineStart
+                            LineState::LineStart
                         }
                         b'\n' => {
                             self.bare = true;
                             out.push(b'\n');
-                            At::InLine
+                            LineState::InLine
                         }
                         _ => {
                             out.push(b);
-                            At::InLine
+                            LineState::InLine
                         }
                     }
                 }

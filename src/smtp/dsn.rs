@@ -32,7 +32,7 @@ pub struct Notify {
 
 /// Of a message.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
-pub struct OfMessage {
+pub struct DsnOptions {
     /// `RET`
     pub ret: Option<Ret>,
     /// `ENVID`, as written.
@@ -41,7 +41,7 @@ pub struct OfMessage {
 
 /// Of a recipient.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
-pub struct OfRecipient {
+pub struct DsnRecipientOptions {
     /// `NOTIFY`
     pub notify: Option<Notify>,
     /// `ORCPT`, as written.
@@ -76,7 +76,7 @@ impl Notify {
     }
 }
 
-impl OfMessage {
+impl DsnOptions {
     /// Reads a value of `ENVID` (RFC 3461 §4.4).
     pub fn parse_envid(value: &str) -> Option<String> {
         (value.len() <= ENVID_BYTES_MAX && is_xtext(value)).then(|| value.into())
@@ -89,11 +89,11 @@ impl OfMessage {
 
     /// Whether nothing was asked.
     pub fn is_empty(&self) -> bool {
-        *self == OfMessage::default()
+        *self == DsnOptions::default()
     }
 }
 
-impl OfRecipient {
+impl DsnRecipientOptions {
     /// Reads a value of `ORCPT` (RFC 3461 §4.2). Addresses beyond ASCII are of the type `utf-8`; they may be written plainly where SMTPUTF8
     /// is used, and are kept in the form that needs none (RFC 6533 §3).
     pub fn parse_orcpt(value: &str) -> Option<String> {
@@ -133,7 +133,7 @@ impl OfRecipient {
 
     /// Whether nothing was asked.
     pub fn is_empty(&self) -> bool {
-        *self == OfRecipient::default()
+        *self == DsnRecipientOptions::default()
     }
 }
 
@@ -155,7 +155,7 @@ impl fmt::Display for Notify {
 }
 
 /// The parameters of MAIL, each behind a space.
-impl fmt::Display for OfMessage {
+impl fmt::Display for DsnOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(ret) = self.ret {
             write!(f, " RET={ret}")?;
@@ -165,7 +165,7 @@ impl fmt::Display for OfMessage {
 }
 
 /// The parameters of RCPT, each behind a space.
-impl fmt::Display for OfRecipient {
+impl fmt::Display for DsnRecipientOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(notify) = self.notify {
             write!(f, " NOTIFY={notify}")?;
@@ -244,16 +244,18 @@ mod tests {
         for bad in ["", ",", "SUCCESS,", "NEVER,SUCCESS", "SUCCESS,NEVER", "ALWAYS", "SUCCESS FAILURE"] {
             assert_eq!(Notify::parse(bad), None, "{bad}");
         }
-        let of = |value: &str| OfRecipient { notify: Notify::parse(value), orcpt: None };
+        let of = |value: &str| DsnRecipientOptions { notify: Notify::parse(value), orcpt: None };
         assert!(
             !of("NEVER").wants_failure() && !of("SUCCESS").wants_failure() && of("FAILURE").wants_failure()
         );
-        assert!(OfRecipient::default().wants_failure() && !OfRecipient::default().wants_success());
+        assert!(
+            DsnRecipientOptions::default().wants_failure() && !DsnRecipientOptions::default().wants_success()
+        );
     }
 
     #[test]
     fn identifiers_and_original_recipients() {
-        let id = |value| OfMessage { ret: None, envid: OfMessage::parse_envid(value) };
+        let id = |value| DsnOptions { ret: None, envid: DsnOptions::parse_envid(value) };
         assert_eq!(id("QQ314159+20+2Bx").envelope_id().as_deref(), Some("QQ314159 +x"));
         assert_eq!(id("QQ+2B").to_string(), " ENVID=QQ+2B", "it is passed on as it came");
         assert_eq!(
@@ -262,9 +264,9 @@ mod tests {
             "no line ends where it should not"
         );
         for bad in ["a b", "a=b", "a+2b", "a+", "a+0", "\u{e4}", &"x".repeat(101)] {
-            assert_eq!(OfMessage::parse_envid(bad), None, "{bad:?}");
+            assert_eq!(DsnOptions::parse_envid(bad), None, "{bad:?}");
         }
-        let to = |value| OfRecipient { notify: None, orcpt: OfRecipient::parse_orcpt(value) };
+        let to = |value| DsnRecipientOptions { notify: None, orcpt: DsnRecipientOptions::parse_orcpt(value) };
         let original = |value| to(value).original_recipient();
         assert_eq!(original("rfc822;Bob+2Btag@d.example").as_deref(), Some("rfc822; Bob+tag@d.example"));
         assert_eq!(
@@ -275,9 +277,9 @@ mod tests {
         assert_eq!(to("utf-8;\u{fc}@d.example").to_string(), " ORCPT=utf-8;\\x{FC}@d.example");
         assert_eq!(original("UTF-8;\\x{FC}@d").as_deref(), Some("UTF-8; \\x{FC}@d"));
         for bad in ["", "rfc822", "rfc822;", ";a@b", "rf c;a@b", "rfc822;a+b", "rfc822;\u{fc}@d", "a=b;c"] {
-            assert_eq!(OfRecipient::parse_orcpt(bad), None, "{bad:?}");
+            assert_eq!(DsnRecipientOptions::parse_orcpt(bad), None, "{bad:?}");
         }
-        assert_eq!(OfRecipient::parse_orcpt(&format!("rfc822;{}", "x".repeat(494))), None);
+        assert_eq!(DsnRecipientOptions::parse_orcpt(&format!("rfc822;{}", "x".repeat(494))), None);
         assert_eq!(typed("\u{fc}@d.example"), "utf-8; \\x{FC}@d.example");
     }
 
@@ -285,15 +287,15 @@ mod tests {
         /// Whatever is taken can stand in a header of a notice, and is passed on as what it was.
         #[test]
         fn what_is_taken_is_printable_and_comes_back(value in "([a-zA-Z0-9;@.=+ \\\\{}\r\n\u{e4}]|\\+[0-9A-F]{2}|rfc822;|utf-8;){0,12}") {
-            if let Some(orcpt) = OfRecipient::parse_orcpt(&value) {
-                let of = OfRecipient { notify: None, orcpt: Some(orcpt.clone()) };
+            if let Some(orcpt) = DsnRecipientOptions::parse_orcpt(&value) {
+                let of = DsnRecipientOptions { notify: None, orcpt: Some(orcpt.clone()) };
                 prop_assert!(of.original_recipient().unwrap().bytes().all(|b| matches!(b, 32..=126)));
                 prop_assert!(of.to_string().bytes().all(|b| b.is_ascii_graphic() || b == b' '));
-                prop_assert_eq!(OfRecipient::parse_orcpt(&orcpt), Some(orcpt));
+                prop_assert_eq!(DsnRecipientOptions::parse_orcpt(&orcpt), Some(orcpt));
             }
-            if let Some(envid) = OfMessage::parse_envid(&value) {
+            if let Some(envid) = DsnOptions::parse_envid(&value) {
                 prop_assert_eq!(&envid, &value);
-                let of = OfMessage { ret: None, envid: Some(envid) };
+                let of = DsnOptions { ret: None, envid: Some(envid) };
                 prop_assert!(of.envelope_id().is_some());
             }
         }

@@ -12,7 +12,7 @@ pub const XFORWARD: &str = "XFORWARD NAME ADDR PORT PROTO HELO IDENT SOURCE";
 
 /// For whom somebody speaks. Names and protocols are taken and count for nothing, as for any client.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Original {
+pub struct XclientAttributes {
     /// Its address; `Some(None)` if that is said to be unknown.
     pub address: Option<Option<IpAddr>>,
     /// Its port.
@@ -22,8 +22,8 @@ pub struct Original {
 }
 
 /// Reads attributes; what is said to be unavailable is not known. `None` if they are malformed.
-pub fn parse(offered: &str, argument: &str) -> Option<Original> {
-    let mut original = Original::default();
+pub fn parse(offered: &str, argument: &str) -> Option<XclientAttributes> {
+    let mut original = XclientAttributes::default();
     if argument.is_empty() {
         return None;
     }

@@ -8,13 +8,13 @@
 
 use std::time::{Duration, Instant};
 
-use holdfast::queue::command::{Answer, Fate, Notice, Outcome};
-use holdfast::queue::message::{Envelope, Recipient, Tick};
+use holdfast::queue::command::{CommandResult, DeliveryStatus, Dsn, RecipientOutcome};
+use holdfast::queue::message::{ClusterTime, Envelope, Recipient};
 use holdfast::queue::{Command, MessageId, Queue};
 use holdfast::smtp::address::{Mailbox, ReversePath};
 use holdfast_cluster::lease::Lease;
 use holdfast_cluster::placement::{Placement, is_placed};
-use holdfast_cluster::{LogIndex, LogPosition, Machine, Term};
+use holdfast_cluster::{LogIndex, LogPosition, StateMachine, Term};
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
 /// For so many ticks a follower keeps its promise to a leader it has heard.
@@ -136,7 +136,7 @@ enum Action {
 }
 
 fn id() -> MessageId {
-    MessageId::new(Tick(1_000_000), 1, 1, 1)
+    MessageId::new(ClusterTime(1_000_000), 1, 1, 1)
 }
 
 fn command(recipients: u8, term: u8, entry: Entry) -> Option<Command> {
@@ -150,7 +150,7 @@ fn command(recipients: u8, term: u8, entry: Entry) -> Option<Command> {
         extensions: Default::default(),
     };
     let outcome = |recipient: u8, fate| {
-        vec![Outcome { id: id(), recipient: recipient.into(), fate, reply: "so".into() }]
+        vec![RecipientOutcome { id: id(), recipient: recipient.into(), fate, reply: "so".into() }]
     };
     match entry {
         Entry::First => None,
@@ -160,23 +160,25 @@ fn command(recipients: u8, term: u8, entry: Entry) -> Option<Command> {
             Some(Command::Accept { id: id(), envelope, size: 9, pieces: Vec::new() })
         }
         Entry::Withdraw => Some(Command::Withdraw { id: id() }),
-        Entry::Delivered(n) => Some(Command::Settle { outcomes: outcome(n, Fate::Delivered), notice: None }),
+        Entry::Delivered(n) => {
+            Some(Command::Settle { outcomes: outcome(n, DeliveryStatus::Delivered), notice: None })
+        }
         Entry::Failed(n) => {
             // Each leader gives its notice an id of its own.
-            let id = MessageId::new(Tick(1_000_001), u64::from(term), 1, n.into());
-            let notice = Some(Notice { id, envelope: envelope(None, &["s@o.example".into()]) });
-            Some(Command::Settle { outcomes: outcome(n, Fate::Failed), notice })
+            let id = MessageId::new(ClusterTime(1_000_001), u64::from(term), 1, n.into());
+            let notice = Some(Dsn { id, envelope: envelope(None, &["s@o.example".into()]) });
+            Some(Command::Settle { outcomes: outcome(n, DeliveryStatus::Failed), notice })
         }
     }
 }
 
 /// The queue after these entries, and what it answered to each.
-fn fold(recipients: u8, entries: &[(u8, Entry)]) -> (Queue, Vec<Option<Answer>>) {
+fn fold(recipients: u8, entries: &[(u8, Entry)]) -> (Queue, Vec<Option<CommandResult>>) {
     let mut queue = Queue::default();
     let answers = (1..).zip(entries).map(|(index, (term, entry))| {
         let at = LogPosition { term: Term(u64::from(*term)), index: LogIndex(index) };
         let applied = queue.apply(at, &command(recipients, *term, *entry)?.encode(), 9).unwrap();
-        Answer::decode(&applied.outcome)
+        CommandResult::decode(&applied.outcome)
     });
     let answers = answers.collect();
     (queue, answers)
@@ -187,7 +189,7 @@ impl State {
         self.taken.len() as u8
     }
 
-    fn fold(&self) -> (Queue, Vec<Option<Answer>>) {
+    fn fold(&self) -> (Queue, Vec<Option<CommandResult>>) {
         fold(self.recipients(), &self.log)
     }
 
@@ -214,7 +216,7 @@ impl State {
         let (mut queue, _) = self.fold();
         queue.begin_journal();
         if self.leader.has_opened {
-            queue.open(id());
+            queue.mark_opened(id());
         }
         for (term, entry) in &self.tail {
             if (*term, *entry) == (self.leader.term, Entry::Withdraw) {
@@ -256,25 +258,28 @@ impl State {
             && !is_under_way
             && is_due
             && self.leader.permits(self.applied())
-            && self.leaders_queue().open(id()).is_some_and(|m| m.pending().any(|n| n == u16::from(recipient)))
+            && self
+                .leaders_queue()
+                .mark_opened(id())
+                .is_some_and(|m| m.pending().any(|n| n == u16::from(recipient)))
     }
 
     /// What was asked, once its answer can be heard.
-    fn heard(&self) -> Option<Answer> {
+    fn heard(&self) -> Option<CommandResult> {
         let Receiver::Asked(asked) = self.receiver else { return None };
         let (_, answers) = self.fold();
         let at = self.log.iter().rposition(|(_, entry)| *entry == asked)?;
         let answer = answers[at].clone()?;
         // A receipt comes with the placement.
-        (answer != Answer::Accepted || self.is_placed()).then_some(answer)
+        (answer != CommandResult::Accepted || self.is_placed()).then_some(answer)
     }
 
-    fn hear(&mut self, answer: &Answer) {
+    fn hear(&mut self, answer: &CommandResult) {
         let Receiver::Asked(asked) = self.receiver else { return };
         self.receiver = match (asked, answer) {
-            (Entry::Accept { .. }, Answer::Accepted) => Receiver::Said(Reply::Acknowledged),
-            (_, Answer::Withdrawn) => Receiver::Said(Reply::NotKept),
-            (Entry::Withdraw, Answer::Stands) => {
+            (Entry::Accept { .. }, CommandResult::Accepted) => Receiver::Said(Reply::Acknowledged),
+            (_, CommandResult::Withdrawn) => Receiver::Said(Reply::NotKept),
+            (Entry::Withdraw, CommandResult::NotWithdrawn) => {
                 self.network.push(Entry::Accept { again: true });
                 Receiver::Asked(Entry::Accept { again: true })
             }
@@ -397,7 +402,7 @@ impl Model for Schedules {
                 match state.leaders_queue().admit(&command(self.recipients, term, entry)?.encode()) {
                     Ok(()) => state.tail.push((term, entry)),
                     Err(refusal) if state.receiver == Receiver::Asked(entry) => {
-                        state.hear(&Answer::decode(&refusal.outcome)?);
+                        state.hear(&CommandResult::decode(&refusal.outcome)?);
                     }
                     Err(_) => {}
                 }

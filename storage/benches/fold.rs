@@ -12,8 +12,8 @@ use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
 use holdfast_storage::disk::os::OsDisk;
-use holdfast_storage::index::Standing;
-use holdfast_storage::index::spilled::Directory;
+use holdfast_storage::index::IndexState;
+use holdfast_storage::index::spilled::SledDirectory;
 use holdfast_storage::{Bytes, Checkpoint, Entry, Identity, Log, LogIndex, LogPosition, Options, Rows, Term};
 
 /// The one of the product.
@@ -72,9 +72,9 @@ fn main() {
     let began = Instant::now();
     let log = Arc::new(open(&dir));
     let opened = began.elapsed();
-    let rows = Rows::new(log.clone(), Some(Box::new(Directory(scratch.path().join("index")))), 0);
+    let rows = Rows::new(log.clone(), Some(Box::new(SledDirectory(scratch.path().join("index")))), 0);
     let (mut appended, mut slowest) = (0, Duration::ZERO);
-    while rows.standing() != Standing::Ready {
+    while rows.standing() != IndexState::Ready {
         // Mail is accepted meanwhile.
         let one = Instant::now();
         let index = count + appended;

@@ -71,7 +71,7 @@ pub struct SegmentHead {
 
 /// Opens every batch, and closes the log after some idleness.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
-pub struct Mark {
+pub struct BatchMark {
     /// Everything in the log before this position was synced when the mark was written.
     pub synced: (SegmentId, u32),
 }
@@ -106,14 +106,14 @@ impl Intent {
 
 /// Keys whose spilled rows are no longer part of the state.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
-pub struct Gone {
+pub struct DeletedKeys {
     /// The keys.
     pub keys: Vec<u128>,
 }
 
 /// What a node that lost something may have promised, and what still counts of its log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode)]
-pub struct Reset {
+pub struct SalvageReset {
     /// The vote from here on: no lower one is ever given again.
     pub vote: Option<Vote>,
     /// The node may have acknowledged entries up to here: it neither campaigns nor votes for a shorter log before its own is as long.
@@ -170,16 +170,16 @@ mod tests {
         holds("first-segment-head", &SegmentHead { cluster: "example".into(), node: 3, previous: None });
         let previous = Some((SegmentId(70_000), 4096));
         holds("segment-head", &SegmentHead { cluster: "example".into(), node: 3, previous });
-        holds("mark", &Mark { synced: (SegmentId(9), 8192) });
+        holds("mark", &BatchMark { synced: (SegmentId(9), 8192) });
         holds("vote", &vote);
         holds("intent", &Intent { segment: SegmentId(9), ranges: vec![(64, 9000), (70_000, 1 << 20)] });
         holds("end-of-a-round", &Intent::none());
-        holds("tombstones", &Gone { keys: vec![1, 1 << 79] });
+        holds("tombstones", &DeletedKeys { keys: vec![1, 1 << 79] });
         holds(
             "reset",
-            &Reset { vote: Some(vote), last: Some(at(300, 1 << 33)), void_but: Some(LogIndex(251)) },
+            &SalvageReset { vote: Some(vote), last: Some(at(300, 1 << 33)), void_but: Some(LogIndex(251)) },
         );
-        holds("doubt", &Reset { last: Some(at(1, 250)), ..Reset::default() });
+        holds("doubt", &SalvageReset { last: Some(at(1, 250)), ..SalvageReset::default() });
         holds("table", &TablePart { part: 2, bytes: b"octets".to_vec() });
         holds("checkpoint", &CheckpointEnd { applied: at(7, 70_000), parts: 3, void: vec![4, 300] });
     }

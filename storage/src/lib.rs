@@ -26,7 +26,7 @@ mod sync;
 
 pub use bytes::Bytes;
 pub use error::{Damage, OpenError, ReadError, StoreFailed};
-pub use index::{Rows, Shelf};
+pub use index::{IndexStore, Rows};
 pub use log::{
     Checkpoint, Completion, Entry, Identity, Log, LostBody, Options, Recovered, Replacement, SpaceReport,
 };

@@ -30,7 +30,7 @@ use bytes::Bytes;
 
 use crate::limits::{BODY_BYTES_MAX, HEAD_BYTES_MAX};
 use crate::position::{LogIndex, LogPosition, SegmentId, Term};
-use crate::seal::{BOUND_BYTES, KeyId, SEALED_BYTES, SegmentKeys};
+use crate::seal::{BOUND_BYTES, ENCRYPTION_OVERHEAD, KeyId, SegmentKeys};
 
 /// Length of the header.
 pub const HEADER_BYTES: usize = 64;
@@ -126,7 +126,7 @@ impl Record {
 
     /// Octets that its head takes there.
     pub(crate) fn stored_head_bytes(&self, keys: &SegmentKeys) -> usize {
-        self.head.len() + keys.sealing().map_or(0, |_| SEALED_BYTES)
+        self.head.len() + keys.active_key().map_or(0, |_| ENCRYPTION_OVERHEAD)
     }
 }
 
@@ -186,7 +186,7 @@ pub fn write(out: &mut Vec<u8>, record: &Record, keys: &SegmentKeys, offset: u32
         "a record is too long"
     );
     let start = out.len();
-    let key = keys.sealing();
+    let key = keys.active_key();
     out.extend_from_slice(&MAGIC);
     out.extend_from_slice(&[VERSION, record.kind as u8, if key.is_some() { SEALED_LEVEL } else { 0 }, 0]);
     out.extend_from_slice(&(record.stored_head_bytes(keys) as u32).to_le_bytes());
@@ -254,7 +254,7 @@ pub fn read_header(bytes: &[u8], segment: SegmentId, offset: u32) -> Result<Head
     }
     let kind = Kind::parse(header[5]).ok_or(Invalid::Bad("unknown kind"))?;
     let (head_bytes, body_bytes) = (u32_at(header, 8), u32_at(header, 12));
-    let head_bytes_max = HEAD_BYTES_MAX + key.map_or(0, |_| SEALED_BYTES);
+    let head_bytes_max = HEAD_BYTES_MAX + key.map_or(0, |_| ENCRYPTION_OVERHEAD);
     if head_bytes as usize > head_bytes_max || body_bytes as usize > BODY_BYTES_MAX {
         return Err(Invalid::Bad("a length is out of bounds"));
     }
@@ -422,7 +422,7 @@ mod tests {
         let whole = (b"head".to_vec(), Bytes::from_static(b"body!"), crcs.0, crcs.1);
         assert_eq!(opened(&out, &keys, 4096), Ok(whole), "digests are those of what was handed over");
         assert!([&b"head"[..], b"body"].iter().all(|text| out.windows(4).all(|part| part != *text)));
-        let key = keys.sealing().unwrap();
+        let key = keys.active_key().unwrap();
         for strange in [sealed(8, 9), plain(9)] {
             assert_eq!(opened(&out, &strange, 4096), Err(Invalid::NoKey(key)));
         }
@@ -443,7 +443,7 @@ mod tests {
         let keys = sealed(7, 9);
         let mut out = Vec::new();
         write(&mut out, &sample(), &keys, 0);
-        let body_at = HEADER_BYTES + 4 + SEALED_BYTES;
+        let body_at = HEADER_BYTES + 4 + ENCRYPTION_OVERHEAD;
         let fields = (4..44).chain(HEADER_BYTES..body_at + 5);
         for bit in fields.flat_map(|octet| octet * 8..octet * 8 + 8) {
             let mut bad = out.clone();

@@ -23,7 +23,7 @@ use crate::limits::SCRUB_WINDOW_BYTES;
 use crate::log::Inner;
 use crate::log::reader::read;
 use crate::log::recovery;
-use crate::log::writer::{Note, Request};
+use crate::log::writer::{Request, WriteEffect};
 use crate::position::{Location, LogIndex, SegmentId};
 use crate::record::{Kind, Record};
 use crate::sync::mpsc::SyncSender;
@@ -47,7 +47,7 @@ pub struct ScrubReport {
 }
 
 /// The log has closed, or has stopped.
-struct Over;
+struct LogClosed;
 
 pub(crate) struct Scrubber {
     pub(crate) inner: Arc<Inner>,
@@ -62,7 +62,7 @@ impl Scrubber {
         }
     }
 
-    fn pass(&self) -> Result<(), Over> {
+    fn pass(&self) -> Result<(), LogClosed> {
         let began = clock::now();
         let sealed: Vec<SegmentId> = {
             let state = self.inner.state();
@@ -87,9 +87,9 @@ impl Scrubber {
         self.rest(if took < NOTHING_TO_READ { NOTHING_TO_READ } else { Duration::ZERO })
     }
 
-    fn rest(&self, how_long: Duration) -> Result<(), Over> {
+    fn rest(&self, how_long: Duration) -> Result<(), LogClosed> {
         match self.inner.pause(how_long) || self.inner.state().failed.is_some() {
-            true => Err(Over),
+            true => Err(LogClosed),
             false => Ok(()),
         }
     }
@@ -100,7 +100,7 @@ impl Scrubber {
     }
 
     /// Reads a segment in windows, each of which begins with a batch.
-    fn segment(&self, id: SegmentId) -> Result<(), Over> {
+    fn segment(&self, id: SegmentId) -> Result<(), LogClosed> {
         let Some((file, end)) = self.sealed(id) else { return Ok(()) };
         let mut window = vec![0; SCRUB_WINDOW_BYTES.min(end as usize)];
         let mut base = 0;
@@ -166,7 +166,7 @@ impl Scrubber {
         self.note(location, "the body is not what was written");
         if let Some((at, ticket, body)) = cached {
             let record = Record { kind: Kind::Body, at, head: Bytes::new(), body };
-            let note = Note::MovedBody(ticket, location);
+            let note = WriteEffect::MovedBody(ticket, location);
             // If the log has closed nobody reads it any more.
             drop(self.requests.send(Request { records: vec![(record, note)], done: None }));
         }

@@ -35,7 +35,7 @@ pub const KEY_BYTES: usize = 32;
 /// Keys that a keyring holds at the most: one that seals, and those before it whose records are not all sealed anew.
 pub const KEYS_MAX: usize = 8;
 /// By how much a sealed head is longer.
-pub(crate) const SEALED_BYTES: usize = NONCE_LEN + TAG_BYTES + size_of::<u32>() + TAG_BYTES;
+pub(crate) const ENCRYPTION_OVERHEAD: usize = NONCE_LEN + TAG_BYTES + size_of::<u32>() + TAG_BYTES;
 /// What of a header is bound: all up to the CRCs.
 pub(crate) const BOUND_BYTES: usize = 44;
 const TAG_BYTES: usize = 16;
@@ -146,14 +146,14 @@ impl Keyring {
     }
 
     /// The key that seals, if there is one.
-    pub fn sealing(&self) -> Option<KeyId> {
+    pub fn active_key(&self) -> Option<KeyId> {
         self.keys.first().map(|(id, _)| *id)
     }
 
     /// The keys for the records of a segment.
     pub fn of_segment(&self, segment: SegmentId) -> SegmentKeys {
         let keys = self.keys.iter().map(|(id, key)| (*id, key.clone(), OnceCell::new())).collect();
-        SegmentKeys { segment, sealing: self.sealing(), keys, nonce: random_nonce }
+        SegmentKeys { segment, sealing: self.active_key(), keys, nonce: random_nonce }
     }
 
     fn row_key(&self, key: u128) -> Option<LessSafeKey> {
@@ -216,7 +216,7 @@ impl SegmentKeys {
     }
 
     /// The key that seals, if there is one.
-    pub(crate) fn sealing(&self) -> Option<KeyId> {
+    pub(crate) fn active_key(&self) -> Option<KeyId> {
         self.sealing
     }
 

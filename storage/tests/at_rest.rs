@@ -12,11 +12,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use common::{at, until, wait};
-use holdfast_storage::codec::{Reset, Vote};
+use holdfast_storage::codec::{SalvageReset, Vote};
 use holdfast_storage::disk::os::OsDisk;
 use holdfast_storage::disk::sim::SimDisk;
-use holdfast_storage::index::spilled::Directory;
-use holdfast_storage::index::{Sealed, Standing};
+use holdfast_storage::index::spilled::SledDirectory;
+use holdfast_storage::index::{EncryptedIndexStore, IndexState};
 use holdfast_storage::log::dump::{BodyState, Line, dump};
 use holdfast_storage::seal::KEY_BYTES;
 use holdfast_storage::{Checkpoint, Entry, Keyring, Log, LogIndex, OpenError, Options, Rows, Term};
@@ -39,9 +39,10 @@ fn try_open(dir: &Path, keys: &Keyring) -> Result<Log, OpenError> {
 
 fn open(dir: &Path, keys: &Keyring) -> (Arc<Log>, Rows) {
     let log = Arc::new(try_open(dir, keys).unwrap());
-    let shelf = Sealed { shelf: Directory::within(dir, keys.sealing()), keys: keys.clone() };
+    let shelf =
+        EncryptedIndexStore { shelf: SledDirectory::within(dir, keys.active_key()), keys: keys.clone() };
     let rows = Rows::new(log.clone(), Some(Box::new(shelf)), 0);
-    until("the index is folded", || rows.standing() == Standing::Ready);
+    until("the index is folded", || rows.standing() == IndexState::Ready);
     (log, rows)
 }
 
@@ -121,7 +122,7 @@ fn p3_with_a_key_nothing_stands_on_the_medium_in_the_clear() {
             drop((rows, log));
         }
         let found = in_the_clear(dir.path());
-        match keys.sealing() {
+        match keys.active_key() {
             Some(_) => assert_eq!(found, [], "sealed"),
             None => assert!(TEXTS.iter().all(|text| found.iter().any(|(_, at)| at == text)), "{found:?}"),
         }
@@ -166,7 +167,7 @@ fn p9_without_its_key_a_directory_is_refused_untouched() {
     let before: BTreeMap<PathBuf, Vec<u8>> = bytes().collect();
     for keys in [ring(&[]), ring(&[2])] {
         let refused = try_open(dir.path(), &keys).map(|_| ()).unwrap_err();
-        let id = ring(&[1]).sealing().unwrap();
+        let id = ring(&[1]).active_key().unwrap();
         assert!(matches!(&refused, OpenError::NoKey { key, .. } if *key == id), "{refused}");
         assert!(refused.to_string().contains(&format!("the at-rest key {id}")), "{refused}");
         assert!(bytes().collect::<BTreeMap<_, _>>() == before, "not an octet changed");
@@ -188,7 +189,7 @@ fn p9_without_its_key_nothing_is_salvaged() {
     let salvage = |keys: &Keyring| {
         let options = Options { keys: keys.clone(), ..common::options() };
         let disk = Arc::new(OsDisk::open(dir.path(), Duration::ZERO).unwrap());
-        let reset = Reset { void_but: Some(LogIndex(ENTRIES)), ..Reset::default() };
+        let reset = SalvageReset { void_but: Some(LogIndex(ENTRIES)), ..SalvageReset::default() };
         Log::salvage(disk, common::identity(), options, reset).map(|(log, _)| log)
     };
     for keys in [ring(&[]), ring(&[2])] {

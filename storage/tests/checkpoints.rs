@@ -9,7 +9,7 @@ use std::sync::mpsc::channel;
 
 use common::entry;
 use holdfast_storage::disk::sim::SimDisk;
-use holdfast_storage::index::Standing;
+use holdfast_storage::index::IndexState;
 use holdfast_storage::index::sim::{Lie, SimShelf};
 use holdfast_storage::{Bytes, Checkpoint, Log, LogIndex, LogPosition, Options, Recovered, Rows, Term};
 
@@ -135,7 +135,7 @@ fn p9_a_strange_index_is_brought_up_to_the_log() {
     shelf.plant(7, Bytes::from_static(b"stale"));
     shelf.plant(5000, Bytes::from_static(b"another node's"));
     let rows = Rows::new(log, Some(Box::new(shelf.clone())), 0);
-    until("the index is folded", || rows.standing() == Standing::Ready);
+    until("the index is folded", || rows.standing() == IndexState::Ready);
     assert_eq!(shelf.keys(), (0..2500).collect::<Vec<u128>>());
     let before = shelf.counts().0;
     assert_eq!(rows.read(&[7, 5000]).unwrap(), [(7, Bytes::from_static(b"7"))]);
@@ -165,7 +165,7 @@ fn p9_an_index_that_fails_costs_no_row() {
         }
         let rows = Rows::new(log, Some(Box::new(shelf.clone())), 0);
         if !at_start {
-            until("the index is folded", || rows.standing() == Standing::Ready);
+            until("the index is folded", || rows.standing() == IndexState::Ready);
             shelf.lie(lie);
         }
         let keys: Vec<u128> = (0..1500).collect();
@@ -173,7 +173,7 @@ fn p9_an_index_that_fails_costs_no_row() {
             let expected: Vec<(u128, Bytes)> = keys.iter().map(|k| (*k, k.to_string().into())).collect();
             assert_eq!(rows.read(&keys).unwrap(), expected, "{lie:?}");
         }
-        until("it is set aside", || rows.standing() == Standing::Aside && shelf.counts().1 >= 1);
+        until("it is set aside", || rows.standing() == IndexState::Aside && shelf.counts().1 >= 1);
     }
 }
 
@@ -185,7 +185,7 @@ fn p9_without_room_there_is_no_index() {
     let shelf = SimShelf::default();
     shelf.plant(1, Bytes::from_static(b"old"));
     let rows = Rows::new(log, Some(Box::new(shelf.clone())), u64::MAX);
-    until("it is discarded", || rows.standing() == Standing::Aside && shelf.keys().is_empty());
+    until("it is discarded", || rows.standing() == IndexState::Aside && shelf.keys().is_empty());
     assert_eq!(rows.read(&[1]).unwrap(), [(1, Bytes::from_static(b"1"))]);
 }
 

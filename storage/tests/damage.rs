@@ -15,7 +15,7 @@ use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
 use common::{SEGMENT, cases, identity, open_with, options, rekeyed};
-use holdfast_storage::codec::{Reset, Vote};
+use holdfast_storage::codec::{SalvageReset, Vote};
 use holdfast_storage::disk::Disk;
 use holdfast_storage::disk::sim::SimDisk;
 use holdfast_storage::{
@@ -179,7 +179,7 @@ fn check_bodies(log: &Log, written: &Written, upto: u64) {
 fn salvaged(disk: &SimDisk, written: &Written, damage: &Damage) {
     let vote = Vote { term: Term(1000), node: 1, committed: false };
     let kept = damage.committed.map(|at| at.index);
-    let reset = Reset { vote: Some(vote), last: damage.last, void_but: kept };
+    let reset = SalvageReset { vote: Some(vote), last: damage.last, void_but: kept };
     let (log, recovered) =
         Log::salvage(Arc::new(disk.clone()), identity(), rekeyed(options()), reset).unwrap();
     let upto = kept.map_or(0, |kept| kept.0);
@@ -346,7 +346,7 @@ fn p9_a_salvage_that_power_cuts_short_is_done_again() {
         // As all others would say.
         let told = Damage { last: Some(written.last), committed: Some(at(10)), ..*damage };
         let vote = Some(Vote { term: Term(1000), node: 1, committed: false });
-        let reset = Reset { vote, last: told.last, void_but: Some(LogIndex(10)) };
+        let reset = SalvageReset { vote, last: told.last, void_but: Some(LogIndex(10)) };
         disk.power_off_in(after);
         drop(Log::salvage(Arc::new(disk.clone()), identity(), rekeyed(options()), reset));
         disk.crash();
@@ -377,8 +377,11 @@ fn p1_what_is_promised_after_a_salvage_stays_promised() {
         let place = contents.windows(needle.len()).position(|w| w == needle.as_bytes()).unwrap();
         disk.flip(&names[0], place as u64 - 30, 1);
         let Err(OpenError::Lost(damage)) = open(&disk) else { panic!("not noticed") };
-        let reset =
-            Reset { vote: damage.vote, last: damage.last, void_but: damage.committed.map(|at| at.index) };
+        let reset = SalvageReset {
+            vote: damage.vote,
+            last: damage.last,
+            void_but: damage.committed.map(|at| at.index),
+        };
         let (log, _) = Log::salvage(Arc::new(disk.clone()), identity(), rekeyed(options()), reset).unwrap();
         let vote = Vote { term: Term(1000), node: 2, committed: false };
         wait(&log, |done| log.save_vote(vote, done));
@@ -587,7 +590,7 @@ fn p9_an_ambiguous_tail_is_not_forgotten_before_it_is_settled() {
     }
     let (log, is_ambiguous) = ambiguous(&disk);
     assert!(is_ambiguous);
-    wait(&log, |done| log.note(Reset { last: Some(at(2)), ..Reset::default() }, done));
+    wait(&log, |done| log.record_reset(SalvageReset { last: Some(at(2)), ..SalvageReset::default() }, done));
     log.end_ambiguity().unwrap();
     drop(log);
     let (log, is_ambiguous) = ambiguous(&disk);
@@ -640,7 +643,7 @@ fn p3_a_salvage_whose_overwriting_failed_is_done_again() {
         let batches = (from..contents.len()).step_by(4096).filter(|at| contents[*at..].starts_with(b"HFR1"));
         batches.for_each(|at| disk.flip(name, at as u64 + 5, 1));
         let Err(OpenError::Lost(damage)) = open(&disk) else { panic!("a damaged header is no damage") };
-        let reset = Reset { vote: None, last: damage.last, void_but: Some(written.last.index) };
+        let reset = SalvageReset { vote: None, last: damage.last, void_but: Some(written.last.index) };
         disk.fail_in(step);
         let salvaged = Log::salvage(Arc::new(disk.clone()), identity(), options(), reset).map(drop);
         disk.heal();
@@ -703,7 +706,7 @@ fn p9_a_segment_that_was_cut_short_is_emptied() {
     disk.flip(&names[0], place(4) - 30, 1);
     let Err(OpenError::Lost(damage)) = open(&disk) else { panic!("not noticed") };
     let void_but = damage.committed.map(|at| at.index);
-    let reset = Reset { vote: damage.vote, last: damage.last, void_but };
+    let reset = SalvageReset { vote: damage.vote, last: damage.last, void_but };
     let (log, _) = Log::salvage(Arc::new(disk.clone()), identity(), rekeyed(options()), reset).unwrap();
     // Nothing lives in the first segment but what stands at its beginning.
     (8..written.last.index.0).for_each(|index| log.erase(LogIndex(index)));

@@ -9,8 +9,8 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use holdfast_storage::disk::os::OsDisk;
-use holdfast_storage::index::Standing;
-use holdfast_storage::index::spilled::Directory;
+use holdfast_storage::index::IndexState;
+use holdfast_storage::index::spilled::SledDirectory;
 use holdfast_storage::{Bytes, Checkpoint, Entry, Identity, Log, LogIndex, LogPosition, Options, Rows, Term};
 
 const ROWS: u128 = 3000;
@@ -32,7 +32,7 @@ fn open(dir: &Path) -> (Arc<Log>, Rows) {
     let disk = OsDisk::open(dir, Duration::ZERO).unwrap();
     let (log, _) = Log::open(Arc::new(disk), identity, options).unwrap();
     let log = Arc::new(log);
-    let rows = Rows::new(log.clone(), Some(Box::new(Directory(dir.join("index")))), 0);
+    let rows = Rows::new(log.clone(), Some(Box::new(SledDirectory(dir.join("index")))), 0);
     (log, rows)
 }
 
@@ -48,7 +48,7 @@ fn checkpoint(log: &Log, index: u64, rows: Vec<(u128, Vec<u8>)>, gone: Vec<u128>
 
 fn until_ready(rows: &Rows, what: &str) {
     for n in 0.. {
-        if rows.standing() == Standing::Ready {
+        if rows.standing() == IndexState::Ready {
             return;
         }
         assert!(n < 1000, "{what}: the index is not folded again");

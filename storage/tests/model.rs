@@ -20,7 +20,7 @@ use std::sync::{Arc, Mutex};
 use holdfast_storage::codec::Vote;
 use holdfast_storage::disk::Disk;
 use holdfast_storage::disk::sim::{SimDisk, WriteLie};
-use holdfast_storage::index::Sealed;
+use holdfast_storage::index::EncryptedIndexStore;
 use holdfast_storage::index::sim::{Lie, SimShelf};
 use holdfast_storage::limits::{BODY_BYTES_MAX, SEGMENT_BYTES_MIN};
 use holdfast_storage::log::dump;
@@ -408,7 +408,7 @@ impl Run {
             let body = body.unwrap_or_else(|| panic!("nobody ever had {lost:?}")).clone();
             drop(common::outcome(|done| log.mend_body(lost.index, body, done)));
         }
-        let shelf = Sealed { shelf: self.shelf.clone(), keys: self.keys.clone() };
+        let shelf = EncryptedIndexStore { shelf: self.shelf.clone(), keys: self.keys.clone() };
         let rows = Rows::new(log.clone(), Some(Box::new(shelf)), 0);
         log.check();
         assert!(lied || !recovered.ambiguous_tail, "a crash is never ambiguous");

@@ -7,7 +7,7 @@ mod common;
 use common::{at, body, entry, identity, open_with, options, outcome, segments, settle, until, wait};
 use std::sync::Arc;
 
-use holdfast_storage::codec::Reset;
+use holdfast_storage::codec::SalvageReset;
 use holdfast_storage::disk::Disk;
 use holdfast_storage::disk::sim::SimDisk;
 use holdfast_storage::{Checkpoint, Log, LogIndex, OpenError, Options, ReadError};
@@ -204,7 +204,7 @@ fn p9_the_scrub_takes_no_salvage_for_damage() {
     disk.flip(name, place - 68 + 8, 1);
     let scrubs = || Options { scrub_bytes_per_second: 64 << 20, ..options() };
     let Err(OpenError::Lost(damage)) = open_with(&disk, scrubs()) else { panic!("it is damaged") };
-    let reset = Reset { vote: None, last: damage.last, void_but: Some(LogIndex(59)) };
+    let reset = SalvageReset { vote: None, last: damage.last, void_but: Some(LogIndex(59)) };
     let (log, _) = Log::salvage(Arc::new(disk.clone()), identity(), scrubs(), reset).unwrap();
     pass(&log);
     assert_eq!((log.scrubbed().damaged, log.lost()), (0, vec![]));

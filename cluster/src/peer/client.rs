@@ -14,25 +14,25 @@ use tokio_rustls::client::TlsStream;
 
 use super::frame::{self, Answer, Frame, Hello, PROTOCOL, Purpose, Request};
 use super::tls::{PeerTls, node_name};
-use crate::contact::Contact;
+use crate::contact::QuorumContact;
 use crate::limits::{CONNECT, REQUESTS_IN_FLIGHT_MAX, UNACKNOWLEDGED};
 use crate::net::{self, Stream};
-use crate::transfer::Transfers;
+use crate::transfer::OutgoingSnapshots;
 
 /// Who speaks, and how it proves it.
-pub(crate) struct Local {
+pub(crate) struct LocalNode {
     pub(crate) cluster: String,
     pub(crate) id: u64,
     pub(crate) tls: PeerTls,
     /// Snapshots that this node sends.
-    pub(crate) transfers: Arc<Transfers>,
+    pub(crate) transfers: Arc<OutgoingSnapshots>,
     /// What was heard of other members.
-    pub(crate) contact: Mutex<Contact>,
+    pub(crate) contact: Mutex<QuorumContact>,
 }
 
-impl Local {
+impl LocalNode {
     /// What was heard of other members.
-    pub(crate) fn contact(&self) -> MutexGuard<'_, Contact> {
+    pub(crate) fn contact(&self) -> MutexGuard<'_, QuorumContact> {
         self.contact.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -80,7 +80,7 @@ pub(crate) type Connection = (Reader, Writer);
 
 /// Opens a connection to node `to` for a purpose.
 pub(crate) async fn connect(
-    local: &Local,
+    local: &LocalNode,
     to: u64,
     address: &str,
     purpose: Purpose,
@@ -103,7 +103,7 @@ pub(crate) async fn connect(
     timeout(CONNECT, open).await.unwrap_or_else(|_| Err(format!("{address}: connecting timed out")))
 }
 
-struct Asked {
+struct PendingAnswer {
     request: Request,
     raw: Vec<Bytes>,
     answer: oneshot::Sender<Result<(Answer, Bytes), AskError>>,
@@ -112,13 +112,13 @@ struct Asked {
 /// A peer that can be asked. Clones share the connection.
 #[derive(Clone)]
 pub(crate) struct Peer {
-    asked: mpsc::Sender<Asked>,
+    asked: mpsc::Sender<PendingAnswer>,
 }
 
 impl Peer {
     /// A peer at an address. The connection is opened when first needed, and again after it broke. Must be called within
     /// the runtime on which it shall live.
-    pub(crate) fn new(local: Arc<Local>, id: u64, address: String) -> Peer {
+    pub(crate) fn new(local: Arc<LocalNode>, id: u64, address: String) -> Peer {
         let (asked, requests) = mpsc::channel(REQUESTS_IN_FLIGHT_MAX);
         tokio::spawn(run(local, id, address, requests));
         Peer { asked }
@@ -133,7 +133,7 @@ impl Peer {
     ) -> Result<(Answer, Bytes), AskError> {
         let (answer, answered) = oneshot::channel();
         let wait = async {
-            if self.asked.send(Asked { request, raw, answer }).await.is_err() {
+            if self.asked.send(PendingAnswer { request, raw, answer }).await.is_err() {
                 return Err(AskError::NotSent("shutting down".into()));
             }
             answered.await.unwrap_or_else(|_| Err(AskError::NoAnswer("connection closed".into())))
@@ -143,7 +143,7 @@ impl Peer {
 }
 
 /// Owns the connection to one peer.
-async fn run(local: Arc<Local>, id: u64, address: String, mut requests: mpsc::Receiver<Asked>) {
+async fn run(local: Arc<LocalNode>, id: u64, address: String, mut requests: mpsc::Receiver<PendingAnswer>) {
     while let Some(first) = requests.recv().await {
         if first.answer.is_closed() {
             continue;
@@ -152,7 +152,8 @@ async fn run(local: Arc<Local>, id: u64, address: String, mut requests: mpsc::Re
             Ok(connection) => converse(connection, first, &mut requests).await,
             Err(why) => {
                 // Whoever waits meanwhile would only wait for the same refusal.
-                let refuse = |asked: Asked| drop(asked.answer.send(Err(AskError::NotSent(why.clone()))));
+                let refuse =
+                    |asked: PendingAnswer| drop(asked.answer.send(Err(AskError::NotSent(why.clone()))));
                 refuse(first);
                 while let Ok(asked) = requests.try_recv() {
                     refuse(asked);
@@ -162,7 +163,11 @@ async fn run(local: Arc<Local>, id: u64, address: String, mut requests: mpsc::Re
     }
 }
 
-async fn converse(connection: Connection, first: Asked, requests: &mut mpsc::Receiver<Asked>) {
+async fn converse(
+    connection: Connection,
+    first: PendingAnswer,
+    requests: &mut mpsc::Receiver<PendingAnswer>,
+) {
     let (mut reader, mut writer) = connection;
     let mut waiting = BTreeMap::new();
     let mut next_id = 0u64;

@@ -55,7 +55,7 @@ pub(crate) enum AppendAnswer {
 
 /// What a node says of its own past.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
-pub(crate) enum Past {
+pub(crate) enum FormationState {
     /// Nothing was ever written here.
     Pristine,
     /// It agreed to a first formation and has no log.
@@ -109,7 +109,7 @@ pub(crate) enum Request {
 
 /// What a node knows of itself and of the one that asked; see [`crate::repair`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode)]
-pub(crate) struct Seen {
+pub(crate) struct PeerView {
     /// Its own vote.
     pub(crate) vote: Option<Vote>,
     /// Whether it leads.
@@ -153,7 +153,7 @@ pub(crate) enum Answer {
     NotLeader(Option<u64>),
     /// The proposal may or may not come to pass.
     Unknown,
-    Past(Past),
+    Past(FormationState),
     /// The body follows raw.
     Body,
     BodyGone,
@@ -163,32 +163,32 @@ pub(crate) enum Answer {
     Snapshot(Vote),
     /// A report in bincode follows raw.
     Status,
-    Seen(Seen),
+    Seen(PeerView),
     Failed(String),
     /// An earlier snapshot is still being installed.
     Installing,
     /// Those that vote, and where their peers reach them, by the membership of this position.
-    Members(Known),
+    Members(KnownMembers),
     /// So many entries; none from whoever does not lead for certain.
     Applied(Option<u64>),
 }
 
 /// A membership that a node knows.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
-pub(crate) struct Known {
+pub(crate) struct KnownMembers {
     pub(crate) at: Option<LogPosition>,
     pub(crate) voters: BTreeMap<u64, String>,
 }
 
-impl Known {
+impl KnownMembers {
     /// Nothing if no membership was ever agreed on.
-    pub(crate) fn of(membership: &StoredMembership) -> Option<Known> {
+    pub(crate) fn of(membership: &StoredMembership) -> Option<KnownMembers> {
         let voters = membership.voter_ids().filter_map(|id| {
             let node = membership.get_node(&id)?;
             Some((id, node.address.clone()))
         });
         let at = membership.log_id().as_ref().map(position)?;
-        Some(Known { at: Some(at), voters: voters.collect() })
+        Some(KnownMembers { at: Some(at), voters: voters.collect() })
     }
 }
 

@@ -25,24 +25,24 @@ use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
 
-use super::client::{AskError, Connection, Local, Peer, Reader, Writer, connect};
+use super::client::{AskError, Connection, LocalNode, Peer, Reader, Writer, connect};
 use super::frame::{self, Answer, AppendAnswer, Purpose, Request};
 use crate::clock;
 use crate::codec::entry_to_stored;
 use crate::limits::{APPENDS_IN_FLIGHT_MAX, NO_PROGRESS, REQUEST, SNAPSHOT_PART};
 use crate::placement::Member;
-use crate::snapshot::Manifest;
+use crate::snapshot::SnapshotSource;
 use crate::types::{Snapshot, TypeConfig, Vote, log_id, position, raft_vote, stored_vote};
 
 /// Makes connections to peers.
 #[derive(Clone)]
 pub(crate) struct Network {
-    pub(crate) local: Arc<Local>,
+    pub(crate) local: Arc<LocalNode>,
 }
 
 /// One peer, for one purpose of openraft's.
 pub(crate) struct Link {
-    local: Arc<Local>,
+    local: Arc<LocalNode>,
     target: u64,
     address: String,
     peer: Peer,
@@ -78,12 +78,12 @@ fn broken(why: impl std::fmt::Display) -> Failure {
 /// and again. openraft ends such a stream only when it breaks, and hears of nothing else meanwhile; when it does break it looks afresh at what
 /// the follower needs, which may be a snapshot.
 #[derive(Default)]
-struct Standstill {
+struct StalledStream {
     /// Behind which entry there was nothing to send though more was committed.
     behind: Option<Option<LogPosition>>,
 }
 
-impl Standstill {
+impl StalledStream {
     /// A request is to be sent. Whether it is the second in a row that should have entries and has none.
     fn sees(&mut self, previous: Option<LogPosition>, commit: Option<LogPosition>, is_empty: bool) -> bool {
         // A heartbeat, or one that tells a follower that has everything how far the commit is, lacks nothing.
@@ -95,21 +95,21 @@ impl Standstill {
 }
 
 /// A stream of appends under way.
-struct Appending<'s, S> {
+struct AppendStream<'s, S> {
     input: S,
     input_ended: bool,
     reader: Reader,
     writer: Writer,
     in_flight: usize,
-    standstill: Standstill,
+    standstill: StalledStream,
     deadline: Instant,
     out: BytesMut,
-    local: &'s Local,
+    local: &'s LocalNode,
     target: u64,
     spare: &'s mut Option<Connection>,
 }
 
-impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Appending<'_, S> {
+impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> AppendStream<'_, S> {
     async fn next(mut self) -> Option<(Result<StreamAppendResult<TypeConfig>, Failure>, Option<Self>)> {
         loop {
             if self.input_ended && self.in_flight == 0 {
@@ -215,7 +215,7 @@ fn vote_request(rpc: &VoteRequest<TypeConfig>) -> frame::VoteRequest {
 }
 
 impl RaftNetworkV2<TypeConfig> for Link {
-    type SnapshotData = Manifest;
+    type SnapshotData = SnapshotSource;
 
     async fn append_entries(
         &mut self,
@@ -241,13 +241,13 @@ impl RaftNetworkV2<TypeConfig> for Link {
                     .await
                     .map_err(unreachable)?,
             };
-            let appending = Appending {
+            let appending = AppendStream {
                 input,
                 input_ended: false,
                 reader,
                 writer,
                 in_flight: 0,
-                standstill: Standstill::default(),
+                standstill: StalledStream::default(),
                 deadline: Instant::now() + NO_PROGRESS,
                 out: BytesMut::new(),
                 local: &self.local,
@@ -284,7 +284,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let Manifest::Here(state_machine) = snapshot.snapshot else {
+        let SnapshotSource::Here(state_machine) = snapshot.snapshot else {
             let why = Unreachable::from_string("the node is starting and has no snapshot yet");
             return Err(StreamingError::Unreachable(why));
         };
@@ -296,11 +296,11 @@ impl RaftNetworkV2<TypeConfig> for Link {
             transfers.begin(self.target, state_machine.position());
             let (last, mut sending) = state_machine.snapshot().await;
             let mut parts = 0;
-            transfers.goes_on(self.target);
+            transfers.still_fetching(self.target);
             while let Some(part) = sending.next().await.map_err(unreachable)? {
                 let raw = vec![encode(&part).into()];
                 match self.ask(Request::SnapshotPart { last, number: parts }, raw, SNAPSHOT_PART).await? {
-                    Answer::Done => transfers.goes_on(self.target),
+                    Answer::Done => transfers.still_fetching(self.target),
                     other => return Ok(other),
                 }
                 parts += 1;
@@ -314,7 +314,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
                     Err(unreachable(why))
                 }
                 Ok((answer, _)) => {
-                    transfers.goes_on(self.target);
+                    transfers.still_fetching(self.target);
                     Ok(answer)
                 }
                 // It may still be at it.
@@ -358,10 +358,10 @@ mod tests {
     #[test]
     fn p1_a_stream_that_stands_still_ends() {
         let at = |index| Some(LogPosition { term: Term(2), index: LogIndex(index) });
-        let mut stream = Standstill::default();
+        let mut stream = StalledStream::default();
         assert!(!stream.sees(at(5), at(9), true), "the first may come from a probe, which is one request");
         assert!(stream.sees(at(5), at(9), true));
-        let mut stream = Standstill::default();
+        let mut stream = StalledStream::default();
         for (previous, commit, is_empty) in [
             (5, 9, true),
             (5, 9, false),
@@ -373,6 +373,6 @@ mod tests {
         ] {
             assert!(!stream.sees(at(previous), at(commit), is_empty), "{previous} {commit} {is_empty}");
         }
-        assert!(!Standstill::default().sees(None, None, true));
+        assert!(!StalledStream::default().sees(None, None, true));
     }
 }

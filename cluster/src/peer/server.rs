@@ -18,9 +18,10 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::client::{FrameReader, Local};
+use super::client::{FrameReader, LocalNode};
 use super::frame::{
-    self, Answer, AppendAnswer, AppendHead, Frame, Hello, Known, PROTOCOL, Past, Purpose, Request,
+    self, Answer, AppendAnswer, AppendHead, FormationState, Frame, Hello, KnownMembers, PROTOCOL, Purpose,
+    Request,
 };
 use super::tls::is_node;
 use crate::blocking::blocking;
@@ -31,10 +32,10 @@ use crate::limits::{
     APPENDS_IN_FLIGHT_MAX, CONNECT, PROPOSAL_MAX, REQUEST, REQUESTS_IN_FLIGHT_MAX, UNACKNOWLEDGED,
 };
 use crate::net::{Listener, Stream};
-use crate::newcomers::{Newcomer, Newcomers};
-use crate::proposal::{Fence, Here};
-use crate::snapshot::Part;
-use crate::transfer::{self, NotInstalled};
+use crate::newcomers::{HandshakeSlot, PendingHandshakes};
+use crate::proposal::{Fence, LocalProposal};
+use crate::snapshot::SnapshotPart;
+use crate::transfer::{self, InstallError};
 use crate::types::{Proposal, Raft, log_id, position, raft_vote, stored_vote};
 
 /// Connections of peers at the same time: each peer has a handful.
@@ -43,8 +44,9 @@ const CONNECTIONS_MAX: usize = 256;
 const NEWCOMERS_MAX: usize = 256;
 
 /// Answers peers until the listener fails.
-pub(crate) async fn serve(listener: Listener, local: Arc<Local>, cluster: Cluster) {
-    let (room, newcomers) = (Arc::new(Semaphore::new(CONNECTIONS_MAX)), Newcomers::new(NEWCOMERS_MAX));
+pub(crate) async fn serve(listener: Listener, local: Arc<LocalNode>, cluster: Cluster) {
+    let (room, newcomers) =
+        (Arc::new(Semaphore::new(CONNECTIONS_MAX)), PendingHandshakes::new(NEWCOMERS_MAX));
     loop {
         match listener.accept().await {
             Ok((stream, from)) => {
@@ -66,9 +68,9 @@ pub(crate) async fn serve(listener: Listener, local: Arc<Local>, cluster: Cluste
 
 async fn connection(
     stream: Stream,
-    newcomer: Newcomer,
+    newcomer: HandshakeSlot,
     room: Arc<Semaphore>,
-    local: Arc<Local>,
+    local: Arc<LocalNode>,
     cluster: Cluster,
 ) -> Result<(), String> {
     let open = async {
@@ -83,7 +85,7 @@ async fn connection(
         Ok::<_, String>((reader, writer, hello, certificates))
     };
     let opened =
-        newcomer.known(timeout(CONNECT, open)).await.ok_or("others came, and it had said nothing")?;
+        newcomer.complete(timeout(CONNECT, open)).await.ok_or("others came, and it had said nothing")?;
     let (reader, writer, hello, certificates) = opened.map_err(|_| "no hello in time")??;
     if hello.protocol != PROTOCOL {
         return Err(format!("node {} speaks protocol {}", hello.from, hello.protocol));
@@ -139,7 +141,7 @@ fn has_room(inner: &Inner, request: &AppendEntriesRequest<crate::types::TypeConf
             continue;
         }
         let machine = inner.machine.lock().unwrap_or_else(PoisonError::into_inner);
-        let into = if machine.is_draining(&proposal.command) { &mut draining } else { &mut more };
+        let into = if machine.frees_space(&proposal.command) { &mut draining } else { &mut more };
         *into += bytes;
     }
     inner.has_room_for(more, draining)
@@ -171,7 +173,7 @@ async fn appends(reader: Reader, mut writer: Writer, cluster: Cluster) -> Result
         while let Some(answer) = answers.next().await {
             let answer = match answer.map_err(|e| e.to_string())? {
                 Ok(at) => {
-                    cluster.inner.local.contact().led(clock::now());
+                    cluster.inner.local.contact().heard_from_leader(clock::now());
                     AppendAnswer::Durable(at.as_ref().map(position))
                 }
                 Err(StreamAppendError::Conflict(at)) => AppendAnswer::Conflict(position(&at)),
@@ -232,7 +234,7 @@ async fn respond(cluster: &Cluster, request: Request, raw: Bytes, from: u64) -> 
         Request::Past => return plain(Answer::Past(past(cluster))),
         // Also before it takes part: two nodes that lack bodies may each have what the other wants.
         Request::Body(index) => {
-            cluster.inner.transfers.goes_on(from);
+            cluster.inner.transfers.still_fetching(from);
             return match cluster.body(index) {
                 Ok(body) => (Answer::Body, body),
                 Err(ReadError::Absent(_)) => plain(Answer::BodyGone),
@@ -252,7 +254,7 @@ async fn respond(cluster: &Cluster, request: Request, raw: Bytes, from: u64) -> 
         _ => {}
     }
     let Some(raft) = cluster.inner.raft.get() else {
-        if request == Request::Seen && matches!(past(cluster), Past::Formed(_)) {
+        if request == Request::Seen && matches!(past(cluster), FormationState::Formed(_)) {
             return plain(Answer::Seen(crate::repair::seen_before(cluster)));
         }
         return failed(&"this node is not part of the cluster yet");
@@ -263,7 +265,7 @@ async fn respond(cluster: &Cluster, request: Request, raw: Bytes, from: u64) -> 
         }
         Request::PreVote(r) => vote(cluster, raft, r, true).await,
         Request::Vote(r) => vote(cluster, raft, r, false).await,
-        Request::TransferLeader { .. } if !cluster.inner.is_whole.load(Ordering::Relaxed) => {
+        Request::TransferLeader { .. } if !cluster.inner.has_recovered.load(Ordering::Relaxed) => {
             failed(&"it lacks entries that it may have acknowledged")
         }
         Request::TransferLeader { from, to, last } => {
@@ -286,18 +288,18 @@ async fn respond(cluster: &Cluster, request: Request, raw: Bytes, from: u64) -> 
             drop(raw); // it may wait for the disk
             let fence = term.map_or(Fence::Any, Fence::Term);
             let left = Duration::from_millis(left_ms).min(PROPOSAL_MAX);
-            match cluster.propose_here(Proposal { command, body }, fence, placed, left).await {
-                Here::Done(p) => {
+            match cluster.propose_locally(Proposal { command, body }, fence, placed, left).await {
+                LocalProposal::Done(p) => {
                     let nodes = p.receipt.iter().flat_map(|r| r.nodes()).map(|(id, _)| *id).collect();
                     (Answer::Proposed { at: p.at, nodes }, p.outcome.into())
                 }
-                Here::Refused(outcome) => (Answer::Refused, outcome.into()),
-                Here::NotLeader(leader) => plain(Answer::NotLeader(leader)),
-                Here::Unknown => plain(Answer::Unknown),
+                LocalProposal::Refused(outcome) => (Answer::Refused, outcome.into()),
+                LocalProposal::NotLeader(leader) => plain(Answer::NotLeader(leader)),
+                LocalProposal::Unknown => plain(Answer::Unknown),
             }
         }
         Request::Digest(index) => {
-            cluster.inner.transfers.goes_on(from);
+            cluster.inner.transfers.still_fetching(from);
             match cluster.inner.log.digest(index) {
                 _ if !has_applied(cluster, index) => failed(&"it is not here yet"),
                 Ok((bytes, crc)) => plain(Answer::Digest(bytes, crc)),
@@ -312,7 +314,7 @@ async fn respond(cluster: &Cluster, request: Request, raw: Bytes, from: u64) -> 
             if !cluster.inner.has_room_for(raw.len() as u64, 0) {
                 return failed(&"no room for the rows of a snapshot");
             }
-            let part = blocking(move || decode::<Part>("snapshot part", &raw)).await;
+            let part = blocking(move || decode::<SnapshotPart>("snapshot part", &raw)).await;
             let added = match part {
                 Ok(Ok(part)) => {
                     let mut arriving = cluster.inner.arriving.lock().await;
@@ -329,19 +331,19 @@ async fn respond(cluster: &Cluster, request: Request, raw: Bytes, from: u64) -> 
                     Ok(response) => plain(Answer::Snapshot(stored_vote(&response.vote))),
                     Err(e) => failed(&e),
                 },
-                Err(NotInstalled::Busy) => plain(Answer::Installing),
-                Err(NotInstalled::Failed(why)) => failed(&why),
+                Err(InstallError::Busy) => plain(Answer::Installing),
+                Err(InstallError::Failed(why)) => failed(&why),
             }
         }
         Request::Status => (Answer::Status, encode(&cluster.own_report()).into()),
-        Request::Seen => plain(Answer::Seen(crate::repair::seen(cluster, raft, from))),
+        Request::Seen => plain(Answer::Seen(crate::repair::peer_view(cluster, raft, from))),
         Request::ReadIndex => plain(Answer::Applied(cluster.applied_as_leader())),
     }
 }
 
 /// Whether this node can say what became of a committed entry's body.
 fn has_applied(cluster: &Cluster, index: holdfast_storage::LogIndex) -> bool {
-    cluster.inner.is_whole.load(Ordering::Relaxed) && *cluster.inner.applied.borrow() > index.0
+    cluster.inner.has_recovered.load(Ordering::Relaxed) && *cluster.inner.applied.borrow() > index.0
 }
 
 async fn vote(cluster: &Cluster, raft: &Raft, r: frame::VoteRequest, pre: bool) -> (Answer, Bytes) {
@@ -370,15 +372,15 @@ async fn vote(cluster: &Cluster, raft: &Raft, r: frame::VoteRequest, pre: bool) 
 }
 
 /// The newest membership that this node knows: openraft's, or the log's until that runs.
-fn known(cluster: &Cluster) -> Option<Known> {
+fn known(cluster: &Cluster) -> Option<KnownMembers> {
     let Some(raft) = cluster.inner.raft.get() else { return cluster.inner.found.clone() };
     let metrics = raft.server_metrics();
     let metrics = metrics.borrow_watched();
-    Known::of(&metrics.membership_config)
+    KnownMembers::of(&metrics.membership_config)
 }
 
 /// What this node says of its own past.
-pub(crate) fn past(cluster: &Cluster) -> Past {
+pub(crate) fn past(cluster: &Cluster) -> FormationState {
     let inner = &cluster.inner;
     let voted = inner.log.vote().is_some_and(|vote| vote.term.0 > 0);
     if inner.log.last().is_some() || inner.log.doubt().is_some() || voted {
@@ -386,17 +388,17 @@ pub(crate) fn past(cluster: &Cluster) -> Past {
             Some(_) => cluster.members(),
             None => inner.configured.clone(),
         };
-        return Past::Formed(members.into_keys().collect());
+        return FormationState::Formed(members.into_keys().collect());
     }
     match *inner.prepared.lock().unwrap_or_else(PoisonError::into_inner) {
-        true => Past::Prepared,
-        false => Past::Pristine,
+        true => FormationState::Prepared,
+        false => FormationState::Pristine,
     }
 }
 
 /// Agrees to a first formation: durable, so that it is never taken for an empty directory later.
 pub(crate) async fn prepare(cluster: &Cluster) -> Result<(), String> {
-    if let Past::Formed(_) = past(cluster) {
+    if let FormationState::Formed(_) = past(cluster) {
         return Err("this node has data of an earlier formation".into());
     }
     let (tell, told) = tokio::sync::oneshot::channel();

@@ -5,8 +5,8 @@ use super::*;
 /// Of a cluster all of whose members know the newest level, or not.
 pub(crate) struct Open(pub(crate) bool);
 
-impl World for Open {
-    fn speaks_for_others(&self) -> bool {
+impl SessionPolicy for Open {
+    fn may_use_xclient(&self) -> bool {
         false
     }
 
@@ -14,20 +14,25 @@ impl World for Open {
         false
     }
 
-    fn recipient(&self, _: &ReversePath, mailbox: &Mailbox, may_relay: bool) -> Result<Right, Refusal> {
+    fn recipient(
+        &self,
+        _: &ReversePath,
+        mailbox: &Mailbox,
+        may_relay: bool,
+    ) -> Result<RelayRight, RejectReason> {
         match mailbox.domain() {
-            "routed.example" if mailbox.local() == "nobody" => Err(Refusal::NoMailbox),
-            _ if may_relay => Ok(Right::Anywhere),
-            "routed.example" => Ok(Right::Route),
-            "unknown.example" => Err(Refusal::NotKnown),
-            "greylisted.example" => Err(Refusal::Early),
-            "full.example" => Err(Refusal::Full),
-            "guarded.example" => Err(Refusal::Blocked("Client host blocked using bl.example".into())),
-            _ => Err(Refusal::Relaying),
+            "routed.example" if mailbox.local() == "nobody" => Err(RejectReason::NoMailbox),
+            _ if may_relay => Ok(RelayRight::Anywhere),
+            "routed.example" => Ok(RelayRight::Route),
+            "unknown.example" => Err(RejectReason::RoutesIncomplete),
+            "greylisted.example" => Err(RejectReason::Greylisted),
+            "full.example" => Err(RejectReason::Full),
+            "guarded.example" => Err(RejectReason::Blocked("Client host blocked using bl.example".into())),
+            _ => Err(RejectReason::Relaying),
         }
     }
 
-    fn is_led(&self, domain: &str) -> bool {
+    fn has_route(&self, domain: &str) -> bool {
         domain == "routed.example"
     }
 
@@ -59,7 +64,8 @@ fn transcripts() {
         for line in case.lines().filter(|l| !l.starts_with('#')) {
             if let Some(command) = line.strip_prefix("C: ") {
                 let open = Open(!case.contains("# older"));
-                let world: &dyn World = if case.contains("# proxy") { &Proxy::default() } else { &open };
+                let world: &dyn SessionPolicy =
+                    if case.contains("# proxy") { &Proxy::default() } else { &open };
                 let (reply, action) = session.line(command.as_bytes(), world);
                 let mut out = String::new();
                 reply.write(&mut out);
@@ -87,8 +93,8 @@ pub(crate) struct Proxy {
     pub(crate) may_relay: bool,
 }
 
-impl World for Proxy {
-    fn speaks_for_others(&self) -> bool {
+impl SessionPolicy for Proxy {
+    fn may_use_xclient(&self) -> bool {
         true
     }
 
@@ -96,11 +102,16 @@ impl World for Proxy {
         self.may_relay
     }
 
-    fn recipient(&self, from: &ReversePath, to: &Mailbox, may_relay: bool) -> Result<Right, Refusal> {
+    fn recipient(
+        &self,
+        from: &ReversePath,
+        to: &Mailbox,
+        may_relay: bool,
+    ) -> Result<RelayRight, RejectReason> {
         Open(true).recipient(from, to, may_relay)
     }
 
-    fn is_led(&self, domain: &str) -> bool {
+    fn has_route(&self, domain: &str) -> bool {
         domain == "routed.example"
     }
 
@@ -131,7 +142,7 @@ fn greeted() -> Session {
 /// A stranger's hundred recipients may be as long as they like, and its others share some octets; nobody has more than a thousand (RFC 5321 §4.5.3.1.8).
 #[test]
 fn recipients_have_a_bound() {
-    let taken = |local_octets: usize, world: &dyn World| {
+    let taken = |local_octets: usize, world: &dyn SessionPolicy| {
         let mut session = greeted();
         session.line(b"MAIL FROM:<a@b.example>", world);
         let mut said = (0..1100).map(|n| {
@@ -421,7 +432,7 @@ fn the_table_of_transitions() {
     };
     let mut table = String::new();
     let (proxy, stranger) = (Proxy::default(), Open(true));
-    let (proxy, stranger): (&dyn World, &dyn World) = (&proxy, &stranger);
+    let (proxy, stranger): (&dyn SessionPolicy, &dyn SessionPolicy) = (&proxy, &stranger);
     for (listener, settings, tls, user, world) in [
         ("a public listener", settings(false, false), false, None, stranger),
         ("the same, for a proxy", settings(false, false), false, None, proxy),

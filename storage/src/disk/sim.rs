@@ -579,14 +579,14 @@ mod tests {
     #[cfg(not(feature = "shuttle"))]
     #[test]
     fn a_sync_brings_what_stood_there_when_it_began() {
-        use crate::sync::turns::{Crew, thread};
+        use crate::sync::turns::{SimulatedProcess, thread};
         let disk = SimDisk::new(1);
         let file = disk.create("segment-000000").unwrap();
         file.write_at(b"before", 0).unwrap();
         let hour = Duration::from_secs(3600);
         disk.set_sync_time(hour, hour);
         let start = crate::clock::now();
-        let crew = Crew::new(1, move || start, || {});
+        let crew = SimulatedProcess::new(1, move || start, || {});
         crew.scope(|| {
             let again = disk.open("segment-000000").unwrap();
             let sync = thread::Builder::new().name("sync".into()).spawn(move || again.sync_data().unwrap());

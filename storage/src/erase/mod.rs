@@ -14,15 +14,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::clock;
-use crate::codec::{self, Gone, Intent, Reset};
+use crate::codec::{self, DeletedKeys, Intent, SalvageReset};
 use crate::limits::ERASE_ROUND_BYTES_MAX;
 use crate::log::Inner;
-use crate::log::writer::{Note, Request};
+use crate::log::writer::{Request, WriteEffect};
 use crate::position::{LogIndex, LogPosition, SegmentId};
 use crate::record::{Kind, Record};
 use crate::sync::mpsc::{SyncSender, channel};
 use plan::Range;
-use relocate::Relocation;
+use relocate::Compaction;
 
 /// Pause between rounds: what dies within it is erased together.
 const ROUND: Duration = Duration::from_millis(100);
@@ -35,8 +35,8 @@ const NOTE_END: Duration = Duration::from_secs(1);
 
 /// What is being moved.
 #[derive(Default)]
-struct Moving {
-    under_way: Option<Relocation>,
+struct CompactionProgress {
+    under_way: Option<Compaction>,
     /// Segments that were looked at lately: what is left in them cannot be moved now.
     tried: BTreeSet<SegmentId>,
     rounds: u64,
@@ -54,7 +54,7 @@ impl Eraser {
     /// Runs until the log closes or fails. `unused` are files found at the start in which no segment stands.
     pub(crate) fn run(self, unused: Vec<u32>) {
         let mut result = self.inner.adopt(unused).map_err(|e| format!("zeroing a spare segment: {e}"));
-        let (mut moving, mut noted) = (Moving::default(), clock::now());
+        let (mut moving, mut noted) = (CompactionProgress::default(), clock::now());
         while result.is_ok() {
             self.inner.fill_pool();
             if self.inner.pause(ROUND) || self.inner.state().failed.is_some() {
@@ -79,7 +79,7 @@ impl Eraser {
     }
 
     /// Writes records through the one writer and waits until they are durable.
-    fn write(&self, records: Vec<(Record, Note)>) -> Result<(), String> {
+    fn write(&self, records: Vec<(Record, WriteEffect)>) -> Result<(), String> {
         let (tell, told) = channel();
         let done = Box::new(move |result| drop(tell.send(result)));
         self.requests.send(Request { records, done: Some(done) }).map_err(|_| "the log has closed")?;
@@ -94,7 +94,10 @@ impl Eraser {
     /// durable the next start salvages again, so nothing may be promised meanwhile.
     pub(crate) fn end_salvage(&self, holes: &[(SegmentId, u32, u32)]) -> Result<(), String> {
         // With whatever is written first the reset is durable.
-        self.write(vec![(Record::of(Kind::Reset, codec::encode(&Reset::default())), Note::None)])?;
+        self.write(vec![(
+            Record::of(Kind::Reset, codec::encode(&SalvageReset::default())),
+            WriteEffect::None,
+        )])?;
         for (id, from, to) in holes {
             let Some(file) = self.inner.state().segments.get(id).map(|s| s.file.clone()) else { continue };
             overwrite(&*file, &[(*from, to - from)])
@@ -179,19 +182,19 @@ impl Eraser {
 
     /// What was erased so far is durable: no start need do it again. Nobody waits for this.
     fn say_synced(&self) {
-        let records = vec![(Record::of(Kind::Intent, codec::encode(&Intent::none())), Note::None)];
+        let records = vec![(Record::of(Kind::Intent, codec::encode(&Intent::none())), WriteEffect::None)];
         // If the log has closed nobody reads it any more.
         drop(self.requests.send(Request { records, done: None }));
     }
 
     /// Moves the next records out of a mostly dead segment.
-    fn relocate(&self, moving: &mut Moving) -> Result<(), String> {
+    fn relocate(&self, moving: &mut CompactionProgress) -> Result<(), String> {
         moving.rounds += 1;
         if moving.rounds.is_multiple_of(TRY_AGAIN_ROUNDS) {
             moving.tried.clear();
         }
         if moving.under_way.is_none() {
-            let begun = Relocation::begin(&self.inner, &moving.tried);
+            let begun = Compaction::begin(&self.inner, &moving.tried);
             moving.under_way = begun.map_err(|e| format!("reading a sparse segment: {e}"))?;
         }
         let Some(relocation) = &mut moving.under_way else { return Ok(()) };
@@ -229,11 +232,11 @@ impl Eraser {
                 let keys: Vec<u128> =
                     segment.gone_keys.iter().filter(|k| state.gone.get(k) == Some(id)).copied().collect();
                 for keys in keys.chunks(10_000) {
-                    let head = codec::encode(&Gone { keys: keys.to_vec() });
+                    let head = codec::encode(&DeletedKeys { keys: keys.to_vec() });
                     // Rows up to the newest complete checkpoint are meant: a later one may bring a key again.
                     let at = LogPosition { index: LogIndex(state.complete), ..LogPosition::default() };
                     let record = Record { at, ..Record::of(Kind::Gone, head) };
-                    say_again.push((record, Note::GoneAgain(keys.to_vec())));
+                    say_again.push((record, WriteEffect::GoneAgain(keys.to_vec())));
                 }
             }
         }
@@ -241,7 +244,7 @@ impl Eraser {
             return Ok(());
         }
         // All that is said again was overwritten long ago.
-        say_again.push((Record::of(Kind::Intent, codec::encode(&Intent::none())), Note::None));
+        say_again.push((Record::of(Kind::Intent, codec::encode(&Intent::none())), WriteEffect::None));
         // Also without records this waits for what stands before it: the floor or the truncation that emptied the segments.
         self.write(say_again)?;
         for id in empty {
@@ -255,12 +258,12 @@ impl Eraser {
     }
 }
 
-fn intents(ranges: &BTreeMap<SegmentId, Vec<Range>>) -> Vec<(Record, Note)> {
+fn intents(ranges: &BTreeMap<SegmentId, Vec<Range>>) -> Vec<(Record, WriteEffect)> {
     let mut records = Vec::new();
     for (segment, list) in ranges {
         for part in list.chunks(INTENT_RANGES_MAX) {
             let intent = Intent { segment: *segment, ranges: part.to_vec() };
-            records.push((Record::of(Kind::Intent, codec::encode(&intent)), Note::Intent(*segment)));
+            records.push((Record::of(Kind::Intent, codec::encode(&intent)), WriteEffect::Intent(*segment)));
         }
     }
     records

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::log::state::Dying;
+use crate::log::state::PendingErase;
 use crate::position::SegmentId;
 
 /// A range of a segment, bytes.
@@ -11,10 +11,10 @@ pub(crate) type Range = (u32, u32);
 /// Takes bodies off the front of `dying`, at the most `count`, until their octets exceed `bytes_max` (at least one), and merges their
 /// ranges where they touch.
 pub(crate) fn round(
-    dying: &mut Vec<Dying>,
+    dying: &mut Vec<PendingErase>,
     count: usize,
     bytes_max: u64,
-) -> (Vec<Dying>, BTreeMap<SegmentId, Vec<Range>>) {
+) -> (Vec<PendingErase>, BTreeMap<SegmentId, Vec<Range>>) {
     let mut bytes = 0;
     let count = dying
         .iter()
@@ -25,7 +25,7 @@ pub(crate) fn round(
             before < bytes_max
         })
         .count();
-    let taken: Vec<Dying> = dying.drain(..count).collect();
+    let taken: Vec<PendingErase> = dying.drain(..count).collect();
     let mut ranges: BTreeMap<SegmentId, Vec<Range>> = BTreeMap::new();
     for d in &taken {
         let range = (d.location.body_offset() as u32, d.location.body_bytes);

@@ -14,47 +14,49 @@ use crate::error::ReadError;
 use crate::limits::{BODY_BYTES_MAX, MOVE_ROUND_BYTES, SCRUB_WINDOW_BYTES};
 use crate::log::Inner;
 use crate::log::reader::{body_crc_at, header_at, read};
-use crate::log::recovery::{self, Found};
+use crate::log::recovery::{self, FoundRecord};
 use crate::log::state::LogState;
-use crate::log::writer::Note;
+use crate::log::writer::WriteEffect;
 use crate::position::{Location, LogIndex, SegmentId};
 use crate::record::{Kind, Record};
 
 /// A segment that is being emptied.
-pub(super) struct Relocation {
+pub(super) struct Compaction {
     segment: SegmentId,
     file: Arc<dyn DiskFile>,
     /// Its records that may be live.
-    left: VecDeque<Live>,
+    left: VecDeque<LiveRecord>,
 }
 
 /// A record that may be live, and where it stands.
 #[derive(Clone, Copy)]
-enum Live {
+enum LiveRecord {
     Body(LogIndex, Location),
     Row(u128, Location),
 }
 
-impl Live {
-    fn of(found: Found) -> Option<Live> {
+impl LiveRecord {
+    fn of(found: FoundRecord) -> Option<LiveRecord> {
         match found.kind {
-            Kind::Entry | Kind::Body => Some(Live::Body(found.at.index, found.location)),
-            Kind::Row => Some(Live::Row(u128::from_le_bytes(*found.head.first_chunk()?), found.location)),
+            Kind::Entry | Kind::Body => Some(LiveRecord::Body(found.at.index, found.location)),
+            Kind::Row => {
+                Some(LiveRecord::Row(u128::from_le_bytes(*found.head.first_chunk()?), found.location))
+            }
             _ => None,
         }
     }
 }
 
 /// What is known to live in a segment.
-fn known(state: &LogState, id: SegmentId) -> VecDeque<Live> {
-    let bodies = state.bodies_in(id).map(|(index, place)| Live::Body(index, place));
-    let rows = state.rows_in(id).map(|(key, place)| Live::Row(key, place));
+fn known(state: &LogState, id: SegmentId) -> VecDeque<LiveRecord> {
+    let bodies = state.bodies_in(id).map(|(index, place)| LiveRecord::Body(index, place));
+    let rows = state.rows_in(id).map(|(key, place)| LiveRecord::Row(key, place));
     bodies.chain(rows).collect()
 }
 
-impl Relocation {
+impl Compaction {
     /// Begins with the sparsest segment that was not `tried` lately, if there is one that is worth it and there is room for what is live in it.
-    pub(super) fn begin(inner: &Inner, tried: &BTreeSet<SegmentId>) -> std::io::Result<Option<Relocation>> {
+    pub(super) fn begin(inner: &Inner, tried: &BTreeSet<SegmentId>) -> std::io::Result<Option<Compaction>> {
         let percent = inner.options.move_below_percent;
         let room = inner.room_to_move();
         let (segment, file, end) = {
@@ -63,7 +65,7 @@ impl Relocation {
             let file = state.segments[&id].file.clone();
             if state.damaged.contains(&id) {
                 // Its records cannot all be found by reading it.
-                return Ok(Some(Relocation { segment: id, file, left: known(&state, id) }));
+                return Ok(Some(Compaction { segment: id, file, left: known(&state, id) }));
             }
             (id, file, state.segments[&id].end)
         };
@@ -75,15 +77,15 @@ impl Relocation {
             let bytes = window.len().min((end - base) as usize);
             if file.read_at(&mut window[..bytes], base as u64).is_err() {
                 // Its file was cut short, or it has a bad sector, where nobody missed anything or has asked the others for it.
-                return Ok(Some(Relocation { segment, file, left: known(&inner.state(), segment) }));
+                return Ok(Some(Compaction { segment, file, left: known(&inner.state(), segment) }));
             }
             let scan = recovery::scan_part(&keys, base, &window[..bytes]);
             let next = scan.next_window(base, base + bytes as u32, end);
             let whole = scan.records.into_iter().filter(|found| found.location.offset < next);
-            left.extend(whole.filter_map(Live::of));
+            left.extend(whole.filter_map(LiveRecord::of));
             base = next;
         }
-        Ok(Some(Relocation { segment, file, left }))
+        Ok(Some(Compaction { segment, file, left }))
     }
 
     /// Which segment it empties.
@@ -95,15 +97,15 @@ impl Relocation {
     ///
     /// # Errors
     /// If what is live cannot be read.
-    pub(super) fn next(&mut self, inner: &Inner) -> Result<Vec<(Record, Note)>, ReadError> {
+    pub(super) fn next(&mut self, inner: &Inner) -> Result<Vec<(Record, WriteEffect)>, ReadError> {
         let mut copies = Vec::new();
         let mut bytes = 0;
         while bytes < MOVE_ROUND_BYTES
             && let Some(live) = self.left.pop_front()
         {
             let copy = match live {
-                Live::Body(index, location) => self.body(inner, index, location)?,
-                Live::Row(key, location) => self.row(inner, key, location)?,
+                LiveRecord::Body(index, location) => self.body(inner, index, location)?,
+                LiveRecord::Row(key, location) => self.row(inner, key, location)?,
             };
             bytes += copy.as_ref().map_or(0, |(record, _)| record.head.len() + record.body.len());
             copies.extend(copy);
@@ -116,7 +118,7 @@ impl Relocation {
         inner: &Inner,
         index: LogIndex,
         location: Location,
-    ) -> Result<Option<(Record, Note)>, ReadError> {
+    ) -> Result<Option<(Record, WriteEffect)>, ReadError> {
         let live = |inner: &Inner| match inner.state().bodies.get(&index) {
             Some((ticket, place)) if *place == Some(location) => Some(*ticket),
             _ => None,
@@ -128,7 +130,7 @@ impl Relocation {
             Ok((_, body)) => {
                 let at = header_at(&*self.file, location)?.at;
                 let record = Record { kind: Kind::Body, at, head: Bytes::new(), body };
-                Ok(Some((record, Note::MovedBody(ticket, location))))
+                Ok(Some((record, WriteEffect::MovedBody(ticket, location))))
             }
             // It was erased between looking and reading.
             Err(_) if live(inner).is_none() => Ok(None),
@@ -145,7 +147,12 @@ impl Relocation {
         }
     }
 
-    fn row(&self, inner: &Inner, key: u128, location: Location) -> Result<Option<(Record, Note)>, ReadError> {
+    fn row(
+        &self,
+        inner: &Inner,
+        key: u128,
+        location: Location,
+    ) -> Result<Option<(Record, WriteEffect)>, ReadError> {
         let live =
             |inner: &Inner| inner.state().rows.get(&key).is_some_and(|place| place.location == location);
         if !live(inner) {
@@ -155,7 +162,7 @@ impl Relocation {
             Ok((head, _)) => {
                 let at = header_at(&*self.file, location)?.at;
                 let record = Record { kind: Kind::Row, at, head, body: Bytes::new() };
-                Ok(Some((record, Note::MovedRow { key, from: location })))
+                Ok(Some((record, WriteEffect::MovedRow { key, from: location })))
             }
             Err(_) if !live(inner) => Ok(None),
             Err(error) => Err(error),

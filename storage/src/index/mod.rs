@@ -15,7 +15,7 @@ mod sealed;
 pub mod sim;
 pub mod spilled;
 
-pub use sealed::Sealed;
+pub use sealed::EncryptedIndexStore;
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -49,10 +49,10 @@ pub trait Index: Send + Sync {
 }
 
 /// Where an index stands.
-pub trait Shelf: Send + 'static {
+pub trait IndexStore: Send + 'static {
     /// Opens the index, or an empty one if there is none.
     fn open(&self) -> Result<Arc<dyn Index>, IndexFailed>;
-    /// Moves what is there aside, so that the next [`Shelf::open`] finds nothing.
+    /// Moves what is there aside, so that the next [`IndexStore::open`] finds nothing.
     fn set_aside(&self) -> std::io::Result<()>;
     /// Removes what is there and what was moved aside: there is no room for it.
     fn discard(&self) -> std::io::Result<()>;
@@ -60,7 +60,7 @@ pub trait Shelf: Send + 'static {
 
 /// How the index is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum IndexState {
     /// Being opened, or being compared with the log.
     Folding,
     /// It agrees with the log as far as it was told.
@@ -70,7 +70,7 @@ pub enum Standing {
 }
 
 /// What the keeper's thread wakes on.
-enum News {
+enum IndexEvent {
     /// Rows that outlived the young horizon.
     Spilled(Vec<u128>),
     /// Rows that are gone.
@@ -82,7 +82,7 @@ enum News {
 struct Shared {
     log: Arc<Log>,
     index: Mutex<Option<Arc<dyn Index>>>,
-    standing: Mutex<Standing>,
+    standing: Mutex<IndexState>,
     /// How the index failed while it was read.
     failed: Mutex<Option<IndexFailed>>,
     /// News was dropped, or much has changed: the whole index is to be compared with the log.
@@ -96,7 +96,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// The rows of the newest complete checkpoint.
 pub struct Rows {
     shared: Arc<Shared>,
-    news: Option<SyncSender<News>>,
+    news: Option<SyncSender<IndexEvent>>,
     keeper: Option<thread::JoinHandle<()>>,
 }
 
@@ -112,37 +112,37 @@ impl Drop for Rows {
 impl Rows {
     /// Rows of `log`, with an index if there is a place for one. It is opened by a thread of its own, which ends when this does.
     /// While less than `reserve_bytes` is free on the disk there is no index: the room is the log's.
-    pub fn new(log: Arc<Log>, shelf: Option<Box<dyn Shelf>>, reserve_bytes: u64) -> Rows {
+    pub fn new(log: Arc<Log>, shelf: Option<Box<dyn IndexStore>>, reserve_bytes: u64) -> Rows {
         let shared = Arc::new(Shared {
             log,
             index: Mutex::new(None),
-            standing: Mutex::new(if shelf.is_some() { Standing::Folding } else { Standing::Aside }),
+            standing: Mutex::new(if shelf.is_some() { IndexState::Folding } else { IndexState::Aside }),
             failed: Mutex::new(None),
             behind: AtomicBool::new(false),
         });
         let (news, told) = sync_channel(INDEX_NEWS_MAX);
         let mut keeper = None;
         if let Some(shelf) = shelf {
-            let run = Keeper { shared: shared.clone(), shelf, reserve_bytes };
+            let run = IndexMaintainer { shared: shared.clone(), shelf, reserve_bytes };
             match thread::Builder::new().name("index".into()).spawn(move || run.run(told)) {
                 Ok(started) => keeper = Some(started),
                 Err(e) => {
                     tracing::error!(error = %e, "no index: its thread did not start; rows are read from the log");
-                    *lock(&shared.standing) = Standing::Aside;
+                    *lock(&shared.standing) = IndexState::Aside;
                 }
             }
         }
         Rows { shared, news: Some(news), keeper }
     }
 
-    fn tell(&self, news: News) {
+    fn tell(&self, news: IndexEvent) {
         if self.news.as_ref().is_some_and(|sender| sender.try_send(news).is_err()) {
             self.shared.behind.store(true, Ordering::Relaxed);
         }
     }
 
     /// How the index is doing.
-    pub fn standing(&self) -> Standing {
+    pub fn standing(&self) -> IndexState {
         *lock(&self.shared.standing)
     }
 
@@ -193,7 +193,7 @@ impl Rows {
             Err(failed) => {
                 drop(lock(&self.shared.index).take());
                 *lock(&self.shared.failed) = Some(failed);
-                self.tell(News::Look);
+                self.tell(IndexEvent::Look);
                 None
             }
         }
@@ -202,21 +202,21 @@ impl Rows {
     /// These rows left memory: they are put into the index.
     pub fn spilled(&self, keys: Vec<u128>) {
         if !keys.is_empty() {
-            self.tell(News::Spilled(keys));
+            self.tell(IndexEvent::Spilled(keys));
         }
     }
 
     /// These rows are no longer part of the state.
     pub fn gone(&self, keys: Vec<u128>) {
         if !keys.is_empty() {
-            self.tell(News::Gone(keys));
+            self.tell(IndexEvent::Gone(keys));
         }
     }
 
     /// Everything may have changed: another node's state was installed.
     pub fn replaced(&self) {
         self.shared.behind.store(true, Ordering::Relaxed);
-        self.tell(News::Look);
+        self.tell(IndexEvent::Look);
     }
 }
 
@@ -247,21 +247,21 @@ impl From<IndexFailed> for GivenUp {
 }
 
 /// The thread that opens, compares and writes the index.
-struct Keeper {
+struct IndexMaintainer {
     shared: Arc<Shared>,
-    shelf: Box<dyn Shelf>,
+    shelf: Box<dyn IndexStore>,
     reserve_bytes: u64,
 }
 
-impl Keeper {
-    fn run(self, news: Receiver<News>) {
+impl IndexMaintainer {
+    fn run(self, news: Receiver<IndexEvent>) {
         let mut failed_at = None;
         loop {
-            *lock(&self.shared.standing) = Standing::Folding;
+            *lock(&self.shared.standing) = IndexState::Folding;
             let served = self.open_and_serve(&news);
             drop(lock(&self.shared.index).take());
             let Err(why) = served else { return };
-            *lock(&self.shared.standing) = Standing::Aside;
+            *lock(&self.shared.standing) = IndexState::Aside;
             let moved = match &why {
                 GivenUp::Failed(why) => {
                     tracing::warn!(%why, "the index was set aside; rows are read from the log until it is folded again");
@@ -292,7 +292,7 @@ impl Keeper {
         }
     }
 
-    fn open_and_serve(&self, news: &Receiver<News>) -> Result<(), GivenUp> {
+    fn open_and_serve(&self, news: &Receiver<IndexEvent>) -> Result<(), GivenUp> {
         self.room()?;
         let index = guarded(|| self.shelf.open())?;
         let served = self.serve(&index, news);
@@ -313,24 +313,24 @@ impl Keeper {
     }
 
     /// Keeps an index until nobody needs it any more or it fails.
-    fn serve(&self, index: &Arc<dyn Index>, news: &Receiver<News>) -> Result<(), GivenUp> {
+    fn serve(&self, index: &Arc<dyn Index>, news: &Receiver<IndexEvent>) -> Result<(), GivenUp> {
         self.compare(&**index)?;
         *lock(&self.shared.failed) = None;
         *lock(&self.shared.index) = Some(index.clone());
-        *lock(&self.shared.standing) = Standing::Ready;
+        *lock(&self.shared.standing) = IndexState::Ready;
         loop {
             match news.recv_timeout(LOOK) {
-                Ok(News::Spilled(keys)) => {
+                Ok(IndexEvent::Spilled(keys)) => {
                     for keys in keys.chunks(INDEX_BATCH_ROWS) {
                         self.put(&**index, keys, &[])?;
                     }
                 }
-                Ok(News::Gone(keys)) => {
+                Ok(IndexEvent::Gone(keys)) => {
                     for keys in keys.chunks(INDEX_BATCH_ROWS) {
                         guarded(|| index.write(&[], keys))?;
                     }
                 }
-                Ok(News::Look) | Err(RecvTimeoutError::Timeout) => {}
+                Ok(IndexEvent::Look) | Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
             }
             if let Some(failed) = lock(&self.shared.failed).take() {

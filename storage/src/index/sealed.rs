@@ -4,21 +4,21 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Index, IndexFailed, Shelf};
+use super::{Index, IndexFailed, IndexStore};
 use crate::seal::Keyring;
 
 /// A place for an index that is sealed. Rows of another key count as rows that are not what the log has: they are put again.
-pub struct Sealed<S> {
+pub struct EncryptedIndexStore<S> {
     /// The place.
     pub shelf: S,
     /// Of which the first key seals; without one rows are put as they are.
     pub keys: Keyring,
 }
 
-impl<S: Shelf> Shelf for Sealed<S> {
+impl<S: IndexStore> IndexStore for EncryptedIndexStore<S> {
     fn open(&self) -> Result<Arc<dyn Index>, IndexFailed> {
         let index = self.shelf.open()?;
-        Ok(match self.keys.sealing() {
+        Ok(match self.keys.active_key() {
             Some(_) => Arc::new(SealedIndex { index, keys: self.keys.clone() }),
             None => index,
         })

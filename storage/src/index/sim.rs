@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-use super::{Index, IndexFailed, Shelf};
+use super::{Index, IndexFailed, IndexStore};
 
 /// What is wrong with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,7 +84,7 @@ impl SimShelf {
     }
 }
 
-impl Shelf for SimShelf {
+impl IndexStore for SimShelf {
     fn open(&self) -> Result<Arc<dyn Index>, IndexFailed> {
         let lie = *self.lie.lock().unwrap_or_else(PoisonError::into_inner);
         if lie == Lie::Shut {

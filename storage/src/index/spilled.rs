@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Index, IndexFailed, Shelf};
+use super::{Index, IndexFailed, IndexStore};
 use crate::limits::INDEX_CACHE_BYTES;
 use crate::seal::KeyId;
 
@@ -18,12 +18,12 @@ const KEY: &str = "-key-";
 const ASIDE: &str = "aside";
 
 /// A directory for the index, beside the log.
-pub struct Directory(pub PathBuf);
+pub struct SledDirectory(pub PathBuf);
 
-impl Directory {
+impl SledDirectory {
     /// In a data directory, for rows that are sealed with a key. What is left there of other keys is removed when it is opened.
-    pub fn within(data_dir: &Path, sealing: Option<KeyId>) -> Directory {
-        Directory(data_dir.join(match sealing {
+    pub fn within(data_dir: &Path, sealing: Option<KeyId>) -> SledDirectory {
+        SledDirectory(data_dir.join(match sealing {
             Some(key) => format!("{NAME}{KEY}{key}"),
             None => NAME.into(),
         }))
@@ -51,7 +51,7 @@ impl Directory {
     }
 }
 
-impl Shelf for Directory {
+impl IndexStore for SledDirectory {
     fn open(&self) -> Result<Arc<dyn Index>, IndexFailed> {
         self.remove_others().map_err(|e| IndexFailed(format!("removing the index of another key: {e}")))?;
         let config = sled::Config::new().path(&self.0).cache_capacity(INDEX_CACHE_BYTES);

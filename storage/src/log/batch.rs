@@ -7,8 +7,8 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::recovery::Found;
-use crate::codec::{self, Mark};
+use super::recovery::FoundRecord;
+use crate::codec::{self, BatchMark};
 use crate::limits::{BATCH_BYTES_MAX, BLOCK_BYTES};
 use crate::position::{Location, LogIndex, LogPosition, SegmentId};
 use crate::record::{self, Kind, Record};
@@ -43,7 +43,7 @@ pub(crate) fn lay_out<T>(
     bytes.clear();
     let room = (segment_bytes - start as u64).min(BATCH_BYTES_MAX as u64) as usize;
     let mut placed = Vec::new();
-    let mut mark = Record::of(Kind::Mark, codec::encode(&Mark { synced }));
+    let mut mark = Record::of(Kind::Mark, codec::encode(&BatchMark { synced }));
     let before = opening.iter().map(|record| record.stored_bytes(keys));
     let mut length = mark.stored_bytes(keys) + before.sum::<usize>();
     while let Some((record, _)) = waiting.front() {
@@ -76,7 +76,7 @@ pub(crate) fn lay_out<T>(
 
 /// The mark of the batch that is cut at `from`, the last one of `records`, and where it stands: its batch ends there now. Nothing if the batch was
 /// no longer. Of what is cut no octet may be written over before this is durable: zeros that were no padding would be a loss.
-pub(crate) fn cut_mark(records: &[Found], keys: SegmentKeys, from: u32) -> Option<(u32, Vec<u8>)> {
+pub(crate) fn cut_mark(records: &[FoundRecord], keys: SegmentKeys, from: u32) -> Option<(u32, Vec<u8>)> {
     let found = records.iter().rfind(|f| f.kind == Kind::Mark && f.location.segment == keys.segment())?;
     let offset = found.location.offset;
     let length = LogIndex((from - offset) as u64);

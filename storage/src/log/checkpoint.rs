@@ -7,7 +7,7 @@ use crate::error::StoreFailed;
 use crate::position::{LogIndex, LogPosition};
 use crate::record::{Kind, Record};
 
-use super::writer::{Note, Request};
+use super::writer::{Request, WriteEffect};
 use super::{Completion, Log};
 
 /// The state of the queue at a position: what changed since the checkpoint before.
@@ -37,35 +37,41 @@ impl Replacement {
     }
 }
 
-type Noted = (Record, Note);
+type RecordWithEffect = (Record, WriteEffect);
 
 fn position(number: u64) -> LogPosition {
     LogPosition { index: LogIndex(number), ..LogPosition::default() }
 }
 
-fn row(number: u64, key: u128, row: &[u8]) -> Noted {
+fn row(number: u64, key: u128, row: &[u8]) -> RecordWithEffect {
     let mut head = Vec::with_capacity(size_of_val(&key) + row.len());
     head.extend_from_slice(&key.to_le_bytes());
     head.extend_from_slice(row);
-    (Record { at: position(number), ..Record::of(Kind::Row, head) }, Note::Row { key, number })
+    (Record { at: position(number), ..Record::of(Kind::Row, head) }, WriteEffect::Row { key, number })
 }
 
 /// What stands behind the rows. The last record makes all of it count.
-fn end(number: u64, applied: LogPosition, gone: &[u128], tables: &[u8], void: Vec<u64>) -> Vec<Noted> {
+fn end(
+    number: u64,
+    applied: LogPosition,
+    gone: &[u128],
+    tables: &[u8],
+    void: Vec<u64>,
+) -> Vec<RecordWithEffect> {
     let at = position(number);
     let mut records = Vec::new();
     for keys in gone.chunks(10_000) {
-        let head = codec::encode(&codec::Gone { keys: keys.to_vec() });
-        records.push((Record { at, ..Record::of(Kind::Gone, head) }, Note::Gone(keys.to_vec())));
+        let head = codec::encode(&codec::DeletedKeys { keys: keys.to_vec() });
+        records.push((Record { at, ..Record::of(Kind::Gone, head) }, WriteEffect::Gone(keys.to_vec())));
     }
     let mut parts = 0;
     for bytes in tables.chunks(codec::TABLE_PART_BYTES) {
         let head = codec::encode(&TablePart { part: parts, bytes: bytes.to_vec() });
-        records.push((Record { at, ..Record::of(Kind::Table, head) }, Note::Table { number }));
+        records.push((Record { at, ..Record::of(Kind::Table, head) }, WriteEffect::Table { number }));
         parts += 1;
     }
     let head = codec::encode(&CheckpointEnd { applied, parts, void });
-    records.push((Record { at, ..Record::of(Kind::CheckpointEnd, head) }, Note::CheckpointEnd));
+    records.push((Record { at, ..Record::of(Kind::CheckpointEnd, head) }, WriteEffect::CheckpointEnd));
     records
 }
 

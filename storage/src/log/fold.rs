@@ -14,13 +14,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::batch;
 use super::judge::{Scanned, scan_all};
-use super::recovery::Found;
+use super::recovery::FoundRecord;
 use super::segment::{create, slot_of};
-use super::state::{LogState, RowPlace, Slot};
-use super::superblock::{Contents, Superblock};
-use super::writer::Written;
+use super::state::{EntrySlot, LogState, RowPlace};
+use super::superblock::{Superblock, SuperblockContents};
+use super::writer::LogHeads;
 use super::{Identity, Options, Recovered, RecoveredCheckpoint};
-use crate::codec::{self, CheckpointEnd, Gone, Intent, Reset, TablePart, Vote};
+use crate::codec::{self, CheckpointEnd, DeletedKeys, Intent, SalvageReset, TablePart, Vote};
 use crate::disk::{Disk, DiskFile};
 use crate::erase::{overwrite, plan};
 use crate::error::{Damage, OpenError};
@@ -32,22 +32,22 @@ use crate::seal::Keyring;
 /// Octets of a segment that are no record: from, to.
 pub(crate) type Hole = (SegmentId, u32, u32);
 
-pub(super) struct Opened {
+pub(super) struct OpenedLog {
     pub(super) state: LogState,
     pub(super) superblock: Superblock,
     pub(super) active: SegmentId,
     pub(super) next_slot: u32,
     pub(super) unused_slots: Vec<u32>,
-    pub(super) written: Written,
+    pub(super) written: LogHeads,
     pub(super) synced: (SegmentId, u32),
     pub(super) recovered: Recovered,
     /// If it was salvaged: what the active segment begins with, and what is to be overwritten once that is durable.
-    pub(super) salvage: Option<(Reset, Vec<Hole>)>,
+    pub(super) salvage: Option<(SalvageReset, Vec<Hole>)>,
 }
 
 /// What is wrong with a directory that is only looked at, and what it holds.
 #[derive(Debug, Default)]
-pub struct Survey {
+pub struct StoreReport {
     /// Segments in use.
     pub segments: usize,
     /// Records that were read.
@@ -70,7 +70,7 @@ pub struct Survey {
 ///
 /// # Errors
 /// What a start would refuse with.
-pub fn survey(disk: &dyn Disk, keys: &Keyring) -> Result<Survey, OpenError> {
+pub fn survey(disk: &dyn Disk, keys: &Keyring) -> Result<StoreReport, OpenError> {
     let Some(superblock) = Superblock::load(disk)? else {
         return Err(OpenError::Damaged {
             at: disk.name(),
@@ -84,7 +84,7 @@ pub fn survey(disk: &dyn Disk, keys: &Keyring) -> Result<Survey, OpenError> {
     let records = scanned.records.len() as u64;
     let (torn_tail, ambiguous_tail) = (scanned.cut.is_some() && !scanned.ambiguous, scanned.ambiguous);
     replay(scanned, &mut state)?;
-    Ok(Survey {
+    Ok(StoreReport {
         segments: state.segments.len(),
         records,
         entries: state.slots.len() as u64,
@@ -99,7 +99,7 @@ pub fn survey(disk: &dyn Disk, keys: &Keyring) -> Result<Survey, OpenError> {
     })
 }
 
-pub(super) fn open(disk: &dyn Disk, identity: &Identity, options: &Options) -> Result<Opened, OpenError> {
+pub(super) fn open(disk: &dyn Disk, identity: &Identity, options: &Options) -> Result<OpenedLog, OpenError> {
     let mut superblock = match Superblock::load(disk)? {
         Some(superblock) => superblock,
         None => create_directory(disk, identity, options.segment_bytes)?,
@@ -118,7 +118,7 @@ pub(super) fn open(disk: &dyn Disk, identity: &Identity, options: &Options) -> R
     scanned.check(disk)?;
     if scanned.ambiguous && superblock.contents.pending.is_none() {
         // Before the cut, which leaves nothing to see: a crash in between must not forget it.
-        superblock.contents.pending = Some(Reset::default());
+        superblock.contents.pending = Some(SalvageReset::default());
         superblock.store().map_err(io("writing the superblock"))?;
     }
     scanned.ambiguous |= superblock.contents.pending.is_some();
@@ -159,7 +159,11 @@ pub(super) fn io(what: &'static str) -> impl Fn(std::io::Error) -> OpenError {
     move |error| OpenError::Io { what: what.into(), error }
 }
 
-pub(super) fn check_owner(disk: &dyn Disk, identity: &Identity, found: &Contents) -> Result<(), OpenError> {
+pub(super) fn check_owner(
+    disk: &dyn Disk,
+    identity: &Identity,
+    found: &SuperblockContents,
+) -> Result<(), OpenError> {
     if found.cluster == identity.cluster && found.node == identity.node {
         return Ok(());
     }
@@ -175,7 +179,7 @@ pub(super) fn check_owner(disk: &dyn Disk, identity: &Identity, found: &Contents
 /// A file that no segment stands in, and that says it holds one younger than the superblock knows: the superblock is an old copy.
 fn note_strange_segments(
     disk: &dyn Disk,
-    contents: &Contents,
+    contents: &SuperblockContents,
     scanned: &mut Scanned,
 ) -> Result<(), OpenError> {
     for name in disk.list().map_err(io("listing the directory"))? {
@@ -208,7 +212,7 @@ pub(super) fn finish(
     mut superblock: Superblock,
     mut state: LogState,
     mut scanned: Scanned,
-) -> Result<Opened, OpenError> {
+) -> Result<OpenedLog, OpenError> {
     let redo = std::mem::take(&mut scanned.redo);
     for (id, ranges) in &redo {
         overwrite(&*state.segments[id].file, ranges).map_err(io("erasing again after a crash"))?;
@@ -237,7 +241,7 @@ pub(super) fn finish(
     let unused_slots = on_disk.into_iter().filter(|slot| !slots.contains(slot)).collect();
     let active = synced.0;
     let salvage = None;
-    Ok(Opened { state, superblock, active, next_slot, unused_slots, written, synced, recovered, salvage })
+    Ok(OpenedLog { state, superblock, active, next_slot, unused_slots, written, synced, recovered, salvage })
 }
 
 fn create_directory(
@@ -259,7 +263,7 @@ fn create_directory(
     let segment_bytes =
         segment_bytes.clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX).next_multiple_of(BLOCK_BYTES);
     create(disk, 0, segment_bytes).map_err(io)?;
-    let contents = Contents {
+    let contents = SuperblockContents {
         sequence: 0,
         cluster: identity.cluster.clone(),
         node: identity.node,
@@ -288,7 +292,10 @@ fn is_zero(disk: &dyn Disk, name: &str) -> std::io::Result<bool> {
     Ok(true)
 }
 
-pub(super) fn decode<T: bincode::Decode<()>>(what: &'static str, found: &Found) -> Result<T, OpenError> {
+pub(super) fn decode<T: bincode::Decode<()>>(
+    what: &'static str,
+    found: &FoundRecord,
+) -> Result<T, OpenError> {
     codec::decode(what, &found.head)
         .map_err(|e| OpenError::Damaged { at: found.location.to_string(), why: e.to_string() })
 }
@@ -304,28 +311,28 @@ struct Checkpoints {
 
 /// Where a body stands, and the CRC-32 of what was written.
 #[derive(Clone, Copy)]
-struct Place {
+struct BodyPlace {
     location: Location,
     crc: u32,
     /// Of the entry that brought it.
     term: Term,
 }
 
-impl Place {
+impl BodyPlace {
     /// Whether two places hold the same octets, as far as their records say.
-    fn is_same(&self, other: &Place) -> bool {
+    fn is_same(&self, other: &BodyPlace) -> bool {
         (self.term, self.location.body_bytes, self.crc) == (other.term, other.location.body_bytes, other.crc)
     }
 }
 
 /// Replays the records in order.
-fn replay(scanned: Scanned, state: &mut LogState) -> Result<(Written, Recovered), OpenError> {
-    let mut written = Written::default();
+fn replay(scanned: Scanned, state: &mut LogState) -> Result<(LogHeads, Recovered), OpenError> {
+    let mut written = LogHeads::default();
     let mut checkpoints = Checkpoints::default();
     let mut committed: BTreeSet<LogPosition> = BTreeSet::new();
-    let mut log: BTreeMap<LogIndex, (LogPosition, Place)> = BTreeMap::new();
-    let mut bodies: BTreeMap<LogIndex, Place> = BTreeMap::new();
-    let mut lost: BTreeMap<LogIndex, Place> = BTreeMap::new();
+    let mut log: BTreeMap<LogIndex, (LogPosition, BodyPlace)> = BTreeMap::new();
+    let mut bodies: BTreeMap<LogIndex, BodyPlace> = BTreeMap::new();
+    let mut lost: BTreeMap<LogIndex, BodyPlace> = BTreeMap::new();
     let mut dead: Vec<(LogIndex, Location)> = Vec::new();
     let mut pristine = true;
     let mut kept = None;
@@ -362,7 +369,7 @@ fn replay(scanned: Scanned, state: &mut LogState) -> Result<(Written, Recovered)
                 }
             }
             Kind::Entry | Kind::Body => {
-                let place = Place { location, crc: found.body_crc, term: found.at.term };
+                let place = BodyPlace { location, crc: found.body_crc, term: found.at.term };
                 if found.kind == Kind::Entry {
                     log.insert(index, (found.at, place));
                     written.next = index.0 + 1;
@@ -375,8 +382,8 @@ fn replay(scanned: Scanned, state: &mut LogState) -> Result<(Written, Recovered)
                 }
             }
             Kind::Reset => {
-                let reset: Reset = decode("reset", &found)?;
-                state.doubt = state.doubt.max(reset.last);
+                let reset: SalvageReset = decode("reset", &found)?;
+                state.may_have_acknowledged = state.may_have_acknowledged.max(reset.last);
                 if let Some(upto) = reset.void_but {
                     kept = Some(upto);
                     let void =
@@ -403,7 +410,7 @@ fn replay(scanned: Scanned, state: &mut LogState) -> Result<(Written, Recovered)
                 checkpoints.rows.push((index.0, u128::from_le_bytes(*key), place));
             }
             Kind::Gone => {
-                let gone: Gone = decode("tombstones", &found)?;
+                let gone: DeletedKeys = decode("tombstones", &found)?;
                 checkpoints.gone.extend(gone.keys.into_iter().map(|key| (index.0, key, segment)));
             }
             Kind::Table => {
@@ -430,7 +437,7 @@ fn replay(scanned: Scanned, state: &mut LogState) -> Result<(Written, Recovered)
         }
         state.next_ticket += 1;
         let ticket = state.next_ticket;
-        state.slots.push_back(Slot { term: at.term, ticket, location: None, cached: None });
+        state.slots.push_back(EntrySlot { term: at.term, ticket, location: None, cached: None });
         let head_only = Location { body_bytes: 0, ..place.location };
         state.entry_written(index, ticket, head_only);
         if let Some(slot) = state.slot_mut(index) {
@@ -441,7 +448,7 @@ fn replay(scanned: Scanned, state: &mut LogState) -> Result<(Written, Recovered)
             state.body_written(index, ticket, body.location);
         }
     }
-    for (index, Place { location, .. }) in bodies {
+    for (index, BodyPlace { location, .. }) in bodies {
         if !state.bodies.contains_key(&index) {
             state.next_ticket += 1;
             let ticket = state.next_ticket;
@@ -449,7 +456,7 @@ fn replay(scanned: Scanned, state: &mut LogState) -> Result<(Written, Recovered)
             state.body_written(index, ticket, location);
         }
     }
-    for (index, Place { location, crc, .. }) in lost {
+    for (index, BodyPlace { location, crc, .. }) in lost {
         state.body_lost(index, location, Some(crc));
     }
     for (index, location) in dead {
@@ -468,7 +475,7 @@ fn replay(scanned: Scanned, state: &mut LogState) -> Result<(Written, Recovered)
         committed: written.committed,
         checkpoint,
         ambiguous_tail: false,
-        doubt: state.doubt,
+        doubt: state.may_have_acknowledged,
         kept: if state.slots.is_empty() && state.floor.is_none() { kept } else { None },
     };
     Ok((written, recovered))

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::fold::decode;
-use super::recovery::{self, Found, Scan, Verdict};
+use super::recovery::{self, FoundRecord, Scan, TailVerdict};
 use super::state::{LogState, Segment};
-use super::superblock::{Contents, Ends};
-use crate::codec::{self, Intent, Reset, SegmentHead, Vote};
+use super::superblock::{SuperblockContents, SyncedEnds};
+use crate::codec::{self, Intent, SalvageReset, SegmentHead, Vote};
 use crate::disk::{Disk, DiskFile};
 use crate::erase::plan;
 use crate::error::{Damage, OpenError};
@@ -20,7 +20,7 @@ const UNREADABLE_STEP: usize = BLOCK_BYTES as usize;
 
 /// All records of all segments in order, judged.
 pub(super) struct Scanned {
-    pub(super) records: Vec<Found>,
+    pub(super) records: Vec<FoundRecord>,
     /// Where the log ends: the newest segment and its next free block.
     pub(super) end: (SegmentId, u32),
     /// Known to be synced up to here.
@@ -63,7 +63,7 @@ impl Scanned {
                 }
                 Kind::Committed => left.committed = left.committed.max(Some(found.at)),
                 Kind::Reset => {
-                    let Ok(reset) = codec::decode::<Reset>("reset", &found.head) else { continue };
+                    let Ok(reset) = codec::decode::<SalvageReset>("reset", &found.head) else { continue };
                     left.vote = reset.vote.or(left.vote);
                     left.last = left.last.max(reset.last);
                 }
@@ -97,8 +97,8 @@ pub(super) fn read_segment(file: &dyn DiskFile, size: u64) -> (Vec<u8>, Vec<(u32
 pub(super) fn scan_all(
     disk: &dyn Disk,
     keys: &Keyring,
-    contents: &Contents,
-    ends: &Ends,
+    contents: &SuperblockContents,
+    ends: &SyncedEnds,
     state: &mut LogState,
 ) -> Result<Scanned, OpenError> {
     let mut scans: Vec<(SegmentId, Scan)> = Vec::new();
@@ -108,7 +108,7 @@ pub(super) fn scan_all(
             Ok(file) => {
                 let (bytes, unreadable) = read_segment(&*file, contents.segment_bytes);
                 let mut scan = recovery::scan(&keys.of_segment(*id), &bytes);
-                scan.holes.extend(unreadable.into_iter().map(|(from, to)| recovery::Hole {
+                scan.holes.extend(unreadable.into_iter().map(|(from, to)| recovery::Gap {
                     from,
                     to,
                     why: Invalid::Bad("it cannot be read"),
@@ -117,7 +117,7 @@ pub(super) fn scan_all(
                 }));
                 let mut segment = Segment::new(*slot, file);
                 segment.end = scan.end;
-                segment.other_key = scan.records.iter().any(|found| found.key != keys.sealing());
+                segment.other_key = scan.records.iter().any(|found| found.key != keys.active_key());
                 state.segments.insert(*id, segment);
                 scan
             }
@@ -153,7 +153,7 @@ pub(super) fn scan_all(
     // What stands before a reset is void but for its bodies: what is wrong there was dealt with.
     let mut counts_from = SegmentId(0);
     for found in scans.iter().flat_map(|(_, scan)| &scan.records).filter(|f| f.kind == Kind::Reset) {
-        if decode::<Reset>("reset", found)?.void_but.is_some() {
+        if decode::<SalvageReset>("reset", found)?.void_but.is_some() {
             counts_from = counts_from.max(found.location.segment);
         }
     }
@@ -162,7 +162,7 @@ pub(super) fn scan_all(
         end: (newest, 0),
         mark,
         cut: cut.map(|(at, _)| at),
-        ambiguous: cut.is_some_and(|(_, verdict)| verdict == Verdict::Ambiguous),
+        ambiguous: cut.is_some_and(|(_, verdict)| verdict == TailVerdict::Ambiguous),
         redo: BTreeMap::new(),
         damage: Damage { end_is_whole: whole, ..Damage::default() },
         holes: Vec::new(),
@@ -212,7 +212,7 @@ pub(super) fn scan_all(
 }
 
 /// Which entries a hole has taken, for people: by index a message is found in the mail log.
-fn missing_entries(records: &[Found], hole: &recovery::Hole) -> String {
+fn missing_entries(records: &[FoundRecord], hole: &recovery::Gap) -> String {
     let entries = || records.iter().filter(|f| f.kind == Kind::Entry);
     let before = entries().rfind(|f| f.location.offset < hole.from).map(|f| f.at.index.0);
     let behind = entries().find(|f| f.location.offset >= hole.to).map(|f| f.at.index.0);
@@ -238,7 +238,7 @@ fn intents_of(scans: &[(SegmentId, Scan)]) -> Result<BTreeMap<SegmentId, Vec<pla
 }
 
 /// Where a tail begins, and what it is.
-type Cut = ((SegmentId, u32), Verdict);
+type Cut = ((SegmentId, u32), TailVerdict);
 
 /// Takes what a crash may have left behind the end of the newest segment out of its scan.
 fn cut_tail(scans: &mut [(SegmentId, Scan)], mark: (SegmentId, u32)) -> Result<Option<Cut>, OpenError> {
@@ -246,7 +246,8 @@ fn cut_tail(scans: &mut [(SegmentId, Scan)], mark: (SegmentId, u32)) -> Result<O
     let Some((id, scan)) = scans.last_mut() else { return Ok(None) };
     let none = Vec::new();
     let erased = intents.get(id).unwrap_or(&none);
-    let covered = |f: &Found| plan::covers(erased, (f.location.body_offset() as u32, f.location.body_bytes));
+    let covered =
+        |f: &FoundRecord| plan::covers(erased, (f.location.body_offset() as u32, f.location.body_bytes));
     // A body that is neither what was written nor erased on purpose is as bad as a header.
     let bodies = scan.records.iter().filter(|f| !f.body_intact && !covered(f));
     let bodies = bodies.map(|f| (f.location.offset, f.zero_block, "the body's CRC is wrong".to_string()));
@@ -257,14 +258,14 @@ fn cut_tail(scans: &mut [(SegmentId, Scan)], mark: (SegmentId, u32)) -> Result<O
     let tail = bodies.chain(holes).filter(|(from, _, _)| scan.last_batch <= *from).min();
     let Some((offset, zero_block, why)) = tail else { return Ok(None) };
     let verdict = recovery::verdict(true, (*id, offset), mark, zero_block, false);
-    if verdict == Verdict::Damaged {
+    if verdict == TailVerdict::Damaged {
         return Ok(None);
     }
     tracing::warn!(segment = id.0, offset, why, "the tail of the log was cut off");
     scan.records.retain(|f| f.location.offset < offset);
     // A file that is short, or cannot be read, was not made so by a crash.
     scan.holes.retain(|h| h.from < offset || !h.by_crash || h.from == 0 && !h.zero_block);
-    let end = scan.records.last().map_or(0, Found::end);
+    let end = scan.records.last().map_or(0, FoundRecord::end);
     scan.end = end.next_multiple_of(BLOCK_BYTES as usize) as u32;
     Ok(Some(((*id, end as u32), verdict)))
 }
@@ -307,7 +308,7 @@ fn end_is_whole(scans: &[(SegmentId, Scan)]) -> Result<bool, OpenError> {
     for (id, found) in scans.iter().flat_map(|(id, scan)| scan.records.iter().map(move |f| (*id, f))) {
         match found.kind {
             Kind::Entry | Kind::Floor => last = last.max(Some((id, found.at.index.0))),
-            Kind::Reset if decode::<Reset>("reset", found)?.void_but.is_some() => last = None,
+            Kind::Reset if decode::<SalvageReset>("reset", found)?.void_but.is_some() => last = None,
             _ => {}
         }
     }
@@ -340,7 +341,7 @@ fn short_ends(scans: &[(SegmentId, Scan)]) -> Result<BTreeMap<SegmentId, (u32, S
 mod tests {
     use super::super::{Entry, open_for_test as open};
     use super::*;
-    use crate::codec::Mark;
+    use crate::codec::BatchMark;
     use crate::disk::sim::SimDisk;
     use crate::position::{LogPosition, Term};
     use crate::record::{self, Record};
@@ -367,7 +368,7 @@ mod tests {
             let offset = start + batch.len() as u32;
             record::write(&mut batch, &record, &keys, offset);
         };
-        add(Record::of(Kind::Mark, codec::encode(&Mark { synced: (segment, start) })));
+        add(Record::of(Kind::Mark, codec::encode(&BatchMark { synced: (segment, start) })));
         let Entry { at, head, body } = entry(1);
         add(Record { kind: Kind::Entry, at, head, body });
         let ranges = vec![(place.body_offset() as u32, place.body_bytes)];

@@ -26,7 +26,7 @@ use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 
-use crate::codec::{self, Reset, Vote};
+use crate::codec::{self, SalvageReset, Vote};
 use crate::disk::{Disk, DiskFile};
 use crate::error::{OpenError, StoreFailed};
 use crate::limits::{HEAD_BYTES_MAX, WRITER_QUEUE_MAX};
@@ -37,10 +37,10 @@ use crate::seal::{KeyId, Keyring};
 use crate::sync::mpsc::{SyncSender, channel, sync_channel};
 use crate::sync::{Condvar, Mutex, MutexGuard, lock, thread, wait};
 use superblock::Superblock;
-use writer::{Note, Request, Writer};
+use writer::{Request, WriteEffect, Writer};
 
 pub use checkpoint::{Checkpoint, Replacement};
-pub use fold::{Survey, survey};
+pub use fold::{StoreReport, survey};
 pub use segment::SpaceReport;
 pub use state::Entry;
 use state::LogState;
@@ -204,9 +204,9 @@ impl Log {
         disk: Arc<dyn Disk>,
         identity: Identity,
         options: Options,
-        reset: Reset,
+        reset: SalvageReset,
     ) -> Result<(Log, Recovered), OpenError> {
-        let reset = Reset { void_but: Some(reset.void_but.unwrap_or_default()), ..reset };
+        let reset = SalvageReset { void_but: Some(reset.void_but.unwrap_or_default()), ..reset };
         let opened = salvage::salvage(&*disk, &identity, &options, &reset)?;
         Log::start(disk, identity, options, opened)
     }
@@ -215,7 +215,7 @@ impl Log {
         disk: Arc<dyn Disk>,
         identity: Identity,
         options: Options,
-        mut opened: fold::Opened,
+        mut opened: fold::OpenedLog,
     ) -> Result<(Log, Recovered), OpenError> {
         opened.state.synced = opened.synced;
         let inner = Arc::new(Inner {
@@ -260,8 +260,8 @@ impl Log {
         if let Some((reset, unreadable)) = opened.salvage {
             // The first thing that is written brings the reset with it.
             let (tell, told) = channel();
-            let again = Reset { void_but: None, ..reset };
-            log.note(again, Box::new(move |result| drop(tell.send(result))));
+            let again = SalvageReset { void_but: None, ..reset };
+            log.record_reset(again, Box::new(move |result| drop(tell.send(result))));
             let noted = match told.recv() {
                 Ok(noted) => noted.map_err(|StoreFailed(why)| why),
                 Err(_) => Err("the log has closed".to_owned()),
@@ -296,7 +296,7 @@ impl Log {
                 debug_assert!(entry.head.len() <= HEAD_BYTES_MAX);
                 let ticket = state.push(&entry);
                 let Entry { at, head, body } = entry;
-                records.push((Record { kind: Kind::Entry, at, head, body }, Note::Entry(ticket)));
+                records.push((Record { kind: Kind::Entry, at, head, body }, WriteEffect::Entry(ticket)));
             }
         }
         self.send(Request { records, done: Some(done) });
@@ -312,22 +312,22 @@ impl Log {
             done(result);
         });
         let record = Record::of(Kind::Vote, codec::encode(&vote));
-        self.send(Request { records: vec![(record, Note::None)], done: Some(done) });
+        self.send(Request { records: vec![(record, WriteEffect::None)], done: Some(done) });
     }
 
     /// Records what this node may have lost, and its vote from here on. Whoever awaits `done` knows it durable.
-    pub fn note(&self, reset: Reset, done: Completion) {
+    pub fn record_reset(&self, reset: SalvageReset, done: Completion) {
         let inner = self.inner.clone();
         let done: Completion = Box::new(move |result| {
             if result.is_ok() {
                 let mut state = inner.state();
-                state.doubt = state.doubt.max(reset.last);
+                state.may_have_acknowledged = state.may_have_acknowledged.max(reset.last);
                 state.vote = reset.vote.or(state.vote);
             }
             done(result);
         });
         let record = Record::of(Kind::Reset, codec::encode(&reset));
-        self.send(Request { records: vec![(record, Note::None)], done: Some(done) });
+        self.send(Request { records: vec![(record, WriteEffect::None)], done: Some(done) });
     }
 
     /// What an ambiguous tail may have held was asked for, and noted: the next open need not say so again.
@@ -348,14 +348,14 @@ impl Log {
         // Queued before the state changes, so that nothing that follows from it can be written first.
         let at = LogPosition { index: from, ..LogPosition::default() };
         let record = Record { at, ..Record::of(Kind::Truncate, Vec::new()) };
-        self.send(Request { records: vec![(record, Note::None)], done: None });
+        self.send(Request { records: vec![(record, WriteEffect::None)], done: None });
         self.inner.state().truncate_from(from);
     }
 
     /// Raises the floor: entries up to `floor` are no longer asked for. Live bodies stay.
     pub fn purge(&self, floor: LogPosition) {
         let record = Record { at: floor, ..Record::of(Kind::Floor, Vec::new()) };
-        self.send(Request { records: vec![(record, Note::None)], done: None });
+        self.send(Request { records: vec![(record, WriteEffect::None)], done: None });
         self.inner.state().purge(floor);
     }
 
@@ -363,14 +363,14 @@ impl Log {
     pub fn store_body(&self, at: LogPosition, body: Bytes, done: Completion) {
         let ticket = {
             let mut state = self.inner.state();
-            state.kill_body(at.index);
+            state.mark_body_dead(at.index);
             state.next_ticket += 1;
             let ticket = state.next_ticket;
             state.bodies.insert(at.index, (ticket, None));
             ticket
         };
         let record = Record { kind: Kind::Body, at, head: Bytes::new(), body };
-        self.send(Request { records: vec![(record, Note::Body(ticket))], done: Some(done) });
+        self.send(Request { records: vec![(record, WriteEffect::Body(ticket))], done: Some(done) });
     }
 
     /// Stores the body of [`Log::lost`] that somebody has brought, or one that should be here and of which nothing is left. The caller
@@ -389,12 +389,15 @@ impl Log {
             (LogPosition { term, index }, ticket, mend)
         };
         let record = Record { kind: Kind::Body, at, head: Bytes::new(), body };
-        self.send(Request { records: vec![(record, Note::MendedBody(ticket, mend))], done: Some(done) });
+        self.send(Request {
+            records: vec![(record, WriteEffect::MendedBody(ticket, mend))],
+            done: Some(done),
+        });
     }
 
     /// Ends the story of a body: its octets are overwritten within a second or so.
     pub fn erase(&self, index: LogIndex) {
-        self.inner.state().kill_body(index);
+        self.inner.state().mark_body_dead(index);
     }
 
     /// Ends the story of every body up to `applied` that is not in `live`: what a node does after a restart, before
@@ -403,7 +406,7 @@ impl Log {
         let mut state = self.inner.state();
         let dead: Vec<LogIndex> =
             state.bodies.range(..=applied).map(|(i, _)| *i).filter(|i| !live.contains(i)).collect();
-        dead.iter().for_each(|index| state.kill_body(*index));
+        dead.iter().for_each(|index| state.mark_body_dead(*index));
         dead.len()
     }
 
@@ -490,7 +493,7 @@ impl Log {
 
     /// The at-rest key that seals what is written.
     pub fn sealing(&self) -> Option<KeyId> {
-        self.inner.options.keys.sealing()
+        self.inner.options.keys.active_key()
     }
 
     /// Free room, what is held and what of it is live.

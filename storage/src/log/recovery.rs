@@ -19,7 +19,7 @@ pub(crate) const ROW_KEY_BYTES: usize = size_of::<u128>();
 
 /// A record that was found.
 #[derive(Clone, Debug)]
-pub(crate) struct Found {
+pub(crate) struct FoundRecord {
     pub(crate) kind: Kind,
     pub(crate) at: LogPosition,
     pub(crate) location: Location,
@@ -38,7 +38,7 @@ pub(crate) struct Found {
     pub(crate) zero_block: bool,
 }
 
-impl Found {
+impl FoundRecord {
     /// End of the record, on the alignment of records.
     pub(crate) fn end(&self) -> usize {
         let l = self.location;
@@ -48,7 +48,7 @@ impl Found {
 
 /// A place that is not a record and not the end.
 #[derive(Clone, Debug)]
-pub(crate) struct Hole {
+pub(crate) struct Gap {
     pub(crate) from: u32,
     pub(crate) to: u32,
     pub(crate) why: Invalid,
@@ -61,18 +61,18 @@ pub(crate) struct Hole {
 /// What a segment holds.
 pub(crate) struct Scan {
     pub(crate) segment: SegmentId,
-    pub(crate) records: Vec<Found>,
+    pub(crate) records: Vec<FoundRecord>,
     /// End of the last valid record, on a block boundary.
     pub(crate) end: u32,
     /// In rising order.
-    pub(crate) holes: Vec<Hole>,
+    pub(crate) holes: Vec<Gap>,
     /// Offset of the last batch that begins with a valid mark.
     pub(crate) last_batch: u32,
 }
 
 /// What to do about the end of a segment's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum TailVerdict {
     /// The records end cleanly.
     Clean,
     /// A batch whose sync never finished: cut it off, nobody was told of it.
@@ -106,15 +106,15 @@ impl Scan {
     /// Of a file that is not there.
     pub(crate) fn missing(segment: SegmentId, segment_bytes: u32) -> Scan {
         let why = Invalid::Bad("its file is missing");
-        let hole = Hole { from: 0, to: segment_bytes, why, by_crash: false, zero_block: false };
+        let hole = Gap { from: 0, to: segment_bytes, why, by_crash: false, zero_block: false };
         Scan { segment, records: Vec::new(), end: 0, holes: vec![hole], last_batch: 0 }
     }
 }
 
-impl Found {
+impl FoundRecord {
     /// A reset that stands nowhere yet.
-    pub(crate) fn of_reset(segment: SegmentId, reset: &codec::Reset) -> Found {
-        Found {
+    pub(crate) fn of_reset(segment: SegmentId, reset: &codec::SalvageReset) -> FoundRecord {
+        FoundRecord {
             kind: Kind::Reset,
             at: LogPosition::default(),
             location: Location { segment, offset: 0, head_bytes: 0, body_bytes: 0 },
@@ -136,13 +136,13 @@ pub fn verdict(
     mark: (SegmentId, u32),
     zero_block: bool,
     valid_after: bool,
-) -> Verdict {
+) -> TailVerdict {
     if !newest_segment || bad < mark || valid_after {
-        Verdict::Damaged
+        TailVerdict::Damaged
     } else if zero_block {
-        Verdict::Torn
+        TailVerdict::Torn
     } else {
-        Verdict::Ambiguous
+        TailVerdict::Ambiguous
     }
 }
 
@@ -156,14 +156,14 @@ pub(crate) fn scan(keys: &SegmentKeys, bytes: &[u8]) -> Scan {
 pub(crate) fn scan_part(keys: &SegmentKeys, base: u32, bytes: &[u8]) -> Scan {
     let id = keys.segment();
     let place = |at: usize| base + at as u32;
-    let mut records: Vec<Found> = Vec::new();
+    let mut records: Vec<FoundRecord> = Vec::new();
     let mut at = 0usize;
     let mut holes = Vec::new();
     let last_written = bytes.iter().rposition(|b| *b != 0).map_or(0, |p| p + 1);
     // Where the records of the batch end that is being read, as its mark says.
     let mut batch_end = 0;
     // A block that a crash took may be the last that was written, so the whole of a bad record is looked at.
-    let hole = |from: usize, to: usize, why| Hole {
+    let hole = |from: usize, to: usize, why| Gap {
         from: place(from),
         to: place(to.min(bytes.len())),
         zero_block: has_zero_block(bytes, from, to),
@@ -224,7 +224,7 @@ pub(crate) fn scan_part(keys: &SegmentKeys, base: u32, bytes: &[u8]) -> Scan {
             batch_end = at.saturating_add(header.at.index.0 as usize).min(bytes.len());
         }
         let body_intact = header.body_matches(body);
-        records.push(Found {
+        records.push(FoundRecord {
             kind: header.kind,
             at: header.at,
             location: Location {
@@ -247,7 +247,7 @@ pub(crate) fn scan_part(keys: &SegmentKeys, base: u32, bytes: &[u8]) -> Scan {
         });
         at = end;
     }
-    let end = records.last().map_or(base as usize, Found::end).next_multiple_of(BLOCK) as u32;
+    let end = records.last().map_or(base as usize, FoundRecord::end).next_multiple_of(BLOCK) as u32;
     let last_batch = (0..bytes.len()).step_by(BLOCK).rev().find(|o| begins_batch(id, base, bytes, *o));
     let last_batch = place(last_batch.unwrap_or(0));
     Scan { segment: id, records, end, holes, last_batch }
@@ -274,11 +274,11 @@ fn has_zero_block(bytes: &[u8], from: usize, to: usize) -> bool {
 }
 
 /// The highest position that any mark among `records` declares synced.
-pub(crate) fn highest_mark(records: &[Found]) -> (SegmentId, u32) {
+pub(crate) fn highest_mark(records: &[FoundRecord]) -> (SegmentId, u32) {
     records
         .iter()
         .filter(|r| r.kind == Kind::Mark)
-        .filter_map(|r| codec::decode::<codec::Mark>("mark", &r.head).ok())
+        .filter_map(|r| codec::decode::<codec::BatchMark>("mark", &r.head).ok())
         .map(|mark| mark.synced)
         .max()
         .unwrap_or_default()
@@ -417,11 +417,11 @@ mod tests {
         let (seg, mark) = (SegmentId(3), (SegmentId(3), 8192));
         let table = [
             // newest, bad at, zero block, valid after
-            (true, 8192, true, false, Verdict::Torn),
-            (true, 8192, false, false, Verdict::Ambiguous),
-            (true, 8192, true, true, Verdict::Damaged),
-            (true, 4096, true, false, Verdict::Damaged),
-            (false, 8192, true, false, Verdict::Damaged),
+            (true, 8192, true, false, TailVerdict::Torn),
+            (true, 8192, false, false, TailVerdict::Ambiguous),
+            (true, 8192, true, true, TailVerdict::Damaged),
+            (true, 4096, true, false, TailVerdict::Damaged),
+            (false, 8192, true, false, TailVerdict::Damaged),
         ];
         for (newest, at, zero, after, expected) in table {
             assert_eq!(

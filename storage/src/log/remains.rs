@@ -6,7 +6,7 @@ use super::recovery::{self, ROW_KEY_BYTES};
 use super::segment::file_name;
 use super::superblock::Superblock;
 use crate::Bytes;
-use crate::codec::{self, Gone, Reset};
+use crate::codec::{self, DeletedKeys, SalvageReset};
 use crate::disk::Disk;
 use crate::error::OpenError;
 use crate::position::LogIndex;
@@ -15,7 +15,7 @@ use crate::seal::Keyring;
 
 /// Something that can still be read.
 #[derive(Debug)]
-pub enum Remnant<'a> {
+pub enum SurvivingItem<'a> {
     /// A body is here, or was erased on purpose.
     Body(LogIndex),
     /// A row of the checkpoint of this number. Of several rows of a key the one with the highest number counts.
@@ -44,7 +44,11 @@ pub enum Remnant<'a> {
 ///
 /// # Errors
 /// If both copies of the superblock are damaged. Without one there is nothing to tell.
-pub fn remains(disk: &dyn Disk, keys: &Keyring, each: &mut dyn FnMut(Remnant<'_>)) -> Result<(), OpenError> {
+pub fn remains(
+    disk: &dyn Disk,
+    keys: &Keyring,
+    each: &mut dyn FnMut(SurvivingItem<'_>),
+) -> Result<(), OpenError> {
     let Some(superblock) = Superblock::load(disk)? else { return Ok(()) };
     for (id, slot) in &superblock.contents.segments {
         let Ok(file) = disk.open(&file_name(*slot)) else { continue };
@@ -54,31 +58,31 @@ pub fn remains(disk: &dyn Disk, keys: &Keyring, each: &mut dyn FnMut(Remnant<'_>
             let number = found.at.index.0;
             match found.kind {
                 Kind::Entry | Kind::Body if found.body_intact || found.body_zeroed => {
-                    each(Remnant::Body(found.at.index));
+                    each(SurvivingItem::Body(found.at.index));
                 }
                 Kind::Row => {
                     let Some(key) = found.head.first_chunk() else { continue };
                     let Ok((head, _)) = read(&*file, keys, found.location, None, false) else { continue };
                     let row = head.slice(ROW_KEY_BYTES.min(head.len())..);
-                    each(Remnant::Row { checkpoint: number, key: u128::from_le_bytes(*key), row });
+                    each(SurvivingItem::Row { checkpoint: number, key: u128::from_le_bytes(*key), row });
                 }
                 Kind::Reset => {
-                    let reset = codec::decode::<Reset>("reset", &found.head).ok();
+                    let reset = codec::decode::<SalvageReset>("reset", &found.head).ok();
                     reset
                         .and_then(|reset| reset.void_but)
                         .into_iter()
-                        .for_each(|upto| each(Remnant::Void(upto)));
+                        .for_each(|upto| each(SurvivingItem::Void(upto)));
                 }
                 Kind::Gone => {
-                    let Ok(gone) = codec::decode::<Gone>("tombstones", &found.head) else { continue };
-                    let mut tell = |key| each(Remnant::Gone { checkpoint: number, key });
+                    let Ok(gone) = codec::decode::<DeletedKeys>("tombstones", &found.head) else { continue };
+                    let mut tell = |key| each(SurvivingItem::Gone { checkpoint: number, key });
                     gone.keys.into_iter().for_each(&mut tell);
                 }
                 _ => {}
             }
         }
         for hole in scan.holes {
-            each(Remnant::Hole(&octets[hole.from as usize..hole.to as usize]));
+            each(SurvivingItem::Hole(&octets[hole.from as usize..hole.to as usize]));
         }
     }
     Ok(())

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use super::fold::{Hole, Opened, check_owner, decode, finish, io, segment_of, write_again};
+use super::fold::{Hole, OpenedLog, check_owner, decode, finish, io, segment_of, write_again};
 use super::judge::scan_all;
-use super::recovery::{self, Found};
+use super::recovery::{self, FoundRecord};
 use super::segment::{create, file_name, slot_of};
 use super::state::{LogState, Segment};
-use super::superblock::{Contents, Ends, Superblock};
+use super::superblock::{Superblock, SuperblockContents, SyncedEnds};
 use super::{Identity, Options};
 use crate::clock;
-use crate::codec::{Reset, SegmentHead};
+use crate::codec::{SalvageReset, SegmentHead};
 use crate::disk::Disk;
 use crate::error::OpenError;
 use crate::limits::{BLOCK_BYTES, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
@@ -27,8 +27,8 @@ pub(super) fn salvage(
     disk: &dyn Disk,
     identity: &Identity,
     options: &Options,
-    reset: &Reset,
-) -> Result<Opened, OpenError> {
+    reset: &SalvageReset,
+) -> Result<OpenedLog, OpenError> {
     let (mut contents, superblock) = match Superblock::load(disk) {
         Ok(Some(superblock)) => (superblock.contents.clone(), Some(superblock)),
         Ok(None) | Err(OpenError::Lost(_)) => (rebuilt(disk, identity, options)?, None),
@@ -36,11 +36,11 @@ pub(super) fn salvage(
     };
     check_owner(disk, identity, &contents)?;
     let mut state = LogState::default();
-    let mut scanned = scan_all(disk, &options.keys, &contents, &Ends::new(), &mut state)?;
+    let mut scanned = scan_all(disk, &options.keys, &contents, &SyncedEnds::new(), &mut state)?;
     let size = contents.segment_bytes;
     // As at any open: bodies that stand in the page cache alone are not to be counted upon.
     for (id, segment) in state.segments.range(scanned.mark.0..) {
-        let behind = |f: &&Found| (*id, f.location.offset) >= scanned.mark;
+        let behind = |f: &&FoundRecord| (*id, f.location.offset) >= scanned.mark;
         let records = scanned.records.iter().filter(|f| f.location.segment == *id && f.body_intact);
         for found in records.filter(behind) {
             let (from, to) = (found.location.offset as u64, found.end() as u64);
@@ -70,7 +70,7 @@ pub(super) fn salvage(
     state.segments.insert(newest, Segment::new(slot, file));
     scanned.end = (newest, 0);
     scanned.ambiguous = false;
-    scanned.records.push(Found::of_reset(newest, reset));
+    scanned.records.push(FoundRecord::of_reset(newest, reset));
     let superblock = match superblock {
         Some(mut superblock) => {
             superblock.contents = contents;
@@ -84,7 +84,7 @@ pub(super) fn salvage(
 }
 
 /// All that is no record.
-fn gaps(state: &LogState, records: &[Found], size: u32) -> Vec<Hole> {
+fn gaps(state: &LogState, records: &[FoundRecord], size: u32) -> Vec<Hole> {
     let mut gaps = Vec::new();
     for id in state.segments.keys() {
         let mut from = 0;
@@ -102,7 +102,7 @@ fn gaps(state: &LogState, records: &[Found], size: u32) -> Vec<Hole> {
 }
 
 /// A superblock from what the segments say of themselves. One that had been given back may be among them; a salvage voids it.
-fn rebuilt(disk: &dyn Disk, identity: &Identity, options: &Options) -> Result<Contents, OpenError> {
+fn rebuilt(disk: &dyn Disk, identity: &Identity, options: &Options) -> Result<SuperblockContents, OpenError> {
     let mut segments = BTreeMap::new();
     for slot in disk.list().map_err(io("listing the directory"))?.iter().filter_map(|name| slot_of(name)) {
         let mut bytes = vec![0; BLOCK_BYTES as usize];
@@ -127,7 +127,7 @@ fn rebuilt(disk: &dyn Disk, identity: &Identity, options: &Options) -> Result<Co
         segments.insert(id, slot);
     }
     let newest = segments.last_key_value().map_or(SegmentId(0), |(id, _)| *id);
-    Ok(Contents {
+    Ok(SuperblockContents {
         sequence: 0,
         cluster: identity.cluster.clone(),
         node: identity.node,

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use super::Inner;
 use super::state::Segment;
-use crate::codec::Reset;
+use crate::codec::SalvageReset;
 use crate::disk::{Disk, DiskFile};
 use crate::limits::POOL_SEGMENTS_MAX;
 use crate::position::{LogIndex, SegmentId};
@@ -154,7 +154,7 @@ impl Inner {
         for slot in slots {
             let file = self.disk.open(&file_name(slot))?;
             // It may be one that was to be overwritten when the power went.
-            self.give_back(slot, file, self.options.keys.sealing().is_some())?;
+            self.give_back(slot, file, self.options.keys.active_key().is_some())?;
         }
         Ok(())
     }
@@ -202,7 +202,7 @@ impl Inner {
     }
 
     /// What the superblock said was still to be done is done, if it is that.
-    pub(crate) fn end_pending(&self, is_that: impl Fn(&Reset) -> bool) -> std::io::Result<()> {
+    pub(crate) fn end_pending(&self, is_that: impl Fn(&SalvageReset) -> bool) -> std::io::Result<()> {
         let mut superblock = self.superblock();
         match superblock.contents.pending.take_if(|pending| is_that(pending)) {
             Some(_) => superblock.store(),

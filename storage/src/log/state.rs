@@ -15,7 +15,7 @@ use crate::disk::DiskFile;
 use crate::limits::CACHE_BYTES_MAX;
 use crate::position::{Location, LogIndex, LogPosition, SegmentId, Term};
 use crate::record::HEADER_BYTES;
-use crate::seal::SEALED_BYTES;
+use crate::seal::ENCRYPTION_OVERHEAD;
 
 /// An entry of the replicated log. The meaning of head and body is the caller's.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub struct Entry {
 /// Names one append, so that a late write is not taken for an entry that replaced it.
 pub(crate) type Ticket = u64;
 
-pub(crate) struct Slot {
+pub(crate) struct EntrySlot {
     pub(crate) term: Term,
     pub(crate) ticket: Ticket,
     pub(crate) location: Option<Location>,
@@ -95,11 +95,11 @@ pub(crate) struct RowPlace {
 }
 
 /// What a record takes beside its body, or its key and row: header, seal, alignment.
-const RECORD_BYTES: u64 = (HEADER_BYTES + SEALED_BYTES + 8) as u64;
+const RECORD_BYTES: u64 = (HEADER_BYTES + ENCRYPTION_OVERHEAD + 8) as u64;
 
 /// A body whose story is over and whose octets are still there.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Dying {
+pub(crate) struct PendingErase {
     pub(crate) index: LogIndex,
     pub(crate) location: Location,
     /// When it died, as far as this start of the node knows.
@@ -110,7 +110,7 @@ pub(crate) struct Dying {
 pub(crate) struct LogState {
     /// Index of `slots[0]`.
     pub(crate) first: u64,
-    pub(crate) slots: VecDeque<Slot>,
+    pub(crate) slots: VecDeque<EntrySlot>,
     pub(crate) floor: Option<LogPosition>,
     pub(crate) vote: Option<Vote>,
     pub(crate) committed: Option<LogPosition>,
@@ -135,7 +135,7 @@ pub(crate) struct LogState {
     pub(crate) replacement: Option<u64>,
     /// Number of the newest complete checkpoint.
     pub(crate) complete: u64,
-    pub(crate) dying: Vec<Dying>,
+    pub(crate) dying: Vec<PendingErase>,
     /// Bodies that were taken from there and are being overwritten.
     pub(crate) being_erased: usize,
     /// Bodies whose octets are not what was written, with the CRC-32 of what was. Their records count as live until somebody
@@ -146,7 +146,7 @@ pub(crate) struct LogState {
     /// Sealed segments in which something was found that is no record: they are emptied.
     pub(crate) damaged: BTreeSet<SegmentId>,
     /// This node may have acknowledged entries up to here that it does not have.
-    pub(crate) doubt: Option<LogPosition>,
+    pub(crate) may_have_acknowledged: Option<LogPosition>,
     /// The segment of the record that voids what stands before it: kept as long as anything does.
     pub(crate) reset: Option<SegmentId>,
     pub(crate) next_ticket: Ticket,
@@ -162,7 +162,7 @@ pub(crate) struct LogState {
 impl LogState {
     /// Up to where this node may have acknowledged entries, if it does not have as many.
     pub(crate) fn unresolved_doubt(&self) -> Option<LogPosition> {
-        self.doubt.filter(|doubt| self.last() < Some(*doubt))
+        self.may_have_acknowledged.filter(|doubt| self.last() < Some(*doubt))
     }
 
     /// Position of the last entry, or the floor if there is none above it.
@@ -176,7 +176,7 @@ impl LogState {
         }
     }
 
-    pub(crate) fn slot(&self, index: LogIndex) -> Option<&Slot> {
+    pub(crate) fn slot(&self, index: LogIndex) -> Option<&EntrySlot> {
         self.slots.get(usize::try_from(index.0.checked_sub(self.first)?).ok()?)
     }
 
@@ -187,7 +187,7 @@ impl LogState {
         below || same
     }
 
-    pub(crate) fn slot_mut(&mut self, index: LogIndex) -> Option<&mut Slot> {
+    pub(crate) fn slot_mut(&mut self, index: LogIndex) -> Option<&mut EntrySlot> {
         self.slots.get_mut(usize::try_from(index.0.checked_sub(self.first)?).ok()?)
     }
 
@@ -233,7 +233,7 @@ impl LogState {
         let ticket = self.next_ticket;
         self.cached_bytes += entry.head.len() + entry.body.len();
         self.unwritten_bytes += (entry.head.len() + entry.body.len()) as u64;
-        self.slots.push_back(Slot {
+        self.slots.push_back(EntrySlot {
             term: entry.at.term,
             ticket,
             location: None,
@@ -243,7 +243,7 @@ impl LogState {
             // A body of the same index can be there already if it was fetched for a snapshot that was not installed.
             let older = self.bodies.insert(entry.at.index, (ticket, None));
             if let Some((_, Some(location))) = older {
-                self.dying.push(Dying { index: entry.at.index, location, since: clock::now() });
+                self.dying.push(PendingErase { index: entry.at.index, location, since: clock::now() });
             }
         }
         ticket
@@ -274,7 +274,7 @@ impl LogState {
             }
             _ => {
                 self.add_live(location.segment, location.body_bytes);
-                self.dying.push(Dying { index, location, since: clock::now() });
+                self.dying.push(PendingErase { index, location, since: clock::now() });
             }
         }
     }
@@ -312,12 +312,12 @@ impl LogState {
         self.add_live(to.segment, to.body_bytes);
         let since = clock::now();
         if self.mending.get(&index) != Some(&mend) || self.bodies.contains_key(&index) {
-            self.dying.push(Dying { index, location: to, since });
+            self.dying.push(PendingErase { index, location: to, since });
             return;
         }
         self.mending.remove(&index);
         let lost = self.lost.remove(&index);
-        self.dying.extend(lost.map(|(location, _)| Dying { index, location, since }));
+        self.dying.extend(lost.map(|(location, _)| PendingErase { index, location, since }));
         self.bodies.insert(index, (ticket, Some(to)));
     }
 
@@ -334,15 +334,15 @@ impl LogState {
     }
 
     /// Ends a body's story. Its octets go to the erase plan as soon as their place is known.
-    pub(crate) fn kill_body(&mut self, index: LogIndex) {
+    pub(crate) fn mark_body_dead(&mut self, index: LogIndex) {
         self.mending.remove(&index);
         if let Some((location, _)) = self.lost.remove(&index) {
-            self.dying.push(Dying { index, location, since: clock::now() });
+            self.dying.push(PendingErase { index, location, since: clock::now() });
         }
         if let Some((_, place)) = self.bodies.remove(&index)
             && let Some(location) = place
         {
-            self.dying.push(Dying { index, location, since: clock::now() });
+            self.dying.push(PendingErase { index, location, since: clock::now() });
         }
         if let Some(slot) = self.slot_mut(index)
             && let Some((_, body)) = &mut slot.cached
@@ -353,7 +353,7 @@ impl LogState {
     }
 
     /// The octets are gone from the disk.
-    pub(crate) fn body_erased(&mut self, dying: &Dying) {
+    pub(crate) fn body_erased(&mut self, dying: &PendingErase) {
         self.drop_live(dying.location.segment, dying.location.body_bytes);
     }
 
@@ -369,7 +369,7 @@ impl LogState {
             self.mending.remove(&index);
             let lost = self.lost.get(&index).is_some_and(|(location, _)| Some(*location) == place);
             if lost || self.bodies.get(&index).map(|(ticket, _)| *ticket) == own {
-                self.kill_body(index);
+                self.mark_body_dead(index);
             }
             let slot = self.slots.pop_back().expect("not empty");
             self.forget_slot(&slot);
@@ -389,7 +389,7 @@ impl LogState {
         self.evicted_to = self.evicted_to.max(self.first);
     }
 
-    fn forget_slot(&mut self, slot: &Slot) {
+    fn forget_slot(&mut self, slot: &EntrySlot) {
         if let Some((head, body)) = &slot.cached {
             self.cached_bytes -= head.len() + body.len();
         }
@@ -481,7 +481,7 @@ impl LogState {
             }
             _ => to,
         };
-        self.dying.push(Dying { index, location: dead, since: clock::now() });
+        self.dying.push(PendingErase { index, location: dead, since: clock::now() });
     }
 
     /// A row stands in another place as well, which counts if the old one still did.
@@ -531,7 +531,7 @@ impl LogState {
     pub(crate) fn other_key_upto(&self) -> Option<LogIndex> {
         let last =
             self.segments.iter().rev().find(|(_, s)| s.other_key && s.entries > 0).map(|(id, _)| *id)?;
-        let is_up_to = |slot: &Slot| slot.location.is_some_and(|location| location.segment <= last);
+        let is_up_to = |slot: &EntrySlot| slot.location.is_some_and(|location| location.segment <= last);
         let count = self.slots.partition_point(is_up_to) as u64;
         count.checked_sub(1).map(|n| LogIndex(self.first + n))
     }

@@ -12,14 +12,14 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
-use crate::codec::{self, Reset};
+use crate::codec::{self, SalvageReset};
 use crate::disk::{Disk, DiskFile};
 use crate::error::{Damage, OpenError};
 use crate::limits::SUPERBLOCK_COPY_BYTES;
 use crate::position::SegmentId;
 
 /// Offsets in segments.
-pub(crate) type Ends = BTreeMap<SegmentId, u32>;
+pub(crate) type SyncedEnds = BTreeMap<SegmentId, u32>;
 
 const NAME: &str = "superblock";
 const UNFINISHED: &str = "superblock.new";
@@ -31,7 +31,7 @@ const PREFIX_BYTES: usize = 16;
 
 /// What the superblock says.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
-pub(crate) struct Contents {
+pub(crate) struct SuperblockContents {
     pub(crate) sequence: u64,
     pub(crate) cluster: String,
     pub(crate) node: u64,
@@ -45,16 +45,16 @@ pub(crate) struct Contents {
     /// Set from the moment at which a salvage begins to change the directory until its reset stands in the log and what cannot be read
     /// is overwritten: until then each open salvages again, with this. One that voids nothing (`void_but` is none) was set before an
     /// ambiguous tail was cut: until the others were heard each open says that there was one.
-    pub(crate) pending: Option<Reset>,
+    pub(crate) pending: Option<SalvageReset>,
 }
 
 /// The superblock's file.
 pub(crate) struct Superblock {
     file: Arc<dyn DiskFile>,
-    pub(crate) contents: Contents,
+    pub(crate) contents: SuperblockContents,
     /// Up to where segments were synced at least: the newest as of a second or two ago or of the log's closing, the others as they were
     /// left. One that ends before has lost something. None of a segment to which an earlier build wrote.
-    pub(crate) ends: Ends,
+    pub(crate) ends: SyncedEnds,
     /// The copy that is written first by the next store, if that matters: one that is not valid; or, of two that are, the one that was
     /// read, as the other may be all that is on the medium.
     first: Option<u64>,
@@ -62,14 +62,14 @@ pub(crate) struct Superblock {
 
 impl Superblock {
     /// Creates the superblock of an empty directory, durably.
-    pub(crate) fn create(disk: &dyn Disk, contents: Contents) -> std::io::Result<Superblock> {
+    pub(crate) fn create(disk: &dyn Disk, contents: SuperblockContents) -> std::io::Result<Superblock> {
         // Made under another name, so that a superblock is there whole or not at all.
         if disk.list()?.iter().any(|name| name == UNFINISHED) {
             disk.remove(UNFINISHED)?;
         }
         let file = disk.create(UNFINISHED)?;
         file.write_at(&vec![0; 2 * SUPERBLOCK_COPY_BYTES as usize], 0)?;
-        let mut superblock = Superblock { file, contents, ends: Ends::new(), first: None };
+        let mut superblock = Superblock { file, contents, ends: SyncedEnds::new(), first: None };
         superblock.store()?;
         disk.rename(UNFINISHED, NAME)?;
         disk.sync_dir()?;
@@ -77,7 +77,7 @@ impl Superblock {
     }
 
     /// Puts a new superblock in the place of one that cannot be read, or that is not there, durably.
-    pub(crate) fn replace(disk: &dyn Disk, contents: Contents) -> std::io::Result<Superblock> {
+    pub(crate) fn replace(disk: &dyn Disk, contents: SuperblockContents) -> std::io::Result<Superblock> {
         if disk.list()?.iter().any(|name| name == NAME) {
             // Whoever wants to look at it finds it there.
             let aside = format!("{NAME}.damaged");
@@ -96,7 +96,7 @@ impl Superblock {
             return Ok(None);
         }
         let file = disk.open(NAME).map_err(io)?;
-        let mut newest: Option<(Contents, u64)> = None;
+        let mut newest: Option<(SuperblockContents, u64)> = None;
         let mut ends = [None, None];
         let (mut invalid, mut newer) = (None, None);
         for copy in 0..2 {
@@ -185,7 +185,7 @@ impl Superblock {
     }
 }
 
-fn parse(disk: &dyn Disk, bytes: &[u8]) -> Result<Option<Contents>, OpenError> {
+fn parse(disk: &dyn Disk, bytes: &[u8]) -> Result<Option<SuperblockContents>, OpenError> {
     if bytes[..4] != MAGIC {
         return Ok(None);
     }
@@ -197,7 +197,7 @@ fn parse(disk: &dyn Disk, bytes: &[u8]) -> Result<Option<Contents>, OpenError> {
 }
 
 /// What a copy says, if its length and CRC are right.
-fn contents_of(bytes: &[u8]) -> Option<Contents> {
+fn contents_of(bytes: &[u8]) -> Option<SuperblockContents> {
     let number = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"));
     let payload = bytes.get(PREFIX_BYTES..PREFIX_BYTES + number(8) as usize)?;
     if bytes[..4] != MAGIC || crc32fast::hash(payload) != number(12) {
@@ -207,7 +207,7 @@ fn contents_of(bytes: &[u8]) -> Option<Contents> {
 }
 
 /// Up to where a copy says that segments were synced; nothing if that list is damaged, or the copy was written by an earlier build.
-fn ends_of(bytes: &[u8]) -> Option<Ends> {
+fn ends_of(bytes: &[u8]) -> Option<SyncedEnds> {
     let number = |at: usize| Some(u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?));
     let begin = PREFIX_BYTES + number(8)? as usize;
     let from = begin + ENDS_MAGIC.len() + size_of::<u32>();
@@ -220,7 +220,7 @@ fn ends_of(bytes: &[u8]) -> Option<Ends> {
         let offset = u32::from_le_bytes(*offset.first_chunk()?);
         Some((SegmentId(u64::from_le_bytes(*segment)), offset))
     };
-    bytes[from..to].chunks(END_BYTES).map(end).collect::<Option<Ends>>().filter(|_| is_valid)
+    bytes[from..to].chunks(END_BYTES).map(end).collect::<Option<SyncedEnds>>().filter(|_| is_valid)
 }
 
 #[cfg(test)]
@@ -230,8 +230,8 @@ mod tests {
     use crate::disk::sim::SimDisk;
     use crate::position::{LogIndex, LogPosition, Term};
 
-    fn of_one_segment() -> Contents {
-        Contents {
+    fn of_one_segment() -> SuperblockContents {
+        SuperblockContents {
             sequence: 0,
             cluster: "test".into(),
             node: 1,
@@ -265,7 +265,7 @@ mod tests {
     fn p9_ends_are_known_while_one_copy_has_them() {
         let disk = SimDisk::new(1);
         let mut superblock = Superblock::create(&disk, of_one_segment()).expect("a sound disk");
-        superblock.ends = Ends::from([(SegmentId(1), 8192)]);
+        superblock.ends = SyncedEnds::from([(SegmentId(1), 8192)]);
         superblock.store().expect("a sound disk");
         let at = disk.contents(NAME).windows(4).position(|part| part == ENDS_MAGIC).expect("it is there");
         for copy in 0..2 {
@@ -282,7 +282,7 @@ mod tests {
     fn golden_superblock() {
         let vote = Vote { term: Term(7), node: 2, committed: true };
         let last = LogPosition { term: Term(7), index: LogIndex(300) };
-        let contents = Contents {
+        let contents = SuperblockContents {
             sequence: 41,
             cluster: "example".into(),
             node: 3,
@@ -290,7 +290,7 @@ mod tests {
             segment_bytes: 64 << 20,
             segments: vec![(SegmentId(6), 1), (SegmentId(300), 0)],
             newest: SegmentId(300),
-            pending: Some(Reset { vote: Some(vote), last: Some(last), void_but: Some(LogIndex(299)) }),
+            pending: Some(SalvageReset { vote: Some(vote), last: Some(last), void_but: Some(LogIndex(299)) }),
         };
         let disk = SimDisk::new(1);
         let mut superblock = Superblock::create(&disk, contents.clone()).expect("a sound disk");
@@ -304,12 +304,12 @@ mod tests {
         };
         let golden: Vec<&str> = include_str!("../../testdata/superblock.hex").lines().collect();
         assert_eq!(hex(&disk), golden[0]);
-        superblock.ends = Ends::from([(SegmentId(6), 1 << 20), (SegmentId(300), 4096)]);
+        superblock.ends = SyncedEnds::from([(SegmentId(6), 1 << 20), (SegmentId(300), 4096)]);
         superblock.store().expect("a sound disk");
         assert_eq!(hex(&disk), golden[1]);
         let read = Superblock::load(&disk).expect("readable").expect("there");
         assert_eq!(read.ends, superblock.ends);
-        assert_eq!(read.contents, Contents { sequence: 43, ..contents });
+        assert_eq!(read.contents, SuperblockContents { sequence: 43, ..contents });
         // More than there is room for.
         superblock.ends = (0..100_000).map(|id| (SegmentId(id), 4096)).collect();
         superblock.store().expect("a sound disk");
@@ -317,7 +317,7 @@ mod tests {
         assert_eq!(read.ends, superblock.ends);
         assert_eq!(read.ends.last_key_value(), Some((&SegmentId(99_999), &4096)));
         assert!(read.is_whole() && read.ends.len() > 80_000);
-        superblock.ends = Ends::from([(SegmentId(6), 1 << 20)]);
+        superblock.ends = SyncedEnds::from([(SegmentId(6), 1 << 20)]);
         superblock.store().expect("a sound disk");
         // As an earlier build leaves it: a payload, and behind it what does not go with it.
         let mut bytes = disk.contents(NAME)[..SUPERBLOCK_COPY_BYTES as usize].to_vec();
@@ -332,7 +332,7 @@ mod tests {
         for bad in 0..2 {
             for steps in 0..4 {
                 let disk = SimDisk::new(steps);
-                let contents = Contents {
+                let contents = SuperblockContents {
                     sequence: bad,
                     cluster: "c".into(),
                     node: 1,

@@ -11,7 +11,7 @@ use super::batch::{self, Batch};
 use super::segment::is_want_of_room;
 use super::state::{RowPlace, Segment, Ticket};
 use super::{Completion, Inner};
-use crate::codec::{self, Reset, SegmentHead, Vote};
+use crate::codec::{self, SalvageReset, SegmentHead, Vote};
 use crate::disk::DiskFile;
 use crate::error::StoreFailed;
 use crate::limits::{BATCH_BYTES_MAX, ROOM_AGAIN};
@@ -25,7 +25,7 @@ use crate::sync::receive;
 const IDLE_MARK: Duration = Duration::from_millis(10);
 
 /// What to note about a record once it is on disk.
-pub(crate) enum Note {
+pub(crate) enum WriteEffect {
     None,
     Entry(Ticket),
     Body(Ticket),
@@ -54,19 +54,19 @@ pub(crate) enum Note {
 
 /// Records to be written in order, and whom to tell when all of them are durable.
 pub(crate) struct Request {
-    pub(crate) records: Vec<(Record, Note)>,
+    pub(crate) records: Vec<(Record, WriteEffect)>,
     pub(crate) done: Option<Completion>,
 }
 
-struct Tag {
-    note: Note,
+struct QueuedRecord {
+    note: WriteEffect,
     /// Called when this record is durable: it is its request's last.
     done: Option<Completion>,
 }
 
 /// What the records written so far amount to; a new segment opens with it.
 #[derive(Default, Clone)]
-pub(crate) struct Written {
+pub(crate) struct LogHeads {
     pub(crate) vote: Option<Vote>,
     pub(crate) floor: Option<LogPosition>,
     pub(crate) committed: Option<LogPosition>,
@@ -76,21 +76,21 @@ pub(crate) struct Written {
 
 /// The rows, tombstones and table parts of a checkpoint that is being written.
 #[derive(Default)]
-struct Pending {
+struct OpenCheckpoint {
     rows: Vec<(u128, RowPlace)>,
     gone: Vec<(u128, SegmentId)>,
     tables: Vec<SegmentId>,
 }
 
 /// By the number of the checkpoint. One that is never ended is forgotten with the next that is.
-type AllPending = BTreeMap<u64, Pending>;
+type AllPending = BTreeMap<u64, OpenCheckpoint>;
 
 pub(crate) struct Writer {
     pub(crate) inner: Arc<Inner>,
     pub(crate) active: SegmentId,
     /// Of the active segment.
     pub(crate) keys: SegmentKeys,
-    pub(crate) written: Written,
+    pub(crate) written: LogHeads,
     pub(crate) synced: (SegmentId, u32),
     pub(crate) fresh: bool,
     /// What the segment that is active now begins with, before anything else can be read into it.
@@ -100,7 +100,7 @@ pub(crate) struct Writer {
 impl Writer {
     /// Runs until all senders are gone or the disk fails.
     pub(crate) fn run(mut self, requests: Receiver<Request>) {
-        let mut waiting: VecDeque<(Record, Tag)> = VecDeque::new();
+        let mut waiting: VecDeque<(Record, QueuedRecord)> = VecDeque::new();
         let mut bytes = Vec::with_capacity(BATCH_BYTES_MAX);
         let mut pending = AllPending::default();
         let mut marked = true;
@@ -142,7 +142,7 @@ impl Writer {
     fn commit(
         &mut self,
         bytes: &mut Vec<u8>,
-        waiting: &mut VecDeque<(Record, Tag)>,
+        waiting: &mut VecDeque<(Record, QueuedRecord)>,
         pending: &mut AllPending,
     ) -> Result<(), String> {
         let (file, start) = self.inner.active_end(self.active);
@@ -202,7 +202,7 @@ impl Writer {
                 match p.record.kind {
                     Kind::Vote => self.written.vote = codec::decode("vote", &p.record.head).ok(),
                     Kind::Reset => {
-                        let reset = codec::decode::<Reset>("reset", &p.record.head).ok();
+                        let reset = codec::decode::<SalvageReset>("reset", &p.record.head).ok();
                         self.written.vote = reset.and_then(|reset| reset.vote).or(self.written.vote);
                     }
                     Kind::Entry => self.written.next = at.index.0 + 1,
@@ -214,30 +214,34 @@ impl Writer {
                     _ => {}
                 }
                 match p.tag.note {
-                    Note::None => {}
-                    Note::Entry(ticket) => {
+                    WriteEffect::None => {}
+                    WriteEffect::Entry(ticket) => {
                         state.unwritten_bytes -= (p.record.head.len() + p.record.body.len()) as u64;
                         state.entry_written(at.index, ticket, location);
                     }
-                    Note::Body(ticket) => state.body_written(at.index, ticket, location),
-                    Note::MovedBody(ticket, from) => state.body_moved(at.index, ticket, from, location),
-                    Note::MendedBody(ticket, mend) => state.body_mended(at.index, ticket, mend, location),
-                    Note::MovedRow { key, from } => {
+                    WriteEffect::Body(ticket) => state.body_written(at.index, ticket, location),
+                    WriteEffect::MovedBody(ticket, from) => {
+                        state.body_moved(at.index, ticket, from, location)
+                    }
+                    WriteEffect::MendedBody(ticket, mend) => {
+                        state.body_mended(at.index, ticket, mend, location)
+                    }
+                    WriteEffect::MovedRow { key, from } => {
                         let crc = crc32fast::hash(&p.record.head);
                         state.row_moved(key, at.index.0, from, RowPlace { location, crc });
                     }
-                    Note::Intent(named) => {
+                    WriteEffect::Intent(named) => {
                         if let Some(segment) = state.segments.get_mut(&location.segment) {
                             segment.intents_for.insert(named);
                         }
                     }
-                    Note::Row { key, number } => {
+                    WriteEffect::Row { key, number } => {
                         state.pending.insert(location.segment);
                         state.row_written(key, number, location.segment);
                         let crc = crc32fast::hash(&p.record.head);
                         pending.entry(number).or_default().rows.push((key, RowPlace { location, crc }));
                     }
-                    Note::Gone(keys) => {
+                    WriteEffect::Gone(keys) => {
                         state.pending.insert(location.segment);
                         if let Some(segment) = state.segments.get_mut(&location.segment) {
                             segment.checkpoints.insert(at.index.0);
@@ -245,16 +249,16 @@ impl Writer {
                         let gone = keys.into_iter().map(|k| (k, location.segment));
                         pending.entry(at.index.0).or_default().gone.extend(gone);
                     }
-                    Note::GoneAgain(keys) => state.gone_again(keys, location.segment),
-                    Note::Table { number } => {
+                    WriteEffect::GoneAgain(keys) => state.gone_again(keys, location.segment),
+                    WriteEffect::Table { number } => {
                         state.pending.insert(location.segment);
                         pending.entry(number).or_default().tables.push(location.segment);
                         if let Some(segment) = state.segments.get_mut(&location.segment) {
                             segment.checkpoints.insert(number);
                         }
                     }
-                    Note::CheckpointEnd => {
-                        let Pending { rows, gone, mut tables } =
+                    WriteEffect::CheckpointEnd => {
+                        let OpenCheckpoint { rows, gone, mut tables } =
                             pending.remove(&at.index.0).unwrap_or_default();
                         pending.retain(|number, _| *number > at.index.0);
                         tables.push(location.segment);
@@ -272,7 +276,7 @@ impl Writer {
     }
 
     /// What a segment opens with, so that it can be folded without those before it.
-    fn opening_records(&self, first_batch: bool, written: &Written) -> Vec<Record> {
+    fn opening_records(&self, first_batch: bool, written: &LogHeads) -> Vec<Record> {
         let mut records = Vec::new();
         if first_batch {
             let head = SegmentHead {
@@ -293,7 +297,7 @@ impl Writer {
             records.push(Record { at, ..Record::of(Kind::Committed, Vec::new()) });
         }
         if let Some(doubt) = self.inner.state().unresolved_doubt() {
-            let again = Reset { last: Some(doubt), ..Reset::default() };
+            let again = SalvageReset { last: Some(doubt), ..SalvageReset::default() };
             records.push(Record::of(Kind::Reset, codec::encode(&again)));
         }
         let at = LogPosition { index: LogIndex(written.next), ..LogPosition::default() };
@@ -303,11 +307,11 @@ impl Writer {
 
     /// A copy of a body that is no longer live is not written: behind an entry that took the place of its own, the fold would take it
     /// for that one's.
-    fn enqueue(&self, waiting: &mut VecDeque<(Record, Tag)>, mut request: Request) {
-        if request.records.iter().any(|(_, note)| matches!(note, Note::MovedBody(..))) {
+    fn enqueue(&self, waiting: &mut VecDeque<(Record, QueuedRecord)>, mut request: Request) {
+        if request.records.iter().any(|(_, note)| matches!(note, WriteEffect::MovedBody(..))) {
             let state = self.inner.state();
             request.records.retain(|(record, note)| match note {
-                Note::MovedBody(ticket, from) => state.is_body(record.at.index, *ticket, *from),
+                WriteEffect::MovedBody(ticket, from) => state.is_body(record.at.index, *ticket, *from),
                 _ => true,
             });
         }
@@ -367,12 +371,12 @@ impl Writer {
     }
 }
 
-fn enqueue(waiting: &mut VecDeque<(Record, Tag)>, request: Request) {
+fn enqueue(waiting: &mut VecDeque<(Record, QueuedRecord)>, request: Request) {
     let count = request.records.len();
     let mut done = request.done;
     for (n, (record, note)) in request.records.into_iter().enumerate() {
         let done = if n + 1 == count { done.take() } else { None };
-        waiting.push_back((record, Tag { note, done }));
+        waiting.push_back((record, QueuedRecord { note, done }));
     }
     // A request without records is a barrier: it completes with what stands before it, or at once.
     if let Some(done) = done {
@@ -420,7 +424,7 @@ mod tests {
         let copy = Record { kind: Kind::Body, at, head: Default::default(), body };
         let (tell, told) = channel();
         log.send(Request {
-            records: vec![(copy, Note::MovedBody(ticket, place.expect("it is on disk")))],
+            records: vec![(copy, WriteEffect::MovedBody(ticket, place.expect("it is on disk")))],
             done: Some(Box::new(move |result| drop(tell.send(result)))),
         });
         told.recv().expect("told").expect("durable");

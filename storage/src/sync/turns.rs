@@ -1,9 +1,9 @@
 //! A simulated process: its threads take turns. One of them goes on at a time, which one is decided by a seed, each until it has to wait;
-//! and what time it is, is decided by the simulation. A test makes a [`Crew`] for each process that it plays, and everything that this
-//! crate opens within [`Crew::scope`] belongs to it. Outside of that all of this is as the standard library has it.
+//! and what time it is, is decided by the simulation. A test makes a [`SimulatedProcess`] for each process that it plays, and everything that this
+//! crate opens within [`SimulatedProcess::scope`] belongs to it. Outside of that all of this is as the standard library has it.
 //!
-//! The thread that plays the process's async runtime is its owner: it lets the others go on ([`Crew::run`]) when it has nothing to do
-//! itself. If it has to wait for one of them, time passes for all of the process; [`Crew::take_lag`] tells how much.
+//! The thread that plays the process's async runtime is its owner: it lets the others go on ([`SimulatedProcess::run`]) when it has nothing to do
+//! itself. If it has to wait for one of them, time passes for all of the process; [`SimulatedProcess::take_lag`] tells how much.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,11 +18,11 @@ const OWNER: usize = 0;
 const LOCK: Duration = Duration::from_micros(100);
 
 thread_local! {
-    static MEMBER: RefCell<Option<(Arc<Crew>, usize)>> = const { RefCell::new(None) };
+    static MEMBER: RefCell<Option<(Arc<SimulatedProcess>, usize)>> = const { RefCell::new(None) };
 }
 
 /// The process to which this thread belongs, and which of its threads it is.
-fn member() -> Option<(Arc<Crew>, usize)> {
+fn member() -> Option<(Arc<SimulatedProcess>, usize)> {
     MEMBER.with(|member| member.borrow().clone())
 }
 
@@ -49,7 +49,7 @@ struct State {
 }
 
 /// The threads of a simulated process.
-pub struct Crew {
+pub struct SimulatedProcess {
     state: StdMutex<State>,
     clock: Box<dyn Fn() -> Instant + Send + Sync>,
     wake: Box<dyn Fn() + Send + Sync>,
@@ -58,13 +58,13 @@ pub struct Crew {
 /// How a thread of a process that was killed ends.
 struct Killed;
 
-impl Crew {
+impl SimulatedProcess {
     /// A process whose owner's clock is `clock`. `wake` is called whenever one of the other threads may go on.
     pub fn new(
         seed: u64,
         clock: impl Fn() -> Instant + Send + Sync + 'static,
         wake: impl Fn() + Send + Sync + 'static,
-    ) -> Arc<Crew> {
+    ) -> Arc<SimulatedProcess> {
         let now = clock();
         let state = State {
             turn: OWNER,
@@ -78,7 +78,11 @@ impl Crew {
             ended: BTreeSet::new(),
             panicked: None,
         };
-        Arc::new(Crew { state: StdMutex::new(state), clock: Box::new(clock), wake: Box::new(wake) })
+        Arc::new(SimulatedProcess {
+            state: StdMutex::new(state),
+            clock: Box::new(clock),
+            wake: Box::new(wake),
+        })
     }
 
     fn state(&self) -> StdMutexGuard<'_, State> {
@@ -87,7 +91,7 @@ impl Crew {
 
     /// Does something as the owner of this process.
     pub fn scope<T>(self: &Arc<Self>, what: impl FnOnce() -> T) -> T {
-        struct Leave(Option<(Arc<Crew>, usize)>);
+        struct Leave(Option<(Arc<SimulatedProcess>, usize)>);
         impl Drop for Leave {
             fn drop(&mut self) {
                 MEMBER.with(|member| *member.borrow_mut() = self.0.take());
@@ -563,9 +567,9 @@ mod tests {
     use super::*;
 
     /// A crew whose owner's clock stands still.
-    fn crew() -> Arc<Crew> {
+    fn crew() -> Arc<SimulatedProcess> {
         let start = crate::clock::now();
-        Crew::new(1, move || start, || {})
+        SimulatedProcess::new(1, move || start, || {})
     }
 
     #[test]
