@@ -5,29 +5,21 @@
 //! here is the order in which they may know each other: smtp, dns, queue, schedule, receive, deliver, admin, node.
 
 pub mod admin;
-pub mod at_rest;
 pub mod cli;
 pub mod clock;
 pub mod config;
 pub mod deliver;
 pub mod demo;
 mod dns;
-pub mod leaving;
-pub mod live;
 pub mod maillog;
 pub mod node;
-pub mod outlook;
-pub mod pki;
-mod possession;
+pub mod operations;
 pub mod queue;
 pub mod receive;
-pub mod reload;
-pub mod room;
+pub mod reloadable;
 pub mod schedule;
-pub mod secrets;
-mod signals;
 pub mod smtp;
-pub mod upgrade;
+pub mod tls;
 
 #[cfg(test)]
 mod fuzz;

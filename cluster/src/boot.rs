@@ -17,27 +17,27 @@ use openraft::{Config, SnapshotPolicy};
 
 use crate::clock;
 use crate::cluster::{Cluster, Inner};
-use crate::contact::QuorumContact;
-use crate::durability::PlacementWaiter;
 use crate::limits::{APPEND_ENTRIES_MAX, REQUEST};
-use crate::log_store::LogStore;
 use crate::machine::StateMachine;
 use crate::membership;
 use crate::net::Listener;
-use crate::others::RecoveryPeers;
-use crate::owners;
 use crate::peer::client::{LocalNode, Peer};
 use crate::peer::frame::{Answer, FormationState, KnownMembers, Request};
 use crate::peer::network::Network;
 use crate::peer::server::{past, prepare, serve};
 use crate::peer::tls::PeerTls;
 use crate::placement::Member;
+use crate::placement::wait::PlacementWaiter;
+use crate::quorum_contact::QuorumContact;
+use crate::raft::log_store::LogStore;
+use crate::raft::state_machine_adapter::{StartupBodies, StateMachineAdapter};
+use crate::raft::types::{Raft, position};
 use crate::read_index;
-use crate::repair;
+use crate::recovery::affected_messages;
+use crate::recovery::recovery_peers::RecoveryPeers;
+use crate::recovery::repair;
 use crate::retention::{LogProgress, Retention};
-use crate::state_machine::{StartupBodies, StateMachineAdapter};
-use crate::transfer::{self, OutgoingSnapshots};
-use crate::types::{Raft, position};
+use crate::snapshot::transfer::{self, OutgoingSnapshots};
 
 /// What a node needs to know to take part.
 pub struct Settings {
@@ -165,7 +165,12 @@ async fn boot(settings: Settings, machine: Arc<Mutex<dyn StateMachine>>) -> Resu
     let identity = Identity { cluster, node: id };
     let mut opened = Log::open(disk.clone(), identity.clone(), log.clone());
     if let Err(OpenError::Lost(damage)) = &mut opened {
-        owners::name(damage, &*disk, &log.keys, &*machine.lock().unwrap_or_else(PoisonError::into_inner));
+        affected_messages::name(
+            damage,
+            &*disk,
+            &log.keys,
+            &*machine.lock().unwrap_or_else(PoisonError::into_inner),
+        );
     }
     let (log, recovered) = match opened {
         Err(OpenError::Lost(damage)) if !peers.is_empty() => {
@@ -390,7 +395,7 @@ async fn housekeeping(cluster: Cluster, keep_entries: u64, checkpoint_after: Dur
             if let Err(fatal) = &m.running_state {
                 return format!("consensus has stopped: {fatal}");
             }
-            let next = |id: &Option<crate::types::LogId>| id.as_ref().map_or(0, |id| id.index() + 1);
+            let next = |id: &Option<crate::raft::types::LogId>| id.as_ref().map_or(0, |id| id.index() + 1);
             let followers = m.replication.as_ref();
             let followers = followers.map(|all| all.iter().map(|(id, at)| (*id, next(at))).collect());
             let (applied, checkpoint) = (next(&m.last_applied), next(&m.snapshot));

@@ -6,25 +6,25 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use bincode::{Decode, Encode};
+use holdfast_storage::encryption::KeyId;
 use holdfast_storage::index::IndexState;
-use holdfast_storage::seal::KeyId;
 use holdfast_storage::{Bytes, Log, LogIndex, ReadError, Rows, ScrubReport, SpaceReport, Term};
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 
-use crate::backlog::ProposalBackpressure;
+use crate::backpressure::ProposalBackpressure;
 use crate::clock;
-use crate::durability::{PlacedIndex, PlacementWaiter};
 use crate::lease::{FinalDotPermit, Lease};
 use crate::machine::{AdmissionRefused, StateMachine};
 use crate::peer::client::{LocalNode, Peer};
 use crate::peer::frame::{Answer, KnownMembers, Request};
+use crate::placement::wait::{PlacedIndex, PlacementWaiter};
 use crate::placement::{Member, is_placed};
+use crate::raft::state_machine_adapter::StateMachineAdapter;
+use crate::raft::types::{Raft, position};
 use crate::read_index::ReadIndex;
-use crate::state_machine::StateMachineAdapter;
-use crate::transfer::{IncomingSnapshot, OutgoingSnapshots};
-use crate::types::{Raft, position};
+use crate::snapshot::transfer::{IncomingSnapshot, OutgoingSnapshots};
 
 /// The role of a node that follows, or would if anybody led, and has all that it missed.
 pub const FOLLOWER: &str = "follower";

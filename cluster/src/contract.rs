@@ -9,13 +9,13 @@ use openraft::storage::RaftStateMachine;
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{EntryPayload, RaftLogReader, RaftSnapshotBuilder, StorageError};
 
-use crate::codec::entry_to_stored;
-use crate::log_store::LogStore;
 use crate::machine::{
     AdmissionRefused, ApplyError, ApplyResult, Delta, LoadedState, StateLoader, StateMachine, StateSnapshot,
 };
-use crate::state_machine::StateMachineAdapter;
-use crate::types::{Entry, TypeConfig, log_id};
+use crate::raft::codec::entry_to_stored;
+use crate::raft::log_store::LogStore;
+use crate::raft::state_machine_adapter::StateMachineAdapter;
+use crate::raft::types::{Entry, TypeConfig, log_id};
 
 /// Counts commands. A row is the index of a body, and octets are named by what stands there up to a blank.
 #[derive(Default)]

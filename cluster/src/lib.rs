@@ -7,34 +7,25 @@
 //! What it must not know: SMTP, addresses, routes, what a command means. Commands, outcomes and bodies are opaque bytes;
 //! [`StateMachine`] is the seam to the layer above.
 
-mod backlog;
+mod backpressure;
 mod blocking;
 mod boot;
 pub mod clock;
 mod cluster;
-mod codec;
-mod contact;
-mod durability;
 pub mod lease;
 mod limits;
-mod log_store;
 mod machine;
 mod membership;
 pub mod net;
-mod newcomers;
-mod others;
-pub mod owners;
 mod peer;
 pub mod placement;
 mod proposal;
+mod quorum_contact;
+mod raft;
 mod read_index;
-mod receipt;
-mod repair;
+pub mod recovery;
 mod retention;
 mod snapshot;
-mod state_machine;
-mod transfer;
-mod types;
 
 #[cfg(test)]
 mod contract;
@@ -50,8 +41,8 @@ pub use machine::{
     StateLoader, StateMachine, StateSnapshot,
 };
 pub use membership::ChangeError;
-pub use newcomers::{HandshakeSlot, PendingHandshakes};
+pub use peer::pending_handshakes::{HandshakeSlot, PendingHandshakes};
 pub use peer::tls::{PeerTls, TlsFault, node_name};
+pub use placement::receipt::Receipt;
 pub use placement::{Member, Placement};
 pub use proposal::{Fence, ProposeError, Proposed};
-pub use receipt::Receipt;

@@ -16,7 +16,7 @@ use crate::limits::REQUEST;
 use crate::peer::client::Peer;
 use crate::peer::frame::{Answer, FormationState, Request};
 use crate::placement::{Member, is_placed, placed_index};
-use crate::types::{LogId, Raft, TypeConfig, position};
+use crate::raft::types::{LogId, Raft, TypeConfig, position};
 
 /// Entries that a new member may be behind when it gets its vote: what comes in while that is agreed on.
 const CAUGHT_UP_WITHIN: u64 = 1000;

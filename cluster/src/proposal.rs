@@ -14,12 +14,12 @@ use openraft::impls::ProgressResponder;
 
 use crate::clock;
 use crate::cluster::Cluster;
-use crate::durability::LeadershipLost;
 use crate::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX, RETRY, WITHOUT_ROOM};
 use crate::peer::client::AskError;
 use crate::peer::frame::{Answer, Request};
-use crate::receipt::Receipt;
-use crate::types::{Proposal, position};
+use crate::placement::receipt::Receipt;
+use crate::placement::wait::LeadershipLost;
+use crate::raft::types::{Proposal, position};
 
 /// Whether another leader may propose it too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

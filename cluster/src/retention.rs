@@ -16,7 +16,7 @@ use std::time::Instant;
 use holdfast_storage::SpaceReport;
 
 use crate::limits::FOLLOWER_KEEPS;
-use crate::transfer::OutgoingSnapshots;
+use crate::snapshot::transfer::OutgoingSnapshots;
 
 /// What a node is asked to keep, and has room for.
 pub(crate) struct Retention {

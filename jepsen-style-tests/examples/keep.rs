@@ -8,11 +8,11 @@
 
 use std::time::Duration;
 
-use jepsen_style_tests::customer::Customer;
-use jepsen_style_tests::history::Outcome;
+use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::kept::{BASE_PORT, MESSAGES, archive, octets, tar};
-use jepsen_style_tests::nodes::Nodes;
-use jepsen_style_tests::sender::Client;
+use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::run::nodes::Nodes;
+use jepsen_style_tests::run::sender::Client;
 
 fn main() {
     let feature = std::env::args().nth(1).expect("the name of the archive, such as feature-2");

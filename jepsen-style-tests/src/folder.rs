@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::history::History;
-use crate::nodes::Nodes;
+use crate::checkers::history::History;
+use crate::run::nodes::Nodes;
 
 /// Files of a run.
 const HISTORY: &str = "history.jsonl";

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::sender::message;
+use crate::run::sender::message;
 
 /// Members find each other at the addresses with which their cluster was formed.
 pub const BASE_PORT: u16 = 2500;

@@ -5,13 +5,16 @@ use std::process::{ExitCode, Termination};
 use std::time::{Duration, Instant};
 
 use clap::{Args, Parser, Subcommand};
+use jepsen_style_tests::checkers::history::History;
+use jepsen_style_tests::checkers::verdict::{Answer, Judgement};
+use jepsen_style_tests::checkers::{report, verdict};
 use jepsen_style_tests::folder::{self, Options};
-use jepsen_style_tests::history::History;
-use jepsen_style_tests::nemesis::{self, Needs, Nemesis};
+use jepsen_style_tests::machines::hosts;
 use jepsen_style_tests::random::Random;
-use jepsen_style_tests::verdict::{Answer, Judgement};
-use jepsen_style_tests::workload::{self, Workload};
-use jepsen_style_tests::{checkers, hosts, nodes, report, run, scratch, tools, verdict};
+use jepsen_style_tests::run::nemesis::{self, Needs, Nemesis};
+use jepsen_style_tests::run::nodes;
+use jepsen_style_tests::run::workload::{self, Workload};
+use jepsen_style_tests::{checkers, run, scratch, tools};
 
 /// Breaks a cluster of three nodes under load, and judges from outside whether it kept its promises.
 #[derive(Parser)]

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::cgroup;
+use crate::machines::cgroup;
 use crate::tools::{forget_clocks, waited};
 
 /// How the names of all of them begin.

@@ -5,10 +5,10 @@ use std::net::TcpStream;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use jepsen_style_tests::customer::Customer;
-use jepsen_style_tests::history::Outcome;
-use jepsen_style_tests::nodes::Nodes;
-use jepsen_style_tests::sender::{Client, message};
+use jepsen_style_tests::checkers::history::Outcome;
+use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::run::nodes::Nodes;
+use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::wait_for;
 use serde_json::Value;
 

@@ -4,11 +4,11 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use jepsen_style_tests::customer::Customer;
-use jepsen_style_tests::history::Outcome;
-use jepsen_style_tests::knot::key_digest;
-use jepsen_style_tests::nodes::{Nodes, binary};
-use jepsen_style_tests::sender::{Client, message};
+use jepsen_style_tests::checkers::history::Outcome;
+use jepsen_style_tests::peers::knot::key_digest;
+use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::run::nodes::{Nodes, binary};
+use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::{free_port, program, secret, wait_for};
 
 /// A line for a user, as an operator makes it.

@@ -4,9 +4,9 @@ use std::fmt::Write;
 use std::process::Output;
 use std::time::Duration;
 
-use jepsen_style_tests::customer::Customer;
-use jepsen_style_tests::nodes::Nodes;
-use jepsen_style_tests::sender::Client;
+use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::run::nodes::Nodes;
+use jepsen_style_tests::run::sender::Client;
 use jepsen_style_tests::tools::wait_for;
 
 /// More than fit into one entry of the log.

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use jepsen_style_tests::customer::Customer;
-use jepsen_style_tests::knot::Knot;
-use jepsen_style_tests::network;
-use jepsen_style_tests::nodes::Nodes;
-use jepsen_style_tests::postfix::Postfix;
-use jepsen_style_tests::sender::Client;
+use jepsen_style_tests::machines::network;
+use jepsen_style_tests::peers::knot::Knot;
+use jepsen_style_tests::peers::postfix::Postfix;
+use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::run::nodes::Nodes;
+use jepsen_style_tests::run::sender::Client;
 use jepsen_style_tests::tools::{free_port, wait_for};
 
 /// Three nodes that all know the newest feature level.

@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use jepsen_style_tests::knot::key_digest;
-use jepsen_style_tests::network;
-use jepsen_style_tests::nodes::Nodes;
-use jepsen_style_tests::odd_host::{good, host, log, send};
+use jepsen_style_tests::machines::network;
+use jepsen_style_tests::peers::knot::key_digest;
+use jepsen_style_tests::peers::odd_host::{good, host, log, send};
+use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::tools::{free_port, program, wait_for};
 
 #[test]

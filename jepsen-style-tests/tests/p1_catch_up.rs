@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::checkers::judge;
-use jepsen_style_tests::customer::Customer;
-use jepsen_style_tests::history::Outcome;
-use jepsen_style_tests::nodes::Nodes;
-use jepsen_style_tests::sender::{Client, message};
+use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::run::nodes::Nodes;
+use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::{files_contain, free_port, program, wait_for};
 
 #[test]

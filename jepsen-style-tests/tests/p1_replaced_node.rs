@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use jepsen_style_tests::checkers::history::{Outcome, Sent};
 use jepsen_style_tests::checkers::judge;
-use jepsen_style_tests::customer::Customer;
-use jepsen_style_tests::history::{Outcome, Sent};
-use jepsen_style_tests::nodes::{Nodes, holdfast};
-use jepsen_style_tests::sender::{Client, message};
+use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::run::nodes::{Nodes, holdfast};
+use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::{files_contain, wait_for};
 
 /// Ports of a node: for mail, for peers and for operators.

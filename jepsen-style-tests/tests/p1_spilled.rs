@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
+use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::checkers::judge;
-use jepsen_style_tests::customer::Customer;
-use jepsen_style_tests::history::Outcome;
-use jepsen_style_tests::nodes::Nodes;
-use jepsen_style_tests::sender::{Client, message};
+use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::run::nodes::Nodes;
+use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::wait_for;
 
 #[test]

@@ -7,12 +7,12 @@
 use std::process::Command;
 use std::time::Duration;
 
+use jepsen_style_tests::checkers::history::{Outcome, Sent, digest};
 use jepsen_style_tests::checkers::judge;
-use jepsen_style_tests::customer::Customer;
-use jepsen_style_tests::history::{Outcome, Sent, digest};
 use jepsen_style_tests::kept::{BASE_PORT, MESSAGES, archive, octets, tar};
-use jepsen_style_tests::network;
-use jepsen_style_tests::nodes::Nodes;
+use jepsen_style_tests::machines::network;
+use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::tools::wait_for;
 
 /// Every message that waits in a kept directory is there, and is delivered once its customer is back.

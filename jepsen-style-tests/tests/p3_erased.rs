@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
+use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::checkers::judge;
-use jepsen_style_tests::customer::Customer;
-use jepsen_style_tests::history::Outcome;
-use jepsen_style_tests::nodes::Nodes;
-use jepsen_style_tests::sender::{Client, message};
+use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::run::nodes::Nodes;
+use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::{files_contain, wait_for};
 
 #[test]
@@ -26,7 +26,8 @@ fn p3_canaries_wait_on_two_nodes_and_are_gone_from_all() {
         assert_eq!(sent.outcome, Outcome::Ok);
         history.push(sent);
     }
-    let canary = |s: &jepsen_style_tests::history::Sent| format!("canary-{}-line", s.name).into_bytes();
+    let canary =
+        |s: &jepsen_style_tests::checkers::history::Sent| format!("canary-{}-line", s.name).into_bytes();
     for sent in &history {
         let holders = (1..=3).filter(|id| files_contain(&nodes.data(*id), &canary(sent))).count();
         assert!(holders >= 2, "{} waits on {holders} nodes", sent.name);
@@ -74,8 +75,11 @@ fn p1_all_nodes_killed_while_mail_waits() {
     }
     (1..=3).for_each(|id| nodes.kill(id));
     for id in 1..=3 {
-        let output =
-            jepsen_style_tests::nodes::holdfast(&["store", "check", &nodes.data(id).display().to_string()]);
+        let output = jepsen_style_tests::run::nodes::holdfast(&[
+            "store",
+            "check",
+            &nodes.data(id).display().to_string(),
+        ]);
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         nodes.start(id);
     }

@@ -3,10 +3,10 @@
 use std::process::Command;
 use std::time::Duration;
 
-use jepsen_style_tests::customer::Customer;
-use jepsen_style_tests::history::Outcome;
-use jepsen_style_tests::nodes::{Nodes, holdfast};
-use jepsen_style_tests::sender::{Client, message};
+use jepsen_style_tests::checkers::history::Outcome;
+use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::run::nodes::{Nodes, holdfast};
+use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::{free_port, program, wait_for};
 
 /// Sends SIGHUP and waits for what the node says to it.

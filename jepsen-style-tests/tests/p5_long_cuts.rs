@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::checkers::judge;
-use jepsen_style_tests::customer::Customer;
-use jepsen_style_tests::history::Outcome;
-use jepsen_style_tests::hosts::{self, Hosts};
-use jepsen_style_tests::links::Links;
-use jepsen_style_tests::nodes::Nodes;
-use jepsen_style_tests::sender::{Client, message};
+use jepsen_style_tests::machines::hosts::{self, Hosts};
+use jepsen_style_tests::machines::links::Links;
+use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::run::nodes::Nodes;
+use jepsen_style_tests::run::sender::{Client, message};
 
 /// Long enough for TCP to wait 13 s with its next try, from 12.6 s after the first.
 const CUT: Duration = Duration::from_secs(14);

@@ -7,11 +7,11 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use jepsen_style_tests::checkers::NAME;
-use jepsen_style_tests::customer::{Chunks, Customer};
-use jepsen_style_tests::history::Outcome;
-use jepsen_style_tests::knot::key_digest;
-use jepsen_style_tests::nodes::Nodes;
-use jepsen_style_tests::sender::{Client, message};
+use jepsen_style_tests::checkers::history::Outcome;
+use jepsen_style_tests::peers::knot::key_digest;
+use jepsen_style_tests::run::customer::{Chunks, Customer};
+use jepsen_style_tests::run::nodes::Nodes;
+use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::{files_contain, free_port, program, secret, wait_for};
 
 fn python() -> Option<PathBuf> {

@@ -5,14 +5,14 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use jepsen_style_tests::customer::Customer;
-use jepsen_style_tests::dovecot::Dovecot;
-use jepsen_style_tests::exim::Exim;
-use jepsen_style_tests::history::{Outcome, Taken};
-use jepsen_style_tests::knot::key_digest;
-use jepsen_style_tests::nodes::Nodes;
-use jepsen_style_tests::postfix::Postfix;
-use jepsen_style_tests::sender::{Client, message};
+use jepsen_style_tests::checkers::history::{Outcome, Taken};
+use jepsen_style_tests::peers::dovecot::Dovecot;
+use jepsen_style_tests::peers::exim::Exim;
+use jepsen_style_tests::peers::knot::key_digest;
+use jepsen_style_tests::peers::postfix::Postfix;
+use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::run::nodes::Nodes;
+use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::{free_port, program, wait_for};
 
 /// Ends a process that the test started.

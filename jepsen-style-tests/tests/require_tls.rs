@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use jepsen_style_tests::customer::Customer;
-use jepsen_style_tests::history::Outcome;
-use jepsen_style_tests::knot::key_digest;
-use jepsen_style_tests::nodes::Nodes;
-use jepsen_style_tests::postfix::Postfix;
-use jepsen_style_tests::sender::Client;
+use jepsen_style_tests::checkers::history::Outcome;
+use jepsen_style_tests::peers::knot::key_digest;
+use jepsen_style_tests::peers::postfix::Postfix;
+use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::run::nodes::Nodes;
+use jepsen_style_tests::run::sender::Client;
 use jepsen_style_tests::tools::{free_port, wait_for};
 
 /// Sends a message from a sender of this name, over TLS.

@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use jepsen_style_tests::customer::Customer;
-use jepsen_style_tests::history::Outcome;
-use jepsen_style_tests::knot::Knot;
-use jepsen_style_tests::name_server::{AAAA, Answer, in_front_of};
-use jepsen_style_tests::network;
-use jepsen_style_tests::nodes::Nodes;
-use jepsen_style_tests::sender::{Client, message};
+use jepsen_style_tests::checkers::history::Outcome;
+use jepsen_style_tests::machines::network;
+use jepsen_style_tests::peers::knot::Knot;
+use jepsen_style_tests::peers::name_server::{AAAA, Answer, in_front_of};
+use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::run::nodes::Nodes;
+use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::wait_for;
 
 /// 127.0.0.2, 127.0.0.3 and ::1 take mail, 127.0.0.5 is a node of ours, nobody is at 127.0.0.9.

@@ -5,9 +5,9 @@ use std::process::{Command, Output};
 use std::time::SystemTime;
 
 use jepsen_style_tests::checkers::NAME;
+use jepsen_style_tests::checkers::history::{Event, Fault, History, Outcome, Sent, What, digest};
 use jepsen_style_tests::folder::Options;
-use jepsen_style_tests::history::{Event, Fault, History, Outcome, Sent, What, digest};
-use jepsen_style_tests::nemesis;
+use jepsen_style_tests::run::nemesis;
 
 fn command(words: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_jepsen-style-tests")).args(words).output().unwrap()

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use jepsen_style_tests::customer::Customer;
-use jepsen_style_tests::knot::Knot;
-use jepsen_style_tests::nodes::Nodes;
-use jepsen_style_tests::sender::Client;
+use jepsen_style_tests::peers::knot::Knot;
+use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::run::nodes::Nodes;
+use jepsen_style_tests::run::sender::Client;
 use jepsen_style_tests::tools::{free_port, wait_for};
 
 /// Nodes with a listener each for whom XCLIENT may be said, and where that is.

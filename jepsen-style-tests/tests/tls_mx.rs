@@ -5,16 +5,16 @@
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use jepsen_style_tests::customer::Customer;
-use jepsen_style_tests::history::Outcome;
-use jepsen_style_tests::knot::{Knot, certificate, digest_by, key_digest};
-use jepsen_style_tests::name_server::{AAAA, Answer, TLSA, in_front_of};
-use jepsen_style_tests::network;
-use jepsen_style_tests::nodes::Nodes;
-use jepsen_style_tests::postfix::Postfix;
-use jepsen_style_tests::sender::{Client, message};
+use jepsen_style_tests::checkers::history::Outcome;
+use jepsen_style_tests::machines::network;
+use jepsen_style_tests::peers::knot::{Knot, certificate, digest_by, key_digest};
+use jepsen_style_tests::peers::name_server::{AAAA, Answer, TLSA, in_front_of};
+use jepsen_style_tests::peers::postfix::Postfix;
+use jepsen_style_tests::peers::unbound::Unbound;
+use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::run::nodes::Nodes;
+use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::{faketime, needed, program, wait_for};
-use jepsen_style_tests::unbound::Unbound;
 
 /// Nodes that take mail for all zones, and ask this name server.
 fn start(nodes: &mut Nodes, server: &str, anchor: &Knot, dnssec: &str) {

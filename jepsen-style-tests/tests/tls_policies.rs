@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use jepsen_style_tests::customer::Customer;
-use jepsen_style_tests::history::Outcome;
-use jepsen_style_tests::knot::{Knot, key_digest};
-use jepsen_style_tests::nodes::{Nodes, holdfast};
-use jepsen_style_tests::postfix::Postfix;
-use jepsen_style_tests::sender::{Client, message};
+use jepsen_style_tests::checkers::history::Outcome;
+use jepsen_style_tests::peers::knot::{Knot, key_digest};
+use jepsen_style_tests::peers::postfix::Postfix;
+use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::run::nodes::{Nodes, holdfast};
+use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::{free_port, wait_for};
 
 /// A message for `test.example` waits; why.

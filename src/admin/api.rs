@@ -6,9 +6,9 @@ use std::net::IpAddr;
 use holdfast_cluster::NodeReport;
 use serde::{Deserialize, Serialize};
 
-use crate::pki::Certificate;
 use crate::queue::command::{Protocol, TlsMin};
-use crate::queue::mailboxes::ListChange;
+use crate::queue::tables::mailboxes::ListChange;
+use crate::tls::certificate::Certificate;
 
 /// Longest line.
 pub const LINE_BYTES_MAX: usize = 1 << 20;
@@ -170,7 +170,7 @@ pub struct NodeStatus {
     /// What its log is sealed with.
     #[serde(default)]
     pub at_rest: Option<AtRest>,
-    /// The newest feature level that it knows; see [`crate::queue::level`].
+    /// The newest feature level that it knows; see [`crate::queue::feature_level`].
     #[serde(default)]
     pub level: u8,
     /// If it leads: how many messages are held, and how many of them were tried before.

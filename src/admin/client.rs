@@ -19,7 +19,7 @@ use tokio_rustls::TlsConnector;
 
 use super::api::{LINE_BYTES_MAX, Line, Request, RequestError};
 use crate::config::Config;
-use crate::pki::Certificate;
+use crate::tls::certificate::Certificate;
 
 /// A request that a node answered with a failure.
 #[derive(Debug, thiserror::Error)]

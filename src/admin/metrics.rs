@@ -8,8 +8,8 @@ use std::sync::Arc;
 use holdfast_cluster::NodeReport;
 
 use super::api::NodeStatus;
-use crate::pki::Certificate;
 use crate::queue::Totals;
+use crate::tls::certificate::Certificate;
 
 /// What is told.
 pub struct Sample<'a> {

@@ -3,11 +3,6 @@
 //! `members` changes who belongs to the cluster, `drain` takes a node out of service for a while, `mailboxes` the lists of recipients, `check` tries where a domain's mail goes.
 
 pub mod api;
-mod check;
 pub mod client;
-mod drain;
-pub mod facts;
-mod mailboxes;
-pub mod members;
 pub mod metrics;
 pub mod server;

@@ -18,22 +18,22 @@ use tokio_rustls::server::TlsStream;
 use super::api::{
     LINE_BYTES_MAX, Line, NodeStatus, OPERATOR_NAME, QueuedMail, Request, RequestError, Selector,
 };
-use super::facts::{NodeFileFacts, differing};
 use super::metrics;
 use crate::clock;
 use crate::config::check::LIFETIME_MAX_MS;
-use crate::deliver::leader::DeliveryEngine;
-use crate::deliver::outcome::Removal;
-use crate::deliver::route::{hex, is_held, lifetime_ms, pending_under, target_of};
-use crate::live::Reloadable;
-use crate::pki::parse_key_digest;
+use crate::deliver::engine::DeliveryEngine;
+use crate::deliver::host::next_hop::{hex, is_held, lifetime_ms, pending_under, target_of};
+use crate::deliver::results::notify::Removal;
+use crate::operations::node_file_facts::{NodeFileFacts, differing};
 use crate::queue::command::{Command, CommandResult, Protocol, Route, RouteChange, TlsPolicy};
 use crate::queue::message::RecipientState;
-use crate::queue::{Message, MessageId, Queue, Totals, level};
-use crate::receive::gate::Admission;
+use crate::queue::{Message, MessageId, Queue, Totals, feature_level};
 use crate::receive::intake::Intake;
+use crate::receive::limits::admission::Admission;
 use crate::receive::listener::SessionLimits;
+use crate::reloadable::Reloadable;
 use crate::smtp::address::is_domain;
+use crate::tls::certificate::parse_key_digest;
 
 /// Operators' connections at the same time; who comes beyond waits.
 const CONNECTIONS_MAX: usize = 32;
@@ -73,7 +73,7 @@ pub struct Operations {
     pub outlook: Arc<Reloadable<Option<String>>>,
 }
 
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -164,11 +164,11 @@ async fn serve(stream: TlsStream<TcpStream>, admin: Arc<Operations>) -> anyhow::
     Ok(())
 }
 
-pub(super) fn failed(text: &str) -> RequestError {
+pub(crate) fn failed(text: &str) -> RequestError {
     RequestError { text: text.into(), unknown: false }
 }
 
-pub(super) fn not_done(error: &ProposeError) -> RequestError {
+pub(crate) fn not_done(error: &ProposeError) -> RequestError {
     match error {
         ProposeError::OutcomeUnknown => {
             RequestError { text: "the outcome is unknown: look again".into(), unknown: true }
@@ -339,7 +339,7 @@ impl Operations {
     }
 
     /// Proposes a command. The queue's answer, and the entry that it stands in if there is one.
-    pub(super) async fn propose(
+    pub(crate) async fn propose(
         &self,
         command: Command,
     ) -> Result<(Option<CommandResult>, LogIndex), RequestError> {
@@ -365,7 +365,7 @@ impl Operations {
             )
         };
         // Not left to the leader: an older one would take what it cannot read, and stop.
-        if level::of_change(&change) > lock(&self.queue).level() {
+        if feature_level::of_change(&change) > lock(&self.queue).level() {
             return Err(too_low());
         }
         let command = Command::Route { domain: domain.into(), change, only_if };

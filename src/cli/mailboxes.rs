@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::{Access, ask};
 use crate::admin::api::Request;
-use crate::queue::mailboxes::{CHANGE_MAX, ListChange, MAILBOXES_MAX, NAME_BYTES_MAX, address, name};
+use crate::queue::tables::mailboxes::{CHANGE_MAX, ListChange, MAILBOXES_MAX, NAME_BYTES_MAX, address, name};
 use crate::smtp::address::Mailbox;
 
 /// Names that are shown of what is to change.

@@ -19,16 +19,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context;
 use clap::{Args, Parser, Subcommand};
-use holdfast_cluster::owners;
+use holdfast_cluster::recovery::affected_messages;
 use holdfast_storage::OpenError;
 use serde_json::Value;
 
 use crate::admin::api::{NewMember, Request};
 use crate::admin::client::{Client, RequestFailed};
 use crate::config::{Config, Span};
+use crate::node::at_rest_keys;
 use crate::queue::Queue;
-use crate::receive::users;
-use crate::{at_rest, demo, node};
+use crate::receive::policy::users;
+use crate::{demo, node};
 
 /// A mail relay whose queue is a replicated log: a message is acknowledged when two nodes hold it, and erased when it was
 /// handed off.
@@ -292,14 +293,14 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Cluster(command) => cluster(command)?,
         Command::Node(command) => node_command(command)?,
         Command::Pki(PkiCommand::Operator { dir }) => {
-            crate::pki::Authority::open(&dir)?.operator(&dir)?;
+            crate::tls::certificate::Authority::open(&dir)?.operator(&dir)?;
             println!("wrote {}/operator.pem", dir.display());
         }
         Command::Pki(PkiCommand::Node { id, host, dir }) => {
             if !(1..=255).contains(&id) {
                 anyhow::bail!("{id}: a node's id is 1 to 255");
             }
-            crate::pki::Authority::open(&dir)?.node(&dir, id, &host)?;
+            crate::tls::certificate::Authority::open(&dir)?.node(&dir, id, &host)?;
             println!("wrote {0}/node-{id}.crt and {0}/node-{id}.key", dir.display());
         }
     }
@@ -385,7 +386,7 @@ fn node_command(command: NodeCommand) -> anyhow::Result<()> {
 }
 
 fn store_dump(dir: &Path, key_file: &Path, json: bool) -> anyhow::Result<()> {
-    let keys = at_rest::keyring(key_file)?;
+    let keys = at_rest_keys::keyring(key_file)?;
     let disk = holdfast_storage::disk::os::OsDisk::open_to_read(dir)?;
     let mut out = std::io::BufWriter::new(std::io::stdout().lock());
     let mut written = Ok(());
@@ -402,11 +403,11 @@ fn store_dump(dir: &Path, key_file: &Path, json: bool) -> anyhow::Result<()> {
 }
 
 fn store_check(dir: &Path, key_file: &Path, json: bool) -> anyhow::Result<()> {
-    let keys = at_rest::keyring(key_file)?;
+    let keys = at_rest_keys::keyring(key_file)?;
     let disk = holdfast_storage::disk::os::OsDisk::open_to_read(dir)?;
     let mut survey = holdfast_storage::log::survey(&disk, &keys);
     if let Err(OpenError::Lost(damage)) = &mut survey {
-        owners::name(damage, &disk, &keys, &Queue::default());
+        affected_messages::name(damage, &disk, &keys, &Queue::default());
     }
     let survey = survey?;
     if json {

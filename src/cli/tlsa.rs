@@ -8,11 +8,11 @@ use anyhow::Context;
 use rustls::pki_types::CertificateDer;
 
 use crate::config::Config;
-use crate::deliver::dane::DaneAnchors;
-use crate::deliver::resolve::published;
-use crate::deliver::route::hex;
-use crate::pki;
+use crate::deliver::host::next_hop::hex;
+use crate::deliver::host::resolve::published;
+use crate::deliver::tls::dane::DaneAnchors;
 use crate::receive::tls::is_for;
+use crate::tls::certificate;
 
 /// A certificate that clients see, or are to see.
 struct PresentedCertificate {
@@ -27,10 +27,11 @@ fn shown(config: &Config, next: Option<&Path>) -> anyhow::Result<Vec<PresentedCe
     let smtp = &config.smtp;
     let first = smtp.tls_cert.iter().map(|cert| ("smtp.tls_cert", cert));
     let own = first.chain(smtp.certificate.iter().map(|own| ("smtp.certificate", &own.cert)));
-    let own: Vec<(&PathBuf, Vec<CertificateDer<'static>>)> =
-        own.map(|(setting, file)| Ok((file, pki::chain(setting, file)?))).collect::<anyhow::Result<_>>()?;
+    let own: Vec<(&PathBuf, Vec<CertificateDer<'static>>)> = own
+        .map(|(setting, file)| Ok((file, certificate::chain(setting, file)?)))
+        .collect::<anyhow::Result<_>>()?;
     let is_public = |name: &String| !name.ends_with(".holdfast.internal"); // not as a peer
-    let by_name = own.iter().flat_map(|(_, chain)| pki::names(&chain[0])).filter(is_public);
+    let by_name = own.iter().flat_map(|(_, chain)| certificate::names(&chain[0])).filter(is_public);
     let names: BTreeSet<String> = by_name.chain([smtp.hostname.clone()]).collect();
     // As clients that look for this name see it: of several the first whose signatures they know.
     let seen = |port: u16, name: &str| {
@@ -50,8 +51,8 @@ fn shown(config: &Config, next: Option<&Path>) -> anyhow::Result<Vec<PresentedCe
     let mut all: Vec<PresentedCertificate> = names.iter().flat_map(|name| seen(25, name)).collect();
     // By itself it is shown whatever a client looks for: that is one of its names.
     let by_itself = |port, setting: &str, file: &Path| {
-        let chain = pki::chain(setting, file)?;
-        let names = pki::names(&chain[0]).into_iter();
+        let chain = certificate::chain(setting, file)?;
+        let names = certificate::names(&chain[0]).into_iter();
         let mut names: BTreeSet<String> = names.filter(is_public).collect();
         if names.is_empty() || is_for(&chain[0], &smtp.hostname) {
             names.insert(smtp.hostname.clone());
@@ -68,10 +69,10 @@ fn shown(config: &Config, next: Option<&Path>) -> anyhow::Result<Vec<PresentedCe
     if let Some(file) = next {
         let mut next = by_itself(25, "--next", file)?;
         let chain = next[0].chain.clone();
-        let names = pki::names(&chain[0]);
+        let names = certificate::names(&chain[0]);
         // Wherever one of its names is asked for, and where another is shown for want of a better one, whose place it takes: they have a name in common.
         let is_next = |old: &&PresentedCertificate| {
-            let succeeds = || pki::names(&old.chain[0]).iter().any(|name| names.contains(name));
+            let succeeds = || certificate::names(&old.chain[0]).iter().any(|name| names.contains(name));
             is_for(&chain[0], &old.name) || !is_for(&old.chain[0], &old.name) && succeeds()
         };
         let place = |shown: &PresentedCertificate| (shown.port, shown.name.clone());
@@ -97,7 +98,7 @@ pub(super) fn run(config: &Config, next: Option<&Path>) -> anyhow::Result<bool> 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let mut is_good = true;
     for PresentedCertificate { port, name, chain, file } in shown(config, next)? {
-        let digest = chain.first().and_then(pki::key_digest);
+        let digest = chain.first().and_then(certificate::key_digest);
         let digest = digest.with_context(|| format!("{}: no certificate", file.display()))?;
         let name = format!("_{port}._tcp.{name}.");
         println!("{name} IN TLSA 3 1 1 {}", hex(&digest));

@@ -6,11 +6,11 @@ use std::net::SocketAddr;
 use holdfast_cluster::Placement;
 
 use super::{Config, Dnssec, ListenerTls, name_server};
-use crate::pki::parse_key_digest;
-use crate::queue::apply::ACCEPT_TIMEOUT_MAX_MS;
-use crate::queue::greylist::DELAY_MAX_MS as GREYLIST_DELAY_MAX_MS;
-use crate::receive::policy::Network;
+use crate::queue::state_machine::ACCEPT_TIMEOUT_MAX_MS;
+use crate::queue::tables::greylist::DELAY_MAX_MS as GREYLIST_DELAY_MAX_MS;
+use crate::receive::policy::recipient_policy::Network;
 use crate::smtp::address::{Mailbox, is_domain};
+use crate::tls::certificate::parse_key_digest;
 
 fn networks(key: &'static str, list: &[String]) -> Result<(), (&'static str, String)> {
     for text in list {

@@ -3,29 +3,12 @@
 //! one (`quirks` has what it offers and cannot do, `credentials` the passwords that it wants), `opening` says what it is told of a message, `transaction` hands one over, `outcome` turns the result into log lines, notices and settlements, `delay` tells senders that mail waits, `notices` bounds how many notices do, `ends` counts what is past its dot, `next_hop` chooses among a destination's hosts, `reports` counts what comes of TLS and
 //! tells domains (`tls_rpt`, pure), `leader` runs it all while this node leads: `jobs` are what its connections take, each of them a `worker`, and `bells` wake those that wait.
 
-mod bells;
-pub mod connection;
-pub mod credentials;
-pub(crate) mod dane;
-mod delay;
-mod ends;
-pub mod fate;
-mod https;
-mod jobs;
-pub mod leader;
-pub mod mta_sts;
-pub mod need;
-pub(crate) mod next_hop;
-mod notices;
-pub(crate) mod opening;
-pub(crate) mod outcome;
-pub mod policies;
-mod quirks;
-pub mod reports;
-pub mod resolve;
-pub mod route;
-mod settle;
+pub mod client;
+pub mod engine;
+pub mod host;
+mod in_flight;
+mod job_board;
+mod job_signal;
+pub(crate) mod results;
 pub mod tls;
-pub mod tls_rpt;
-mod transaction;
 mod worker;

@@ -7,14 +7,14 @@ use std::time::Duration;
 use holdfast_cluster::Fence;
 use tracing::Instrument;
 
-use super::jobs::RECHECK_MS;
-use super::leader::{DeliveryEngine, Leadership, lock};
-use super::need::TlsRequirement;
-use super::outcome::{AttemptSource, RespondingHost, is_full, is_reply, service};
-use super::resolve::ResolveError;
-use super::route::is_strangers_notice;
-use super::settle::Settlement;
-use super::transaction::{DisconnectStage, TransactionContext, TransactionEnd, is_its_fault, run};
+use super::client::transaction::{DisconnectStage, TransactionContext, TransactionEnd, is_its_fault, run};
+use super::engine::{DeliveryEngine, Leadership, lock};
+use super::host::next_hop::is_strangers_notice;
+use super::host::resolve::ResolveError;
+use super::job_board::RECHECK_MS;
+use super::results::notify::{AttemptSource, RespondingHost, is_full, is_reply, service};
+use super::results::settle::Settlement;
+use super::tls::requirement::TlsRequirement;
 use crate::clock;
 use crate::queue::Message;
 use crate::queue::command::{DeliveryStatus, RecipientOutcome};
@@ -48,7 +48,7 @@ fn outcomes_of(job: &Job, fate: DeliveryStatus, reply: &str) -> Vec<RecipientOut
 
 impl DeliveryEngine {
     /// One connection from its beginning to its end.
-    pub(super) async fn connection(&self, reign: &Leadership, key: &DestinationId) {
+    pub(crate) async fn connection(&self, reign: &Leadership, key: &DestinationId) {
         let target = lock(&reign.targets).get(key).cloned();
         let number = self.sessions.fetch_add(1, Ordering::Relaxed);
         let connecting = clock::now();
@@ -316,7 +316,7 @@ impl DeliveryEngine {
     }
 
     /// Gives up a job that is in hand and was not tried.
-    pub(super) async fn give_up_job(
+    pub(crate) async fn give_up_job(
         &self,
         reign: &Leadership,
         number: u64,

@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use crate::clock;
-use crate::deliver::tls::{CertificateCheck, ClientTls};
+use crate::deliver::tls::client::{CertificateCheck, ClientTls};
 use crate::queue::command::TlsMin;
 use crate::smtp::data::Encoder;
 

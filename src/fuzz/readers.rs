@@ -9,12 +9,12 @@ use hickory_resolver::proto::rr::{RData, RecordType};
 use holdfast_cluster::LogIndex;
 use rustls::pki_types::CertificateDer;
 
-use crate::deliver::dane::{DaneAnchors, Tlsa};
-use crate::deliver::mta_sts::{Policy, record_id};
-use crate::deliver::opening::Capabilities;
+use crate::deliver::client::envelope::Capabilities;
+use crate::deliver::tls::dane::{DaneAnchors, Tlsa};
+use crate::deliver::tls::mta_sts::{Policy, record_id};
 use crate::dns::answer::{follow, is_expansion, is_of_zone_above};
-use crate::queue::bounce::{self, DsnContext, DsnRecipient};
 use crate::queue::command::RECIPIENTS_MAX;
+use crate::queue::dsn::{self, DsnContext, DsnRecipient};
 use crate::queue::message::{Envelope, Extensions, Recipient};
 use crate::queue::{Message, MessageId};
 use crate::receive::proxy;
@@ -23,7 +23,7 @@ use crate::receive::session::{Action, Session, SessionPolicy, Settings};
 use crate::receive::trace::MessageHeader;
 use crate::smtp::address::{Mailbox, ReversePath, split_path};
 use crate::smtp::command::{Command, LINE_BYTES_MAX, parse};
-use crate::smtp::dsn::{DsnOptions, Ret};
+use crate::smtp::dsn_options::{DsnOptions, Ret};
 use crate::smtp::line::{self, Line};
 use crate::smtp::reply::{Received, Reply};
 use crate::smtp::{chunk, data};
@@ -366,9 +366,9 @@ pub(super) fn notices(input: &[u8]) -> u64 {
         confidential: false,
     };
     let notice = |original: &[u8]| {
-        let octets = bounce::notice(
+        let octets = dsn::notice(
             &setting,
-            bounce::Action::Failed,
+            dsn::Action::Failed,
             &message,
             "s@o.example",
             std::slice::from_ref(&told),

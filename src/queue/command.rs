@@ -6,11 +6,11 @@ use holdfast_cluster::LogIndex;
 use holdfast_storage::codec::{CodecError, decode, encode};
 use serde::{Deserialize, Serialize};
 
-use super::greylist::GreylistKey;
-use super::level;
-use super::mailboxes::ListChange;
+use super::feature_level;
 use super::message::{ClusterTime, Envelope, Extensions, MessageId};
-use super::policies::FetchedPolicy;
+use super::tables::greylist::GreylistKey;
+use super::tables::mailboxes::ListChange;
+use super::tables::sts_policies::FetchedPolicy;
 
 /// Most recipients of one message (RFC 5321 §4.5.3.1.8 asks for at least 100).
 pub const RECIPIENTS_MAX: usize = 1000;
@@ -40,7 +40,7 @@ pub enum DeliveryStatus {
     Expired,
     /// An operator's word.
     Removed,
-    /// It still waits, and its sender is told. Needs [`level::EXTENSIONS`].
+    /// It still waits, and its sender is told. Needs [`feature_level::EXTENSIONS`].
     Delayed,
 }
 
@@ -78,11 +78,11 @@ pub struct Route {
     /// Its own lifetime in milliseconds.
     pub lifetime_ms: Option<u64>,
     /// Under [`TlsPolicy::Verify`]: SHA-256 of the public keys (SubjectPublicKeyInfo) of which the hosts must have one, instead of a
-    /// certificate that WebPKI vouches for. Needs the feature level [`level::PINS`].
+    /// certificate that WebPKI vouches for. Needs the feature level [`feature_level::PINS`].
     pub pins: Vec<[u8; 32]>,
     /// What its hosts speak.
     pub protocol: Protocol,
-    /// Whether strangers are asked to come again later before mail is taken from them for it (RFC 6647). Needs [`level::GREYLIST`].
+    /// Whether strangers are asked to come again later before mail is taken from them for it (RFC 6647). Needs [`feature_level::GREYLIST`].
     pub greylist: bool,
 }
 
@@ -93,7 +93,7 @@ pub enum Protocol {
     /// SMTP (RFC 5321).
     #[default]
     Smtp,
-    /// LMTP (RFC 2033), which has a word for each recipient of a message. Needs the feature level [`level::LMTP`].
+    /// LMTP (RFC 2033), which has a word for each recipient of a message. Needs the feature level [`feature_level::LMTP`].
     Lmtp,
 }
 
@@ -224,7 +224,7 @@ pub enum Command {
         /// The level.
         level: u8,
     },
-    /// Changes a domain's list of mailboxes. Needs [`level::MAILBOXES`].
+    /// Changes a domain's list of mailboxes. Needs [`feature_level::MAILBOXES`].
     Mailboxes {
         /// The domain.
         domain: String,
@@ -233,14 +233,14 @@ pub enum Command {
         /// Counts only if this log entry was the last one to change it; 0 if there is to be none yet.
         only_if: LogIndex,
     },
-    /// Remembers clients. Needs [`level::GREYLIST`].
+    /// Remembers clients. Needs [`feature_level::GREYLIST`].
     Greylist {
         /// Triplets that were put off for the first time.
         triplets: Vec<GreylistKey>,
         /// Networks that came back.
         networks: Vec<GreylistKey>,
     },
-    /// Remembers a domain's MTA-STS policy. Needs [`level::POLICIES`].
+    /// Remembers a domain's MTA-STS policy. Needs [`feature_level::POLICIES`].
     Policy {
         /// The policy.
         fetched: FetchedPolicy,
@@ -292,12 +292,12 @@ impl Command {
         }
     }
 
-    /// The command's bytes. From [`level::EXTENSIONS`] on, what its envelope has of these stands behind it.
+    /// The command's bytes. From [`feature_level::EXTENSIONS`] on, what its envelope has of these stands behind it.
     pub fn encode(&self) -> Vec<u8> {
-        let level = level::of(self);
+        let level = feature_level::of(self);
         let mut bytes = vec![level];
         bytes.extend_from_slice(&encode(self));
-        if level >= level::EXTENSIONS {
+        if level >= feature_level::EXTENSIONS {
             let extensions = self.envelope().map(|envelope| &envelope.extensions);
             bytes.extend_from_slice(&encode(extensions.unwrap_or(&Extensions::default())));
         }
@@ -310,10 +310,10 @@ impl Command {
     /// If the bytes are none, or of a later feature level.
     pub fn decode(bytes: &[u8]) -> Result<Command, CodecError> {
         match bytes.split_first() {
-            Some((level, rest)) if (level::OLDEST..level::EXTENSIONS).contains(level) => {
+            Some((level, rest)) if (feature_level::OLDEST..feature_level::EXTENSIONS).contains(level) => {
                 decode("command", rest)
             }
-            Some((level, rest)) if level::is_known(*level) => {
+            Some((level, rest)) if feature_level::is_known(*level) => {
                 let (mut command, extensions): (Command, Extensions) = decode("command", rest)?;
                 if let Some(envelope) = command.envelope_mut() {
                     envelope.extensions = extensions;

@@ -4,12 +4,12 @@
 //! * P3: each body belongs to one message or one set of pieces, so that erasing one takes nothing from another.
 //! * An id is in the queue or in the window, never in both.
 
-use super::apply::Queue;
 use super::message::Message;
+use super::state_machine::Queue;
 
 impl Queue {
     /// The cheap part, after every command.
-    pub(super) fn check_touched(&self) {
+    pub(crate) fn check_touched(&self) {
         self.messages.newest().into_iter().for_each(|message| self.check_message(message));
     }
 
@@ -58,10 +58,10 @@ mod tests {
     use crate::queue::command::{
         Command, CommandResult, DeliveryStatus, Dsn, PieceRef, RecipientOutcome, RouteChange,
     };
-    use crate::queue::greylist::GreylistKey;
-    use crate::queue::mailboxes::ListChange;
     use crate::queue::message::{ClusterTime, Envelope, Extensions, MessageId, Recipient};
-    use crate::queue::policies::FetchedPolicy;
+    use crate::queue::tables::greylist::GreylistKey;
+    use crate::queue::tables::mailboxes::ListChange;
+    use crate::queue::tables::sts_policies::FetchedPolicy;
     use crate::smtp::address::{Mailbox, ReversePath};
 
     fn envelope(recipients: usize) -> Envelope {
@@ -243,7 +243,7 @@ mod tests {
         let mut w = World::new();
         w.accept(1, 1);
         w.settle(1, 0, DeliveryStatus::Delivered, None);
-        w.apply(Command::Tick { now: ClusterTime(1_000_001 + crate::queue::apply::WINDOW_MS) }, 0);
+        w.apply(Command::Tick { now: ClusterTime(1_000_001 + crate::queue::state_machine::WINDOW_MS) }, 0);
         assert_eq!(w.apply(Command::Withdraw { id: id(1) }, 0), CommandResult::TooOld);
     }
 
@@ -299,7 +299,7 @@ mod tests {
         );
         assert_eq!(w.apply(set(&route), 0), CommandResult::LevelTooLow);
         assert!(w.queue.routes().is_empty());
-        let level = crate::queue::level::PINS;
+        let level = crate::queue::feature_level::PINS;
         assert_eq!(w.apply(Command::Level { level }, 0), CommandResult::Done);
         assert!(w.queue.admit(&set(&route).encode()).is_ok());
         assert_eq!(w.apply(set(&route), 0), CommandResult::Done);
@@ -315,7 +315,7 @@ mod tests {
         let mut command = Command::Tick { now: ClusterTime(1) }.encode();
         let at = LogPosition { term: Term(1), index: LogIndex(1) };
         assert!(queue.apply(at, &command, 0).is_ok());
-        command[0] = crate::queue::level::NEWEST + 1;
+        command[0] = crate::queue::feature_level::NEWEST + 1;
         assert!(queue.apply(at, &command, 0).is_err());
         assert!(queue.admit(&command).is_err(), "nor does a leader have others read it");
     }
@@ -323,7 +323,7 @@ mod tests {
     #[test]
     fn an_id_older_than_the_window_is_refused() {
         let mut w = World::new();
-        w.apply(Command::Tick { now: ClusterTime(1_000_001 + crate::queue::apply::WINDOW_MS) }, 0);
+        w.apply(Command::Tick { now: ClusterTime(1_000_001 + crate::queue::state_machine::WINDOW_MS) }, 0);
         assert_eq!(w.accept(1, 1), CommandResult::TooOld);
     }
 
@@ -332,7 +332,7 @@ mod tests {
         let mut w = World::new();
         let piece = PieceRef { bytes: 10, digest: 1 };
         let tick = |windows: u64| Command::Tick {
-            now: ClusterTime(1_000_001 + windows * crate::queue::apply::WINDOW_MS),
+            now: ClusterTime(1_000_001 + windows * crate::queue::state_machine::WINDOW_MS),
         };
         w.apply(tick(0), 0);
         w.apply(Command::Piece { id: id(1), seq: 0, piece }, 10);
@@ -365,9 +365,9 @@ mod tests {
                 }
             }
         }
-        let held = crate::queue::apply::PIECE_BYTES_MAX;
+        let held = crate::queue::state_machine::PIECE_BYTES_MAX;
         assert!(refused > 900 && queue.piece_bytes <= held && queue.piece_bytes > held / 2, "{refused}");
-        let later = ClusterTime(1_000_001 + crate::queue::apply::ORPHAN_MS);
+        let later = ClusterTime(1_000_001 + crate::queue::state_machine::ORPHAN_MS);
         let (_, erased) = apply(Command::Tick { now: later }, &mut queue);
         assert_eq!((erased as u64 * u64::from(piece.bytes), queue.piece_bytes), (held, 0));
     }
@@ -390,7 +390,7 @@ mod tests {
         send(&mut w, 2, 0, piece(10, 1));
         assert_eq!(accept(&mut w, 2, vec![piece(10, 7)]), CommandResult::PiecesMissing);
         send(&mut w, 3, 0, piece(10, 1));
-        w.apply(Command::Tick { now: ClusterTime(1 + crate::queue::apply::ORPHAN_MS) }, 0);
+        w.apply(Command::Tick { now: ClusterTime(1 + crate::queue::state_machine::ORPHAN_MS) }, 0);
         assert!(w.queue.tables.pieces.is_empty(), "orphans die by a committed rule");
     }
 
@@ -510,7 +510,7 @@ mod tests {
             let mut rows = Checkpointed::default();
             w.queue.attach(Arc::new(rows.clone()));
             for w in [&mut plain, &mut w] {
-                w.apply(Command::Level { level: crate::queue::level::NEWEST }, 0);
+                w.apply(Command::Level { level: crate::queue::feature_level::NEWEST }, 0);
             }
             let empty = w.queue.tables.encode();
             let mut under_way = None;

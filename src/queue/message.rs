@@ -18,7 +18,7 @@ use bincode::{Decode, Encode};
 use holdfast_cluster::LogIndex;
 
 use crate::smtp::address::{Mailbox, ReversePath};
-use crate::smtp::dsn;
+use crate::smtp::dsn_options;
 
 /// Cluster time in milliseconds since the cluster was formed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Encode, Decode)]
@@ -127,7 +127,7 @@ pub enum TlsRequest {
     Required,
     /// `TLS-Required: No`: better in the clear than not at all, whatever its destination publishes.
     Waived,
-    /// It came in by a listener whose mail never goes in the clear. Needs [`super::level::OUTBOUND_TLS`].
+    /// It came in by a listener whose mail never goes in the clear. Needs [`super::feature_level::OUTBOUND_TLS`].
     Encrypted,
     /// Both `REQUIRETLS` and that.
     Strict,
@@ -141,15 +141,15 @@ impl TlsRequest {
 }
 
 /// What travels with a message of which its sender used extensions. Written apart from the rest of the envelope, and only if there is any
-/// ([`super::level::EXTENSIONS`]).
+/// ([`super::feature_level::EXTENSIONS`]).
 #[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
 pub struct Extensions {
     /// Whether its header is beyond ASCII, under SMTPUTF8 (RFC 6532).
     pub utf8_header: bool,
     /// What was asked of notices (RFC 3461).
-    pub dsn: dsn::DsnOptions,
+    pub dsn: dsn_options::DsnOptions,
     /// The same of recipients, by number; those for whom nothing was asked have none.
-    pub recipients: BTreeMap<u16, dsn::DsnRecipientOptions>,
+    pub recipients: BTreeMap<u16, dsn_options::DsnRecipientOptions>,
     /// What it has to say of TLS.
     pub tls: TlsRequest,
     /// Recipients of whom the sender was told that they have to wait.
@@ -175,14 +175,14 @@ pub struct Envelope {
 
 impl Envelope {
     /// What was asked for a recipient.
-    pub fn dsn(&self, recipient: u16) -> dsn::DsnRecipientOptions {
+    pub fn dsn(&self, recipient: u16) -> dsn_options::DsnRecipientOptions {
         self.extensions.recipients.get(&recipient).cloned().unwrap_or_default()
     }
 
     /// Whether it is a notice of ours to this recipient, or mail of which nobody wants to hear either: it has no sender, and `NOTIFY=NEVER`.
     pub fn is_notice(&self, recipient: u16) -> bool {
         let asked = self.extensions.recipients.get(&recipient).and_then(|asked| asked.notify);
-        self.sender.0.is_none() && asked == Some(dsn::Notify::default())
+        self.sender.0.is_none() && asked == Some(dsn_options::Notify::default())
     }
 
     /// How its TLS wish decides where it may go. A notice is not lost for want of hosts that would honour it (RFC 8689 §5).
@@ -223,7 +223,8 @@ impl Message {
         let extensions = &self.envelope.extensions;
         let has_sender = self.envelope.sender.0.is_some();
         let wants = move |n: &u16| {
-            has_sender && extensions.recipients.get(n).is_some_and(dsn::DsnRecipientOptions::wants_delay)
+            has_sender
+                && extensions.recipients.get(n).is_some_and(dsn_options::DsnRecipientOptions::wants_delay)
         };
         self.pending().filter(move |n| wants(n) && !extensions.late.contains(n))
     }

@@ -1,26 +1,22 @@
 //! Pure. The replicated queue: what a message is, the commands that change it, and the state that every node computes from
 //! them alone. Knows no Raft, no socket and no wall clock; time is cluster time, which commands carry.
 
-pub mod apply;
-pub mod bounce;
+mod changes;
 pub mod command;
-pub mod greylist;
+pub mod dsn;
+pub mod feature_level;
 mod invariants;
-mod journal;
-pub mod level;
-pub mod mailboxes;
 pub mod message;
-mod messages;
-pub mod policies;
+mod message_store;
 pub mod retry;
-mod row_map;
-mod tables;
-mod traces;
+pub mod state_machine;
+pub mod tables;
+mod trace_ids;
 
-pub use apply::Queue;
+pub use changes::Change;
 pub use command::Command;
-pub use journal::Change;
 pub use message::{Message, MessageId};
-pub use messages::{Page, Totals};
+pub use message_store::{Page, Totals};
+pub use state_machine::Queue;
 pub use tables::RouteEntry;
-pub use traces::ids_in;
+pub use trace_ids::ids_in;

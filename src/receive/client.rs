@@ -10,13 +10,13 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
 use super::connection::{ListenerContext, SessionResult, drain_time_left, shutting_down_reply};
-use super::incoming::is_too_slow;
+use super::message_reader::is_too_slow;
 use super::session::Settings;
 use crate::clock;
 use crate::maillog::{Service, address_for_log, sanitize};
-use crate::pki;
-use crate::possession::has_short_rsa_key;
 use crate::smtp::reply::Reply;
+use crate::tls::certificate;
+use crate::tls::raw_key::has_short_rsa_key;
 
 /// Shaking hands and sending replies.
 const HANDSHAKE: Duration = Duration::from_secs(30);
@@ -25,42 +25,42 @@ const HANDSHAKE: Duration = Duration::from_secs(30);
 const AFTER_REFUSAL: Duration = Duration::from_secs(5);
 
 /// How often a client's patience is looked at again, which may have become shorter.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(10);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
 /// A connection and what is known of its client.
-pub(super) struct Client {
+pub(crate) struct Client {
     /// Those of its session; what it says of itself changes none of them.
-    pub(super) settings: Arc<Settings>,
+    pub(crate) settings: Arc<Settings>,
     stream: Box<dyn Stream>,
-    pub(super) buffer: BytesMut,
-    pub(super) peer: SocketAddr,
+    pub(crate) buffer: BytesMut,
+    pub(crate) peer: SocketAddr,
     /// Whether the peer's network may give it rights; not that of a load balancer which does not say for whom it speaks.
-    pub(super) address_counts: bool,
+    pub(crate) address_counts: bool,
     /// The session's number in the log.
-    pub(super) number: u64,
-    pub(super) tls: Option<String>,
+    pub(crate) number: u64,
+    pub(crate) tls: Option<String>,
     /// Whether it has shown a key that gives it rights.
-    pub(super) has_listed_key: bool,
+    pub(crate) has_listed_key: bool,
     /// Whether a user of ours has logged in.
-    pub(super) is_user: bool,
+    pub(crate) is_user: bool,
     /// Whether it may say for whom it speaks: once.
-    pub(super) speaks_for_others: bool,
+    pub(crate) speaks_for_others: bool,
     /// Whether it has not done so.
-    pub(super) is_direct: bool,
+    pub(crate) is_direct: bool,
     /// Whether it has waited for this node to know all routes.
     waited_for_routes: bool,
     /// Since when it is known within a message that nobody is let in any more.
     closed_since: Option<Instant>,
     /// Why block lists would not have it, once they were asked: none of them may.
-    pub(super) dnsbl_reason: Option<Option<Arc<str>>>,
+    pub(crate) dnsbl_reason: Option<Option<Arc<str>>>,
 }
 
 impl Client {
     /// One that has just connected. `is_named` is false for a load balancer that speaks for nobody.
-    pub(super) fn new(
+    pub(crate) fn new(
         shared: &ListenerContext,
         stream: holdfast_cluster::net::Stream,
         peer: SocketAddr,
@@ -85,7 +85,7 @@ impl Client {
         }
     }
 
-    pub(super) async fn fill(&mut self) -> SessionResult {
+    pub(crate) async fn fill(&mut self) -> SessionResult {
         self.buffer.reserve(16 << 10);
         match self.stream.read_buf(&mut self.buffer).await {
             Ok(0) => Err("closed by the client".into()),
@@ -95,12 +95,12 @@ impl Client {
     }
 
     /// Whether nothing is known of it: neither by its address nor by a key or a name.
-    pub(super) fn is_stranger(&self, shared: &ListenerContext) -> bool {
+    pub(crate) fn is_stranger(&self, shared: &ListenerContext) -> bool {
         !self.has_listed_key && !self.is_user && shared.is_untrusted(self.peer.ip(), self.address_counts)
     }
 
     /// Reads more of a message, unless the client is silent for too long, or nobody is let in any more and it takes its time.
-    pub(super) async fn read_more(&mut self, shared: &ListenerContext) -> Result<bool, String> {
+    pub(crate) async fn read_more(&mut self, shared: &ListenerContext) -> Result<bool, String> {
         let (began, mut entry) = (clock::now(), shared.entry.clone());
         loop {
             let (now, entered) = (clock::now(), *entry.borrow_and_update());
@@ -124,7 +124,7 @@ impl Client {
     }
 
     /// Before a client's first recipient: a node that has just started waits until it knows all routes, and block lists are asked about strangers.
-    pub(super) async fn prepare_first_rcpt(&mut self, shared: &ListenerContext, line: &[u8]) {
+    pub(crate) async fn prepare_first_rcpt(&mut self, shared: &ListenerContext, line: &[u8]) {
         let names_recipient = line.get(..4).is_some_and(|verb| verb.eq_ignore_ascii_case(b"RCPT"));
         if names_recipient && !std::mem::replace(&mut self.waited_for_routes, true) {
             shared.intake.wait_until_current().await;
@@ -139,7 +139,7 @@ impl Client {
         }
     }
 
-    pub(super) async fn send(&mut self, replies: &[Reply]) -> SessionResult {
+    pub(crate) async fn send(&mut self, replies: &[Reply]) -> SessionResult {
         if replies.is_empty() {
             return Ok(());
         }
@@ -153,13 +153,13 @@ impl Client {
     }
 
     /// Whether it is a stranger who is let go if it speaks before its turn.
-    pub(super) fn enforces_greet_pause(&self, shared: &ListenerContext) -> bool {
+    pub(crate) fn enforces_greet_pause(&self, shared: &ListenerContext) -> bool {
         let is_known = self.has_listed_key || shared.settings.logins;
         !shared.greet_pause.is_zero() && !is_known && shared.is_untrusted(self.peer.ip(), self.address_counts)
     }
 
     /// Whether a stranger speaks before it is greeted, as only those do who do not listen; it is told so, and is to go.
-    pub(super) async fn is_early_talker(&mut self, shared: &ListenerContext) -> Result<bool, String> {
+    pub(crate) async fn is_early_talker(&mut self, shared: &ListenerContext) -> Result<bool, String> {
         if !self.enforces_greet_pause(shared) {
             return Ok(false);
         }
@@ -176,7 +176,7 @@ impl Client {
 
     /// Logs in the words of Postfix what was refused, and where; `None` if nothing could be said. `of_mail` names the mail, as
     /// [`Client::mail_in_log`] has it, and is empty outside of a transaction and for what is not read to its end.
-    pub(super) fn log_refusal(
+    pub(crate) fn log_refusal(
         &self,
         shared: &ListenerContext,
         at: &str,
@@ -190,14 +190,14 @@ impl Client {
     }
 
     /// What the log says of mail that is refused.
-    pub(super) fn mail_in_log(&self, from: &str, to: Option<&str>, helo: &str) -> String {
+    pub(crate) fn mail_in_log(&self, from: &str, to: Option<&str>, helo: &str) -> String {
         let to = to.map_or(String::new(), |to| format!(" to=<{}>", sanitize(&address_for_log(to))));
         let proto = if self.tls.is_some() { "ESMTPS" } else { "ESMTP" };
         format!("; from=<{}>{to} proto={proto} helo=<{}>", sanitize(&address_for_log(from)), sanitize(helo))
     }
 
     /// Tells a client that it took too long. Why its session ends.
-    pub(super) async fn time_out(&mut self, shared: &ListenerContext, why: &str) -> String {
+    pub(crate) async fn time_out(&mut self, shared: &ListenerContext, why: &str) -> String {
         if !shared.entry.borrow().admits_clients() {
             drop(self.lingering_close(&[shutting_down_reply(shared)]).await);
             return "nobody is let in any more".into();
@@ -208,14 +208,14 @@ impl Client {
     }
 
     /// Says the last of all, and that it is the last.
-    pub(super) async fn close(&mut self, replies: &[Reply]) -> SessionResult {
+    pub(crate) async fn close(&mut self, replies: &[Reply]) -> SessionResult {
         self.send(replies).await?;
         let closed = timeout(HANDSHAKE, self.stream.shutdown()).await;
         closed.map_err(|_| "the connection does not close")?.map_err(|e| e.to_string())
     }
 
     /// As [`Client::close`] to a client that may still send. That is read for a moment: else the system takes back what was said.
-    pub(super) async fn lingering_close(&mut self, replies: &[Reply]) -> SessionResult {
+    pub(crate) async fn lingering_close(&mut self, replies: &[Reply]) -> SessionResult {
         self.close(replies).await?;
         let rest = async {
             while self.fill().await.is_ok() {
@@ -227,7 +227,7 @@ impl Client {
     }
 
     /// Ends a session for what its client does too much of, which the log tells.
-    pub(super) async fn end_with(
+    pub(crate) async fn end_with(
         &mut self,
         said: Reply,
         mut replies: Vec<Reply>,
@@ -239,7 +239,7 @@ impl Client {
     }
 
     /// Refuses a client that goes on and on, or does not wait. Why its session ends.
-    pub(super) async fn reject_and_close(&mut self, refusal: &[Reply], shared: &ListenerContext) -> String {
+    pub(crate) async fn reject_and_close(&mut self, refusal: &[Reply], shared: &ListenerContext) -> String {
         let text = format!("{} Error: closing connection", shared.settings.hostname);
         let closing = Reply::new(421, "4.7.0", &text);
         drop(self.lingering_close(&[refusal, &[closing]].concat()).await);
@@ -247,7 +247,7 @@ impl Client {
     }
 
     /// Sends what is to be said before a chunk of so many octets is waited for, unless all of it is here.
-    pub(super) async fn flush_before_chunk(
+    pub(crate) async fn flush_before_chunk(
         &mut self,
         octets: u64,
         replies: &mut Vec<Reply>,
@@ -259,7 +259,7 @@ impl Client {
     }
 
     /// Lets a client go that announces a chunk of so many octets, if that is too much even to be read and refused.
-    pub(super) async fn check_chunk_size(&mut self, octets: u64, shared: &ListenerContext) -> SessionResult {
+    pub(crate) async fn check_chunk_size(&mut self, octets: u64, shared: &ListenerContext) -> SessionResult {
         if octets > shared.refused_bytes_max() {
             let said = Reply::new(552, "5.3.4", "Error: message too big");
             self.log_refusal(shared, "BDAT", Some(&said), "");
@@ -269,7 +269,7 @@ impl Client {
     }
 
     /// Reads so many octets and forgets them.
-    pub(super) async fn discard(&mut self, octets: u64, shared: &ListenerContext) -> SessionResult {
+    pub(crate) async fn discard(&mut self, octets: u64, shared: &ListenerContext) -> SessionResult {
         self.check_chunk_size(octets, shared).await?;
         let (mut left, began) = (octets, clock::now());
         loop {
@@ -288,7 +288,7 @@ impl Client {
         }
     }
 
-    pub(super) async fn encrypt(
+    pub(crate) async fn encrypt(
         self,
         shared: &ListenerContext,
         acceptor: &TlsAcceptor,
@@ -307,9 +307,10 @@ impl Client {
                 return Err(format!("TLS: {why}"));
             }
         };
-        let tls = pki::session_text(stream.get_ref().1);
+        let tls = certificate::session_text(stream.get_ref().1);
         let shown = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-        let is_listed = |cert| pki::key_digest(cert).is_some_and(|key| shared.client_keys.contains(&key));
+        let is_listed =
+            |cert| certificate::key_digest(cert).is_some_and(|key| shared.client_keys.contains(&key));
         let is_known =
             self.is_direct && shown.is_some_and(|cert| is_listed(cert) && !has_short_rsa_key(cert));
         let trust = match (is_known, shown) {

@@ -12,24 +12,24 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tracing::Instrument;
 
-use super::block_lists::Dnsbl;
 use super::client::{Client, POLL_INTERVAL};
-use super::gate::AdmissionState;
-use super::greylist::Greylist;
-use super::incoming::{IncomingMessage, ReadOutcome};
 use super::intake::{AcceptOutcome, Intake, reply};
+use super::limits::admission::AdmissionState;
+use super::limits::client_rates::ClientRates;
+use super::limits::rate_limiter::Throttle;
 use super::listener::{self, SessionLimits};
-use super::paces::ClientRates;
-use super::policy::{Network, RelayRight};
-use super::rates::Throttle;
+use super::message_reader::{IncomingMessage, ReadOutcome};
+use super::policy::client_policy::ClientPolicy;
+use super::policy::dnsbl::Dnsbl;
+use super::policy::greylist::Greylist;
+use super::policy::recipient_policy::{Network, RelayRight};
+use super::policy::users::Users;
 use super::session::{AcceptedRecipient, Action, ERRORS_MAX, Session, Settings, Transaction};
-use super::standing::ClientPolicy;
 use super::trace::MessageHeader;
-use super::users::Users;
 use crate::clock;
 use crate::config::OutboundTls;
 use crate::maillog::{MailLog, Service, address_for_log, sanitize};
-use crate::queue::level;
+use crate::queue::feature_level;
 use crate::queue::message::{Envelope, Extensions, Recipient, TlsRequest};
 use crate::smtp::address::split_path;
 use crate::smtp::auth::Credentials;
@@ -104,31 +104,31 @@ pub struct ListenerContext {
 
 impl ListenerContext {
     /// The settings of the session with whoever connects from this address.
-    pub(super) fn settings_for(&self, client: IpAddr, is_named: bool) -> &Arc<Settings> {
+    pub(crate) fn settings_for(&self, client: IpAddr, is_named: bool) -> &Arc<Settings> {
         let is_strict = self.tls_networks.iter().any(|network| network.contains(client));
         if is_strict && is_named { &self.strict } else { &self.settings }
     }
 
     /// The address under which it counts how often a client does something; none for who may relay, for load balancers and filters.
-    pub(super) fn rate_limit_key(&self, client: IpAddr, is_named: bool) -> Option<IpAddr> {
+    pub(crate) fn rate_limit_key(&self, client: IpAddr, is_named: bool) -> Option<IpAddr> {
         let may_relay = self.relay_networks.iter().any(|network| network.contains(client));
         let is_free = !is_named || may_relay || self.is_filter(client);
         (!is_free).then_some(client)
     }
 
     /// Whether a filter or a proxy has this address, which may say for whom it speaks.
-    pub(super) fn is_filter(&self, client: IpAddr) -> bool {
+    pub(crate) fn is_filter(&self, client: IpAddr) -> bool {
         self.xclient_from.iter().any(|network| network.contains(client))
     }
 
     /// Whether a client is one of whom nothing is known, and of whom something can be.
-    pub(super) fn is_untrusted(&self, client: IpAddr, is_named: bool) -> bool {
+    pub(crate) fn is_untrusted(&self, client: IpAddr, is_named: bool) -> bool {
         let is_exempt = self.exempt_networks.iter().any(|network| network.contains(client));
         !is_exempt && self.rate_limit_key(client, is_named).is_some()
     }
 
     /// How long a client may be silent, and how slow.
-    pub(super) fn patience(&self, client: &Client) -> IdleLimit {
+    pub(crate) fn patience(&self, client: &Client) -> IdleLimit {
         let is_short = self.intake.memory().is_short() || self.intake.unfinished().is_crowded();
         let is_crowded = self.limits.is_crowded() || is_short;
         match is_crowded && client.is_stranger(self) {
@@ -138,32 +138,32 @@ impl ListenerContext {
     }
 
     /// Octets that are read of what was refused, so that the client hears why. One that sends more is let go.
-    pub(super) fn refused_bytes_max(&self) -> u64 {
+    pub(crate) fn refused_bytes_max(&self) -> u64 {
         self.settings.message_bytes_max.saturating_mul(4)
     }
 
     /// Whether the cluster keeps what senders use extensions for.
-    pub(super) fn keeps_extensions(&self) -> bool {
-        self.intake.queue().level() >= level::EXTENSIONS
+    pub(crate) fn keeps_extensions(&self) -> bool {
+        self.intake.queue().level() >= feature_level::EXTENSIONS
     }
 }
 
 /// What is borne of a client.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct IdleLimit {
+pub(crate) struct IdleLimit {
     /// It may be silent for so long.
-    pub(super) silence: Duration,
+    pub(crate) silence: Duration,
     /// Whether others wait for what it has: it has to send faster then.
-    pub(super) is_short: bool,
+    pub(crate) is_short: bool,
 }
 
 /// What a client hears that does too much of something.
-pub(super) fn too_many_reply(shared: &ListenerContext, what: &str) -> Reply {
+pub(crate) fn too_many_reply(shared: &ListenerContext, what: &str) -> Reply {
     Reply::new(421, "4.7.0", &format!("{} Error: too many {what}", shared.settings.hostname))
 }
 
 /// How long a client may still take for a message since nobody is let in any more, of which it last sent something then.
-pub(super) fn drain_time_left(entry: AdmissionState, closed_since: Instant, heard: Instant) -> Duration {
+pub(crate) fn drain_time_left(entry: AdmissionState, closed_since: Instant, heard: Instant) -> Duration {
     let since = |then: Instant| clock::now().saturating_duration_since(then);
     match entry.is_drained() {
         true => {
@@ -175,13 +175,13 @@ pub(super) fn drain_time_left(entry: AdmissionState, closed_since: Instant, hear
 }
 
 /// What clients hear that are let in no more (RFC 5321 §3.8).
-pub(super) fn shutting_down_reply(shared: &ListenerContext) -> Reply {
+pub(crate) fn shutting_down_reply(shared: &ListenerContext) -> Reply {
     let text = format!("{} Service not available, closing transmission channel", shared.settings.hostname);
     Reply::new(421, "4.3.2", &text)
 }
 
 /// Why a connection ended, for the debug log; none of it is an error of ours.
-pub(super) type SessionResult = Result<(), String>;
+pub(crate) type SessionResult = Result<(), String>;
 
 /// Serves one client to the end. `is_named` is false for a load balancer that speaks for nobody: its own address gives it no rights.
 pub async fn serve(

@@ -9,10 +9,10 @@ use holdfast_cluster::net::{Listener, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-use super::gate::Admission;
 use super::intake::Intake;
+use super::limits::admission::Admission;
 use super::listener::SessionLimits;
-use crate::live::Reloadable;
+use crate::reloadable::Reloadable;
 
 /// Those who ask at the same time: one more takes the place of the oldest.
 const REQUESTS_MAX: usize = 256;

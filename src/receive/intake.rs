@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use holdfast_cluster::{Cluster, Fence, ProposeError, Receipt};
 
-use super::memory::ReceiveMemory;
-use super::unfinished::PartialQuota;
+use super::limits::partial_quota::PartialQuota;
+use super::limits::receive_memory::ReceiveMemory;
 use crate::clock;
 use crate::queue::command::{Command, CommandResult, PieceRef};
-use crate::queue::greylist::GreylistKey;
 use crate::queue::message::{ClusterTime, Envelope};
+use crate::queue::tables::greylist::GreylistKey;
 use crate::queue::{MessageId, Queue};
 use crate::smtp::reply::Reply;
 
@@ -117,17 +117,17 @@ impl Intake {
     }
 
     /// Memory for messages under way.
-    pub(super) fn memory(&self) -> &ReceiveMemory {
+    pub(crate) fn memory(&self) -> &ReceiveMemory {
         &self.memory
     }
 
     /// What clients have replicated of messages under way.
-    pub(super) fn unfinished(&self) -> &Arc<PartialQuota> {
+    pub(crate) fn unfinished(&self) -> &Arc<PartialQuota> {
         &self.unfinished
     }
 
     /// The queue, for a look at its routes.
-    pub(super) fn queue(&self) -> MutexGuard<'_, Queue> {
+    pub(crate) fn queue(&self) -> MutexGuard<'_, Queue> {
         lock(&self.queue)
     }
 
@@ -161,13 +161,13 @@ impl Intake {
     }
 
     /// Whether this node's state is recent enough for ids, and for recipients of strangers.
-    pub(super) fn is_current(&self) -> bool {
+    pub(crate) fn is_current(&self) -> bool {
         let complete = self.complete_as_of();
         complete.is_some_and(|at| clock::now().saturating_duration_since(at) < LAG_MAX)
     }
 
     /// Whether ids can be given, for which it is waited as long as for a message's acceptance.
-    pub(super) async fn wait_until_current(&self) -> bool {
+    pub(crate) async fn wait_until_current(&self) -> bool {
         let deadline = clock::after(self.accept_timeout);
         while !self.is_current() {
             if clock::now() >= deadline {
@@ -180,12 +180,12 @@ impl Intake {
 
     /// As of when there are no routes and no mailboxes but those that this node knows. One that has just started, or was cut off or stopped,
     /// may lack some.
-    pub(super) fn complete_as_of(&self) -> Option<Instant> {
+    pub(crate) fn complete_as_of(&self) -> Option<Instant> {
         self.cluster.complete_as_of()
     }
 
     /// Whether who looked after that knew all of them until a moment ago.
-    pub(super) fn is_recent(complete: Option<Instant>) -> bool {
+    pub(crate) fn is_recent(complete: Option<Instant>) -> bool {
         complete.is_some_and(|at| clock::now().saturating_duration_since(at) < ROUTES_FRESH_MAX)
     }
 
@@ -218,7 +218,7 @@ impl Intake {
     ///
     /// # Errors
     /// The verdict on the message if the piece was not taken.
-    pub(super) async fn piece(
+    pub(crate) async fn piece(
         &self,
         id: MessageId,
         seq: u32,
@@ -234,7 +234,7 @@ impl Intake {
     }
 
     /// Has all nodes remember clients, as [`Command::Greylist`] says. Whether it is done.
-    pub(super) async fn commit_greylist(
+    pub(crate) async fn commit_greylist(
         &self,
         triplets: impl Iterator<Item = GreylistKey>,
         networks: impl Iterator<Item = GreylistKey>,
@@ -246,7 +246,7 @@ impl Intake {
     }
 
     /// Gives up a message of which pieces were sent; it is certainly never accepted, since nobody else knows its id.
-    pub(super) async fn abandon(&self, id: MessageId) {
+    pub(crate) async fn abandon(&self, id: MessageId) {
         // Without a leader for longer than that they wait for `ORPHAN_MS`.
         for _ in 0..ABANDON_TRIES {
             let deadline = clock::after(self.accept_timeout);

@@ -12,11 +12,11 @@ use tokio::sync::Semaphore;
 use tracing::Instrument;
 
 use super::connection::{ListenerContext, serve, shutting_down_reply, too_many_reply};
-use super::gate::AdmissionState;
+use super::limits::admission::AdmissionState;
+use super::limits::rate_limiter::{NetworkScope, Throttle, network, scopes};
 use super::proxy;
-use super::rates::{NetworkScope, Throttle, network, scopes};
-use crate::live::Reloadable;
 use crate::maillog::{Service, sanitize};
+use crate::reloadable::Reloadable;
 use crate::smtp::reply::Reply;
 
 /// Sessions at the same time.
@@ -46,12 +46,12 @@ impl SessionLimits {
     }
 
     /// Whether most of them are taken.
-    pub(super) fn is_crowded(&self) -> bool {
+    pub(crate) fn is_crowded(&self) -> bool {
         self.sessions() >= self.max - self.max / 4
     }
 
     /// Whether nobody finds a place any more.
-    pub(super) fn are_exhausted(&self) -> bool {
+    pub(crate) fn are_exhausted(&self) -> bool {
         self.total.available_permits() == 0
     }
 
@@ -94,7 +94,7 @@ impl SessionLimits {
 }
 
 /// A client's place among the sessions, until it has gone.
-pub(super) struct SessionSlot {
+pub(crate) struct SessionSlot {
     limits: Arc<SessionLimits>,
     /// None for a filter: its sessions are those of many.
     counted: Option<IpAddr>,
@@ -107,7 +107,7 @@ impl Drop for SessionSlot {
 }
 
 /// Gives a client a place, if there is one for it.
-pub(super) fn acquire_slot(shared: &ListenerContext, client: IpAddr, is_named: bool) -> Option<SessionSlot> {
+pub(crate) fn acquire_slot(shared: &ListenerContext, client: IpAddr, is_named: bool) -> Option<SessionSlot> {
     let limits = &shared.limits;
     let is_stranger = shared.is_untrusted(client, is_named);
     if is_stranger && !limits.have_room_for_strangers() {
@@ -122,7 +122,7 @@ pub(super) fn acquire_slot(shared: &ListenerContext, client: IpAddr, is_named: b
 }
 
 /// Has a client wait whose network connects too often; whether it may go on then.
-pub(super) async fn pass_connect_rate(shared: &ListenerContext, client: IpAddr, is_named: bool) -> bool {
+pub(crate) async fn pass_connect_rate(shared: &ListenerContext, client: IpAddr, is_named: bool) -> bool {
     match shared.paces.on_connect(shared.rate_limit_key(client, is_named)) {
         Throttle::Free => true,
         Throttle::Slow(pause) => {

@@ -27,7 +27,7 @@ const REST_BYTES_MAX: usize = 4096;
 ///
 /// # Errors
 /// Why there is no header that can be read.
-pub(super) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> Result<Option<SocketAddr>, String> {
+pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> Result<Option<SocketAddr>, String> {
     let header = timeout(PATIENCE, octets(stream)).await.map_err(|_| "no PROXY header in time")??;
     parse(&header)
 }

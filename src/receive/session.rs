@@ -14,13 +14,13 @@
 
 use std::net::IpAddr;
 
-use super::policy::{RejectReason, RelayRight};
-use super::refusals::{no_greeting, no_valid_recipients, not_offered, refusal, to_recipient};
+use super::policy::recipient_policy::{RejectReason, RelayRight};
+use super::reject_replies::{no_greeting, no_valid_recipients, not_offered, refusal, to_recipient};
 use crate::queue::command::{RECIPIENT_BYTES_MAX, RECIPIENTS_MAX};
 use crate::smtp::address::{BadAddress, Mailbox, ReversePath};
 use crate::smtp::auth::{Credentials, Exchange, Step};
 use crate::smtp::command::{self, BadCommand, Command, MailParameters, Recipient, is_http};
-use crate::smtp::dsn;
+use crate::smtp::dsn_options;
 use crate::smtp::reply::Reply;
 use crate::smtp::xclient::{self, XclientAttributes};
 
@@ -89,7 +89,7 @@ pub struct AcceptedRecipient {
     /// By what right it was taken.
     pub right: RelayRight,
     /// What the sender asked for it.
-    pub dsn: dsn::DsnRecipientOptions,
+    pub dsn: dsn_options::DsnRecipientOptions,
 }
 
 /// A transaction that is ready for its data.
@@ -594,7 +594,7 @@ impl Session {
     fn rcpt(
         &mut self,
         recipient: Recipient,
-        dsn: dsn::DsnRecipientOptions,
+        dsn: dsn_options::DsnRecipientOptions,
         world: &dyn SessionPolicy,
     ) -> (Reply, Action) {
         let may_relay = self.user.is_some() || world.may_relay();

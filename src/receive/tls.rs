@@ -16,9 +16,9 @@ use rustls::sign::CertifiedKey;
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use tokio_rustls::TlsAcceptor;
 
-use crate::pki;
-use crate::possession::RawKeyVerifier;
 use crate::queue::command::TlsMin;
+use crate::tls::certificate;
+use crate::tls::raw_key::RawKeyVerifier;
 
 /// TLS with certificates and their keys, 1.2 and later (RFC 8996 forbids what is older). `None` without a certificate. With `asks_clients` they may show
 /// certificates of their own.
@@ -35,7 +35,11 @@ pub fn acceptor(
     }
     let provider = Arc::new(aws_lc_rs::default_provider());
     let own = |(cert, key): &(&Path, &Path)| {
-        let own = CertifiedKey::from_der(pki::chain("tls_cert", cert)?, pki::key("tls_key", key)?, &provider);
+        let own = CertifiedKey::from_der(
+            certificate::chain("tls_cert", cert)?,
+            certificate::key("tls_key", key)?,
+            &provider,
+        );
         let files = || format!("tls_cert = {}, tls_key = {}", cert.display(), key.display());
         own.map(Arc::new).with_context(files)
     };
@@ -48,7 +52,7 @@ pub fn acceptor(
         false => Arc::new(NoClientAuth),
     };
     let mut config = rustls::ServerConfig::builder_with_provider(provider)
-        .with_protocol_versions(pki::versions(oldest))?
+        .with_protocol_versions(certificate::versions(oldest))?
         .with_client_cert_verifier(clients)
         .with_cert_resolver(Arc::new(SniResolver(own)));
     // The strongest cipher that both know, not the one that the client likes best.

@@ -9,8 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use super::deferred::{DeferredJobs, ReadyAt};
 use super::destination::{CLASSES, ConcurrencyPolicy, Destination, DestinationClass};
-use super::waiting::{DeferredJobs, ReadyAt};
 use crate::queue::MessageId;
 
 /// Destinations of which something is kept before those that nothing waits for are looked for.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use holdfast_cluster::net::sim::Net;
 use holdfast_storage::disk::sim::SimDisk;
-use holdfast_storage::turns::SimulatedProcess;
+use holdfast_storage::simulated::SimulatedProcess;
 use tokio::runtime::Runtime;
 use tokio::sync::Notify;
 

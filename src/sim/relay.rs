@@ -19,9 +19,9 @@ use crate::clock;
 use crate::config::{Config, LogFormat, LogOutput, Size, Span};
 use crate::maillog::MailLog;
 use crate::node::{MailService, NodeStorage, cluster_settings};
-use crate::pki;
 use crate::queue::Queue;
 use crate::queue::command::{Command, Route, RouteChange, TlsPolicy};
+use crate::tls::certificate;
 
 /// Nodes of the cluster.
 pub(super) const NODES: u64 = 3;
@@ -91,7 +91,7 @@ impl Files {
         .unwrap();
         let configs = (1..=NODES).map(|id| {
             let mut config = Config::load(&dir.path().join(format!("cluster/node-{id}.toml"))).unwrap();
-            let (tls, _) = pki::peer_tls(&config, &[]).unwrap();
+            let (tls, _) = certificate::peer_tls(&config, &[]).unwrap();
             config.smtp.relay_networks = vec!["10.0.0.0/16".into()];
             config.delivery.bind = vec![address(id)];
             config.delivery.retry_min = Span(Duration::from_secs(1));

@@ -1,7 +1,7 @@
 //! Pure. Command lines of a client, parsed once (RFC 5321 §4.1.1).
 
 use super::address::{BadAddress, Mailbox, ReversePath, split_path};
-use super::dsn::{self, Notify, Ret};
+use super::dsn_options::{self, Notify, Ret};
 use super::xclient::{self, XclientAttributes};
 
 /// Longest command line with CRLF, octets: 512 (RFC 5321 §4.5.3.1.4) and room for the parameters of our extensions, of which those of DSN are
@@ -18,7 +18,7 @@ pub enum Command {
     /// `MAIL FROM:<path> ...`
     Mail(ReversePath, MailParameters),
     /// `RCPT TO:<path> ...`
-    Rcpt(Recipient, dsn::DsnRecipientOptions),
+    Rcpt(Recipient, dsn_options::DsnRecipientOptions),
     /// `DATA`
     Data,
     /// `BDAT octets [LAST]` (RFC 3030 §2); the octets follow the line.
@@ -62,7 +62,7 @@ pub struct MailParameters {
     /// Whether `AUTH=` said who the message is from (RFC 4954 §5). Nobody is believed, and it is not passed on.
     pub auth: bool,
     /// `RET=` and `ENVID=`.
-    pub dsn: dsn::DsnOptions,
+    pub dsn: dsn_options::DsnOptions,
 }
 
 /// Whom a message is for.
@@ -210,7 +210,7 @@ fn mail(argument: &str) -> Result<Command, BadCommand> {
             "AUTH" if !text.is_empty() => with.auth = true,
             "RET" => with.dsn.ret = value(Ret::parse(text), "RET is FULL or HDRS")?,
             "ENVID" => {
-                let parsed = dsn::DsnOptions::parse_envid(text).filter(|text| !text.is_empty());
+                let parsed = dsn_options::DsnOptions::parse_envid(text).filter(|text| !text.is_empty());
                 with.dsn.envid = value(parsed, "ENVID takes up to 100 octets of xtext")?;
             }
             _ => return Err(BadCommand::UnknownParameter(key)),
@@ -238,7 +238,7 @@ fn bdat(argument: &str) -> Result<Command, BadCommand> {
 /// Whether the address may be beyond ASCII MAIL has said: the session looks at it.
 fn rcpt(argument: &str) -> Result<Command, BadCommand> {
     let (path, rest) = split_path(after_keyword(argument, "TO:")?).map_err(BadCommand::Address)?;
-    let mut with = dsn::DsnRecipientOptions::default();
+    let mut with = dsn_options::DsnRecipientOptions::default();
     for (key, given) in parameters(rest)? {
         let text = given.unwrap_or("");
         match key.as_str() {
@@ -247,7 +247,7 @@ fn rcpt(argument: &str) -> Result<Command, BadCommand> {
                     value(Notify::parse(text), "NOTIFY is NEVER, or of SUCCESS, FAILURE and DELAY")?;
             }
             "ORCPT" => {
-                let parsed = dsn::DsnRecipientOptions::parse_orcpt(text);
+                let parsed = dsn_options::DsnRecipientOptions::parse_orcpt(text);
                 with.orcpt = value(parsed, "ORCPT takes a type, a semicolon and up to 500 octets of xtext")?;
             }
             _ => return Err(BadCommand::UnknownParameter(key)),

@@ -5,7 +5,7 @@ pub mod auth;
 pub mod chunk;
 pub mod command;
 pub mod data;
-pub mod dsn;
+pub mod dsn_options;
 pub mod line;
 pub mod reply;
 pub mod xclient;

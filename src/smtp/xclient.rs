@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use super::dsn::decoded;
+use super::dsn_options::decoded;
 
 /// What is offered of XCLIENT.
 pub const XCLIENT: &str = "XCLIENT NAME ADDR PORT PROTO HELO LOGIN DESTADDR DESTPORT";

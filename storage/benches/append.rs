@@ -18,8 +18,8 @@ use std::time::{Duration, Instant};
 
 use holdfast_storage::disk::Disk;
 use holdfast_storage::disk::os::OsDisk;
+use holdfast_storage::encryption::{KEY_BYTES, Keyring};
 use holdfast_storage::limits::{BATCH_BYTES_MAX, MOVE_BELOW_PERCENT};
-use holdfast_storage::seal::{KEY_BYTES, Keyring};
 use holdfast_storage::{Bytes, Entry, Identity, Log, LogIndex, LogPosition, Options, Term};
 
 const SEGMENT: u64 = 64 << 20;

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_storage::disk::os::OsDisk;
 use holdfast_storage::index::IndexState;
-use holdfast_storage::index::spilled::SledDirectory;
+use holdfast_storage::index::sled::SledDirectory;
 use holdfast_storage::{Bytes, Checkpoint, Entry, Identity, Log, LogIndex, LogPosition, Options, Rows, Term};
 
 /// The one of the product.

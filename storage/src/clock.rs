@@ -12,7 +12,7 @@ pub(crate) fn random() -> u64 {
 /// Monotonic time.
 pub(crate) fn now() -> Instant {
     #[cfg(all(any(test, feature = "sim"), not(feature = "shuttle")))]
-    if let Some(now) = crate::sync::turns::now() {
+    if let Some(now) = crate::threading::simulated::now() {
         return now;
     }
     Instant::now()

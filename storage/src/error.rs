@@ -1,8 +1,8 @@
 //! Errors, sorted by what the caller can do.
 
 use crate::codec::Vote;
+use crate::encryption::KeyId;
 use crate::position::{Location, LogPosition, SegmentId};
-use crate::seal::KeyId;
 
 /// Why a data directory was not opened. Nothing in it was changed.
 #[derive(Debug, thiserror::Error)]

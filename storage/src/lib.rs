@@ -13,6 +13,7 @@
 mod clock;
 pub mod codec;
 pub mod disk;
+pub mod encryption;
 pub mod erase;
 mod error;
 pub mod index;
@@ -21,10 +22,10 @@ pub mod log;
 pub mod position;
 pub mod record;
 mod scrub;
-pub mod seal;
-mod sync;
+mod threading;
 
 pub use bytes::Bytes;
+pub use encryption::Keyring;
 pub use error::{Damage, OpenError, ReadError, StoreFailed};
 pub use index::{IndexStore, Rows};
 pub use log::{
@@ -32,6 +33,5 @@ pub use log::{
 };
 pub use position::{LogIndex, LogPosition, Offset, SegmentId, Term};
 pub use scrub::ScrubReport;
-pub use seal::Keyring;
 #[cfg(all(any(test, feature = "sim"), not(feature = "shuttle")))]
-pub use sync::turns;
+pub use threading::simulated;

@@ -22,15 +22,15 @@
 //! All integers are little-endian. Head and body follow; the next record begins at the next multiple of 8. A header is
 //! valid if and only if magic and CRC are right, the lengths are within bounds, and segment and offset are those
 //! of the place it was read from: a stale, misdirected or copied block fails. Head and body have a CRC each, since
-//! a body may have been erased while the head stays. With an at-rest key both are sealed: [`crate::seal`].
+//! a body may have been erased while the head stays. With an at-rest key both are sealed: [`crate::encryption`].
 
 use std::borrow::Cow;
 
 use bytes::Bytes;
 
+use crate::encryption::{BOUND_BYTES, ENCRYPTION_OVERHEAD, KeyId, SegmentKeys};
 use crate::limits::{BODY_BYTES_MAX, HEAD_BYTES_MAX};
 use crate::position::{LogIndex, LogPosition, SegmentId, Term};
-use crate::seal::{BOUND_BYTES, ENCRYPTION_OVERHEAD, KeyId, SegmentKeys};
 
 /// Length of the header.
 pub const HEADER_BYTES: usize = 64;
@@ -342,7 +342,7 @@ fn u64_at(bytes: &[u8; HEADER_BYTES], at: usize) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::seal::{KEY_BYTES, Keyring};
+    use crate::encryption::{KEY_BYTES, Keyring};
 
     fn sample() -> Record {
         Record {

@@ -26,7 +26,7 @@ use crate::log::recovery;
 use crate::log::writer::{Request, WriteEffect};
 use crate::position::{Location, LogIndex, SegmentId};
 use crate::record::{Kind, Record};
-use crate::sync::mpsc::SyncSender;
+use crate::threading::mpsc::SyncSender;
 
 /// Pause before another pass if there was nothing to read.
 const NOTHING_TO_READ: Duration = Duration::from_secs(1);

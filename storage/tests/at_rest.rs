@@ -15,10 +15,10 @@ use common::{at, until, wait};
 use holdfast_storage::codec::{SalvageReset, Vote};
 use holdfast_storage::disk::os::OsDisk;
 use holdfast_storage::disk::sim::SimDisk;
-use holdfast_storage::index::spilled::SledDirectory;
+use holdfast_storage::encryption::KEY_BYTES;
+use holdfast_storage::index::sled::SledDirectory;
 use holdfast_storage::index::{EncryptedIndexStore, IndexState};
 use holdfast_storage::log::dump::{BodyState, Line, dump};
-use holdfast_storage::seal::KEY_BYTES;
 use holdfast_storage::{Checkpoint, Entry, Keyring, Log, LogIndex, OpenError, Options, Rows, Term};
 
 const ENTRIES: u64 = 60;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use holdfast_storage::disk::os::OsDisk;
 use holdfast_storage::index::IndexState;
-use holdfast_storage::index::spilled::SledDirectory;
+use holdfast_storage::index::sled::SledDirectory;
 use holdfast_storage::{Bytes, Checkpoint, Entry, Identity, Log, LogIndex, LogPosition, Options, Rows, Term};
 
 const ROWS: u128 = 3000;

@@ -20,11 +20,11 @@ use std::sync::{Arc, Mutex};
 use holdfast_storage::codec::Vote;
 use holdfast_storage::disk::Disk;
 use holdfast_storage::disk::sim::{SimDisk, WriteLie};
+use holdfast_storage::encryption::{KEY_BYTES, Keyring};
 use holdfast_storage::index::EncryptedIndexStore;
 use holdfast_storage::index::sim::{Lie, SimShelf};
 use holdfast_storage::limits::{BODY_BYTES_MAX, SEGMENT_BYTES_MIN};
 use holdfast_storage::log::dump;
-use holdfast_storage::seal::{KEY_BYTES, Keyring};
 use holdfast_storage::{
     Bytes, Checkpoint, Entry, Identity, Log, LogIndex, LogPosition, OpenError, Options, ReadError, Recovered,
     Rows, Term,

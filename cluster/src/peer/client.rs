@@ -14,10 +14,10 @@ use tokio_rustls::client::TlsStream;
 
 use super::frame::{self, Answer, Frame, Hello, PROTOCOL, Purpose, Request};
 use super::tls::{PeerTls, node_name};
-use crate::contact::QuorumContact;
 use crate::limits::{CONNECT, REQUESTS_IN_FLIGHT_MAX, UNACKNOWLEDGED};
 use crate::net::{self, Stream};
-use crate::transfer::OutgoingSnapshots;
+use crate::quorum_contact::QuorumContact;
+use crate::snapshot::transfer::OutgoingSnapshots;
 
 /// Who speaks, and how it proves it.
 pub(crate) struct LocalNode {

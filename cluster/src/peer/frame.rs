@@ -12,7 +12,7 @@ use holdfast_storage::codec::{Vote, decode, encode};
 use holdfast_storage::{Entry, LogIndex, LogPosition, Term};
 
 use crate::limits::FRAME_BYTES_MAX;
-use crate::types::{StoredMembership, position};
+use crate::raft::types::{StoredMembership, position};
 
 /// Version of what nodes say.
 pub(crate) const PROTOCOL: u32 = 3;
@@ -87,7 +87,7 @@ pub(crate) enum Request {
     /// Length and CRC-32 of the body of a committed entry. Answered only by a node that has applied it and lacks nothing itself: that
     /// the body is gone means then that it was erased on purpose.
     Digest(LogIndex),
-    /// A [`crate::snapshot::Part`] follows. They come in the order of their numbers, from 0, before the snapshot itself.
+    /// A [`crate::snapshot::parts::Part`] follows. They come in the order of their numbers, from 0, before the snapshot itself.
     SnapshotPart {
         last: Option<LogPosition>,
         number: u32,
@@ -107,7 +107,7 @@ pub(crate) enum Request {
     ReadIndex,
 }
 
-/// What a node knows of itself and of the one that asked; see [`crate::repair`].
+/// What a node knows of itself and of the one that asked; see [`crate::recovery::repair`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode)]
 pub(crate) struct PeerView {
     /// Its own vote.

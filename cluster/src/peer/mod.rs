@@ -6,5 +6,6 @@
 pub(crate) mod client;
 pub(crate) mod frame;
 pub(crate) mod network;
+pub(crate) mod pending_handshakes;
 pub(crate) mod server;
 pub(crate) mod tls;

@@ -28,11 +28,11 @@ use tokio::time::Instant;
 use super::client::{AskError, Connection, LocalNode, Peer, Reader, Writer, connect};
 use super::frame::{self, Answer, AppendAnswer, Purpose, Request};
 use crate::clock;
-use crate::codec::entry_to_stored;
 use crate::limits::{APPENDS_IN_FLIGHT_MAX, NO_PROGRESS, REQUEST, SNAPSHOT_PART};
 use crate::placement::Member;
-use crate::snapshot::SnapshotSource;
-use crate::types::{Snapshot, TypeConfig, Vote, log_id, position, raft_vote, stored_vote};
+use crate::raft::codec::entry_to_stored;
+use crate::raft::types::{Snapshot, TypeConfig, Vote, log_id, position, raft_vote, stored_vote};
+use crate::snapshot::parts::SnapshotSource;
 
 /// Makes connections to peers.
 #[derive(Clone)]

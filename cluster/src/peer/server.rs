@@ -27,16 +27,16 @@ use super::tls::is_node;
 use crate::blocking::blocking;
 use crate::clock;
 use crate::cluster::{Cluster, Inner};
-use crate::codec::entry_from_stored;
 use crate::limits::{
     APPENDS_IN_FLIGHT_MAX, CONNECT, PROPOSAL_MAX, REQUEST, REQUESTS_IN_FLIGHT_MAX, UNACKNOWLEDGED,
 };
 use crate::net::{Listener, Stream};
-use crate::newcomers::{HandshakeSlot, PendingHandshakes};
+use crate::peer::pending_handshakes::{HandshakeSlot, PendingHandshakes};
 use crate::proposal::{Fence, LocalProposal};
-use crate::snapshot::SnapshotPart;
-use crate::transfer::{self, InstallError};
-use crate::types::{Proposal, Raft, log_id, position, raft_vote, stored_vote};
+use crate::raft::codec::entry_from_stored;
+use crate::raft::types::{Proposal, Raft, log_id, position, raft_vote, stored_vote};
+use crate::snapshot::parts::SnapshotPart;
+use crate::snapshot::transfer::{self, InstallError};
 
 /// Connections of peers at the same time: each peer has a handful.
 const CONNECTIONS_MAX: usize = 256;
@@ -118,7 +118,7 @@ async fn send(writer: &mut Writer, out: &mut BytesMut) -> Result<(), String> {
     Ok(())
 }
 
-fn parse_append(frame: Frame) -> Result<AppendEntriesRequest<crate::types::TypeConfig>, String> {
+fn parse_append(frame: Frame) -> Result<AppendEntriesRequest<crate::raft::types::TypeConfig>, String> {
     let head: AppendHead = frame.head("append").map_err(|e| e.to_string())?;
     let entries = frame::entries(&head, frame.raw).map_err(|e| e.to_string())?;
     let entries: Result<Vec<_>, _> = entries.into_iter().map(entry_from_stored).collect();
@@ -131,7 +131,7 @@ fn parse_append(frame: Frame) -> Result<AppendEntriesRequest<crate::types::TypeC
 }
 
 /// Whether there is room for what an append brings. What this node has already, which a new leader sends again, needs none.
-fn has_room(inner: &Inner, request: &AppendEntriesRequest<crate::types::TypeConfig>) -> bool {
+fn has_room(inner: &Inner, request: &AppendEntriesRequest<crate::raft::types::TypeConfig>) -> bool {
     let (mut more, mut draining) = (0, 0);
     for entry in &request.entries {
         let at = position(&entry.log_id);
@@ -255,7 +255,7 @@ async fn respond(cluster: &Cluster, request: Request, raw: Bytes, from: u64) -> 
     }
     let Some(raft) = cluster.inner.raft.get() else {
         if request == Request::Seen && matches!(past(cluster), FormationState::Formed(_)) {
-            return plain(Answer::Seen(crate::repair::seen_before(cluster)));
+            return plain(Answer::Seen(crate::recovery::repair::seen_before(cluster)));
         }
         return failed(&"this node is not part of the cluster yet");
     };
@@ -336,7 +336,7 @@ async fn respond(cluster: &Cluster, request: Request, raw: Bytes, from: u64) -> 
             }
         }
         Request::Status => (Answer::Status, encode(&cluster.own_report()).into()),
-        Request::Seen => plain(Answer::Seen(crate::repair::peer_view(cluster, raft, from))),
+        Request::Seen => plain(Answer::Seen(crate::recovery::repair::peer_view(cluster, raft, from))),
         Request::ReadIndex => plain(Answer::Applied(cluster.applied_as_leader())),
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Offence;
-use crate::history::{Custody, History, Outcome, What};
+use crate::checkers::history::{Custody, History, Outcome, What};
 
 /// What a placement needs of each: nodes, labels of power, labels of network.
 const PLACEMENTS: usize = 2;
@@ -49,7 +49,7 @@ fn is_enough(custody: &Custody) -> bool {
 mod tests {
     use super::*;
     use crate::checkers::forged::{history, sent, told};
-    use crate::history::Sent;
+    use crate::checkers::history::Sent;
 
     #[test]
     fn two_nodes_of_two_feeds_have_it() {

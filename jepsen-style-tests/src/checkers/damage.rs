@@ -1,10 +1,10 @@
 //! P9: what is broken on one node mends itself once nothing is in its way any more, without an operator.
 
 use super::Offence;
-use crate::history::{History, What};
+use crate::checkers::history::{History, What};
 
 pub(super) fn check(history: &History) -> Vec<Offence> {
-    let never = |event: &&crate::history::Event| matches!(event.what, What::Healed { took: None });
+    let never = |event: &&crate::checkers::history::Event| matches!(event.what, What::Healed { took: None });
     let what = "all was mended, and not all nodes were well again";
     history
         .events

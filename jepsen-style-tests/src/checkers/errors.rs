@@ -2,7 +2,7 @@
 //! may be taken later: senders give that up.
 
 use super::Offence;
-use crate::history::{History, Outcome, What};
+use crate::checkers::history::{History, Outcome, What};
 
 /// How long after its mending a node may still be in trouble, in milliseconds: it starts, catches up, opens its doors.
 const RETURN: u64 = 10_000;
@@ -51,7 +51,7 @@ mod tests {
         let other = |name: &str, outcome| match sent(name, outcome, &["r"]) {
             What::Sent { sent, .. } => {
                 let began = 20_100;
-                What::Sent { began, dot: None, sent: crate::history::Sent { node: 2, ..sent } }
+                What::Sent { began, dot: None, sent: crate::checkers::history::Sent { node: 2, ..sent } }
             }
             what => what,
         };

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Offence, is_refused};
-use crate::history::{History, Outcome};
+use crate::checkers::history::{History, Outcome};
 
 pub(super) fn check(history: &History) -> Vec<Offence> {
     let mut offences = Vec::new();
@@ -42,7 +42,7 @@ pub(super) fn check(history: &History) -> Vec<Offence> {
 mod tests {
     use super::*;
     use crate::checkers::forged::{history, sent, told};
-    use crate::history::{Notice, What};
+    use crate::checkers::history::{Notice, What};
 
     #[test]
     fn one_notice_for_each_failure() {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Offence;
-use crate::history::{History, What};
+use crate::checkers::history::{History, What};
 
 /// What a node's process may take under these workloads, in octets: their messages are 10 MB at the most, and some dozens are on their
 /// way at a time.
@@ -45,7 +45,7 @@ pub(super) fn check(history: &History) -> Vec<Offence> {
 mod tests {
     use super::*;
     use crate::checkers::forged::{history, told};
-    use crate::history::Sample;
+    use crate::checkers::history::Sample;
 
     #[test]
     fn nodes_stay_alive_and_small() {

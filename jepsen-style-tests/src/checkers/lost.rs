@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{Offence, is_refused};
-use crate::history::{History, Outcome, What};
+use crate::checkers::history::{History, Outcome, What};
 
 pub(super) fn check(history: &History) -> Vec<Offence> {
     let taken: BTreeSet<(&str, &str)> = history
@@ -44,7 +44,7 @@ pub(super) fn check(history: &History) -> Vec<Offence> {
 mod tests {
     use super::*;
     use crate::checkers::forged::{history, sent, taken, told};
-    use crate::history::Notice;
+    use crate::checkers::history::Notice;
 
     #[test]
     fn what_was_acknowledged_is_somewhere() {

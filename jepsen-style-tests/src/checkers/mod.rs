@@ -4,13 +4,18 @@
 mod custody;
 mod damage;
 mod errors;
+pub(crate) mod evidence;
 mod expiry;
+pub mod history;
 mod limits;
 mod lost;
 mod octets;
+pub mod plot;
 mod quorum;
 mod readable;
 mod repeated;
+pub mod report;
+pub mod verdict;
 
 pub use limits::RESIDENT_MAX;
 pub use readable::ERASE_WITHIN;
@@ -18,7 +23,7 @@ pub use readable::ERASE_WITHIN;
 use memchr::memmem;
 use serde::{Deserialize, Serialize};
 
-use crate::history::{Event, History, Sent, Taken, What};
+use crate::checkers::history::{Event, History, Sent, Taken, What};
 
 /// The field that names a message.
 pub const NAME: &str = "X-Test-Name: ";
@@ -130,7 +135,7 @@ pub(crate) mod forged {
     //! Histories that never happened.
 
     use super::*;
-    use crate::history::{Fault, Outcome, digest};
+    use crate::checkers::history::{Fault, Outcome, digest};
 
     pub(crate) fn octets(name: &str) -> Vec<u8> {
         format!("{NAME}{name}\r\n\r\nbody\r\n").into_bytes()
@@ -169,7 +174,7 @@ pub(crate) mod forged {
 mod tests {
     use super::forged::{history, sent, taken};
     use super::*;
-    use crate::history::Outcome;
+    use crate::checkers::history::Outcome;
 
     /// The judge is judged on a forged history with one offence of each kind.
     #[test]
@@ -212,7 +217,7 @@ mod tests {
 
     #[test]
     fn a_good_history_offends_nobody() {
-        let custody = crate::history::Custody {
+        let custody = crate::checkers::history::Custody {
             id: "id-m".into(),
             nodes: vec![1, 2],
             power: vec!["A".into(), "B".into()],

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Offence;
-use crate::history::{History, Outcome, Sent, Taken};
+use crate::checkers::history::{History, Outcome, Sent, Taken};
 
 pub(super) fn check(history: &History) -> Vec<Offence> {
     [unexpected(history), altered(history)].concat()
@@ -58,7 +58,7 @@ pub(super) fn altered(history: &History) -> Vec<Offence> {
 mod tests {
     use super::*;
     use crate::checkers::forged::{history, sent, taken, told};
-    use crate::history::What;
+    use crate::checkers::history::What;
 
     #[test]
     fn strange_copies_are_named() {

@@ -1,7 +1,7 @@
 //! P6: no 250 while two of three nodes can do nothing for the third.
 
 use super::Offence;
-use crate::history::{History, Outcome, What};
+use crate::checkers::history::{History, Outcome, What};
 
 pub(super) fn check(history: &History) -> Vec<Offence> {
     // From when on how many were away.

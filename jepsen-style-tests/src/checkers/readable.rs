@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Offence;
-use crate::history::{History, Outcome, What};
+use crate::checkers::history::{History, Outcome, What};
 
 /// The erasure time with which nodes are tested, in milliseconds.
 pub const ERASE_WITHIN: u64 = 3_000;
@@ -54,7 +54,7 @@ pub(super) fn check(history: &History) -> Vec<Offence> {
 mod tests {
     use super::*;
     use crate::checkers::forged::{fault, history, sent, taken, told};
-    use crate::history::Sent;
+    use crate::checkers::history::Sent;
 
     #[test]
     fn what_died_is_unreadable_in_time() {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Offence;
-use crate::history::History;
+use crate::checkers::history::History;
 
 /// How long after a fault's end a hand-off may still be repeated for its sake, in milliseconds: a node that was paused finds out
 /// what became of its connections.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::{Disk, DiskFile};
 use crate::limits::BLOCK_BYTES;
-use crate::sync::{Mutex, MutexGuard, lock};
+use crate::threading::{Mutex, MutexGuard, lock};
 
 const BLOCK: usize = BLOCK_BYTES as usize;
 
@@ -525,7 +525,7 @@ impl DiskFile for SimFile {
             let dirty = s.files[&self.id].dirty.iter();
             (takes, dirty.map(|block| (*block, s.block(self.id, *block))).collect::<Vec<_>>())
         };
-        crate::sync::pass(takes);
+        crate::threading::pass(takes);
         let mut s = self.disk.change()?;
         if let Err(e) = s.step() {
             if s.power_off_in.is_none() {
@@ -579,7 +579,7 @@ mod tests {
     #[cfg(not(feature = "shuttle"))]
     #[test]
     fn a_sync_brings_what_stood_there_when_it_began() {
-        use crate::sync::turns::{SimulatedProcess, thread};
+        use crate::threading::simulated::{SimulatedProcess, thread};
         let disk = SimDisk::new(1);
         let file = disk.create("segment-000000").unwrap();
         file.write_at(b"before", 0).unwrap();

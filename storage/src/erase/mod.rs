@@ -6,8 +6,8 @@
 //! A round writes an intent to the log and syncs it, then overwrites, then syncs. A crash in between leaves an intent;
 //! the next start overwrites again and never calls those ranges damaged. Headers and heads are never rewritten by it.
 
+mod compact;
 pub(crate) mod plan;
-mod relocate;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,9 +20,9 @@ use crate::log::Inner;
 use crate::log::writer::{Request, WriteEffect};
 use crate::position::{LogIndex, LogPosition, SegmentId};
 use crate::record::{Kind, Record};
-use crate::sync::mpsc::{SyncSender, channel};
+use crate::threading::mpsc::{SyncSender, channel};
+use compact::Compaction;
 use plan::Range;
-use relocate::Compaction;
 
 /// Pause between rounds: what dies within it is erased together.
 const ROUND: Duration = Duration::from_millis(100);

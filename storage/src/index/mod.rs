@@ -10,12 +10,12 @@
 //! A crash at any moment leaves an index that may lack what was written last, or that does not open: it is brought up, or set
 //! aside and folded again from the log.
 
-mod sealed;
+mod encrypted;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim;
-pub mod spilled;
+pub mod sled;
 
-pub use sealed::EncryptedIndexStore;
+pub use encrypted::EncryptedIndexStore;
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -30,8 +30,8 @@ use crate::error::ReadError;
 use crate::limits::{INDEX_BATCH_ROWS, INDEX_NEWS_MAX};
 use crate::log::Log;
 use crate::log::reader::row_crc;
-use crate::sync::plain::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use crate::sync::plain::{sleep, thread};
+use crate::threading::plain::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use crate::threading::plain::{sleep, thread};
 
 /// What went wrong in an index, in its own words. It is set aside then.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -9,10 +9,10 @@ use bytes::Bytes;
 
 use super::recovery::FoundRecord;
 use crate::codec::{self, BatchMark};
+use crate::encryption::SegmentKeys;
 use crate::limits::{BATCH_BYTES_MAX, BLOCK_BYTES};
 use crate::position::{Location, LogIndex, LogPosition, SegmentId};
 use crate::record::{self, Kind, Record};
-use crate::seal::SegmentKeys;
 
 /// A record's place in a batch that was laid out.
 pub(crate) struct Placed<T> {
@@ -94,7 +94,7 @@ pub(crate) fn cut_mark(records: &[FoundRecord], keys: SegmentKeys, from: u32) ->
 mod tests {
     use super::super::recovery;
     use super::*;
-    use crate::seal::{KEY_BYTES, Keyring};
+    use crate::encryption::{KEY_BYTES, Keyring};
 
     fn record(body: usize) -> Record {
         Record {

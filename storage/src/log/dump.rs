@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use super::judge::read_segment;
 use super::recovery;
+use super::scan::read_segment;
 use super::segment::file_name;
 use super::superblock::Superblock;
 use crate::codec::{self, Intent};
 use crate::disk::Disk;
+use crate::encryption::Keyring;
 use crate::erase::plan;
 use crate::error::OpenError;
 use crate::position::SegmentId;
 use crate::record::Kind;
-use crate::seal::Keyring;
 
 /// What became of a record's body.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

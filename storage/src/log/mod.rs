@@ -9,12 +9,12 @@
 mod batch;
 mod checkpoint;
 pub mod dump;
-mod fold;
-mod judge;
+pub mod forensics;
 pub(crate) mod reader;
 pub mod recovery;
-pub mod remains;
+mod replay;
 mod salvage;
+mod scan;
 mod segment;
 pub(crate) mod state;
 mod superblock;
@@ -28,19 +28,19 @@ use bytes::Bytes;
 
 use crate::codec::{self, SalvageReset, Vote};
 use crate::disk::{Disk, DiskFile};
+use crate::encryption::{KeyId, Keyring};
 use crate::error::{OpenError, StoreFailed};
 use crate::limits::{HEAD_BYTES_MAX, WRITER_QUEUE_MAX};
 use crate::position::{LogIndex, LogPosition, SegmentId, Term};
 use crate::record::{Kind, Record};
 use crate::scrub::{ScrubReport, Scrubber};
-use crate::seal::{KeyId, Keyring};
-use crate::sync::mpsc::{SyncSender, channel, sync_channel};
-use crate::sync::{Condvar, Mutex, MutexGuard, lock, thread, wait};
+use crate::threading::mpsc::{SyncSender, channel, sync_channel};
+use crate::threading::{Condvar, Mutex, MutexGuard, lock, thread, wait};
 use superblock::Superblock;
 use writer::{Request, WriteEffect, Writer};
 
 pub use checkpoint::{Checkpoint, Replacement};
-pub use fold::{StoreReport, survey};
+pub use replay::{StoreReport, survey};
 pub use segment::SpaceReport;
 pub use state::Entry;
 use state::LogState;
@@ -191,7 +191,7 @@ impl Log {
         identity: Identity,
         options: Options,
     ) -> Result<(Log, Recovered), OpenError> {
-        let opened = fold::open(&*disk, &identity, &options)?;
+        let opened = replay::open(&*disk, &identity, &options)?;
         Log::start(disk, identity, options, opened)
     }
 
@@ -215,7 +215,7 @@ impl Log {
         disk: Arc<dyn Disk>,
         identity: Identity,
         options: Options,
-        mut opened: fold::OpenedLog,
+        mut opened: replay::OpenedLog,
     ) -> Result<(Log, Recovered), OpenError> {
         opened.state.synced = opened.synced;
         let inner = Arc::new(Inner {

@@ -11,10 +11,10 @@ use super::recovery::ROW_KEY_BYTES;
 use super::state::RowPlace;
 use super::{Entry, Log};
 use crate::disk::DiskFile;
+use crate::encryption::Keyring;
 use crate::error::ReadError;
 use crate::position::{Location, LogIndex, LogPosition, Term};
 use crate::record::{self, HEADER_BYTES, Header, Invalid};
-use crate::seal::Keyring;
 
 enum Source {
     Memory(Bytes, Bytes),

@@ -6,11 +6,11 @@
 use bytes::Bytes;
 
 use crate::codec;
+use crate::encryption::{KeyId, SegmentKeys};
 use crate::error::OpenError;
 use crate::limits::BLOCK_BYTES;
 use crate::position::{Location, LogPosition, SegmentId};
 use crate::record::{self, Invalid, Kind};
-use crate::seal::{KeyId, SegmentKeys};
 
 const BLOCK: usize = BLOCK_BYTES as usize;
 
@@ -288,9 +288,9 @@ pub(crate) fn highest_mark(records: &[FoundRecord]) -> (SegmentId, u32) {
 mod tests {
     use super::super::batch;
     use super::*;
+    use crate::encryption::{KEY_BYTES, Keyring};
     use crate::position::LogIndex;
     use crate::record::Record;
-    use crate::seal::{KEY_BYTES, Keyring};
 
     fn plain() -> SegmentKeys {
         Keyring::default().of_segment(SegmentId(1))

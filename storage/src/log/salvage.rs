@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::fold::{Hole, OpenedLog, check_owner, decode, finish, io, segment_of, write_again};
-use super::judge::scan_all;
 use super::recovery::{self, FoundRecord};
+use super::replay::{Hole, OpenedLog, check_owner, decode, finish, io, segment_of, write_again};
+use super::scan::scan_all;
 use super::segment::{create, file_name, slot_of};
 use super::state::{LogState, Segment};
 use super::superblock::{Superblock, SuperblockContents, SyncedEnds};

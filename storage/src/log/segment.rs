@@ -12,7 +12,7 @@ use crate::codec::SalvageReset;
 use crate::disk::{Disk, DiskFile};
 use crate::limits::POOL_SEGMENTS_MAX;
 use crate::position::{LogIndex, SegmentId};
-use crate::sync::lock;
+use crate::threading::lock;
 
 /// Room on the disk, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -12,10 +12,10 @@ use bytes::Bytes;
 use crate::clock;
 use crate::codec::Vote;
 use crate::disk::DiskFile;
+use crate::encryption::ENCRYPTION_OVERHEAD;
 use crate::limits::CACHE_BYTES_MAX;
 use crate::position::{Location, LogIndex, LogPosition, SegmentId, Term};
 use crate::record::HEADER_BYTES;
-use crate::seal::ENCRYPTION_OVERHEAD;
 
 /// An entry of the replicated log. The meaning of head and body is the caller's.
 #[derive(Clone, Debug, PartialEq, Eq)]

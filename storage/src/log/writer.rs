@@ -13,13 +13,13 @@ use super::state::{RowPlace, Segment, Ticket};
 use super::{Completion, Inner};
 use crate::codec::{self, SalvageReset, SegmentHead, Vote};
 use crate::disk::DiskFile;
+use crate::encryption::SegmentKeys;
 use crate::error::StoreFailed;
 use crate::limits::{BATCH_BYTES_MAX, ROOM_AGAIN};
 use crate::position::{Location, LogIndex, LogPosition, SegmentId};
 use crate::record::{Kind, Record};
-use crate::seal::SegmentKeys;
-use crate::sync::mpsc::{Receiver, RecvTimeoutError};
-use crate::sync::receive;
+use crate::threading::mpsc::{Receiver, RecvTimeoutError};
+use crate::threading::receive;
 
 /// After this much idleness the synced position is written as a mark of its own.
 const IDLE_MARK: Duration = Duration::from_millis(10);
@@ -400,7 +400,7 @@ mod tests {
     use super::*;
     use crate::disk::sim::SimDisk;
     use crate::position::Term;
-    use crate::sync::mpsc::channel;
+    use crate::threading::mpsc::channel;
 
     fn entry(term: u64, body: &'static [u8]) -> Entry {
         let at = LogPosition { term: Term(term), index: LogIndex(0) };

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_storage::disk::Disk;
 use holdfast_storage::disk::sim::SimDisk;
-use holdfast_storage::seal::{KEY_BYTES, Keyring};
+use holdfast_storage::encryption::{KEY_BYTES, Keyring};
 use holdfast_storage::{
     Bytes, Completion, Entry, Identity, Log, LogIndex, LogPosition, OpenError, Options, StoreFailed, Term,
 };

@@ -1,0 +1,9 @@
+//! Mail and name servers that the tests run as peers.
+
+pub mod dovecot;
+pub mod exim;
+pub mod knot;
+pub mod name_server;
+pub mod odd_host;
+pub mod postfix;
+pub mod unbound;

@@ -1,0 +1,620 @@
+//! The `Dialer` edge: a connection to a destination, greeted and ready for transactions.
+//!
+//! Where TLS is used only if it is offered, a failed or stalled handshake is tried once more in the clear; where it is needed, mail waits.
+//! What was said before the handshake is forgotten (RFC 3207 §4.2).
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Buf, BytesMut};
+use holdfast_cluster::net;
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+use super::credentials::HostCredentials;
+use super::envelope::Capabilities;
+use crate::clock;
+use crate::deliver::host::hints::HostHints;
+use crate::deliver::host::resolve::Host;
+use crate::deliver::tls::client::{CertificateCheck, ClientTls};
+use crate::deliver::tls::report::TlsFailure;
+use crate::deliver::tls::report_sender::TlsReportCounts;
+use crate::deliver::tls::requirement::{TlsRequirement, trust_word};
+use crate::maillog::sanitize;
+use crate::queue::command::{Protocol, TlsMin};
+use crate::smtp::auth::Credentials;
+use crate::smtp::reply::{REPLY_LINE_BYTES_MAX, Received};
+use crate::tls::certificate;
+
+/// How connections are made.
+#[derive(Clone)]
+pub struct Dialer {
+    /// Source addresses, at most one of each family.
+    pub bind: Vec<IpAddr>,
+    /// Our name in EHLO.
+    pub helo: String,
+    /// What the greetings of this cluster's own nodes end with.
+    pub mark: String,
+    /// How long to wait for a connection.
+    pub connect_timeout: Duration,
+    /// How long to wait for the reply to the final dot; others are waited for half as long.
+    pub reply_timeout: Duration,
+    /// TLS.
+    pub tls: ClientTls,
+    /// What comes of TLS is told to.
+    pub reports: Arc<TlsReportCounts>,
+    /// Names and passwords for hosts that want them.
+    pub keychain: HostCredentials,
+    /// What is known of hosts.
+    pub quirks: Arc<HostHints>,
+}
+
+trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
+
+/// A connection to a destination.
+pub struct Connection {
+    stream: Box<dyn Stream>,
+    /// Our address.
+    from: Option<IpAddr>,
+    buffer: BytesMut,
+    /// The host.
+    pub host: Host,
+    /// What it offers.
+    pub offered: Capabilities,
+    /// Whether another host of the destination might have taken its place, and could not be used now.
+    pub is_fallback_host: bool,
+    /// Whether there is another host of the destination, of which no trouble is known.
+    pub has_others: bool,
+    /// Why it lacks the TLS that the host offers, if it does.
+    lack: Option<PlaintextCause>,
+    /// Why TLS did not come about, if it failed.
+    pub why_clear: Option<String>,
+    /// Whether the host has answered all that it was told.
+    awaits_command: bool,
+    /// Whether the next message is to have another connection.
+    pub needs_new_connection: bool,
+    /// Whether what was refused is to be tried again at once: with TLS, which was left out and will not be the next time.
+    pub retry_with_tls: bool,
+    /// Transactions that it has seen to the end.
+    pub transactions: u64,
+    /// Whether the host has said that its system takes no mail now, and there is no other.
+    pub reports_system_failure: bool,
+    /// Whether it has taken a MAIL command.
+    pub took_mail: bool,
+    /// Whether TLS stands, if there is any.
+    tls_stands: bool,
+    quirks: Arc<HostHints>,
+    /// Protocol and cipher, if encrypted.
+    pub tls: Option<String>,
+}
+
+/// Why a connection is in the clear though the host offers TLS.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum PlaintextCause {
+    /// It did not come about.
+    Failed,
+    /// It did not come about some minutes ago, and was not tried.
+    Remembered,
+}
+
+/// The port on which TLS comes before all else (RFC 8314 §3.3).
+const SUBMISSIONS: u16 = 465;
+/// An AUTH command that is longer goes in two lines (RFC 4954 §4).
+const COMMAND_BYTES_MAX: usize = 510;
+/// Longest reason, characters.
+const REASON_CHARS_MAX: usize = 400;
+
+/// The status of a host that is this cluster (RFC 3463 §3.5: a loop).
+const LOOP_STATUS: &str = "4.4.6";
+
+/// Why there is no connection, or no longer one. Begins with an enhanced status code.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ConnectionError(pub String);
+
+impl ConnectionError {
+    /// Whether the host is one of this cluster's own nodes.
+    pub fn is_by_itself(&self) -> bool {
+        self.0.starts_with(LOOP_STATUS)
+    }
+
+    /// With more to be said.
+    fn and(self, more: &str) -> ConnectionError {
+        // Our own texts hold no parenthesis, which would end a status in the log; a peer's greeting has no say in their length.
+        let text = (self.0 + more).replace('(', "[").replace(')', "]");
+        ConnectionError(text.chars().take(REASON_CHARS_MAX).collect())
+    }
+}
+
+fn broken(status: &str, why: impl std::fmt::Display) -> ConnectionError {
+    ConnectionError(status.into()).and(&format!(" {why}"))
+}
+
+impl Dialer {
+    /// The addresses from which connections come, one of each family: that which is set, or what the system would choose for a
+    /// destination far away. Sends nothing.
+    pub fn egress(&self) -> Vec<IpAddr> {
+        // Addresses that are reserved for documentation (RFC 5737, RFC 3849): a route to anywhere is one to them.
+        let far = [("0.0.0.0:0", "192.0.2.1:25"), ("[::]:0", "[2001:db8::1]:25")];
+        let each = far.into_iter().filter_map(|(any, far)| {
+            let far: std::net::SocketAddr = far.parse().ok()?;
+            self.source(far.ip()).or_else(|| {
+                let socket = std::net::UdpSocket::bind(any).ok()?;
+                socket.connect(far).ok()?;
+                Some(socket.local_addr().ok()?.ip())
+            })
+        });
+        each.collect()
+    }
+
+    /// The address that is set for destinations of this one's family.
+    fn source(&self, destination: IpAddr) -> Option<IpAddr> {
+        self.bind.iter().find(|a| a.is_ipv4() == destination.is_ipv4()).copied()
+    }
+
+    /// Connects, greets, encrypts as the host needs it, and logs in if there is a name for it, within `patience` and the time that a message's reply may
+    /// take.
+    ///
+    /// # Errors
+    /// [`ConnectionError`] with the reason, which is one to give mail up only if the mail itself requires TLS (RFC 8689 §4.2.1): one of 5.
+    pub async fn open(
+        &self,
+        host: &Host,
+        oldest: TlsMin,
+        patience: Duration,
+    ) -> Result<Connection, ConnectionError> {
+        // Each of its replies may take half of that.
+        let opened = timeout(self.reply_timeout.min(patience), self.open_patiently(host, oldest)).await;
+        opened.unwrap_or_else(|_| {
+            // As the last one it has all the time that it may take.
+            self.quirks.record_failure(host.address, clock::now());
+            Err(broken("4.4.2", format!("{} takes too long to begin", host.name)))
+        })
+    }
+
+    async fn open_patiently(&self, host: &Host, oldest: TlsMin) -> Result<Connection, ConnectionError> {
+        // Who an MX is its domain says: it might name a host that there is a password for, and stand in its place.
+        let credentials = self.keychain.of(&host.name, host.address.port()).filter(|_| host.is_of_route);
+        let Some(credentials) = credentials else { return self.encrypted(host, oldest).await };
+        if !matches!(
+            host.need,
+            TlsRequirement::Always(CertificateCheck::WebPki(_) | CertificateCheck::Anchors(_))
+        ) {
+            let why = format!("{} gets no password without a certificate for it: --tls verify", host.name);
+            return Err(broken("4.7.8", why));
+        }
+        let mut connection = self.encrypted(host, oldest).await?;
+        match connection.log_in(credentials, self.reply_timeout / 2).await {
+            Ok(()) => Ok(connection),
+            Err(why) => Err(connection.quit_and_fail(why).await),
+        }
+    }
+
+    async fn encrypted(&self, host: &Host, oldest: TlsMin) -> Result<Connection, ConnectionError> {
+        let connection = self.connect(host).await?;
+        if host.address.port() == SUBMISSIONS && host.need != TlsRequirement::Clear {
+            let trust =
+                if let TlsRequirement::Always(trust) = &host.need { trust } else { &CertificateCheck::Any };
+            let wanted = format!("; {} needs {} [{}]", host.name, host.need, host.grounds);
+            let encrypted =
+                connection.handshake(trust, oldest, self).await.map_err(|why| why.and(&wanted))?;
+            return encrypted.greet(self).await?.check_requiretls().await;
+        }
+        let connection = connection.greet(self).await?;
+        if !connection.offered.starttls && host.need != TlsRequirement::Clear {
+            self.reports.note(host, connection.from, Err(TlsFailure::StarttlsNotSupported));
+        }
+        match &host.need {
+            TlsRequirement::Clear => Ok(connection),
+            TlsRequirement::Opportunistic if !connection.offered.starttls => Ok(connection),
+            TlsRequirement::Opportunistic
+                if self.quirks.fails_tls((&host.name, host.address), clock::now()) =>
+            {
+                Ok(Connection { lack: Some(PlaintextCause::Remembered), ..connection })
+            }
+            TlsRequirement::Opportunistic => {
+                // An old version is better than none.
+                let why = match connection.encrypt(&CertificateCheck::Any, TlsMin::default(), self).await {
+                    Err(why) => why,
+                    Ok(mut connection) => match connection.ehlo(self).await {
+                        Ok(()) => return Ok(connection),
+                        // What goes wrong within TLS is no reason to do without it.
+                        Err(why) if connection.tls_stands => return Err(why),
+                        Err(why) => why,
+                    },
+                };
+                tracing::info!(host = host.name, why = why.0, "TLS failed; once more in the clear");
+                let connection = self.connect(host).await?.greet(self).await?;
+                self.quirks.note_failed_tls((&host.name, host.address), clock::now());
+                Ok(Connection { lack: Some(PlaintextCause::Failed), why_clear: Some(why.0), ..connection })
+            }
+            TlsRequirement::Always(_) if !connection.offered.starttls => {
+                let status = if host.must_require_tls { "5.7.10" } else { "4.7.4" };
+                let why = format!("TLS is required, but {} does not offer it [{}]", host.name, host.grounds);
+                Err(connection.quit_and_fail(broken(status, why)).await)
+            }
+            TlsRequirement::Always(trust) => {
+                let wanted = format!("; {} needs {} [{}]", host.name, host.need, host.grounds);
+                let encrypted = connection.encrypt(trust, oldest, self).await;
+                let mut connection = encrypted.map_err(|why| why.and(&wanted))?;
+                match connection.ehlo(self).await {
+                    Ok(()) => connection.check_requiretls().await,
+                    Err(why) => Err(connection.quit_and_fail(why).await),
+                }
+            }
+        }
+    }
+
+    async fn connect(&self, host: &Host) -> Result<Connection, ConnectionError> {
+        let lost = |e: std::io::Error| broken("4.4.1", format!("connect to {}: {e}", host.address));
+        let connect = net::connect_from(self.source(host.address.ip()), host.address);
+        let stream = timeout(self.connect_timeout, connect)
+            .await
+            .map_err(|_| broken("4.4.1", format!("connect to {}: timed out", host.address)))?
+            .map_err(lost)?;
+        stream.set_nodelay().map_err(lost)?;
+        Ok(Connection {
+            from: stream.local_ip(),
+            stream: Box::new(stream),
+            buffer: BytesMut::new(),
+            host: host.clone(),
+            offered: Capabilities::default(),
+            is_fallback_host: false,
+            has_others: false,
+            lack: None,
+            why_clear: None,
+            awaits_command: false,
+            needs_new_connection: false,
+            retry_with_tls: false,
+            transactions: 0,
+            reports_system_failure: false,
+            took_mail: false,
+            tls_stands: false,
+            quirks: self.quirks.clone(),
+            tls: None,
+        })
+    }
+}
+
+/// Whether a handshake failed for the host's certificate, and not for want of a connection.
+fn is_of_certificate(e: &std::io::Error) -> bool {
+    let e = e.get_ref().and_then(|e| e.downcast_ref::<rustls::Error>());
+    // The latter has our own verifier's words.
+    matches!(e, Some(rustls::Error::InvalidCertificate(_) | rustls::Error::General(_)))
+}
+
+/// What is reported of a session that stands: under a policy that is being tested, what would have come of it.
+fn tested(session: &rustls::ClientConnection, host: &Host, dialer: &Dialer) -> Result<(), TlsFailure> {
+    let Some(is_listed) = host.applied.as_ref().and_then(|applied| applied.tested) else { return Ok(()) };
+    if !is_listed {
+        return Err(TlsFailure::ValidationFailure);
+    }
+    let name = ServerName::try_from(host.name.clone()).map_err(|_| TlsFailure::CertificateHostMismatch)?;
+    let judged = dialer.tls.judge(session.peer_certificates().unwrap_or_default(), &name);
+    judged.map_err(|e| TlsFailure::of(Some(&e)))
+}
+
+/// Whose certificate a host has to show.
+fn server_name(
+    trust: &CertificateCheck,
+    (host, address): (&str, IpAddr),
+) -> Result<ServerName<'static>, ConnectionError> {
+    let name = match trust {
+        CertificateCheck::Anchors(anchors) => anchors.name(),
+        CertificateCheck::WebPki(name) => name,
+        CertificateCheck::Any => host,
+    };
+    match (ServerName::try_from(name.to_owned()), trust) {
+        (Ok(name), _) => Ok(name),
+        // Some address would do for any name that no certificate can have: whoever answers for DNS could name one.
+        (Err(_), CertificateCheck::WebPki(_)) => {
+            Err(broken("4.7.5", format!("no certificate can be for {name}")))
+        }
+        (Err(_), CertificateCheck::Anchors(_) | CertificateCheck::Any) => Ok(ServerName::from(address)),
+    }
+}
+
+impl Connection {
+    /// Waits for the host's greeting and greets it.
+    async fn greet(mut self, dialer: &Dialer) -> Result<Connection, ConnectionError> {
+        let greeting = self.reply(dialer.reply_timeout / 2).await?;
+        let said = if greeting.code != 220 {
+            Err(broken("4.4.2", format!("{} greeted with {}", self.host.name, greeting.one_line())))
+        } else if greeting.lines.first().is_some_and(|line| line.ends_with(&dialer.mark)) {
+            Err(broken(LOOP_STATUS, format!("{} is this relay itself", self.host.name)))
+        } else {
+            self.ehlo(dialer).await
+        };
+        match said {
+            Ok(()) => Ok(self),
+            Err(why) => Err(self.quit_and_fail(why).await),
+        }
+    }
+
+    /// Stays only with a host that promises what the mail needs (RFC 8689 §4.2.1).
+    async fn check_requiretls(self) -> Result<Connection, ConnectionError> {
+        if self.host.must_require_tls && !self.offered.require_tls {
+            let name = &self.host.name;
+            let why = format!("the message requires TLS, and {name} does not offer REQUIRETLS");
+            return Err(self.quit_and_fail(broken("5.7.30", why)).await);
+        }
+        Ok(self)
+    }
+
+    /// Leaves a host that gets no mail for this reason; not without a word if it waits for one (RFC 5321 §4.1.1.10).
+    async fn quit_and_fail(self, why: ConnectionError) -> ConnectionError {
+        if self.awaits_command {
+            self.quit().await;
+        }
+        why
+    }
+
+    /// Greets the host: at the beginning, and once more within TLS, where nothing counts that was said before (RFC 3207 §4.2).
+    async fn ehlo(&mut self, dialer: &Dialer) -> Result<(), ConnectionError> {
+        let is_lmtp = self.host.protocol == Protocol::Lmtp;
+        // RFC 2033 §4.1
+        let greeting = if is_lmtp { "LHLO" } else { "EHLO" };
+        self.send(format!("{greeting} {}\r\n", dialer.helo).as_bytes()).await?;
+        let reply = self.reply(dialer.reply_timeout / 2).await?;
+        self.offered = Capabilities::default();
+        if reply.code != 250 && (reply.code < 500 || is_lmtp) {
+            let why = format!("{} answered {greeting} with {}", self.host.name, reply.one_line());
+            return Err(broken("4.4.2", why));
+        }
+        if reply.code != 250 {
+            self.send(format!("HELO {}\r\n", dialer.helo).as_bytes()).await?;
+            let reply = self.reply(dialer.reply_timeout / 2).await?;
+            return match reply.code {
+                250 => Ok(()),
+                _ => Err(broken(
+                    "4.4.2",
+                    format!("{} answered HELO with {}", self.host.name, reply.one_line()),
+                )),
+            };
+        }
+        self.offered = Capabilities::in_reply(&reply);
+        Ok(())
+    }
+
+    /// Says who we are (RFC 4954).
+    async fn log_in(&mut self, credentials: &Credentials, patience: Duration) -> Result<(), ConnectionError> {
+        let plain = format!("AUTH PLAIN {}", credentials.plain());
+        let lines = match (self.offered.auth_plain, self.offered.auth_login) {
+            (true, _) if plain.len() <= COMMAND_BYTES_MAX => vec![plain],
+            (true, _) => vec!["AUTH PLAIN".into(), credentials.plain()],
+            (false, true) => {
+                let [name, password] = credentials.login();
+                vec!["AUTH LOGIN".into(), name, password]
+            }
+            (false, false) => {
+                let why = format!(
+                    "{} offers neither AUTH PLAIN nor LOGIN, and there is a password for it",
+                    self.host.name
+                );
+                return Err(broken("4.7.8", why));
+            }
+        };
+        let last = lines.len() - 1;
+        for (n, line) in lines.into_iter().enumerate() {
+            self.send(format!("{line}\r\n").as_bytes()).await?;
+            let reply = self.reply(patience).await?;
+            if reply.code != if n == last { 235 } else { 334 } {
+                // Senders may read why their mail waits; names and what a host says to them are not for these.
+                let (host, name, reply) = (&self.host.name, &credentials.name, reply.one_line());
+                tracing::warn!(host, name, reply, "a host does not let us in");
+                return Err(broken("4.7.8", format!("{host} does not let us in")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the host takes the chunks that it offers to take, if that was found out.
+    pub fn takes_chunks(&self) -> Option<bool> {
+        self.quirks.takes_chunks(self.host.address, clock::now())
+    }
+
+    /// That is found out.
+    pub fn note_chunks(&self, takes_them: bool) {
+        self.quirks.note_chunks(self.host.address, takes_them, clock::now());
+    }
+
+    /// A transaction broke off, or the host takes no mail now.
+    pub fn note_trouble(&self) {
+        self.quirks.record_failure(self.host.address, clock::now());
+    }
+
+    /// Whether TLS was left out that might be there.
+    pub fn skipped_tls(&self) -> bool {
+        self.lack == Some(PlaintextCause::Remembered)
+    }
+
+    /// Whether a refusal may be for want of the TLS that the host offers, and that did not come about: no word on the mail. It is tried again then.
+    pub fn is_for_want_of_tls(&mut self, code: u16) -> bool {
+        let is_for_it = match self.lack {
+            // It was not even tried: whatever was refused is tried with it once.
+            Some(PlaintextCause::Remembered) => true,
+            Some(PlaintextCause::Failed) => code == 530,
+            None => false,
+        };
+        if is_for_it {
+            self.quirks.insist_on_tls((&self.host.name, self.host.address), clock::now());
+            (self.needs_new_connection, self.retry_with_tls) = (true, self.skipped_tls());
+        }
+        is_for_it
+    }
+
+    async fn encrypt(
+        mut self,
+        trust: &CertificateCheck,
+        oldest: TlsMin,
+        dialer: &Dialer,
+    ) -> Result<Connection, ConnectionError> {
+        self.send(b"STARTTLS\r\n").await?;
+        // Who says nothing to it gets the mail in the clear, if that will do, while there is still time for it.
+        let is_needed = matches!(self.host.need, TlsRequirement::Always(_));
+        let patience = if is_needed { dialer.reply_timeout / 2 } else { dialer.connect_timeout };
+        let reply = self.reply(patience).await.inspect_err(|_| {
+            dialer.reports.note(&self.host, self.from, Err(TlsFailure::StarttlsNotSupported));
+        })?;
+        if reply.code != 220 {
+            dialer.reports.note(&self.host, self.from, Err(TlsFailure::StarttlsNotSupported));
+            let why = broken("4.7.4", format!("STARTTLS was answered with {}", reply.one_line()));
+            return Err(self.quit_and_fail(why).await);
+        }
+        self.handshake(trust, oldest, dialer).await
+    }
+
+    /// Begins TLS.
+    async fn handshake(
+        self,
+        trust: &CertificateCheck,
+        oldest: TlsMin,
+        dialer: &Dialer,
+    ) -> Result<Connection, ConnectionError> {
+        let config = dialer.tls.config(trust, oldest).map_err(|e| broken("4.7.5", format!("TLS: {e}")))?;
+        let name = server_name(trust, (&self.host.name, self.host.address.ip()))?;
+        let handshake = TlsConnector::from(config).connect(name, self.stream);
+        let stream = timeout(dialer.connect_timeout, handshake)
+            .await
+            .map_err(|_| {
+                dialer.reports.note(&self.host, self.from, Err(TlsFailure::ValidationFailure));
+                broken("4.7.5", "TLS handshake timed out")
+            })?
+            .map_err(|e| {
+                let error = e.get_ref().and_then(|e| e.downcast_ref());
+                dialer.reports.note(&self.host, self.from, Err(TlsFailure::of(error)));
+                let status = match self.host.must_require_tls && is_of_certificate(&e) {
+                    true => "5.7.30",
+                    false => "4.7.5",
+                };
+                broken(status, format!("TLS handshake: {e}"))
+            })?;
+        dialer.reports.note(&self.host, self.from, tested(stream.get_ref().1, &self.host, dialer));
+        let tls = Some(certificate::session_text(stream.get_ref().1));
+        // Octets that came in the clear after the 220 are forgotten with the buffer.
+        // In TLS 1.3 the host may refuse the handshake after we are through with it, until it has said something (RFC 8446 §2).
+        let tls_stands = stream.get_ref().1.protocol_version() != Some(rustls::ProtocolVersion::TLSv1_3);
+        let (stream, buffer) = (Box::new(stream), BytesMut::new());
+        Ok(Connection { stream, buffer, tls, tls_stands, ..self })
+    }
+
+    /// Sends octets. A destination that takes none for three minutes is given up (RFC 5321 §4.5.3.2.5).
+    pub async fn send(&mut self, octets: &[u8]) -> Result<(), ConnectionError> {
+        self.awaits_command = false;
+        let sent = async {
+            self.stream.write_all(octets).await?;
+            self.stream.flush().await
+        };
+        match timeout(Duration::from_secs(180), sent).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(e)) => Err(broken("4.4.2", format!("lost connection with {}: {e}", self.host.name))),
+            Err(_) => Err(broken("4.4.2", format!("{} takes no data", self.host.name))),
+        }
+    }
+
+    /// Waits for a reply.
+    pub async fn reply(&mut self, patience: Duration) -> Result<Received, ConnectionError> {
+        let read = async {
+            // So far it was looked at, and its last line begins there.
+            let (mut looked, mut line) = (0, 0);
+            loop {
+                let end = memchr::memrchr(b'\n', &self.buffer[looked..]).map(|at| looked + at + 1);
+                (looked, line) = (self.buffer.len(), end.unwrap_or(line));
+                // Only a line's end can be a reply's; a host that sends it by the octet is to cost no more than others.
+                if end.is_some() || looked - line > REPLY_LINE_BYTES_MAX {
+                    match Received::take(&self.buffer) {
+                        Ok(Some((reply, used))) => {
+                            self.buffer.advance(used);
+                            (self.tls_stands, self.awaits_command) = (true, true);
+                            return Ok(reply);
+                        }
+                        Ok(None) => {}
+                        Err(e) => return Err(broken("4.5.0", format!("{}: {e}", self.host.name))),
+                    }
+                }
+                self.buffer.reserve(4096);
+                match self.stream.read_buf(&mut self.buffer).await {
+                    Ok(0) => {
+                        return Err(broken("4.4.2", format!("{} closed the connection", self.host.name)));
+                    }
+                    Ok(_) => {}
+                    Err(e) => {
+                        return Err(broken("4.4.2", format!("lost connection with {}: {e}", self.host.name)));
+                    }
+                }
+            }
+        };
+        let waited = timeout(patience, read).await;
+        waited.unwrap_or_else(|_| Err(broken("4.4.2", "timed out waiting for a reply")))
+    }
+
+    /// What the log says of its TLS, and why it is so.
+    pub fn tls_log_line(&self) -> String {
+        let Host { name, address, need, grounds, is_proven, .. } = &self.host;
+        let to = format!("{name}[{}]:{}", address.ip(), address.port());
+        if let Some(tls) = &self.tls {
+            let trust = trust_word(need, *is_proven);
+            return format!("{trust} TLS connection established to {to}: {tls}; wanted: {need} ({grounds})");
+        }
+        let why = match self.lack {
+            Some(PlaintextCause::Failed) => "offered, and did not come about",
+            Some(PlaintextCause::Remembered) => "offered, and did not come about some minutes ago",
+            None if self.offered.starttls => "offered",
+            None => "not offered",
+        };
+        let more = self.why_clear.as_ref().map(|why| format!(" ({})", sanitize(why))).unwrap_or_default();
+        format!("No TLS connection to {to}: {why}{more}; wanted: {need} ({grounds})")
+    }
+
+    /// Whether the host waits for its turn: it has said nothing that was not read, and has not hung up.
+    pub async fn has_no_pending_input(&mut self) -> bool {
+        if !self.buffer.is_empty() {
+            return false;
+        }
+        self.buffer.reserve(512);
+        tokio::select! {
+            biased;
+            _ = self.stream.read_buf(&mut self.buffer) => false,
+            // What has come is known to the runtime by then.
+            () = tokio::task::yield_now() => true,
+        }
+    }
+
+    /// Waits until the destination says something or closes, which a destination that is not spoken to should not.
+    pub async fn wait_for_input(&mut self) {
+        self.buffer.reserve(512);
+        drop(self.stream.read_buf(&mut self.buffer).await);
+    }
+
+    /// Says goodbye.
+    pub async fn quit(mut self) {
+        let patience = Duration::from_secs(5);
+        if self.send(b"QUIT\r\n").await.is_ok() {
+            drop(self.reply(patience).await);
+        }
+        drop(timeout(patience, self.stream.shutdown()).await); // TLS has an end of its own (RFC 8446 §6.1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whoever answers for DNS may name a host that a policy's wildcard covers and no certificate can, and have a certificate for its address.
+    #[test]
+    fn an_address_stands_for_no_name_that_has_to_be_proven() {
+        let address = IpAddr::from([192, 0, 2, 1]);
+        let verified = |name: &str| server_name(&CertificateCheck::WebPki(name.into()), (name, address));
+        assert!(verified("mx.example.com").is_ok() && verified("192.0.2.1").is_ok());
+        for name in ["a-.example.com", "*.example.com", "a b.example.com", ""] {
+            assert!(verified(name).unwrap_err().0.starts_with("4.7.5"), "{name:?}");
+            assert!(
+                server_name(&CertificateCheck::Any, (name, address)).is_ok(),
+                "{name:?}: any certificate will do"
+            );
+        }
+    }
+}

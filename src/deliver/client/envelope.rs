@@ -1,0 +1,221 @@
+//! Pure. How a transaction opens: what a host offers (RFC 5321 §4.1.1.1), and MAIL and RCPT as it can be told them.
+//!
+//! What a sender asked of notices goes on to a host that offers DSN, and is ours to see to otherwise (RFC 3461 §5.2). Mail that is beyond
+//! ASCII takes a host that offers SMTPUTF8, as nothing of it is changed (RFC 6531 §3.6 leaves no other way); what is not goes without.
+
+use crate::config::EightBit;
+use crate::queue::Message;
+use crate::smtp::reply::Received;
+
+/// What a host offers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Capabilities {
+    /// PIPELINING (RFC 2920)
+    pub pipelining: bool,
+    /// 8BITMIME (RFC 6152)
+    pub eight_bit: bool,
+    /// SIZE (RFC 1870)
+    pub size: bool,
+    /// CHUNKING (RFC 3030). Not all who offer it mean it: see [`crate::deliver::host::hints`].
+    pub chunking: bool,
+    /// STARTTLS (RFC 3207)
+    pub starttls: bool,
+    /// DSN (RFC 3461)
+    pub dsn: bool,
+    /// SMTPUTF8 (RFC 6531)
+    pub utf8: bool,
+    /// REQUIRETLS (RFC 8689)
+    pub require_tls: bool,
+    /// AUTH PLAIN (RFC 4954, RFC 4616)
+    pub auth_plain: bool,
+    /// AUTH LOGIN
+    pub auth_login: bool,
+}
+
+impl Capabilities {
+    /// Reads the answer to EHLO; its first line is a greeting.
+    pub fn in_reply(reply: &Received) -> Capabilities {
+        let mut offered = Capabilities::default();
+        for line in reply.lines.iter().skip(1) {
+            let line = line.to_ascii_uppercase();
+            let mut words = line.split(' ');
+            match words.next().unwrap_or("") {
+                "PIPELINING" => offered.pipelining = true,
+                "8BITMIME" => offered.eight_bit = true,
+                "SIZE" => offered.size = true,
+                "CHUNKING" => offered.chunking = true,
+                "STARTTLS" => offered.starttls = true,
+                "DSN" => offered.dsn = true,
+                "SMTPUTF8" => offered.utf8 = true,
+                "REQUIRETLS" => offered.require_tls = true,
+                "AUTH" => words.for_each(|mechanism| {
+                    offered.auth_plain |= mechanism == "PLAIN";
+                    offered.auth_login |= mechanism == "LOGIN";
+                }),
+                _ => {}
+            }
+        }
+        offered
+    }
+}
+
+/// The commands that open a transaction, without CR LF, and for whom there can be none with this host.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct EnvelopeCommands {
+    pub(crate) mail: String,
+    pub(crate) rcpt: Vec<(u16, String)>,
+    pub(crate) impossible: Vec<(u16, MissingExtension)>,
+}
+
+/// An enhanced status code but for its class, and the extension for want of which it is so.
+pub(crate) type MissingExtension = (&'static str, &'static str);
+
+const ADDRESS: MissingExtension = (".6.7", "SMTPUTF8");
+const HEADER: MissingExtension = (".6.9", "SMTPUTF8");
+const CONTENT: MissingExtension = (".6.3", "8BITMIME");
+
+/// Opens a transaction for these recipients of a message.
+pub(crate) fn opening(
+    message: &Message,
+    recipients: &[u16],
+    offered: &Capabilities,
+    eight_bit: EightBit,
+) -> EnvelopeCommands {
+    let envelope = &message.envelope;
+    let mut opening = EnvelopeCommands::default();
+    // RFC 6531 §3.5, RFC 5248: an address that is beyond ASCII, or only the header.
+    let of_all = match (envelope.sender.is_ascii(), envelope.extensions.utf8_header) {
+        (false, _) => Some(ADDRESS),
+        (true, true) => Some(HEADER),
+        (true, false) => None,
+    };
+    let mut utf8 = of_all.is_some();
+    // A notice has nobody to come back to.
+    let may_bounce = eight_bit == EightBit::Bounce && envelope.sender.0.is_some();
+    let is_too_wide = may_bounce && envelope.eight_bit && !offered.eight_bit;
+    for number in recipients {
+        let address = &envelope.recipients[*number as usize].address;
+        let own = if address.is_ascii() { None } else { Some(ADDRESS) };
+        let lack = of_all.or(own).filter(|_| !offered.utf8).or(is_too_wide.then_some(CONTENT));
+        if let Some(lack) = lack {
+            opening.impossible.push((*number, lack));
+            continue;
+        }
+        utf8 |= own.is_some();
+        let mut rcpt = format!("RCPT TO:<{address}>");
+        if offered.dsn {
+            rcpt += &envelope.dsn(*number).to_string();
+        }
+        opening.rcpt.push((*number, rcpt));
+    }
+    opening.mail = format!("MAIL FROM:<{}>", envelope.sender);
+    if offered.size {
+        opening.mail += &format!(" SIZE={}", message.size);
+    }
+    if offered.eight_bit && envelope.eight_bit {
+        opening.mail += " BODY=8BITMIME";
+    }
+    if utf8 {
+        opening.mail += " SMTPUTF8";
+    }
+    // Whether it may go to this host at all was asked before it was connected to.
+    if offered.require_tls && envelope.extensions.tls.is_required() {
+        opening.mail += " REQUIRETLS";
+    }
+    if offered.dsn {
+        opening.mail += &envelope.extensions.dsn.to_string();
+    }
+    opening
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::queue::MessageId;
+    use crate::queue::message::{Envelope, Extensions, Recipient};
+    use crate::smtp::address::{Mailbox, ReversePath};
+    use crate::smtp::dsn_options::{DsnOptions, DsnRecipientOptions, Notify, Ret};
+
+    fn message(sender: &str, recipients: &[&str], extensions: Extensions) -> Message {
+        let mailbox = |text: &&str| Mailbox::parse_international(text).unwrap();
+        let envelope = Envelope {
+            sender: ReversePath(Some(mailbox(&sender))),
+            recipients: recipients.iter().map(|to| Recipient::new(mailbox(to), false)).collect(),
+            eight_bit: true,
+            arrival_unix_s: 0,
+            confidential: false,
+            extensions,
+        };
+        Message {
+            id: MessageId(1),
+            envelope,
+            size: 9,
+            accepted: (1, holdfast_cluster::LogIndex(1)),
+            bodies: vec![],
+        }
+    }
+
+    fn offered(words: &[&str]) -> Capabilities {
+        let lines = std::iter::once("mx.example").chain(words.iter().copied());
+        Capabilities::in_reply(&Received { code: 250, lines: lines.map(String::from).collect() })
+    }
+
+    #[test]
+    fn what_was_asked_of_notices_is_passed_on_where_dsn_is_offered() {
+        let notify = Some(Notify { success: true, ..Notify::default() });
+        let asked = DsnRecipientOptions { notify, orcpt: Some("rfc822;x+2By@d".into()) };
+        let extensions = Extensions {
+            dsn: DsnOptions { ret: Some(Ret::Full), envid: Some("Q+2B".into()) },
+            recipients: [(1, asked)].into(),
+            ..Extensions::default()
+        };
+        let message = message("a@o.example", &["u@d.example", "v@d.example"], extensions);
+        let with = opening(&message, &[0, 1], &offered(&["DSN", "size 100", "8bitmime"]), EightBit::Send);
+        assert_eq!(with.mail, "MAIL FROM:<a@o.example> SIZE=9 BODY=8BITMIME RET=FULL ENVID=Q+2B");
+        assert_eq!(with.rcpt[0].1, "RCPT TO:<u@d.example>", "nothing is made up (RFC 3461 §5.2.1)");
+        assert_eq!(with.rcpt[1].1, "RCPT TO:<v@d.example> NOTIFY=SUCCESS ORCPT=rfc822;x+2By@d");
+        let without = opening(&message, &[1], &offered(&["DSNX"]), EightBit::Send);
+        assert_eq!(without.mail, "MAIL FROM:<a@o.example>");
+        assert_eq!(without.rcpt, [(1, "RCPT TO:<v@d.example>".into())]);
+    }
+
+    #[test]
+    fn what_is_beyond_ascii_goes_where_smtputf8_is_offered() {
+        let plain = Extensions::default();
+        let header = Extensions { utf8_header: true, ..Extensions::default() };
+        let (utf8, none) = (offered(&["SMTPUTF8"]), Capabilities::default());
+        let two = ["u@d.example", "\u{fc}@d.example"];
+        let mixed = message("a@o.example", &two, plain.clone());
+        assert_eq!(opening(&mixed, &[0, 1], &utf8, EightBit::Send).mail, "MAIL FROM:<a@o.example> SMTPUTF8");
+        assert_eq!(
+            opening(&mixed, &[0], &utf8, EightBit::Send).mail,
+            "MAIL FROM:<a@o.example>",
+            "all of it is ASCII"
+        );
+        let split = opening(&mixed, &[0, 1], &none, EightBit::Send);
+        assert_eq!((split.rcpt.len(), split.impossible), (1, vec![(1, ADDRESS)]));
+        for (sender, extensions, lack) in
+            [("\u{fc}@o.example", plain, ADDRESS), ("a@o.example", header, HEADER)]
+        {
+            let message = message(sender, &two[..1], extensions);
+            assert_eq!(opening(&message, &[0], &none, EightBit::Send).impossible, [(0, lack)]);
+            assert!(opening(&message, &[0], &utf8, EightBit::Send).mail.ends_with("> SMTPUTF8"));
+        }
+    }
+
+    #[test]
+    fn eight_bit_content_goes_where_it_is_not_offered_unless_a_setting_says_no() {
+        let message = message("a@o.example", &["u@d.example"], Extensions::default());
+        let (with, without) = (offered(&["8BITMIME"]), Capabilities::default());
+        let impossible = |offered, eight_bit| opening(&message, &[0], offered, eight_bit).impossible;
+        assert_eq!(impossible(&without, EightBit::Bounce), [(0, CONTENT)]);
+        for (offered, eight_bit) in
+            [(&without, EightBit::Send), (&with, EightBit::Bounce), (&with, EightBit::Send)]
+        {
+            assert_eq!(impossible(offered, eight_bit), []);
+        }
+        let mut notice = message;
+        notice.envelope.sender = ReversePath(None);
+        assert_eq!(opening(&notice, &[0], &without, EightBit::Bounce).impossible, [], "nobody would hear");
+    }
+}

@@ -1,0 +1,93 @@
+//! How often clients connect, give commands and are refused, over all listeners of a node. [`super::rate_limiter`] decides what comes of it.
+
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
+
+use super::rate_limiter::{PAUSE_MAX, RateLimiter, Throttle};
+use crate::clock;
+
+/// How often clients of one network may do each thing in a minute without a pause; 0 for as often as they like.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct PerMinute {
+    /// Connect.
+    pub connections: u32,
+    /// Give a command.
+    pub commands: u32,
+    /// Be refused something for good.
+    pub refusals: u32,
+}
+
+/// What clients of one network may do how often. Clones remember the same.
+#[derive(Clone)]
+pub struct ClientRates {
+    began: Instant,
+    connected: Arc<Mutex<RateLimiter>>,
+    commanded: Arc<Mutex<RateLimiter>>,
+    refused: Arc<Mutex<RateLimiter>>,
+    free: PerMinute,
+}
+
+impl Default for ClientRates {
+    fn default() -> ClientRates {
+        let (connected, commanded) = Default::default();
+        let refused = Arc::new(Mutex::new(RateLimiter::with_burst_penalty()));
+        ClientRates { began: clock::now(), connected, commanded, refused, free: PerMinute::default() }
+    }
+}
+
+impl ClientRates {
+    /// The same memory with other rates.
+    pub fn with(&self, free: PerMinute) -> ClientRates {
+        ClientRates { free, ..self.clone() }
+    }
+
+    /// A client has connected, if it counts. Those of a network that was refused too much wait: each of them may be one more guess.
+    pub(crate) fn on_connect(&self, client: Option<IpAddr>) -> Throttle {
+        match self.note(&self.connected, client, self.free.connections) {
+            Throttle::Free | Throttle::Slow(_) if self.has_enough(client) => Throttle::Slow(PAUSE_MAX),
+            pace => pace,
+        }
+    }
+
+    /// Whether a client, if it counts, is of a network that was refused too much.
+    pub(crate) fn has_enough(&self, client: Option<IpAddr>) -> bool {
+        let now = clock::now().saturating_duration_since(self.began);
+        let refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        self.free.refusals > 0 && client.is_some_and(|client| refused.is_exhausted(client, now))
+    }
+
+    /// A client has given a command, if it counts.
+    pub(crate) fn on_command(&self, client: Option<IpAddr>) -> Throttle {
+        self.note(&self.commanded, client, self.free.commands)
+    }
+
+    /// A client was refused something for good, if it counts.
+    pub(crate) fn refused(&self, client: Option<IpAddr>) -> Throttle {
+        self.note(&self.refused, client, self.free.refusals)
+    }
+
+    fn note(&self, rates: &Mutex<RateLimiter>, client: Option<IpAddr>, per_minute: u32) -> Throttle {
+        let Some(client) = client.filter(|_| per_minute > 0) else { return Throttle::Free };
+        let now = clock::now().saturating_duration_since(self.began);
+        rates.lock().unwrap_or_else(PoisonError::into_inner).note(client, per_minute, now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// To be refused again and again is no way to connect more often than others.
+    #[test]
+    fn who_was_refused_too_much_connects_no_more_often_for_that() {
+        let paces = ClientRates::default().with(PerMinute { connections: 5, commands: 0, refusals: 1 });
+        let client = Some([192, 0, 2, 1].into());
+        for _ in 0..10 {
+            paces.refused(client);
+        }
+        let came: Vec<Throttle> = (0..11).map(|_| paces.on_connect(client)).collect();
+        assert!(came[..10].iter().all(|pace| *pace == Throttle::Slow(PAUSE_MAX)), "{came:?}");
+        assert_eq!(came[10], Throttle::Reject);
+    }
+}

@@ -1,0 +1,67 @@
+//! Memory for messages that are coming in. A quarter of it is for clients that are no strangers: these can always send something.
+
+use std::sync::Arc;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// What is taken at a time, octets.
+pub(crate) const STEP_BYTES: usize = 32 << 10;
+
+/// Steps that are free, over all sessions of a node.
+pub(crate) struct ReceiveMemory {
+    shared: Arc<Semaphore>,
+    reserved: Arc<Semaphore>,
+    short_below: usize,
+}
+
+impl ReceiveMemory {
+    /// So many octets.
+    pub(crate) fn new(bytes: u64) -> ReceiveMemory {
+        let steps = bytes as usize / STEP_BYTES;
+        let of_all = steps - steps / 4;
+        let semaphore = |steps| Arc::new(Semaphore::new(steps));
+        ReceiveMemory { shared: semaphore(of_all), reserved: semaphore(steps / 4), short_below: of_all / 4 }
+    }
+
+    /// Whether most of what strangers may have is taken.
+    pub(crate) fn is_short(&self) -> bool {
+        self.shared.available_permits() < self.short_below
+    }
+
+    /// Waits for a step.
+    pub(crate) async fn take(&self, is_stranger: bool) -> Option<OwnedSemaphorePermit> {
+        let (of_all, kept) = (self.shared.clone().acquire_owned(), self.reserved.clone().acquire_owned());
+        let step = tokio::select! {
+            biased;
+            step = of_all => step,
+            step = kept, if !is_stranger => step,
+        };
+        step.ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::time::timeout;
+
+    use super::*;
+
+    /// P8: however many strangers leave their messages half sent.
+    #[tokio::test(start_paused = true)]
+    async fn p8_strangers_leave_memory_for_others() {
+        let memory = ReceiveMemory::new(8 * STEP_BYTES as u64);
+        let mut taken = Vec::new();
+        while let Ok(step) = timeout(Duration::from_secs(1), memory.take(true)).await {
+            taken.push(step);
+        }
+        assert!(taken.len() == 6 && memory.is_short());
+        for _ in 0..2 {
+            taken.push(timeout(Duration::from_secs(1), memory.take(false)).await.unwrap());
+        }
+        assert!(timeout(Duration::from_secs(1), memory.take(false)).await.is_err());
+        taken.clear();
+        assert!(!memory.is_short() && memory.take(true).await.is_some());
+    }
+}

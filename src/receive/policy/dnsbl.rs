@@ -1,0 +1,236 @@
+//! Lists of clients that others will not take mail from, asked over DNS (RFC 5782). A list that does not answer in time has nobody, nor
+//! does one that has everybody.
+
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use hickory_resolver::proto::rr::{RData, RecordType};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::clock;
+use crate::config;
+use crate::dns::Dns;
+use crate::dns::answer::LookupFailure;
+
+/// How long a client waits for all lists together.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// How long it waits for an answer of one.
+const PATIENCE_FOR_ONE: Duration = Duration::from_secs(2);
+/// One that was silent so often in a row is not asked for a while, so that others are asked in its stead.
+const SILENCES_MAX: u32 = 3;
+const LEFT_OUT_FOR: Duration = Duration::from_secs(10);
+/// Characters of a list's own words that are passed on.
+const REASON_MAX: usize = 200;
+
+/// For its reason, of a list that has somebody.
+const PATIENCE_FOR_REASON: Duration = Duration::from_secs(1);
+/// Clients about whom lists are asked at the same time; others wait. Each takes some sockets.
+const AT_ONCE: usize = 64;
+
+/// The lists that are asked.
+pub struct Dnsbl {
+    dns: Arc<Dns>,
+    zones: Vec<Arc<Zone>>,
+    room: Semaphore,
+    /// Whether it was said that they do not answer.
+    is_told: AtomicBool,
+}
+
+struct Zone {
+    name: String,
+    /// Whether it was said that it has everybody.
+    is_told: AtomicBool,
+    silence: Mutex<TimeoutBackoff>,
+}
+
+/// How often a list did not answer since it last did, and when it was last asked then.
+#[derive(Default)]
+struct TimeoutBackoff(Option<(u32, Instant)>);
+
+impl TimeoutBackoff {
+    /// Whether it is to be asked.
+    fn is_over(&self, now: Instant) -> bool {
+        self.0.is_none_or(|(times, last)| {
+            times < SILENCES_MAX || now.saturating_duration_since(last) >= LEFT_OUT_FOR
+        })
+    }
+
+    /// Whether it is left out from now on, and was not before.
+    fn note(&mut self, has_answered: bool, now: Instant) -> bool {
+        if has_answered {
+            self.0 = None;
+            return false;
+        }
+        let (times, last) = self.0.map_or((0, None), |(times, last)| (times, Some(last)));
+        // Those who waited for it at the same time have heard one silence.
+        if last.is_some_and(|last| now.saturating_duration_since(last) < PATIENCE_FOR_ONE) {
+            return false;
+        }
+        self.0 = Some((times.saturating_add(1), now));
+        times + 1 == SILENCES_MAX
+    }
+}
+
+/// The name under which a zone has an address (RFC 5782 §2.1, §2.4): its octets, or its hexadecimal digits, backwards.
+fn name(address: IpAddr, zone: &str) -> String {
+    let mut name = String::new();
+    match address {
+        IpAddr::V4(v4) => v4.octets().iter().rev().for_each(|octet| name += &format!("{octet}.")),
+        IpAddr::V6(v6) => match v6.to_ipv4_mapped() {
+            Some(v4) => return self::name(v4.into(), zone),
+            None => v6
+                .octets()
+                .iter()
+                .rev()
+                .for_each(|octet| name += &format!("{:x}.{:x}.", octet & 15, octet >> 4)),
+        },
+    }
+    name + zone
+}
+
+/// Whether a record says that an address is in the list. 127.255.255.0/24 is how some say that they were asked too often or by a resolver that
+/// they do not serve, and what is not of 127.0.0.0/8 is the answer of a zone that has changed hands.
+fn is_listing(data: &RData) -> bool {
+    let RData::A(answer) = data else { return false };
+    let octets = answer.0.octets();
+    octets[0] == 127 && octets[..3] != [127, 255, 255]
+}
+
+impl Dnsbl {
+    /// The lists of the settings; none if there are none.
+    ///
+    /// # Errors
+    /// If the settings of DNS name a file that cannot be read.
+    pub fn new(zones: &[String], dns: &config::Dns) -> anyhow::Result<Option<Dnsbl>> {
+        if zones.is_empty() {
+            return Ok(None);
+        }
+        let zone = |name: &String| {
+            let (is_told, silence) = Default::default();
+            Arc::new(Zone { name: name.clone(), is_told, silence })
+        };
+        Ok(Some(Dnsbl {
+            dns: Arc::new(Dns::new(dns)?),
+            zones: zones.iter().map(zone).collect(),
+            room: Semaphore::new(AT_ONCE),
+            is_told: AtomicBool::new(false),
+        }))
+    }
+
+    /// Why mail is not taken from a client, if a list has it: the first one to say so.
+    pub(crate) async fn reason(&self, client: IpAddr) -> Option<Arc<str>> {
+        let first = async {
+            let _room = self.room.acquire().await.ok()?;
+            let mut asked = JoinSet::new();
+            for zone in self.zones.iter().filter(|zone| zone.silence().is_over(clock::now())) {
+                let (zone, dns) = (zone.clone(), self.dns.clone());
+                asked.spawn(async move { zone.reason(&dns, client).await });
+            }
+            while let Some(said) = asked.join_next().await {
+                if let Ok(Some(reason)) = said {
+                    return Some(reason);
+                }
+            }
+            None
+        };
+        let said = timeout(PATIENCE, first).await;
+        if said.is_err() && !self.is_told.swap(true, Ordering::Relaxed) {
+            tracing::warn!("block lists do not answer in time: clients are taken for good ones");
+        }
+        said.unwrap_or_default()
+    }
+}
+
+impl Zone {
+    fn silence(&self) -> MutexGuard<'_, TimeoutBackoff> {
+        self.silence.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether it has an address.
+    async fn has(&self, dns: &Dns, address: IpAddr) -> Result<bool, LookupFailure> {
+        let about = name(address, &self.name);
+        let said = timeout(PATIENCE_FOR_ONE, dns.lookup_plain(&about, RecordType::A)).await;
+        if self.silence().note(said.is_ok(), clock::now()) {
+            tracing::warn!(
+                zone = self.name,
+                "this block list does not answer in time: it has nobody until it does"
+            );
+        }
+        match said.unwrap_or_else(|_| Err(LookupFailure::Failed("no answer in time".into()))) {
+            Ok(found) => Ok(found.records.iter().any(is_listing)),
+            Err(LookupFailure::NoName | LookupFailure::NoRecords) => Ok(false),
+            Err(failed) => Err(failed),
+        }
+    }
+
+    /// What it says of a client that it has.
+    async fn reason(&self, dns: &Dns, client: IpAddr) -> Option<Arc<str>> {
+        if self.has(dns, client).await != Ok(true) {
+            return None;
+        }
+        // No list has this address (RFC 5782 §5): one that does has everybody, as some do that are given up.
+        let has_everybody = self.has(dns, IpAddr::from([127, 0, 0, 1])).await;
+        if has_everybody != Ok(false) {
+            if has_everybody == Ok(true) && !self.is_told.swap(true, Ordering::Relaxed) {
+                tracing::warn!(
+                    zone = self.name,
+                    "this block list has everybody, and counts for nothing: take it out of block_lists"
+                );
+            }
+            return None;
+        }
+        let mut reason = format!("Client host [{client}] blocked using {}", self.name);
+        let about = name(client, &self.name);
+        let text = timeout(PATIENCE_FOR_REASON, dns.lookup_plain(&about, RecordType::TXT)).await;
+        let text = text.ok().and_then(Result::ok).and_then(|found| found.texts().into_iter().next());
+        if let Some(text) = text.filter(|text| !text.is_empty()) {
+            reason += "; ";
+            reason.extend(text.chars().take(REASON_MAX));
+        }
+        Some(reason.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hickory_resolver::proto::rr::rdata::A;
+
+    use super::*;
+
+    #[test]
+    fn names_of_addresses() {
+        let name = |address: &str| name(address.parse().unwrap(), "bl.example");
+        assert_eq!(name("192.0.2.99"), "99.2.0.192.bl.example");
+        assert_eq!(name("::ffff:192.0.2.99"), "99.2.0.192.bl.example");
+        assert_eq!(
+            name("2001:db8:1:2:3:4:567:89ab"),
+            "b.a.9.8.7.6.5.0.4.0.0.0.3.0.0.0.2.0.0.0.1.0.0.0.8.b.d.0.1.0.0.2.bl.example"
+        );
+    }
+
+    /// Else all clients wait for it, and are asked about nowhere.
+    #[test]
+    fn a_silent_list_is_left_out_for_a_while() {
+        let (mut silence, began) = (TimeoutBackoff::default(), clock::now());
+        let at = |s| began + Duration::from_secs(s);
+        (0..100).for_each(|_| assert!(!silence.note(false, at(0))));
+        assert!(!silence.note(false, at(2)) && silence.is_over(at(3)), "an answer may be lost");
+        assert!(silence.note(false, at(4)));
+        assert!(!silence.is_over(at(13)) && silence.is_over(at(14)));
+        assert!(!silence.note(false, at(14)), "that is known");
+        assert!(!silence.is_over(at(15)));
+        assert!(!silence.note(true, at(15)) && silence.is_over(at(15)));
+    }
+
+    #[test]
+    fn not_every_answer_lists_somebody() {
+        let says = |a, b, c, d| is_listing(&RData::A(A::new(a, b, c, d)));
+        assert!(says(127, 0, 0, 2) && says(127, 0, 1, 4) && says(127, 0, 0, 255));
+        assert!(!says(127, 255, 255, 254), "asked too often");
+        assert!(!says(203, 0, 113, 7), "a zone that was sold");
+    }
+}
