@@ -19,6 +19,7 @@ pub mod receive;
 pub mod reloadable;
 pub mod schedule;
 pub mod smtp;
+mod sync;
 pub mod tls;
 
 #[cfg(test)]

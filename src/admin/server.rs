@@ -1,7 +1,7 @@
 //! Answering operators on a node. Only who shows an operator's certificate of the cluster's authority is answered.
 #![expect(clippy::disallowed_methods, reason = "listeners bind")]
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use holdfast_cluster::{
@@ -33,6 +33,7 @@ use crate::receive::limits::admission::Admission;
 use crate::receive::listener::SessionLimits;
 use crate::reloadable::Reloadable;
 use crate::smtp::address::is_domain;
+use crate::sync::lock;
 use crate::tls::certificate::parse_key_digest;
 
 /// Operators' connections at the same time; who comes beyond waits.
@@ -71,10 +72,6 @@ pub struct Operations {
     pub facts: Arc<Reloadable<NodeFileFacts>>,
     /// Why no message would be accepted, as far as a node alone does not know it.
     pub outlook: Arc<Reloadable<Option<String>>>,
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Opens the operators' port.

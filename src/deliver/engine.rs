@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use holdfast_cluster::{Bytes, Cluster, Fence, LogIndex, Term};
@@ -31,6 +31,7 @@ use crate::queue::{MessageId, Queue};
 use crate::receive::intake::Intake;
 use crate::reloadable::Reloadable;
 use crate::schedule::{ConnectionLimits, DestinationId, Scheduler};
+use crate::sync::lock;
 
 /// Cluster time goes on at least this often while there is a leader.
 const TICK: Duration = Duration::from_secs(1);
@@ -100,10 +101,6 @@ pub struct Settings {
     pub retry: Backoff,
     /// Connections.
     pub limits: ConnectionLimits,
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// One term of this node's.

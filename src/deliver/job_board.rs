@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use holdfast_cluster::LogIndex;
 
-use super::engine::{DeliveryEngine, Leadership, lock};
+use super::engine::{DeliveryEngine, Leadership};
 use super::host::next_hop::{NextHop, is_strangers_notice, target_of};
 use super::results::notify::{is_full, is_reply};
 use crate::clock;
@@ -15,6 +15,7 @@ use crate::maillog::Service;
 use crate::queue::command::Protocol;
 use crate::queue::{Change, Message, MessageId, Queue};
 use crate::schedule::{DestinationId, Job, Scheduler};
+use crate::sync::lock;
 
 /// Recipients of one transaction: what every server must take (RFC 5321 §4.5.3.1.8).
 const RECIPIENTS_PER_TRANSACTION: usize = 100;

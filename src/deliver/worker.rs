@@ -8,7 +8,7 @@ use holdfast_cluster::Fence;
 use tracing::Instrument;
 
 use super::client::transaction::{DisconnectStage, TransactionContext, TransactionEnd, is_its_fault, run};
-use super::engine::{DeliveryEngine, Leadership, lock};
+use super::engine::{DeliveryEngine, Leadership};
 use super::host::next_hop::is_strangers_notice;
 use super::host::resolve::ResolveError;
 use super::job_board::RECHECK_MS;
@@ -19,6 +19,7 @@ use crate::clock;
 use crate::queue::Message;
 use crate::queue::command::{DeliveryStatus, RecipientOutcome};
 use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId, Job};
+use crate::sync::lock;
 
 /// An open connection waits this long for the next message.
 const KEEPALIVE: Duration = Duration::from_secs(2);

@@ -14,7 +14,7 @@ mod sender;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
@@ -22,6 +22,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use crate::clock;
+use crate::sync::lock;
 use processes::{Customer, Nodes};
 use sender::{Outcome, Sent};
 
@@ -184,10 +185,6 @@ async fn story(options: &Options) -> anyhow::Result<ExitCode> {
         }
     }
     Ok(ExitCode::from(u8::from(!good)))
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Bodies of which an octet pattern is still readable in any data directory.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -14,6 +14,7 @@ use tokio::process::{Child, Command};
 
 use super::customer::Copy;
 use crate::clock;
+use crate::sync::lock;
 
 fn this_program() -> anyhow::Result<PathBuf> {
     std::env::current_exe().context("finding this program")
@@ -178,7 +179,7 @@ impl Customer {
         let reader = tokio::spawn(async move {
             while let Ok(Some(line)) = lines.next_line().await {
                 if let Some((copy, intact)) = line.split_once(' ') {
-                    let mut got = into.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut got = lock(&into);
                     let entry = got.entry(copy.into()).or_insert(Copy { times: 0, intact: true });
                     entry.times += 1;
                     entry.intact &= intact == "intact";
@@ -189,11 +190,11 @@ impl Customer {
     }
 
     pub(super) fn count(&self) -> usize {
-        self.got.lock().unwrap_or_else(PoisonError::into_inner).len()
+        lock(&self.got).len()
     }
 
     pub(super) fn has(&self, copy: &str) -> bool {
-        self.got.lock().unwrap_or_else(PoisonError::into_inner).contains_key(copy)
+        lock(&self.got).contains_key(copy)
     }
 
     /// Ends the server and tells what it took.
@@ -201,6 +202,6 @@ impl Customer {
         self.child.start_kill()?;
         self.child.wait().await?;
         (&mut self.reader).await?;
-        Ok(std::mem::take(&mut *self.got.lock().unwrap_or_else(PoisonError::into_inner)))
+        Ok(std::mem::take(&mut *lock(&self.got)))
     }
 }

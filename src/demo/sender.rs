@@ -2,7 +2,7 @@
 //! A client of a killed node connects again until it is back; it never repeats a message, so that each has one outcome.
 #![expect(clippy::disallowed_methods, reason = "the demonstration is a client like any other")]
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use rustls::pki_types::ServerName;
@@ -14,6 +14,7 @@ use crate::clock;
 use crate::deliver::tls::client::{CertificateCheck, ClientTls};
 use crate::queue::command::TlsMin;
 use crate::smtp::data::Encoder;
+use crate::sync::lock;
 
 /// Stands in every body, followed by eight characters that name the message.
 pub(super) const CANARY: &str = "holdfast-demo-canary:";
@@ -176,6 +177,6 @@ pub(super) async fn run(
         let copies = (0..mail.recipients).map(|n| format!("{}/r{n}", mail.name)).collect();
         let sent =
             Sent { node, outcome, copies, begun, ended: clock::now(), reply_us: reply.as_micros() as u64 };
-        history.lock().unwrap_or_else(PoisonError::into_inner).push(sent);
+        lock(&history).push(sent);
     }
 }

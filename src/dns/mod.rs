@@ -10,7 +10,7 @@ pub(crate) mod answer;
 mod resolvers;
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
@@ -29,6 +29,7 @@ use self::answer::{
 use self::resolvers::{CachingResolver, NameServers, PlainResolver, ValidatingResolver};
 use crate::clock;
 use crate::config::{Dns as Settings, Dnssec};
+use crate::sync::lock;
 
 /// Labels of a name that are looked at for the zone that it is in.
 const LABELS_MAX: usize = 12;
@@ -304,7 +305,7 @@ impl Dns {
 
     /// Whether these name servers give proofs, if that was asked not long ago.
     fn known(&self) -> Option<bool> {
-        let (since, gives) = (*self.gives_proofs.lock().unwrap_or_else(PoisonError::into_inner))?;
+        let (since, gives) = (*lock(&self.gives_proofs))?;
         (clock::now().duration_since(since) < KNOWN_FOR).then_some(gives)
     }
 
@@ -343,8 +344,7 @@ impl Dns {
             }
         }
         let now = Some((clock::now(), gives));
-        let before =
-            std::mem::replace(&mut *self.gives_proofs.lock().unwrap_or_else(PoisonError::into_inner), now);
+        let before = std::mem::replace(&mut *lock(&self.gives_proofs), now);
         if !gives && before.is_none_or(|(_, gave)| gave) {
             tracing::warn!(
                 zone = self.anchor,

@@ -8,13 +8,14 @@ use std::fmt::Write as _;
 use std::io::Write as _;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use chrono::{DateTime, SecondsFormat, Utc};
 
 use crate::clock;
 use crate::config::{LogFormat, LogOutput};
+use crate::sync::lock;
 
 /// Who writes a line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -95,7 +96,7 @@ impl MailLog {
     /// If it cannot be opened; the log goes on where it was.
     pub fn reopen(&self, name: &str, format: LogFormat, output: &LogOutput) -> std::io::Result<()> {
         let sink = Sink::open(name, format, output)?;
-        *self.sink.lock().unwrap_or_else(PoisonError::into_inner) = sink;
+        *lock(&self.sink) = sink;
         self.failed.store(false, Ordering::Relaxed);
         Ok(())
     }
@@ -109,7 +110,7 @@ impl MailLog {
     pub fn write_of(&self, time: DateTime<Utc>, number: u64, lines: &[(Service, String)]) {
         let time = time.to_rfc3339_opts(SecondsFormat::Millis, false);
         let mut text = String::with_capacity(lines.len() * 120);
-        let mut sink = self.sink.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sink = lock(&self.sink);
         let Sink { name, format, to_syslog, out } = &mut *sink;
         for (service, line) in lines {
             let service = service.word();

@@ -15,7 +15,7 @@
 //! carry none (`cluster`, peer/server).
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use holdfast_cluster::placement::{Placement, is_placed};
@@ -25,6 +25,7 @@ use crate::admin::api::NodeStatus;
 use crate::clock;
 use crate::deliver::engine::DeliveryEngine;
 use crate::queue::Queue;
+use crate::sync::lock;
 
 /// Pause between looks.
 const LOOK: Duration = Duration::from_secs(1);
@@ -106,7 +107,7 @@ pub async fn run(cluster: Cluster, queue: Arc<Mutex<Queue>>, delivery: Arc<Deliv
     let (mut handed_over, mut failures) = (None, 0);
     let mut committed = None;
     let set_takes_mail = |takes_mail| {
-        queue.lock().unwrap_or_else(PoisonError::into_inner).set_takes_mail(takes_mail);
+        lock(&queue).set_takes_mail(takes_mail);
     };
     loop {
         tokio::time::sleep(LOOK).await;
@@ -151,7 +152,7 @@ pub async fn run(cluster: Cluster, queue: Arc<Mutex<Queue>>, delivery: Arc<Deliv
         let Decision { takes_mail, hand_over_to } = decide(cluster.id(), &disks, reserve);
         // Each takes memory of all nodes for as long as it waits.
         let max = delivery.setup().settings.messages_max;
-        let is_full = queue.lock().unwrap_or_else(PoisonError::into_inner).totals().messages >= max;
+        let is_full = lock(&queue).totals().messages >= max;
         set_takes_mail(takes_mail && !is_full);
         let now = clock::now();
         let pause = HAND_OVER_EVERY.max(DRAIN * (1 << failures));

@@ -1,6 +1,6 @@
 //! Raises the cluster's feature level (see [`crate::queue::feature_level`]) once every member runs a version that knows it.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use holdfast_cluster::{Bytes, Cluster, Fence};
@@ -9,6 +9,7 @@ use crate::admin::api::NodeStatus;
 use crate::clock;
 use crate::queue::feature_level::NEWEST;
 use crate::queue::{Command, Queue};
+use crate::sync::lock;
 
 /// Pause between looks at what the members know.
 const LOOK: Duration = Duration::from_secs(2);
@@ -18,7 +19,7 @@ const LOOK: Duration = Duration::from_secs(2);
 pub async fn run(cluster: Cluster, queue: Arc<Mutex<Queue>>) {
     loop {
         tokio::time::sleep(LOOK).await;
-        let level = queue.lock().unwrap_or_else(PoisonError::into_inner).level();
+        let level = lock(&queue).level();
         if level >= NEWEST {
             return;
         }

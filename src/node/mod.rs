@@ -12,7 +12,7 @@ pub(crate) mod signals;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -58,6 +58,7 @@ use crate::receive::tls;
 use crate::reloadable::Reloadable;
 use crate::schedule;
 use crate::smtp::address::Mailbox;
+use crate::sync::lock;
 use crate::tls::certificate;
 
 /// A node may take this long to end after SIGTERM.
@@ -80,7 +81,7 @@ impl ErasureLog {
     fn note(&self, erased: &[(LogIndex, Duration)]) {
         let mut lines = Vec::with_capacity(erased.len());
         for (body, lag) in erased {
-            let id = self.queue.lock().unwrap_or_else(PoisonError::into_inner).erased(*body);
+            let id = lock(&self.queue).erased(*body);
             let Some(id) = id else { continue };
             if *lag > self.within {
                 tracing::error!(%id, lag_s = lag.as_secs(), "erased later than erase_within allows");

@@ -5,11 +5,12 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
 use crate::admin::api::RequestError;
-use crate::admin::server::{Operations, failed, lock};
+use crate::admin::server::{Operations, failed};
 use crate::queue::command::{Command, CommandResult};
 use crate::queue::feature_level;
 use crate::queue::tables::mailboxes::{ListChange, MAILBOXES_MAX, MailboxList};
 use crate::smtp::address::Mailbox;
+use crate::sync::lock;
 
 /// Names in one line of an answer.
 const NAMES_STEP: usize = 1000;

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::admin::api::RequestError;
-use crate::admin::server::{Operations, failed, lock};
+use crate::admin::server::{Operations, failed};
 use crate::clock;
 use crate::deliver::client::connection::{ConnectionError, Dialer};
 use crate::deliver::host::next_hop::target;
@@ -19,6 +19,7 @@ use crate::deliver::tls::requirement::trust_word;
 use crate::queue::command::TlsMin;
 use crate::queue::message::{Recipient, TlsRequest};
 use crate::smtp::address::Mailbox;
+use crate::sync::lock;
 
 /// How long a host is waited for: longer than a connection or a handshake takes that comes to nothing, after which mail may go in the clear; and less
 /// than an operator's command waits for a line.

@@ -4,7 +4,7 @@
 //! or its withdrawal was committed. When neither is known in time the connection is closed without a reply, and the client,
 //! having heard nothing, tries again.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -18,6 +18,7 @@ use crate::queue::message::{ClusterTime, Envelope};
 use crate::queue::tables::greylist::GreylistKey;
 use crate::queue::{MessageId, Queue};
 use crate::smtp::reply::Reply;
+use crate::sync::lock;
 
 /// Times that it is tried to give up pieces.
 const ABANDON_TRIES: usize = 8;
@@ -66,10 +67,6 @@ pub struct Intake {
     reserve_bytes: u64,
     memory: ReceiveMemory,
     unfinished: Arc<PartialQuota>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Intake {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use holdfast_cluster::net::{Listener, Stream};
@@ -18,6 +18,7 @@ use super::proxy;
 use crate::maillog::{Service, sanitize};
 use crate::reloadable::Reloadable;
 use crate::smtp::reply::Reply;
+use crate::sync::lock;
 
 /// Sessions at the same time.
 pub struct SessionLimits {
@@ -68,7 +69,7 @@ impl SessionLimits {
 
     /// Counts a session of a client, or of its network, which has no more than `share` yet.
     fn enter(&self, address: IpAddr, share: usize) -> bool {
-        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = lock(&self.clients);
         let has_room = |(scope, times): (NetworkScope, u32)| {
             let count = clients.get(&scope).copied().unwrap_or(0);
             count < self.per_client.saturating_mul(times as usize) && count <= share
@@ -81,7 +82,7 @@ impl SessionLimits {
     }
 
     fn leave(&self, address: IpAddr) {
-        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = lock(&self.clients);
         for (scope, _) in scopes(address) {
             if let Some(count) = clients.get_mut(&scope) {
                 *count -= 1;

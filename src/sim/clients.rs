@@ -11,8 +11,9 @@ use tokio::time::{sleep, timeout};
 use super::customers;
 use super::mail::{Ledger, Told, is_long, octets_of, size_of};
 use super::relay::{self, NODES};
-use super::world::{Chance, World, lock};
+use super::world::{Chance, World};
 use crate::smtp::data::Encoder;
+use crate::sync::lock;
 
 /// Clients at the same time, at least and at most.
 const CLIENTS: (u64, u64) = (4, 24);

@@ -12,8 +12,9 @@ use tokio::time::sleep;
 use super::hold::Saying;
 use super::mail::{Copy, Ledger, number_of};
 use super::relay;
-use super::world::{Chance, World, lock};
+use super::world::{Chance, World};
 use crate::smtp::data::Decoder;
+use crate::sync::lock;
 
 /// Domains, each with a server of its own; the first is the senders'.
 pub(super) const DOMAINS: [&str; 3] = ["senders.test", "one.test", "two.test"];

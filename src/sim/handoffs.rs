@@ -9,8 +9,10 @@ use super::hold::Saying;
 use super::mail::Told;
 use super::relay::{self, NODES, Order};
 use super::schedules::{leader, schedule, wait_leader};
-use super::world::{World, lock};
+use super::world::World;
 use super::{clients, customers};
+
+use crate::sync::lock;
 
 const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)

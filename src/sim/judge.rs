@@ -11,7 +11,9 @@ use std::time::Duration;
 use super::host::Host;
 use super::mail::{Ledger, Told, is_long, marked};
 use super::relay::{NODES, Shown};
-use super::world::{World, lock};
+use super::world::World;
+
+use crate::sync::lock;
 
 /// What is watched from step to step.
 #[derive(Default)]

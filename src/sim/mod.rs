@@ -138,7 +138,7 @@ fn run_seeds(seeds: std::ops::Range<u64>, faults: Duration) -> u64 {
                     said.lines()
                         .filter(|line| !line.starts_with("counts "))
                         .for_each(|line| println!("{line}"));
-                    add_up(&mut world::lock(totals), &said);
+                    add_up(&mut crate::sync::lock(totals), &said);
                     bad.fetch_add(u64::from(!is_well), Ordering::Relaxed);
                 }
             });

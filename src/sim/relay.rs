@@ -13,7 +13,7 @@ use holdfast_storage::index::sim::SimShelf;
 use tokio::sync::mpsc;
 
 use super::customers;
-use super::world::{World, lock};
+use super::world::World;
 use crate::cli::init;
 use crate::clock;
 use crate::config::{Config, LogFormat, LogOutput, Size, Span};
@@ -21,6 +21,7 @@ use crate::maillog::MailLog;
 use crate::node::{MailService, NodeStorage, cluster_settings};
 use crate::queue::Queue;
 use crate::queue::command::{Command, Route, RouteChange, TlsPolicy};
+use crate::sync::lock;
 use crate::tls::certificate;
 
 /// Nodes of the cluster.

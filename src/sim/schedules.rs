@@ -8,8 +8,10 @@ use holdfast_cluster::net::sim::Link;
 use super::judge::Summary;
 use super::mail::Told;
 use super::relay::{self, NODES, Order};
-use super::world::{World, lock};
+use super::world::World;
 use super::{clients, customers, judge, nemesis, number, play};
+
+use crate::sync::lock;
 
 /// Who says of itself that it leads, the newest first: one that is cut off need not know of the next.
 pub(super) fn leader(world: &World) -> Option<u64> {

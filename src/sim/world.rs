@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use holdfast_cluster::net::sim::{Link, Net};
@@ -15,6 +15,8 @@ use super::judge::Watch;
 use super::mail::{Ledger, MARK};
 use super::relay::{self, Files, NODES, Order, Running, Shown};
 use super::{clients, customers};
+
+use crate::sync::lock;
 
 /// Simulated time moves on in steps of this.
 const STEP: Duration = Duration::from_millis(1);
@@ -56,10 +58,6 @@ pub(super) fn note_panics() {
         lock(&PANICS).push(panic.to_string());
         before(panic);
     }));
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Everything.

@@ -3,8 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
+
+use crate::sync::lock;
 
 /// Hosts that are remembered in each respect; the oldest goes when there are more.
 const HOSTS_MAX: usize = 1000;
@@ -38,7 +40,7 @@ impl Default for HostHints {
 
 impl HintTable {
     fn note(&self, (name, address): (&str, SocketAddr), what: bool, now: Instant) {
-        let mut hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hosts = lock(&self.hosts);
         hosts.retain(|_, (_, since)| now.saturating_duration_since(*since) < self.lasts);
         let oldest = hosts.iter().min_by_key(|(_, (_, since))| *since).map(|(host, _)| host.clone());
         if let Some(oldest) = oldest.filter(|_| hosts.len() >= HOSTS_MAX) {
@@ -48,7 +50,7 @@ impl HintTable {
     }
 
     fn get(&self, (name, address): (&str, SocketAddr), now: Instant) -> Option<bool> {
-        let hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
+        let hosts = lock(&self.hosts);
         let (what, since) = hosts.get(&(name.to_owned(), address)).copied()?;
         (now.saturating_duration_since(since) < self.lasts).then_some(what)
     }

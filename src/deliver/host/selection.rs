@@ -8,12 +8,13 @@ use super::next_hop::{HostSource, NextHop, is_routed};
 use super::resolve::{Host, Hosts, RejectedHost, ResolveError};
 use crate::clock;
 use crate::deliver::client::connection::{Connection, ConnectionError};
-use crate::deliver::engine::{DeliveryEngine, lock};
+use crate::deliver::engine::DeliveryEngine;
 use crate::deliver::results::notify::service;
 use crate::deliver::tls::requirement::TlsRequirement;
 use crate::maillog::sanitize;
 use crate::queue::Queue;
 use crate::schedule::BACKSCATTER_SUFFIX;
+use crate::sync::lock;
 
 /// Hosts of a destination are tried for about so long, but for the last one: destinations share connections, and a domain may name many that never
 /// answer.

@@ -12,12 +12,13 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use crate::deliver::engine::{DeliveryEngine, Leadership, lock};
+use crate::deliver::engine::{DeliveryEngine, Leadership};
 use crate::deliver::host::next_hop::is_routed;
 use crate::queue::command::DeliveryStatus;
 use crate::queue::message::ClusterTime;
 use crate::queue::retry::is_expired;
 use crate::queue::{Message, MessageId, Queue};
+use crate::sync::lock;
 
 /// Destinations that are away, and notices for one of them, that are looked at in one go.
 const AWAY_MAX: usize = 100;

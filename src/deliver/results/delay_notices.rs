@@ -8,11 +8,12 @@ use std::collections::BTreeMap;
 use holdfast_cluster::Term;
 
 use super::notify::AttemptSource;
-use crate::deliver::engine::{DeliveryEngine, lock};
+use crate::deliver::engine::DeliveryEngine;
 use crate::queue::command::{DeliveryStatus, RecipientOutcome};
 use crate::queue::message::ClusterTime;
 use crate::queue::retry::is_expired;
 use crate::queue::{Message, MessageId, Queue};
+use crate::sync::lock;
 
 /// Messages that are kept in mind. The senders of more hear nothing of a delay.
 const MESSAGES_MAX: usize = 100_000;

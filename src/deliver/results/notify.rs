@@ -11,7 +11,7 @@ use holdfast_cluster::{BODY_BYTES_MAX, Bytes, Fence, ProposeError, Term};
 use super::settle::Settlement;
 use crate::clock;
 use crate::deliver::client::reply_policy::status;
-use crate::deliver::engine::{DeliveryEngine, lock};
+use crate::deliver::engine::DeliveryEngine;
 use crate::deliver::host::next_hop::{is_too_old, lifetime_ms, pending_under, takes_tls, target_of};
 use crate::deliver::job_board::UNREACHABLE_BEFORE;
 use crate::maillog::{Service, address_for_log, sanitize};
@@ -22,6 +22,7 @@ use crate::queue::retry::is_expired;
 use crate::queue::{Message, MessageId, Queue, feature_level};
 use crate::smtp::address::Mailbox;
 use crate::smtp::dsn_options::{DsnRecipientOptions, Notify};
+use crate::sync::lock;
 
 /// Messages that are looked at for expiry in one go, while the queue is locked.
 const EXPIRY_LOOK_MAX: usize = 100;

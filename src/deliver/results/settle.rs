@@ -4,7 +4,7 @@
 //! leader. The queue ignores what it knows. A crash before the commit loses the result, and the message is sent again.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,6 +16,7 @@ use crate::queue::command::{
     Command, DeliveryStatus, Dsn, RECIPIENT_BYTES_MAX, RECIPIENTS_MAX, RecipientOutcome,
 };
 use crate::queue::{MessageId, Queue};
+use crate::sync::lock;
 
 /// Results wait this long for company.
 const GATHER: Duration = Duration::from_millis(5);
@@ -62,7 +63,7 @@ impl Settler {
             cut(&mut outcome.reply);
         }
         {
-            let mut under_way = self.uncommitted.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut under_way = lock(&self.uncommitted);
             under_way.extend(final_ones(&settlement.outcomes));
         }
         if self.queue.send(settlement).await.is_err() {
@@ -72,12 +73,12 @@ impl Settler {
 
     /// Whether a result that ends this recipient's story is not yet committed.
     pub(crate) fn is_under_way(&self, id: MessageId, recipient: u16) -> bool {
-        self.uncommitted.lock().unwrap_or_else(PoisonError::into_inner).contains(&(id, recipient))
+        lock(&self.uncommitted).contains(&(id, recipient))
     }
 
     /// How many results are not yet committed.
     pub(crate) fn count(&self) -> usize {
-        self.uncommitted.lock().unwrap_or_else(PoisonError::into_inner).len()
+        lock(&self.uncommitted).len()
     }
 }
 
@@ -155,10 +156,10 @@ async fn gather(
                     }
                 }
                 let is_open = |name: &(MessageId, u16)| names.binary_search(name).is_err();
-                under_way.lock().unwrap_or_else(PoisonError::into_inner).retain(is_open);
+                lock(&under_way).retain(is_open);
                 if fence != Fence::Any {
                     // A decision that was not committed leaves recipients that nobody tries.
-                    let mut queue = queue.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut queue = lock(&queue);
                     names.chunk_by(|one, next| one.0 == next.0).for_each(|of_one| {
                         queue.reschedule(
                             of_one[0].0,

@@ -3,7 +3,7 @@
 //! Each node reports what it delivered itself. A restart forgets what was counted since midnight.
 
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError, Weak};
+use std::sync::{Mutex, Weak};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -19,6 +19,7 @@ use super::report::{AppliedTlsPolicy, Counts, ReportHeader, SessionAddresses, Tl
 use crate::clock;
 use crate::deliver::engine::{DeliveryConfig, DeliveryEngine};
 use crate::deliver::host::resolve::{Host, RejectedHost};
+use crate::sync::lock;
 
 /// How often it is looked whether a day is over.
 const LOOK: Duration = Duration::from_secs(10);
@@ -74,14 +75,14 @@ impl TlsReportCounts {
         ends: SessionAddresses,
         result: Result<(), TlsFailure>,
     ) {
-        let mut days = self.days.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut days = lock(&self.days);
         days.turn(clock::unix_s() / 86_400);
         days.today.1.note(applied, host, ends, result);
     }
 
     /// Days that are over and to be told now.
     fn due(&self, now_s: u64) -> Vec<(u64, Counts)> {
-        let mut days = self.days.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut days = lock(&self.days);
         days.turn(now_s / 86_400);
         let is_due = |day: u64| now_s >= (day + 1) * 86_400 + self.at_s;
         days.over.extract_if(.., |(day, _)| is_due(*day)).collect()

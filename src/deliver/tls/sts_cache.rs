@@ -3,7 +3,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
@@ -19,12 +19,12 @@ use super::client::ClientTls;
 use super::https;
 use super::mta_sts::{CachedPolicy, POLICY_BYTES_MAX, Policy, StsRecord, fetch, record_id};
 use crate::clock;
-use crate::deliver::engine::lock;
 use crate::dns::Dns;
 use crate::dns::answer::LookupFailure;
 use crate::queue::message::ClusterTime;
 use crate::queue::tables::sts_policies::{FetchedPolicy, POLICY_BYTES_MAX as SHARED_BYTES_MAX};
 use crate::queue::{Command, Queue, feature_level};
+use crate::sync::lock;
 
 /// Memory for policies, octets.
 const WEIGHT_MAX: usize = 16 << 20;
@@ -66,7 +66,7 @@ impl StsCache {
     }
 
     fn own(&self) -> MutexGuard<'_, BTreeMap<String, LocalPolicy>> {
-        self.own.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.own)
     }
 
     fn now(&self) -> Duration {
@@ -131,7 +131,7 @@ impl StsCache {
         let mut known = self.known(domain);
         if due(&known).is_some() {
             let lock = {
-                let mut fetching = self.fetching.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut fetching = lock(&self.fetching);
                 fetching.retain(|_, lock| Arc::strong_count(lock) > 1);
                 fetching.entry(domain.to_owned()).or_default().clone()
             };

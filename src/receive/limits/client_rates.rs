@@ -1,11 +1,12 @@
 //! How often clients connect, give commands and are refused, over all listeners of a node. [`super::rate_limiter`] decides what comes of it.
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use super::rate_limiter::{PAUSE_MAX, RateLimiter, Throttle};
 use crate::clock;
+use crate::sync::lock;
 
 /// How often clients of one network may do each thing in a minute without a pause; 0 for as often as they like.
 #[derive(Clone, Copy, Debug, Default)]
@@ -53,7 +54,7 @@ impl ClientRates {
     /// Whether a client, if it counts, is of a network that was refused too much.
     pub(crate) fn has_enough(&self, client: Option<IpAddr>) -> bool {
         let now = clock::now().saturating_duration_since(self.began);
-        let refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let refused = lock(&self.refused);
         self.free.refusals > 0 && client.is_some_and(|client| refused.is_exhausted(client, now))
     }
 
@@ -70,7 +71,7 @@ impl ClientRates {
     fn note(&self, rates: &Mutex<RateLimiter>, client: Option<IpAddr>, per_minute: u32) -> Throttle {
         let Some(client) = client.filter(|_| per_minute > 0) else { return Throttle::Free };
         let now = clock::now().saturating_duration_since(self.began);
-        rates.lock().unwrap_or_else(PoisonError::into_inner).note(client, per_minute, now)
+        lock(rates).note(client, per_minute, now)
     }
 }
 

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use super::rate_limiter::{NetworkScope, network, scopes};
 use crate::queue::state_machine::PIECE_BYTES_MAX;
+use crate::sync::lock;
 
 /// What all strangers may have at one node: who may relay finds room beside those of several nodes.
 const ROOM: u64 = PIECE_BYTES_MAX / 8;
@@ -37,7 +38,7 @@ impl PartialQuota {
 
     /// Whether most of it is taken.
     pub(crate) fn is_crowded(&self) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).1 > ROOM / 4 * 3
+        lock(&self.0).1 > ROOM / 4 * 3
     }
 }
 
@@ -45,7 +46,7 @@ impl PartialShare {
     /// Counts more of the message, unless its network has too much. One that has all for itself may be of any length.
     pub(crate) fn try_reserve(&mut self, octets: u64) -> bool {
         let Some(network) = self.network else { return true };
-        let mut held = self.of.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = lock(&self.of.0);
         let (by_network, all) = &mut *held;
         let own = by_network.get(&network).copied().unwrap_or(0);
         let is_more_than_is_left = own + octets > ROOM.saturating_sub(*all + octets);
@@ -63,7 +64,7 @@ impl PartialShare {
 impl PartialShare {
     /// Gives all of it back.
     pub(crate) fn clear(&mut self) {
-        let mut held = self.of.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = lock(&self.of.0);
         let (by_network, all) = &mut *held;
         if let Some(network) = self.network
             && let Some(own) = by_network.get_mut(&network)

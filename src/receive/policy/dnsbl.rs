@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use hickory_resolver::proto::rr::{RData, RecordType};
@@ -15,6 +15,7 @@ use crate::clock;
 use crate::config;
 use crate::dns::Dns;
 use crate::dns::answer::LookupFailure;
+use crate::sync::lock;
 
 /// How long a client waits for all lists together.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -147,7 +148,7 @@ impl Dnsbl {
 
 impl Zone {
     fn silence(&self) -> MutexGuard<'_, TimeoutBackoff> {
-        self.silence.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.silence)
     }
 
     /// Whether it has an address.

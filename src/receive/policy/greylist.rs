@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
@@ -13,6 +13,7 @@ use crate::queue::tables::greylist::{GreylistDecision, GreylistKey, GreylistKeys
 use crate::receive::intake::Intake;
 use crate::receive::limits::rate_limiter::RateLimiter;
 use crate::smtp::address::{Mailbox, ReversePath};
+use crate::sync::lock;
 
 /// What was seen within this time is committed together.
 const BATCH: Duration = Duration::from_millis(200);
@@ -49,7 +50,7 @@ impl Greylist {
     }
 
     fn noted(&self) -> MutexGuard<'_, PendingGreylist> {
-        self.noted.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.noted)
     }
 
     /// Whether a client is to come again after this time.
