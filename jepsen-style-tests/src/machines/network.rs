@@ -5,12 +5,12 @@ use std::process::{Command, Stdio};
 /// Set in the process that runs inside.
 const INSIDE: &str = "HOLDFAST_OWN_NETWORK";
 
-/// Runs the test of this name once more, in a network of its own. True in the process that is inside and does the work; whoever gets
-/// false is outside, and the work is done.
+/// Reruns the calling test in a network namespace. Returns true inside it, and false outside once
+/// the test has passed there.
 ///
 /// # Panics
 /// If the test fails inside, or there is no network to be had and `HOLDFAST_REQUIRE_PEERS` is set.
-pub fn is_own(test: &str) -> bool {
+pub fn is_own() -> bool {
     if std::env::var_os(INSIDE).is_some() {
         return true;
     }
@@ -21,6 +21,8 @@ pub fn is_own(test: &str) -> bool {
         eprintln!("skipped: no network namespace can be made here; this run does not count");
         return false;
     }
+    let thread = std::thread::current();
+    let test = thread.name().filter(|name| name.contains("::")).expect("a test's thread has its name");
     let own = std::env::current_exe().expect("a test knows where it stands");
     let status = Command::new("unshare")
         .args([

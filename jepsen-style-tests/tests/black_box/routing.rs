@@ -38,7 +38,7 @@ fn without_ipv6(name: &str, kind: u16) -> Answer {
 
 #[test]
 fn mail_goes_where_mx_records_say() {
-    if !network::is_own("mail_goes_where_mx_records_say") {
+    if !network::is_own() {
         return;
     }
     let Some(knot) = Knot::start(RECORDS) else { return };

@@ -18,7 +18,7 @@ use jepsen_style_tests::tools::wait_for;
 /// Every message that waits in a kept directory is there, and is delivered once its customer is back.
 #[test]
 fn p1_directories_of_earlier_formats_open_and_lose_nothing() {
-    if !network::is_own("p1_directories_of_earlier_formats_open_and_lose_nothing") {
+    if !network::is_own() {
         return;
     }
     for feature in ["feature-2"] {

@@ -183,7 +183,7 @@ fn dane_records(nodes: &Nodes, digest: &str) -> String {
 
 #[test]
 fn dane_is_used_wherever_it_is_published() {
-    if !network::is_own("dane_is_used_wherever_it_is_published") {
+    if !network::is_own() {
         return;
     }
     let mut nodes = Nodes::prepare(|_, text| text);
@@ -282,7 +282,7 @@ fn dane_is_used_wherever_it_is_published() {
 /// family of its addresses.
 #[test]
 fn what_a_name_server_keeps_to_itself_makes_nobody_less_strict() {
-    if !network::is_own("what_a_name_server_keeps_to_itself_makes_nobody_less_strict") {
+    if !network::is_own() {
         return;
     }
     let mut nodes = Nodes::prepare(|_, text| text);
@@ -315,7 +315,7 @@ fn what_a_name_server_keeps_to_itself_makes_nobody_less_strict() {
 /// A resolver that checks proofs itself is asked, and its word counts.
 #[test]
 fn a_resolver_on_this_machine_is_taken_at_its_word() {
-    if !network::is_own("a_resolver_on_this_machine_is_taken_at_its_word") {
+    if !network::is_own() {
         return;
     }
     let mut nodes = Nodes::prepare(|_, text| text);
@@ -352,7 +352,7 @@ fn a_resolver_on_this_machine_is_taken_at_its_word() {
 /// RFC 7672 §2.1.1: nor does one that gives signatures make anybody less strict if they do not hold here, as with a wrong clock or a key that was replaced.
 #[test]
 fn a_trust_anchor_that_does_not_hold_has_mail_wait() {
-    if !network::is_own("a_trust_anchor_that_does_not_hold_has_mail_wait") {
+    if !network::is_own() {
         return;
     }
     let mut nodes = Nodes::prepare(|_, text| text);
@@ -374,7 +374,7 @@ fn a_trust_anchor_that_does_not_hold_has_mail_wait() {
 /// Some name servers strip what proofs are made of. Mail goes on, unless the operator wants it to wait.
 #[test]
 fn a_name_server_without_signatures_stops_mail_only_if_told_to() {
-    if !network::is_own("a_name_server_without_signatures_stops_mail_only_if_told_to") {
+    if !network::is_own() {
         return;
     }
     let mut nodes = Nodes::prepare(|_, text| text);
@@ -395,7 +395,7 @@ fn a_name_server_without_signatures_stops_mail_only_if_told_to() {
 
 #[test]
 fn an_mta_sts_policy_is_enforced() {
-    if !network::is_own("an_mta_sts_policy_is_enforced") {
+    if !network::is_own() {
         return;
     }
     let mut nodes = Nodes::prepare(|_, text| text);
@@ -516,7 +516,7 @@ fn policies(pki: &std::path::Path) -> PolicyHost {
 /// RFC 8461 §3.3 and §5: what only tests refuses nothing, and what is no policy is none. Each of these names a host that no mail goes to.
 #[test]
 fn a_policy_that_only_tests_or_is_none_stops_no_mail() {
-    if !network::is_own("a_policy_that_only_tests_or_is_none_stops_no_mail") {
+    if !network::is_own() {
         return;
     }
     if program("python3").is_none() {
@@ -580,7 +580,7 @@ server = http.server.HTTPServer(('127.0.0.3', 443), Collector)
 /// A domain that asks for it hears once a day what came of TLS with its hosts (RFC 8460).
 #[test]
 fn domains_hear_what_came_of_tls() {
-    if !network::is_own("domains_hear_what_came_of_tls") {
+    if !network::is_own() {
         return;
     }
     let library = needed("libfaketime", faketime());

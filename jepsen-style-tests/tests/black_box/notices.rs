@@ -155,7 +155,7 @@ fn p8_a_message_comes_back_once_however_many_refuse_it() {
 /// P8: whoever has very many notices made for senders that nobody can reach fills no queue with them, and keeps none from those who can be reached.
 #[test]
 fn p8_notices_that_nobody_takes_are_few() {
-    if !network::is_own("p8_notices_that_nobody_takes_are_few") {
+    if !network::is_own() {
         return;
     }
     let (customer, living) = (Customer::start(), Customer::start_at("127.0.0.2:25"));

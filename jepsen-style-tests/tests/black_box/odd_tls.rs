@@ -186,7 +186,7 @@ fn tls_that_does_not_come_about_is_done_without() {
 /// RFC 8314 §3.3: on its port TLS comes before all else, also if it need not be there.
 #[test]
 fn tls_comes_first_where_a_port_says_so() {
-    if !network::is_own("tls_comes_first_where_a_port_says_so") {
+    if !network::is_own() {
         return;
     }
     let Some(heard) = mail_to_tls_host("first") else { return };
