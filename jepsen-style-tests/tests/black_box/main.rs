@@ -1,6 +1,7 @@
 //! Tests of real node processes, from outside. One program holds them all, to link only once.
 
 mod drain;
+mod file_modes;
 mod hostile_clients;
 mod interrupted;
 mod logins;
@@ -34,9 +35,11 @@ mod p7_octets;
 mod p8_clients;
 mod p8_memory;
 mod p9_damage;
+mod peer_membership;
 mod python_peers;
 mod real_peers;
 mod require_tls;
+mod route_set;
 mod routing;
 mod runs;
 mod strangers;

@@ -1,0 +1,1 @@
+//! Local users cannot read waiting mail or the mail log.

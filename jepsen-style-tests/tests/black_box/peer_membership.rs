@@ -1,0 +1,1 @@
+//! Only members of the cluster may propose and fetch bodies.

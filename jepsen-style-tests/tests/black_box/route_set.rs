@@ -1,0 +1,1 @@
+//! `route set` changes only what is named.
