@@ -124,14 +124,14 @@ fn nothing_is_left_over() {
 #[test]
 fn files_and_tests_that_rules_name_are_there() {
     let all = sources();
-    let text = std::fs::read_to_string(root().join("src/docs/rules.md")).unwrap();
+    let text = std::fs::read_to_string(root().join("src/docs/standards.md")).unwrap();
     let mut tests = 0;
     for name in text.split('`').skip(1).step_by(2).filter(|name| !name.contains(' ')) {
         let is_there = match name.contains('/') {
             true => root().join(name).exists(),
             false => !name.contains('_') || all.iter().any(|(_, text)| text.contains(&format!("fn {name}("))),
         };
-        assert!(is_there, "rules.md: there is no {name}");
+        assert!(is_there, "standards.md: there is no {name}");
         tests += usize::from(name.contains('_') && !name.contains('/'));
     }
     assert!(tests > 50, "{tests}");
