@@ -1,23 +1,23 @@
-//! The mail log: lines that tools for Postfix's log read, as the documentation of the log promises.
+//! The mail log, in Postfix's line format or as JSON. `sink.rs` opens the output.
 //!
-//! The lines of one event are written with one write, before whatever they announce. A log that cannot be written is said
-//! once on standard error; mail goes on.
-#![expect(clippy::disallowed_methods, reason = "this is the edge to the log's file")]
+//! The lines of one event go out in one write, before the effect that they announce. A write
+//! failure is reported once on standard error and does not stop mail.
+
+mod sink;
 
 use std::fmt::Write as _;
 use std::io::Write as _;
-use std::os::unix::net::UnixDatagram;
-use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use chrono::{DateTime, SecondsFormat, Utc};
 
+use self::sink::Sink;
 use crate::clock;
 use crate::config::{LogFormat, LogOutput};
 use crate::sync::lock;
 
-/// Who writes a line.
+/// The service name in a log line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Service {
     /// Sessions of clients.
@@ -28,9 +28,9 @@ pub enum Service {
     Qmgr,
     /// Deliveries.
     Smtp,
-    /// Deliveries to servers of LMTP.
+    /// Deliveries over LMTP.
     Lmtp,
-    /// Notices.
+    /// Delivery status notifications.
     Bounce,
     /// Durability.
     Cluster,
@@ -60,26 +60,6 @@ pub struct MailLog {
     failed: AtomicBool,
 }
 
-struct Sink {
-    name: String,
-    format: LogFormat,
-    to_syslog: bool,
-    out: Box<dyn std::io::Write + Send>,
-}
-
-impl Sink {
-    fn open(name: &str, format: LogFormat, output: &LogOutput) -> std::io::Result<Sink> {
-        let out: Box<dyn std::io::Write + Send> = match output {
-            LogOutput::Stderr => Box::new(std::io::stderr()),
-            LogOutput::Syslog => Box::new(Syslog::open(Path::new("/dev/log"))?),
-            LogOutput::File(path) => {
-                Box::new(std::fs::OpenOptions::new().create(true).append(true).open(path)?)
-            }
-        };
-        Ok(Sink { name: name.into(), format, to_syslog: *output == LogOutput::Syslog, out })
-    }
-}
-
 impl MailLog {
     /// Opens the log.
     ///
@@ -90,10 +70,10 @@ impl MailLog {
         Ok(MailLog { node: node.into(), sink, failed: AtomicBool::new(false) })
     }
 
-    /// Goes on in another file, or in a new one of the same name after the old one was moved away.
+    /// Switches to another output, or to a new file of the same name after log rotation.
     ///
     /// # Errors
-    /// If it cannot be opened; the log goes on where it was.
+    /// If the new output cannot be opened; the old one stays in use.
     pub fn reopen(&self, name: &str, format: LogFormat, output: &LogOutput) -> std::io::Result<()> {
         let sink = Sink::open(name, format, output)?;
         *lock(&self.sink) = sink;
@@ -106,7 +86,7 @@ impl MailLog {
         self.write_of(clock::wall(), number, lines);
     }
 
-    /// As [`MailLog::write`], of what happened at this time, a moment ago.
+    /// Writes the lines of an event that happened at `time`.
     pub fn write_of(&self, time: DateTime<Utc>, number: u64, lines: &[(Service, String)]) {
         let time = time.to_rfc3339_opts(SecondsFormat::Millis, false);
         let mut text = String::with_capacity(lines.len() * 120);
@@ -147,60 +127,6 @@ impl MailLog {
     }
 }
 
-/// The machine's syslog: one datagram a line, in the form that syslog(3) sends to it. A line that it has no room for is dropped
-/// rather than that mail waits.
-struct Syslog {
-    path: PathBuf,
-    socket: Option<UnixDatagram>,
-}
-
-/// Facility mail, severity informational (RFC 3164 §4.1.1).
-const MAIL_INFO: u8 = 2 << 3 | 6;
-
-impl Syslog {
-    fn open(path: &Path) -> std::io::Result<Syslog> {
-        let mut syslog = Syslog { path: path.into(), socket: None };
-        syslog.connect()?;
-        Ok(syslog)
-    }
-
-    fn connect(&mut self) -> std::io::Result<()> {
-        let socket = UnixDatagram::unbound()?;
-        socket.connect(&self.path)?;
-        socket.set_nonblocking(true)?;
-        self.socket = Some(socket);
-        Ok(())
-    }
-
-    fn send(&mut self, line: &[u8]) -> std::io::Result<()> {
-        if self.socket.is_none() {
-            self.connect()?;
-        }
-        let datagram = [format!("<{MAIL_INFO}>").as_bytes(), line].concat();
-        match self.socket.as_ref().map(|socket| socket.send(&datagram)) {
-            Some(Err(e)) if e.kind() != std::io::ErrorKind::WouldBlock => {
-                // It was started anew: connect again with the next line.
-                self.socket = None;
-                Err(e)
-            }
-            _ => Ok(()),
-        }
-    }
-}
-
-impl std::io::Write for Syslog {
-    fn write(&mut self, lines: &[u8]) -> std::io::Result<usize> {
-        for line in lines.split(|octet| *octet == b'\n').filter(|line| !line.is_empty()) {
-            self.send(line).or_else(|_| self.send(line))?;
-        }
-        Ok(lines.len())
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
-    }
-}
-
 /// Keys of the log's lines.
 const KEYS: [&str; 20] = [
     "client",
@@ -225,7 +151,8 @@ const KEYS: [&str; 20] = [
     "to",
 ];
 
-/// Where the `>` of an address stands that begins after its `<`: one within quotes is part of it (RFC 5321 §4.1.2).
+/// Finds the `>` that closes an address; `text` starts after the `<`. A quoted `>` is part of the
+/// address (RFC 5321 §4.1.2).
 fn address_end(text: &str) -> usize {
     let (mut quoted, mut escaped) = (false, false);
     for (at, octet) in text.bytes().enumerate() {
@@ -240,8 +167,8 @@ fn address_end(text: &str) -> usize {
     text.len()
 }
 
-/// The fields of a line of ours: its id, each `key=value` that the log has, the words in the parenthesis at its end as `text`, and
-/// the whole as `line`. The first of a key counts, so that a peer's words replace none.
+/// Splits a line into JSON fields: `id`, each known `key=value`, the final parenthesis as `text`,
+/// and `line`. A key's first occurrence wins, so a peer's text replaces nothing.
 fn fields(line: &str) -> serde_json::Map<String, serde_json::Value> {
     let mut fields = serde_json::Map::new();
     let mut rest = line;
@@ -254,7 +181,7 @@ fn fields(line: &str) -> serde_json::Map<String, serde_json::Value> {
         rest = after;
     }
     while let Some(at) = rest.find('=') {
-        // What a reply says of an address.
+        // Skip an address that a reply quotes.
         if let Some(address) = rest.find('<').filter(|address| address + 1 < at) {
             let inner = &rest[address + 1..];
             rest = &inner[address_end(inner)..];
@@ -274,7 +201,7 @@ fn fields(line: &str) -> serde_json::Map<String, serde_json::Value> {
             fields.entry(key).or_insert(value.into());
         }
         rest = after;
-        // A destination's words are not ours to take apart.
+        // The destination's reply is kept whole.
         if let Some(text) = rest.strip_prefix(" (") {
             fields.insert("text".into(), text.strip_suffix(')').unwrap_or(text).into());
             break;
@@ -284,20 +211,23 @@ fn fields(line: &str) -> serde_json::Map<String, serde_json::Value> {
     fields
 }
 
-/// Text that came from outside, fit for a line of the log: printable and bounded.
+/// Makes untrusted text safe for a log line: printable and bounded.
 pub fn sanitize(text: &str) -> String {
     text.chars().map(|c| if c.is_ascii_graphic() || c == ' ' { c } else { '?' }).take(500).collect()
 }
 
-/// An address as it stands in a line of the log, where it may not look like the fields behind it: a quoted local part has what it likes (RFC 5321
-/// §4.1.2).
+/// Formats an address so that a quoted local part (RFC 5321 §4.1.2) cannot imitate later fields.
 pub fn address_for_log(address: impl std::fmt::Display) -> String {
     let is_plain = |c: char| !matches!(c, '<' | '>' | '(' | ')') && !c.is_whitespace() && !c.is_control();
     address.to_string().chars().map(|c| if is_plain(c) { c } else { '?' }).collect()
 }
 
 #[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "the test replaces its own syslog socket")]
 mod tests {
+    use std::os::unix::net::UnixDatagram;
+
+    use super::sink::Syslog;
     use super::*;
 
     #[test]

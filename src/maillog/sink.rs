@@ -1,0 +1,128 @@
+//! Outputs of the mail log: standard error, syslog or a file.
+#![expect(clippy::disallowed_methods, reason = "this is the edge to the log's file")]
+
+use std::fs::Permissions;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::net::UnixDatagram;
+use std::path::{Path, PathBuf};
+
+use crate::config::{LogFormat, LogOutput};
+
+/// Widest mode of the log file, because its lines name senders and recipients.
+const FILE_MODE: u32 = 0o640;
+
+/// An open output and the settings for its lines.
+pub(super) struct Sink {
+    pub(super) name: String,
+    pub(super) format: LogFormat,
+    pub(super) to_syslog: bool,
+    pub(super) out: Box<dyn std::io::Write + Send>,
+}
+
+impl Sink {
+    pub(super) fn open(name: &str, format: LogFormat, output: &LogOutput) -> std::io::Result<Sink> {
+        let out: Box<dyn std::io::Write + Send> = match output {
+            LogOutput::Stderr => Box::new(std::io::stderr()),
+            LogOutput::Syslog => Box::new(Syslog::open(Path::new("/dev/log"))?),
+            LogOutput::File(path) => Box::new(open_file(path)?),
+        };
+        Ok(Sink { name: name.into(), format, to_syslog: *output == LogOutput::Syslog, out })
+    }
+}
+
+/// Opens the log for appending. A new file gets `FILE_MODE` whatever the umask; an existing one
+/// only loses permissions. Devices and pipes keep their mode.
+fn open_file(path: &Path) -> std::io::Result<std::fs::File> {
+    let existed = path.exists();
+    let file = std::fs::OpenOptions::new().create(true).append(true).mode(FILE_MODE).open(path)?;
+    let restricted = file.metadata().and_then(|metadata| {
+        let mode = metadata.permissions().mode() & 0o7777;
+        let wanted = if existed { mode & FILE_MODE } else { FILE_MODE };
+        if metadata.is_file() && mode != wanted {
+            file.set_permissions(Permissions::from_mode(wanted))?;
+        }
+        Ok(())
+    });
+    if let Err(e) = restricted {
+        tracing::warn!(file = %path.display(), error = %e, "cannot restrict the mail log to mode 0640");
+    }
+    Ok(file)
+}
+
+/// The local syslog socket: one datagram per line, as syslog(3) sends it. A full socket drops the
+/// line, so that mail never waits.
+pub(super) struct Syslog {
+    path: PathBuf,
+    socket: Option<UnixDatagram>,
+}
+
+/// Facility mail, severity informational (RFC 3164 §4.1.1).
+const MAIL_INFO: u8 = 2 << 3 | 6;
+
+impl Syslog {
+    pub(super) fn open(path: &Path) -> std::io::Result<Syslog> {
+        let mut syslog = Syslog { path: path.into(), socket: None };
+        syslog.connect()?;
+        Ok(syslog)
+    }
+
+    fn connect(&mut self) -> std::io::Result<()> {
+        let socket = UnixDatagram::unbound()?;
+        socket.connect(&self.path)?;
+        socket.set_nonblocking(true)?;
+        self.socket = Some(socket);
+        Ok(())
+    }
+
+    fn send(&mut self, line: &[u8]) -> std::io::Result<()> {
+        if self.socket.is_none() {
+            self.connect()?;
+        }
+        let datagram = [format!("<{MAIL_INFO}>").as_bytes(), line].concat();
+        match self.socket.as_ref().map(|socket| socket.send(&datagram)) {
+            Some(Err(e)) if e.kind() != std::io::ErrorKind::WouldBlock => {
+                // The daemon has restarted: reconnect with the next line.
+                self.socket = None;
+                Err(e)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl std::io::Write for Syslog {
+    fn write(&mut self, lines: &[u8]) -> std::io::Result<usize> {
+        for line in lines.split(|octet| *octet == b'\n').filter(|line| !line.is_empty()) {
+            self.send(line).or_else(|_| self.send(line))?;
+        }
+        Ok(lines.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::maillog::MailLog;
+
+    #[test]
+    fn the_log_file_is_closed_to_other_users() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("maillog");
+        let output = LogOutput::File(path.clone());
+        let mode = || path.metadata().unwrap().permissions().mode() & 0o7777;
+        let log = MailLog::open("n", "holdfast", LogFormat::Postfix, &output).unwrap();
+        assert_eq!(mode(), 0o640);
+        for (before, after) in [(0o644, 0o640), (0o777, 0o640), (0o604, 0o600), (0o600, 0o600)] {
+            std::fs::set_permissions(&path, Permissions::from_mode(before)).unwrap();
+            log.reopen("holdfast", LogFormat::Postfix, &output).unwrap();
+            assert_eq!(mode(), after, "was {before:o}");
+        }
+        std::fs::rename(&path, dir.path().join("maillog.1")).unwrap();
+        log.reopen("holdfast", LogFormat::Postfix, &output).unwrap();
+        assert_eq!(mode(), 0o640, "after rotation");
+    }
+}
