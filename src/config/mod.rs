@@ -6,6 +6,7 @@
 )]
 
 pub(crate) mod check;
+pub mod network;
 mod quantity;
 pub mod secret_file;
 mod smtp;

@@ -5,6 +5,7 @@ mod changes;
 pub mod command;
 pub mod dsn;
 pub mod feature_level;
+pub mod ids;
 mod invariants;
 pub mod message;
 mod message_store;
