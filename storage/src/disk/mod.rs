@@ -1,6 +1,7 @@
 //! The `Disk` edge: the only file I/O of this crate. [`os::OsDisk`] is real; `sim::SimDisk` (feature `sim`) lies as disks
 //! do. Names are plain file names within one data directory.
 
+pub(crate) mod modes;
 pub mod os;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim;

@@ -1,13 +1,14 @@
 //! The real disk.
 #![expect(clippy::disallowed_methods, reason = "this is the Disk edge")]
 
-use std::fs::{File, OpenOptions};
+use std::fs::{DirBuilder, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::modes::{DIRECTORY_MODE, FILE_MODE, restrict_data_directory};
 use super::{Disk, DiskFile, zeros};
 use crate::error::OpenError;
 use crate::limits::BLOCK_BYTES;
@@ -21,22 +22,27 @@ pub struct OsDisk {
 }
 
 impl OsDisk {
-    /// Opens `dir`, creating it if need be.
+    /// Opens or creates `dir`, locks it, and restricts it and its contents to their owner.
     ///
     /// # Errors
     /// If another process holds it, or the system refuses.
     pub fn open(dir: &Path, sync_delay: Duration) -> Result<OsDisk, OpenError> {
         let io = |what: String| move |error| OpenError::Io { what, error };
-        std::fs::create_dir_all(dir).map_err(io(format!("creating {}", dir.display())))?;
+        let created = DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(dir);
+        created.map_err(io(format!("creating {}", dir.display())))?;
         let path = dir.join("LOCK");
         let lock = OpenOptions::new()
             .create(true)
             .truncate(false)
+            .mode(FILE_MODE)
             .write(true)
             .open(&path)
             .map_err(io(format!("opening {}", path.display())))?;
         match lock.try_lock() {
-            Ok(()) => Ok(OsDisk { dir: dir.to_owned(), sync_delay, _lock: Some(lock) }),
+            Ok(()) => {
+                restrict_data_directory(dir);
+                Ok(OsDisk { dir: dir.to_owned(), sync_delay, _lock: Some(lock) })
+            }
             Err(std::fs::TryLockError::WouldBlock) => {
                 Err(OpenError::Locked { dir: dir.display().to_string() })
             }
@@ -81,7 +87,8 @@ impl Disk for OsDisk {
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         let path = self.dir.join(name);
-        Ok(self.file(name, OpenOptions::new().read(true).write(true).create_new(true).open(path)?))
+        let file = OpenOptions::new().read(true).write(true).create_new(true).mode(FILE_MODE).open(path)?;
+        Ok(self.file(name, file))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {

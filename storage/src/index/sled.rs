@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{Index, IndexFailed, IndexStore};
+use crate::disk::modes::restrict_tree;
 use crate::encryption::KeyId;
 use crate::limits::INDEX_CACHE_BYTES;
 
@@ -56,6 +57,8 @@ impl IndexStore for SledDirectory {
         self.remove_others().map_err(|e| IndexFailed(format!("removing the index of another key: {e}")))?;
         let config = sled::Config::new().path(&self.0).cache_capacity(INDEX_CACHE_BYTES);
         let db = config.flush_every_ms(Some(1000)).open().map_err(failed)?;
+        // sled has no setting for modes. Its later files get theirs from the umask of the process.
+        restrict_tree(&self.0);
         Ok(Arc::new(Sled(db)))
     }
 
