@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::queue::command::{Protocol, TlsMin};
 use crate::queue::tables::mailboxes::ListChange;
+use crate::receive::not_accepting::NotAccepting;
 use crate::tls::certificate::Certificate;
 
 /// Longest line.
@@ -163,7 +164,7 @@ pub struct NodeStatus {
     /// The addresses from which it delivers when it leads.
     pub egress: Vec<IpAddr>,
     /// Why it takes no mail, if so.
-    pub why_not: Option<String>,
+    pub why_not: Option<NotAccepting>,
     /// How far its search for rot has come.
     #[serde(default)]
     pub scrub: Option<Scrub>,

@@ -28,9 +28,7 @@ use crate::operations::node_file_facts::{NodeFileFacts, differing};
 use crate::queue::command::{Command, CommandResult, Protocol, Route, RouteChange, TlsPolicy};
 use crate::queue::message::RecipientState;
 use crate::queue::{Message, MessageId, Queue, Totals, feature_level};
-use crate::receive::intake::Intake;
-use crate::receive::limits::admission::Admission;
-use crate::receive::listener::SessionLimits;
+use crate::receive::not_accepting::{NotAccepting, Readiness};
 use crate::reloadable::Reloadable;
 use crate::smtp::address::is_domain;
 use crate::sync::lock;
@@ -62,16 +60,12 @@ pub struct Operations {
     pub queue: Arc<Mutex<Queue>>,
     /// Delivery.
     pub delivery: Arc<DeliveryEngine>,
-    /// Intake, for whether mail is accepted.
-    pub intake: Arc<Intake>,
-    /// Whether clients are let in, and how many are.
-    pub doors: (Arc<Admission>, Arc<SessionLimits>),
+    /// Knows why no mail is taken.
+    pub readiness: Readiness,
     /// The cluster's id.
     pub cluster_id: String,
     /// What the settings say.
     pub facts: Arc<Reloadable<NodeFileFacts>>,
-    /// Why no message would be accepted, as far as a node alone does not know it.
-    pub outlook: Arc<Reloadable<Option<String>>>,
 }
 
 /// Opens the operators' port.
@@ -545,12 +539,11 @@ impl Operations {
         let node = self.cluster.own_report();
         let about = NodeStatus::of(&node).unwrap_or_default();
         let (totals, oldest_ms) = self.queue_size();
-        let closed = self.doors.0.entry().why_not().map(String::from);
-        let why_not = closed.or_else(|| self.intake.not_accepting().map(|(why, _)| why));
-        let why_not = why_not.or_else(|| self.outlook.get().as_ref().clone());
+        // Full session slots concern load balancers; they are no outage.
+        let why_not = self.readiness.why_not().filter(|why| *why != NotAccepting::TooManySessions);
         let facts = self.facts.get();
         let sample = metrics::Sample {
-            why_not: why_not.as_deref(),
+            why_not: why_not.as_ref().map(NotAccepting::text),
             node: &node,
             about: &about,
             totals,
@@ -585,12 +578,10 @@ impl Operations {
             None => timeout(COUNT_PATIENCE, self.count_held()).await.ok(),
         };
         let deferred = totals.deferred - held.map_or(0, |(_, tried)| tried).min(totals.deferred);
-        let why_not = self.intake.not_accepting().map(|(why, _)| why);
-        let why_not = why_not.or_else(|| report.leader.is_none().then(|| "no leader".into()));
-        // What is proposed goes to the leader, who may refuse it.
-        let leader = report.leader.and_then(|leader| report.nodes.get(&leader));
-        let why_not = why_not.or_else(|| about(&leader?.1)?.why_not);
-        let why_not = why_not.or_else(|| self.outlook.get().as_ref().clone());
+        let why_not = self.readiness.why_not_cluster(match report.leader {
+            Some(leader) => report.nodes.get(&leader).and_then(|(_, node)| about(node)?.why_not),
+            None => Some(NotAccepting::NoLeader),
+        });
         let nodes: Vec<Value> = report
             .nodes
             .iter()
@@ -599,11 +590,11 @@ impl Operations {
                 let healthy = node.as_ref().is_some_and(|n| n.leader.is_some()) && !recovers;
                 let about = about(node);
                 let own_why_not = match node {
-                    None => Some("unreachable".into()),
-                    Some(_) if report.leader.is_none() => Some("no leader".into()),
-                    Some(_) if recovers => Some("it gets what it lacks from the others".into()),
+                    None => Some(NotAccepting::Unreachable),
+                    Some(_) if report.leader.is_none() => Some(NotAccepting::NoLeader),
+                    Some(_) if recovers => Some(NotAccepting::Recovering),
                     Some(_) => about.as_ref().and_then(|about| match about.drained {
-                        true => Some("drained by an operator, or stopping".into()),
+                        true => Some(NotAccepting::OutOfService),
                         false => about.why_not.clone(),
                     }),
                 };
@@ -636,7 +627,7 @@ impl Operations {
             .collect();
         let all_closed = || {
             let is_closed = nodes.iter().all(|node| node["accepting"] == false);
-            is_closed.then(|| "no node takes mail; see why_not of each".to_string())
+            is_closed.then_some(NotAccepting::NoNodeAccepts)
         };
         let why_not = why_not.or_else(all_closed);
         let abouts: Vec<(u64, NodeStatus)> =

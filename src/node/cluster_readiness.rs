@@ -9,6 +9,7 @@ use holdfast_cluster::{Cluster, NodeReport};
 
 use crate::admin::api::NodeStatus;
 use crate::clock;
+use crate::receive::not_accepting::NotAccepting;
 use crate::reloadable::Reloadable;
 
 /// Pause between looks.
@@ -19,7 +20,7 @@ const LAG_MAX: u64 = 10_000;
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Looks for as long as the node runs, and keeps why none would be.
-pub async fn run(cluster: Cluster, outlook: Arc<Reloadable<Option<String>>>) {
+pub async fn run(cluster: Cluster, outlook: Arc<Reloadable<Option<NotAccepting>>>) {
     let mut unplaced_since: Option<Instant> = None;
     loop {
         tokio::time::sleep(LOOK).await;
@@ -27,7 +28,7 @@ pub async fn run(cluster: Cluster, outlook: Arc<Reloadable<Option<String>>>) {
         // Only the leader knows whether there is room for one more.
         let leader = report.leader.filter(|leader| *leader != cluster.id());
         let leader = leader.and_then(|leader| NodeStatus::of(report.nodes.get(&leader)?.1.as_ref()?));
-        let no_room = leader.and_then(|about| about.why_not).filter(|why| why.starts_with("no room"));
+        let no_room = leader.and_then(|about| about.why_not).filter(NotAccepting::is_no_room);
         let last = |node: &Option<NodeReport>| node.as_ref().and_then(|node| node.last_index);
         let newest = report.nodes.values().filter_map(|(_, node)| last(node)).max().unwrap_or(0);
         // One that is far behind takes nothing new before it has caught up.
@@ -38,8 +39,6 @@ pub async fn run(cluster: Cluster, outlook: Arc<Reloadable<Option<String>>>) {
         let now = clock::now();
         unplaced_since = unplaced_since.filter(|_| is_unplaced).or(is_unplaced.then_some(now));
         let is_long = unplaced_since.is_some_and(|since| now.duration_since(since) >= PATIENCE);
-        outlook.set(
-            no_room.or_else(|| is_long.then(|| "no two nodes with power and network of their own".into())),
-        );
+        outlook.set(no_room.or(is_long.then_some(NotAccepting::NoPlacement)));
     }
 }

@@ -45,11 +45,12 @@ use crate::operations::node_file_facts::NodeFileFacts;
 use crate::queue::Queue;
 use crate::queue::retry::Backoff;
 use crate::receive::connection::ListenerContext;
-use crate::receive::health::{self, Readiness};
+use crate::receive::health;
 use crate::receive::intake::Intake;
 use crate::receive::limits::admission::{Admission, AdmissionState};
 use crate::receive::limits::client_rates::{ClientRates, PerMinute};
 use crate::receive::listener::{self, SessionLimits};
+use crate::receive::not_accepting::{NotAccepting, Readiness};
 use crate::receive::policy::dnsbl::Dnsbl;
 use crate::receive::policy::greylist::Greylist;
 use crate::receive::policy::users::Users;
@@ -274,9 +275,9 @@ impl MailService {
     }
 
     /// What load balancers ask about.
-    fn readiness(&self, outlook: Arc<Reloadable<Option<String>>>) -> Readiness {
+    fn readiness(&self, outlook: Arc<Reloadable<Option<NotAccepting>>>) -> Readiness {
         let (intake, gate, limits) = (self.intake.clone(), self.gate.clone(), self.limits.clone());
-        Readiness { intake, gate, limits, outlook }
+        Readiness { intake, admission: gate, sessions: limits, from_peers: outlook }
     }
 
     /// As an operator asks for it.
@@ -326,11 +327,9 @@ async fn serve(
         cluster: cluster.clone(),
         queue: queue.clone(),
         delivery: relay.delivery.clone(),
-        intake: relay.intake.clone(),
-        doors: (relay.gate.clone(), relay.limits.clone()),
+        readiness: relay.readiness(outlook.clone()),
         cluster_id: config.cluster.id.clone(),
         facts,
-        outlook: outlook.clone(),
     });
     let admin_listener = admin_server::bind(config.admin.listen).await.map_err(anyhow::Error::msg)?;
     let admin_tls = Arc::new(Reloadable::new(certificate::admin_tls(&config)?));
@@ -380,7 +379,7 @@ fn publish_status(
         let (key, other_key_bytes) = cluster.at_rest();
         let at_rest = Some(AtRest { key: key.map(|key| key.to_string()), other_key_bytes });
         let held = delivery.held();
-        let drained = gate.entry().why_not().is_some();
+        let drained = !gate.state().is_in_service();
         let facts = facts.get();
         let (certificates, config_hash) = (facts.certificates.clone(), facts.config_hash.clone());
         let level = crate::queue::feature_level::NEWEST;

@@ -22,9 +22,9 @@ const TELL: Duration = Duration::from_secs(10);
 impl Operations {
     /// Lets no clients in, and waits until nobody is in and another node leads. Items tell how far it is.
     pub(crate) async fn drain(&self, force: bool, tell: &mpsc::Sender<Value>) -> Result<Value, RequestError> {
-        let (gate, limits) = &self.doors;
+        let (gate, limits) = (&self.readiness.admission, &self.readiness.sessions);
         let id = self.cluster.id();
-        let is_new = !gate.entry().is_drained();
+        let is_new = !gate.state().is_drained();
         let refuse =
             |why| failed(&format!("once node {id} is stopped, {why}; bring others back first, or --force"));
         if is_new && !force {
@@ -43,7 +43,7 @@ impl Operations {
         }
         let (mut told, mut deadline) = (None, None);
         loop {
-            let (entry, sessions) = (gate.entry(), limits.sessions());
+            let (entry, sessions) = (gate.state(), limits.sessions());
             let leads = self.cluster.leading().is_some();
             let now = clock::now();
             if !entry.is_drained() {
@@ -75,7 +75,7 @@ impl Operations {
 
     /// Lets clients in again.
     pub(crate) fn resume(&self) -> Result<Value, RequestError> {
-        match self.doors.0.reopen() {
+        match self.readiness.admission.reopen() {
             true => Ok(json!({ "resumed": self.cluster.id() })),
             false => Err(failed(&format!("node {} stops", self.cluster.id()))),
         }

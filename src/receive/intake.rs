@@ -23,9 +23,6 @@ use crate::sync::lock;
 /// Times that it is tried to give up pieces.
 const ABANDON_TRIES: usize = 8;
 
-/// Without a sign of a quorum for this long, MAIL is answered with 451.
-const QUORUM_LOST_AFTER: Duration = Duration::from_secs(10);
-
 /// A node that knows of no route for a domain, or of no such mailbox, says so for good only if it knew all of them this recently; else it
 /// refuses for now.
 const ROUTES_FRESH_MAX: Duration = Duration::from_secs(2);
@@ -128,33 +125,22 @@ impl Intake {
         lock(&self.queue)
     }
 
-    /// Why no mail is taken now, in words and as the reply to MAIL.
-    pub fn not_accepting(&self) -> Option<(String, Reply)> {
-        if self.cluster.space().free_bytes < self.reserve_bytes {
-            let reply = Reply::new(452, "4.3.1", "Error: no room, try again later");
-            return Some(("no room: free disk space is below reserve_bytes".into(), reply));
-        }
-        if !lock(&self.queue).takes_mail() {
-            let reply = Reply::new(452, "4.3.1", "Error: no room, try again later");
-            return Some((
-                "no room: too few nodes have any to place a message on, or messages_max are in the queue"
-                    .into(),
-                reply,
-            ));
-        }
-        if self.cluster.quorum_age() > QUORUM_LOST_AFTER {
-            let reply = Reply::new(451, "4.3.0", "Error: no quorum, try again later");
-            return Some(("no quorum".into(), reply));
-        }
-        // One that has just started is not refused for that: it knows all in a moment.
+    /// Returns true if free disk space is below `[storage] reserve_bytes`.
+    pub(super) fn is_below_reserve(&self) -> bool {
+        self.cluster.space().free_bytes < self.reserve_bytes
+    }
+
+    /// Returns the time since the last sign of a quorum.
+    pub(super) fn quorum_age(&self) -> Duration {
+        self.cluster.quorum_age()
+    }
+
+    /// Returns how long the state has been too old for ids, counted from the first call that saw it.
+    pub(super) fn time_behind(&self) -> Duration {
         let is_behind = !self.is_current();
         let mut since = lock(&self.behind_since);
         *since = since.filter(|_| is_behind).or(is_behind.then(clock::now));
-        if since.is_some_and(|since| clock::now().duration_since(since) > QUORUM_LOST_AFTER) {
-            let reply = Reply::new(451, "4.3.0", "Error: catching up, try again later");
-            return Some(("it was away, and is catching up".into(), reply));
-        }
-        None
+        since.map_or(Duration::ZERO, |since| clock::now().duration_since(since))
     }
 
     /// Whether this node's state is recent enough for ids, and for recipients of strangers.

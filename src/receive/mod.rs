@@ -8,6 +8,7 @@ pub mod intake;
 pub mod limits;
 pub mod listener;
 mod message_reader;
+pub mod not_accepting;
 pub mod policy;
 pub(crate) mod proxy;
 mod reject_replies;

@@ -1,4 +1,5 @@
-//! Whether clients are let in. A node that an operator drains, or that stops, first has load balancers hear of it, and then lets nobody in.
+//! Decides whether clients are admitted. A draining or stopping node first fails `/ready`, so that
+//! load balancers delay, and refuses clients after `[smtp] stop_delay`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -7,103 +8,99 @@ use tokio::sync::watch;
 
 use crate::clock;
 
-/// Whether clients are let in.
+/// The stage of a node between serving and refusing clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AdmissionState {
-    /// They are.
+    /// Clients are admitted.
     Open,
-    /// They still are; an operator drains the node since then.
+    /// Clients are still admitted; an operator began to drain the node at this time.
     Draining(Instant),
-    /// They are told 421, until an operator lets them in again.
+    /// Clients get 421 until an operator resumes the node.
     Drained,
-    /// They still are; the node stops.
+    /// Clients are still admitted; the node is stopping.
     Stopping,
-    /// They are told 421, and nobody listens any more.
+    /// Clients get 421, and the listeners are closed.
     Stopped,
 }
 
 impl AdmissionState {
-    /// Whether they are.
+    /// Returns true if clients are admitted.
     pub fn admits_clients(self) -> bool {
         !matches!(self, AdmissionState::Drained | AdmissionState::Stopped)
     }
 
-    /// Whether an operator drains the node, or has done so.
+    /// Returns true if the node is draining or drained.
     pub fn is_drained(self) -> bool {
         matches!(self, AdmissionState::Draining(_) | AdmissionState::Drained)
     }
 
-    /// Why they should go elsewhere, for load balancers and people.
-    pub fn why_not(self) -> Option<&'static str> {
-        match self {
-            AdmissionState::Open => None,
-            AdmissionState::Draining(_) | AdmissionState::Drained => Some("drained by an operator"),
-            AdmissionState::Stopping | AdmissionState::Stopped => Some("shutting down"),
-        }
+    /// Returns true if the node is neither drained nor stopping.
+    pub fn is_in_service(self) -> bool {
+        self == AdmissionState::Open
     }
 }
 
-/// What all doors of a node obey.
+/// The admission state that all listeners of a node follow.
 pub struct Admission {
-    entry: watch::Sender<AdmissionState>,
-    /// How long clients are still let in while load balancers hear that they should not be.
-    notice: Duration,
+    state: watch::Sender<AdmissionState>,
+    /// Time during which clients are still admitted after `/ready` begins to fail.
+    delay: Duration,
 }
 
 impl Admission {
-    /// An open one.
-    pub fn new(notice: Duration) -> Admission {
-        Admission { entry: watch::Sender::new(AdmissionState::Open), notice }
+    /// Starts in the state `Open`.
+    pub fn new(delay: Duration) -> Admission {
+        Admission { state: watch::Sender::new(AdmissionState::Open), delay }
     }
 
-    /// Follows it.
+    /// Subscribes to the state.
     pub fn watch(&self) -> watch::Receiver<AdmissionState> {
-        self.entry.subscribe()
+        self.state.subscribe()
     }
 
-    /// How it stands.
-    pub fn entry(&self) -> AdmissionState {
-        *self.entry.borrow()
+    /// Returns the current state.
+    pub fn state(&self) -> AdmissionState {
+        *self.state.borrow()
     }
 
-    /// Changes how it stands, if `change` says so; whether it did.
+    /// Moves to the state that `change` returns, if any. Returns true if it moved.
     fn transition(&self, change: impl Fn(AdmissionState) -> Option<AdmissionState>) -> bool {
-        self.entry.send_if_modified(|entry| match change(*entry) {
+        self.state.send_if_modified(|state| match change(*state) {
             Some(next) => {
-                *entry = next;
+                *state = next;
                 true
             }
             None => false,
         })
     }
 
-    /// Begins to let nobody in until [`Admission::reopen`]. False if the node stops.
+    /// Begins to drain, which lasts until [`Admission::reopen`]. False if the node is stopping.
     pub fn drain(self: &Arc<Self>) -> bool {
         let begun = AdmissionState::Draining(clock::now());
-        if self.transition(|entry| (entry == AdmissionState::Open).then_some(begun)) {
-            let gate = self.clone();
+        if self.transition(|state| (state == AdmissionState::Open).then_some(begun)) {
+            let admission = self.clone();
             tokio::spawn(async move {
-                tokio::time::sleep(gate.notice).await;
-                // Unless it was opened meanwhile, and perhaps drained again.
-                gate.transition(|entry| (entry == begun).then_some(AdmissionState::Drained));
+                tokio::time::sleep(admission.delay).await;
+                // The node may have been resumed meanwhile, and even drained again.
+                admission.transition(|state| (state == begun).then_some(AdmissionState::Drained));
             });
         }
-        self.entry().is_drained()
+        self.state().is_drained()
     }
 
     /// Ends [`Admission::drain`]. False if the node stops.
     pub fn reopen(&self) -> bool {
-        self.transition(|entry| entry.is_drained().then_some(AdmissionState::Open));
-        self.entry() == AdmissionState::Open
+        self.transition(|state| state.is_drained().then_some(AdmissionState::Open));
+        self.state() == AdmissionState::Open
     }
 
-    /// Lets nobody in any more.
+    /// Stops admitting clients for good.
     pub async fn stop(&self) {
-        // Who is out already is not let in again for a while.
-        if self.transition(|entry| entry.admits_clients().then_some(AdmissionState::Stopping)) {
-            tokio::time::sleep(self.notice).await;
+        // A drained node must not admit clients again for the length of the delay.
+        if self.transition(|state| state.admits_clients().then_some(AdmissionState::Stopping)) {
+            tokio::time::sleep(self.delay).await;
         }
-        self.entry.send_replace(AdmissionState::Stopped);
+        self.state.send_replace(AdmissionState::Stopped);
     }
 }
 
@@ -117,42 +114,42 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn load_balancers_hear_of_it_first() {
-        let gate = Arc::new(Admission::new(Duration::from_secs(5)));
-        assert!(gate.drain());
+        let admission = Arc::new(Admission::new(Duration::from_secs(5)));
+        assert!(admission.drain());
         seconds(4).await;
-        assert!(gate.entry().admits_clients() && gate.entry().why_not().is_some());
-        assert!(gate.drain(), "once is enough");
+        assert!(admission.state().admits_clients() && !admission.state().is_in_service());
+        assert!(admission.drain(), "once is enough");
         seconds(2).await;
-        assert_eq!(gate.entry(), AdmissionState::Drained);
-        assert!(gate.reopen() && gate.entry().why_not().is_none());
+        assert_eq!(admission.state(), AdmissionState::Drained);
+        assert!(admission.reopen() && admission.state().is_in_service());
     }
 
     #[tokio::test(start_paused = true)]
     async fn what_was_said_last_counts_and_a_stop_is_the_end() {
-        let gate = Arc::new(Admission::new(Duration::from_secs(5)));
-        gate.drain();
+        let admission = Arc::new(Admission::new(Duration::from_secs(5)));
+        admission.drain();
         seconds(3).await;
-        assert!(gate.reopen() && gate.drain());
+        assert!(admission.reopen() && admission.drain());
         seconds(4).await;
-        assert!(gate.entry().admits_clients(), "its notice began anew");
+        assert!(admission.state().admits_clients(), "its delay began anew");
         let stop = tokio::spawn({
-            let gate = gate.clone();
-            async move { gate.stop().await }
+            let admission = admission.clone();
+            async move { admission.stop().await }
         });
         seconds(2).await;
-        assert!(!gate.drain() && !gate.reopen());
-        assert_eq!(gate.entry(), AdmissionState::Stopping);
+        assert!(!admission.drain() && !admission.reopen());
+        assert_eq!(admission.state(), AdmissionState::Stopping);
         stop.await.unwrap();
-        assert_eq!(gate.entry(), AdmissionState::Stopped);
+        assert_eq!(admission.state(), AdmissionState::Stopped);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_drained_node_stops_at_once() {
-        let gate = Arc::new(Admission::new(Duration::from_secs(5)));
-        gate.drain();
+        let admission = Arc::new(Admission::new(Duration::from_secs(5)));
+        admission.drain();
         seconds(6).await;
         let before = clock::now();
-        gate.stop().await;
+        admission.stop().await;
         assert!(clock::now() == before);
     }
 }
