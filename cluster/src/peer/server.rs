@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use super::access::{self, PeerAccess};
 use super::client::{FrameReader, LocalNode};
 use super::frame::{
     self, Answer, AppendAnswer, AppendHead, FormationState, Frame, Hello, KnownMembers, PROTOCOL, Purpose,
@@ -100,7 +101,7 @@ async fn connection(
     let room = timeout(CONNECT, room.acquire()).await.map_err(|_| "no room in time")?;
     let _permit = room.map_err(|e| e.to_string())?;
     match hello.purpose {
-        Purpose::Append => appends(reader, writer, cluster).await,
+        Purpose::Append => appends(reader, writer, cluster, hello.from).await,
         Purpose::Request => requests(reader, writer, cluster, hello.from).await,
     }
 }
@@ -148,17 +149,21 @@ fn has_room(inner: &Inner, request: &AppendEntriesRequest<crate::raft::types::Ty
 }
 
 /// Feeds a stream of appends to Raft and answers each when it is durable here.
-async fn appends(reader: Reader, mut writer: Writer, cluster: Cluster) -> Result<(), String> {
+async fn appends(reader: Reader, mut writer: Writer, cluster: Cluster, from: u64) -> Result<(), String> {
     let raft = cluster.inner.raft.get().cloned().ok_or("this node is not part of the cluster yet")?;
     let (feed, fed) = mpsc::channel(APPENDS_IN_FLIGHT_MAX);
-    let room = cluster.inner.clone();
+    let receiver = cluster.clone();
     let read = async move {
         let mut reader = reader;
         loop {
-            let request = parse_append(reader.next().await?)?;
+            let frame = reader.next().await?;
+            if !access_of(&receiver, from).may_lead() {
+                return Err(access::not_a_member(from));
+            }
+            let request = parse_append(frame)?;
             // An append that fails ends the node, so one for which there is no room is refused before Raft sees it. Heartbeats have a
             // stream of their own.
-            if !request.entries.is_empty() && !has_room(&room, &request) {
+            if !request.entries.is_empty() && !has_room(&receiver.inner, &request) {
                 return Err("no room for these entries".into());
             }
             if feed.send(request).await.is_err() {
@@ -227,9 +232,38 @@ async fn requests(mut reader: Reader, mut writer: Writer, cluster: Cluster, from
     tokio::select! { result = read => result, result = write => result }
 }
 
+/// Classifies node `from`. Runs for every frame, so a removal also affects open connections.
+fn access_of(cluster: &Cluster, from: u64) -> PeerAccess {
+    if is_member(cluster, from) {
+        return PeerAccess::Member;
+    }
+    let complete = cluster.inner.raft.get().and_then(|_| cluster.complete_as_of());
+    PeerAccess::of_non_member(complete.map(|at| clock::now().saturating_duration_since(at)))
+}
+
+/// True from when the entry that adds node `id` is appended here until its removal is applied here.
+fn is_member(cluster: &Cluster, id: u64) -> bool {
+    let in_newest = cluster.inner.raft.get().and_then(|raft| {
+        let metrics = raft.server_metrics();
+        let newest = &metrics.borrow_watched().membership_config;
+        newest.log_id().is_some().then(|| newest.get_node(&id).is_some())
+    });
+    match in_newest {
+        Some(true) => true,
+        // An uncommitted removal can still be truncated, even by the node that it removes.
+        Some(false) => cluster.inner.state_machine.members().contains_key(&id),
+        // Until Raft has a membership, the peers are those found in the log, else the node file's.
+        None => cluster.peer(id).is_some(),
+    }
+}
+
 async fn respond(cluster: &Cluster, request: Request, raw: Bytes, from: u64) -> (Answer, Bytes) {
     let failed = |why: &dyn std::fmt::Display| (Answer::Failed(why.to_string()), Bytes::new());
     let plain = |answer| (answer, Bytes::new());
+    if !access_of(cluster, from).allows(&request) {
+        tracing::debug!(from, ?request, "refused a request of a node that is not a member");
+        return plain(access::refusal(&request, from));
+    }
     match request {
         Request::Past => return plain(Answer::Past(past(cluster))),
         // Also before it takes part: two nodes that lack bodies may each have what the other wants.

@@ -1,0 +1,130 @@
+//! Pure. Decides what a peer may ask. Its certificate proves its id; the log gives it its rights.
+//!
+//! | request | member | unconfirmed | outsider |
+//! | --- | --- | --- | --- |
+//! | `Propose`, `Body`, `Digest`, `ReadIndex` | yes | no | no |
+//! | appends, votes, snapshots, `TransferLeader`, `Prepare` | yes | yes | no |
+//! | `Past`, `Members`, `Seen`, `Status` | yes | yes | yes |
+//!
+//! The second row lets a lagging node elect and follow a leader that joined meanwhile (Raft §6).
+//! The third row changes nothing and reveals no mail; joining and recovering nodes need it.
+
+use std::time::Duration;
+
+use super::frame::{Answer, Request};
+
+/// Time for which a node trusts its membership after its state was last known to be complete.
+/// A lagging node therefore refuses a new member's Raft messages for at most this long.
+const MEMBERSHIP_FRESH_MAX: Duration = Duration::from_secs(2);
+
+/// A peer's relation to the membership, as this node knows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PeerAccess {
+    /// A voter or learner.
+    Member,
+    /// No member by this node's log, which may be out of date.
+    Unconfirmed,
+    /// No member by an up-to-date log: removed, or never added.
+    Outsider,
+}
+
+impl PeerAccess {
+    /// Classifies a non-member. `state_age` is the time since this node last had every commit.
+    pub(crate) fn of_non_member(state_age: Option<Duration>) -> PeerAccess {
+        match state_age {
+            Some(age) if age < MEMBERSHIP_FRESH_MAX => PeerAccess::Outsider,
+            _ => PeerAccess::Unconfirmed,
+        }
+    }
+
+    /// True if the peer may act as a candidate or leader, which includes sending appends.
+    pub(crate) fn may_lead(self) -> bool {
+        self != PeerAccess::Outsider
+    }
+
+    /// True if `request` is to be served.
+    pub(crate) fn allows(self, request: &Request) -> bool {
+        match request {
+            Request::Propose { .. } | Request::Body(_) | Request::Digest(_) | Request::ReadIndex => {
+                self == PeerAccess::Member
+            }
+            Request::PreVote(_)
+            | Request::Vote(_)
+            | Request::SnapshotPart { .. }
+            | Request::Snapshot { .. }
+            | Request::TransferLeader { .. }
+            | Request::Prepare => self.may_lead(),
+            Request::Past | Request::Members | Request::Seen | Request::Status => true,
+        }
+    }
+}
+
+/// Returns the answer to a request that node `from` may not make.
+pub(crate) fn refusal(request: &Request, from: u64) -> Answer {
+    match request {
+        // Speaks of this attempt only: the proposer remembers earlier attempts of unknown outcome.
+        Request::Propose { .. } => Answer::NotLeader(None),
+        Request::ReadIndex => Answer::Applied(None),
+        // Never `BodyGone` or `BodyDamaged`, on which a recovering node would give the body up.
+        _ => Answer::Failed(not_a_member(from)),
+    }
+}
+
+/// Returns the reason for refusing node `from`.
+pub(crate) fn not_a_member(from: u64) -> String {
+    format!("node {from} is not a member")
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_storage::LogIndex;
+    use holdfast_storage::codec::Vote;
+
+    use super::PeerAccess::{Member, Outsider, Unconfirmed};
+    use super::*;
+    use crate::peer::frame::VoteRequest;
+
+    const PROPOSE: Request = Request::Propose { command: 1, term: None, placed: true, left_ms: 1 };
+
+    #[test]
+    fn membership_decides_each_kind_of_request() {
+        let peers = [Member, Unconfirmed, Outsider];
+        let (members, leaders, all) = ([true, false, false], [true, true, false], [true; 3]);
+        let vote = Vote::default();
+        let candidacy = VoteRequest { vote, last: None, transfer: false };
+        for (request, expected) in [
+            (PROPOSE, members),
+            (Request::Body(LogIndex(7)), members),
+            (Request::Digest(LogIndex(7)), members),
+            (Request::ReadIndex, members),
+            (Request::PreVote(candidacy.clone()), leaders),
+            (Request::Vote(candidacy), leaders),
+            (Request::SnapshotPart { last: None, number: 0 }, leaders),
+            (Request::Snapshot { vote, last: None, parts: 1 }, leaders),
+            (Request::TransferLeader { from: vote, to: 2, last: None }, leaders),
+            (Request::Prepare, leaders),
+            (Request::Past, all),
+            (Request::Members, all),
+            (Request::Seen, all),
+            (Request::Status, all),
+        ] {
+            assert_eq!(peers.map(|peer| peer.allows(&request)), expected, "{request:?}");
+        }
+        assert_eq!(peers.map(PeerAccess::may_lead), leaders, "appends");
+    }
+
+    #[test]
+    fn only_an_up_to_date_node_rules_out_an_unknown_leader() {
+        assert_eq!(PeerAccess::of_non_member(Some(MEMBERSHIP_FRESH_MAX / 2)), Outsider);
+        assert_eq!(PeerAccess::of_non_member(Some(MEMBERSHIP_FRESH_MAX)), Unconfirmed);
+        assert_eq!(PeerAccess::of_non_member(None), Unconfirmed, "just started");
+    }
+
+    #[test]
+    fn a_refusal_says_nothing_about_a_body_or_an_earlier_proposal() {
+        assert_eq!(refusal(&PROPOSE, 4), Answer::NotLeader(None));
+        for request in [Request::Body(LogIndex(7)), Request::Digest(LogIndex(7))] {
+            assert_eq!(refusal(&request, 4), Answer::Failed("node 4 is not a member".into()));
+        }
+    }
+}
