@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use holdfast_storage::disk::Disk;
 use holdfast_storage::{Identity, IndexStore, Log, OpenError, Options, Rows};
 use openraft::async_runtime::WatchReceiver;
@@ -110,7 +111,7 @@ pub fn start(settings: Settings, machine: Arc<Mutex<dyn StateMachine>>) -> Resul
     std::thread::Builder::new()
         .name("consensus".into())
         .spawn(move || {
-            runtime.block_on(run(settings, machine, |started| drop(tell.send(started))));
+            runtime.block_on(run(settings, machine, move |started| drop(tell.send(started))));
         })
         .map_err(failed)?;
     told.recv().map_err(|_| StartError::State("the consensus thread ended".into()))?
@@ -118,20 +119,33 @@ pub fn start(settings: Settings, machine: Arc<Mutex<dyn StateMachine>>) -> Resul
 
 /// Takes part until consensus has stopped for good, on the runtime of whoever calls it. `started` is told once, when the node may serve or
 /// why it may not.
-pub async fn run(
+pub fn run(
+    settings: Settings,
+    machine: Arc<Mutex<dyn StateMachine>>,
+    started: impl FnOnce(Result<Cluster, StartError>) + Send + 'static,
+) -> BoxFuture<'static, ()> {
+    run_boxed(settings, machine, Box::new(started))
+}
+
+type OnStarted = Box<dyn FnOnce(Result<Cluster, StartError>) + Send>;
+
+#[inline(never)]
+fn run_boxed(
     mut settings: Settings,
     machine: Arc<Mutex<dyn StateMachine>>,
-    started: impl FnOnce(Result<Cluster, StartError>),
-) {
-    let (keep_entries, checkpoint_after) = (settings.keep_entries, settings.checkpoint_after);
-    let on_fatal = std::mem::replace(&mut settings.on_fatal, Box::new(|_| {}));
-    let booted = boot(settings, machine).await;
-    let keep = booted.as_ref().ok().cloned();
-    started(booted);
-    if let Some(cluster) = keep {
-        let why = housekeeping(cluster, keep_entries, checkpoint_after).await;
-        on_fatal(&why);
-    }
+    started: OnStarted,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let (keep_entries, checkpoint_after) = (settings.keep_entries, settings.checkpoint_after);
+        let on_fatal = std::mem::replace(&mut settings.on_fatal, Box::new(|_| {}));
+        let booted = boot(settings, machine).await;
+        let keep = booted.as_ref().ok().cloned();
+        started(booted);
+        if let Some(cluster) = keep {
+            let why = housekeeping(cluster, keep_entries, checkpoint_after).await;
+            on_fatal(&why);
+        }
+    })
 }
 
 async fn boot(settings: Settings, machine: Arc<Mutex<dyn StateMachine>>) -> Result<Cluster, StartError> {

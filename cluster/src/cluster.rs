@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use bincode::{Decode, Encode};
+use futures_util::future::BoxFuture;
 use holdfast_storage::encryption::KeyId;
 use holdfast_storage::index::IndexState;
 use holdfast_storage::{Bytes, Log, LogIndex, ReadError, Rows, ScrubReport, SpaceReport, Term};
@@ -372,7 +373,12 @@ impl Cluster {
     }
 
     /// What this node knows of the cluster. Asks the others, for at most a second each, all at once.
-    pub async fn report(&self) -> Report {
+    #[inline(never)]
+    pub fn report(&self) -> BoxFuture<'_, Report> {
+        Box::pin(self.collect_reports())
+    }
+
+    async fn collect_reports(&self) -> Report {
         let own = self.own_report();
         let mut nodes = BTreeMap::new();
         let mut asks = Vec::new();
@@ -397,7 +403,12 @@ impl Cluster {
 
     /// Hands leadership to a follower, if this node leads: to the one that is wanted, or else to the one whose log is freshest. It must
     /// have all that it missed: a leader that has asked one who refuses leads on and takes nothing. Returns whether another node leads then.
-    pub async fn hand_over(&self, wanted: Option<u64>, patience: Duration) -> bool {
+    #[inline(never)]
+    pub fn hand_over(&self, wanted: Option<u64>, patience: Duration) -> BoxFuture<'_, bool> {
+        Box::pin(self.transfer_leadership(wanted, patience))
+    }
+
+    async fn transfer_leadership(&self, wanted: Option<u64>, patience: Duration) -> bool {
         let own = self.inner.id;
         let Some(term) = self.leading() else { return true };
         let mut fresh: Vec<(Option<u64>, u64)> = {

@@ -6,6 +6,9 @@
 //!
 //! What it must not know: SMTP, addresses, routes, what a command means. Commands, outcomes and bodies are opaque bytes;
 //! [`StateMachine`] is the seam to the layer above.
+//!
+//! An `async fn` is compiled in every crate that awaits it. Public functions that drive openraft
+//! therefore box or spawn their future in a non-generic, `#[inline(never)]` function.
 
 mod backpressure;
 mod blocking;

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use holdfast_storage::LogIndex;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
@@ -113,6 +114,9 @@ fn can_join(
     }
 }
 
+/// See [`Cluster::add`].
+type OnProgress<'a> = Box<dyn Fn(u64, u64) -> bool + Send + 'a>;
+
 /// A change of the membership that has begun.
 struct Change<'a> {
     _one: tokio::sync::MutexGuard<'a, ()>,
@@ -139,9 +143,12 @@ impl Cluster {
     ///
     /// # Errors
     /// Why not.
-    pub async fn can_do_without(&self, gone: &BTreeSet<u64>) -> Result<(), String> {
-        let answering = self.answering().await.difference(gone).copied().collect();
-        keeps_quorum_and_placement(&self.voting(&self.voters()), &answering)
+    #[inline(never)]
+    pub fn can_do_without<'a>(&'a self, gone: &'a BTreeSet<u64>) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            let answering = self.answering().await.difference(gone).copied().collect();
+            keeps_quorum_and_placement(&self.voting(&self.voters()), &answering)
+        })
     }
 
     fn voting(&self, ids: &BTreeSet<u64>) -> BTreeMap<u64, Member> {
@@ -181,13 +188,36 @@ impl Cluster {
     ///
     /// # Errors
     /// See [`ChangeError`]. `force` overrides what would leave too few nodes that answer.
-    pub async fn add(
+    pub fn add<'a>(
+        &'a self,
+        id: u64,
+        member: Member,
+        force: bool,
+        patience: Duration,
+        tell: impl Fn(u64, u64) -> bool + Send + 'a,
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
+        self.add_boxed(id, member, force, patience, Box::new(tell))
+    }
+
+    #[inline(never)]
+    fn add_boxed<'a>(
+        &'a self,
+        id: u64,
+        member: Member,
+        force: bool,
+        patience: Duration,
+        tell: OnProgress<'a>,
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
+        Box::pin(self.add_member(id, member, force, patience, tell))
+    }
+
+    async fn add_member(
         &self,
         id: u64,
         member: Member,
         force: bool,
         patience: Duration,
-        tell: impl Fn(u64, u64) -> bool + Send,
+        tell: OnProgress<'_>,
     ) -> Result<(), ChangeError> {
         let mut change = self.begin_change()?;
         let refused = |why: String| Err(ChangeError::Refused(why));
@@ -269,7 +299,12 @@ impl Cluster {
     ///
     /// # Errors
     /// See [`ChangeError`]. `force` overrides what would leave too few nodes that answer.
-    pub async fn remove(&self, id: u64, force: bool) -> Result<(), ChangeError> {
+    #[inline(never)]
+    pub fn remove(&self, id: u64, force: bool) -> BoxFuture<'_, Result<(), ChangeError>> {
+        Box::pin(self.remove_member(id, force))
+    }
+
+    async fn remove_member(&self, id: u64, force: bool) -> Result<(), ChangeError> {
         let mut change = self.begin_change()?;
         let refused = |why: String| Err(ChangeError::Refused(why));
         if !self.members().contains_key(&id) {

@@ -11,6 +11,7 @@ use holdfast_storage::{LogPosition, Term};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
+use tokio::task::JoinHandle;
 
 use crate::clock;
 use crate::cluster::Cluster;
@@ -131,9 +132,7 @@ impl Cluster {
         left: std::time::Duration,
     ) -> Attempt {
         if leader == self.id() {
-            // Runs to its end even if nobody waits for it any more: what was admitted is applied or given up.
-            let (this, proposal) = (self.clone(), proposal.clone());
-            let here = tokio::spawn(async move { this.propose_locally(proposal, fence, placed, left).await });
+            let here = self.spawn_proposal(proposal.clone(), fence, placed, left);
             return here.await.map_or(Attempt::Unknown, Into::into);
         }
         let Some(peer) = self.peer(leader) else { return Attempt::NotTaken };
@@ -153,6 +152,19 @@ impl Cluster {
             Ok((Answer::NotLeader(_), _)) | Err(AskError::NotSent(_)) => Attempt::NotTaken,
             Ok(_) | Err(AskError::NoAnswer(_)) => Attempt::Unknown,
         }
+    }
+
+    /// Proposes in a task that outlives the caller, so an admitted command is applied or cancelled.
+    #[inline(never)]
+    fn spawn_proposal(
+        &self,
+        proposal: Proposal,
+        fence: Fence,
+        placed: bool,
+        left: std::time::Duration,
+    ) -> JoinHandle<LocalProposal> {
+        let this = self.clone();
+        tokio::spawn(async move { this.propose_locally(proposal, fence, placed, left).await })
     }
 
     /// Proposes on this node, for itself or for a peer.
