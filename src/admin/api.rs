@@ -6,10 +6,12 @@ use std::net::IpAddr;
 use holdfast_cluster::NodeReport;
 use serde::{Deserialize, Serialize};
 
-use crate::queue::command::{Protocol, TlsMin};
+use crate::operations::error::OperationError;
+use crate::operations::route_update::{RouteLifetime, RouteUpdate};
+use crate::queue::command::{Protocol, TlsMin, TlsPolicy};
 use crate::queue::tables::mailboxes::ListChange;
 use crate::receive::not_accepting::NotAccepting;
-use crate::tls::certificate::Certificate;
+use crate::tls::certificate::{Certificate, parse_key_digest};
 
 /// Longest line.
 pub const LINE_BYTES_MAX: usize = 1 << 20;
@@ -23,7 +25,14 @@ pub const OPERATOR_NAME: &str = "operator.holdfast.internal";
 pub enum Request {
     /// How the cluster is.
     Status,
-    /// Sets a route.
+    /// Creates a route, or changes the named options of an existing route.
+    RouteUpdate {
+        /// The domain, `.domain` or `*`.
+        domain: String,
+        /// The options to change.
+        options: RouteOptions,
+    },
+    /// Replaces a route with all its options.
     RouteSet {
         /// The domain, `.domain` or `*`.
         domain: String,
@@ -105,6 +114,39 @@ pub enum Request {
         /// To this node; to the one whose log is freshest if not said.
         to: Option<u64>,
     },
+}
+
+/// The wire form of a [`RouteUpdate`]. A missing option keeps its value.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields, default)]
+pub struct RouteOptions {
+    /// Resets the missing options to their defaults.
+    pub replace: bool,
+    /// Hosts with optional ports; empty for the MX.
+    pub to: Option<Vec<(String, Option<u16>)>>,
+    /// Name of the TLS policy.
+    pub tls: Option<String>,
+    /// The oldest TLS version.
+    pub tls_min: Option<TlsMin>,
+    /// The lifetime of waiting mail.
+    pub lifetime: Option<RouteLifetime>,
+    /// SHA-256 of the pinned keys, in hexadecimal.
+    pub pins: Option<Vec<String>>,
+    /// The protocol of the hosts.
+    pub protocol: Option<Protocol>,
+    /// Greylisting of untrusted clients.
+    pub greylist: Option<bool>,
+}
+
+impl RouteOptions {
+    pub(super) fn parse(self) -> Result<RouteUpdate, OperationError> {
+        let RouteOptions { replace, to: hosts, tls, tls_min, lifetime, pins, protocol, greylist } = self;
+        let tls = tls.map(|word| TlsPolicy::parse(&word).ok_or_else(|| format!("`{word}` is no TLS policy")));
+        let tls = tls.transpose().map_err(OperationError::Invalid)?;
+        let pins = pins.map(|pins| pins.iter().map(|pin| parse_key_digest(pin)).collect::<Result<_, _>>());
+        let pins = pins.transpose().map_err(OperationError::Invalid)?;
+        Ok(RouteUpdate { replace, hosts, tls, tls_min, lifetime, pins, protocol, greylist })
+    }
 }
 
 /// A node that is to come in.
@@ -256,4 +298,17 @@ pub struct RequestError {
     pub text: String,
     /// The outcome is unknown: exit status 3.
     pub unknown: bool,
+    /// Nothing was done, and the request should go to the leader.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub not_leader: bool,
+}
+
+impl From<OperationError> for RequestError {
+    fn from(error: OperationError) -> RequestError {
+        RequestError {
+            text: error.to_string(),
+            unknown: matches!(error, OperationError::OutcomeUnknown(_)),
+            not_leader: error == OperationError::NotLeader,
+        }
+    }
 }

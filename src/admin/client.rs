@@ -157,6 +157,7 @@ impl Client {
             None if request.changes() => RequestFailed(RequestError {
                 text: format!("{e:#}: whether it was done is not known"),
                 unknown: true,
+                not_leader: false,
             })
             .into(),
             _ => e,

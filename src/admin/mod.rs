@@ -4,5 +4,6 @@
 
 pub mod api;
 pub mod client;
+mod json;
 pub mod metrics;
 pub mod server;

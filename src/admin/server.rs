@@ -16,23 +16,23 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::api::{
-    LINE_BYTES_MAX, Line, NodeStatus, OPERATOR_NAME, QueuedMail, Request, RequestError, Selector,
+    LINE_BYTES_MAX, Line, NodeStatus, OPERATOR_NAME, QueuedMail, Request, RequestError, RouteOptions,
+    Selector,
 };
-use super::metrics;
+use super::{json, metrics};
 use crate::clock;
-use crate::config::check::LIFETIME_MAX_MS;
 use crate::deliver::engine::DeliveryEngine;
-use crate::deliver::host::next_hop::{hex, is_held, lifetime_ms, pending_under, target_of};
+use crate::deliver::host::next_hop::{is_held, lifetime_ms, pending_under, target_of};
 use crate::deliver::results::notify::Removal;
+use crate::operations::error::OperationError;
 use crate::operations::node_file_facts::{NodeFileFacts, differing};
-use crate::queue::command::{Command, CommandResult, Protocol, Route, RouteChange, TlsPolicy};
+use crate::operations::route_update::RouteLifetime;
+use crate::queue::command::{Command, CommandResult, RouteChange};
 use crate::queue::message::RecipientState;
-use crate::queue::{Message, MessageId, Queue, Totals, feature_level};
+use crate::queue::{Message, MessageId, Queue, Totals};
 use crate::receive::not_accepting::{NotAccepting, Readiness};
 use crate::reloadable::Reloadable;
-use crate::smtp::address::is_domain;
 use crate::sync::lock;
-use crate::tls::certificate::parse_key_digest;
 
 /// Operators' connections at the same time; who comes beyond waits.
 const CONNECTIONS_MAX: usize = 32;
@@ -41,8 +41,6 @@ const NEWCOMERS_MAX: usize = 256;
 const HANDSHAKE: Duration = Duration::from_secs(5);
 /// An operator's request comes within this time.
 const REQUEST: Duration = Duration::from_secs(10);
-/// Pinned keys of one route: the one in use, the next one, and for several hosts.
-const PINS_MAX: usize = 16;
 /// Messages of one page of a walk.
 const LIST_STEP: usize = 500;
 /// Messages that are removed before the operator hears how many it were so far.
@@ -62,6 +60,8 @@ pub struct Operations {
     pub delivery: Arc<DeliveryEngine>,
     /// Knows why no mail is taken.
     pub readiness: Readiness,
+    /// Held by [`Operations::set_route`] from its read to its commit.
+    pub route_set_lock: tokio::sync::Mutex<()>,
     /// The cluster's id.
     pub cluster_id: String,
     /// What the settings say.
@@ -156,14 +156,16 @@ async fn serve(stream: TlsStream<TcpStream>, admin: Arc<Operations>) -> anyhow::
 }
 
 pub(crate) fn failed(text: &str) -> RequestError {
-    RequestError { text: text.into(), unknown: false }
+    RequestError { text: text.into(), unknown: false, not_leader: false }
 }
 
 pub(crate) fn not_done(error: &ProposeError) -> RequestError {
     match error {
-        ProposeError::OutcomeUnknown => {
-            RequestError { text: "the outcome is unknown: look again".into(), unknown: true }
-        }
+        ProposeError::OutcomeUnknown => RequestError {
+            text: "the outcome is unknown: look again".into(),
+            unknown: true,
+            not_leader: false,
+        },
         e => failed(&format!("{e}: is there a quorum?")),
     }
 }
@@ -207,51 +209,28 @@ impl Operations {
         match request {
             Request::Status => tell.send(self.status().await).await.map_err(gone),
             Request::RouteList => {
-                let routes = lock(&self.queue).routes().clone();
-                for (domain, entry) in routes {
-                    let Some(route) = entry.route else {
-                        tell.send(json!({ "domain": domain, "held": true })).await.map_err(gone)?;
-                        continue;
-                    };
-                    let to: Vec<String> = route.hosts.iter().map(|(h, p)| format!("{h}:{p}")).collect();
-                    let item = json!({
-                        "domain": domain, "held": false, "to": to, "mx": route.hosts.is_empty(),
-                        "tls": route.tls.word(), "tls_min": route.tls_min,
-                        "lifetime_s": route.lifetime_ms.map(|ms| ms / 1000),
-                        "pins": route.pins.iter().map(|pin| hex(pin)).collect::<Vec<_>>(), "protocol": route.protocol,
-                        "greylist": route.greylist,
-                    });
-                    tell.send(item).await.map_err(gone)?;
+                for route in self.routes() {
+                    tell.send(json::route(&route)).await.map_err(gone)?;
                 }
                 Ok(())
             }
+            Request::RouteUpdate { domain, options } => {
+                let set = self.set_route(&domain, &options.parse()?).await?;
+                tell.send(json::route_set(&set)).await.map_err(gone)
+            }
             Request::RouteSet { domain, to, tls, tls_min, lifetime_ms, pins, protocol, greylist } => {
-                let domain = domain.to_ascii_lowercase();
-                if domain != "*" && !is_domain(domain.strip_prefix('.').unwrap_or(&domain)) {
-                    return Err(failed(&format!("`{domain}` is no domain, `.domain` or `*`")));
-                }
-                let tls =
-                    TlsPolicy::parse(&tls).ok_or_else(|| failed(&format!("`{tls}` is no TLS policy")))?;
-                let pins: Result<Vec<_>, _> = pins.iter().map(|pin| parse_key_digest(pin)).collect();
-                let pins = pins.map_err(|why| failed(&why))?;
-                if pins.len() > PINS_MAX {
-                    return Err(failed(&format!("{} pinned keys: at most {PINS_MAX}", pins.len())));
-                }
-                if lifetime_ms.is_some_and(|ms| ms == 0 || ms > LIFETIME_MAX_MS) {
-                    return Err(failed(
-                        "a lifetime of 0 would have all mail returned at once, and 3650d is the longest",
-                    ));
-                }
-                if !pins.is_empty() && (tls != TlsPolicy::Verify || to.is_empty()) {
-                    return Err(failed("a pinned key needs --tls verify and --to"));
-                }
-                if protocol == Protocol::Lmtp && (to.is_empty() || to.iter().any(|(_, port)| *port == 25)) {
-                    return Err(failed(
-                        "--lmtp needs --to, and never port 25: that speaks SMTP (RFC 2033 §5)",
-                    ));
-                }
-                let route = Route { hosts: to, tls, tls_min, lifetime_ms, pins, protocol, greylist };
-                self.change_route(&domain, RouteChange::Set(route), None).await.map(drop)
+                let options = RouteOptions {
+                    replace: true,
+                    to: Some(to.into_iter().map(|(host, port)| (host, Some(port))).collect()),
+                    tls: Some(tls),
+                    tls_min: Some(tls_min),
+                    lifetime: lifetime_ms.map(RouteLifetime::Ms),
+                    pins: Some(pins),
+                    protocol: Some(protocol),
+                    greylist: Some(greylist),
+                };
+                self.set_route(&domain, &options.parse()?).await?;
+                Ok(())
             }
             Request::RouteCheck { domain } => self.check_route(&domain, tell).await,
             Request::RouteRemove { domain, waiting } => {
@@ -333,36 +312,13 @@ impl Operations {
     pub(crate) async fn propose(
         &self,
         command: Command,
-    ) -> Result<(Option<CommandResult>, LogIndex), RequestError> {
+        fence: Fence,
+    ) -> Result<(Option<CommandResult>, LogIndex), OperationError> {
         let deadline = clock::after(Duration::from_secs(15));
-        match self.cluster.propose(command.encode().into(), Bytes::new(), Fence::Any, false, deadline).await {
+        match self.cluster.propose(command.encode().into(), Bytes::new(), fence, false, deadline).await {
             Ok(proposed) => Ok((CommandResult::decode(&proposed.outcome), proposed.at.index)),
             Err(ProposeError::Refused { outcome, .. }) => Ok((CommandResult::decode(&outcome), LogIndex(0))),
-            Err(e) => Err(not_done(&e)),
-        }
-    }
-
-    /// Changes a route if it is still what was seen; whether it was.
-    async fn change_route(
-        &self,
-        domain: &str,
-        change: RouteChange,
-        only_if: Option<LogIndex>,
-    ) -> Result<bool, RequestError> {
-        let too_low = || {
-            failed(
-                "pinned keys, LMTP and greylisting need a version that not every node of the cluster runs yet: upgrade the others first, and wait \
-                 some seconds",
-            )
-        };
-        // Not left to the leader: an older one would take what it cannot read, and stop.
-        if feature_level::of_change(&change) > lock(&self.queue).level() {
-            return Err(too_low());
-        }
-        let command = Command::Route { domain: domain.into(), change, only_if };
-        match self.propose(command).await?.0 {
-            Some(CommandResult::LevelTooLow) => Err(too_low()),
-            answer => Ok(answer != Some(CommandResult::Conflict)),
+            Err(e) => Err(e.into()),
         }
     }
 
@@ -388,7 +344,7 @@ impl Operations {
                 waits => return Err(refuse(waits)),
             }
         }
-        if !self.change_route(domain, RouteChange::Hold, Some(entry.made_by)).await? {
+        if !self.change_route(domain, RouteChange::Hold, Some(entry.made_by), Fence::Any).await? {
             return Err(meanwhile());
         }
         let Some(held_by) = self.held_by(domain) else { return Err(meanwhile()) };
@@ -399,7 +355,7 @@ impl Operations {
             QueuedMail::Hold => return Ok(json!({ "domain": domain, "held": waits, "bounced": 0 })),
             QueuedMail::Refuse => {
                 let back = entry.route.map_or(RouteChange::Hold, RouteChange::Set);
-                self.change_route(domain, back, Some(held_by)).await?;
+                self.change_route(domain, back, Some(held_by), Fence::Any).await?;
                 return Err(refuse(waits));
             }
             QueuedMail::Bounce => {
@@ -423,7 +379,7 @@ impl Operations {
                 }
             }
         }
-        if !self.change_route(domain, RouteChange::Remove, Some(held_by)).await? {
+        if !self.change_route(domain, RouteChange::Remove, Some(held_by), Fence::Any).await? {
             return Err(meanwhile());
         }
         Ok(json!({ "domain": domain, "held": 0, "bounced": bounced }))

@@ -354,7 +354,7 @@ fn cluster(command: ClusterCommand) -> anyhow::Result<()> {
     match command {
         ClusterCommand::Add { id, address, admin, power, network, datacenter, force, access } => {
             for place in [&address, &admin] {
-                routes::host_and_port(place, 0)?;
+                routes::host_and_port(place)?;
                 if place.ends_with(']') || !place.contains(':') {
                     anyhow::bail!("`{place}` has no port: write HOST:PORT");
                 }

@@ -85,13 +85,29 @@ fn scrubbed(scrub: &Value) -> String {
 }
 
 pub(super) fn route(route: &Value, json: bool) {
-    if json {
-        println!("{route}");
-        return;
+    match json {
+        true => println!("{route}"),
+        false => println!("{}", route_line(route)),
     }
+}
+
+/// Prints a route before and after `route set`. Notes go to standard error.
+pub(super) fn route_set(set: &Value, json: bool) {
+    let (was, now) = (&set["was"], &set["now"]);
+    if json {
+        println!("{set}");
+    } else {
+        println!("was: {}", if was.is_null() { "no route".into() } else { route_line(was) });
+        println!("now: {}", route_line(now));
+    }
+    for note in set["notes"].as_array().into_iter().flatten() {
+        eprintln!("{}: {}", text(&now["domain"]), text(note));
+    }
+}
+
+fn route_line(route: &Value) -> String {
     if route["held"] == true {
-        println!("{}  removed, its mail is held", text(&route["domain"]));
-        return;
+        return format!("{}  removed, its mail is held", text(&route["domain"]));
     }
     let to: Vec<String> = route["to"].as_array().into_iter().flatten().map(text).collect();
     let to = if to.is_empty() { "MX".into() } else { to.join(",") };
@@ -106,7 +122,7 @@ pub(super) fn route(route: &Value, json: bool) {
     let protocol = if route["protocol"] == "lmtp" { " by LMTP" } else { "" };
     let greylist = if route["greylist"] == true { "  greylisted" } else { "" };
     let (domain, tls) = (text(&route["domain"]), text(&route["tls"]));
-    println!("{domain}  to {to}{protocol}  tls {tls}{floor}{pins}{lifetime}{greylist}");
+    format!("{domain}  to {to}{protocol}  tls {tls}{floor}{pins}{lifetime}{greylist}")
 }
 
 /// A host that was tried, or the verdict.

@@ -3,44 +3,24 @@
 use std::process::ExitCode;
 
 use anyhow::Context;
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use serde_json::Value;
 
 use super::{Access, ask, ask_each, print, span_ms};
-use crate::admin::api::{QueuedMail, Request};
-use crate::queue::command::{Protocol, TlsMin};
+use crate::admin::api::{QueuedMail, Request, RouteOptions};
+use crate::admin::client::RequestFailed;
+use crate::operations::route_update::RouteLifetime;
+use crate::queue::command::Protocol;
 
 #[derive(Subcommand)]
 pub(super) enum RouteCommand {
-    /// Send a domain's mail to hosts, or to its MX
+    /// Create a route, or change the named options of a route and keep the others
+    #[command(override_usage = "holdfast route set <DOMAIN> <OPTION>... --config <CONFIG>")]
     Set {
         /// The domain; .example.com for its subdomains, * for all others
         domain: String,
-        /// HOST[:PORT], looked up as an address and never as MX; several with commas, tried in order
-        #[arg(long, required_unless_present = "mx", conflicts_with = "mx", value_delimiter = ',')]
-        to: Vec<String>,
-        /// Use the domain's MX
-        #[arg(long)]
-        mx: bool,
-        /// none, opportunistic, require, verify or dane
-        #[arg(long, default_value = "opportunistic")]
-        tls: String,
-        /// The oldest TLS version to use where TLS is needed, as always on port 465: 1.2 or 1.3; where it is not, an older one is better than none
-        #[arg(long, default_value = "1.2")]
-        tls_min: String,
-        /// With --tls verify: SHA-256 of the host's public key in hexadecimal, as in a TLSA record 3 1 1; instead of the public
-        /// authorities. Several with commas: the key in use and the next one
-        #[arg(long, value_delimiter = ',', requires = "to")]
-        pin: Vec<String>,
-        /// The hosts speak LMTP, as mail stores do; their port is 24 unless said
-        #[arg(long, requires = "to")]
-        lmtp: bool,
-        /// Ask strangers who send to it to come again later, which most senders of spam do not
-        #[arg(long)]
-        greylist: bool,
-        /// How long mail waits, such as 15d
-        #[arg(long)]
-        lifetime: Option<String>,
+        #[command(flatten)]
+        options: SetOptions,
         #[command(flatten)]
         access: Access,
     },
@@ -71,23 +51,79 @@ pub(super) enum RouteCommand {
     },
 }
 
-/// Does what it says.
+/// The options of `route set`, of which at least one must be named.
+#[derive(Args)]
+#[group(required = true, multiple = true)]
+pub(super) struct SetOptions {
+    /// Deliver to HOST or HOST:PORT, looked up by address and never by MX. Several hosts, separated
+    /// by commas, are tried in order
+    #[arg(long, conflicts_with = "mx", value_delimiter = ',')]
+    to: Option<Vec<String>>,
+    /// Deliver to the domain's MX. A new route needs --to or --mx
+    #[arg(long)]
+    mx: bool,
+    /// TLS policy: none, opportunistic (the default of a new route), require, verify or dane
+    #[arg(long)]
+    tls: Option<String>,
+    /// Oldest TLS version where TLS is mandatory, as on port 465: 1.2 (the default of a new route)
+    /// or 1.3
+    #[arg(long)]
+    tls_min: Option<String>,
+    /// With --tls verify, trust only these keys: SHA-256 of the public key in hexadecimal, as in a
+    /// TLSA record 3 1 1. Separate several by commas
+    #[arg(long, value_delimiter = ',', conflicts_with = "no_pin")]
+    pin: Option<Vec<String>>,
+    /// Drop the pinned keys
+    #[arg(long)]
+    no_pin: bool,
+    /// Deliver by LMTP, as to a mail store; the default port is 24
+    #[arg(long, conflicts_with = "no_lmtp")]
+    lmtp: bool,
+    /// Deliver by SMTP again; the default port is 25
+    #[arg(long)]
+    no_lmtp: bool,
+    /// Greylist untrusted clients that send to this domain
+    #[arg(long, conflicts_with = "no_greylist")]
+    greylist: bool,
+    /// Stop greylisting
+    #[arg(long)]
+    no_greylist: bool,
+    /// Time that mail may wait, such as 15d, or `default` for the lifetime in the node file
+    #[arg(long)]
+    lifetime: Option<String>,
+    /// Reset all options that are not named to their defaults; needs --to or --mx
+    #[arg(long)]
+    replace: bool,
+}
+
+impl SetOptions {
+    fn parse(self) -> anyhow::Result<RouteOptions> {
+        let to = self.to.map(|to| to.iter().map(|host| host_and_port(host)).collect::<Result<Vec<_>, _>>());
+        let tls_min = self.tls_min.map(|version| {
+            serde_json::from_value(Value::from(version.as_str()))
+                .with_context(|| format!("--tls-min {version}: must be 1.2 or 1.3"))
+        });
+        Ok(RouteOptions {
+            replace: self.replace,
+            to: to.transpose()?.or(self.mx.then(Vec::new)),
+            tls: self.tls,
+            tls_min: tls_min.transpose()?,
+            lifetime: match self.lifetime.as_deref() {
+                Some("default") => Some(RouteLifetime::Default),
+                Some(span) => Some(RouteLifetime::Ms(span_ms(span)?)),
+                None => None,
+            },
+            pins: self.pin.or(self.no_pin.then(Vec::new)),
+            protocol: self.lmtp.then_some(Protocol::Lmtp).or(self.no_lmtp.then_some(Protocol::Smtp)),
+            greylist: (self.greylist || self.no_greylist).then_some(self.greylist),
+        })
+    }
+}
+
+/// Runs a `route` subcommand.
 pub(super) fn run(command: RouteCommand) -> anyhow::Result<ExitCode> {
     match command {
-        RouteCommand::Set { domain, to, tls, tls_min, pin, lmtp, greylist, lifetime, access, .. } => {
-            let (protocol, port) = if lmtp { (Protocol::Lmtp, 24) } else { (Protocol::Smtp, 25) };
-            let to = to.iter().map(|host| host_and_port(host, port)).collect::<anyhow::Result<_>>()?;
-            let lifetime_ms = lifetime.as_deref().map(span_ms).transpose()?;
-            let tls_min = serde_json::from_value(Value::from(tls_min.as_str()))
-                .with_context(|| format!("--tls-min {tls_min}: must be 1.2 or 1.3"))?;
-            let pins = pin;
-            let request =
-                Request::RouteSet { domain, to, tls, tls_min, lifetime_ms, pins, protocol, greylist };
-            ask(&access, &request, true)?;
-            if let Some(note) = floor_note(&request) {
-                eprintln!("{note}");
-            }
-        }
+        RouteCommand::Set { domain, options, access } => set(domain, options.parse()?, &access)?,
         RouteCommand::List { access } => {
             ask_each(&access, &Request::RouteList, false, &mut |item| print::route(&item, access.json))?;
         }
@@ -114,27 +150,27 @@ pub(super) fn run(command: RouteCommand) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// What to know of a route's oldest TLS version, where it does not always count.
-fn floor_note(request: &Request) -> Option<String> {
-    let Request::RouteSet { domain, tls, tls_min: TlsMin::Tls13, .. } = request else { return None };
-    let why = match tls.as_str() {
-        "opportunistic" => {
-            "counts only on port 465 and where DANE, MTA-STS or a message needs TLS: otherwise an older version is used rather than none; --tls require insists on it"
+fn set(domain: String, options: RouteOptions, access: &Access) -> anyhow::Result<()> {
+    let request = Request::RouteUpdate { domain, options };
+    let answer = match ask(access, &request, true) {
+        // During an election the request goes to any node, which answers once there is a leader.
+        Err(e) if e.downcast_ref::<RequestFailed>().is_some_and(|failed| failed.0.not_leader) => {
+            ask(access, &request, true)?
         }
-        "none" => "counts under --tls none only for messages that need TLS: others go in the clear",
-        _ => return None,
+        answer => answer?,
     };
-    Some(format!("{domain}: --tls-min 1.3 {why}"))
+    answer.iter().for_each(|set| print::route_set(set, access.json));
+    Ok(())
 }
 
-/// `HOST`, `HOST:PORT`, `[V6]` or `[V6]:PORT`, and the port unless it is said.
-pub(super) fn host_and_port(text: &str, port: u16) -> anyhow::Result<(String, u16)> {
+/// Parses `HOST`, `HOST:PORT`, `[V6]` or `[V6]:PORT`.
+pub(super) fn host_and_port(text: &str) -> anyhow::Result<(String, Option<u16>)> {
     let bad = || format!("`{text}` is not HOST[:PORT] or [IPV6][:PORT]");
-    let (host, said) = match text.strip_prefix('[') {
+    let (host, port) = match text.strip_prefix('[') {
         Some(rest) => {
-            let (host, said) = rest.split_once(']').with_context(bad)?;
+            let (host, port) = rest.split_once(']').with_context(bad)?;
             host.parse::<std::net::Ipv6Addr>().with_context(bad)?;
-            (host, if said.is_empty() { None } else { Some(said.strip_prefix(':').with_context(bad)?) })
+            (host, if port.is_empty() { None } else { Some(port.strip_prefix(':').with_context(bad)?) })
         }
         None => text.rsplit_once(':').map_or((text, None), |(host, port)| (host, Some(port))),
     };
@@ -142,8 +178,8 @@ pub(super) fn host_and_port(text: &str, port: u16) -> anyhow::Result<(String, u1
     if !host_is_good {
         anyhow::bail!(bad());
     }
-    let port = said.map_or(Some(port), |said| said.parse().ok().filter(|port| *port > 0));
-    Ok((host.into(), port.with_context(bad)?))
+    let port = port.map(|port| port.parse::<u16>().ok().filter(|port| *port > 0).with_context(bad));
+    Ok((host.into(), port.transpose()?))
 }
 
 #[cfg(test)]
@@ -152,11 +188,11 @@ mod tests {
 
     #[test]
     fn hosts_of_routes() {
-        let of = |text| host_and_port(text, 24);
-        assert_eq!(of("mx.example.org").unwrap(), ("mx.example.org".into(), 24));
-        assert_eq!(of("127.0.0.1:2525").unwrap(), ("127.0.0.1".into(), 2525));
-        assert_eq!(of("[2001:db8::1]:25").unwrap(), ("2001:db8::1".into(), 25));
-        assert_eq!(of("[2001:db8::1]").unwrap(), ("2001:db8::1".into(), 24));
+        let of = host_and_port;
+        assert_eq!(of("mx.example.org").unwrap(), ("mx.example.org".into(), None));
+        assert_eq!(of("127.0.0.1:2525").unwrap(), ("127.0.0.1".into(), Some(2525)));
+        assert_eq!(of("[2001:db8::1]:25").unwrap(), ("2001:db8::1".into(), Some(25)));
+        assert_eq!(of("[2001:db8::1]").unwrap(), ("2001:db8::1".into(), None));
         for bad in ["", "a b", "host:0", "host:x", "[::1", "[x]:25"] {
             assert!(of(bad).is_err(), "{bad}");
         }

@@ -116,6 +116,7 @@ impl Nodes {
         let status = std::process::Command::new(this_program()?)
             .args(["route", "set", domain, "--to", to, "--config"])
             .arg(self.config(1))
+            .stdout(Stdio::null())
             .status()?;
         if !status.success() {
             bail!("`holdfast route set` failed");

@@ -328,6 +328,7 @@ async fn serve(
         queue: queue.clone(),
         delivery: relay.delivery.clone(),
         readiness: relay.readiness(outlook.clone()),
+        route_set_lock: tokio::sync::Mutex::default(),
         cluster_id: config.cluster.id.clone(),
         facts,
     });

@@ -1,6 +1,6 @@
 //! What operators do to lists of mailboxes.
 
-use holdfast_cluster::LogIndex;
+use holdfast_cluster::{Fence, LogIndex};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
@@ -75,7 +75,7 @@ impl Operations {
             return Err(too_low());
         }
         let (answer, at) =
-            self.propose(Command::Mailboxes { domain: domain.clone(), change, only_if }).await?;
+            self.propose(Command::Mailboxes { domain: domain.clone(), change, only_if }, Fence::Any).await?;
         match answer {
             Some(CommandResult::Done) => Ok(json!({ "changed_by": at.0 })),
             Some(CommandResult::Conflict) => {

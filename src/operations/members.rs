@@ -17,7 +17,7 @@ const LAG_MAX: u64 = 1000;
 const HAND_OVER: Duration = Duration::from_secs(10);
 
 fn not_changed(error: ChangeError) -> RequestError {
-    RequestError { unknown: error == ChangeError::Unknown, text: error.to_string() }
+    RequestError { unknown: error == ChangeError::Unknown, text: error.to_string(), not_leader: false }
 }
 
 /// Who leads best after this leader: the one that has most of the log, of those that vote, have what they should and are not drained.

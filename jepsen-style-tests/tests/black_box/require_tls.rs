@@ -77,7 +77,7 @@ fn mail_that_requires_tls_goes_where_all_promise_it() {
     let mail = "MAIL FROM:<a@client.example>\r\n";
     assert_eq!(Client::connect(3, &near.smtp(3)).unwrap().say(mail).unwrap(), 530);
     // What came in so comes back without its text.
-    near.route("test.example", customer.address());
+    near.set_route("test.example", &["--replace", "--to", customer.address()]);
     let mut strict = Client::connect_encrypted(3, &near.smtp(3)).unwrap();
     let sender = "MAIL FROM:<partner@client.example> RET=FULL\r\n";
     for line in [sender, "RCPT TO:<bounce@test.example>\r\n", "DATA\r\n"] {

@@ -1,1 +1,164 @@
 //! `route set` changes only what is named.
+
+use std::os::unix::fs::PermissionsExt;
+use std::process::Output;
+
+use jepsen_style_tests::checkers::history::Outcome;
+use jepsen_style_tests::run::nodes::{Nodes, holdfast};
+use jepsen_style_tests::run::sender::{Client, message};
+use serde_json::{Value, json};
+
+const PIN: &str = "abababababababababababababababababababababababababababababababab";
+
+/// Runs `route set` with the words of `line`.
+fn run(nodes: &Nodes, line: &str) -> Output {
+    nodes.insist(&["route", "set"].into_iter().chain(line.split(' ')).collect::<Vec<_>>())
+}
+
+/// Runs a `route set` that must succeed, and returns its JSON.
+fn set(nodes: &Nodes, line: &str) -> Value {
+    let output = run(nodes, &format!("{line} --json"));
+    assert!(output.status.success(), "{line}: {output:?}");
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+fn assert_refused(nodes: &Nodes, line: &str, remedy: &str) {
+    let output = run(nodes, line);
+    assert_eq!(output.status.code(), Some(1), "{line}: {output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains(remedy), "{line}: {output:?}");
+}
+
+fn assert_noted(nodes: &Nodes, line: &str, note: &str) {
+    let output = run(nodes, line);
+    assert!(output.status.success(), "{line}: {output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains(note), "{line}: {output:?}");
+}
+
+/// Returns a domain's row in the leader's `route list`, or null.
+fn listed(nodes: &Nodes, domain: &str) -> Value {
+    let output = holdfast(&["route", "list", "--json", "--config", &nodes.config(nodes.wait_leader())]);
+    assert!(output.status.success(), "{output:?}");
+    let rows = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>();
+    rows.map(Result::unwrap).find(|row| row["domain"] == domain).unwrap_or_default()
+}
+
+#[test]
+fn route_set_changes_only_what_is_named() {
+    let mut nodes =
+        Nodes::prepare(|_, text| text.replace("[delivery]", "[delivery]\ncredentials = \"logins\""));
+    let logins = nodes.dir().join("logins");
+    std::fs::write(&logins, "login.example user:password\n").unwrap();
+    std::fs::set_permissions(&logins, PermissionsExt::from_mode(0o600)).unwrap();
+    (1..=3).for_each(|id| nodes.start(id));
+    nodes.wait_accepting();
+    nodes.wait_level(6);
+    each_option_is_kept_changed_and_reset(&nodes);
+    both_states_are_printed(&nodes);
+    contradictions_change_nothing(&nodes);
+    concurrent_changes_all_count(&nodes);
+    logins_and_held_routes_get_a_note(&nodes);
+}
+
+fn each_option_is_kept_changed_and_reset(nodes: &Nodes) {
+    let all = format!("--tls verify --tls-min 1.3 --pin {PIN} --lmtp --greylist --lifetime 1h");
+    let mut expected = json!({
+        "domain": "a.example", "held": false, "to": ["old.example:24"], "mx": false, "tls": "verify",
+        "tls_min": "1.3", "pins": [PIN], "protocol": "lmtp", "greylist": true, "lifetime_s": 3600,
+    });
+    let created = set(nodes, &format!("A.example --to old.example {all}"));
+    assert_eq!(created, json!({ "was": null, "now": expected, "notes": [] }));
+    let defaults = json!({
+        "tls": "opportunistic", "tls_min": "1.2", "pins": [], "protocol": "smtp", "greylist": false,
+        "lifetime_s": null,
+    });
+    for (options, changed) in [
+        ("--to new.example", json!({ "to": ["new.example:24"] })),
+        ("--to new.example:2003", json!({ "to": ["new.example:2003"] })),
+        ("--no-lmtp", json!({ "protocol": "smtp" })),
+        ("--lmtp", json!({ "protocol": "lmtp" })),
+        ("--no-greylist", json!({ "greylist": false })),
+        ("--greylist", json!({ "greylist": true })),
+        ("--lifetime default", json!({ "lifetime_s": null })),
+        ("--lifetime 2h", json!({ "lifetime_s": 7200 })),
+        ("--tls-min 1.2", json!({ "tls_min": "1.2" })),
+        ("--tls-min 1.3", json!({ "tls_min": "1.3" })),
+        ("--no-pin", json!({ "pins": [] })),
+        ("--tls opportunistic", json!({ "tls": "opportunistic" })),
+        ("--tls verify", json!({ "tls": "verify" })),
+        ("--mx --no-lmtp", json!({ "to": [], "mx": true, "protocol": "smtp" })),
+        ("--to new.example", json!({ "to": ["new.example:25"], "mx": false })),
+        (format!("--pin {PIN}").as_str(), json!({ "pins": [PIN] })),
+        ("--replace --to new.example", defaults),
+    ] {
+        let answer = set(nodes, &format!("a.example {options}"));
+        assert_eq!(answer["was"], expected, "{options}");
+        for (key, value) in changed.as_object().unwrap() {
+            expected[key] = value.clone();
+        }
+        assert_eq!(answer["now"], expected, "{options}");
+    }
+    assert_eq!(listed(nodes, "a.example"), expected);
+}
+
+fn both_states_are_printed(nodes: &Nodes) {
+    let printed = |line| String::from_utf8(run(nodes, line).stdout).unwrap();
+    let (old, new) = ("b.example  to old.example:25  tls verify", "b.example  to MX  tls verify");
+    assert_eq!(printed("b.example --to old.example --tls verify"), format!("was: no route\nnow: {old}\n"));
+    assert_eq!(printed("b.example --mx"), format!("was: {old}\nnow: {new}\n"));
+}
+
+fn contradictions_change_nothing(nodes: &Nodes) {
+    assert_refused(nodes, "c.example --greylist", "needs --to or --mx");
+    assert_refused(nodes, &format!("c.example --to old.example --pin {PIN}"), "needs --tls verify");
+    assert_refused(nodes, "c.example --to old.example:25 --lmtp", "never port 25");
+    assert_eq!(listed(nodes, "c.example"), Value::Null);
+    let created = set(nodes, &format!("c.example --to old.example --lmtp --tls verify --pin {PIN}"));
+    for (options, remedy) in [
+        ("--tls require", "add --no-pin"),
+        ("--mx", "add --no-pin"),
+        ("--mx --no-pin", "add --no-lmtp"),
+        ("--to new.example:25", "add --no-lmtp"),
+        ("--no-lmtp", "name the SMTP hosts with --to"),
+        ("--replace", "needs --to or --mx"),
+        ("--lifetime 3651d", "3650d is the longest"),
+    ] {
+        assert_refused(nodes, &format!("c.example {options}"), remedy);
+    }
+    for line in ["c.example", "c.example --greylist --no-greylist", "c.example --mx --to new.example"] {
+        assert_eq!(run(nodes, line).status.code(), Some(2), "{line}");
+    }
+    assert_eq!(listed(nodes, "c.example"), created["now"]);
+    assert_noted(nodes, "c.example --to new.example", "the pinned keys stay");
+}
+
+/// Four commands race to create one route, each with another option.
+fn concurrent_changes_all_count(nodes: &Nodes) {
+    let options = ["--greylist", "--tls=require", "--tls-min=1.3", "--lifetime=1h"];
+    let racing = options.map(|option| {
+        let config = nodes.config(1);
+        std::thread::spawn(move || {
+            holdfast(&["route", "set", "d.example", "--mx", option, "--config", &config])
+        })
+    });
+    for command in racing {
+        let output = command.join().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
+    let route = listed(nodes, "d.example");
+    let found = ["greylist", "tls", "tls_min", "lifetime_s"].map(|key| &route[key]);
+    assert_eq!(json!(found), json!([true, "require", "1.3", 3600]));
+}
+
+fn logins_and_held_routes_get_a_note(nodes: &Nodes) {
+    assert_noted(nodes, "e.example --to login.example", "use --tls verify");
+    assert_eq!(set(nodes, "e.example --tls verify")["notes"], json!([]));
+    assert_noted(nodes, "e.example --to new.example", "a login for an old host");
+
+    nodes.route("test.example", "127.0.0.1:1");
+    let mut client = Client::connect(1, &nodes.smtp(1)).unwrap();
+    assert_eq!(client.transact("held", &["r"], &message("held", 500)).outcome, Outcome::Ok);
+    assert!(nodes.insist(&["route", "remove", "test.example", "--hold"]).status.success());
+    assert_refused(nodes, "test.example --greylist", "needs --to or --mx");
+    assert_eq!(listed(nodes, "test.example")["held"], true);
+    assert_noted(nodes, "test.example --to 127.0.0.1:1", "a held route keeps no options");
+}

@@ -72,7 +72,9 @@ fn a_tls_policy_is_met_or_mail_waits() {
         nodes.start(id);
     }
     nodes.wait_accepting();
-    let route = |to: &str, more: &[&str]| nodes.set_route("test.example", &[&["--to", to], more].concat());
+    let route = |to: &str, more: &[&str]| {
+        nodes.set_route("test.example", &[&["--replace", "--to", to], more].concat())
+    };
     let at = |name: &str| format!("{name}.test:{port}");
     let mut sent = 0;
     let mut send = || {

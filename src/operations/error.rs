@@ -1,0 +1,59 @@
+//! The ways in which an operation fails. Callers decide on the variant and show the text.
+
+use holdfast_cluster::{ChangeError, ProposeError};
+
+/// The failure of an operation.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum OperationError {
+    /// The arguments are malformed or contradict each other.
+    #[error("{0}")]
+    Invalid(String),
+    /// The named route, message or member does not exist.
+    #[error("{0}")]
+    NotFound(String),
+    /// Another operation changed the same object meanwhile.
+    #[error("{0}")]
+    Conflict(String),
+    /// The state of the cluster or the queue forbids the operation.
+    #[error("{0}")]
+    Refused(String),
+    /// The operation began but did not finish in time.
+    #[error("{0}")]
+    Incomplete(String),
+    /// The operation needs the leader. Nothing was changed.
+    #[error("this node does not lead")]
+    NotLeader,
+    /// The named features need a higher feature level than the cluster has.
+    #[error(
+        "{0} need a version that not every node of the cluster runs yet: upgrade the others first, \
+         and wait some seconds"
+    )]
+    LevelTooLow(&'static str),
+    /// No leader took the proposal.
+    #[error("{0}: is there a quorum?")]
+    Unavailable(String),
+    /// The change may or may not have been committed.
+    #[error("{0}")]
+    OutcomeUnknown(String),
+    /// The caller stopped reading the results.
+    #[error("the operator has gone")]
+    Cancelled,
+}
+
+impl From<ProposeError> for OperationError {
+    fn from(error: ProposeError) -> Self {
+        match error {
+            ProposeError::OutcomeUnknown => Self::OutcomeUnknown("the outcome is unknown: look again".into()),
+            error => Self::Unavailable(error.to_string()),
+        }
+    }
+}
+
+impl From<ChangeError> for OperationError {
+    fn from(error: ChangeError) -> Self {
+        match error {
+            ChangeError::Unknown => Self::OutcomeUnknown(error.to_string()),
+            _ => Self::Refused(error.to_string()),
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! Lists, sets and removes routes.
+
+use std::fmt;
+use std::time::{Duration, Instant};
+
+use holdfast_cluster::{Fence, LogIndex, ProposeError};
+
+use super::error::OperationError;
+use super::route_update::RouteUpdate;
+use crate::admin::server::Operations;
+use crate::clock;
+use crate::queue::command::{Command, CommandResult, Route, RouteChange, TlsMin, TlsPolicy};
+use crate::queue::feature_level;
+use crate::smtp::address::is_domain;
+use crate::sync::lock;
+
+/// Time for `route set` to get a current view of the route table, over all its attempts.
+const READ_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A row of the route table.
+#[derive(Clone, Debug)]
+pub struct DomainRoute {
+    /// The domain, `.domain` or `*`.
+    pub domain: String,
+    /// The route; `None` if it was removed and its mail is held.
+    pub route: Option<Route>,
+}
+
+/// The result of [`Operations::set_route`].
+#[derive(Clone, Debug)]
+pub struct RouteSet {
+    /// The row before the change, if there was one.
+    pub was: Option<DomainRoute>,
+    /// The row after the change.
+    pub now: DomainRoute,
+    /// Consequences that the operator may not expect.
+    pub notes: Vec<RouteNote>,
+}
+
+/// A remark on a valid route that may not do what the operator expects.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RouteNote {
+    /// The route was held, so it had no options to keep.
+    WasHeld,
+    /// The hosts changed and the pinned keys did not.
+    PinsKept,
+    /// An earlier host had a login, and none of the new hosts has one.
+    LoginLost,
+    /// A host has a login, and the TLS policy does not verify its certificate.
+    LoginUnverified,
+    /// TLS 1.3 is the minimum, and TLS is opportunistic.
+    TlsMinOpportunistic,
+    /// TLS 1.3 is the minimum, and TLS is off.
+    TlsMinWithoutTls,
+}
+
+impl fmt::Display for RouteNote {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::WasHeld => "a held route keeps no options: those not named have their defaults",
+            Self::PinsKept => "the pinned keys stay: if the new hosts have others, use --pin or --no-pin",
+            Self::LoginLost => "[delivery] credentials has a login for an old host, and none for the new",
+            Self::LoginUnverified => {
+                "a host has a login, which is sent only after its certificate is verified: use --tls verify"
+            }
+            Self::TlsMinOpportunistic => {
+                "--tls-min 1.3 counts only on port 465 and where DANE, MTA-STS or a message needs TLS: \
+                 otherwise an older version is used rather than none; --tls require insists on it"
+            }
+            Self::TlsMinWithoutTls => {
+                "--tls-min 1.3 counts under --tls none only for messages that need TLS: others go in the \
+                 clear"
+            }
+        })
+    }
+}
+
+impl Operations {
+    /// Returns the route table as this node knows it.
+    pub fn routes(&self) -> Vec<DomainRoute> {
+        let routes = lock(&self.queue).routes().clone();
+        routes.into_iter().map(|(domain, entry)| DomainRoute { domain, route: entry.route }).collect()
+    }
+
+    /// Creates a route, or changes the options that `update` names and keeps all others.
+    ///
+    /// A change commits only if the row is still the one that was read; otherwise it is merged
+    /// again. The log has no such condition for a missing row, so only the leader creates routes:
+    /// one at a time, and within the term in which it saw none.
+    ///
+    /// # Errors
+    /// If the route would be invalid, or the change cannot be committed from this node.
+    pub async fn set_route(&self, domain: &str, update: &RouteUpdate) -> Result<RouteSet, OperationError> {
+        let domain = domain.to_ascii_lowercase();
+        if domain != "*" && !is_domain(domain.strip_prefix('.').unwrap_or(&domain)) {
+            return Err(OperationError::Invalid(format!("`{domain}` is no domain, `.domain` or `*`")));
+        }
+        let deadline = clock::after(READ_TIMEOUT);
+        let _turn = self.route_set_lock.lock().await;
+        loop {
+            let leader_fence = self.read_barrier(deadline).await?;
+            let entry = lock(&self.queue).routes().get(&domain).cloned();
+            let current = entry.as_ref().and_then(|entry| entry.route.as_ref());
+            let route = update.apply(current).map_err(|why| OperationError::Invalid(why.to_string()))?;
+            let (only_if, fence) = match &entry {
+                Some(entry) => (Some(entry.made_by), Fence::Any),
+                // A replacement does not depend on what was read.
+                None if update.replace => (None, Fence::Any),
+                None => (None, leader_fence.ok_or(OperationError::NotLeader)?),
+            };
+            if self.change_route(&domain, RouteChange::Set(route.clone()), only_if, fence).await? {
+                let was = entry.map(|entry| DomainRoute { domain: domain.clone(), route: entry.route });
+                let notes = self.route_notes(was.as_ref(), &route, update);
+                return Ok(RouteSet { was, now: DomainRoute { domain, route: Some(route) }, notes });
+            }
+            if clock::now() >= deadline {
+                return Err(changed_meanwhile(&domain));
+            }
+        }
+    }
+
+    /// Waits until this node has applied all that was committed before the call.
+    ///
+    /// On the leader, returns the fence of its term.
+    async fn read_barrier(&self, deadline: Instant) -> Result<Option<Fence>, OperationError> {
+        let (mut term, mut began) = (self.cluster.leading(), clock::now());
+        while clock::now() < deadline {
+            let is_complete = self.cluster.complete_as_of() >= Some(began);
+            let leading = self.cluster.leading();
+            if leading != term {
+                (term, began) = (leading, clock::now());
+            } else if is_complete {
+                return Ok(term.map(Fence::Term));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Err(ProposeError::NotTaken.into())
+    }
+
+    fn route_notes(&self, was: Option<&DomainRoute>, now: &Route, update: &RouteUpdate) -> Vec<RouteNote> {
+        let setup = self.delivery.setup();
+        let has_login = |route: &Route| {
+            route.hosts.iter().any(|(host, port)| setup.dialer.keychain.of(host, *port).is_some())
+        };
+        let old = was.and_then(|was| was.route.as_ref());
+        let keeps_pins = update.pins.is_none() && !now.pins.is_empty();
+        let verifies = matches!(now.tls, TlsPolicy::Verify | TlsPolicy::Dane);
+        let wants_13 = now.tls_min == TlsMin::Tls13;
+        let notes = [
+            (RouteNote::WasHeld, was.is_some() && old.is_none() && !update.replace),
+            (RouteNote::PinsKept, keeps_pins && old.is_some_and(|old| old.hosts != now.hosts)),
+            (RouteNote::LoginLost, old.is_some_and(has_login) && !has_login(now)),
+            (RouteNote::LoginUnverified, has_login(now) && !verifies),
+            (RouteNote::TlsMinOpportunistic, wants_13 && now.tls == TlsPolicy::Opportunistic),
+            (RouteNote::TlsMinWithoutTls, wants_13 && now.tls == TlsPolicy::None),
+        ];
+        notes.into_iter().filter_map(|(note, applies)| applies.then_some(note)).collect()
+    }
+
+    /// Commits a change. Returns false if the row is no longer the one that entry `only_if` made.
+    pub(crate) async fn change_route(
+        &self,
+        domain: &str,
+        change: RouteChange,
+        only_if: Option<LogIndex>,
+        fence: Fence,
+    ) -> Result<bool, OperationError> {
+        let too_low = OperationError::LevelTooLow("pinned keys, LMTP and greylisting");
+        // Checked here too, because an older leader would append a command it cannot read, and stop.
+        if feature_level::of_change(&change) > lock(&self.queue).level() {
+            return Err(too_low);
+        }
+        let command = Command::Route { domain: domain.into(), change, only_if };
+        match self.propose(command, fence).await?.0 {
+            Some(CommandResult::LevelTooLow) => Err(too_low),
+            result => Ok(result != Some(CommandResult::Conflict)),
+        }
+    }
+}
+
+fn changed_meanwhile(domain: &str) -> OperationError {
+    OperationError::Conflict(format!("the route of {domain} was changed meanwhile: look again"))
+}
