@@ -22,7 +22,8 @@ use holdfast_storage::disk::os::OsDisk;
 use holdfast_storage::index::EncryptedIndexStore;
 use holdfast_storage::index::sled::SledDirectory;
 use holdfast_storage::{IndexStore, Keyring, Options, ScrubReport};
-use rustix::process::{Resource, getrlimit, setrlimit};
+use rustix::fs::Mode;
+use rustix::process::{Resource, getrlimit, setrlimit, umask};
 use tokio::sync::watch;
 
 use crate::admin::api::{AtRest, NodeStatus, Scrub};
@@ -100,6 +101,8 @@ impl ErasureLog {
 /// # Errors
 /// One clear line about what keeps it from running.
 pub fn run(file: &Path) -> anyhow::Result<()> {
+    // Keeps every new file private, including those that libraries create.
+    umask(Mode::RWXG | Mode::RWXO);
     let config = Config::load(file)?;
     // As they are when they are read, or a little before.
     let stamps = stamps(&config);

@@ -1,7 +1,9 @@
 //! The command line as scripts see it: exit statuses, messages, and that nothing is overwritten.
 #![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test may panic and read files")]
 
-use std::process::{Command, Output};
+use std::os::unix::fs::PermissionsExt;
+use std::process::{Child, Command, Output, Stdio};
+use std::time::Duration;
 
 fn holdfast(args: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_holdfast")).args(args).output().unwrap()
@@ -29,7 +31,7 @@ fn init_writes_and_never_overwrites_and_check_agrees() {
     let output = holdfast(&["init", &path]);
     assert_eq!(output.status.code(), Some(0), "{}", said(&output));
     let key = std::fs::metadata(dir.path().join("c/pki/ca.key")).unwrap();
-    assert_eq!(std::os::unix::fs::PermissionsExt::mode(&key.permissions()) & 0o777, 0o600);
+    assert_eq!(key.permissions().mode() & 0o777, 0o600);
     let again = holdfast(&["init", &path]);
     assert_eq!(again.status.code(), Some(1));
     assert!(said(&again).contains("refusing to overwrite"), "{}", said(&again));
@@ -78,4 +80,58 @@ fn without_a_cluster_commands_fail_with_1() {
     let output = holdfast(&["status", "--config", &format!("{path}/node-1.toml")]);
     assert_eq!(output.status.code(), Some(1), "{}", said(&output));
     assert_eq!(holdfast(&["store", "check", "/nonexistent"]).status.code(), Some(1));
+}
+
+/// A node's process, which ends with the test.
+struct RunningNode(Child);
+
+impl Drop for RunningNode {
+    fn drop(&mut self) {
+        drop(self.0.kill());
+        drop(self.0.wait());
+    }
+}
+
+#[test]
+fn run_sets_its_umask_and_names_tls_keys_that_everybody_may_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("c").display().to_string();
+    // A loopback address of its own keeps this test away from the ports of others.
+    let [.., high, low] = std::process::id().to_be_bytes();
+    let host = format!("127.77.{high}.{low}");
+    assert!(holdfast(&["init", &path, "--host", &host]).status.success());
+    let file = |id: u64| format!("{path}/node-{id}.toml");
+    let more = format!(
+        "[[smtp.certificate]]\ncert = 'pki/node-1.crt'\nkey = 'pki/node-1.key'\n\
+         [[smtp.listener]]\nname = 'own'\naddress = '{host}:2587'\n\
+         tls_cert = 'pki/node-1.crt'\ntls_key = 'pki/node-1.key'\n"
+    );
+    std::fs::write(file(1), std::fs::read_to_string(file(1)).unwrap() + &more).unwrap();
+    let nodes = [(1, 0o644), (2, 0o640), (3, 0o600)].map(|(id, mode)| {
+        let key = format!("{path}/pki/node-{id}.key");
+        std::fs::set_permissions(key, PermissionsExt::from_mode(mode)).unwrap();
+        let stderr = std::fs::File::create(format!("{path}/{id}.stderr")).unwrap();
+        let mut run = Command::new(env!("CARGO_BIN_EXE_holdfast"));
+        run.args(["run", "--config", &file(id)]).env_remove("HOLDFAST_LOG");
+        RunningNode(run.stdout(Stdio::null()).stderr(stderr).spawn().unwrap())
+    });
+    let stderr = |id: u64| std::fs::read_to_string(format!("{path}/{id}.stderr")).unwrap();
+    let all_serve = (0..600).any(|_| {
+        std::thread::sleep(Duration::from_millis(100));
+        (1..=3).all(|id| stderr(id).contains("serving node="))
+    });
+    assert!(all_serve, "{:?}", [1, 2, 3].map(stderr));
+    for setting in [
+        "[cluster] key",
+        "[admin] key",
+        "[smtp] tls_key",
+        "[[smtp.certificate]] key",
+        "[[smtp.listener]] own tls_key",
+    ] {
+        let warning = format!("{setting} = {path}/pki/node-1.key: everybody may read it (mode 644)");
+        assert!(stderr(1).contains(&warning), "{warning}\n{}", stderr(1));
+    }
+    assert!((2..=3).all(|id| !stderr(id).contains("may read it")));
+    let status = std::fs::read_to_string(format!("/proc/{}/status", nodes[0].0.id())).unwrap();
+    assert!(status.contains("Umask:\t0077"), "{status}");
 }

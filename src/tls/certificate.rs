@@ -23,7 +23,7 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 use crate::admin::api::OPERATOR_NAME;
 use crate::clock;
-use crate::config::Config;
+use crate::config::{Config, secret_file};
 use crate::queue::command::TlsMin;
 
 /// How long certificates of the cluster are valid, days.
@@ -212,12 +212,34 @@ pub fn peer_tls(config: &Config, in_use: &[Certificate]) -> anyhow::Result<(Peer
         certificates.extend(Certificate::of(&setting, path, &chain(&setting, path)?));
     }
     certificates.iter().filter_map(Certificate::warning).for_each(|w| tracing::warn!("{w}"));
+    warn_of_exposed_keys(config);
     // That it has expired was looked at.
     let expires = certificates.first().map_or(0, |own| own.expires_unix_s as u64);
     is_of_node(config, &own, clock::unix_s().min(expires))?;
     let tls = PeerTls::new(chain("[cluster] ca", &c.ca)?, own, key("[cluster] key", &c.key)?)
         .with_context(|| format!("[cluster] cert = {}, key = {}", c.cert.display(), c.key.display()))?;
     Ok((tls, certificates))
+}
+
+/// Logs each TLS key that everybody may read. Refusing the key would stop a working node's mail.
+fn warn_of_exposed_keys(config: &Config) {
+    let check = |setting: &str, path: &Path| {
+        // Loading the key reports a missing file.
+        if path.exists()
+            && let Err(why) = secret_file::read(setting, path)
+        {
+            tracing::warn!("{why:#}");
+        }
+    };
+    check("[cluster] key", &config.cluster.key);
+    check("[admin] key", &config.admin.key);
+    config.smtp.tls_key.iter().for_each(|key| check("[smtp] tls_key", key));
+    config.smtp.certificate.iter().for_each(|own| check("[[smtp.certificate]] key", &own.key));
+    for listener in &config.smtp.listener {
+        if let Some(key) = &listener.tls_key {
+            check(&format!("[[smtp.listener]] {} tls_key", listener.name), key);
+        }
+    }
 }
 
 /// Whether a chain is what the peers will want to see: this node's, under an authority of the cluster.
