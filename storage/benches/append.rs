@@ -1,8 +1,10 @@
-//! How fast the log appends, beside the floor of the same disk in the same run: `cargo bench -p holdfast-storage --bench append`.
+//! Measures append speed against the raw disk: `cargo bench -p holdfast-storage --bench append`.
 //!
-//! The floor is a bare loop of pwrite and fdatasync into a file of written zeros, as a segment is: its latency at one waiter, its rate in
-//! writes of the largest batch. `BENCH_DIR` names the directory, `BENCH_SECONDS` the length of each line.
-//! With `HOLDFAST_AT_REST=1` records are sealed.
+//! The baseline is a loop of pwrite and fdatasync into a zeroed file. It gives the latency for one
+//! waiter and the throughput for the largest batch.
+//!
+//! `BENCH_DIR` sets the directory and `BENCH_SECONDS` the duration of each measurement.
+//! `HOLDFAST_AT_REST=1` encrypts the records.
 
 #![expect(
     clippy::unwrap_used,

@@ -1,5 +1,7 @@
-//! How long a start takes with so many messages waiting: the log is folded and the index folded again from it, beside the traffic.
-//! `cargo bench -p holdfast-storage --bench fold`; `BENCH_ROWS` sets how many (1,000,000), `BENCH_DIR` where.
+//! Measures a start with many waiting messages: log replay, then the index rebuild under traffic.
+//!
+//! Run `cargo bench -p holdfast-storage --bench fold`. `BENCH_ROWS` sets the number of messages
+//! (default 1,000,000) and `BENCH_DIR` the directory.
 
 #![expect(
     clippy::unwrap_used,

@@ -1,5 +1,7 @@
-//! Pure. The one place where structured fields become bytes on disk: bincode 2, little-endian, variable-length
-//! integers. The encodings are a promise; `testdata/golden.txt` holds vectors that a test compares.
+//! Pure. Encodes structured fields for the disk: bincode 2, little-endian, variable-length
+//! integers.
+//!
+//! The encodings must not change. A test compares them with `testdata/golden.txt`.
 
 use bincode::{Decode, Encode, config};
 

@@ -1,27 +1,37 @@
-//! The at-rest key: with one, the head and body of every record are encrypted on the medium. It covers what a medium keeps of octets that
-//! were overwritten (spare blocks, a drive that is sent back); whoever can read the key's file and the disk can read the mail.
+//! At-rest encryption of record heads, bodies and index rows.
 //!
-//! AES-256-GCM (NIST SP 800-38D) with a key for each segment, derived from the at-rest key and the segment's number by HKDF-SHA-256
-//! (RFC 5869). A segment's number is never used twice by a sound node; one that was put back from an old copy may, and the nodes of a cluster
-//! may share a key: so nonces are drawn by the system's generator for each record, 95 bits of one. A segment takes fewer than 2^24 records, so
-//! even if eight segments have the same number a nonce comes twice with a probability below 2^-41 (SP 800-38D §8.3 asks for
-//! 2^-32). A row in the index has a key of its own, derived from its message's id. HKDF's salt is `holdfast at-rest key 1`, its info `segment` and
-//! the number in 8 octets, or `row` and the id in 16, little-endian; a key's own id is the first 4 octets of what `id` gives.
+//! Encryption protects overwritten data that a medium retains, such as spare blocks or a returned
+//! drive. Anyone with both the key file and the disk can read the mail.
 //!
-//! | octets of a sealed head | |
+//! The cipher is AES-256-GCM (NIST SP 800-38D). HKDF-SHA-256 (RFC 5869) derives keys from the
+//! at-rest key, with the salt `holdfast at-rest key 1`:
+//!
+//! | derived value | HKDF info |
 //! | --- | --- |
-//! | 0..12 | the head's nonce, of which the lowest bit of the last octet is 0; in the body's it is 1 |
+//! | key of a segment | `segment`, then its id in 8 bytes, little-endian |
+//! | key of an index row | `row`, then the message id in 16 bytes, little-endian |
+//! | id of the at-rest key | `id`; the first 4 bytes of the output count |
+//!
+//! Each record's nonce has 95 bits from the system's generator. Segment ids are not unique enough:
+//! a restored node may reuse them, and nodes may share a key.
+//!
+//! A segment holds fewer than 2^24 records. Even if eight segments share an id, a nonce repeats
+//! with probability below 2^-41 (SP 800-38D §8.3 requires 2^-32).
+//!
+//! | bytes of an encrypted head | field |
+//! | --- | --- |
+//! | 0..12 | nonce; the lowest bit of its last byte is 0 for the head, 1 for the body |
 //! | 12..28 | tag of the body |
 //! | 28..32 | encrypted: CRC-32 of the plain body |
 //! | 32.. | encrypted: the plain head |
 //! | the last 16 | tag of head and CRC |
 //!
-//! The body keeps its length, so it is overwritten in place like any other. Additional data are the header's first 44 octets, which name
-//! kind, lengths, position and place, and for the head also the body's tag. CRCs in the header are those of what stands on the medium, so
-//! rot is told from a wrong key, and is found without one.
+//! The body keeps its length, so it is erased in place. The additional data is the header's first
+//! 44 bytes (kind, lengths, position, location), plus the body's tag for the head. Header CRCs
+//! cover the ciphertext, so damage is found without a key and never confused with a wrong key.
 //!
-//! A keyring has one key that seals and any number that open. Records without a key, and those of keys that no longer seal, are read
-//! all the same; their segments are emptied in the background.
+//! A keyring encrypts with its active key and decrypts with all. Unencrypted records and records of
+//! older keys stay readable; their segments are compacted in the background.
 
 use std::cell::OnceCell;
 

@@ -1,4 +1,4 @@
-//! Errors, sorted by what the caller can do.
+//! Errors, grouped by the caller's remedy.
 
 use crate::codec::Vote;
 use crate::encryption::KeyId;

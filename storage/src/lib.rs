@@ -1,14 +1,23 @@
-//! Durable bytes for one node: a segmented, append-only log that is the only source of truth.
+//! Durable storage for one node: a segmented, append-only log that is the only source of truth.
 //!
-//! What this crate promises: a record whose completion ran is on stable storage; records complete in the
-//! order in which they were handed over; a body that was erased reads as zeros; what [`Log::open`] returns is
-//! what the log's bytes say and nothing else.
+//! * A record is on stable storage when its completion reports success.
+//! * Records complete in the order of submission.
+//! * An erased body reads as zeros.
+//! * [`Log::open`] recovers its state from the log's bytes alone.
+//! * A crash leaves at most one torn, unacknowledged batch at the tail. Recovery cuts it off.
 //!
-//! What it must not know: Raft messages, who leads, SMTP, what a command or a body means. Entries, votes and
-//! checkpoints are opaque bytes with a term and an index. It has no async runtime: completions are closures.
+//! The crate knows nothing of Raft messages, leadership or SMTP. Entries, votes and checkpoints are
+//! opaque bytes with a term and an index. Completions are closures; there is no async runtime.
 //!
-//! A crash at the worst moment leaves a torn batch at the tail of the newest segment. Nobody was told of it;
-//! recovery cuts it off.
+//! | module | content |
+//! | --- | --- |
+//! | [`log`] | appending, reading, checkpoints and recovery |
+//! | [`erase`] | erasure, compaction and recycling of segments |
+//! | `scrub` | background search for damage |
+//! | [`index`] | rebuildable index of checkpoint rows |
+//! | [`record`], [`codec`], [`encryption`] | formats on disk |
+//! | [`position`], [`limits`], `error` | basic types and bounds |
+//! | [`disk`], `clock`, `threading` | edges that tests replace |
 
 mod clock;
 pub mod codec;
@@ -29,9 +38,9 @@ pub use encryption::Keyring;
 pub use error::{Damage, OpenError, ReadError, StoreFailed};
 pub use index::{IndexStore, Rows};
 pub use log::{
-    Checkpoint, Completion, Entry, Identity, Log, LostBody, Options, Recovered, Replacement, SpaceReport,
+    Checkpoint, Completion, Entry, Identity, Log, LostBody, Options, Recovered, Replacement, ScrubReport,
+    SpaceReport,
 };
 pub use position::{LogIndex, LogPosition, Offset, SegmentId, Term};
-pub use scrub::ScrubReport;
 #[cfg(all(any(test, feature = "sim"), not(feature = "shuttle")))]
 pub use threading::simulated;

@@ -1,4 +1,4 @@
-//! Pure. The bounds of the log, and how they depend on each other.
+//! Pure. The bounds of the log and the relations between them.
 
 use std::time::Duration;
 

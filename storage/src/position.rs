@@ -1,8 +1,11 @@
-//! Pure. Numbers that wear their names.
+//! Pure. Typed numbers: terms, indexes, segment ids and record locations.
 
 use std::fmt;
 
 use bincode::{Decode, Encode};
+
+/// Length of a record header.
+pub const HEADER_BYTES: usize = 64;
 
 macro_rules! number {
     ($(#[$doc:meta])* $name:ident) => {
@@ -65,7 +68,7 @@ pub struct Location {
 impl Location {
     /// Offset of the first octet of the body.
     pub fn body_offset(&self) -> u64 {
-        self.offset as u64 + crate::record::HEADER_BYTES as u64 + self.head_bytes as u64
+        self.offset as u64 + HEADER_BYTES as u64 + self.head_bytes as u64
     }
 }
 

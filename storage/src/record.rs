@@ -5,24 +5,28 @@
 //! | 0..4 | magic `HFR1` |
 //! | 4 | format version, 1 |
 //! | 5 | kind |
-//! | 6 | feature level that a reader must know: 1 if it is sealed, 0 otherwise |
+//! | 6 | feature level that a reader must know: 1 if encrypted, 0 otherwise |
 //! | 7 | zero |
-//! | 8..12 | length of the head as it stands here |
+//! | 8..12 | length of the stored head |
 //! | 12..16 | length of the body |
 //! | 16..24 | term (0 where the kind has none) |
-//! | 24..32 | index (0 where the kind has none); of a mark: the octets of its batch without the padding, or 0 |
+//! | 24..32 | index (0 where the kind has none); in a mark: unpadded batch length, or 0 |
 //! | 32..40 | segment id |
 //! | 40..44 | offset of this header in the segment |
-//! | 44..48 | CRC-32 of the head as it stands here |
-//! | 48..52 | CRC-32 of the body as it stands here |
+//! | 44..48 | CRC-32 of the stored head |
+//! | 48..52 | CRC-32 of the stored body |
 //! | 52..56 | key id, 0 for none |
 //! | 56..60 | zero |
 //! | 60..64 | CRC-32 of bytes 0..60 |
 //!
-//! All integers are little-endian. Head and body follow; the next record begins at the next multiple of 8. A header is
-//! valid if and only if magic and CRC are right, the lengths are within bounds, and segment and offset are those
-//! of the place it was read from: a stale, misdirected or copied block fails. Head and body have a CRC each, since
-//! a body may have been erased while the head stays. With an at-rest key both are sealed: [`crate::encryption`].
+//! All integers are little-endian. Head and body follow; the next record begins at the next
+//! multiple of 8.
+//!
+//! A valid header has the right magic and CRC, lengths within bounds, and its own segment and
+//! offset. Stale, misdirected and copied blocks therefore fail.
+//!
+//! Head and body have separate CRCs, because a body is erased while its head stays. An at-rest key
+//! encrypts both: see [`crate::encryption`].
 
 use std::borrow::Cow;
 
@@ -30,10 +34,9 @@ use bytes::Bytes;
 
 use crate::encryption::{BOUND_BYTES, ENCRYPTION_OVERHEAD, KeyId, SegmentKeys};
 use crate::limits::{BODY_BYTES_MAX, HEAD_BYTES_MAX};
+pub use crate::position::HEADER_BYTES;
 use crate::position::{LogIndex, LogPosition, SegmentId, Term};
 
-/// Length of the header.
-pub const HEADER_BYTES: usize = 64;
 /// The format version that this program writes, and the newest it reads.
 pub const VERSION: u8 = 1;
 const MAGIC: [u8; 4] = *b"HFR1";

@@ -1,15 +1,17 @@
-//! Looking for rot: a thread that reads all sealed segments again and again, at a bounded rate and past the page cache, and checks every
-//! record in them. What nobody reads rots unseen otherwise, until the other copies have rotted as well.
+//! The scrub thread: rereads and verifies all sealed segments, at a bounded rate and bypassing the
+//! page cache.
 //!
-//! | found | then |
+//! Without a scrub, damage to unread records could stay hidden until the other replicas are damaged
+//! too.
+//!
+//! | damaged | response |
 //! | --- | --- |
-//! | a live body with other octets | written again if it is still in memory; else [`Log::lost`](crate::Log::lost), and its owner brings it from another node |
-//! | a header or head, a hole, octets that cannot be read | the segment is emptied: what is live in it is moved, and it is given back |
-//! | a live row in such a place | the log stops: the node's next start gets the state from the others |
-//! | a copy of the superblock | both are written again |
+//! | a live body | rewritten from memory, or marked [lost](crate::Log::lost) to be fetched |
+//! | a header, a head, an unreadable range | the segment is compacted and recycled |
+//! | a live row | the log stops; the next start fetches the state from the peers |
+//! | a copy of the superblock | both copies are rewritten |
 //!
-//! The segment that is being written is left out: what stands in it was written moments ago. Erased bodies are no damage, dead ones no
-//! matter.
+//! The scrub skips the recently written active segment, and ignores erased and dead bodies.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,31 +22,16 @@ use crate::clock;
 use crate::disk::DiskFile;
 use crate::error::ReadError;
 use crate::limits::SCRUB_WINDOW_BYTES;
-use crate::log::Inner;
-use crate::log::reader::read;
+use crate::log::record_io::read;
 use crate::log::recovery;
-use crate::log::writer::{Request, WriteEffect};
+use crate::log::request::{Request, WriteEffect};
+use crate::log::shared::Inner;
 use crate::position::{Location, LogIndex, SegmentId};
 use crate::record::{Kind, Record};
 use crate::threading::mpsc::SyncSender;
 
 /// Pause before another pass if there was nothing to read.
 const NOTHING_TO_READ: Duration = Duration::from_secs(1);
-
-/// How far the scrub has come.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ScrubReport {
-    /// Times that everything was read.
-    pub passes: u64,
-    /// How much of this pass is done, percent.
-    pub percent: u64,
-    /// Octets read since the start.
-    pub bytes: u64,
-    /// Places that were found damaged since the start.
-    pub damaged: u64,
-    /// How long the last whole pass took.
-    pub last_pass: Option<Duration>,
-}
 
 /// The log has closed, or has stopped.
 struct LogClosed;

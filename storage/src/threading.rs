@@ -1,6 +1,10 @@
-//! Threads, locks and channels of the log: the standard library's; with the feature `shuttle`, ones of which a test decides who goes on, at
-//! each step (`storage/interleavings`). Time passes there whenever the schedule says so. With the feature `sim` they may be those of a
-//! simulated process ([`simulated`]).
+//! Threads, locks and channels of the log, selected by feature.
+//!
+//! | feature | implementation |
+//! | --- | --- |
+//! | none | the standard library |
+//! | `sim` | a simulated process (`simulated`), if the test creates one |
+//! | `shuttle` | a test schedules every step and timeout (`storage/interleavings`) |
 
 #[cfg(any(not(any(test, feature = "sim")), feature = "shuttle"))]
 use std::sync::PoisonError;

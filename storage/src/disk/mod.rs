@@ -1,5 +1,10 @@
-//! The `Disk` edge: the only file I/O of this crate. [`os::OsDisk`] is real; `sim::SimDisk` (feature `sim`) lies as disks
-//! do. Names are plain file names within one data directory.
+//! The `Disk` edge: all file I/O of the log. Names are plain file names in one data directory.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `os` | the real disk |
+//! | `modes` | owner-only modes of files and directories |
+//! | `sim` | an in-memory disk with injected faults (feature `sim`) |
 
 pub(crate) mod modes;
 pub mod os;

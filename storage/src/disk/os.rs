@@ -1,4 +1,4 @@
-//! The real disk.
+//! The real disk: a locked data directory of the operating system.
 #![expect(clippy::disallowed_methods, reason = "this is the Disk edge")]
 
 use std::fs::{DirBuilder, File, OpenOptions};

@@ -1,6 +1,7 @@
-//! A disk in memory that lies as disks do: a crash keeps any subset of the unsynced 4 KiB blocks and of the
-//! unsynced directory entries, a sync may fail once, space may run out, bits may flip, a write may be lost or go elsewhere. Deterministic by
-//! its seed.
+//! An in-memory disk with injected faults, deterministic for a seed.
+//!
+//! A crash keeps any subset of the unsynced 4 KiB blocks and directory entries. Syncs can fail,
+//! space can run out, bits can flip, and writes can be lost or misdirected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -1,8 +1,11 @@
-//! Moving what is live out of mostly dead segments, so that a message which waits for days does not hold a segment for days. A few
-//! octets each round; the copy goes through the one writer, and whether it is still needed is asked again when it is written. A
-//! body that was moved leaves octets that die like any other's.
+//! Compaction: moves live records out of sparse segments, so that a waiting message does not pin a
+//! whole segment.
 //!
-//! A crash between copy and erasure leaves two copies: the fold takes the later one and erases the other.
+//! Each round sends a bounded amount through the writer, which checks again that the copy is
+//! needed. The old copy of a body is erased like any dead body.
+//!
+//! A crash between copy and erasure leaves two copies. Replay keeps the later one and erases the
+//! other.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -12,11 +15,11 @@ use bytes::Bytes;
 use crate::disk::DiskFile;
 use crate::error::ReadError;
 use crate::limits::{BODY_BYTES_MAX, MOVE_ROUND_BYTES, SCRUB_WINDOW_BYTES};
-use crate::log::Inner;
-use crate::log::reader::{body_crc_at, header_at, read};
+use crate::log::record_io::{body_crc_at, header_at, read};
 use crate::log::recovery::{self, FoundRecord};
+use crate::log::request::WriteEffect;
+use crate::log::shared::Inner;
 use crate::log::state::LogState;
-use crate::log::writer::WriteEffect;
 use crate::position::{Location, LogIndex, SegmentId};
 use crate::record::{Kind, Record};
 

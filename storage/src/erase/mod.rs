@@ -1,10 +1,14 @@
-//! Forgetting: the thread that overwrites dead bodies with zeros, gives back segments that hold nothing live, and keeps
-//! a zeroed one ready.
+//! The eraser thread: overwrites dead bodies with zeros, recycles empty segments and keeps a zeroed
+//! spare.
 //!
-//! Live records of mostly dead segments are moved first (`relocate`).
+//! A round syncs an intent to the log, overwrites the bodies, then syncs again. After a crash, the
+//! next start repeats the intent and does not count its ranges as damage. Erasure never rewrites
+//! headers or heads.
 //!
-//! A round writes an intent to the log and syncs it, then overwrites, then syncs. A crash in between leaves an intent;
-//! the next start overwrites again and never calls those ranges damaged. Headers and heads are never rewritten by it.
+//! | file | content |
+//! | --- | --- |
+//! | `plan` | selection of the ranges for one round |
+//! | `compact` | compaction of sparse segments |
 
 mod compact;
 pub(crate) mod plan;
@@ -16,8 +20,8 @@ use std::time::{Duration, Instant};
 use crate::clock;
 use crate::codec::{self, DeletedKeys, Intent, SalvageReset};
 use crate::limits::ERASE_ROUND_BYTES_MAX;
-use crate::log::Inner;
-use crate::log::writer::{Request, WriteEffect};
+use crate::log::request::{Request, WriteEffect};
+use crate::log::shared::Inner;
 use crate::position::{LogIndex, LogPosition, SegmentId};
 use crate::record::{Kind, Record};
 use crate::threading::mpsc::{SyncSender, channel};

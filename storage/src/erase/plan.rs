@@ -1,4 +1,4 @@
-//! Pure. What one round of erasing overwrites: which bodies, as which ranges of which segments.
+//! Pure. Selects the bodies for one erase round and turns them into ranges by segment.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! An index whose rows are sealed with the at-rest key that seals now ([`crate::encryption`]). The keys of rows, which are ids of messages, are not.
+//! An index whose rows are encrypted with the active at-rest key ([`crate::encryption`]). Row keys
+//! are message ids and stay unencrypted.
 
 use std::sync::Arc;
 

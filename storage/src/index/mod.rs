@@ -1,14 +1,21 @@
-//! The on-disk index: rows of messages that outlived the young horizon, in the order of their keys.
+//! The on-disk index: rows of messages older than the young horizon, in key order.
 //!
-//! It is rebuildable and nothing more. The log remembers for each row where it stands and its CRC; what the index answers counts
-//! if it has that CRC, and is read from the log otherwise. So an index that is stale, rotten, another node's, gone or panicking
-//! costs time and never a row.
+//! The index is only a cache. The log knows each row's location and CRC, and serves the row if the
+//! index's copy differs. A stale, corrupt, foreign, missing or panicking index therefore costs time
+//! but never a row.
 //!
-//! It may also block: so it is opened, compared with the log and written by a thread of its own, off the path to accepting, and read
-//! by walks over many rows alone ([`Rows::read`]), which hold nothing while they wait. A single row is read from the log ([`Rows::get`]).
+//! The index may block, so its own thread opens, reconciles and writes it, off the accept path.
+//! Only scans read it ([`Rows::read`]), holding no lock while they wait. Single rows come from the
+//! log ([`Rows::get`]).
 //!
-//! A crash at any moment leaves an index that may lack what was written last, or that does not open: it is brought up, or set
-//! aside and folded again from the log.
+//! A crash may leave the index outdated or unopenable. It is then updated, or set aside and rebuilt
+//! from the log.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `sled` | the index on disk |
+//! | `encrypted` | a wrapper that encrypts rows |
+//! | `sim` | an in-memory index with injected faults (feature `sim`) |
 
 mod encrypted;
 #[cfg(any(test, feature = "sim"))]
@@ -29,7 +36,7 @@ use crate::clock;
 use crate::error::ReadError;
 use crate::limits::{INDEX_BATCH_ROWS, INDEX_NEWS_MAX};
 use crate::log::Log;
-use crate::log::reader::row_crc;
+use crate::log::record_io::row_crc;
 use crate::threading::plain::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use crate::threading::plain::{sleep, thread};
 

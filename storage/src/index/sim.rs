@@ -1,5 +1,5 @@
-//! An index in memory that lies as sled does: it forgets what was written last, keeps rows that were removed, flips octets, is
-//! another node's, panics, fails, or does not open.
+//! An in-memory index with sled's faults: lost writes, undeleted, corrupt or foreign rows, panics,
+//! errors and failure to open.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,7 +1,7 @@
-//! The index on disk: sled, and the only module that names it.
+//! The index on disk, and the only module that uses sled.
 //!
-//! Its `flush` does not fsync on Linux, a kill or a full disk can leave it unopenable, and it may panic on what it reads. Nothing
-//! here relies on it: see the parent module.
+//! sled's `flush` does not fsync on Linux. A kill or a full disk can leave it unopenable, and
+//! corrupt files can make it panic. The parent module tolerates all of these.
 #![expect(clippy::disallowed_methods, reason = "sled does its own file I/O, so its directory is moved here")]
 
 use std::path::{Path, PathBuf};

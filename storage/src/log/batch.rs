@@ -1,7 +1,7 @@
-//! Pure. Which waiting records go into the next batch, and what bytes it is.
+//! Pure. Selects and encodes the records of the next batch.
 //!
-//! A batch begins on a block boundary with a `Mark`, which says how long it is, and is padded with zeros to the next one. Records keep
-//! the order in which they were handed over.
+//! A batch begins on a block boundary with a `Mark` that holds its length. Zeros pad it to the next
+//! boundary. Records keep their order of submission.
 
 use std::collections::VecDeque;
 

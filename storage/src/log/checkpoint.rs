@@ -1,14 +1,15 @@
-//! Writing the state of the queue to the log: what changed since the checkpoint before, or all of it anew.
+//! Writes checkpoints of the queue: the changes since the last one, or a full replacement.
 //!
-//! A checkpoint counts from its last record on. A crash before that leaves rows that the next checkpoint declares void.
+//! A checkpoint takes effect with its last record. An earlier crash leaves rows that the next
+//! checkpoint declares void.
 
 use crate::codec::{self, CheckpointEnd, TablePart};
 use crate::error::StoreFailed;
 use crate::position::{LogIndex, LogPosition};
 use crate::record::{Kind, Record};
 
-use super::writer::{Request, WriteEffect};
-use super::{Completion, Log};
+use super::Log;
+use super::request::{Completion, Request, WriteEffect};
 
 /// The state of the queue at a position: what changed since the checkpoint before.
 pub struct Checkpoint {

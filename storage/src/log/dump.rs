@@ -1,4 +1,4 @@
-//! Printing a data directory record by record, without changing a byte of it and without a body.
+//! Lists the records of a data directory, read-only and without their bodies.
 
 use std::collections::BTreeMap;
 

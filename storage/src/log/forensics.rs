@@ -1,6 +1,6 @@
-//! What is left of a damaged directory that may tell whose the octets were that are lost, without changing a byte of it.
+//! Collects the surviving records of a damaged directory, read-only, to identify lost messages.
 
-use super::reader::read;
+use super::record_io::read;
 use super::recovery::{self, ROW_KEY_BYTES};
 use super::scan::read_segment;
 use super::segment::file_name;

@@ -1,179 +1,82 @@
-//! The log of one node: what goes in, what comes out, and who waits for what.
+//! The log of one node and its handle, [`Log`].
 //!
-//! Appends, votes, truncations and purges go through one queue to one writer thread (`writer`), so none overtakes
-//! another. What an append adds is readable when [`Log::append`] returns and durable when its completion runs. A second
-//! thread (`erase`) overwrites dead bodies, gives back empty segments and keeps zeroed ones ready.
+//! Appends, votes, truncations and purges pass through one queue to one writer thread, which keeps
+//! their order. An entry is readable when [`Log::append`] returns and durable when its completion
+//! runs. A crash keeps all completed entries, and possibly some later ones.
 //!
-//! A crash at the worst moment leaves the entries whose completion ran, and perhaps some after them.
+//! | file | content |
+//! | --- | --- |
+//! | `shared`, `state` | settings, locks and in-memory state |
+//! | `request`, `writer`, `batch`, `heads` | group commit |
+//! | `checkpoint` | writing checkpoints |
+//! | `reader`, `record_io` | verified reads |
+//! | `segment`, `superblock` | files of the data directory |
+//! | `open`, `salvage` | start from an intact or a damaged directory |
+//! | `recovery`, `scan` | first step of a start: parse one segment, classify the faults of all |
+//! | `replay`, `opened` | last steps of a start: rebuild the state, update the superblock |
+//! | `dump`, `forensics` | read-only inspection |
 
 mod batch;
 mod checkpoint;
 pub mod dump;
 pub mod forensics;
-pub(crate) mod reader;
+mod heads;
+mod open;
+mod opened;
+mod reader;
+pub(crate) mod record_io;
 pub mod recovery;
 mod replay;
+pub(crate) mod request;
 mod salvage;
 mod scan;
 mod segment;
+pub(crate) mod shared;
 pub(crate) mod state;
 mod superblock;
-pub(crate) mod writer;
+mod writer;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 
 use crate::codec::{self, SalvageReset, Vote};
-use crate::disk::{Disk, DiskFile};
-use crate::encryption::{KeyId, Keyring};
+use crate::disk::Disk;
+use crate::encryption::KeyId;
+use crate::erase::Eraser;
 use crate::error::{OpenError, StoreFailed};
 use crate::limits::{HEAD_BYTES_MAX, WRITER_QUEUE_MAX};
-use crate::position::{LogIndex, LogPosition, SegmentId, Term};
+use crate::position::{LogIndex, LogPosition, Term};
 use crate::record::{Kind, Record};
-use crate::scrub::{ScrubReport, Scrubber};
+use crate::scrub::Scrubber;
 use crate::threading::mpsc::{SyncSender, channel, sync_channel};
-use crate::threading::{Condvar, Mutex, MutexGuard, lock, thread, wait};
-use superblock::Superblock;
-use writer::{Request, WriteEffect, Writer};
+use crate::threading::thread;
+use opened::{Hole, OpenedLog};
+use request::{Request, WriteEffect};
+use shared::Inner;
+use writer::Writer;
 
 pub use checkpoint::{Checkpoint, Replacement};
-pub use replay::{StoreReport, survey};
+pub use open::{StoreReport, survey};
+pub use replay::{Recovered, RecoveredCheckpoint};
+pub use request::Completion;
 pub use segment::SpaceReport;
+pub use shared::{Identity, OnErased, Options, ScrubReport};
 pub use state::Entry;
-use state::LogState;
 
-/// Runs on the writer thread once everything before it is durable, or will never be. Must not block.
-pub type Completion = Box<dyn FnOnce(Result<(), StoreFailed>) + Send>;
-
-/// Whose directory it is. Another one's is refused, untouched.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Identity {
-    /// The cluster's id.
-    pub cluster: String,
-    /// The node's id, from 1.
-    pub node: u64,
-}
-
-/// Gets the index of each body's entry of which no copy is left, and how long ago it died.
-pub type OnErased = Arc<dyn Fn(&[(LogIndex, std::time::Duration)]) + Send + Sync>;
-
-/// How to run a log. Clones share the callbacks.
-#[derive(Clone)]
-pub struct Options {
-    /// Size of a segment file; counts when the directory is created.
-    pub segment_bytes: u64,
-    /// Segments of which less than this is live are emptied: what is live is moved, percent. 0 moves nothing.
-    pub move_below_percent: u64,
-    /// How fast sealed segments are read again in search of rot, octets a second. 0 reads nothing.
-    pub scrub_bytes_per_second: u64,
-    /// At-rest keys.
-    pub keys: Keyring,
-    /// Told of each body whose octets were overwritten and synced.
-    pub on_erased: OnErased,
-    /// Told once, with the reason, when a write or sync failed. The node must end.
-    pub on_failure: Arc<dyn Fn(&str) + Send + Sync>,
-}
-
-/// What a directory's log says about the past.
-#[derive(Debug, Default)]
-pub struct Recovered {
-    /// How often the directory was opened, this time included.
-    pub boots: u64,
-    /// True if nothing was ever written: the node may take part in a first formation.
-    pub pristine: bool,
-    /// The last vote.
-    pub vote: Option<Vote>,
-    /// The last position known to be committed.
-    pub committed: Option<LogPosition>,
-    /// The newest complete checkpoint.
-    pub checkpoint: Option<RecoveredCheckpoint>,
-    /// True if the tail may have held more than was found, by no fault of a torn write. So at each open until
-    /// [`Log::end_ambiguity`].
-    pub ambiguous_tail: bool,
-    /// The node may have acknowledged entries up to here, whether it has them or not.
-    pub doubt: Option<LogPosition>,
-    /// The log was salvaged and has no entry yet: bodies up to this index were kept.
-    pub kept: Option<LogIndex>,
-}
-
-/// A body that is damaged here.
+/// A body that is damaged on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LostBody {
-    /// Index of the entry that brought it.
+    /// Index of the body's entry.
     pub index: LogIndex,
-    /// Its length.
+    /// Length in bytes.
     pub bytes: u32,
-    /// CRC-32 of what was written, if its header still tells.
+    /// CRC-32 of the original body, if its record header is readable.
     pub crc: Option<u32>,
 }
 
-/// A checkpoint as it was found.
-#[derive(Debug, Default, Clone)]
-pub struct RecoveredCheckpoint {
-    /// The state's position.
-    pub applied: LogPosition,
-    /// The small tables. The rows are read by key: [`Log::row`].
-    pub tables: Bytes,
-}
-
-pub(crate) struct Inner {
-    pub(crate) disk: Arc<dyn Disk>,
-    pub(crate) identity: Identity,
-    pub(crate) segment_bytes: u64,
-    state: Mutex<LogState>,
-    superblock: Mutex<Superblock>,
-    pool: Mutex<Vec<(u32, Arc<dyn DiskFile>)>>,
-    next_slot: Mutex<u32>,
-    /// Set while there is no room for a spare segment, so that this is said once.
-    lacks_spare: AtomicBool,
-    pub(crate) options: Options,
-    scrub: Mutex<ScrubReport>,
-    stop: Mutex<bool>,
-    pub(crate) wake: Condvar,
-}
-
-impl Inner {
-    pub(crate) fn state(&self) -> MutexGuard<'_, LogState> {
-        lock(&self.state)
-    }
-
-    pub(crate) fn scrubbed(&self) -> MutexGuard<'_, ScrubReport> {
-        lock(&self.scrub)
-    }
-
-    fn superblock(&self) -> MutexGuard<'_, Superblock> {
-        lock(&self.superblock)
-    }
-
-    fn active_end(&self, id: SegmentId) -> (Arc<dyn DiskFile>, u32) {
-        let state = self.state();
-        let segment = state.segments.get(&id).expect("the active segment is never recycled");
-        (segment.file.clone(), segment.end)
-    }
-
-    /// Stops the log for good.
-    pub(crate) fn fail(&self, why: &str) {
-        let first = self.state().failed.replace(why.to_owned()).is_none();
-        if first {
-            tracing::error!(why, "the log has stopped");
-            (self.options.on_failure)(why);
-        }
-    }
-
-    /// Waits a while or until the log closes; true once it has closed.
-    pub(crate) fn pause(&self, how_long: std::time::Duration) -> bool {
-        let stop = lock(&self.stop);
-        if *stop {
-            return true;
-        }
-        *wait(&self.wake, &self.stop, stop, how_long)
-    }
-}
-
-/// A node's log. Dropping it completes what waits and stops its threads.
+/// A node's log. Dropping it completes queued requests and stops its threads.
 pub struct Log {
     inner: Arc<Inner>,
     requests: Option<SyncSender<Request>>,
@@ -184,22 +87,23 @@ impl Log {
     /// Opens the log of `identity`, or creates it if the directory is empty.
     ///
     /// # Errors
-    /// [`OpenError`] says what is wrong and what to do; the directory is untouched then, except that after a crash a
-    /// torn tail may have been cut.
+    /// [`OpenError`] names the fault and the remedy. The log is unchanged, except that a torn tail
+    /// may have been cut.
     pub fn open(
         disk: Arc<dyn Disk>,
         identity: Identity,
         options: Options,
     ) -> Result<(Log, Recovered), OpenError> {
-        let opened = replay::open(&*disk, &identity, &options)?;
+        let opened = open::open(&*disk, &identity, &options)?;
         Log::start(disk, identity, options, opened)
     }
 
-    /// Opens what is left of a log that [`Log::open`] found damaged: its bodies of entries up to `reset.void_but`, and nothing else.
-    /// Returns once that is durable.
+    /// Opens a log that [`Log::open`] found damaged, keeping only the bodies up to
+    /// `reset.void_but`. Returns once the salvage is durable.
     ///
     /// # Errors
-    /// [`OpenError`]; the next open goes on with the same reset, if it had begun to change the directory.
+    /// [`OpenError`]. If the directory was already changed, the next open resumes with the same
+    /// reset.
     pub fn salvage(
         disk: Arc<dyn Disk>,
         identity: Identity,
@@ -215,37 +119,14 @@ impl Log {
         disk: Arc<dyn Disk>,
         identity: Identity,
         options: Options,
-        mut opened: replay::OpenedLog,
+        mut opened: OpenedLog,
     ) -> Result<(Log, Recovered), OpenError> {
         opened.state.synced = opened.synced;
-        let inner = Arc::new(Inner {
-            segment_bytes: opened.superblock.contents.segment_bytes,
-            disk,
-            identity,
-            pool: Mutex::new(Vec::new()),
-            next_slot: Mutex::new(opened.next_slot),
-            lacks_spare: AtomicBool::new(false),
-            state: Mutex::new(opened.state),
-            superblock: Mutex::new(opened.superblock),
-            options,
-            scrub: Mutex::default(),
-            stop: Mutex::new(false),
-            wake: Condvar::new(),
-        });
+        let inner =
+            Arc::new(Inner::new(disk, identity, options, opened.state, opened.superblock, opened.next_slot));
         let (requests, receiver) = sync_channel(WRITER_QUEUE_MAX);
-        let writer = Writer {
-            inner: inner.clone(),
-            keys: inner.options.keys.of_segment(opened.active),
-            active: opened.active,
-            written: opened.written,
-            synced: opened.synced,
-            fresh: true,
-            first: opened
-                .salvage
-                .iter()
-                .map(|(reset, _)| Record::of(Kind::Reset, codec::encode(reset)))
-                .collect(),
-        };
+        let reset = opened.salvage.as_ref().map(|(reset, _)| *reset);
+        let writer = Writer::new(inner.clone(), opened.heads, opened.synced, reset);
         let spawn = |name: &str, run: Box<dyn FnOnce() + Send>| {
             thread::Builder::new()
                 .name(name.into())
@@ -253,20 +134,12 @@ impl Log {
                 .map_err(|error| OpenError::Io { what: format!("starting thread {name}"), error })
         };
         let writer = spawn("log-writer", Box::new(move || writer.run(receiver)))?;
-        // Dropped last, as it waits for the writer, which waits for everybody who may ask it for something.
+        // Declared first to drop last: it joins the writer, which runs until all senders are gone.
         let mut log = Log { inner: inner.clone(), requests: Some(requests.clone()), threads: vec![writer] };
-        let eraser = crate::erase::Eraser { inner: inner.clone(), requests: requests.clone() };
+        let eraser = Eraser { inner: inner.clone(), requests: requests.clone() };
         let scrubber = Scrubber { inner, requests };
         if let Some((reset, unreadable)) = opened.salvage {
-            // The first thing that is written brings the reset with it.
-            let (tell, told) = channel();
-            let again = SalvageReset { void_but: None, ..reset };
-            log.record_reset(again, Box::new(move |result| drop(tell.send(result))));
-            let noted = match told.recv() {
-                Ok(noted) => noted.map_err(|StoreFailed(why)| why),
-                Err(_) => Err("the log has closed".to_owned()),
-            };
-            noted.and_then(|()| eraser.end_salvage(&unreadable)).map_err(|why| OpenError::Io {
+            log.finish_salvage(&eraser, reset, &unreadable).map_err(|why| OpenError::Io {
                 what: "salvaging a damaged log".into(),
                 error: std::io::Error::other(why),
             })?;
@@ -275,6 +148,21 @@ impl Log {
         let scrubber = spawn("log-scrub", Box::new(move || scrubber.run()))?;
         log.threads.splice(0..0, [scrubber, eraser]);
         Ok((log, opened.recovered))
+    }
+
+    /// Makes `reset` durable, then overwrites the `unreadable` ranges.
+    fn finish_salvage(
+        &self,
+        eraser: &Eraser,
+        reset: SalvageReset,
+        unreadable: &[Hole],
+    ) -> Result<(), String> {
+        // Any record will do: the writer opens its first batch with the full reset.
+        let (sender, receiver) = channel();
+        let repeated = SalvageReset { void_but: None, ..reset };
+        self.record_reset(repeated, Box::new(move |result| drop(sender.send(result))));
+        receiver.recv().map_err(|_| "the log has closed")?.map_err(|StoreFailed(why)| why)?;
+        eraser.end_salvage(unreadable)
     }
 
     fn send(&self, request: Request) {
@@ -302,7 +190,7 @@ impl Log {
         self.send(Request { records, done: Some(done) });
     }
 
-    /// Records a vote. Whoever awaits `done` knows it durable.
+    /// Records a vote. `done` runs once the vote is durable.
     pub fn save_vote(&self, vote: Vote, done: Completion) {
         let inner = self.inner.clone();
         let done: Completion = Box::new(move |result| {
@@ -315,7 +203,7 @@ impl Log {
         self.send(Request { records: vec![(record, WriteEffect::None)], done: Some(done) });
     }
 
-    /// Records what this node may have lost, and its vote from here on. Whoever awaits `done` knows it durable.
+    /// Records this node's possible losses and its new vote. `done` runs once both are durable.
     pub fn record_reset(&self, reset: SalvageReset, done: Completion) {
         let inner = self.inner.clone();
         let done: Completion = Box::new(move |result| {
@@ -330,36 +218,38 @@ impl Log {
         self.send(Request { records: vec![(record, WriteEffect::None)], done: Some(done) });
     }
 
-    /// What an ambiguous tail may have held was asked for, and noted: the next open need not say so again.
+    /// Clears [`Recovered::ambiguous_tail`] for later opens. Call it after recording the entries
+    /// that the tail may have held.
     ///
     /// # Errors
-    /// The system's answer.
+    /// If the superblock cannot be written.
     pub fn end_ambiguity(&self) -> std::io::Result<()> {
         self.inner.end_pending(|pending| pending.void_but.is_none())
     }
 
-    /// Notes how far the cluster has committed. Written with the next batch; nobody waits for it.
+    /// Sets the committed position. The next batch writes it; there is no completion.
     pub fn save_committed(&self, at: LogPosition) {
         self.inner.state().committed = Some(at);
     }
 
-    /// Voids all entries from `from` on. Returns once queued in order; what is appended next follows `from`.
+    /// Removes all entries from `from` on. Returns once the truncation is queued.
     pub fn truncate_from(&self, from: LogIndex) {
-        // Queued before the state changes, so that nothing that follows from it can be written first.
+        // Queue before changing the state, so that no consequence of the truncation is written
+        // first.
         let at = LogPosition { index: from, ..LogPosition::default() };
         let record = Record { at, ..Record::of(Kind::Truncate, Vec::new()) };
         self.send(Request { records: vec![(record, WriteEffect::None)], done: None });
         self.inner.state().truncate_from(from);
     }
 
-    /// Raises the floor: entries up to `floor` are no longer asked for. Live bodies stay.
+    /// Purges the entries up to `floor`. Their live bodies stay.
     pub fn purge(&self, floor: LogPosition) {
         let record = Record { at: floor, ..Record::of(Kind::Floor, Vec::new()) };
         self.send(Request { records: vec![(record, WriteEffect::None)], done: None });
         self.inner.state().purge(floor);
     }
 
-    /// Stores a body that came from another node, under the index of the entry that brought it there.
+    /// Stores a body fetched from another node, under the index of its entry.
     pub fn store_body(&self, at: LogPosition, body: Bytes, done: Completion) {
         let ticket = {
             let mut state = self.inner.state();
@@ -373,13 +263,15 @@ impl Log {
         self.send(Request { records: vec![(record, WriteEffect::Body(ticket))], done: Some(done) });
     }
 
-    /// Stores the body of [`Log::lost`] that somebody has brought, or one that should be here and of which nothing is left. The caller
-    /// has compared its octets. It is lost until it is durable, and if its story has ended by then it dies at once.
+    /// Stores a replacement for a lost or missing body. The caller has verified its bytes.
+    ///
+    /// The body counts as lost until it is durable. It is discarded if [`Log::erase`] was called
+    /// meanwhile.
     pub fn mend_body(&self, index: LogIndex, body: Bytes, done: Completion) {
         let (at, ticket, mend) = {
             let mut state = self.inner.state();
             let lost = state.lost.get(&index).map(|(place, _)| *place);
-            // It stays the body of the entry that stands here, if it is that one's.
+            // Reuse the term and ticket of the entry at `index` if the body belongs to that entry.
             let own = state.slot(index).map(|slot| (slot.term, slot.ticket, slot.location));
             let own = own.filter(|(_, _, place)| lost.is_none() || *place == lost);
             state.next_ticket += 1;
@@ -395,13 +287,14 @@ impl Log {
         });
     }
 
-    /// Ends the story of a body: its octets are overwritten within a second or so.
+    /// Marks a body as dead. The eraser overwrites it within about a second.
     pub fn erase(&self, index: LogIndex) {
         self.inner.state().mark_body_dead(index);
     }
 
-    /// Ends the story of every body up to `applied` that is not in `live`: what a node does after a restart, before
-    /// it serves, since it may have missed why they died. Returns how many that were.
+    /// Erases every body up to `applied` that is not in `live`, and returns their count.
+    ///
+    /// A restarted node calls this before serving, because it may have missed their settlement.
     pub fn erase_all_but(&self, live: &BTreeSet<LogIndex>, applied: LogIndex) -> usize {
         let mut state = self.inner.state();
         let dead: Vec<LogIndex> =
@@ -410,14 +303,13 @@ impl Log {
         dead.len()
     }
 
-    /// Bodies that are dead and not yet overwritten.
+    /// Counts the dead bodies that are not yet overwritten.
     pub fn erase_backlog(&self) -> usize {
         let state = self.inner.state();
         state.dying.len() + state.being_erased
     }
 
-    /// Bodies of which this node has other octets than were written. Whoever has one brings it with [`Log::mend_body`];
-    /// [`Log::erase`] ends the story of one that nobody needs.
+    /// Lists the damaged bodies. [`Log::mend_body`] replaces one; [`Log::erase`] discards one.
     pub fn lost(&self) -> Vec<LostBody> {
         let state = self.inner.state();
         let lost = state.lost.iter();
@@ -425,29 +317,29 @@ impl Log {
             .collect()
     }
 
-    /// How far the scrub has come.
+    /// Returns the progress of the scrub.
     pub fn scrubbed(&self) -> ScrubReport {
         self.inner.scrubbed().clone()
     }
 
-    /// Where a lost body stood, for people.
+    /// Describes the location of a lost body for operators.
     pub fn lost_place(&self, index: LogIndex) -> Option<String> {
         self.inner.state().lost.get(&index).map(|(location, _)| location.to_string())
     }
 
-    /// The node may have acknowledged entries up to here and does not have as many: it must neither campaign nor vote for a shorter
-    /// log.
+    /// Returns the highest position that this node may have acknowledged but lacks. Meanwhile the
+    /// node must neither campaign nor vote for a shorter log.
     pub fn doubt(&self) -> Option<LogPosition> {
         self.inner.state().unresolved_doubt()
     }
 
-    /// The last vote that is durable.
+    /// Returns the last durable vote.
     pub fn vote(&self) -> Option<Vote> {
         self.inner.state().vote
     }
 
-    /// The last position that was said to be committed, if the log has exactly that entry: it may have been written ahead
-    /// of the entry, and another one may stand in its place.
+    /// Returns the committed position if the log holds exactly that entry. The position may have
+    /// been saved ahead of its entry.
     pub fn committed(&self) -> Option<LogPosition> {
         let state = self.inner.state();
         state.committed.filter(|at| state.has(*at))
@@ -463,45 +355,45 @@ impl Log {
         self.inner.state().last()
     }
 
-    /// Octets of entries that were appended and are not durable yet. They stay in memory, however many they are: whoever appends more than
-    /// the disk takes looks here first.
+    /// Bytes of appended entries that are not yet durable. They stay in memory without bound, so
+    /// callers must apply backpressure.
     pub fn unwritten_bytes(&self) -> u64 {
         self.inner.state().unwritten_bytes
     }
 
-    /// Whether the entry at `index` is on this disk, or was when it was purged.
+    /// True if the entry at `index` is durable, or was when it was purged.
     pub fn is_written(&self, index: LogIndex) -> bool {
         let state = self.inner.state();
         state.last().is_some_and(|last| last.index >= index)
             && state.slot(index).is_none_or(|slot| slot.location.is_some())
     }
 
-    /// Whether a live body of this index is here.
+    /// True if this node holds a live body for `index`.
     pub fn has_body(&self, index: LogIndex) -> bool {
         self.inner.state().bodies.contains_key(&index)
     }
 
-    /// Size of a segment.
+    /// Size of a segment in bytes.
     pub fn segment_bytes(&self) -> u64 {
         self.inner.segment_bytes
     }
 
-    /// Free octets on the file system, spare segments included.
+    /// Free bytes on the file system, spare segments included.
     pub fn free_bytes(&self) -> u64 {
         self.inner.free_bytes()
     }
 
-    /// The at-rest key that seals what is written.
+    /// The at-rest key that encrypts new records.
     pub fn sealing(&self) -> Option<KeyId> {
         self.inner.options.keys.active_key()
     }
 
-    /// Free room, what is held and what of it is live.
+    /// Reports free, held and live bytes.
     pub fn space(&self) -> SpaceReport {
         self.inner.space()
     }
 
-    /// Checks the invariants of what is held in memory. For tests.
+    /// Checks the invariants of the in-memory state. For tests.
     pub fn check(&self) {
         self.inner.state().check();
     }
@@ -509,8 +401,7 @@ impl Log {
 
 impl Drop for Log {
     fn drop(&mut self) {
-        *lock(&self.inner.stop) = true;
-        self.inner.wake.notify_all();
+        self.inner.close();
         self.requests = None;
         for thread in self.threads.drain(..) {
             if thread.join().is_err() {
@@ -525,13 +416,13 @@ impl Drop for Log {
     }
 }
 
-/// A log on a simulated disk that moves and scrubs nothing, for tests that look inside.
+/// Opens a log on a simulated disk, without compaction or scrub.
 #[cfg(test)]
 fn open_for_test(disk: &crate::disk::sim::SimDisk) -> Log {
     let options = Options {
         segment_bytes: crate::limits::SEGMENT_BYTES_MIN,
         move_below_percent: 0,
-        keys: Keyring::default(),
+        keys: Default::default(),
         scrub_bytes_per_second: 0,
         on_erased: Arc::new(|_| {}),
         on_failure: Arc::new(|_| {}),

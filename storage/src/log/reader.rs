@@ -1,24 +1,22 @@
-//! Reading entries and bodies back. Every read is verified against the record's header, so a wrong octet is an error and
-//! never a message.
+//! Reads entries, bodies and rows. Every disk read is verified against the record header, so damage
+//! yields an error and never a wrong message.
 
-use std::borrow::Cow;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::Log;
+use super::record_io::{body_crc_at, damaged, read, row_crc};
 use super::recovery::ROW_KEY_BYTES;
-use super::state::RowPlace;
-use super::{Entry, Log};
+use super::state::{Entry, RowPlace};
 use crate::disk::DiskFile;
-use crate::encryption::Keyring;
 use crate::error::ReadError;
 use crate::position::{Location, LogIndex, LogPosition, Term};
-use crate::record::{self, HEADER_BYTES, Header, Invalid};
 
 enum Source {
     Memory(Bytes, Bytes),
-    /// The head stands in the one place; the body, if it is live, in the other, which is the same unless it was fetched again.
+    /// The head is at `location`. A live body is there too, unless it was fetched or moved.
     Disk {
         file: Arc<dyn DiskFile>,
         location: Location,
@@ -27,8 +25,8 @@ enum Source {
 }
 
 impl Log {
-    /// Entries of `range`, as far as the log has them and until their octets exceed `bytes_max`; at least one if there
-    /// is one. A body that was erased is empty.
+    /// Reads the available entries of `range` until they reach `bytes_max`, but at least one.
+    /// Erased bodies are empty.
     ///
     /// # Errors
     /// If a record cannot be read or is damaged.
@@ -36,10 +34,10 @@ impl Log {
         self.read_entries(range, bytes_max, false)
     }
 
-    /// The same, but it ends before an entry whose body is damaged and not yet mended: there may be none then.
+    /// Reads like [`Log::entries`], but stops before a lost body. The result may be empty.
     ///
     /// # Errors
-    /// If a record cannot be read or is damaged, but for a body that is known to be.
+    /// If a record is unreadable or damaged, except for a body already known as lost.
     pub fn intact_entries(&self, range: Range<u64>, bytes_max: usize) -> Result<Vec<Entry>, ReadError> {
         self.read_entries(range, bytes_max, true)
     }
@@ -74,7 +72,7 @@ impl Log {
                             return Err(damaged(location, "the body's CRC is wrong"));
                         }
                         let body = match state.bodies.get(&index) {
-                            // One that was fetched for a committed entry is that entry's: no other can stand here.
+                            // A body fetched for a committed index can only be this entry's.
                             Some((ticket, Some(place))) if *ticket == slot.ticket || is_committed(index) => {
                                 state.segments.get(&place.segment).map(|s| (s.file.clone(), *place))
                             }
@@ -97,7 +95,7 @@ impl Log {
         let mut found = Vec::with_capacity(sources.len());
         for (at, source) in sources {
             match self.read_entry(at, source) {
-                // It was found damaged between looking and reading.
+                // The body was found damaged after the lookup.
                 Err(_) if until_lost && self.is_lost(at.index) => break,
                 entry => found.push(entry?),
             }
@@ -114,7 +112,7 @@ impl Log {
                 let body = body.map(|(file, place)| (read(&*file, keys, place, Some(at.index), true), place));
                 let body = match body {
                     Some((Ok((_, body)), _)) => body,
-                    // Between looking and reading it was moved, or erased.
+                    // The body was moved or erased after the lookup.
                     Some((Err(error @ ReadError::Damaged { .. }), place))
                         if !self.is_live(at.index, place) =>
                     {
@@ -139,7 +137,7 @@ impl Log {
         self.inner.state().lost.contains_key(&index)
     }
 
-    /// The last position that is durable here, and the highest index of which the body is lost.
+    /// Returns the last durable position and the highest index with a lost body.
     pub fn has(&self) -> (Option<LogPosition>, Option<LogIndex>) {
         let state = self.inner.state();
         let written = state.slots.iter().rposition(|slot| slot.location.is_some());
@@ -166,7 +164,7 @@ impl Log {
                     drop(state);
                     return self.body(index).map(|body| (body.len() as u32, crc32fast::hash(&body)));
                 }
-                // It was not erased: nobody may take it for that.
+                // A lost body must not be reported as erased.
                 None => {
                     return Err(match state.lost.get(&index) {
                         Some((location, _)) => damaged(*location, "the body's CRC is wrong"),
@@ -204,10 +202,10 @@ impl Log {
         self.inner.state().slot(index).map(|slot| slot.term)
     }
 
-    /// The body that entry `index` brought.
+    /// Reads the body of entry `index`.
     ///
     /// # Errors
-    /// [`ReadError::Absent`] if it was erased or never was here; otherwise the disk's fault.
+    /// [`ReadError::Absent`] if the body was erased or never stored. Other errors are disk faults.
     pub fn body(&self, index: LogIndex) -> Result<Bytes, ReadError> {
         loop {
             match self.body_once(index)? {
@@ -239,7 +237,7 @@ impl Log {
             (segment.file.clone(), location)
         };
         match read(&*file, &self.inner.options.keys, location, Some(index), true) {
-            // It was moved, or found damaged, or erased.
+            // The body was moved, found damaged or erased after the lookup.
             Err(error @ ReadError::Damaged { .. }) if !self.is_live(index, location) => {
                 if self.has_body(index) {
                     Ok(None)
@@ -274,7 +272,7 @@ impl Log {
                     if same { Ok(row()) } else { Err(damaged(place.location, "another row stands here")) }
                 });
             match found {
-                // A newer checkpoint has replaced it, and its segment was given back, between looking and reading.
+                // The row was replaced and its segment recycled after the lookup.
                 Err(ReadError::Damaged { .. }) if self.row_place(key) != Some(place) => {}
                 found => return found.map(Some),
             }
@@ -297,79 +295,13 @@ impl Log {
         state.rows.range((from, Bound::Unbounded)).take(max).map(|(key, place)| (*key, place.crc)).collect()
     }
 
-    /// Stops the log: a row that the state needs is in no place where it could be read.
+    /// Stops the log because a needed row is unreadable.
     pub(crate) fn fail_reading(&self, error: &ReadError) {
         self.inner.fail(&error.to_string());
     }
 
-    /// Whether the body at a place is still live.
+    /// True if the live body of `index` is still at `location`.
     fn is_live(&self, index: LogIndex, location: Location) -> bool {
         self.inner.state().bodies.get(&index).is_some_and(|(_, place)| *place == Some(location))
     }
-}
-
-/// CRC-32 of a key and its row, as the head of a row's record has it.
-pub(crate) fn row_crc(key: u128, row: &[u8]) -> u32 {
-    let mut crc = crc32fast::Hasher::new();
-    crc.update(&key.to_le_bytes());
-    crc.update(row);
-    crc.finalize()
-}
-
-fn damaged(at: Location, why: &str) -> ReadError {
-    ReadError::Damaged { at, why: why.into() }
-}
-
-/// The header that stands at a place.
-pub(crate) fn header_at(file: &dyn DiskFile, location: Location) -> Result<Header, ReadError> {
-    let mut bytes = [0; HEADER_BYTES];
-    file.read_at(&mut bytes, location.offset as u64)
-        .map_err(|error| ReadError::Io { at: location, error })?;
-    record::read_header(&bytes, location.segment, location.offset)
-        .map_err(|invalid| damaged(location, &invalid.to_string()))
-}
-
-/// CRC-32 of the body that was handed over for a place, whatever has become of it there.
-pub(crate) fn body_crc_at(file: &dyn DiskFile, keys: &Keyring, location: Location) -> Result<u32, ReadError> {
-    let mut bytes = vec![0; HEADER_BYTES + location.head_bytes as usize];
-    file.read_at(&mut bytes, location.offset as u64)
-        .map_err(|error| ReadError::Io { at: location, error })?;
-    record::read_header(&bytes, location.segment, location.offset)
-        .and_then(|header| header.open_head(&bytes[HEADER_BYTES..], &keys.of_segment(location.segment)))
-        .map(|head| head.body_crc)
-        .map_err(|invalid| damaged(location, &invalid.to_string()))
-}
-
-pub(crate) fn read(
-    file: &dyn DiskFile,
-    keys: &Keyring,
-    location: Location,
-    index: Option<LogIndex>,
-    with_body: bool,
-) -> Result<(Bytes, Bytes), ReadError> {
-    let head_end = HEADER_BYTES + location.head_bytes as usize;
-    let body_bytes = if with_body { location.body_bytes as usize } else { 0 };
-    let mut bytes = vec![0; head_end + body_bytes];
-    file.read_at(&mut bytes, location.offset as u64)
-        .map_err(|error| ReadError::Io { at: location, error })?;
-    let header = record::read_header(&bytes, location.segment, location.offset)
-        .map_err(|invalid| damaged(location, &invalid.to_string()))?;
-    if index.is_some_and(|index| header.at.index != index)
-        || header.head_bytes != location.head_bytes
-        || header.body_bytes != location.body_bytes
-    {
-        return Err(damaged(location, "another record stands here"));
-    }
-    let bytes = Bytes::from(bytes);
-    let (head, body) = (bytes.slice(HEADER_BYTES..head_end), bytes.slice(head_end..));
-    let keys = keys.of_segment(location.segment);
-    let open = || {
-        let text = match header.open_head(&head, &keys)?.text {
-            Cow::Borrowed(_) => head.clone(),
-            Cow::Owned(text) => text.into(),
-        };
-        let body = if with_body { header.open_body(&head, body, &keys)? } else { body };
-        Ok((text, body))
-    };
-    open().map_err(|invalid: Invalid| damaged(location, &invalid.to_string()))
 }

@@ -1,7 +1,7 @@
-//! Pure. What a segment's bytes say after a crash, and the verdict on a bad record.
+//! Pure. Parses a segment's bytes and tells a torn write from damage.
 //!
-//! One batch is in flight at a time, so a crash leaves at most one damaged batch, at the end of the newest segment, and
-//! nothing valid after it. Everything else is damage.
+//! Only one batch is in flight at a time. A crash therefore tears at most the last batch of the
+//! newest segment, with nothing valid after it. Any other fault is damage.
 
 use bytes::Bytes;
 
@@ -282,6 +282,15 @@ pub(crate) fn highest_mark(records: &[FoundRecord]) -> (SegmentId, u32) {
         .map(|mark| mark.synced)
         .max()
         .unwrap_or_default()
+}
+
+/// Decodes the head of `found`. A failure counts as damage at its location.
+pub(super) fn decode<T: bincode::Decode<()>>(
+    what: &'static str,
+    found: &FoundRecord,
+) -> Result<T, OpenError> {
+    codec::decode(what, &found.head)
+        .map_err(|e| OpenError::Damaged { at: found.location.to_string(), why: e.to_string() })
 }
 
 #[cfg(test)]

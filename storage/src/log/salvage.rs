@@ -1,14 +1,14 @@
-//! Opening what is left of a damaged log.
+//! Opens a damaged log by keeping its intact bodies and voiding everything else.
 
 use std::collections::BTreeMap;
 
-use super::recovery::{self, FoundRecord};
-use super::replay::{Hole, OpenedLog, check_owner, decode, finish, io, segment_of, write_again};
+use super::opened::{Hole, OpenedLog, check_owner, finish, io, segment_of, write_again};
+use super::recovery::{self, FoundRecord, decode};
 use super::scan::scan_all;
 use super::segment::{create, file_name, slot_of};
+use super::shared::{Identity, Options};
 use super::state::{LogState, Segment};
 use super::superblock::{Superblock, SuperblockContents, SyncedEnds};
-use super::{Identity, Options};
 use crate::clock;
 use crate::codec::{SalvageReset, SegmentHead};
 use crate::disk::Disk;

@@ -1,9 +1,8 @@
-//! Reading all segments and judging what is wrong in them: what a crash left, what is damaged, and what was dealt with before.
+//! Scans all segments and classifies each fault: torn tail, new damage, or damage already salvaged.
 
 use std::collections::BTreeMap;
 
-use super::recovery::{self, FoundRecord, Scan, TailVerdict};
-use super::replay::decode;
+use super::recovery::{self, FoundRecord, Scan, TailVerdict, decode};
 use super::state::{LogState, Segment};
 use super::superblock::{SuperblockContents, SyncedEnds};
 use crate::codec::{self, Intent, SalvageReset, SegmentHead, Vote};
@@ -15,32 +14,32 @@ use crate::limits::BLOCK_BYTES;
 use crate::position::{LogIndex, SegmentId};
 use crate::record::{Invalid, Kind, VERSION};
 
-/// What cannot be read is looked for in steps of so many octets.
+/// Granularity in bytes of the search for unreadable ranges.
 const UNREADABLE_STEP: usize = BLOCK_BYTES as usize;
 
-/// All records of all segments in order, judged.
+/// The records of all segments in order, and the faults found among them.
 pub(super) struct Scanned {
     pub(super) records: Vec<FoundRecord>,
-    /// Where the log ends: the newest segment and its next free block.
+    /// End of the log: the newest segment and its next free block.
     pub(super) end: (SegmentId, u32),
-    /// Known to be synced up to here.
+    /// Position up to which the log is known to be synced.
     pub(super) mark: (SegmentId, u32),
     /// A torn or ambiguous tail to be zeroed.
     pub(super) cut: Option<(SegmentId, u32)>,
     pub(super) ambiguous: bool,
-    /// Ranges under an intent that a crash left unerased, or may have: those of the newest intents, whatever is read there. If
-    /// their sync failed the zeros may stand in the page cache alone.
+    /// Ranges to erase again. Includes the newest intents even if they read as zeros, because those
+    /// zeros may exist only in the page cache.
     pub(super) redo: BTreeMap<SegmentId, Vec<plan::Range>>,
-    /// What is lost of what counts.
+    /// Damage since the last salvage.
     pub(super) damage: Damage,
-    /// Ranges that hold nothing that can be read.
+    /// Ranges without a readable record.
     pub(super) holes: Vec<(SegmentId, u32, u32)>,
-    /// Records among the above whose bodies are not what was written, nor erased on purpose.
+    /// Indexes of bodies that are damaged and not covered by an erase intent.
     pub(super) lost: Vec<LogIndex>,
 }
 
 impl Scanned {
-    /// Whether the log can be opened as it is.
+    /// Fails if the log needs a salvage.
     pub(super) fn check(&self, disk: &dyn Disk) -> Result<(), OpenError> {
         if self.damage.count == 0 {
             return Ok(());
@@ -50,7 +49,7 @@ impl Scanned {
         Err(OpenError::Lost(Box::new(damage)))
     }
 
-    /// The damage, with what is left to say of vote and entries.
+    /// Returns the damage, with the surviving vote and positions.
     pub(super) fn left(&self) -> Damage {
         let mut left = self.damage.clone();
         for found in &self.records {
@@ -74,7 +73,7 @@ impl Scanned {
     }
 }
 
-/// Reads a segment's file as far as it can be read; what cannot is zeros, and named.
+/// Reads a segment file. Unreadable ranges are zeroed in the result and listed beside it.
 pub(super) fn read_segment(file: &dyn DiskFile, size: u64) -> (Vec<u8>, Vec<(u32, u32)>) {
     let mut bytes = vec![0; size as usize];
     if file.read_at(&mut bytes, 0).is_ok() {
@@ -94,6 +93,7 @@ pub(super) fn read_segment(file: &dyn DiskFile, size: u64) -> (Vec<u8>, Vec<(u32
     (bytes, unreadable)
 }
 
+/// Scans all segments, adds them to `state` and classifies their faults. Writes nothing.
 pub(super) fn scan_all(
     disk: &dyn Disk,
     keys: &Keyring,
@@ -101,62 +101,19 @@ pub(super) fn scan_all(
     ends: &SyncedEnds,
     state: &mut LogState,
 ) -> Result<Scanned, OpenError> {
-    let mut scans: Vec<(SegmentId, Scan)> = Vec::new();
-    for (id, slot) in &contents.segments {
-        let name = super::segment::file_name(*slot);
-        let scan = match disk.open(&name) {
-            Ok(file) => {
-                let (bytes, unreadable) = read_segment(&*file, contents.segment_bytes);
-                let mut scan = recovery::scan(&keys.of_segment(*id), &bytes);
-                scan.holes.extend(unreadable.into_iter().map(|(from, to)| recovery::Gap {
-                    from,
-                    to,
-                    why: Invalid::Bad("it cannot be read"),
-                    by_crash: false,
-                    zero_block: false,
-                }));
-                let mut segment = Segment::new(*slot, file);
-                segment.end = scan.end;
-                segment.other_key = scan.records.iter().any(|found| found.key != keys.active_key());
-                state.segments.insert(*id, segment);
-                scan
-            }
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                Scan::missing(*id, contents.segment_bytes as u32)
-            }
-            Err(error) => {
-                return Err(OpenError::Io { what: format!("opening {}/{name}", disk.name()), error });
-            }
-        };
-        scans.push((*id, scan));
-    }
-    // A superblock that was made from segments of which none could be told names none.
+    let mut scans = scan_segments(disk, keys, contents, state)?;
+    // A rebuilt superblock is empty if no segment could be identified.
     let newest = scans.last().map_or(SegmentId(0), |(id, _)| *id);
     let mark = scans.iter().map(|(_, scan)| recovery::highest_mark(&scan.records)).max().unwrap_or_default();
     let mark = mark.max(ends.last_key_value().map(|(id, end)| (*id, *end)).unwrap_or_default());
-    // Not to be taken for a torn tail.
-    for (id, scan) in &scans {
-        scan.check_key()?;
-        if let Some(Invalid::Newer(found)) =
-            scan.holes.iter().map(|h| &h.why).find(|why| matches!(why, Invalid::Newer(_)))
-        {
-            let what = format!("segment {id}");
-            return Err(OpenError::NewerFormat { what, found: *found, known: VERSION });
-        }
-    }
+    check_keys_and_versions(&scans)?;
     let whole = end_is_whole(&scans)?;
     let short = short_ends(&scans)?;
     let cut = cut_tail(&mut scans, mark)?;
-    // What stands in a tail that was cut says nothing: an intent there was never synced, so nothing was erased on its strength.
+    // Read intents after the cut: an intent in the tail was never synced, so it erased nothing.
     let intents = intents_of(&scans)?;
     let again = newest_intents(&scans)?;
-    // What stands before a reset is void but for its bodies: what is wrong there was dealt with.
-    let mut counts_from = SegmentId(0);
-    for found in scans.iter().flat_map(|(_, scan)| &scan.records).filter(|f| f.kind == Kind::Reset) {
-        if decode::<SalvageReset>("reset", found)?.void_but.is_some() {
-            counts_from = counts_from.max(found.location.segment);
-        }
-    }
+    let counts_from = last_salvage(&scans)?;
     let mut scanned = Scanned {
         records: Vec::new(),
         end: (newest, 0),
@@ -187,7 +144,7 @@ pub(super) fn scan_all(
         {
             let why = format!("its records end here, and it was synced up to {end}");
             scanned.damage.note(format!("segment {id} offset {}", scan.end), why);
-            // Nothing tells whether what is missing was written before what is there.
+            // The missing records may be newer than the surviving ones.
             scanned.damage.end_is_whole = false;
         }
         for found in &scan.records {
@@ -211,7 +168,71 @@ pub(super) fn scan_all(
     Ok(scanned)
 }
 
-/// Which entries a hole has taken, for people: by index a message is found in the mail log.
+/// Scans each segment that the superblock lists, and adds those with a file to `state`.
+fn scan_segments(
+    disk: &dyn Disk,
+    keys: &Keyring,
+    contents: &SuperblockContents,
+    state: &mut LogState,
+) -> Result<Vec<(SegmentId, Scan)>, OpenError> {
+    let mut scans: Vec<(SegmentId, Scan)> = Vec::new();
+    for (id, slot) in &contents.segments {
+        let name = super::segment::file_name(*slot);
+        let scan = match disk.open(&name) {
+            Ok(file) => {
+                let (bytes, unreadable) = read_segment(&*file, contents.segment_bytes);
+                let mut scan = recovery::scan(&keys.of_segment(*id), &bytes);
+                scan.holes.extend(unreadable.into_iter().map(|(from, to)| recovery::Gap {
+                    from,
+                    to,
+                    why: Invalid::Bad("it cannot be read"),
+                    by_crash: false,
+                    zero_block: false,
+                }));
+                let mut segment = Segment::new(*slot, file);
+                segment.end = scan.end;
+                segment.other_key = scan.records.iter().any(|found| found.key != keys.active_key());
+                state.segments.insert(*id, segment);
+                scan
+            }
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                Scan::missing(*id, contents.segment_bytes as u32)
+            }
+            Err(error) => {
+                return Err(OpenError::Io { what: format!("opening {}/{name}", disk.name()), error });
+            }
+        };
+        scans.push((*id, scan));
+    }
+    Ok(scans)
+}
+
+/// Fails on a missing key or a newer format, which must not be mistaken for a torn tail.
+fn check_keys_and_versions(scans: &[(SegmentId, Scan)]) -> Result<(), OpenError> {
+    for (id, scan) in scans {
+        scan.check_key()?;
+        if let Some(Invalid::Newer(found)) =
+            scan.holes.iter().map(|h| &h.why).find(|why| matches!(why, Invalid::Newer(_)))
+        {
+            let what = format!("segment {id}");
+            return Err(OpenError::NewerFormat { what, found: *found, known: VERSION });
+        }
+    }
+    Ok(())
+}
+
+/// Returns the segment of the last salvage, or segment 0. That salvage dealt with earlier damage.
+fn last_salvage(scans: &[(SegmentId, Scan)]) -> Result<SegmentId, OpenError> {
+    let mut last = SegmentId(0);
+    for found in scans.iter().flat_map(|(_, scan)| &scan.records).filter(|f| f.kind == Kind::Reset) {
+        if decode::<SalvageReset>("reset", found)?.void_but.is_some() {
+            last = last.max(found.location.segment);
+        }
+    }
+    Ok(last)
+}
+
+/// Names the entries lost in `hole`. Operators find their messages in the mail log by index.
 fn missing_entries(records: &[FoundRecord], hole: &recovery::Gap) -> String {
     let entries = || records.iter().filter(|f| f.kind == Kind::Entry);
     let before = entries().rfind(|f| f.location.offset < hole.from).map(|f| f.at.index.0);
@@ -237,10 +258,10 @@ fn intents_of(scans: &[(SegmentId, Scan)]) -> Result<BTreeMap<SegmentId, Vec<pla
     Ok(intents)
 }
 
-/// Where a tail begins, and what it is.
+/// Start of a faulty tail, and its verdict.
 type Cut = ((SegmentId, u32), TailVerdict);
 
-/// Takes what a crash may have left behind the end of the newest segment out of its scan.
+/// Removes a torn or ambiguous tail from the scan of the newest segment.
 fn cut_tail(scans: &mut [(SegmentId, Scan)], mark: (SegmentId, u32)) -> Result<Option<Cut>, OpenError> {
     let intents = intents_of(scans)?;
     let Some((id, scan)) = scans.last_mut() else { return Ok(None) };
@@ -248,13 +269,13 @@ fn cut_tail(scans: &mut [(SegmentId, Scan)], mark: (SegmentId, u32)) -> Result<O
     let erased = intents.get(id).unwrap_or(&none);
     let covered =
         |f: &FoundRecord| plan::covers(erased, (f.location.body_offset() as u32, f.location.body_bytes));
-    // A body that is neither what was written nor erased on purpose is as bad as a header.
+    // A damaged body without an erase intent counts like a damaged header.
     let bodies = scan.records.iter().filter(|f| !f.body_intact && !covered(f));
     let bodies = bodies.map(|f| (f.location.offset, f.zero_block, "the body's CRC is wrong".to_string()));
-    // A segment is zeroed before its first batch: what stands there instead was not left by a crash.
+    // A segment starts zeroed, so a crash cannot leave garbage at offset 0.
     let holes = scan.holes.iter().filter(|h| h.by_crash && (h.from > 0 || h.zero_block));
     let holes = holes.map(|h| (h.from, h.zero_block, h.why.to_string()));
-    // The tail begins at the first bad place behind which no batch begins.
+    // The tail begins at the first fault that no batch follows.
     let tail = bodies.chain(holes).filter(|(from, _, _)| scan.last_batch <= *from).min();
     let Some((offset, zero_block, why)) = tail else { return Ok(None) };
     let verdict = recovery::verdict(true, (*id, offset), mark, zero_block, false);
@@ -263,15 +284,15 @@ fn cut_tail(scans: &mut [(SegmentId, Scan)], mark: (SegmentId, u32)) -> Result<O
     }
     tracing::warn!(segment = id.0, offset, why, "the tail of the log was cut off");
     scan.records.retain(|f| f.location.offset < offset);
-    // A file that is short, or cannot be read, was not made so by a crash.
+    // A crash does not make a file short or unreadable.
     scan.holes.retain(|h| h.from < offset || !h.by_crash || h.from == 0 && !h.zero_block);
     let end = scan.records.last().map_or(0, FoundRecord::end);
     scan.end = end.next_multiple_of(BLOCK_BYTES as usize) as u32;
     Ok(Some(((*id, end as u32), verdict)))
 }
 
-/// The ranges of the last round of erasing, unless it is said to be over: nothing tells that it was synced. Each round before it was, or there
-/// would be no other.
+/// Returns the ranges of the last erase round unless it is recorded as synced. Each earlier round
+/// was synced before the next began.
 fn newest_intents(scans: &[(SegmentId, Scan)]) -> Result<BTreeMap<SegmentId, Vec<plan::Range>>, OpenError> {
     let mut ranges: BTreeMap<SegmentId, Vec<plan::Range>> = BTreeMap::new();
     for found in scans.iter().rev().flat_map(|(_, scan)| scan.records.iter().rev()) {
@@ -283,7 +304,7 @@ fn newest_intents(scans: &[(SegmentId, Scan)]) -> Result<BTreeMap<SegmentId, Vec
                 }
                 ranges.entry(intent.segment).or_default().extend(intent.ranges);
             }
-            // The intents of a round follow each other, whatever a new batch or segment opens with between them.
+            // Only the opening records of a batch or segment can separate the intents of a round.
             Kind::Entry | Kind::Body | Kind::Row | Kind::Gone | Kind::Table | Kind::CheckpointEnd
                 if !ranges.is_empty() =>
             {
@@ -296,9 +317,10 @@ fn newest_intents(scans: &[(SegmentId, Scan)]) -> Result<BTreeMap<SegmentId, Vec
     Ok(ranges)
 }
 
-/// Whether the last vote and the last entry that were written are certainly among what is left: the newest segment has its head, which is
-/// followed by the vote and by the index of the next entry; that entry is the next after the last one found; and there is no hole
-/// from the segment of that one on.
+/// True if the last vote and the last entry certainly survived.
+///
+/// The newest segment must have its head, which precedes the vote and the next index. The entries
+/// must reach that index, without a hole from the last entry's segment on.
 fn end_is_whole(scans: &[(SegmentId, Scan)]) -> Result<bool, OpenError> {
     let Some((_, newest)) = scans.last() else { return Ok(false) };
     if !newest.records.iter().take(2).any(|f| f.kind == Kind::SegmentHead) {
@@ -318,15 +340,15 @@ fn end_is_whole(scans: &[(SegmentId, Scan)]) -> Result<bool, OpenError> {
     Ok(!holes && last.map_or(0, |(_, index)| index + 1) >= opens_with)
 }
 
-/// Each segment's head says where the records of the one before ended. A segment that ends sooner has lost its tail to zeros, which
-/// look like an end.
+/// Finds segments that end earlier than their successor's head records. A tail lost to zeros
+/// otherwise looks like a normal end.
 fn short_ends(scans: &[(SegmentId, Scan)]) -> Result<BTreeMap<SegmentId, (u32, String)>, OpenError> {
     let mut short = BTreeMap::new();
     for (id, scan) in scans {
         let Some(head) = scan.records.iter().find(|f| f.kind == Kind::SegmentHead) else { continue };
         let head: SegmentHead = decode("segment head", head)?;
         let Some((before, end)) = head.previous else { continue };
-        // One that was given back meanwhile cannot be looked at.
+        // The predecessor may have been recycled.
         if let Some((_, scan)) = scans.iter().find(|(other, _)| *other == before)
             && scan.holes.is_empty()
             && scan.end < end
@@ -351,7 +373,8 @@ mod tests {
         Entry { at, head: "head".into(), body: vec![b'x'; 9000].into() }
     }
 
-    /// The power goes while a batch is written that brings an entry and, behind it, an intent. Of the intent nobody was told.
+    /// The power goes while a batch is written that brings an entry and, behind it, an intent. Of
+    /// the intent nobody was told.
     #[test]
     fn p9_an_intent_in_a_torn_tail_says_nothing() {
         let disk = SimDisk::new(1);

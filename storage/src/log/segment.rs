@@ -1,12 +1,13 @@
-//! Segment files: zeroed before use, reused afterwards, and the room that is left.
+//! Segment files: creation, the pool of spares, and free space.
 //!
-//! A file is `segment-NNNNNN`; the superblock says which segment stands in it. Files that it does not name are spare.
-//! Zeroing is synced before a file enters the pool, so that a torn batch shows as blocks of zeros (`recovery`).
+//! Files are named `segment-NNNNNN`. The superblock maps segments to files; unlisted files are
+//! spare. A file is zeroed and synced before it enters the pool, so that a torn batch shows as zero
+//! blocks.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::Inner;
+use super::shared::Inner;
 use super::state::Segment;
 use crate::codec::SalvageReset;
 use crate::disk::{Disk, DiskFile};

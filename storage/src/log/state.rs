@@ -1,7 +1,8 @@
-//! What a running node knows of its log: where each entry, body and row stands, and what keeps a segment alive.
+//! In-memory state of the log: the location of each entry, body and row, and each segment's live
+//! count.
 //!
-//! The invariants, checked by `LogState::check` in tests and debug builds:
-//! `floor < first entry`, entries are consecutive, and each segment's count of live things is what a recount gives.
+//! `LogState::check` verifies the invariants in tests and debug builds: `floor < first entry`,
+//! entries are consecutive, and live counts match a recount.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

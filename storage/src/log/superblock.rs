@@ -1,11 +1,23 @@
-//! The superblock: who owns the directory and which segment stands in which file.
+//! The superblock: the directory's owner and the map from segments to files.
 //!
-//! File `superblock`, two copies of 1 MiB each. A copy is `HFSB`, version (1 byte), three zero bytes, payload length
-//! (u32), CRC-32 of the payload (u32), payload; then, behind it, where earlier builds do not look, up to where segments
-//! were synced at least: `HFSE`, how many (u32), for each its id (u64) and the offset (u32), CRC-32 of all of the copy up
-//! to here (u32). Valid
-//! if and only if magic, version, length and CRC are right; the valid copy with the higher sequence number counts. A write goes to one copy and
-//! is synced, then to the other: a crash at the worst moment leaves one of them.
+//! The file `superblock` holds two copies of 1 MiB each:
+//!
+//! | bytes | field |
+//! | --- | --- |
+//! | 4 | magic `HFSB` |
+//! | 1 | version |
+//! | 3 | zero |
+//! | 4 | length of the payload |
+//! | 4 | CRC-32 of the payload |
+//! | variable | payload; earlier builds read no further |
+//! | 4 | magic `HFSE` |
+//! | 4 | number of synced ends |
+//! | 12 each | segment id (u64) and an offset (u32) up to which it is known to be synced |
+//! | 4 | CRC-32 of all preceding bytes of the copy |
+//!
+//! A copy is valid exactly if its magic, version, length and CRC are right. The valid copy with the
+//! higher sequence number wins. One copy is written and synced before the other, so a crash leaves
+//! at least one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,17 +1,20 @@
-//! Group commit: one thread takes everything that waits, writes it with one write, makes one fdatasync, then completes the
-//! waiters strictly in order. A failed write or sync ends the log for good: it is never tried again.
+//! Group commit: one thread writes the waiting records with one write and one fdatasync, then runs
+//! their completions in order.
 //!
-//! A crash at the worst moment leaves a batch of which any blocks may be missing. None of its waiters was told.
+//! A failed write or sync stops the log permanently and is never retried. A crash may lose any
+//! blocks of the current batch, none of which was acknowledged.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::batch::{self, Batch};
+use super::batch::{self, Batch, Placed};
+use super::heads::LogHeads;
+use super::request::{Completion, Request, WriteEffect};
 use super::segment::is_want_of_room;
-use super::state::{RowPlace, Segment, Ticket};
-use super::{Completion, Inner};
-use crate::codec::{self, SalvageReset, SegmentHead, Vote};
+use super::shared::Inner;
+use super::state::{LogState, RowPlace, Segment};
+use crate::codec::{self, SalvageReset, SegmentHead};
 use crate::disk::DiskFile;
 use crate::encryption::SegmentKeys;
 use crate::error::StoreFailed;
@@ -21,57 +24,13 @@ use crate::record::{Kind, Record};
 use crate::threading::mpsc::{Receiver, RecvTimeoutError};
 use crate::threading::receive;
 
-/// After this much idleness the synced position is written as a mark of its own.
+/// Idle time after which an empty batch records the synced position.
 const IDLE_MARK: Duration = Duration::from_millis(10);
 
-/// What to note about a record once it is on disk.
-pub(crate) enum WriteEffect {
-    None,
-    Entry(Ticket),
-    Body(Ticket),
-    /// A body that is moved from one place to another.
-    MovedBody(Ticket, Location),
-    /// A body that was lost, or of which nothing was left; and what its mending is called.
-    MendedBody(Ticket, Ticket),
-    /// A row of a checkpoint that is moved from one place to another.
-    MovedRow {
-        key: u128,
-        from: Location,
-    },
-    Intent(SegmentId),
-    Row {
-        key: u128,
-        number: u64,
-    },
-    Gone(Vec<u128>),
-    /// Tombstones of a completed checkpoint, said again since their segment goes.
-    GoneAgain(Vec<u128>),
-    Table {
-        number: u64,
-    },
-    CheckpointEnd,
-}
-
-/// Records to be written in order, and whom to tell when all of them are durable.
-pub(crate) struct Request {
-    pub(crate) records: Vec<(Record, WriteEffect)>,
-    pub(crate) done: Option<Completion>,
-}
-
 struct QueuedRecord {
-    note: WriteEffect,
-    /// Called when this record is durable: it is its request's last.
+    effect: WriteEffect,
+    /// Completion of the request, if this is its last record.
     done: Option<Completion>,
-}
-
-/// What the records written so far amount to; a new segment opens with it.
-#[derive(Default, Clone)]
-pub(crate) struct LogHeads {
-    pub(crate) vote: Option<Vote>,
-    pub(crate) floor: Option<LogPosition>,
-    pub(crate) committed: Option<LogPosition>,
-    /// Index after the last entry.
-    pub(crate) next: u64,
 }
 
 /// The rows, tombstones and table parts of a checkpoint that is being written.
@@ -82,201 +41,168 @@ struct OpenCheckpoint {
     tables: Vec<SegmentId>,
 }
 
-/// By the number of the checkpoint. One that is never ended is forgotten with the next that is.
-type AllPending = BTreeMap<u64, OpenCheckpoint>;
+/// Open checkpoints by number. Completing a checkpoint drops all older ones.
+type OpenCheckpoints = BTreeMap<u64, OpenCheckpoint>;
 
-pub(crate) struct Writer {
-    pub(crate) inner: Arc<Inner>,
-    pub(crate) active: SegmentId,
-    /// Of the active segment.
-    pub(crate) keys: SegmentKeys,
-    pub(crate) written: LogHeads,
-    pub(crate) synced: (SegmentId, u32),
-    pub(crate) fresh: bool,
-    /// What the segment that is active now begins with, before anything else can be read into it.
-    pub(crate) first: Vec<Record>,
+pub(super) struct Writer {
+    inner: Arc<Inner>,
+    active: SegmentId,
+    /// Keys of the active segment.
+    keys: SegmentKeys,
+    heads: LogHeads,
+    /// End of the last synced batch.
+    synced: (SegmentId, u32),
+    /// True until the first batch after a start or in a new segment is durable.
+    repeats_heads: bool,
+    /// Reset of a salvage. It must directly follow the head of the active segment.
+    salvage_reset: Option<SalvageReset>,
+    /// Records that wait for a batch, in request order.
+    waiting: VecDeque<(Record, QueuedRecord)>,
+    /// Bytes of the current batch.
+    buffer: Vec<u8>,
+    checkpoints: OpenCheckpoints,
 }
 
 impl Writer {
+    /// Creates a writer that continues the log at `synced`.
+    pub(super) fn new(
+        inner: Arc<Inner>,
+        heads: LogHeads,
+        synced: (SegmentId, u32),
+        salvage_reset: Option<SalvageReset>,
+    ) -> Writer {
+        let (active, _) = synced;
+        Writer {
+            keys: inner.options.keys.of_segment(active),
+            inner,
+            active,
+            heads,
+            synced,
+            repeats_heads: true,
+            salvage_reset,
+            waiting: VecDeque::new(),
+            buffer: Vec::with_capacity(BATCH_BYTES_MAX),
+            checkpoints: OpenCheckpoints::new(),
+        }
+    }
+
     /// Runs until all senders are gone or the disk fails.
-    pub(crate) fn run(mut self, requests: Receiver<Request>) {
-        let mut waiting: VecDeque<(Record, QueuedRecord)> = VecDeque::new();
-        let mut bytes = Vec::with_capacity(BATCH_BYTES_MAX);
-        let mut pending = AllPending::default();
+    pub(super) fn run(mut self, requests: Receiver<Request>) {
         let mut marked = true;
         loop {
-            if waiting.is_empty() {
+            if self.waiting.is_empty() {
                 let next = if marked {
                     requests.recv().map_err(|_| RecvTimeoutError::Disconnected)
                 } else {
                     receive(&requests, IDLE_MARK)
                 };
                 match next {
-                    Ok(request) => self.enqueue(&mut waiting, request),
+                    Ok(request) => self.enqueue(request),
                     Err(RecvTimeoutError::Disconnected) => return,
                     Err(RecvTimeoutError::Timeout) => {} // an empty batch: just the mark
                 }
             }
-            let mut queued: usize = waiting.iter().map(|(r, _)| r.stored_bytes(&self.keys)).sum();
-            while queued < BATCH_BYTES_MAX {
-                let Ok(request) = requests.try_recv() else { break };
-                queued += request.records.iter().map(|(r, _)| r.stored_bytes(&self.keys)).sum::<usize>();
-                self.enqueue(&mut waiting, request);
-            }
-            marked = waiting.is_empty();
-            if let Err(e) = self.commit(&mut bytes, &mut waiting, &mut pending) {
-                self.inner.fail(&e);
-                // The requests that wait learn of it too; none of them is durable.
-                for (_, tag) in waiting.drain(..) {
-                    tag.done.into_iter().for_each(|done| done(Err(StoreFailed(e.clone()))));
-                }
-                for request in requests.iter() {
-                    request.done.into_iter().for_each(|done| done(Err(StoreFailed(e.clone()))));
-                }
-                return;
+            self.fill_batch(&requests);
+            marked = self.waiting.is_empty();
+            if let Err(why) = self.commit() {
+                return self.fail(&why, &requests);
             }
         }
     }
 
-    /// Writes and syncs one batch, notes where its records stand, then tells those who wait.
-    fn commit(
-        &mut self,
-        bytes: &mut Vec<u8>,
-        waiting: &mut VecDeque<(Record, QueuedRecord)>,
-        pending: &mut AllPending,
-    ) -> Result<(), String> {
+    /// Takes requests without blocking, until a full batch waits.
+    fn fill_batch(&mut self, requests: &Receiver<Request>) {
+        let mut queued: usize = self.waiting.iter().map(|(r, _)| r.stored_bytes(&self.keys)).sum();
+        while queued < BATCH_BYTES_MAX {
+            let Ok(request) = requests.try_recv() else { break };
+            queued += request.records.iter().map(|(r, _)| r.stored_bytes(&self.keys)).sum::<usize>();
+            self.enqueue(request);
+        }
+    }
+
+    /// Stops the log and fails every waiting and future request.
+    fn fail(&mut self, why: &str, requests: &Receiver<Request>) {
+        self.inner.fail(why);
+        let waiting = self.waiting.drain(..).filter_map(|(_, queued)| queued.done);
+        for done in waiting.chain(requests.iter().filter_map(|request| request.done)) {
+            done(Err(StoreFailed(why.to_owned())));
+        }
+    }
+
+    /// Writes and syncs one batch, publishes its records, then runs their completions in order.
+    fn commit(&mut self) -> Result<(), String> {
         let (file, start) = self.inner.active_end(self.active);
         if self.inner.is_to_be_left(self.active) {
             self.roll(start)?;
-            return self.commit(bytes, waiting, pending);
+            return self.commit();
         }
-        let mut opening = Vec::new();
-        // Not ahead of its entry, which may be in a later batch: it would say nothing after a crash between the two.
-        let committed = self.inner.state().committed.filter(|at| at.index.0 < self.written.next);
-        let committed = committed.or(self.written.committed);
-        if committed != self.written.committed
-            && let Some(at) = committed
-        {
-            opening.push(Record { at, ..Record::of(Kind::Committed, Vec::new()) });
-        }
-        let size = self.inner.segment_bytes;
-        let idle = waiting.is_empty();
-        let previous_written = self.written.clone();
-        self.written.committed = committed;
-        let mut opening_for_segment = Vec::new();
-        if self.fresh {
-            opening_for_segment = self.opening_records(start == 0, &previous_written);
-        }
-        opening_for_segment.extend(opening);
-        let Batch { placed, end } =
-            batch::lay_out(bytes, opening_for_segment, waiting, self.synced, &self.keys, start, size);
-        if placed.is_empty() && !idle || bytes.is_empty() {
-            self.written = previous_written;
-            if idle {
+        let is_idle = self.waiting.is_empty();
+        let committed = self.committed_to_write();
+        let batch = self.lay_out(start, committed);
+        let is_full = batch.placed.is_empty() && !is_idle || self.buffer.is_empty();
+        if is_full {
+            if is_idle {
                 return Ok(()); // a full segment takes no idle mark
             }
             self.roll(start)?;
-            return self.commit(bytes, waiting, pending);
+            return self.commit();
         }
-        let durable = file
-            .write_at(bytes, start as u64)
-            .map_err(|e| format!("writing {} bytes: {e}", bytes.len()))
-            .and_then(|()| file.sync_data().map_err(|e| format!("fdatasync: {e}")));
-        if let Err(why) = durable {
+        if let Err(why) = write_and_sync(&*file, &self.buffer, start) {
             let failed = StoreFailed(why.clone());
-            placed.into_iter().filter_map(|p| p.tag.done).for_each(|done| done(Err(failed.clone())));
+            batch.placed.into_iter().filter_map(|p| p.tag.done).for_each(|done| done(Err(failed.clone())));
             return Err(why);
         }
-        self.fresh = false;
-        self.first.clear();
-        self.synced = (self.active, end);
-        let mut completions = Vec::new();
-        {
-            let mut state = self.inner.state();
-            state.synced = self.synced;
-            if let Some(segment) = state.segments.get_mut(&self.active) {
-                segment.end = end;
-            }
-            for p in placed {
-                let (at, location) = (p.record.at, p.location);
-                match p.record.kind {
-                    Kind::Vote => self.written.vote = codec::decode("vote", &p.record.head).ok(),
-                    Kind::Reset => {
-                        let reset = codec::decode::<SalvageReset>("reset", &p.record.head).ok();
-                        self.written.vote = reset.and_then(|reset| reset.vote).or(self.written.vote);
-                    }
-                    Kind::Entry => self.written.next = at.index.0 + 1,
-                    Kind::Truncate => self.written.next = self.written.next.min(at.index.0),
-                    Kind::Floor => {
-                        self.written.floor = Some(at);
-                        self.written.next = self.written.next.max(at.index.0 + 1);
-                    }
-                    _ => {}
-                }
-                match p.tag.note {
-                    WriteEffect::None => {}
-                    WriteEffect::Entry(ticket) => {
-                        state.unwritten_bytes -= (p.record.head.len() + p.record.body.len()) as u64;
-                        state.entry_written(at.index, ticket, location);
-                    }
-                    WriteEffect::Body(ticket) => state.body_written(at.index, ticket, location),
-                    WriteEffect::MovedBody(ticket, from) => {
-                        state.body_moved(at.index, ticket, from, location)
-                    }
-                    WriteEffect::MendedBody(ticket, mend) => {
-                        state.body_mended(at.index, ticket, mend, location)
-                    }
-                    WriteEffect::MovedRow { key, from } => {
-                        let crc = crc32fast::hash(&p.record.head);
-                        state.row_moved(key, at.index.0, from, RowPlace { location, crc });
-                    }
-                    WriteEffect::Intent(named) => {
-                        if let Some(segment) = state.segments.get_mut(&location.segment) {
-                            segment.intents_for.insert(named);
-                        }
-                    }
-                    WriteEffect::Row { key, number } => {
-                        state.pending.insert(location.segment);
-                        state.row_written(key, number, location.segment);
-                        let crc = crc32fast::hash(&p.record.head);
-                        pending.entry(number).or_default().rows.push((key, RowPlace { location, crc }));
-                    }
-                    WriteEffect::Gone(keys) => {
-                        state.pending.insert(location.segment);
-                        if let Some(segment) = state.segments.get_mut(&location.segment) {
-                            segment.checkpoints.insert(at.index.0);
-                        }
-                        let gone = keys.into_iter().map(|k| (k, location.segment));
-                        pending.entry(at.index.0).or_default().gone.extend(gone);
-                    }
-                    WriteEffect::GoneAgain(keys) => state.gone_again(keys, location.segment),
-                    WriteEffect::Table { number } => {
-                        state.pending.insert(location.segment);
-                        pending.entry(number).or_default().tables.push(location.segment);
-                        if let Some(segment) = state.segments.get_mut(&location.segment) {
-                            segment.checkpoints.insert(number);
-                        }
-                    }
-                    WriteEffect::CheckpointEnd => {
-                        let OpenCheckpoint { rows, gone, mut tables } =
-                            pending.remove(&at.index.0).unwrap_or_default();
-                        pending.retain(|number, _| *number > at.index.0);
-                        tables.push(location.segment);
-                        state.checkpoint_complete(at.index.0, &rows, &gone, tables);
-                    }
-                }
-                completions.extend(p.tag.done);
-            }
-            state.evict();
-        }
-        for done in completions {
+        self.heads.committed = committed;
+        self.repeats_heads = false;
+        self.salvage_reset = None;
+        self.synced = (self.active, batch.end);
+        for done in self.publish(batch) {
             done(Ok(()));
         }
         Ok(())
     }
 
-    /// What a segment opens with, so that it can be folded without those before it.
-    fn opening_records(&self, first_batch: bool, written: &LogHeads) -> Vec<Record> {
+    /// Returns the committed position that the log holds after the next batch.
+    ///
+    /// A position is never written ahead of its entry, because a crash between the two would leave
+    /// it meaningless.
+    fn committed_to_write(&self) -> Option<LogPosition> {
+        let committed = self.inner.state().committed;
+        committed.filter(|at| at.index.0 < self.heads.next).or(self.heads.committed)
+    }
+
+    /// Encodes the next batch into `buffer`, with as many waiting records as fit after `start`.
+    fn lay_out(&mut self, start: u32, committed: Option<LogPosition>) -> Batch<QueuedRecord> {
+        let mut opening = if self.repeats_heads { self.opening_records(start == 0) } else { Vec::new() };
+        if committed != self.heads.committed
+            && let Some(at) = committed
+        {
+            opening.push(Record { at, ..Record::of(Kind::Committed, Vec::new()) });
+        }
+        let size = self.inner.segment_bytes;
+        batch::lay_out(&mut self.buffer, opening, &mut self.waiting, self.synced, &self.keys, start, size)
+    }
+
+    /// Enters a durable batch into the shared state. Returns its completions, which must run
+    /// without the state lock.
+    fn publish(&mut self, batch: Batch<QueuedRecord>) -> Vec<Completion> {
+        let mut completions = Vec::new();
+        let mut state = self.inner.state();
+        state.synced = self.synced;
+        if let Some(segment) = state.segments.get_mut(&self.active) {
+            segment.end = batch.end;
+        }
+        for Placed { record, location, tag } in batch.placed {
+            self.heads.advance(&record);
+            apply_effect(&mut state, &mut self.checkpoints, tag.effect, &record, location);
+            completions.extend(tag.done);
+        }
+        state.evict();
+        completions
+    }
+
+    /// Returns the records that let this segment be replayed without its predecessors.
+    fn opening_records(&self, first_batch: bool) -> Vec<Record> {
         let mut records = Vec::new();
         if first_batch {
             let head = SegmentHead {
@@ -285,54 +211,54 @@ impl Writer {
                 previous: Some(self.synced).filter(|(id, _)| *id != self.active),
             };
             records.push(Record::of(Kind::SegmentHead, codec::encode(&head)));
-            records.extend(self.first.iter().cloned());
+            records.extend(self.salvage_reset.map(|reset| Record::of(Kind::Reset, codec::encode(&reset))));
         }
-        if let Some(vote) = &written.vote {
+        if let Some(vote) = &self.heads.vote {
             records.push(Record::of(Kind::Vote, codec::encode(vote)));
         }
-        if let Some(at) = written.floor {
+        if let Some(at) = self.heads.floor {
             records.push(Record { at, ..Record::of(Kind::Floor, Vec::new()) });
         }
-        if let Some(at) = written.committed {
+        if let Some(at) = self.heads.committed {
             records.push(Record { at, ..Record::of(Kind::Committed, Vec::new()) });
         }
         if let Some(doubt) = self.inner.state().unresolved_doubt() {
             let again = SalvageReset { last: Some(doubt), ..SalvageReset::default() };
             records.push(Record::of(Kind::Reset, codec::encode(&again)));
         }
-        let at = LogPosition { index: LogIndex(written.next), ..LogPosition::default() };
+        let at = LogPosition { index: LogIndex(self.heads.next), ..LogPosition::default() };
         records.push(Record { at, ..Record::of(Kind::Truncate, Vec::new()) });
         records
     }
 
-    /// A copy of a body that is no longer live is not written: behind an entry that took the place of its own, the fold would take it
-    /// for that one's.
-    fn enqueue(&self, waiting: &mut VecDeque<(Record, QueuedRecord)>, mut request: Request) {
-        if request.records.iter().any(|(_, note)| matches!(note, WriteEffect::MovedBody(..))) {
+    /// Queues a request, without its copies of bodies that are no longer live. Replay would
+    /// attribute such a copy to a newer entry at the same index.
+    fn enqueue(&mut self, mut request: Request) {
+        if request.records.iter().any(|(_, effect)| matches!(effect, WriteEffect::MovedBody(..))) {
             let state = self.inner.state();
-            request.records.retain(|(record, note)| match note {
+            request.records.retain(|(record, effect)| match effect {
                 WriteEffect::MovedBody(ticket, from) => state.is_body(record.at.index, *ticket, *from),
                 _ => true,
             });
         }
-        enqueue(waiting, request);
+        push_request(&mut self.waiting, request);
     }
 
-    /// A file for the next segment. Without room for one nothing was written that would have to be taken back: the log waits until there is
-    /// some, as if its disk stood still, and says so. Ends with the log.
+    /// Takes a file for the next segment. On a full disk, waits until there is space or the log
+    /// closes. Waiting is safe because no record has been written yet.
     fn take_segment_file(&self) -> std::io::Result<(u32, Arc<dyn DiskFile>)> {
-        let mut said = false;
+        let mut logged = false;
         loop {
             let taken = self.inner.take_segment_file();
             let Err(error) = &taken else { return taken };
             if !is_want_of_room(error) {
                 return taken;
             }
-            if !said {
+            if !logged {
                 tracing::error!("no room for another segment: the log waits until there is some");
-                said = true;
+                logged = true;
             }
-            // A file that finds no room is not even begun again: it would take the last blocks from others for a while.
+            // Retry only when a whole segment fits: a failed attempt briefly takes the last blocks.
             loop {
                 if self.inner.pause(ROOM_AGAIN) {
                     return taken;
@@ -344,7 +270,8 @@ impl Writer {
         }
     }
 
-    /// Goes on in a new segment. Its file is zeroed and synced, and the superblock names it, before anything is written.
+    /// Seals the active segment and opens the next. The new file is zeroed, synced and listed in
+    /// the superblock before its first record.
     fn roll(&mut self, end: u32) -> Result<(), String> {
         let io = |e: std::io::Error| format!("opening a new segment: {e}");
         let (slot, file) = self.take_segment_file().map_err(io)?;
@@ -366,19 +293,84 @@ impl Writer {
         tracing::debug!(segment = id.0, "opened");
         self.active = id;
         self.keys = self.inner.options.keys.of_segment(id);
-        self.fresh = true;
+        self.repeats_heads = true;
         Ok(())
     }
 }
 
-fn enqueue(waiting: &mut VecDeque<(Record, QueuedRecord)>, request: Request) {
+fn write_and_sync(file: &dyn DiskFile, bytes: &[u8], offset: u32) -> Result<(), String> {
+    file.write_at(bytes, offset as u64).map_err(|e| format!("writing {} bytes: {e}", bytes.len()))?;
+    file.sync_data().map_err(|e| format!("fdatasync: {e}"))
+}
+
+/// Updates the state for a record that is now durable at `location`.
+fn apply_effect(
+    state: &mut LogState,
+    checkpoints: &mut OpenCheckpoints,
+    effect: WriteEffect,
+    record: &Record,
+    location: Location,
+) {
+    let at = record.at;
+    match effect {
+        WriteEffect::None => {}
+        WriteEffect::Entry(ticket) => {
+            state.unwritten_bytes -= (record.head.len() + record.body.len()) as u64;
+            state.entry_written(at.index, ticket, location);
+        }
+        WriteEffect::Body(ticket) => state.body_written(at.index, ticket, location),
+        WriteEffect::MovedBody(ticket, from) => state.body_moved(at.index, ticket, from, location),
+        WriteEffect::MendedBody(ticket, mend) => state.body_mended(at.index, ticket, mend, location),
+        WriteEffect::MovedRow { key, from } => {
+            let crc = crc32fast::hash(&record.head);
+            state.row_moved(key, at.index.0, from, RowPlace { location, crc });
+        }
+        WriteEffect::Intent(named) => {
+            if let Some(segment) = state.segments.get_mut(&location.segment) {
+                segment.intents_for.insert(named);
+            }
+        }
+        WriteEffect::Row { key, number } => {
+            state.pending.insert(location.segment);
+            state.row_written(key, number, location.segment);
+            let crc = crc32fast::hash(&record.head);
+            checkpoints.entry(number).or_default().rows.push((key, RowPlace { location, crc }));
+        }
+        WriteEffect::Gone(keys) => {
+            state.pending.insert(location.segment);
+            if let Some(segment) = state.segments.get_mut(&location.segment) {
+                segment.checkpoints.insert(at.index.0);
+            }
+            let gone = keys.into_iter().map(|k| (k, location.segment));
+            checkpoints.entry(at.index.0).or_default().gone.extend(gone);
+        }
+        WriteEffect::GoneAgain(keys) => state.gone_again(keys, location.segment),
+        WriteEffect::Table { number } => {
+            state.pending.insert(location.segment);
+            checkpoints.entry(number).or_default().tables.push(location.segment);
+            if let Some(segment) = state.segments.get_mut(&location.segment) {
+                segment.checkpoints.insert(number);
+            }
+        }
+        WriteEffect::CheckpointEnd => {
+            let OpenCheckpoint { rows, gone, mut tables } =
+                checkpoints.remove(&at.index.0).unwrap_or_default();
+            checkpoints.retain(|number, _| *number > at.index.0);
+            tables.push(location.segment);
+            state.checkpoint_complete(at.index.0, &rows, &gone, tables);
+        }
+    }
+}
+
+/// Queues the records of `request` and attaches its completion to the last one.
+fn push_request(waiting: &mut VecDeque<(Record, QueuedRecord)>, request: Request) {
     let count = request.records.len();
     let mut done = request.done;
-    for (n, (record, note)) in request.records.into_iter().enumerate() {
+    for (n, (record, effect)) in request.records.into_iter().enumerate() {
         let done = if n + 1 == count { done.take() } else { None };
-        waiting.push_back((record, QueuedRecord { note, done }));
+        waiting.push_back((record, QueuedRecord { effect, done }));
     }
-    // A request without records is a barrier: it completes with what stands before it, or at once.
+    // A request without records is a barrier: it completes with the preceding record, or at once.
     if let Some(done) = done {
         match waiting.back_mut() {
             Some((_, tag)) if tag.done.is_none() => tag.done = Some(done),
@@ -407,8 +399,8 @@ mod tests {
         Entry { at, head: "head".into(), body: body.into() }
     }
 
-    /// The scrub read a rotten body, whose octets were still in memory, just before its entry was truncated: its copy comes after the entry
-    /// that took its place.
+    /// The scrub rewrites a damaged body from memory just as its entry is truncated. The copy
+    /// arrives after the replacing entry.
     #[test]
     fn p7_a_copy_that_comes_late_is_not_taken_for_another_entrys_body() {
         let disk = SimDisk::new(1);

@@ -1,9 +1,12 @@
-//! A simulated process: its threads take turns. One of them goes on at a time, which one is decided by a seed, each until it has to wait;
-//! and what time it is, is decided by the simulation. A test makes a [`SimulatedProcess`] for each process that it plays, and everything that this
-//! crate opens within [`SimulatedProcess::scope`] belongs to it. Outside of that all of this is as the standard library has it.
+//! A simulated process with deterministic threads and simulated time.
 //!
-//! The thread that plays the process's async runtime is its owner: it lets the others go on ([`SimulatedProcess::run`]) when it has nothing to do
-//! itself. If it has to wait for one of them, time passes for all of the process; [`SimulatedProcess::take_lag`] tells how much.
+//! One thread runs at a time until it blocks, and a seed picks the next. Everything this crate
+//! opens within [`SimulatedProcess::scope`] belongs to that process. Outside a scope, the standard
+//! library's behaviour applies.
+//!
+//! The thread of the async runtime owns the process and calls [`SimulatedProcess::run`] when idle.
+//! Time passes for the whole process while the owner is blocked; [`SimulatedProcess::take_lag`]
+//! reports how much.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,0 +1,78 @@
+//! Reads and verifies a single record at a known location.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+
+use crate::disk::DiskFile;
+use crate::encryption::Keyring;
+use crate::error::ReadError;
+use crate::position::{Location, LogIndex};
+use crate::record::{self, HEADER_BYTES, Header, Invalid};
+
+/// Computes the CRC-32 of a row record's head: the key, then the row.
+pub(crate) fn row_crc(key: u128, row: &[u8]) -> u32 {
+    let mut crc = crc32fast::Hasher::new();
+    crc.update(&key.to_le_bytes());
+    crc.update(row);
+    crc.finalize()
+}
+
+pub(super) fn damaged(at: Location, why: &str) -> ReadError {
+    ReadError::Damaged { at, why: why.into() }
+}
+
+/// Reads the record header at `location`.
+pub(crate) fn header_at(file: &dyn DiskFile, location: Location) -> Result<Header, ReadError> {
+    let mut bytes = [0; HEADER_BYTES];
+    file.read_at(&mut bytes, location.offset as u64)
+        .map_err(|error| ReadError::Io { at: location, error })?;
+    record::read_header(&bytes, location.segment, location.offset)
+        .map_err(|invalid| damaged(location, &invalid.to_string()))
+}
+
+/// Reads the CRC-32 of the original body at `location`, even if that body is damaged or erased.
+pub(crate) fn body_crc_at(file: &dyn DiskFile, keys: &Keyring, location: Location) -> Result<u32, ReadError> {
+    let mut bytes = vec![0; HEADER_BYTES + location.head_bytes as usize];
+    file.read_at(&mut bytes, location.offset as u64)
+        .map_err(|error| ReadError::Io { at: location, error })?;
+    record::read_header(&bytes, location.segment, location.offset)
+        .and_then(|header| header.open_head(&bytes[HEADER_BYTES..], &keys.of_segment(location.segment)))
+        .map(|head| head.body_crc)
+        .map_err(|invalid| damaged(location, &invalid.to_string()))
+}
+
+/// Reads, verifies and decrypts the head at `location`, and the body if `with_body` is set.
+pub(crate) fn read(
+    file: &dyn DiskFile,
+    keys: &Keyring,
+    location: Location,
+    index: Option<LogIndex>,
+    with_body: bool,
+) -> Result<(Bytes, Bytes), ReadError> {
+    let head_end = HEADER_BYTES + location.head_bytes as usize;
+    let body_bytes = if with_body { location.body_bytes as usize } else { 0 };
+    let mut bytes = vec![0; head_end + body_bytes];
+    file.read_at(&mut bytes, location.offset as u64)
+        .map_err(|error| ReadError::Io { at: location, error })?;
+    let header = record::read_header(&bytes, location.segment, location.offset)
+        .map_err(|invalid| damaged(location, &invalid.to_string()))?;
+    if index.is_some_and(|index| header.at.index != index)
+        || header.head_bytes != location.head_bytes
+        || header.body_bytes != location.body_bytes
+    {
+        return Err(damaged(location, "another record stands here"));
+    }
+    let bytes = Bytes::from(bytes);
+    let (head, body) = (bytes.slice(HEADER_BYTES..head_end), bytes.slice(head_end..));
+    let keys = keys.of_segment(location.segment);
+    let open = || {
+        let text = match header.open_head(&head, &keys)?.text {
+            Cow::Borrowed(_) => head.clone(),
+            Cow::Owned(text) => text.into(),
+        };
+        let body = if with_body { header.open_body(&head, body, &keys)? } else { body };
+        Ok((text, body))
+    };
+    open().map_err(|invalid: Invalid| damaged(location, &invalid.to_string()))
+}

@@ -1,0 +1,143 @@
+//! Settings and state that the log's threads share.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use super::state::LogState;
+use super::superblock::Superblock;
+use crate::disk::{Disk, DiskFile};
+use crate::encryption::Keyring;
+use crate::position::{LogIndex, SegmentId};
+use crate::threading::{Condvar, Mutex, MutexGuard, lock, wait};
+
+/// Owner of a data directory. The log of another owner is refused unchanged.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Identity {
+    /// The cluster's id.
+    pub cluster: String,
+    /// The node's id, from 1.
+    pub node: u64,
+}
+
+/// Callback with the index of each fully erased body and the time since it was marked dead.
+pub type OnErased = Arc<dyn Fn(&[(LogIndex, Duration)]) + Send + Sync>;
+
+/// Settings of a log. Clones share the callbacks.
+#[derive(Clone)]
+pub struct Options {
+    /// Size of a segment file in bytes. Applies only when the directory is created.
+    pub segment_bytes: u64,
+    /// Segments with a lower percentage of live bytes are compacted. 0 disables this.
+    pub move_below_percent: u64,
+    /// Read rate of the scrub over sealed segments. 0 disables the scrub.
+    pub scrub_bytes_per_second: u64,
+    /// At-rest keys.
+    pub keys: Keyring,
+    /// Called after bodies are overwritten and synced.
+    pub on_erased: OnErased,
+    /// Called once, with the reason, when a write or sync fails. The node must exit.
+    pub on_failure: Arc<dyn Fn(&str) + Send + Sync>,
+}
+
+/// Progress of the scrub.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ScrubReport {
+    /// Completed passes.
+    pub passes: u64,
+    /// Progress of the current pass, in percent.
+    pub percent: u64,
+    /// Bytes read since the start.
+    pub bytes: u64,
+    /// Damaged locations found since the start.
+    pub damaged: u64,
+    /// Duration of the last complete pass.
+    pub last_pass: Option<Duration>,
+}
+
+/// State shared by the log handle and the writer, eraser and scrub threads.
+pub(crate) struct Inner {
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) identity: Identity,
+    pub(crate) segment_bytes: u64,
+    state: Mutex<LogState>,
+    superblock: Mutex<Superblock>,
+    /// Zeroed spare files, with their slot numbers.
+    pub(super) pool: Mutex<Vec<(u32, Arc<dyn DiskFile>)>>,
+    pub(super) next_slot: Mutex<u32>,
+    /// Set while there is no space for a spare segment, to log the warning only once.
+    pub(super) lacks_spare: AtomicBool,
+    pub(crate) options: Options,
+    scrub: Mutex<ScrubReport>,
+    stop: Mutex<bool>,
+    pub(crate) wake: Condvar,
+}
+
+impl Inner {
+    pub(super) fn new(
+        disk: Arc<dyn Disk>,
+        identity: Identity,
+        options: Options,
+        state: LogState,
+        superblock: Superblock,
+        next_slot: u32,
+    ) -> Inner {
+        Inner {
+            segment_bytes: superblock.contents.segment_bytes,
+            disk,
+            identity,
+            pool: Mutex::new(Vec::new()),
+            next_slot: Mutex::new(next_slot),
+            lacks_spare: AtomicBool::new(false),
+            state: Mutex::new(state),
+            superblock: Mutex::new(superblock),
+            options,
+            scrub: Mutex::default(),
+            stop: Mutex::new(false),
+            wake: Condvar::new(),
+        }
+    }
+
+    pub(crate) fn state(&self) -> MutexGuard<'_, LogState> {
+        lock(&self.state)
+    }
+
+    pub(crate) fn scrubbed(&self) -> MutexGuard<'_, ScrubReport> {
+        lock(&self.scrub)
+    }
+
+    pub(super) fn superblock(&self) -> MutexGuard<'_, Superblock> {
+        lock(&self.superblock)
+    }
+
+    /// Returns the file of the active segment `id` and the offset of its next batch.
+    pub(super) fn active_end(&self, id: SegmentId) -> (Arc<dyn DiskFile>, u32) {
+        let state = self.state();
+        let segment = state.segments.get(&id).expect("the active segment is never recycled");
+        (segment.file.clone(), segment.end)
+    }
+
+    /// Stops the log permanently.
+    pub(crate) fn fail(&self, why: &str) {
+        let first = self.state().failed.replace(why.to_owned()).is_none();
+        if first {
+            tracing::error!(why, "the log has stopped");
+            (self.options.on_failure)(why);
+        }
+    }
+
+    /// Waits up to `how_long`. Returns true if the log has closed.
+    pub(crate) fn pause(&self, how_long: Duration) -> bool {
+        let stop = lock(&self.stop);
+        if *stop {
+            return true;
+        }
+        *wait(&self.wake, &self.stop, stop, how_long)
+    }
+
+    /// Ends every current and future [`Inner::pause`].
+    pub(super) fn close(&self) {
+        *lock(&self.stop) = true;
+        self.wake.notify_all();
+    }
+}
