@@ -42,15 +42,15 @@ use crate::position::SegmentId;
 
 /// Length of an at-rest key.
 pub const KEY_BYTES: usize = 32;
-/// Keys that a keyring holds at the most: one that seals, and those before it whose records are not all sealed anew.
+/// Most keys in a keyring: the active key and older keys that records still use.
 pub const KEYS_MAX: usize = 8;
-/// By how much a sealed head is longer.
+/// Bytes that encryption adds to a head.
 pub(crate) const ENCRYPTION_OVERHEAD: usize = NONCE_LEN + TAG_BYTES + size_of::<u32>() + TAG_BYTES;
 /// What of a header is bound: all up to the CRCs.
-pub(crate) const BOUND_BYTES: usize = 44;
+pub(crate) const AAD_BYTES: usize = 44;
 const TAG_BYTES: usize = 16;
 const HEAD_AT: usize = NONCE_LEN + TAG_BYTES;
-const SHORT: &str = "a record is far shorter than 2^36 octets, the only bound";
+const WITHIN_GCM_LIMIT: &str = "a record is far shorter than 2^36 octets, the only bound";
 
 /// Tells keys apart: 32 bits that follow from a key and do not give it away. Never 0, which says that there is none.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -79,7 +79,7 @@ pub enum BadKeyring {
     Twice(KeyId),
 }
 
-/// At-rest keys: the first seals, all open. An empty one seals nothing.
+/// At-rest keys. The first encrypts, all decrypt. An empty keyring encrypts nothing.
 #[derive(Clone, Default)]
 pub struct Keyring {
     keys: Vec<(KeyId, hkdf::Prk)>,
@@ -104,7 +104,7 @@ fn id_of(key: &hkdf::Prk) -> KeyId {
 }
 
 impl Keyring {
-    /// Of keys, the one that seals first.
+    /// Builds a keyring from `keys`, active key first.
     ///
     /// # Errors
     /// [`BadKeyring`] if there are too many or one stands there twice.
@@ -126,8 +126,8 @@ impl Keyring {
         Ok(ring)
     }
 
-    /// From the text of a key file: a key a line in hexadecimal digits, the one that seals first. Empty lines and what follows a `#` do not
-    /// count.
+    /// Parses a key file: one hexadecimal key per line, active key first. Ignores empty lines and
+    /// `#` comments.
     ///
     /// # Errors
     /// [`BadKeyring`] names the line.
@@ -155,7 +155,7 @@ impl Keyring {
         Keyring::new(&keys)
     }
 
-    /// The key that seals, if there is one.
+    /// The key that encrypts new records, if any.
     pub fn active_key(&self) -> Option<KeyId> {
         self.keys.first().map(|(id, _)| *id)
     }
@@ -163,7 +163,7 @@ impl Keyring {
     /// The keys for the records of a segment.
     pub fn of_segment(&self, segment: SegmentId) -> SegmentKeys {
         let keys = self.keys.iter().map(|(id, key)| (*id, key.clone(), OnceCell::new())).collect();
-        SegmentKeys { segment, sealing: self.active_key(), keys, nonce: random_nonce }
+        SegmentKeys { segment, active_key: self.active_key(), keys, nonce: random_nonce }
     }
 
     fn row_key(&self, key: u128) -> Option<LessSafeKey> {
@@ -171,27 +171,27 @@ impl Keyring {
     }
 
     /// What of a row stands in the index: a nonce, the encrypted row, its tag. Without a key the row itself.
-    pub(crate) fn seal_row(&self, key: u128, row: &[u8]) -> Vec<u8> {
-        let Some(sealing) = self.row_key(key) else { return row.to_vec() };
+    pub(crate) fn encrypt_row(&self, key: u128, row: &[u8]) -> Vec<u8> {
+        let Some(row_key) = self.row_key(key) else { return row.to_vec() };
         let nonce = random_nonce();
-        let mut sealed = [&nonce, row].concat();
-        let tag = sealing.seal_in_place_separate_tag(
+        let mut encrypted = [&nonce, row].concat();
+        let tag = row_key.seal_in_place_separate_tag(
             Nonce::assume_unique_for_key(nonce),
             Aad::empty(),
-            &mut sealed[NONCE_LEN..],
+            &mut encrypted[NONCE_LEN..],
         );
-        sealed.extend_from_slice(tag.expect(SHORT).as_ref());
-        sealed
+        encrypted.extend_from_slice(tag.expect(WITHIN_GCM_LIMIT).as_ref());
+        encrypted
     }
 
-    /// The row that was sealed, if it was with the key that seals now.
-    pub(crate) fn open_row(&self, key: u128, sealed: &[u8]) -> Option<Vec<u8>> {
-        let Some(opening) = self.row_key(key) else { return Some(sealed.to_vec()) };
-        let (nonce, rest) = sealed.split_first_chunk::<NONCE_LEN>()?;
+    /// Decrypts a row. Returns `None` unless the active key encrypted it.
+    pub(crate) fn decrypt_row(&self, key: u128, encrypted: &[u8]) -> Option<Vec<u8>> {
+        let Some(row_key) = self.row_key(key) else { return Some(encrypted.to_vec()) };
+        let (nonce, rest) = encrypted.split_first_chunk::<NONCE_LEN>()?;
         let (text, tag) = rest.split_last_chunk::<TAG_BYTES>()?;
         let mut row = vec![0; text.len()];
         let nonce = Nonce::assume_unique_for_key(*nonce);
-        opening.open_separate_gather(nonce, Aad::empty(), text, tag, &mut row).ok()?;
+        row_key.open_separate_gather(nonce, Aad::empty(), text, tag, &mut row).ok()?;
         Some(row)
     }
 }
@@ -213,7 +213,7 @@ fn nonces(mut nonce: [u8; NONCE_LEN]) -> (Nonce, Nonce) {
 /// The keys for the records of one segment.
 pub struct SegmentKeys {
     segment: SegmentId,
-    sealing: Option<KeyId>,
+    active_key: Option<KeyId>,
     /// Each derived when it is needed.
     keys: Vec<(KeyId, hkdf::Prk, OnceCell<LessSafeKey>)>,
     nonce: fn() -> [u8; NONCE_LEN],
@@ -225,18 +225,18 @@ impl SegmentKeys {
         self.segment
     }
 
-    /// The key that seals, if there is one.
+    /// The key that encrypts new records, if any.
     pub(crate) fn active_key(&self) -> Option<KeyId> {
-        self.sealing
+        self.active_key
     }
 
-    /// The same that seals with another of its keys, or not at all: a record is written again as it was.
-    pub(crate) fn sealing_with(self, sealing: Option<KeyId>) -> SegmentKeys {
-        SegmentKeys { sealing, ..self }
+    /// Selects another key, or none, to rewrite a record with its original encryption.
+    pub(crate) fn with_active_key(self, active_key: Option<KeyId>) -> SegmentKeys {
+        SegmentKeys { active_key, ..self }
     }
 
     /// Whether records of a key can be opened.
-    pub(crate) fn opens(&self, id: KeyId) -> bool {
+    pub(crate) fn can_decrypt(&self, id: KeyId) -> bool {
         self.key(id).is_some()
     }
 
@@ -251,16 +251,16 @@ impl SegmentKeys {
         SegmentKeys { nonce, ..self }
     }
 
-    /// Appends the sealed head and the sealed body of a record whose header begins with `bound`.
-    pub(crate) fn seal(
+    /// Appends the encrypted head and body of a record whose header begins with `aad`.
+    pub(crate) fn encrypt(
         &self,
         id: KeyId,
-        bound: &[u8; BOUND_BYTES],
+        aad: &[u8; AAD_BYTES],
         head: &[u8],
         body: &[u8],
         out: &mut Vec<u8>,
     ) {
-        let key = self.key(id).expect("the key that seals is on the ring");
+        let key = self.key(id).expect("the active key is in the keyring");
         let mut nonce = (self.nonce)();
         nonce[NONCE_LEN - 1] &= !1;
         let (for_head, for_body) = nonces(nonce);
@@ -272,54 +272,56 @@ impl SegmentKeys {
         out.extend_from_slice(&[0; TAG_BYTES]);
         let body_at = out.len() - start;
         out.extend_from_slice(body);
-        let (sealed_head, sealed_body) = out[start..].split_at_mut(body_at);
-        let body_tag = key.seal_in_place_separate_tag(for_body, Aad::from(bound), sealed_body).expect(SHORT);
-        sealed_head[NONCE_LEN..HEAD_AT].copy_from_slice(body_tag.as_ref());
-        let (rest, tag) = sealed_head.split_at_mut(body_at - TAG_BYTES);
+        let (encrypted_head, encrypted_body) = out[start..].split_at_mut(body_at);
+        let body_tag =
+            key.seal_in_place_separate_tag(for_body, Aad::from(aad), encrypted_body).expect(WITHIN_GCM_LIMIT);
+        encrypted_head[NONCE_LEN..HEAD_AT].copy_from_slice(body_tag.as_ref());
+        let (rest, tag) = encrypted_head.split_at_mut(body_at - TAG_BYTES);
         let (clear, text) = rest.split_at_mut(HEAD_AT);
-        let with = bound_head(bound, &clear[NONCE_LEN..]);
-        let head_tag = key.seal_in_place_separate_tag(for_head, Aad::from(with), text).expect(SHORT);
+        let with = head_aad(aad, &clear[NONCE_LEN..]);
+        let head_tag =
+            key.seal_in_place_separate_tag(for_head, Aad::from(with), text).expect(WITHIN_GCM_LIMIT);
         tag.copy_from_slice(head_tag.as_ref());
     }
 
-    /// What a sealed head was, and the CRC-32 of the body as it was. Nothing if it is not what the key sealed, whatever its CRC.
-    pub(crate) fn open_head(
+    /// Decrypts a head and the plain body's CRC-32. Returns `None` if authentication fails.
+    pub(crate) fn decrypt_head(
         &self,
         id: KeyId,
-        bound: &[u8; BOUND_BYTES],
-        sealed: &[u8],
+        aad: &[u8; AAD_BYTES],
+        encrypted: &[u8],
     ) -> Option<(Vec<u8>, u32)> {
         let key = self.key(id)?;
-        let (nonce, rest) = sealed.split_first_chunk::<NONCE_LEN>()?;
+        let (nonce, rest) = encrypted.split_first_chunk::<NONCE_LEN>()?;
         let (body_tag, rest) = rest.split_first_chunk::<TAG_BYTES>()?;
         let (text, tag) = rest.split_last_chunk::<TAG_BYTES>()?;
         let mut plain = vec![0; text.len()];
-        let with = Aad::from(bound_head(bound, body_tag));
+        let with = Aad::from(head_aad(aad, body_tag));
         key.open_separate_gather(nonces(*nonce).0, with, text, tag, &mut plain).ok()?;
         let body_crc = u32::from_le_bytes(*plain.first_chunk()?);
         Some((plain.split_off(size_of::<u32>()), body_crc))
     }
 
-    /// What a sealed body was, given the sealed head before it.
-    pub(crate) fn open_body(
+    /// Decrypts a body with the nonce and tag from `encrypted_head`.
+    pub(crate) fn decrypt_body(
         &self,
         id: KeyId,
-        bound: &[u8; BOUND_BYTES],
-        sealed_head: &[u8],
-        sealed: &[u8],
+        aad: &[u8; AAD_BYTES],
+        encrypted_head: &[u8],
+        encrypted: &[u8],
     ) -> Option<Vec<u8>> {
         let key = self.key(id)?;
-        let (nonce, rest) = sealed_head.split_first_chunk::<NONCE_LEN>()?;
+        let (nonce, rest) = encrypted_head.split_first_chunk::<NONCE_LEN>()?;
         let tag = rest.first_chunk::<TAG_BYTES>()?;
-        let mut plain = vec![0; sealed.len()];
-        key.open_separate_gather(nonces(*nonce).1, Aad::from(bound), sealed, tag, &mut plain).ok()?;
+        let mut plain = vec![0; encrypted.len()];
+        key.open_separate_gather(nonces(*nonce).1, Aad::from(aad), encrypted, tag, &mut plain).ok()?;
         Some(plain)
     }
 }
 
-fn bound_head(bound: &[u8; BOUND_BYTES], body_tag: &[u8]) -> [u8; BOUND_BYTES + TAG_BYTES] {
-    let mut with = [0; BOUND_BYTES + TAG_BYTES];
-    with[..BOUND_BYTES].copy_from_slice(bound);
-    with[BOUND_BYTES..].copy_from_slice(body_tag);
+fn head_aad(aad: &[u8; AAD_BYTES], body_tag: &[u8]) -> [u8; AAD_BYTES + TAG_BYTES] {
+    let mut with = [0; AAD_BYTES + TAG_BYTES];
+    with[..AAD_BYTES].copy_from_slice(aad);
+    with[AAD_BYTES..].copy_from_slice(body_tag);
     with
 }

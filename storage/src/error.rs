@@ -42,7 +42,7 @@ pub enum OpenError {
         /// Newest version known.
         known: u8,
     },
-    /// Sealed with an at-rest key that is not on the ring.
+    /// A record is encrypted with a key that is not in the keyring.
     #[error(
         "segment {segment} offset {offset}: sealed with the at-rest key {key}, which is not at hand; add that key to \
          the file that [storage] key_file names. Nothing was changed"

@@ -14,14 +14,14 @@ pub const SUPERBLOCK_COPY_BYTES: u64 = if SMALL { 16 << 10 } else { 1 << 20 };
 /// The longest head (structured part) of a record. A longer one is refused before it is queued.
 pub const HEAD_BYTES_MAX: usize = if SMALL { 8 << 10 } else { 1 << 20 };
 
-/// The longest body of a record: DESIGN's bound of a piece.
+/// The longest body of a record: one piece of a message.
 pub const BODY_BYTES_MAX: usize = if SMALL { 8 << 10 } else { 256 << 10 };
 
 /// What one group commit writes at the most. The rest waits for the next one.
 pub const BATCH_BYTES_MAX: usize = if SMALL { 32 << 10 } else { 2 << 20 };
 
-/// Pause between looks for room for another segment.
-pub(crate) const ROOM_AGAIN: Duration = Duration::from_millis(if SMALL { 2 } else { 200 });
+/// Interval between checks for space for another segment.
+pub(crate) const SPACE_POLL_INTERVAL: Duration = Duration::from_millis(if SMALL { 2 } else { 200 });
 
 /// Smallest and largest size of a segment file.
 pub const SEGMENT_BYTES_MIN: u64 = if SMALL { 64 << 10 } else { 4 << 20 };
@@ -56,8 +56,8 @@ pub const READ_BYTES_MAX: usize = 2 << 20;
 /// Rows that the index is given or asked for in one go.
 pub const INDEX_BATCH_ROWS: usize = 1000;
 
-/// Pieces of news that may wait for the index's thread. Beyond it they are dropped, and the index is compared with the log.
-pub const INDEX_NEWS_MAX: usize = 64;
+/// Events that may wait for the index thread. On overflow, the index is reconciled with the log.
+pub const INDEX_EVENTS_MAX: usize = 64;
 
 /// Cache of the index. sled's bound is a loose one.
 pub const INDEX_CACHE_BYTES: u64 = 32 << 20;

@@ -32,7 +32,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
-use crate::encryption::{BOUND_BYTES, ENCRYPTION_OVERHEAD, KeyId, SegmentKeys};
+use crate::encryption::{AAD_BYTES, ENCRYPTION_OVERHEAD, KeyId, SegmentKeys};
 use crate::limits::{BODY_BYTES_MAX, HEAD_BYTES_MAX};
 pub use crate::position::HEADER_BYTES;
 use crate::position::{LogIndex, LogPosition, SegmentId, Term};
@@ -41,8 +41,8 @@ use crate::position::{LogIndex, LogPosition, SegmentId, Term};
 pub const VERSION: u8 = 1;
 const MAGIC: [u8; 4] = *b"HFR1";
 const ALIGN: usize = 8;
-/// The feature level of a sealed record.
-const SEALED_LEVEL: u8 = 1;
+/// The feature level of an encrypted record.
+const ENCRYPTED_LEVEL: u8 = 1;
 
 /// What a record is for. Numbers are a promise.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -144,11 +144,11 @@ pub struct Header {
     pub head_bytes: u32,
     /// Length of the body.
     pub body_bytes: u32,
-    /// The key that it is sealed with.
+    /// The key that encrypts the record.
     pub key: Option<KeyId>,
     stored_head_crc: u32,
     stored_body_crc: u32,
-    bound: [u8; BOUND_BYTES],
+    aad: [u8; AAD_BYTES],
 }
 
 /// A head that was read and opened.
@@ -171,7 +171,7 @@ pub enum Invalid {
     /// Written by a newer version.
     #[error("format version {0}")]
     Newer(u8),
-    /// Sealed with a key that is not at hand.
+    /// The record is encrypted with a missing key.
     #[error("sealed with the at-rest key {0}")]
     NoKey(KeyId),
 }
@@ -191,17 +191,17 @@ pub fn write(out: &mut Vec<u8>, record: &Record, keys: &SegmentKeys, offset: u32
     let start = out.len();
     let key = keys.active_key();
     out.extend_from_slice(&MAGIC);
-    out.extend_from_slice(&[VERSION, record.kind as u8, if key.is_some() { SEALED_LEVEL } else { 0 }, 0]);
+    out.extend_from_slice(&[VERSION, record.kind as u8, if key.is_some() { ENCRYPTED_LEVEL } else { 0 }, 0]);
     out.extend_from_slice(&(record.stored_head_bytes(keys) as u32).to_le_bytes());
     out.extend_from_slice(&(record.body.len() as u32).to_le_bytes());
     out.extend_from_slice(&record.at.term.0.to_le_bytes());
     out.extend_from_slice(&record.at.index.0.to_le_bytes());
     out.extend_from_slice(&keys.segment().0.to_le_bytes());
     out.extend_from_slice(&offset.to_le_bytes());
-    let bound = *out[start..].first_chunk::<BOUND_BYTES>().expect("so much was written");
+    let aad = *out[start..].first_chunk::<AAD_BYTES>().expect("so much was written");
     out.resize(start + HEADER_BYTES, 0);
     match key {
-        Some(key) => keys.seal(key, &bound, &record.head, &record.body, out),
+        Some(key) => keys.encrypt(key, &aad, &record.head, &record.body, out),
         None => {
             out.extend_from_slice(&record.head);
             out.extend_from_slice(&record.body);
@@ -249,7 +249,7 @@ pub fn read_header(bytes: &[u8], segment: SegmentId, offset: u32) -> Result<Head
         return Err(Invalid::Bad("the header's CRC is wrong"));
     }
     let key = Some(KeyId(u32_at(header, 52))).filter(|key| key.0 != 0);
-    if header[4] > VERSION || header[6] > SEALED_LEVEL || key.is_some() != (header[6] == SEALED_LEVEL) {
+    if header[4] > VERSION || header[6] > ENCRYPTED_LEVEL || key.is_some() != (header[6] == ENCRYPTED_LEVEL) {
         return Err(Invalid::Newer(header[4]));
     }
     if u64_at(header, 32) != segment.0 || u32_at(header, 40) != offset {
@@ -269,7 +269,7 @@ pub fn read_header(bytes: &[u8], segment: SegmentId, offset: u32) -> Result<Head
         key,
         stored_head_crc: u32_at(header, 44),
         stored_body_crc: u32_at(header, 48),
-        bound: *header.first_chunk().expect("a header is longer"),
+        aad: *header.first_chunk().expect("a header is longer"),
     })
 }
 
@@ -293,7 +293,7 @@ impl Header {
     ///
     /// # Errors
     /// [`Invalid`] if its octets are not those that were written, or there is no key that opens them.
-    pub(crate) fn open_head<'a>(&self, stored: &'a [u8], keys: &SegmentKeys) -> Result<Head<'a>, Invalid> {
+    pub(crate) fn decrypt_head<'a>(&self, stored: &'a [u8], keys: &SegmentKeys) -> Result<Head<'a>, Invalid> {
         if !self.head_matches(stored) {
             return Err(Invalid::Bad("the head's CRC is wrong"));
         }
@@ -301,10 +301,10 @@ impl Header {
             let (head_crc, body_crc) = (self.stored_head_crc, self.stored_body_crc);
             return Ok(Head { text: Cow::Borrowed(stored), head_crc, body_crc });
         };
-        if !keys.opens(key) {
+        if !keys.can_decrypt(key) {
             return Err(Invalid::NoKey(key));
         }
-        match keys.open_head(key, &self.bound, stored) {
+        match keys.decrypt_head(key, &self.aad, stored) {
             Some((head, body_crc)) => {
                 Ok(Head { head_crc: crc32fast::hash(&head), text: Cow::Owned(head), body_crc })
             }
@@ -315,8 +315,8 @@ impl Header {
     /// The body that was handed over, of the one that stands here behind this head.
     ///
     /// # Errors
-    /// As [`Header::open_head`].
-    pub(crate) fn open_body(
+    /// As [`Header::decrypt_head`].
+    pub(crate) fn decrypt_body(
         &self,
         stored_head: &[u8],
         stored: Bytes,
@@ -326,10 +326,10 @@ impl Header {
             return Err(Invalid::Bad("the body's CRC is wrong"));
         }
         let Some(key) = self.key else { return Ok(stored) };
-        if !keys.opens(key) {
+        if !keys.can_decrypt(key) {
             return Err(Invalid::NoKey(key));
         }
-        let opened = keys.open_body(key, &self.bound, stored_head, &stored);
+        let opened = keys.decrypt_body(key, &self.aad, stored_head, &stored);
         opened.map(Bytes::from).ok_or(Invalid::Bad("the body is not what its key sealed"))
     }
 }
@@ -360,7 +360,7 @@ mod tests {
         Keyring::default().of_segment(SegmentId(segment))
     }
 
-    fn sealed(key: u8, segment: u64) -> SegmentKeys {
+    fn encrypted(key: u8, segment: u64) -> SegmentKeys {
         Keyring::new(&[[key; KEY_BYTES]]).unwrap().of_segment(SegmentId(segment))
     }
 
@@ -410,15 +410,15 @@ mod tests {
     fn opened(bytes: &[u8], keys: &SegmentKeys, offset: u32) -> Result<(Vec<u8>, Bytes, u32, u32), Invalid> {
         let header = read_header(bytes, keys.segment(), offset)?;
         let (head, rest) = bytes[HEADER_BYTES..].split_at(header.head_bytes as usize);
-        let found = header.open_head(head, keys)?;
+        let found = header.decrypt_head(head, keys)?;
         let body = Bytes::copy_from_slice(&rest[..header.body_bytes as usize]);
-        let body = header.open_body(head, body, keys)?;
+        let body = header.decrypt_body(head, body, keys)?;
         Ok((found.text.into_owned(), body, found.head_crc, found.body_crc))
     }
 
     #[test]
     fn what_is_sealed_is_opened_by_its_key_at_its_place_alone() {
-        let keys = sealed(7, 9);
+        let keys = encrypted(7, 9);
         let mut out = Vec::new();
         write(&mut out, &sample(), &keys, 4096);
         let crcs = (crc32fast::hash(b"head"), crc32fast::hash(b"body!"));
@@ -426,7 +426,7 @@ mod tests {
         assert_eq!(opened(&out, &keys, 4096), Ok(whole), "digests are those of what was handed over");
         assert!([&b"head"[..], b"body"].iter().all(|text| out.windows(4).all(|part| part != *text)));
         let key = keys.active_key().unwrap();
-        for strange in [sealed(8, 9), plain(9)] {
+        for strange in [encrypted(8, 9), plain(9)] {
             assert_eq!(opened(&out, &strange, 4096), Err(Invalid::NoKey(key)));
         }
         let mut again = Vec::new();
@@ -443,7 +443,7 @@ mod tests {
     /// Rot is told by the CRCs, as without a key; what somebody who can count CRCs has changed by the tags.
     #[test]
     fn every_flipped_bit_of_a_sealed_record_is_noticed_with_its_crcs_put_right() {
-        let keys = sealed(7, 9);
+        let keys = encrypted(7, 9);
         let mut out = Vec::new();
         write(&mut out, &sample(), &keys, 0);
         let body_at = HEADER_BYTES + 4 + ENCRYPTION_OVERHEAD;
@@ -467,7 +467,7 @@ mod tests {
         }
     }
 
-    /// The same of a sealed record.
+    /// The bytes of an encrypted record must not change either.
     #[test]
     fn golden_sealed_record() {
         let key: [u8; KEY_BYTES] = std::array::from_fn(|n| n as u8);

@@ -31,7 +31,7 @@ use crate::record::{Kind, Record};
 use crate::threading::mpsc::SyncSender;
 
 /// Pause before another pass if there was nothing to read.
-const NOTHING_TO_READ: Duration = Duration::from_secs(1);
+const IDLE_PAUSE: Duration = Duration::from_secs(1);
 
 /// The log has closed, or has stopped.
 struct LogClosed;
@@ -71,7 +71,7 @@ impl Scrubber {
             report.percent = 0;
             report.last_pass = Some(took);
         }
-        self.rest(if took < NOTHING_TO_READ { NOTHING_TO_READ } else { Duration::ZERO })
+        self.rest(if took < IDLE_PAUSE { IDLE_PAUSE } else { Duration::ZERO })
     }
 
     fn rest(&self, how_long: Duration) -> Result<(), LogClosed> {
@@ -161,16 +161,16 @@ impl Scrubber {
 
     /// Octets that are no record. Whatever is live among them is lost; the rest of the segment is moved out of it.
     fn hole(&self, id: SegmentId, (from, to): (u32, u32), why: &str) {
-        let (is_news, file, bodies) = {
+        let (is_new, file, bodies) = {
             let mut state = self.inner.state();
             let Some(file) = state.segments.get(&id).map(|segment| segment.file.clone()) else { return };
             // What a salvage has overwritten was told then.
             let was_told = state.reset.is_some_and(|reset| id < reset);
-            let is_news = state.damaged.insert(id) && !was_told;
+            let is_new = state.damaged.insert(id) && !was_told;
             let bodies = state.bodies_in(id).filter(|(_, place)| (from..to).contains(&place.offset));
-            (is_news, file, bodies.collect::<Vec<_>>())
+            (is_new, file, bodies.collect::<Vec<_>>())
         };
-        if is_news {
+        if is_new {
             self.note(format!("segment {id} offset {from}"), why);
         }
         for (index, location) in bodies {

@@ -16,7 +16,7 @@ use crate::threading::{Mutex, MutexGuard, lock};
 const BLOCK: usize = BLOCK_BYTES as usize;
 
 #[derive(Clone, Default)]
-struct Node {
+struct Inode {
     /// What a crash cannot take.
     synced: Vec<u8>,
     /// What the running system sees.
@@ -28,8 +28,8 @@ struct Node {
 }
 
 #[derive(Default)]
-struct State {
-    files: BTreeMap<u64, Node>,
+struct DiskState {
+    files: BTreeMap<u64, Inode>,
     /// Name to file, as the running system sees it and as a crash leaves it.
     names: BTreeMap<String, u64>,
     synced_names: BTreeMap<String, u64>,
@@ -61,7 +61,7 @@ struct State {
     marks: BTreeMap<u64, BTreeMap<usize, u64>>,
 }
 
-impl State {
+impl DiskState {
     fn random(&mut self) -> u64 {
         // splitmix64 (Steele et al., OOPSLA'14).
         self.seed = self.seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -172,7 +172,7 @@ pub enum WriteLie {
 /// A data directory in memory. Clones share it.
 #[derive(Clone)]
 pub struct SimDisk {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<DiskState>>,
     /// Of the process that has it open.
     is_alive: Arc<AtomicBool>,
 }
@@ -186,7 +186,7 @@ const MARK_DIGITS: usize = 16;
 impl SimDisk {
     /// An empty directory; `seed` decides what crashes take.
     pub fn new(seed: u64) -> SimDisk {
-        let state = State { seed, capacity_bytes: u64::MAX, ..State::default() };
+        let state = DiskState { seed, capacity_bytes: u64::MAX, ..DiskState::default() };
         SimDisk { state: Arc::new(Mutex::new(state)), is_alive: Arc::new(AtomicBool::new(true)) }
     }
 
@@ -229,14 +229,14 @@ impl SimDisk {
     }
 
     /// A change by the process that opened this.
-    fn change(&self) -> io::Result<MutexGuard<'_, State>> {
+    fn change(&self) -> io::Result<MutexGuard<'_, DiskState>> {
         match self.is_alive.load(Ordering::SeqCst) {
             true => Ok(self.state()),
             false => Err(io::Error::other("the process was killed")),
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, DiskState> {
         lock(&self.state)
     }
 
@@ -269,7 +269,7 @@ impl SimDisk {
         }
         s.names = names.clone();
         s.synced_names = names;
-        let State { files, marks, synced_names, .. } = &mut *s;
+        let DiskState { files, marks, synced_names, .. } = &mut *s;
         files.retain(|id, _| synced_names.values().any(|named| named == id));
         marks.retain(|id, _| files.contains_key(id));
         drop(s);
@@ -416,7 +416,7 @@ impl Disk for SimDisk {
         }
         s.next += 1;
         let id = s.next;
-        s.files.insert(id, Node::default());
+        s.files.insert(id, Inode::default());
         s.names.insert(name.into(), id);
         Ok(Arc::new(SimFile { disk: self.clone(), id, told: AtomicU64::new(0) }))
     }
@@ -587,11 +587,11 @@ mod tests {
         let hour = Duration::from_secs(3600);
         disk.set_sync_time(hour, hour);
         let start = crate::clock::now();
-        let crew = SimulatedProcess::new(1, move || start, || {});
-        crew.scope(|| {
+        let process = SimulatedProcess::new(1, move || start, || {});
+        process.scope(|| {
             let again = disk.open("segment-000000").unwrap();
             let sync = thread::Builder::new().name("sync".into()).spawn(move || again.sync_data().unwrap());
-            crew.run();
+            process.run();
             file.write_at(b"during", 0).unwrap();
             sync.unwrap().join().unwrap();
             assert_eq!(disk.medium("segment-000000"), b"before");

@@ -29,18 +29,18 @@ use compact::Compaction;
 use plan::Range;
 
 /// Pause between rounds: what dies within it is erased together.
-const ROUND: Duration = Duration::from_millis(100);
+const ROUND_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A segment that could not be emptied is looked at again after so many rounds.
-const TRY_AGAIN_ROUNDS: u64 = 600;
+const COMPACTION_RETRY_ROUNDS: u64 = 600;
 
 /// How far the log is synced is written to the superblock this often, or when a long step is over.
-const NOTE_END: Duration = Duration::from_secs(1);
+const SYNCED_END_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What is being moved.
 #[derive(Default)]
 struct CompactionProgress {
-    under_way: Option<Compaction>,
+    current: Option<Compaction>,
     /// Segments that were looked at lately: what is left in them cannot be moved now.
     tried: BTreeSet<SegmentId>,
     rounds: u64,
@@ -58,15 +58,15 @@ impl Eraser {
     /// Runs until the log closes or fails. `unused` are files found at the start in which no segment stands.
     pub(crate) fn run(self, unused: Vec<u32>) {
         let mut result = self.inner.adopt(unused).map_err(|e| format!("zeroing a spare segment: {e}"));
-        let (mut moving, mut noted) = (CompactionProgress::default(), clock::now());
+        let (mut progress, mut end_stored_at) = (CompactionProgress::default(), clock::now());
         while result.is_ok() {
             self.inner.fill_pool();
-            if self.inner.pause(ROUND) || self.inner.state().failed.is_some() {
+            if self.inner.pause(ROUND_INTERVAL) || self.inner.state().failed.is_some() {
                 return;
             }
-            result = self.erase_and_recycle(&mut noted).and_then(|()| self.relocate(&mut moving));
-            result = result.and_then(|()| self.note_end(&mut noted));
-            self.leave_other_key();
+            result = self.erase_and_recycle(&mut end_stored_at).and_then(|()| self.compact(&mut progress));
+            result = result.and_then(|()| self.store_synced_end(&mut end_stored_at));
+            self.request_roll_for_key();
         }
         if let Err(why) = result {
             self.inner.fail(&why);
@@ -74,9 +74,9 @@ impl Eraser {
     }
 
     /// Has the writer leave a segment of another key, which it does with the next batch: there may be none for long.
-    fn leave_other_key(&self) {
+    fn request_roll_for_key(&self) {
         let active = self.inner.state().segments.last_key_value().map(|(id, _)| *id);
-        if active.is_some_and(|id| self.inner.is_to_be_left(id)) {
+        if active.is_some_and(|id| self.inner.must_roll_for_key(id)) {
             // If the log has closed nobody reads it any more.
             drop(self.requests.send(Request { records: Vec::new(), done: None }));
         }
@@ -84,10 +84,10 @@ impl Eraser {
 
     /// Writes records through the one writer and waits until they are durable.
     fn write(&self, records: Vec<(Record, WriteEffect)>) -> Result<(), String> {
-        let (tell, told) = channel();
-        let done = Box::new(move |result| drop(tell.send(result)));
+        let (sender, receiver) = channel();
+        let done = Box::new(move |result| drop(sender.send(result)));
         self.requests.send(Request { records, done: Some(done) }).map_err(|_| "the log has closed")?;
-        match told.recv() {
+        match receiver.recv() {
             Ok(Ok(())) => Ok(()),
             Ok(Err(e)) => Err(e.to_string()),
             Err(_) => Err("the log has closed".into()),
@@ -115,29 +115,29 @@ impl Eraser {
     ///
     /// A truncated body that is not yet overwritten is known from the record of the truncation alone. Where that stands in one of these
     /// segments, the body is among the dead that are overwritten first.
-    fn erase_and_recycle(&self, noted: &mut Instant) -> Result<(), String> {
+    fn erase_and_recycle(&self, end_stored_at: &mut Instant) -> Result<(), String> {
         let (dead, idle) = {
             let state = self.inner.state();
             (state.dying.len(), state.idle_segments().map(|(id, _)| *id).collect::<BTreeSet<_>>())
         };
-        self.erase(dead, noted)?;
+        self.erase(dead, end_stored_at)?;
         self.recycle(&idle)
     }
 
     /// Says now and then to the superblock how far the log is synced.
-    fn note_end(&self, noted: &mut Instant) -> Result<(), String> {
+    fn store_synced_end(&self, end_stored_at: &mut Instant) -> Result<(), String> {
         let now = clock::now();
-        if now < *noted + NOTE_END {
+        if now < *end_stored_at + SYNCED_END_INTERVAL {
             return Ok(());
         }
-        *noted = now;
-        self.inner.note_end().map_err(|e| format!("superblock: {e}"))
+        *end_stored_at = now;
+        self.inner.store_synced_end().map_err(|e| format!("superblock: {e}"))
     }
 
     /// Overwrites the oldest of the dying, so many.
-    fn erase(&self, mut count: usize, noted: &mut Instant) -> Result<(), String> {
+    fn erase(&self, mut count: usize, end_stored_at: &mut Instant) -> Result<(), String> {
         while count > 0 {
-            self.note_end(noted)?;
+            self.store_synced_end(end_stored_at)?;
             let (taken, ranges) = {
                 let mut state = self.inner.state();
                 let round = plan::round(&mut state.dying, count, ERASE_ROUND_BYTES_MAX);
@@ -155,7 +155,7 @@ impl Eraser {
                 let overwritten = self.inner.open_segment_file(slot).and_then(|file| overwrite(&*file, list));
                 overwritten.map_err(|e| format!("erasing in segment {id}: {e}"))?;
             }
-            self.say_synced();
+            self.record_round_synced();
             let now = clock::now();
             let mut erased: BTreeMap<LogIndex, Duration> = BTreeMap::new();
             for dying in &taken {
@@ -185,35 +185,35 @@ impl Eraser {
     }
 
     /// What was erased so far is durable: no start need do it again. Nobody waits for this.
-    fn say_synced(&self) {
+    fn record_round_synced(&self) {
         let records = vec![(Record::of(Kind::Intent, codec::encode(&Intent::none())), WriteEffect::None)];
         // If the log has closed nobody reads it any more.
         drop(self.requests.send(Request { records, done: None }));
     }
 
     /// Moves the next records out of a mostly dead segment.
-    fn relocate(&self, moving: &mut CompactionProgress) -> Result<(), String> {
-        moving.rounds += 1;
-        if moving.rounds.is_multiple_of(TRY_AGAIN_ROUNDS) {
-            moving.tried.clear();
+    fn compact(&self, progress: &mut CompactionProgress) -> Result<(), String> {
+        progress.rounds += 1;
+        if progress.rounds.is_multiple_of(COMPACTION_RETRY_ROUNDS) {
+            progress.tried.clear();
         }
-        if moving.under_way.is_none() {
-            let begun = Compaction::begin(&self.inner, &moving.tried);
-            moving.under_way = begun.map_err(|e| format!("reading a sparse segment: {e}"))?;
+        if progress.current.is_none() {
+            let begun = Compaction::begin(&self.inner, &progress.tried);
+            progress.current = begun.map_err(|e| format!("reading a sparse segment: {e}"))?;
         }
-        let Some(relocation) = &mut moving.under_way else { return Ok(()) };
+        let Some(compaction) = &mut progress.current else { return Ok(()) };
         let room = self.inner.room_to_move();
-        if !self.inner.state().fits(relocation.segment(), room) {
+        if !self.inner.state().fits(compaction.segment(), room) {
             // Others have taken the room meanwhile: another one may fit.
-            moving.under_way = None;
+            progress.current = None;
             return Ok(());
         }
-        let copies = relocation
+        let copies = compaction
             .next(&self.inner)
-            .map_err(|e| format!("moving records out of segment {}: {e}", relocation.segment()))?;
+            .map_err(|e| format!("moving records out of segment {}: {e}", compaction.segment()))?;
         if copies.is_empty() {
-            moving.tried.insert(relocation.segment());
-            moving.under_way = None;
+            progress.tried.insert(compaction.segment());
+            progress.current = None;
             return Ok(());
         }
         self.write(copies)
@@ -222,7 +222,7 @@ impl Eraser {
     /// Gives back those of these segments in which nothing is live. What their records still say about other segments is said again
     /// first: erase intents, and keys whose rows are void.
     fn recycle(&self, segments: &BTreeSet<SegmentId>) -> Result<(), String> {
-        let mut say_again = Vec::new();
+        let mut repeated = Vec::new();
         let mut empty = Vec::new();
         {
             let state = self.inner.state();
@@ -230,7 +230,7 @@ impl Eraser {
                 empty.push(*id);
                 for named in segment.intents_for.iter().filter(|named| *named != id) {
                     if let Some(other) = state.segments.get(named) {
-                        say_again.extend(intents(&BTreeMap::from([(*named, other.erased.clone())])));
+                        repeated.extend(intents(&BTreeMap::from([(*named, other.erased.clone())])));
                     }
                 }
                 let keys: Vec<u128> =
@@ -240,7 +240,7 @@ impl Eraser {
                     // Rows up to the newest complete checkpoint are meant: a later one may bring a key again.
                     let at = LogPosition { index: LogIndex(state.complete), ..LogPosition::default() };
                     let record = Record { at, ..Record::of(Kind::Gone, head) };
-                    say_again.push((record, WriteEffect::GoneAgain(keys.to_vec())));
+                    repeated.push((record, WriteEffect::GoneAgain(keys.to_vec())));
                 }
             }
         }
@@ -248,14 +248,14 @@ impl Eraser {
             return Ok(());
         }
         // All that is said again was overwritten long ago.
-        say_again.push((Record::of(Kind::Intent, codec::encode(&Intent::none())), WriteEffect::None));
+        repeated.push((Record::of(Kind::Intent, codec::encode(&Intent::none())), WriteEffect::None));
         // Also without records this waits for what stands before it: the floor or the truncation that emptied the segments.
-        self.write(say_again)?;
+        self.write(repeated)?;
         for id in empty {
             let io = |e: std::io::Error| format!("recycling segment {id}: {e}");
             if let Some(segment) = self.inner.retire(id).map_err(io)? {
                 tracing::debug!(segment = id.0, "recycled");
-                self.inner.give_back(segment.slot, segment.file, segment.other_key).map_err(io)?;
+                self.inner.recycle_file(segment.slot, segment.file, segment.other_key).map_err(io)?;
             }
         }
         Ok(())

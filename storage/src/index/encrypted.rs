@@ -8,11 +8,11 @@ use bytes::Bytes;
 use super::{Index, IndexFailed, IndexStore};
 use crate::encryption::Keyring;
 
-/// A place for an index that is sealed. Rows of another key count as rows that are not what the log has: they are put again.
+/// An index store that encrypts its rows. Rows of another key count as stale and are rewritten.
 pub struct EncryptedIndexStore<S> {
     /// The place.
     pub shelf: S,
-    /// Of which the first key seals; without one rows are put as they are.
+    /// At-rest keys. Without an active key, rows are stored unencrypted.
     pub keys: Keyring,
 }
 
@@ -20,7 +20,7 @@ impl<S: IndexStore> IndexStore for EncryptedIndexStore<S> {
     fn open(&self) -> Result<Arc<dyn Index>, IndexFailed> {
         let index = self.shelf.open()?;
         Ok(match self.keys.active_key() {
-            Some(_) => Arc::new(SealedIndex { index, keys: self.keys.clone() }),
+            Some(_) => Arc::new(EncryptedIndex { index, keys: self.keys.clone() }),
             None => index,
         })
     }
@@ -34,31 +34,31 @@ impl<S: IndexStore> IndexStore for EncryptedIndexStore<S> {
     }
 }
 
-struct SealedIndex {
+struct EncryptedIndex {
     index: Arc<dyn Index>,
     keys: Keyring,
 }
 
-impl SealedIndex {
+impl EncryptedIndex {
     /// What the key does not open is an empty row, which is nobody's: it has not the CRC that the log knows.
-    fn opened(&self, key: u128, row: &[u8]) -> Bytes {
-        self.keys.open_row(key, row).unwrap_or_default().into()
+    fn decrypt(&self, key: u128, row: &[u8]) -> Bytes {
+        self.keys.decrypt_row(key, row).unwrap_or_default().into()
     }
 }
 
-impl Index for SealedIndex {
+impl Index for EncryptedIndex {
     fn get(&self, key: u128) -> Result<Option<Bytes>, IndexFailed> {
-        Ok(self.index.get(key)?.map(|row| self.opened(key, &row)))
+        Ok(self.index.get(key)?.map(|row| self.decrypt(key, &row)))
     }
 
     fn range(&self, after: Option<u128>, max: usize) -> Result<Vec<(u128, Bytes)>, IndexFailed> {
         let rows = self.index.range(after, max)?;
-        Ok(rows.into_iter().map(|(key, row)| (key, self.opened(key, &row))).collect())
+        Ok(rows.into_iter().map(|(key, row)| (key, self.decrypt(key, &row))).collect())
     }
 
     fn write(&self, puts: &[(u128, Bytes)], removes: &[u128]) -> Result<(), IndexFailed> {
         let puts: Vec<_> =
-            puts.iter().map(|(key, row)| (*key, self.keys.seal_row(*key, row).into())).collect();
+            puts.iter().map(|(key, row)| (*key, self.keys.encrypt_row(*key, row).into())).collect();
         self.index.write(&puts, removes)
     }
 }

@@ -34,7 +34,7 @@ use bytes::Bytes;
 
 use crate::clock;
 use crate::error::ReadError;
-use crate::limits::{INDEX_BATCH_ROWS, INDEX_NEWS_MAX};
+use crate::limits::{INDEX_BATCH_ROWS, INDEX_EVENTS_MAX};
 use crate::log::Log;
 use crate::log::record_io::row_crc;
 use crate::threading::plain::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
@@ -76,7 +76,7 @@ pub enum IndexState {
     Aside,
 }
 
-/// What the keeper's thread wakes on.
+/// Events that wake the index thread.
 enum IndexEvent {
     /// Rows that outlived the young horizon.
     Spilled(Vec<u128>),
@@ -86,13 +86,13 @@ enum IndexEvent {
     Look,
 }
 
-struct Shared {
+struct SharedIndex {
     log: Arc<Log>,
     index: Mutex<Option<Arc<dyn Index>>>,
-    standing: Mutex<IndexState>,
+    state: Mutex<IndexState>,
     /// How the index failed while it was read.
     failed: Mutex<Option<IndexFailed>>,
-    /// News was dropped, or much has changed: the whole index is to be compared with the log.
+    /// Set when events were dropped or much has changed: the whole index must be reconciled.
     behind: AtomicBool,
 }
 
@@ -102,15 +102,15 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// The rows of the newest complete checkpoint.
 pub struct Rows {
-    shared: Arc<Shared>,
-    news: Option<SyncSender<IndexEvent>>,
-    keeper: Option<thread::JoinHandle<()>>,
+    shared: Arc<SharedIndex>,
+    events: Option<SyncSender<IndexEvent>>,
+    maintainer: Option<thread::JoinHandle<()>>,
 }
 
 impl Drop for Rows {
     fn drop(&mut self) {
-        self.news = None;
-        if self.keeper.take().is_some_and(|keeper| keeper.join().is_err()) {
+        self.events = None;
+        if self.maintainer.take().is_some_and(|maintainer| maintainer.join().is_err()) {
             tracing::error!("the index's thread panicked");
         }
     }
@@ -119,38 +119,38 @@ impl Drop for Rows {
 impl Rows {
     /// Rows of `log`, with an index if there is a place for one. It is opened by a thread of its own, which ends when this does.
     /// While less than `reserve_bytes` is free on the disk there is no index: the room is the log's.
-    pub fn new(log: Arc<Log>, shelf: Option<Box<dyn IndexStore>>, reserve_bytes: u64) -> Rows {
-        let shared = Arc::new(Shared {
+    pub fn new(log: Arc<Log>, store: Option<Box<dyn IndexStore>>, reserve_bytes: u64) -> Rows {
+        let shared = Arc::new(SharedIndex {
             log,
             index: Mutex::new(None),
-            standing: Mutex::new(if shelf.is_some() { IndexState::Folding } else { IndexState::Aside }),
+            state: Mutex::new(if store.is_some() { IndexState::Folding } else { IndexState::Aside }),
             failed: Mutex::new(None),
             behind: AtomicBool::new(false),
         });
-        let (news, told) = sync_channel(INDEX_NEWS_MAX);
-        let mut keeper = None;
-        if let Some(shelf) = shelf {
-            let run = IndexMaintainer { shared: shared.clone(), shelf, reserve_bytes };
-            match thread::Builder::new().name("index".into()).spawn(move || run.run(told)) {
-                Ok(started) => keeper = Some(started),
+        let (events, receiver) = sync_channel(INDEX_EVENTS_MAX);
+        let mut maintainer = None;
+        if let Some(store) = store {
+            let run = IndexMaintainer { shared: shared.clone(), store, reserve_bytes };
+            match thread::Builder::new().name("index".into()).spawn(move || run.run(receiver)) {
+                Ok(started) => maintainer = Some(started),
                 Err(e) => {
                     tracing::error!(error = %e, "no index: its thread did not start; rows are read from the log");
-                    *lock(&shared.standing) = IndexState::Aside;
+                    *lock(&shared.state) = IndexState::Aside;
                 }
             }
         }
-        Rows { shared, news: Some(news), keeper }
+        Rows { shared, events: Some(events), maintainer }
     }
 
-    fn tell(&self, news: IndexEvent) {
-        if self.news.as_ref().is_some_and(|sender| sender.try_send(news).is_err()) {
+    fn notify(&self, event: IndexEvent) {
+        if self.events.as_ref().is_some_and(|sender| sender.try_send(event).is_err()) {
             self.shared.behind.store(true, Ordering::Relaxed);
         }
     }
 
     /// How the index is doing.
     pub fn standing(&self) -> IndexState {
-        *lock(&self.shared.standing)
+        *lock(&self.shared.state)
     }
 
     /// Whether there is a row for `key`.
@@ -200,7 +200,7 @@ impl Rows {
             Err(failed) => {
                 drop(lock(&self.shared.index).take());
                 *lock(&self.shared.failed) = Some(failed);
-                self.tell(IndexEvent::Look);
+                self.notify(IndexEvent::Look);
                 None
             }
         }
@@ -209,21 +209,21 @@ impl Rows {
     /// These rows left memory: they are put into the index.
     pub fn spilled(&self, keys: Vec<u128>) {
         if !keys.is_empty() {
-            self.tell(IndexEvent::Spilled(keys));
+            self.notify(IndexEvent::Spilled(keys));
         }
     }
 
     /// These rows are no longer part of the state.
     pub fn gone(&self, keys: Vec<u128>) {
         if !keys.is_empty() {
-            self.tell(IndexEvent::Gone(keys));
+            self.notify(IndexEvent::Gone(keys));
         }
     }
 
     /// Everything may have changed: another node's state was installed.
     pub fn replaced(&self) {
         self.shared.behind.store(true, Ordering::Relaxed);
-        self.tell(IndexEvent::Look);
+        self.notify(IndexEvent::Look);
     }
 }
 
@@ -236,47 +236,47 @@ fn guarded<T>(call: impl FnOnce() -> Result<T, IndexFailed>) -> Result<T, IndexF
     })
 }
 
-/// A new index is folded at once after a failure, and this much later if that one failed soon.
-const AGAIN_AFTER: Duration = Duration::from_secs(30);
-/// Flags are looked at this often when there is no news.
-const LOOK: Duration = Duration::from_secs(1);
+/// Pause before a rebuild if the previous rebuild failed quickly.
+const REBUILD_PAUSE: Duration = Duration::from_secs(30);
+/// Interval between checks of the flags while no event arrives.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why an index is given up.
-enum GivenUp {
+enum IndexAbandoned {
     Failed(IndexFailed),
     NoRoom,
 }
 
-impl From<IndexFailed> for GivenUp {
-    fn from(failed: IndexFailed) -> GivenUp {
-        GivenUp::Failed(failed)
+impl From<IndexFailed> for IndexAbandoned {
+    fn from(failed: IndexFailed) -> IndexAbandoned {
+        IndexAbandoned::Failed(failed)
     }
 }
 
 /// The thread that opens, compares and writes the index.
 struct IndexMaintainer {
-    shared: Arc<Shared>,
-    shelf: Box<dyn IndexStore>,
+    shared: Arc<SharedIndex>,
+    store: Box<dyn IndexStore>,
     reserve_bytes: u64,
 }
 
 impl IndexMaintainer {
-    fn run(self, news: Receiver<IndexEvent>) {
+    fn run(self, events: Receiver<IndexEvent>) {
         let mut failed_at = None;
         loop {
-            *lock(&self.shared.standing) = IndexState::Folding;
-            let served = self.open_and_serve(&news);
+            *lock(&self.shared.state) = IndexState::Folding;
+            let served = self.open_and_serve(&events);
             drop(lock(&self.shared.index).take());
             let Err(why) = served else { return };
-            *lock(&self.shared.standing) = IndexState::Aside;
+            *lock(&self.shared.state) = IndexState::Aside;
             let moved = match &why {
-                GivenUp::Failed(why) => {
+                IndexAbandoned::Failed(why) => {
                     tracing::warn!(%why, "the index was set aside; rows are read from the log until it is folded again");
-                    self.shelf.set_aside()
+                    self.store.set_aside()
                 }
-                GivenUp::NoRoom => {
+                IndexAbandoned::NoRoom => {
                     tracing::warn!("no room for the index; rows are read from the log");
-                    self.shelf.discard()
+                    self.store.discard()
                 }
             };
             if let Err(e) = moved {
@@ -284,13 +284,15 @@ impl IndexMaintainer {
             }
             let now = clock::now();
             let before = failed_at.replace(now);
-            if matches!(why, GivenUp::Failed(_)) && before.is_none_or(|before| now >= before + AGAIN_AFTER) {
+            if matches!(why, IndexAbandoned::Failed(_))
+                && before.is_none_or(|before| now >= before + REBUILD_PAUSE)
+            {
                 continue;
             }
             // What comes meanwhile is found by comparing.
-            let until = now + AGAIN_AFTER;
+            let until = now + REBUILD_PAUSE;
             loop {
-                match news.recv_timeout(until.saturating_duration_since(clock::now())) {
+                match events.recv_timeout(until.saturating_duration_since(clock::now())) {
                     Ok(_) => {}
                     Err(RecvTimeoutError::Timeout) => break,
                     Err(RecvTimeoutError::Disconnected) => return,
@@ -299,10 +301,10 @@ impl IndexMaintainer {
         }
     }
 
-    fn open_and_serve(&self, news: &Receiver<IndexEvent>) -> Result<(), GivenUp> {
+    fn open_and_serve(&self, events: &Receiver<IndexEvent>) -> Result<(), IndexAbandoned> {
         self.room()?;
-        let index = guarded(|| self.shelf.open())?;
-        let served = self.serve(&index, news);
+        let index = guarded(|| self.store.open())?;
+        let served = self.serve(&index, events);
         drop(lock(&self.shared.index).take());
         // Whoever still reads lets go first: closing an index may block, and does so here.
         for _ in 0..1000 {
@@ -314,19 +316,19 @@ impl IndexMaintainer {
         served
     }
 
-    fn room(&self) -> Result<(), GivenUp> {
+    fn room(&self) -> Result<(), IndexAbandoned> {
         let enough = self.shared.log.space().free_bytes >= self.reserve_bytes;
-        if enough { Ok(()) } else { Err(GivenUp::NoRoom) }
+        if enough { Ok(()) } else { Err(IndexAbandoned::NoRoom) }
     }
 
     /// Keeps an index until nobody needs it any more or it fails.
-    fn serve(&self, index: &Arc<dyn Index>, news: &Receiver<IndexEvent>) -> Result<(), GivenUp> {
+    fn serve(&self, index: &Arc<dyn Index>, events: &Receiver<IndexEvent>) -> Result<(), IndexAbandoned> {
         self.compare(&**index)?;
         *lock(&self.shared.failed) = None;
         *lock(&self.shared.index) = Some(index.clone());
-        *lock(&self.shared.standing) = IndexState::Ready;
+        *lock(&self.shared.state) = IndexState::Ready;
         loop {
-            match news.recv_timeout(LOOK) {
+            match events.recv_timeout(POLL_INTERVAL) {
                 Ok(IndexEvent::Spilled(keys)) => {
                     for keys in keys.chunks(INDEX_BATCH_ROWS) {
                         self.put(&**index, keys, &[])?;
@@ -350,7 +352,7 @@ impl IndexMaintainer {
     }
 
     /// Puts rows as the log has them now.
-    fn put(&self, index: &dyn Index, keys: &[u128], removes: &[u128]) -> Result<(), GivenUp> {
+    fn put(&self, index: &dyn Index, keys: &[u128], removes: &[u128]) -> Result<(), IndexAbandoned> {
         self.room()?;
         let mut puts = Vec::with_capacity(keys.len());
         for key in keys {
@@ -364,7 +366,7 @@ impl IndexMaintainer {
     }
 
     /// Brings the index up to the log: both are walked in the order of their keys.
-    fn compare(&self, index: &dyn Index) -> Result<(), GivenUp> {
+    fn compare(&self, index: &dyn Index) -> Result<(), IndexAbandoned> {
         let (mut after, mut put, mut removed) = (None, 0, 0);
         loop {
             let theirs = guarded(|| index.range(after, INDEX_BATCH_ROWS))?;

@@ -28,7 +28,7 @@ pub enum Lie {
 }
 
 #[derive(Default)]
-struct State {
+struct IndexContents {
     rows: BTreeMap<u128, Bytes>,
     writes: u64,
     answers: u64,
@@ -38,7 +38,7 @@ struct State {
 /// A place for a lying index. Clones share it; it outlives a node as a directory would.
 #[derive(Clone)]
 pub struct SimShelf {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<IndexContents>>,
     lie: Arc<Mutex<Lie>>,
 }
 
@@ -49,7 +49,7 @@ impl Default for SimShelf {
 }
 
 impl SimShelf {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, IndexContents> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

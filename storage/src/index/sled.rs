@@ -22,9 +22,10 @@ const ASIDE: &str = "aside";
 pub struct SledDirectory(pub PathBuf);
 
 impl SledDirectory {
-    /// In a data directory, for rows that are sealed with a key. What is left there of other keys is removed when it is opened.
-    pub fn within(data_dir: &Path, sealing: Option<KeyId>) -> SledDirectory {
-        SledDirectory(data_dir.join(match sealing {
+    /// Names the index for `active_key` in `data_dir`. Opening it removes the indexes of other
+    /// keys.
+    pub fn within(data_dir: &Path, active_key: Option<KeyId>) -> SledDirectory {
+        SledDirectory(data_dir.join(match active_key {
             Some(key) => format!("{NAME}{KEY}{key}"),
             None => NAME.into(),
         }))

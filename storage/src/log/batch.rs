@@ -86,7 +86,7 @@ pub(crate) fn cut_mark(records: &[FoundRecord], keys: SegmentKeys, from: u32) ->
     let at = LogPosition { index: length, ..found.at };
     let mark = Record { kind: Kind::Mark, at, head: found.head.clone(), body: Bytes::new() };
     let mut bytes = Vec::new();
-    record::write(&mut bytes, &mark, &keys.sealing_with(found.key), offset);
+    record::write(&mut bytes, &mark, &keys.with_active_key(found.key), offset);
     Some((offset, bytes))
 }
 
@@ -105,7 +105,7 @@ mod tests {
         }
     }
 
-    /// A batch that is cut ends there and is damaged nowhere, whichever key its mark is sealed with and whichever seals now.
+    /// A shortened batch is intact, whichever key encrypts its mark and whichever key is active.
     #[test]
     fn p9_a_batch_that_was_cut_is_whole() {
         let ring = |keys: &[u8]| {

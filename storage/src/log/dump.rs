@@ -61,7 +61,7 @@ pub enum Line {
 /// Tells `each` record and hole of a directory, in the order of the log.
 ///
 /// # Errors
-/// If the directory has no superblock that can be read, or a record is sealed with a key that is not at hand.
+/// If the superblock is unreadable, or a record is encrypted with a missing key.
 pub fn dump(disk: &dyn Disk, keys: &Keyring, each: &mut dyn FnMut(Line)) -> Result<(), OpenError> {
     let Some(superblock) = Superblock::load(disk)? else {
         return Err(OpenError::Damaged {

@@ -409,7 +409,7 @@ impl Drop for Log {
             }
         }
         if self.inner.state().failed.is_none()
-            && let Err(error) = self.inner.note_end()
+            && let Err(error) = self.inner.store_synced_end()
         {
             tracing::warn!(%error, "the superblock does not say where the log ends");
         }

@@ -10,7 +10,7 @@
 //! | any other fault | [`OpenError::Lost`]; a salvage keeps the bodies and voids the rest |
 
 use super::batch;
-use super::opened::{OpenedLog, check_owner, finish, io, segment_of, write_again};
+use super::opened::{OpenedLog, check_owner, finish, io, rewrite, segment_of};
 use super::replay::replay;
 use super::salvage::salvage;
 use super::scan::{Scanned, scan_all};
@@ -138,7 +138,7 @@ fn resync_tail(state: &LogState, scanned: &Scanned, segment_bytes: u64) -> Resul
             false => segment.end as u64,
         };
         if from < end {
-            let again = write_again(&*segment.file, from, end).and_then(|()| segment.file.sync_data());
+            let again = rewrite(&*segment.file, from, end).and_then(|()| segment.file.sync_data());
             again.map_err(io("syncing the tail again"))?;
         }
     }

@@ -46,7 +46,7 @@ pub(super) fn finish(
     }
     let ambiguous_tail = scanned.ambiguous;
     let synced = scanned.end;
-    let mut damage = scanned.left();
+    let mut damage = scanned.damage_report();
     let (heads, mut recovered) = match replay(scanned.records, &mut state) {
         // Valid records that do not fit together mean that records between them are lost.
         Err(OpenError::Damaged { at, why }) => {
@@ -70,7 +70,7 @@ pub(super) fn finish(
 }
 
 /// Rewrites `from..to` unchanged, so that the next sync puts it on the medium.
-pub(super) fn write_again(file: &dyn DiskFile, from: u64, to: u64) -> std::io::Result<()> {
+pub(super) fn rewrite(file: &dyn DiskFile, from: u64, to: u64) -> std::io::Result<()> {
     let mut bytes = vec![0; (to - from) as usize];
     file.read_at(&mut bytes, from)?;
     file.write_at(&bytes, from)

@@ -14,7 +14,7 @@ use crate::disk::DiskFile;
 use crate::error::ReadError;
 use crate::position::{Location, LogIndex, LogPosition, Term};
 
-enum Source {
+enum EntrySource {
     Memory(Bytes, Bytes),
     /// The head is at `location`. A live body is there too, unless it was fetched or moved.
     Disk {
@@ -61,7 +61,7 @@ impl Log {
                 let source = match (&slot.cached, slot.location) {
                     (Some((head, body)), _) => {
                         bytes += head.len() + body.len();
-                        Source::Memory(head.clone(), body.clone())
+                        EntrySource::Memory(head.clone(), body.clone())
                     }
                     (None, Some(location)) => {
                         let is_lost = state.lost.get(&index).is_some_and(|(place, _)| *place == location);
@@ -82,7 +82,7 @@ impl Log {
                             return Err(damaged(location, "its segment is gone"));
                         };
                         bytes += location.head_bytes as usize + location.body_bytes as usize;
-                        Source::Disk { file: segment.file.clone(), location, body }
+                        EntrySource::Disk { file: segment.file.clone(), location, body }
                     }
                     (None, None) => unreachable!("an entry is in memory until its record is written"),
                 };
@@ -103,10 +103,10 @@ impl Log {
         Ok(found)
     }
 
-    fn read_entry(&self, at: LogPosition, source: Source) -> Result<Entry, ReadError> {
+    fn read_entry(&self, at: LogPosition, source: EntrySource) -> Result<Entry, ReadError> {
         match source {
-            Source::Memory(head, body) => Ok(Entry { at, head, body }),
-            Source::Disk { file, location, body } => {
+            EntrySource::Memory(head, body) => Ok(Entry { at, head, body }),
+            EntrySource::Disk { file, location, body } => {
                 let keys = &self.inner.options.keys;
                 let (head, _) = read(&*file, keys, location, Some(at.index), false)?;
                 let body = body.map(|(file, place)| (read(&*file, keys, place, Some(at.index), true), place));

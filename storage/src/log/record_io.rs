@@ -37,7 +37,7 @@ pub(crate) fn body_crc_at(file: &dyn DiskFile, keys: &Keyring, location: Locatio
     file.read_at(&mut bytes, location.offset as u64)
         .map_err(|error| ReadError::Io { at: location, error })?;
     record::read_header(&bytes, location.segment, location.offset)
-        .and_then(|header| header.open_head(&bytes[HEADER_BYTES..], &keys.of_segment(location.segment)))
+        .and_then(|header| header.decrypt_head(&bytes[HEADER_BYTES..], &keys.of_segment(location.segment)))
         .map(|head| head.body_crc)
         .map_err(|invalid| damaged(location, &invalid.to_string()))
 }
@@ -67,11 +67,11 @@ pub(crate) fn read(
     let (head, body) = (bytes.slice(HEADER_BYTES..head_end), bytes.slice(head_end..));
     let keys = keys.of_segment(location.segment);
     let open = || {
-        let text = match header.open_head(&head, &keys)?.text {
+        let text = match header.decrypt_head(&head, &keys)?.text {
             Cow::Borrowed(_) => head.clone(),
             Cow::Owned(text) => text.into(),
         };
-        let body = if with_body { header.open_body(&head, body, &keys)? } else { body };
+        let body = if with_body { header.decrypt_body(&head, body, &keys)? } else { body };
         Ok((text, body))
     };
     open().map_err(|invalid: Invalid| damaged(location, &invalid.to_string()))

@@ -25,7 +25,7 @@ pub(crate) struct FoundRecord {
     pub(crate) location: Location,
     /// The head of a kind that is folded from it; of a row the key alone, of an entry nothing: a log can be larger than memory.
     pub(crate) head: Bytes,
-    /// The key that it is sealed with.
+    /// The key that encrypts the record.
     pub(crate) key: Option<KeyId>,
     /// CRC-32 of the whole head and of the body, as they were handed over.
     pub(crate) head_crc: u32,
@@ -209,7 +209,7 @@ pub(crate) fn scan_part(keys: &SegmentKeys, base: u32, bytes: &[u8]) -> Scan {
             }
         };
         let end = at + header.stored_bytes();
-        let head = match header.open_head(head, keys) {
+        let head = match header.decrypt_head(head, keys) {
             Ok(head) => head,
             Err(why) => {
                 let mut hole = hole(at, end, why);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::opened::{Hole, OpenedLog, check_owner, finish, io, segment_of, write_again};
+use super::opened::{Hole, OpenedLog, check_owner, finish, io, rewrite, segment_of};
 use super::recovery::{self, FoundRecord, decode};
 use super::scan::scan_all;
 use super::segment::{create, file_name, slot_of};
@@ -45,7 +45,7 @@ pub(super) fn salvage(
         for found in records.filter(behind) {
             let (from, to) = (found.location.offset as u64, found.end() as u64);
             // What cannot be read now is void, or asked of the others when it is wanted.
-            if let Err(error) = write_again(&*segment.file, from, to.min(size)) {
+            if let Err(error) = rewrite(&*segment.file, from, to.min(size)) {
                 tracing::warn!(%error, segment = id.0, from, "what is left could not be read again");
             }
         }

@@ -15,7 +15,7 @@ use crate::position::{LogIndex, SegmentId};
 use crate::record::{Invalid, Kind, VERSION};
 
 /// Granularity in bytes of the search for unreadable ranges.
-const UNREADABLE_STEP: usize = BLOCK_BYTES as usize;
+const UNREADABLE_STEP_BYTES: usize = BLOCK_BYTES as usize;
 
 /// The records of all segments in order, and the faults found among them.
 pub(super) struct Scanned {
@@ -44,32 +44,32 @@ impl Scanned {
         if self.damage.count == 0 {
             return Ok(());
         }
-        let mut damage = self.left();
+        let mut damage = self.damage_report();
         damage.places.iter_mut().for_each(|place| *place = format!("{}: {place}", disk.name()));
         Err(OpenError::Lost(Box::new(damage)))
     }
 
     /// Returns the damage, with the surviving vote and positions.
-    pub(super) fn left(&self) -> Damage {
-        let mut left = self.damage.clone();
+    pub(super) fn damage_report(&self) -> Damage {
+        let mut report = self.damage.clone();
         for found in &self.records {
             match found.kind {
-                Kind::Vote => left.vote = codec::decode::<Vote>("vote", &found.head).ok().or(left.vote),
-                Kind::Entry => left.last = left.last.max(Some(found.at)),
+                Kind::Vote => report.vote = codec::decode::<Vote>("vote", &found.head).ok().or(report.vote),
+                Kind::Entry => report.last = report.last.max(Some(found.at)),
                 Kind::Floor => {
-                    left.last = left.last.max(Some(found.at));
-                    left.committed = left.committed.max(Some(found.at));
+                    report.last = report.last.max(Some(found.at));
+                    report.committed = report.committed.max(Some(found.at));
                 }
-                Kind::Committed => left.committed = left.committed.max(Some(found.at)),
+                Kind::Committed => report.committed = report.committed.max(Some(found.at)),
                 Kind::Reset => {
                     let Ok(reset) = codec::decode::<SalvageReset>("reset", &found.head) else { continue };
-                    left.vote = reset.vote.or(left.vote);
-                    left.last = left.last.max(reset.last);
+                    report.vote = reset.vote.or(report.vote);
+                    report.last = report.last.max(reset.last);
                 }
                 _ => {}
             }
         }
-        left
+        report
     }
 }
 
@@ -80,8 +80,8 @@ pub(super) fn read_segment(file: &dyn DiskFile, size: u64) -> (Vec<u8>, Vec<(u32
         return (bytes, Vec::new());
     }
     let mut unreadable: Vec<(u32, u32)> = Vec::new();
-    for (n, part) in bytes.chunks_mut(UNREADABLE_STEP).enumerate() {
-        let from = (n * UNREADABLE_STEP) as u32;
+    for (n, part) in bytes.chunks_mut(UNREADABLE_STEP_BYTES).enumerate() {
+        let from = (n * UNREADABLE_STEP_BYTES) as u32;
         if file.read_at(part, from as u64).is_err() {
             part.fill(0);
             match unreadable.last_mut() {

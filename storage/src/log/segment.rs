@@ -28,7 +28,7 @@ pub struct SpaceReport {
     pub sealed_bytes: u64,
     /// Octets of live bodies and current rows in those.
     pub sealed_live_bytes: u64,
-    /// Held by segments in which records stand that the present at-rest key did not seal.
+    /// Bytes of segments with records that the active at-rest key did not encrypt.
     pub other_key_bytes: u64,
     /// The last entry that is kept in one of them.
     pub other_key_upto: Option<LogIndex>,
@@ -56,7 +56,7 @@ pub(super) fn zero_from(file: &dyn DiskFile, from: u64, bytes: u64) -> std::io::
 }
 
 /// Whether the disk was full.
-pub(super) fn is_want_of_room(error: &std::io::Error) -> bool {
+pub(super) fn is_disk_full(error: &std::io::Error) -> bool {
     matches!(error.kind(), std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded)
 }
 
@@ -122,9 +122,9 @@ impl Inner {
         }
     }
 
-    /// Takes a file back: zeroes it for the pool, or removes it if the pool is full. What is `in_the_clear` where all else is sealed is
-    /// overwritten before its blocks go.
-    pub(crate) fn give_back(
+    /// Zeroes a file for the pool, or removes it if the pool is full. A file that is `in_the_clear`
+    /// is zeroed before removal too.
+    pub(crate) fn recycle_file(
         &self,
         slot: u32,
         file: Arc<dyn DiskFile>,
@@ -135,7 +135,7 @@ impl Inner {
         if is_wanted || in_the_clear {
             match zero(&*file, self.segment_bytes) {
                 // One that was cut short while it was made, and there is no room for the rest; what it has is zeros now.
-                Err(e) if is_want_of_room(&e) => {
+                Err(e) if is_disk_full(&e) => {
                     file.sync_data()?;
                     is_whole = false;
                 }
@@ -155,13 +155,14 @@ impl Inner {
         for slot in slots {
             let file = self.disk.open(&file_name(slot))?;
             // It may be one that was to be overwritten when the power went.
-            self.give_back(slot, file, self.options.keys.active_key().is_some())?;
+            self.recycle_file(slot, file, self.options.keys.active_key().is_some())?;
         }
         Ok(())
     }
 
-    /// Whether the writer is to go on in another segment: records stand in this one that the present key did not seal, and there is room.
-    pub(crate) fn is_to_be_left(&self, active: SegmentId) -> bool {
+    /// True if `active` holds records not encrypted with the active key, and there is space to
+    /// roll.
+    pub(crate) fn must_roll_for_key(&self, active: SegmentId) -> bool {
         self.state().segments.get(&active).is_some_and(|segment| segment.other_key) && self.has_spare_room()
     }
 
@@ -190,7 +191,7 @@ impl Inner {
     }
 
     /// Writes to the superblock how far the log is synced, if that is further than it says.
-    pub(crate) fn note_end(&self) -> std::io::Result<()> {
+    pub(crate) fn store_synced_end(&self) -> std::io::Result<()> {
         let (segment, offset) = self.state().synced;
         let mut superblock = self.superblock();
         // Given back meanwhile, if it is not there.

@@ -53,7 +53,7 @@ pub(crate) struct Segment {
     pub(crate) live_bytes: u64,
     /// Octets of bodies in it that are live.
     pub(crate) live_body_bytes: u64,
-    /// Whether a record in it is not sealed with the key that seals now: it is emptied.
+    /// True if a record is not encrypted with the active key. The segment is then compacted.
     pub(crate) other_key: bool,
     /// Ranges that were erased, from intents.
     pub(crate) erased: Vec<(u32, u32)>,
@@ -95,7 +95,7 @@ pub(crate) struct RowPlace {
     pub(crate) crc: u32,
 }
 
-/// What a record takes beside its body, or its key and row: header, seal, alignment.
+/// Overhead of a record in bytes: header, encryption and alignment.
 const RECORD_BYTES: u64 = (HEADER_BYTES + ENCRYPTION_OVERHEAD + 8) as u64;
 
 /// A body whose story is over and whose octets are still there.
@@ -607,7 +607,7 @@ impl LogState {
             *live.entry(*segment).or_default() += 1;
         }
         for (id, segment) in &self.segments {
-            // Bodies in the hands of the keeper are counted in the segment and no longer in `dying`.
+            // Bodies being erased still count in their segment but have left `dying`.
             assert!(
                 segment.live >= live.get(id).copied().unwrap_or(0),
                 "segment {id} would be recycled too early"

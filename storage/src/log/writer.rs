@@ -11,21 +11,21 @@ use std::time::Duration;
 use super::batch::{self, Batch, Placed};
 use super::heads::LogHeads;
 use super::request::{Completion, Request, WriteEffect};
-use super::segment::is_want_of_room;
+use super::segment::is_disk_full;
 use super::shared::Inner;
 use super::state::{LogState, RowPlace, Segment};
 use crate::codec::{self, SalvageReset, SegmentHead};
 use crate::disk::DiskFile;
 use crate::encryption::SegmentKeys;
 use crate::error::StoreFailed;
-use crate::limits::{BATCH_BYTES_MAX, ROOM_AGAIN};
+use crate::limits::{BATCH_BYTES_MAX, SPACE_POLL_INTERVAL};
 use crate::position::{Location, LogIndex, LogPosition, SegmentId};
 use crate::record::{Kind, Record};
 use crate::threading::mpsc::{Receiver, RecvTimeoutError};
 use crate::threading::receive;
 
 /// Idle time after which an empty batch records the synced position.
-const IDLE_MARK: Duration = Duration::from_millis(10);
+const IDLE_MARK_DELAY: Duration = Duration::from_millis(10);
 
 struct QueuedRecord {
     effect: WriteEffect,
@@ -94,7 +94,7 @@ impl Writer {
                 let next = if marked {
                     requests.recv().map_err(|_| RecvTimeoutError::Disconnected)
                 } else {
-                    receive(&requests, IDLE_MARK)
+                    receive(&requests, IDLE_MARK_DELAY)
                 };
                 match next {
                     Ok(request) => self.enqueue(request),
@@ -132,7 +132,7 @@ impl Writer {
     /// Writes and syncs one batch, publishes its records, then runs their completions in order.
     fn commit(&mut self) -> Result<(), String> {
         let (file, start) = self.inner.active_end(self.active);
-        if self.inner.is_to_be_left(self.active) {
+        if self.inner.must_roll_for_key(self.active) {
             self.roll(start)?;
             return self.commit();
         }
@@ -251,7 +251,7 @@ impl Writer {
         loop {
             let taken = self.inner.take_segment_file();
             let Err(error) = &taken else { return taken };
-            if !is_want_of_room(error) {
+            if !is_disk_full(error) {
                 return taken;
             }
             if !logged {
@@ -260,7 +260,7 @@ impl Writer {
             }
             // Retry only when a whole segment fits: a failed attempt briefly takes the last blocks.
             loop {
-                if self.inner.pause(ROOM_AGAIN) {
+                if self.inner.pause(SPACE_POLL_INTERVAL) {
                     return taken;
                 }
                 if self.inner.free_bytes() >= self.inner.segment_bytes {

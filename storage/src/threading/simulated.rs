@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 /// Who plays the async runtime.
 const OWNER: usize = 0;
 /// Who finds a lock taken looks again after this time.
-const LOCK: Duration = Duration::from_micros(100);
+const LOCK_RETRY_PAUSE: Duration = Duration::from_micros(100);
 
 thread_local! {
     static MEMBER: RefCell<Option<(Arc<SimulatedProcess>, usize)>> = const { RefCell::new(None) };
@@ -30,16 +30,16 @@ fn member() -> Option<(Arc<SimulatedProcess>, usize)> {
 }
 
 #[derive(Clone, Copy)]
-struct Wait {
+struct WaitCondition {
     event: Option<u64>,
     until: Option<Instant>,
 }
 
-struct State {
+struct ProcessState {
     /// Whose turn it is.
     turn: usize,
     ready: Vec<usize>,
-    waiting: BTreeMap<usize, Wait>,
+    waiting: BTreeMap<usize, WaitCondition>,
     /// Where each waits for its turn.
     seats: Vec<Arc<StdCondvar>>,
     now: Instant,
@@ -53,7 +53,7 @@ struct State {
 
 /// The threads of a simulated process.
 pub struct SimulatedProcess {
-    state: StdMutex<State>,
+    state: StdMutex<ProcessState>,
     clock: Box<dyn Fn() -> Instant + Send + Sync>,
     wake: Box<dyn Fn() + Send + Sync>,
 }
@@ -69,7 +69,7 @@ impl SimulatedProcess {
         wake: impl Fn() + Send + Sync + 'static,
     ) -> Arc<SimulatedProcess> {
         let now = clock();
-        let state = State {
+        let state = ProcessState {
             turn: OWNER,
             ready: Vec::new(),
             waiting: BTreeMap::new(),
@@ -88,7 +88,7 @@ impl SimulatedProcess {
         })
     }
 
-    fn state(&self) -> StdMutexGuard<'_, State> {
+    fn state(&self) -> StdMutexGuard<'_, ProcessState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -113,7 +113,10 @@ impl SimulatedProcess {
     }
 
     /// Lets threads go on until none can, or the owner may. False if there was none that could.
-    fn others<'a>(&'a self, mut state: StdMutexGuard<'a, State>) -> (StdMutexGuard<'a, State>, bool) {
+    fn others<'a>(
+        &'a self,
+        mut state: StdMutexGuard<'a, ProcessState>,
+    ) -> (StdMutexGuard<'a, ProcessState>, bool) {
         if state.killed || state.pass_on() == OWNER {
             return (state, false);
         }
@@ -163,7 +166,7 @@ impl SimulatedProcess {
             }
             return;
         }
-        state.waiting.insert(me, Wait { event, until });
+        state.waiting.insert(me, WaitCondition { event, until });
         if me == OWNER {
             return self.block(state);
         }
@@ -173,7 +176,7 @@ impl SimulatedProcess {
         self.my_turn(me, state);
     }
 
-    fn my_turn<'a>(&'a self, me: usize, state: StdMutexGuard<'a, State>) {
+    fn my_turn<'a>(&'a self, me: usize, state: StdMutexGuard<'a, ProcessState>) {
         let state = sit(state, me);
         let is_killed = state.killed;
         drop(state);
@@ -183,7 +186,7 @@ impl SimulatedProcess {
     }
 
     /// The owner waits: the others go on meanwhile, and if none can, time passes.
-    fn block<'a>(&'a self, mut state: StdMutexGuard<'a, State>) {
+    fn block<'a>(&'a self, mut state: StdMutexGuard<'a, ProcessState>) {
         state.now = state.now.max((self.clock)() + state.lag);
         loop {
             let (after, went_on) = self.others(state);
@@ -208,7 +211,7 @@ impl SimulatedProcess {
     /// Whoever waits for this event may go on.
     fn signal(&self, event: u64) {
         let mut state = self.state();
-        let State { waiting, ready, .. } = &mut *state;
+        let ProcessState { waiting, ready, .. } = &mut *state;
         let before = ready.len();
         waiting.retain(|id, wait| {
             let is_meant = wait.event == Some(event);
@@ -225,10 +228,10 @@ impl SimulatedProcess {
     }
 }
 
-impl State {
+impl ProcessState {
     /// It is another one's turn: the owner's if it may go on, or if nobody else can; whose it is.
     fn pass_on(&mut self) -> usize {
-        let State { now, waiting, ready, .. } = self;
+        let ProcessState { now, waiting, ready, .. } = self;
         waiting.retain(|id, wait| {
             let is_due = wait.until.is_some_and(|until| until <= *now);
             if is_due {
@@ -255,7 +258,7 @@ impl State {
 }
 
 /// Waits for the turn of `me`, or until the process is killed.
-fn sit(state: StdMutexGuard<'_, State>, me: usize) -> StdMutexGuard<'_, State> {
+fn sit(state: StdMutexGuard<'_, ProcessState>, me: usize) -> StdMutexGuard<'_, ProcessState> {
     let seat = state.seats[me].clone();
     let state = seat.wait_while(state, |state| state.turn != me && !state.killed);
     state.unwrap_or_else(PoisonError::into_inner)
@@ -264,25 +267,25 @@ fn sit(state: StdMutexGuard<'_, State>, me: usize) -> StdMutexGuard<'_, State> {
 /// Waits a while: simulated time in a simulated process.
 pub(crate) fn sleep(how_long: Duration) {
     match member() {
-        Some((crew, me)) => crew.wait(me, None, Some(crew.now(me) + how_long)),
+        Some((process, me)) => process.wait(me, None, Some(process.now(me) + how_long)),
         None => std::thread::sleep(how_long),
     }
 }
 
 /// What time it is in the simulated process to which this thread belongs.
 pub(crate) fn now() -> Option<Instant> {
-    member().map(|(crew, me)| crew.now(me))
+    member().map(|(process, me)| process.now(me))
 }
 
 /// Locks. In a simulated process somebody who waits may hold the lock.
 pub(crate) fn lock<T>(mutex: &StdMutex<T>) -> StdMutexGuard<'_, T> {
-    if let Some((crew, me)) = member() {
-        while !crew.state().killed {
+    if let Some((process, me)) = member() {
+        while !process.state().killed {
             match mutex.try_lock() {
                 Ok(guard) => return guard,
                 Err(std::sync::TryLockError::Poisoned(e)) => return e.into_inner(),
                 Err(std::sync::TryLockError::WouldBlock) => {
-                    crew.wait(me, None, Some(crew.now(me) + LOCK));
+                    process.wait(me, None, Some(process.now(me) + LOCK_RETRY_PAUSE));
                 }
             }
         }
@@ -300,8 +303,8 @@ impl Event {
     }
 
     fn signal(&self) {
-        if let Some((crew, _)) = member() {
-            crew.signal(self.0);
+        if let Some((process, _)) = member() {
+            process.signal(self.0);
         }
     }
 }
@@ -329,9 +332,9 @@ impl Condvar {
         how_long: Duration,
     ) -> StdMutexGuard<'a, T> {
         match member() {
-            Some((crew, me)) => {
+            Some((process, me)) => {
                 drop(guard);
-                crew.wait(me, Some(self.event.0), Some(crew.now(me) + how_long));
+                process.wait(me, Some(self.event.0), Some(process.now(me) + how_long));
                 lock(mutex)
             }
             None => self.std.wait_timeout(guard, how_long).unwrap_or_else(PoisonError::into_inner).0,
@@ -363,17 +366,17 @@ pub(crate) mod thread {
 
         pub(crate) fn spawn<F: FnOnce() + Send + 'static>(self, run: F) -> std::io::Result<JoinHandle<()>> {
             let ended = Event::new();
-            let Some((crew, _)) = member() else {
+            let Some((process, _)) = member() else {
                 return Ok(JoinHandle { std: self.0.spawn(run)?, ended });
             };
             let me = {
-                let mut state = crew.state();
+                let mut state = process.state();
                 let me = state.seats.len();
                 state.seats.push(Arc::default());
                 state.ready.push(me);
                 me
             };
-            let (its, end) = (crew.clone(), ended.clone());
+            let (its, end) = (process.clone(), ended.clone());
             let std = self.0.spawn(move || {
                 MEMBER.with(|member| *member.borrow_mut() = Some((its.clone(), me)));
                 let ran = catch_unwind(AssertUnwindSafe(|| {
@@ -392,14 +395,14 @@ pub(crate) mod thread {
                 if !state.killed {
                     // The last thing that it does in its turn.
                     state.ended.insert(end.0);
-                    let State { waiting, ready, .. } = &mut *state;
+                    let ProcessState { waiting, ready, .. } = &mut *state;
                     let waits = waiting.iter().filter(|(_, wait)| wait.event == Some(end.0));
                     ready.extend(waits.map(|(id, _)| *id));
                     waiting.retain(|_, wait| wait.event != Some(end.0));
                     state.pass_on();
                 }
             })?;
-            (crew.wake)();
+            (process.wake)();
             Ok(JoinHandle { std, ended })
         }
     }
@@ -407,14 +410,14 @@ pub(crate) mod thread {
     impl<T> JoinHandle<T> {
         /// Waits for the end of the thread.
         pub(crate) fn join(self) -> std::thread::Result<T> {
-            if let Some((crew, me)) = member() {
+            if let Some((process, me)) = member() {
                 while !std::thread::panicking() {
-                    let state = crew.state();
+                    let state = process.state();
                     if state.killed || state.ended.contains(&self.ended.0) {
                         break;
                     }
                     drop(state);
-                    crew.wait(me, Some(self.ended.0), None);
+                    process.wait(me, Some(self.ended.0), None);
                 }
             }
             self.std.join()
@@ -494,7 +497,7 @@ pub(crate) mod mpsc {
 
     impl<T> SyncSender<T> {
         pub(crate) fn send(&self, value: T) -> Result<(), SendError<T>> {
-            let Some((crew, me)) = member() else { return self.std().send(value) };
+            let Some((process, me)) = member() else { return self.std().send(value) };
             let mut value = value;
             loop {
                 match self.std().try_send(value) {
@@ -502,7 +505,7 @@ pub(crate) mod mpsc {
                     Err(TrySendError::Disconnected(value)) => return Err(SendError(value)),
                     Err(TrySendError::Full(back)) => value = back,
                 }
-                crew.wait(me, Some(self.taken.0), None);
+                process.wait(me, Some(self.taken.0), None);
             }
             self.sent.signal();
             Ok(())
@@ -527,27 +530,27 @@ pub(crate) mod mpsc {
         }
 
         pub(crate) fn recv(&self) -> Result<T, RecvError> {
-            let Some((crew, me)) = member() else { return self.std().recv() };
+            let Some((process, me)) = member() else { return self.std().recv() };
             loop {
                 match self.try_recv() {
                     Ok(value) => return Ok(value),
                     Err(TryRecvError::Disconnected) => return Err(RecvError),
-                    Err(TryRecvError::Empty) => crew.wait(me, Some(self.sent.0), None),
+                    Err(TryRecvError::Empty) => process.wait(me, Some(self.sent.0), None),
                 }
             }
         }
 
         pub(crate) fn recv_timeout(&self, how_long: Duration) -> Result<T, RecvTimeoutError> {
-            let Some((crew, me)) = member() else { return self.std().recv_timeout(how_long) };
-            let until = crew.now(me) + how_long;
+            let Some((process, me)) = member() else { return self.std().recv_timeout(how_long) };
+            let until = process.now(me) + how_long;
             loop {
                 match self.try_recv() {
                     Ok(value) => return Ok(value),
                     Err(TryRecvError::Disconnected) => return Err(RecvTimeoutError::Disconnected),
-                    Err(TryRecvError::Empty) if crew.now(me) >= until => {
+                    Err(TryRecvError::Empty) if process.now(me) >= until => {
                         return Err(RecvTimeoutError::Timeout);
                     }
-                    Err(TryRecvError::Empty) => crew.wait(me, Some(self.sent.0), Some(until)),
+                    Err(TryRecvError::Empty) => process.wait(me, Some(self.sent.0), Some(until)),
                 }
             }
         }
@@ -569,16 +572,16 @@ pub(crate) mod mpsc {
 mod tests {
     use super::*;
 
-    /// A crew whose owner's clock stands still.
-    fn crew() -> Arc<SimulatedProcess> {
+    /// A process whose owner's clock stands still.
+    fn process() -> Arc<SimulatedProcess> {
         let start = crate::clock::now();
         SimulatedProcess::new(1, move || start, || {})
     }
 
     #[test]
     fn threads_go_on_in_turn_and_time_passes_only_for_who_waits() {
-        let crew = crew();
-        crew.scope(|| {
+        let process = process();
+        process.scope(|| {
             let (ask, asked) = mpsc::sync_channel::<u32>(1);
             let (tell, told) = mpsc::channel();
             let thread = thread::Builder::new().name("echo".into()).spawn(move || {
@@ -590,26 +593,26 @@ mod tests {
             let thread = thread.unwrap();
             assert!(told.try_recv().is_err(), "nobody goes on while the owner does");
             ask.send(1).unwrap();
-            crew.run();
+            process.run();
             assert!(told.try_recv().is_err(), "it waits for an hour");
-            assert!(crew.next_due().is_some());
+            assert!(process.next_due().is_some());
             // The second fits, as the first was taken; for the third the owner has to wait.
             ask.send(2).unwrap();
             ask.send(3).unwrap();
             assert_eq!(told.recv(), Ok(1));
-            assert_eq!(crew.take_lag(), Duration::from_secs(3600));
+            assert_eq!(process.take_lag(), Duration::from_secs(3600));
             drop(ask);
             thread.join().unwrap();
             assert_eq!(told.iter().collect::<Vec<u32>>(), [2, 3]);
-            assert_eq!(crew.take_lag(), Duration::from_secs(7200));
+            assert_eq!(process.take_lag(), Duration::from_secs(7200));
         });
     }
 
     #[test]
     fn a_killed_process_does_nothing_any_more() {
-        let crew = crew();
+        let process = process();
         let done = Arc::new(AtomicU64::new(0));
-        let thread = crew.scope(|| {
+        let thread = process.scope(|| {
             let done = done.clone();
             let run = move || {
                 loop {
@@ -618,28 +621,28 @@ mod tests {
                 }
             };
             let thread = thread::Builder::new().name("counts".into()).spawn(run).unwrap();
-            crew.run();
+            process.run();
             thread
         });
         assert_eq!(done.load(Ordering::SeqCst), 1);
-        crew.kill();
-        crew.scope(|| {
-            crew.run();
+        process.kill();
+        process.scope(|| {
+            process.run();
             thread.join().unwrap();
         });
         assert_eq!(done.load(Ordering::SeqCst), 1);
-        assert_eq!(crew.panicked(), None);
+        assert_eq!(process.panicked(), None);
     }
 
     #[test]
     fn who_panics_is_noticed() {
-        let crew = crew();
-        let thread = crew.scope(|| {
+        let process = process();
+        let thread = process.scope(|| {
             let thread = thread::Builder::new().name("panics".into()).spawn(|| panic!("on purpose")).unwrap();
-            crew.run();
+            process.run();
             thread
         });
-        assert_eq!(crew.panicked().as_deref(), Some("on purpose"));
-        crew.scope(|| drop(thread.join()));
+        assert_eq!(process.panicked().as_deref(), Some("on purpose"));
+        process.scope(|| drop(thread.join()));
     }
 }
