@@ -1,6 +1,8 @@
-//! Pure. The notice that tells a sender what became of recipients: multipart/report (RFC 6522) with a delivery status (RFC 3464), marked
-//! `Auto-Submitted` (RFC 3834 §5). It carries the header of the message, and its text only where the sender asked for it
-//! (RFC 3461 §4.3), it is short, and nobody wanted it kept from the open.
+//! Pure. Composes DSNs: multipart/report (RFC 6522) with a delivery status (RFC 3464), marked
+//! `Auto-Submitted` (RFC 3834 §5).
+//!
+//! A DSN returns the original header. It returns the body only on request (RFC 3461 §4.3), and
+//! only if the message is short and not confidential.
 
 use super::message::{Message, MessageId};
 use crate::smtp::dsn_options::{Ret, typed};
@@ -12,10 +14,10 @@ pub const HEADER_BYTES_MAX: usize = 32 << 10;
 pub const WHOLE_BYTES_MAX: usize = 100 << 10;
 
 /// Lines of a field by which a message is known.
-const KNOWN_LINES_MAX: usize = 3;
+const IDENTIFYING_LINES_MAX: usize = 3;
 
 /// Octets of each of them.
-const KNOWN_BYTES_MAX: usize = 200;
+const IDENTIFYING_LINE_BYTES_MAX: usize = 200;
 
 /// Recipients that one notice tells of at the most, so that it fits into an entry of the log.
 pub const RECIPIENTS_NAMED_MAX: usize = 50;
@@ -226,14 +228,14 @@ pub fn identifying_headers(original: &[u8]) -> Vec<u8> {
         // A field goes on in lines that begin with a blank (RFC 5322 §2.2.3).
         wanted = match line.starts_with(b" ") || line.starts_with(b"\t") {
             true => wanted.max(1) - 1,
-            false if is_field(line) => KNOWN_LINES_MAX,
+            false if is_field(line) => IDENTIFYING_LINES_MAX,
             false => 0,
         };
         wanted > 0
     });
-    let lines = lines.take(10 * KNOWN_LINES_MAX);
+    let lines = lines.take(10 * IDENTIFYING_LINES_MAX);
     let cut = lines.map(|line| line.strip_suffix(b"\r").unwrap_or(line));
-    cut.flat_map(|line| [&line[..line.len().min(KNOWN_BYTES_MAX)], b"\r\n"].concat()).collect()
+    cut.flat_map(|line| [&line[..line.len().min(IDENTIFYING_LINE_BYTES_MAX)], b"\r\n"].concat()).collect()
 }
 
 /// Breaks long text into folded lines (RFC 5322 §2.2.3).

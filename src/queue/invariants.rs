@@ -1,11 +1,11 @@
-//! Pure. What is always true of the queue, checked after every step in tests and debug builds.
+//! Pure. Invariants of the queue, checked after every command in tests and debug builds.
 //!
-//! * P1: a message in the queue has a pending recipient; a settled one is not in the queue.
-//! * P3: each body belongs to one message or one set of pieces, so that erasing one takes nothing from another.
-//! * An id is in the queue or in the window, never in both.
+//! * P1: a queued message has a pending recipient; a settled message is not queued.
+//! * P3: each body belongs to one message or one set of pieces, so erasing it harms no other.
+//! * An id is queued or among the recent ids, never both.
 
 use super::message::Message;
-use super::state_machine::Queue;
+use super::state::Queue;
 
 impl Queue {
     /// The cheap part, after every command.
@@ -55,12 +55,14 @@ mod tests {
 
     use super::*;
     use crate::queue::Change;
-    use crate::queue::command::{
-        Command, CommandResult, DeliveryStatus, Dsn, PieceRef, RecipientOutcome, RouteChange,
-    };
+    use crate::queue::answer::CommandResult;
+    use crate::queue::command::Command;
     use crate::queue::message::{ClusterTime, Envelope, Extensions, MessageId, Recipient};
+    use crate::queue::pieces::PieceRef;
+    use crate::queue::settlement::{DeliveryStatus, Dsn, RecipientOutcome};
     use crate::queue::tables::greylist::GreylistKey;
     use crate::queue::tables::mailboxes::ListChange;
+    use crate::queue::tables::routes::RouteChange;
     use crate::queue::tables::sts_policies::FetchedPolicy;
     use crate::smtp::address::{Mailbox, ReversePath};
 
@@ -250,9 +252,10 @@ mod tests {
     #[test]
     fn a_route_is_known_by_its_name_and_not_by_its_value() {
         let mut w = World::new();
-        let route = crate::queue::command::Route { hosts: vec![("h".into(), 25)], ..Default::default() };
+        let route =
+            crate::queue::tables::routes::Route { hosts: vec![("h".into(), 25)], ..Default::default() };
         for domain in ["*", "a.example", ".b.example"] {
-            let change = crate::queue::command::RouteChange::Set(route.clone());
+            let change = crate::queue::tables::routes::RouteChange::Set(route.clone());
             w.apply(Command::Route { domain: domain.into(), change, only_if: None }, 0);
         }
         let name = |domain| w.queue.route(domain).map(|(name, _)| name.to_string());
@@ -264,7 +267,7 @@ mod tests {
     /// Who acts on what he saw does not undo what another did since.
     #[test]
     fn a_change_to_a_route_counts_only_if_the_route_is_still_that() {
-        use crate::queue::command::RouteChange::{Hold, Remove};
+        use crate::queue::tables::routes::RouteChange::{Hold, Remove};
         let mut w = World::new();
         let route = |w: &mut World, change, only_if| {
             w.apply(Command::Route { domain: "a.example".into(), change, only_if }, 0)
@@ -284,7 +287,7 @@ mod tests {
     /// What older versions cannot read is not written before all members can, and is read back once it is.
     #[test]
     fn pinned_keys_wait_for_the_clusters_level() {
-        use crate::queue::command::Route;
+        use crate::queue::tables::routes::Route;
         let mut w = World::new();
         let route = Route { hosts: vec![("h".into(), 25)], pins: vec![[7; 32]], ..Route::default() };
         let set = |route: &Route| Command::Route {
@@ -365,9 +368,9 @@ mod tests {
                 }
             }
         }
-        let held = crate::queue::state_machine::PIECE_BYTES_MAX;
+        let held = crate::queue::pieces::PIECE_BYTES_MAX;
         assert!(refused > 900 && queue.piece_bytes <= held && queue.piece_bytes > held / 2, "{refused}");
-        let later = ClusterTime(1_000_001 + crate::queue::state_machine::ORPHAN_MS);
+        let later = ClusterTime(1_000_001 + crate::queue::pieces::ORPHAN_MS);
         let (_, erased) = apply(Command::Tick { now: later }, &mut queue);
         assert_eq!((erased as u64 * u64::from(piece.bytes), queue.piece_bytes), (held, 0));
     }
@@ -390,7 +393,7 @@ mod tests {
         send(&mut w, 2, 0, piece(10, 1));
         assert_eq!(accept(&mut w, 2, vec![piece(10, 7)]), CommandResult::PiecesMissing);
         send(&mut w, 3, 0, piece(10, 1));
-        w.apply(Command::Tick { now: ClusterTime(1 + crate::queue::state_machine::ORPHAN_MS) }, 0);
+        w.apply(Command::Tick { now: ClusterTime(1 + crate::queue::pieces::ORPHAN_MS) }, 0);
         assert!(w.queue.tables.pieces.is_empty(), "orphans die by a committed rule");
     }
 
@@ -613,8 +616,8 @@ mod tests {
                 prop_assert_eq!(page, plain.queue.ids(None, 100));
                 prop_assert_eq!(&w.queue.tables, &plain.queue.tables);
                 prop_assert_eq!(w.queue.lists(), plain.queue.lists());
-                prop_assert_eq!(w.queue.greylist.all(), plain.queue.greylist.all());
-                prop_assert_eq!(w.queue.policies.all(), plain.queue.policies.all());
+                prop_assert_eq!(w.queue.row_tables.greylist.all(), plain.queue.row_tables.greylist.all());
+                prop_assert_eq!(w.queue.row_tables.policies.all(), plain.queue.row_tables.policies.all());
                 let step: Vec<MessageId> = plain.queue.ids(Some(id(3)), 4);
                 prop_assert_eq!(w.queue.ids(Some(id(3)), 4), step);
             }

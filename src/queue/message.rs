@@ -3,20 +3,25 @@
 //! | state | next | by |
 //! | --- | --- | --- |
 //! | pending | delivered | the destination's 2yz to end-of-data |
-//! | pending | failed | a 5yz, with a notice to the sender in the same entry |
-//! | pending | expired | the lifetime in cluster time, with a notice |
+//! | pending | failed | a 5yz, with a DSN to the sender in the same entry |
+//! | pending | expired | the lifetime in cluster time, with a DSN |
 //! | pending | removed | an operator |
 //! | any other | none | a recipient settles once; later results for it are ignored |
 //!
-//! A message whose last recipient settles leaves the queue in that entry, and its bodies are erased. A crash at any point
-//! leaves a recipient pending or settled, nothing between.
+//! A message whose last recipient settles leaves the queue in that entry, and its bodies are
+//! erased. A crash at any point leaves a recipient pending or settled, nothing between.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 use holdfast_cluster::LogIndex;
 
+use super::feature_level;
+use super::tables::row_codec::{decode_row, encode_row, row_level};
 use crate::smtp::address::{Mailbox, ReversePath};
 use crate::smtp::dsn_options;
 
@@ -24,8 +29,8 @@ use crate::smtp::dsn_options;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Encode, Decode)]
 pub struct ClusterTime(pub u64);
 
-/// A message's id: 80 bits, of which the highest 42 are the tick of its birth, then node (8), start of the node (14) and a
-/// count (16). Sorts by time; unique over nodes and restarts.
+/// A message id of 80 bits: creation time (42), node (8), start number (14) and a counter (16). Ids
+/// sort by time and are unique across nodes and restarts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct MessageId(pub u128);
 
@@ -35,13 +40,13 @@ impl MessageId {
     /// Bits of the parts below the tick.
     const BELOW_TICK: u32 = 38;
 
-    /// An id born at `tick` on a node.
+    /// Builds an id created at `tick` on `node`.
     pub fn new(tick: ClusterTime, node: u64, start: u64, count: u16) -> MessageId {
         let low = (node as u128 & 0xff) << 30 | (start as u128 & 0x3fff) << 16 | count as u128;
         MessageId((tick.0 as u128 & ((1 << 42) - 1)) << Self::BELOW_TICK | low)
     }
 
-    /// The tick of its birth.
+    /// The cluster time at which the id was created.
     pub fn created_at(self) -> ClusterTime {
         ClusterTime((self.0 >> Self::BELOW_TICK) as u64)
     }
@@ -73,18 +78,18 @@ impl fmt::Debug for MessageId {
     }
 }
 
-/// Where a recipient's story stands.
+/// The delivery state of a recipient.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum RecipientState {
     /// Not yet taken by its destination.
     Pending,
     /// Handed off.
     Delivered,
-    /// Refused for good; the sender was told.
+    /// Rejected permanently.
     Failed,
-    /// Older than the lifetime; the sender was told.
+    /// Older than the queue lifetime.
     Expired,
-    /// Removed by an operator; nobody was told.
+    /// Removed by an operator, without a DSN.
     Removed,
 }
 
@@ -95,97 +100,127 @@ pub struct Recipient {
     pub address: Mailbox,
     /// Its state.
     pub state: RecipientState,
-    /// How often delivery was tried and put off.
+    /// Number of deferred delivery attempts.
     pub attempts: u32,
     /// The last reply or failure.
     pub last_reply: String,
-    /// Whether it was taken wherever it may go, as from a listed network or as a notice of ours. Any other was taken for its
-    /// route's sake, and is held if that is gone: its domain's MX may well be us.
+    /// True if accepted with the right to relay, or as a local DSN. Other recipients are held when
+    /// their route is removed, because their domain's MX may be this cluster.
     pub relay_allowed: bool,
 }
 
 impl Recipient {
-    /// A recipient that nothing was done for.
-    pub fn new(address: Mailbox, anywhere: bool) -> Recipient {
+    /// Creates a pending recipient.
+    pub fn new(address: Mailbox, relay_allowed: bool) -> Recipient {
         Recipient {
             address,
             state: RecipientState::Pending,
             attempts: 0,
             last_reply: String::new(),
-            relay_allowed: anywhere,
+            relay_allowed,
         }
     }
 }
 
-/// What a message has to say of TLS on its way: by itself (RFC 8689), or by where it came in.
+/// A message's TLS requirement, from its sender (RFC 8689) or its listener.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode)]
 pub enum TlsRequest {
-    /// Nothing.
+    /// No requirement.
     #[default]
     None,
-    /// `REQUIRETLS`: it goes to nobody but hosts that are known by their certificates and promise the same.
+    /// `REQUIRETLS`: only to hosts with a verified certificate that offer REQUIRETLS themselves.
     Required,
-    /// `TLS-Required: No`: better in the clear than not at all, whatever its destination publishes.
+    /// `TLS-Required: No`: plaintext is allowed, whatever policy the destination publishes.
     Waived,
-    /// It came in by a listener whose mail never goes in the clear. Needs [`super::feature_level::OUTBOUND_TLS`].
+    /// The listener forbids plaintext delivery. Needs [`feature_level::OUTBOUND_TLS`].
     Encrypted,
-    /// Both `REQUIRETLS` and that.
+    /// Both `Required` and `Encrypted`.
     Strict,
 }
 
 impl TlsRequest {
-    /// Whether it goes to nobody but hosts that promise to require TLS as well.
+    /// True if the sender used `REQUIRETLS`.
     pub fn is_required(self) -> bool {
         matches!(self, TlsRequest::Required | TlsRequest::Strict)
     }
 }
 
-/// What travels with a message of which its sender used extensions. Written apart from the rest of the envelope, and only if there is any
-/// ([`super::feature_level::EXTENSIONS`]).
+/// Envelope data from SMTP extensions. Encoded after the envelope, and only from
+/// [`feature_level::EXTENSIONS`] on.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
 pub struct Extensions {
-    /// Whether its header is beyond ASCII, under SMTPUTF8 (RFC 6532).
+    /// True for a non-ASCII header under SMTPUTF8 (RFC 6532).
     pub utf8_header: bool,
-    /// What was asked of notices (RFC 3461).
+    /// DSN options of MAIL (RFC 3461).
     pub dsn: dsn_options::DsnOptions,
-    /// The same of recipients, by number; those for whom nothing was asked have none.
+    /// DSN options of RCPT by recipient index, for recipients that have any.
     pub recipients: BTreeMap<u16, dsn_options::DsnRecipientOptions>,
-    /// What it has to say of TLS.
+    /// The TLS requirement.
     pub tls: TlsRequest,
-    /// Recipients of whom the sender was told that they have to wait.
+    /// Recipients already reported in a delay DSN.
     pub late: BTreeSet<u16>,
 }
 
-/// What travels with a message beside its octets.
+/// A message's envelope.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Envelope {
-    /// Where it came from.
+    /// The reverse-path.
     pub sender: ReversePath,
-    /// Whom it is for.
+    /// The recipients with their states.
     pub recipients: Vec<Recipient>,
-    /// Whether its octets are not all ASCII, whatever was declared.
+    /// True if the content has non-ASCII bytes, whatever the client declared.
     pub eight_bit: bool,
-    /// When it was accepted, wall clock, seconds since 1970; for people only.
+    /// Wall-clock time of acceptance in seconds since 1970; for display only.
     pub arrival_unix_s: u64,
-    /// Whether it came in under a policy that keeps its text out of notices.
+    /// True if DSNs must not return the content.
     pub confidential: bool,
-    /// What its sender used extensions for.
+    /// Data from SMTP extensions.
     pub extensions: Extensions,
 }
 
+/// Encodes the fields common to all feature levels. Their order is part of the format.
+impl Encode for Envelope {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        let Envelope { sender, recipients, eight_bit, arrival_unix_s, confidential, extensions: _ } = self;
+        (sender, recipients, eight_bit, arrival_unix_s, confidential).encode(encoder)
+    }
+}
+
+impl<Context> Decode<Context> for Envelope {
+    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Envelope, DecodeError> {
+        let (sender, recipients, eight_bit, arrival_unix_s, confidential) = Decode::decode(decoder)?;
+        let extensions = Extensions::default();
+        Ok(Envelope { sender, recipients, eight_bit, arrival_unix_s, confidential, extensions })
+    }
+}
+
+bincode::impl_borrow_decode!(Envelope);
+
 impl Envelope {
-    /// What was asked for a recipient.
+    /// Returns the lowest feature level that can express the envelope.
+    pub fn required_level(&self) -> u8 {
+        let is_ascii = self.sender.is_ascii() && self.recipients.iter().all(|r| r.address.is_ascii());
+        match is_ascii && self.extensions == Extensions::default() {
+            true => feature_level::OLDEST,
+            false if matches!(self.extensions.tls, TlsRequest::Encrypted | TlsRequest::Strict) => {
+                feature_level::OUTBOUND_TLS
+            }
+            false => feature_level::EXTENSIONS,
+        }
+    }
+
+    /// Returns a recipient's DSN options.
     pub fn dsn(&self, recipient: u16) -> dsn_options::DsnRecipientOptions {
         self.extensions.recipients.get(&recipient).cloned().unwrap_or_default()
     }
 
-    /// Whether it is a notice of ours to this recipient, or mail of which nobody wants to hear either: it has no sender, and `NOTIFY=NEVER`.
+    /// True for a null sender with `NOTIFY=NEVER`, as local DSNs have.
     pub fn is_notice(&self, recipient: u16) -> bool {
         let asked = self.extensions.recipients.get(&recipient).and_then(|asked| asked.notify);
         self.sender.0.is_none() && asked == Some(dsn_options::Notify::default())
     }
 
-    /// How its TLS wish decides where it may go. A notice is not lost for want of hosts that would honour it (RFC 8689 §5).
+    /// Returns the effective TLS requirement. A DSN does not insist on REQUIRETLS (RFC 8689 §5).
     pub fn tls_wish(&self) -> TlsRequest {
         match self.extensions.tls {
             TlsRequest::Required if self.sender.0.is_none() => TlsRequest::None,
@@ -203,11 +238,11 @@ pub struct Message {
     pub id: MessageId,
     /// Its envelope.
     pub envelope: Envelope,
-    /// Octets, trace header included.
+    /// Size in bytes, trace header included.
     pub size: u64,
-    /// Entry that accepted it, and its term.
+    /// Term and index of the accepting entry.
     pub accepted: (u64, LogIndex),
-    /// Entries whose bodies are its octets, in order.
+    /// Entries whose bodies form the content, in order.
     pub bodies: Vec<LogIndex>,
 }
 
@@ -218,7 +253,7 @@ impl Message {
         numbered.filter(|(_, r)| r.state == RecipientState::Pending).map(|(n, _)| n as u16)
     }
 
-    /// Numbers of the recipients of whom its sender wants to hear that they have to wait, and has not.
+    /// Indexes of pending recipients for which a delay DSN is wanted and not yet sent.
     pub fn awaiting_delay_dsn(&self) -> impl Iterator<Item = u16> + '_ {
         let extensions = &self.envelope.extensions;
         let has_sender = self.envelope.sender.0.is_some();
@@ -229,9 +264,27 @@ impl Message {
         self.pending().filter(move |n| wants(n) && !extensions.late.contains(n))
     }
 
-    /// Whether it was tried and put off, as Postfix uses the word.
+    /// True if a pending recipient has been tried, as in Postfix's deferred queue.
     pub fn is_deferred(&self) -> bool {
         self.pending().any(|n| self.envelope.recipients[n as usize].attempts > 0)
+    }
+
+    /// Encodes the message as a checkpoint row. From [`feature_level::EXTENSIONS`] on, the
+    /// envelope's extensions follow it.
+    pub(crate) fn row(&self) -> Vec<u8> {
+        match self.envelope.required_level() {
+            level if level < feature_level::EXTENSIONS => encode_row(level, self),
+            level => encode_row(level, &(self, &self.envelope.extensions)),
+        }
+    }
+
+    pub(crate) fn from_row(bytes: &[u8]) -> Result<Message, String> {
+        if row_level("queue row", bytes)? < feature_level::EXTENSIONS {
+            return decode_row("queue row", bytes);
+        }
+        let (mut message, extensions): (Message, Extensions) = decode_row("queue row", bytes)?;
+        message.envelope.extensions = extensions;
+        Ok(message)
     }
 }
 
@@ -239,7 +292,7 @@ impl Message {
 mod tests {
     use super::*;
 
-    /// RFC 8689 §5: a notice of mail that required TLS goes where its host cannot promise it too; in the clear only if it may.
+    /// RFC 8689 §5: a DSN drops REQUIRETLS, but keeps the listener's ban on plaintext.
     #[test]
     fn what_a_notice_wishes() {
         let wish = |sender: Option<&str>, tls| {

@@ -1,14 +1,14 @@
-//! Pure. The messages of the queue: young ones in memory, spilled ones as rows of the newest checkpoint, read through [`Rows`].
+//! Pure. The queued messages: young ones in memory, spilled ones in the newest checkpoint's rows.
 //!
-//! | a message is | in memory | in the rows | until |
+//! | message | in memory | in the rows | until |
 //! | --- | --- | --- | --- |
 //! | new or changed | yes | no, or an older state | the next checkpoint writes its row |
-//! | written | yes | yes | the checkpoint after that finds it unchanged: it is spilled |
-//! | spilled | no | yes | it changes, and is in memory again |
-//! | left | no | masked, as its row is void | the next checkpoint says so |
+//! | written | yes | yes | the following checkpoint finds it unchanged and spills it |
+//! | spilled | no | yes | a change loads it again |
+//! | removed | no | masked | the next checkpoint deletes its row |
 //!
-//! So the young horizon is one to two checkpoints long, and memory is bounded by what happens within it, not by what waits. A
-//! crash at any moment leaves the rows of the newest complete checkpoint, and the log applies what came after it again.
+//! A message stays young for one to two checkpoints, so memory depends on recent traffic, not on
+//! the queue's length. After a crash, the log is replayed over the newest complete checkpoint.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -17,9 +17,10 @@ use std::sync::Arc;
 use holdfast_cluster::{Bytes, ReadError, Rows};
 
 use super::message::{Message, MessageId};
+use super::tables::table::TABLE_ROWS_FROM;
 
 /// Messages that are read in one step. One may have a row of a megabyte.
-const READ_STEP: usize = 100;
+const READ_BATCH: usize = 100;
 
 /// What a queue amounts to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -186,11 +187,11 @@ impl MessageStore {
     }
 
     /// The messages of the newest checkpoint.
-    pub(crate) fn of_checkpoint(rows: Option<Arc<dyn Rows>>) -> Result<MessageStore, String> {
+    pub(crate) fn load(rows: Option<Arc<dyn Rows>>) -> Result<MessageStore, String> {
         let mut messages = MessageStore { rows, ..MessageStore::default() };
         let mut after = None;
         while let Some(rows) = messages.rows.clone() {
-            let keys = rows.keys(after, READ_STEP);
+            let keys = rows.keys(after, READ_BATCH);
             let Some(last) = keys.last() else { break };
             after = Some(*last);
             for (_, row) in rows.read(&keys).map_err(|e| e.to_string())? {
@@ -304,16 +305,39 @@ impl Iterator for AllMessages {
     type Item = Result<Vec<Arc<Message>>, ReadError>;
 
     fn next(&mut self) -> Option<Result<Vec<Arc<Message>>, ReadError>> {
-        let keys = self.rows.as_ref().map(|rows| rows.keys(self.after, READ_STEP)).unwrap_or_default();
+        let keys = self.rows.as_ref().map(|rows| rows.keys(self.after, READ_BATCH)).unwrap_or_default();
         if let Some(last) = keys.last() {
             self.after = Some(*last);
             return Some(self.read(keys));
         }
         self.rows = None;
         let step: Vec<Arc<Message>> = std::iter::from_fn(|| self.young.pop_first())
-            .take(READ_STEP)
+            .take(READ_BATCH)
             .map(|(_, message)| message)
             .collect();
         (!step.is_empty()).then_some(Ok(step))
+    }
+}
+
+/// A view of the checkpoint that lists only the keys of messages.
+pub(crate) struct MessageRows(pub(crate) Arc<dyn Rows>);
+
+impl Rows for MessageRows {
+    fn contains(&self, key: u128) -> bool {
+        self.0.contains(key)
+    }
+
+    fn get(&self, key: u128) -> Result<Option<Bytes>, ReadError> {
+        self.0.get(key)
+    }
+
+    fn read(&self, keys: &[u128]) -> Result<Vec<(u128, Bytes)>, ReadError> {
+        self.0.read(keys)
+    }
+
+    fn keys(&self, after: Option<u128>, max: usize) -> Vec<u128> {
+        let mut keys = self.0.keys(after, max);
+        keys.retain(|key| *key < TABLE_ROWS_FROM);
+        keys
     }
 }

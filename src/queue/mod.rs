@@ -1,15 +1,34 @@
-//! Pure. The replicated queue: what a message is, the commands that change it, and the state that every node computes from
-//! them alone. Knows no Raft, no socket and no wall clock; time is cluster time, which commands carry.
+//! Pure. The replicated queue: messages, commands, and the state that every node computes from the
+//! commands alone. It uses no socket and no wall clock; commands carry cluster time.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `state`, `state_machine` | `Queue` and its queries; the effect of each command |
+//! | `command`, `answer` | the commands and their results |
+//! | `message`, `message_store` | one message; all messages, in memory or spilled |
+//! | `pieces` | parts of large messages before acceptance |
+//! | `settlement`, `dsn`, `retry` | delivery results; the text of DSNs; backoff and expiry |
+//! | `tables` | routes, mailbox lists, greylist, MTA-STS policies |
+//! | `changes` | the feed for the leader's scheduler |
+//! | `ids`, `trace_ids` | new message ids; ids found in damaged data |
+//! | `feature_level` | compatibility between versions |
+//! | `invariants`, `golden` | checks of the state and of its encodings |
 
+pub mod answer;
 mod changes;
 pub mod command;
 pub mod dsn;
 pub mod feature_level;
+#[cfg(test)]
+mod golden;
 pub mod ids;
 mod invariants;
 pub mod message;
 mod message_store;
+pub mod pieces;
 pub mod retry;
+pub mod settlement;
+mod state;
 pub mod state_machine;
 pub mod tables;
 mod trace_ids;
@@ -18,6 +37,6 @@ pub use changes::Change;
 pub use command::Command;
 pub use message::{Message, MessageId};
 pub use message_store::{Page, Totals};
-pub use state_machine::Queue;
-pub use tables::RouteEntry;
+pub use state::Queue;
+pub use tables::routes::RouteEntry;
 pub use trace_ids::ids_in;

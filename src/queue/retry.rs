@@ -1,4 +1,4 @@
-//! Pure. When to try again, and when a message is too old.
+//! Pure. Retry backoff and message expiry.
 
 use super::message::ClusterTime;
 

@@ -1,5 +1,5 @@
-//! Pure. Which messages octets were part of that no record tells any more: each message begins with the trace header of this relay,
-//! which has its id.
+//! Pure. Finds message ids in damaged log data. Each message starts with this relay's `Received`
+//! header, which holds its id.
 
 use memchr::memmem;
 

@@ -1,4 +1,4 @@
-//! Pure. A map in memory of which each entry is a row of the checkpoint until its time is over.
+//! Pure. An in-memory map whose values are checkpoint rows until they expire.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -7,40 +7,38 @@ use std::ops::Range;
 use bincode::{Decode, Encode};
 use holdfast_cluster::{Rows, SnapshotChunk};
 
-use super::{at_level, read};
+use super::row_codec::{decode_row, encode_row};
+use super::table::{RowChanges, read_rows};
 use crate::queue::message::ClusterTime;
 
-/// What such a map is made of.
+/// A value of a [`CheckpointedMap`].
 pub(crate) trait CheckpointedRow: Clone + Debug + Encode + Decode<()> + Send + 'static {
-    /// What it is found by.
+    /// The map's key.
     type Key: Copy + Ord + Debug + Send + 'static;
-    /// What its row is called in errors.
+    /// The row's name in error messages.
     const WHAT: &'static str;
     /// The feature level that a row begins with.
     const LEVEL: u8;
     /// Keys of the rows.
-    const ROWS: Range<u128>;
-    /// Rows that are read, and made, in one step.
-    const STEP: usize;
+    const KEYS: Range<u128>;
+    /// Rows per read and per snapshot chunk.
+    const BATCH: usize;
 
-    /// When its time is over.
-    fn ends(&self) -> ClusterTime;
+    /// The time at which the row is removed.
+    fn expires_at(&self) -> ClusterTime;
 
-    /// The key of its row.
+    /// Converts a map key to a row key.
     fn row_key(key: Self::Key) -> u128;
 
-    /// What has a row of this key.
+    /// Converts a row key to a map key.
     fn key(row_key: u128) -> Self::Key;
 }
 
-/// Changes since they were last asked for: rows, and keys of those that are void.
-pub(crate) type Changes = (Vec<(u128, Vec<u8>)>, Vec<u128>);
-
-/// The map.
+/// A map that tracks expiry times and its changes since the last checkpoint.
 pub(crate) struct CheckpointedMap<E: CheckpointedRow> {
     entries: BTreeMap<E::Key, E>,
-    ends: BTreeSet<(ClusterTime, E::Key)>,
-    /// Newer than their rows; and those whose rows are void.
+    expiry: BTreeSet<(ClusterTime, E::Key)>,
+    /// Keys changed, and keys removed, since the last checkpoint.
     dirty: BTreeSet<E::Key>,
     gone: BTreeSet<E::Key>,
 }
@@ -48,80 +46,75 @@ pub(crate) struct CheckpointedMap<E: CheckpointedRow> {
 impl<E: CheckpointedRow> Default for CheckpointedMap<E> {
     fn default() -> Self {
         let (dirty, gone) = (BTreeSet::new(), BTreeSet::new());
-        CheckpointedMap { entries: BTreeMap::new(), ends: BTreeSet::new(), dirty, gone }
+        CheckpointedMap { entries: BTreeMap::new(), expiry: BTreeSet::new(), dirty, gone }
     }
 }
 
 impl<E: CheckpointedRow> Debug for CheckpointedMap<E> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{:?} {:?}", self.entries, self.ends)
+        write!(f, "{:?} {:?}", self.entries, self.expiry)
     }
 }
 
 fn row<E: CheckpointedRow>((key, entry): (&E::Key, &E)) -> (u128, Vec<u8>) {
-    (E::row_key(*key), at_level(E::LEVEL, entry))
+    (E::row_key(*key), encode_row(E::LEVEL, entry))
 }
 
 impl<E: CheckpointedRow> CheckpointedMap<E> {
-    /// What the newest checkpoint has.
-    pub(crate) fn of_checkpoint(rows: Option<&dyn Rows>) -> Result<CheckpointedMap<E>, String> {
-        let (mut found, mut after) = (CheckpointedMap::default(), E::ROWS.start - 1);
-        while let Some(rows) = rows {
-            let mut keys = rows.keys(Some(after), E::STEP);
-            keys.retain(|key| E::ROWS.contains(key));
-            let Some(last) = keys.last() else { break };
-            after = *last;
-            for (key, row) in rows.read(&keys).map_err(|e| e.to_string())? {
-                let (key, entry): (_, E) = (E::key(key), read(E::WHAT, &row)?);
-                found.ends.insert((entry.ends(), key));
-                found.entries.insert(key, entry);
-            }
-        }
+    /// Loads the map from the newest checkpoint.
+    pub(crate) fn load(rows: Option<&dyn Rows>) -> Result<CheckpointedMap<E>, String> {
+        let mut found = CheckpointedMap::default();
+        read_rows(rows, E::KEYS, E::BATCH, |key, row| {
+            let (key, entry): (_, E) = (E::key(key), decode_row(E::WHAT, row)?);
+            found.expiry.insert((entry.expires_at(), key));
+            found.entries.insert(key, entry);
+            Ok(())
+        })?;
         Ok(found)
     }
 
-    /// All that it has.
+    /// All values, including expired ones that await the next tick.
     pub(crate) fn entries(&self) -> &BTreeMap<E::Key, E> {
         &self.entries
     }
 
-    /// Sets an entry; returns what was there.
+    /// Sets a value and returns the previous one.
     pub(crate) fn insert(&mut self, key: E::Key, entry: E) -> Option<E> {
         let old = self.remove(key);
         self.gone.remove(&key);
         self.dirty.insert(key);
-        self.ends.insert((entry.ends(), key));
+        self.expiry.insert((entry.expires_at(), key));
         self.entries.insert(key, entry);
         old
     }
 
-    /// Takes an entry out.
+    /// Removes a value.
     pub(crate) fn remove(&mut self, key: E::Key) -> Option<E> {
         let entry = self.entries.remove(&key)?;
-        self.ends.remove(&(entry.ends(), key));
+        self.expiry.remove(&(entry.expires_at(), key));
         self.dirty.remove(&key);
         self.gone.insert(key);
         Some(entry)
     }
 
-    /// Takes out one whose time is over.
+    /// Removes and returns one expired value, if there is any.
     pub(crate) fn expire(&mut self, now: ClusterTime) -> Option<E> {
-        let (_, key) = self.ends.first().copied().filter(|(end, _)| *end <= now)?;
+        let (_, key) = self.expiry.first().copied().filter(|(end, _)| *end <= now)?;
         self.remove(key)
     }
 
-    /// What changed since the last call.
-    pub(crate) fn delta(&mut self) -> Changes {
+    /// Takes the changes since the last call.
+    pub(crate) fn delta(&mut self) -> RowChanges {
         let dirty = std::mem::take(&mut self.dirty);
         let rows = dirty.iter().filter_map(|key| self.entries.get_key_value(key)).map(row);
         (rows.collect(), std::mem::take(&mut self.gone).into_iter().map(E::row_key).collect())
     }
 
-    /// All rows, to be made some at a time; goes on without this.
-    pub(crate) fn steps(&self) -> impl Iterator<Item = SnapshotChunk> + use<E> {
+    /// Returns a copy of all rows, encoded chunk by chunk.
+    pub(crate) fn snapshot(&self) -> impl Iterator<Item = SnapshotChunk> + use<E> {
         let mut all = self.entries.clone().into_iter();
         std::iter::from_fn(move || {
-            let rows: Vec<_> = all.by_ref().take(E::STEP).map(|(key, entry)| row((&key, &entry))).collect();
+            let rows: Vec<_> = all.by_ref().take(E::BATCH).map(|(key, entry)| row((&key, &entry))).collect();
             (!rows.is_empty()).then_some(SnapshotChunk { rows, bodies: Vec::new() })
         })
     }

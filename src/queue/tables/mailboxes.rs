@@ -1,106 +1,109 @@
-//! Pure. Which mailboxes domains have, where their operators listed them: others are refused at RCPT instead of returned later.
+//! Pure. Lists of valid mailboxes by domain, so that others are rejected at RCPT, not bounced.
 //!
-//! | a list is | what is said to a mailbox that it lacks | next |
+//! | list | an unlisted mailbox is | next state |
 //! | --- | --- | --- |
-//! | absent | taken, as its own server decides | begun, by the first mailboxes |
-//! | begun | taken | in force, by a command; absent |
-//! | in force | refused | absent |
+//! | absent | accepted; its own server decides | loading, by the first `Add` |
+//! | loading | accepted | enforced, by `Enforce`; absent |
+//! | enforced | rejected | absent |
 //!
-//! So a list that is loaded in many steps refuses nobody before it is whole. Local parts are compared without regard to case and quotes; one
-//! with a tag (`user+tag`) is that of its user.
+//! A list loaded in many commands thus rejects nothing before it is complete. Local parts are
+//! compared without case and quotes, and `user+tag` matches `user`.
 //!
-//! A list is kept in up to 256 shelves, each a row of the checkpoint: a change writes the shelves that it touches. All of it is in memory.
+//! A list has up to 256 buckets, each a checkpoint row; a change rewrites only the buckets that it
+//! touches. All lists are in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
-use holdfast_cluster::{Bytes, COMMAND_BYTES_MAX, LogIndex, ReadError, Rows, SnapshotChunk};
+use holdfast_cluster::{COMMAND_BYTES_MAX, LogIndex, Rows, SnapshotChunk};
 use serde::{Deserialize, Serialize};
 
-use super::greylist;
-use super::{at_level, read};
-use crate::queue::command::CommandResult;
+use super::row_codec::{decode_row, encode_row};
+use super::table::{RowChanges, Table, read_rows};
+use crate::queue::answer::CommandResult;
 use crate::queue::feature_level;
+use crate::queue::message::ClusterTime;
 use crate::smtp::address::Mailbox;
 
-/// Keys of rows from here on are those of lists, up to [`greylist::ROWS_FROM`]; messages have those below.
-pub(crate) const ROWS_FROM: u128 = 1 << 127;
-/// Mailboxes in all lists together: some 60 octets of memory each, on every node.
+/// The table's first row key.
+const ROWS_FROM: u128 = 1 << 127;
+/// Most mailboxes in all lists. Each takes about 60 bytes of memory on every node.
 pub const MAILBOXES_MAX: usize = 1_000_000;
-/// Mailboxes that one command names, so that it fits into an entry.
+/// Most mailboxes in one command, so that it fits into a log entry.
 pub const CHANGE_MAX: usize = 4000;
-/// Names in one shelf, so that it fits into a row. Of a list with all of [`MAILBOXES_MAX`] a shelf has some 3900.
-const SHELF_MAX: usize = 6500;
-/// Octets of one name.
+/// Most names in a bucket, so that it fits into a row. The largest list has about 3900 per bucket.
+const BUCKET_MAX: usize = 6500;
+/// Most bytes of a name.
 pub const NAME_BYTES_MAX: usize = 128;
-/// The part of a key that is no shelf.
+/// Part number of a list's head row; lower numbers are buckets.
 const HEAD: u16 = 256;
 /// Rows that are read in one step.
-const READ_STEP: usize = 16;
+const READ_BATCH: usize = 16;
 
 const _: () = assert!(CHANGE_MAX * (NAME_BYTES_MAX + 4) < COMMAND_BYTES_MAX);
-const _: () = assert!(SHELF_MAX * (NAME_BYTES_MAX + 4) < COMMAND_BYTES_MAX);
+const _: () = assert!(BUCKET_MAX * (NAME_BYTES_MAX + 4) < COMMAND_BYTES_MAX);
 
-/// What becomes of a domain's list. Names are as [`name`] gives them; an empty one stands for every mailbox of the domain.
+/// A change to a domain's list. Names are normalized by [`name`]; an empty name is a catch-all.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ListChange {
-    /// These are in it. The first ones begin a list.
+    /// Adds names, creating the list if needed.
     Add(Vec<String>),
-    /// These are not in it.
+    /// Removes names.
     Remove(Vec<String>),
-    /// From now on it says who is refused.
+    /// Starts rejecting unlisted mailboxes.
     Enforce,
-    /// There is none any more.
+    /// Deletes the list.
     Drop,
 }
 
-/// What a domain's list says of a mailbox.
+/// The result of looking a mailbox up.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MailboxLookup {
-    /// There is no list in force.
+    /// The domain has no enforced list.
     None,
-    /// It is in the list.
+    /// The mailbox is listed.
     Found,
-    /// It is not.
+    /// The mailbox is not listed.
     Missing,
 }
 
 /// A domain's list.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MailboxList {
-    /// The log entry that began it: its number in the keys of its rows.
+    /// The log entry that created the list; part of its row keys.
     begun_by: LogIndex,
     /// The log entry that changed it last.
     pub changed_by: LogIndex,
-    /// Whether it is in force.
+    /// True if unlisted mailboxes are rejected.
     pub is_enforced: bool,
-    /// Names by shelf. None is empty.
-    shelves: BTreeMap<u8, Arc<BTreeSet<Box<str>>>>,
+    /// Names by bucket. None is empty.
+    buckets: BTreeMap<u8, Arc<BTreeSet<Box<str>>>>,
 }
 
 /// All lists.
 #[derive(Default)]
 pub(crate) struct Mailboxes {
     lists: BTreeMap<String, MailboxList>,
-    /// Names in all of them.
+    /// Number of names in all lists.
     count: usize,
-    /// Parts of lists that are newer than their rows, by domain; and keys of rows that are void.
+    /// Parts changed, and row keys deleted, since the last checkpoint.
     dirty: BTreeSet<(String, u16)>,
     gone: BTreeSet<u128>,
 }
 
-/// A row, which begins with [`feature_level::MAILBOXES`]. The order is a promise.
+/// A checkpoint row. The order of variants is part of the format.
 #[derive(Encode, Decode)]
 enum Row {
     /// Domain, the entry that changed it last, whether it is in force.
     Head(String, LogIndex, bool),
     /// Domain and names.
-    Shelf(String, Vec<String>),
+    Bucket(String, Vec<String>),
 }
 
-/// A local part as lists have it: without quotes, in lower case.
+/// Normalizes a local part: unquoted and in lower case.
 pub fn name(local: &str) -> String {
     let quoted = local.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
     let Some(quoted) = quoted else { return local.to_lowercase() };
@@ -115,7 +118,7 @@ pub fn name(local: &str) -> String {
     name.to_lowercase()
 }
 
-/// The mailbox of a name: as [`name`] reads it, and `@domain` for all of them.
+/// Turns a normalized name back into an address; the catch-all becomes `@domain`.
 pub fn address(name: &str, domain: &str) -> String {
     let plain = format!("{name}@{domain}");
     match name.is_empty() || Mailbox::parse_international(&plain).is_ok() {
@@ -130,34 +133,34 @@ fn bucket_of(name: &str) -> u8 {
 
 impl MailboxList {
     fn begin(by: LogIndex) -> MailboxList {
-        MailboxList { begun_by: by, changed_by: by, is_enforced: false, shelves: BTreeMap::new() }
+        MailboxList { begun_by: by, changed_by: by, is_enforced: false, buckets: BTreeMap::new() }
     }
 
     fn key(&self, part: u16) -> u128 {
         ROWS_FROM | (self.begun_by.0 as u128) << 16 | part as u128
     }
 
-    /// How many mailboxes it has.
+    /// Number of mailboxes.
     pub fn len(&self) -> usize {
-        self.shelves.values().map(|shelf| shelf.len()).sum()
+        self.buckets.values().map(|bucket| bucket.len()).sum()
     }
 
-    /// Whether it has none.
+    /// True if the list has no mailbox.
     pub fn is_empty(&self) -> bool {
-        self.shelves.is_empty()
+        self.buckets.is_empty()
     }
 
-    /// Its names, in the order of its shelves.
+    /// The names, in bucket order.
     pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.shelves.values().flat_map(|shelf| shelf.iter().map(|name| &**name))
+        self.buckets.values().flat_map(|bucket| bucket.iter().map(|name| &**name))
     }
 
     fn has(&self, name: &str) -> bool {
-        self.shelves.get(&bucket_of(name)).is_some_and(|shelf| shelf.contains(name))
+        self.buckets.get(&bucket_of(name)).is_some_and(|bucket| bucket.contains(name))
     }
 
-    /// RFC 5321 §4.5.1 has each domain take mail for its postmaster.
-    fn lists(&self, mailbox: &Mailbox) -> bool {
+    /// True for a listed mailbox, and always for the postmaster (RFC 5321 §4.5.1).
+    fn accepts(&self, mailbox: &Mailbox) -> bool {
         let name = name(mailbox.local());
         let user = name.split_once('+').map(|(user, _)| user).filter(|user| !user.is_empty());
         name == "postmaster" || self.has(&name) || user.is_some_and(|user| self.has(user)) || self.has("")
@@ -165,17 +168,17 @@ impl MailboxList {
 
     fn row(&self, domain: &str, part: u16) -> Option<(u128, Vec<u8>)> {
         let row = match u8::try_from(part) {
-            Ok(shelf) => {
-                let names = self.shelves.get(&shelf)?.iter().map(|name| name.to_string());
-                Row::Shelf(domain.into(), names.collect())
+            Ok(bucket) => {
+                let names = self.buckets.get(&bucket)?.iter().map(|name| name.to_string());
+                Row::Bucket(domain.into(), names.collect())
             }
             Err(_) => Row::Head(domain.into(), self.changed_by, self.is_enforced),
         };
-        Some((self.key(part), at_level(feature_level::MAILBOXES, &row)))
+        Some((self.key(part), encode_row(feature_level::MAILBOXES, &row)))
     }
 
     fn parts(&self) -> impl Iterator<Item = u16> {
-        self.shelves.keys().map(|shelf| u16::from(*shelf)).chain([HEAD])
+        self.buckets.keys().map(|bucket| u16::from(*bucket)).chain([HEAD])
     }
 }
 
@@ -184,23 +187,23 @@ impl Mailboxes {
         &self.lists
     }
 
-    pub(crate) fn listing(&self, mailbox: &Mailbox) -> MailboxLookup {
+    pub(crate) fn lookup(&self, mailbox: &Mailbox) -> MailboxLookup {
         match self.lists.get(mailbox.domain()).filter(|list| list.is_enforced) {
             None => MailboxLookup::None,
-            Some(list) if list.lists(mailbox) => MailboxLookup::Found,
+            Some(list) if list.accepts(mailbox) => MailboxLookup::Found,
             Some(_) => MailboxLookup::Missing,
         }
     }
 
-    /// Changes a list if `only_if` was the last entry to do so; 0 if there is none.
+    /// Changes a list if `expected` is the index of its last change, or 0 for an absent list.
     pub(crate) fn change(
         &mut self,
         at: LogIndex,
         domain: String,
         change: ListChange,
-        only_if: LogIndex,
+        expected: LogIndex,
     ) -> CommandResult {
-        if self.lists.get(&domain).map_or(LogIndex(0), |list| list.changed_by) != only_if {
+        if self.lists.get(&domain).map_or(LogIndex(0), |list| list.changed_by) != expected {
             return CommandResult::Conflict;
         }
         if let ListChange::Add(names) = &change
@@ -222,8 +225,8 @@ impl Mailboxes {
                 for name in names {
                     let number = bucket_of(&name);
                     self.gone.remove(&list.key(number.into()));
-                    let shelf = Arc::make_mut(list.shelves.entry(number).or_default());
-                    if shelf.insert(name.into()) {
+                    let bucket = Arc::make_mut(list.buckets.entry(number).or_default());
+                    if bucket.insert(name.into()) {
                         self.count += 1;
                         self.dirty.insert((domain.clone(), number.into()));
                     }
@@ -232,13 +235,13 @@ impl Mailboxes {
             ListChange::Remove(names) => {
                 for name in names {
                     let number = bucket_of(&name);
-                    let Some(shelf) = list.shelves.get_mut(&number) else { continue };
-                    if !Arc::make_mut(shelf).remove(&*name) {
+                    let Some(bucket) = list.buckets.get_mut(&number) else { continue };
+                    if !Arc::make_mut(bucket).remove(&*name) {
                         continue;
                     }
                     self.count -= 1;
-                    if shelf.is_empty() {
-                        list.shelves.remove(&number);
+                    if bucket.is_empty() {
+                        list.buckets.remove(&number);
                         self.gone.insert(list.key(number.into()));
                     }
                     self.dirty.insert((domain.clone(), number.into()));
@@ -258,44 +261,12 @@ impl Mailboxes {
         let mut coming = [0; 256];
         names.iter().for_each(|name| coming[usize::from(bucket_of(name))] += 1);
         let list = self.lists.get(domain);
-        let here = |shelf: u8| list.and_then(|list| list.shelves.get(&shelf)).map_or(0, |names| names.len());
+        let here =
+            |bucket: u8| list.and_then(|list| list.buckets.get(&bucket)).map_or(0, |names| names.len());
         let fits =
-            (0..=u8::MAX).zip(coming).all(|(shelf, more)| more == 0 || here(shelf) + more <= SHELF_MAX);
+            (0..=u8::MAX).zip(coming).all(|(bucket, more)| more == 0 || here(bucket) + more <= BUCKET_MAX);
         fits && self.count + names.len() <= MAILBOXES_MAX
             && names.iter().all(|name| name.len() <= NAME_BYTES_MAX)
-    }
-
-    /// Rows that changed since the last call, and keys of rows that are void since.
-    pub(crate) fn delta(&mut self) -> (Vec<(u128, Vec<u8>)>, BTreeSet<u128>) {
-        let dirty = std::mem::take(&mut self.dirty);
-        let rows = dirty.iter().filter_map(|(domain, part)| self.lists.get(domain)?.row(domain, *part));
-        (rows.collect(), std::mem::take(&mut self.gone))
-    }
-
-    /// All rows, to be made one by one; goes on without this.
-    pub(crate) fn steps(&self) -> impl Iterator<Item = SnapshotChunk> + use<> {
-        self.lists.clone().into_iter().flat_map(|(domain, list)| {
-            let parts: Vec<u16> = list.parts().collect();
-            parts.into_iter().map(move |part| SnapshotChunk {
-                rows: list.row(&domain, part).into_iter().collect(),
-                bodies: Vec::new(),
-            })
-        })
-    }
-
-    /// The lists of the newest checkpoint.
-    pub(crate) fn of_checkpoint(rows: Option<&dyn Rows>) -> Result<Mailboxes, String> {
-        let (mut found, mut after) = (Mailboxes::default(), ROWS_FROM - 1);
-        while let Some(rows) = rows {
-            let mut keys = rows.keys(Some(after), READ_STEP);
-            keys.retain(|key| *key < greylist::ROWS_FROM);
-            let Some(last) = keys.last() else { break };
-            after = *last;
-            for (key, row) in rows.read(&keys).map_err(|e| e.to_string())? {
-                found.put(key, read("row of mailboxes", &row)?)?;
-            }
-        }
-        Ok(found)
     }
 
     fn put(&mut self, key: u128, row: Row) -> Result<(), String> {
@@ -305,47 +276,66 @@ impl Mailboxes {
                 let list = self.lists.entry(domain).or_insert_with(|| MailboxList::begin(begun_by));
                 (list.changed_by, list.is_enforced) = (changed_by, is_enforced);
             }
-            Row::Shelf(domain, names) => {
+            Row::Bucket(domain, names) => {
                 let number = u8::try_from(key as u16).map_err(|_| "a shelf under the key of a head")?;
                 self.count += names.len();
                 let names = names.into_iter().map(Box::from).collect();
                 let list = self.lists.entry(domain).or_insert_with(|| MailboxList::begin(begun_by));
-                list.shelves.insert(number, Arc::new(names));
+                list.buckets.insert(number, Arc::new(names));
             }
         }
         Ok(())
     }
 }
 
-/// A name for people of what a row is, if it is one of these.
-pub(crate) fn owner(row: &[u8]) -> Option<String> {
-    if row.first() != Some(&feature_level::MAILBOXES) {
-        return None;
-    }
-    let (Row::Head(domain, ..) | Row::Shelf(domain, _)) = read("row of mailboxes", row).ok()?;
-    Some(format!("the mailboxes of {domain}"))
-}
+impl Table for Mailboxes {
+    type Command = (String, ListChange, LogIndex);
+    const LEVEL: u8 = feature_level::MAILBOXES;
+    const KEYS: Range<u128> = ROWS_FROM..ROWS_FROM + (1 << 80);
 
-/// The rows of messages alone.
-pub(crate) struct MessageRows(pub(crate) Arc<dyn Rows>);
-
-impl Rows for MessageRows {
-    fn contains(&self, key: u128) -> bool {
-        self.0.contains(key)
+    fn admits(&self, (_, change, _): &Self::Command, no_room: bool) -> bool {
+        !(no_room && matches!(change, ListChange::Add(_)))
     }
 
-    fn get(&self, key: u128) -> Result<Option<Bytes>, ReadError> {
-        self.0.get(key)
+    fn apply(
+        &mut self,
+        at: LogIndex,
+        _: ClusterTime,
+        (domain, change, expected): Self::Command,
+    ) -> CommandResult {
+        self.change(at, domain, change, expected)
     }
 
-    fn read(&self, keys: &[u128]) -> Result<Vec<(u128, Bytes)>, ReadError> {
-        self.0.read(keys)
+    fn delta(&mut self) -> RowChanges {
+        let dirty = std::mem::take(&mut self.dirty);
+        let rows = dirty.iter().filter_map(|(domain, part)| self.lists.get(domain)?.row(domain, *part));
+        (rows.collect(), std::mem::take(&mut self.gone).into_iter().collect())
     }
 
-    fn keys(&self, after: Option<u128>, max: usize) -> Vec<u128> {
-        let mut keys = self.0.keys(after, max);
-        keys.retain(|key| *key < ROWS_FROM);
-        keys
+    fn snapshot(&self) -> impl Iterator<Item = SnapshotChunk> + Send + use<> {
+        self.lists.clone().into_iter().flat_map(|(domain, list)| {
+            let parts: Vec<u16> = list.parts().collect();
+            parts.into_iter().map(move |part| SnapshotChunk {
+                rows: list.row(&domain, part).into_iter().collect(),
+                bodies: Vec::new(),
+            })
+        })
+    }
+
+    fn load(rows: Option<&dyn Rows>) -> Result<Mailboxes, String> {
+        let mut found = Mailboxes::default();
+        read_rows(rows, Self::KEYS, READ_BATCH, |key, row| {
+            found.put(key, decode_row("row of mailboxes", row)?)
+        })?;
+        Ok(found)
+    }
+
+    fn describe_row(row: &[u8]) -> Option<String> {
+        if row.first() != Some(&Self::LEVEL) {
+            return None;
+        }
+        let (Row::Head(domain, ..) | Row::Bucket(domain, _)) = decode_row("row of mailboxes", row).ok()?;
+        Some(format!("the mailboxes of {domain}"))
     }
 }
 
@@ -367,13 +357,13 @@ mod tests {
 
     impl World {
         fn change(&mut self, domain: &str, change: ListChange) -> CommandResult {
-            let only_if = self.0.lists.get(domain).map_or(LogIndex(0), |list| list.changed_by);
+            let expected = self.0.lists.get(domain).map_or(LogIndex(0), |list| list.changed_by);
             self.1 += 1;
-            self.0.change(LogIndex(self.1), domain.into(), change, only_if)
+            self.0.change(LogIndex(self.1), domain.into(), change, expected)
         }
 
         fn says(&self, text: &str) -> MailboxLookup {
-            self.0.listing(&mailbox(text))
+            self.0.lookup(&mailbox(text))
         }
     }
 
@@ -384,7 +374,7 @@ mod tests {
         w.change("d.example", ListChange::Add(names(&["ann", "john doe", "o'neil"])));
         assert_eq!(w.says("eve@d.example"), MailboxLookup::None);
         w.change("d.example", ListChange::Enforce);
-        for (address, listing) in [
+        for (address, lookup) in [
             ("ann@d.example", MailboxLookup::Found),
             ("ANN@D.example", MailboxLookup::Found),
             ("\"Ann\"@d.example", MailboxLookup::Found),
@@ -397,7 +387,7 @@ mod tests {
             ("eve+ann@d.example", MailboxLookup::Missing),
             ("eve@sub.d.example", MailboxLookup::None),
         ] {
-            assert_eq!(w.says(address), listing, "{address}");
+            assert_eq!(w.says(address), lookup, "{address}");
         }
         w.change("d.example", ListChange::Add(names(&[""])));
         assert_eq!(w.says("eve@d.example"), MailboxLookup::Found, "@d.example stands for all");
@@ -411,7 +401,7 @@ mod tests {
     fn who_changes_a_list_has_seen_it() {
         let mut lists = Mailboxes::default();
         let mut change =
-            |at, change, only_if| lists.change(LogIndex(at), "d".into(), change, LogIndex(only_if));
+            |at, change, expected| lists.change(LogIndex(at), "d".into(), change, LogIndex(expected));
         let add = |name: &str| ListChange::Add(names(&[name]));
         assert_eq!(change(5, add("a"), 4), CommandResult::Conflict, "there is none");
         assert_eq!(change(6, add("a"), 0), CommandResult::Done);
@@ -437,16 +427,16 @@ mod tests {
         assert_eq!((more(&mut w), w.0.count), (CommandResult::NoRoom, MAILBOXES_MAX));
         assert!(w.0.delta().0.iter().all(|(_, row)| row.len() < COMMAND_BYTES_MAX - 16));
         w.change("d", ListChange::Drop);
-        let shelf = bucket_of("a");
+        let bucket = bucket_of("a");
         let same: Vec<String> = (0..)
             .map(|n| n.to_string())
-            .filter(|name| bucket_of(name) == shelf)
-            .take(SHELF_MAX + 1)
+            .filter(|name| bucket_of(name) == bucket)
+            .take(BUCKET_MAX + 1)
             .collect();
-        for names in same[..SHELF_MAX].chunks(CHANGE_MAX) {
+        for names in same[..BUCKET_MAX].chunks(CHANGE_MAX) {
             assert_eq!(w.change("d", ListChange::Add(names.to_vec())), CommandResult::Done);
         }
-        assert_eq!(w.change("d", ListChange::Add(same[SHELF_MAX..].to_vec())), CommandResult::NoRoom);
+        assert_eq!(w.change("d", ListChange::Add(same[BUCKET_MAX..].to_vec())), CommandResult::NoRoom);
         assert_eq!(
             w.change("e", ListChange::Add(vec![long(0) + &long(1)])),
             CommandResult::NoRoom,
@@ -465,15 +455,15 @@ mod tests {
         assert_eq!(address("", "d.example"), "@d.example");
     }
 
-    /// What is written is read by every later version: these octets are never to change.
+    /// Pins the bytes of rows, which every later version must read.
     #[test]
     fn golden_rows() {
-        let row = |row| at_level(feature_level::MAILBOXES, &row);
+        let row = |row| encode_row(feature_level::MAILBOXES, &row);
         let hex = |row: Vec<u8>| row.iter().map(|octet| format!("{octet:02x}")).collect::<String>();
         let head = row(Row::Head("d.example".into(), LogIndex(300), true));
-        let shelf = row(Row::Shelf("d.example".into(), names(&["", "ann"])));
-        assert_eq!(owner(&head).as_deref(), Some("the mailboxes of d.example"));
+        let bucket = row(Row::Bucket("d.example".into(), names(&["", "ann"])));
+        assert_eq!(Mailboxes::describe_row(&head).as_deref(), Some("the mailboxes of d.example"));
         assert_eq!(hex(head), "050009642e6578616d706c65fb2c0101");
-        assert_eq!(hex(shelf), "050109642e6578616d706c65020003616e6e");
+        assert_eq!(hex(bucket), "050109642e6578616d706c65020003616e6e");
     }
 }

@@ -1,0 +1,41 @@
+//! Pure. The state machine's answer to a command.
+
+use bincode::{Decode, Encode};
+use holdfast_storage::codec::{decode, encode};
+
+/// The result of a command, returned to its proposer. The order of variants is part of the format.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub enum CommandResult {
+    /// Done, or was done before.
+    Done,
+    /// The message is in the queue, or has been.
+    Accepted,
+    /// The message is withdrawn and will never be delivered.
+    Withdrawn,
+    /// The message cannot be withdrawn: delivery may have started.
+    NotWithdrawn,
+    /// The id is older than the window of recent ids, so its outcome is unknown.
+    TooOld,
+    /// The stored pieces differ from the entry's list.
+    PiecesMissing,
+    /// No room for mail, pieces or table rows.
+    NoRoom,
+    /// The command does not decode.
+    Malformed,
+    /// The route or list has changed since the proposer read it.
+    Conflict,
+    /// The cluster's feature level does not allow it yet: some members run an older version.
+    LevelTooLow,
+}
+
+impl CommandResult {
+    /// Encodes the result.
+    pub fn encode(&self) -> Vec<u8> {
+        encode(self)
+    }
+
+    /// Decodes a result. `None` means that the outcome is unknown.
+    pub fn decode(bytes: &[u8]) -> Option<CommandResult> {
+        decode("answer", bytes).ok()
+    }
+}

@@ -1,0 +1,199 @@
+//! Tests that pin the bytes of commands, rows and tables, which every later version must read.
+
+use std::collections::BTreeMap;
+
+use holdfast_cluster::LogIndex;
+
+use super::command::Command;
+use super::message::{
+    ClusterTime, Envelope, Extensions, Message, MessageId, Recipient, RecipientState, TlsRequest,
+};
+use super::pieces::{PieceRef, Pieces};
+use super::settlement::{DeliveryStatus, Dsn, RecipientOutcome};
+use super::tables::greylist::GreylistKey;
+use super::tables::mailboxes::ListChange;
+use super::tables::routes::{Protocol, Route, RouteChange, RouteEntry, TlsMin, TlsPolicy};
+use super::tables::small_tables::SmallTables;
+use super::tables::sts_policies::FetchedPolicy;
+use crate::smtp::address::{Mailbox, ReversePath};
+use crate::smtp::dsn_options::{DsnOptions, DsnRecipientOptions, Notify, Ret};
+
+/// Compares an encoding with its line in the golden file.
+fn assert_golden(name: &str, octets: &[u8]) {
+    let golden = include_str!("testdata/golden.txt")
+        .lines()
+        .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    let hex: String = octets.iter().map(|octet| format!("{octet:02x}")).collect();
+    assert_eq!(Some(&hex[..]), golden, "{name}");
+}
+
+fn route(pins: Vec<[u8; 32]>) -> Route {
+    let hosts = vec![("mail.example".into(), 25), ("192.0.2.1".into(), 2525)];
+    Route {
+        hosts,
+        tls: TlsPolicy::Verify,
+        tls_min: TlsMin::Tls13,
+        lifetime_ms: Some(1_296_000_000),
+        pins,
+        protocol: Protocol::Smtp,
+        greylist: false,
+    }
+}
+
+fn message() -> Message {
+    let mailbox = |text| Mailbox::parse(text).expect("an address");
+    let recipient = |text, state| Recipient {
+        state,
+        attempts: 300,
+        last_reply: "451 later".into(),
+        ..Recipient::new(mailbox(text), false)
+    };
+    let envelope = Envelope {
+        sender: ReversePath(Some(mailbox("Ann@example.org"))),
+        recipients: vec![
+            recipient("bob@example.com", RecipientState::Pending),
+            recipient("eve@example.com", RecipientState::Removed),
+        ],
+        eight_bit: true,
+        arrival_unix_s: 1_790_000_000,
+        confidential: true,
+        extensions: Extensions::default(),
+    };
+    let id = MessageId::new(ClusterTime(86_400_000), 3, 5, 7);
+    Message {
+        id,
+        envelope,
+        size: 70_000,
+        accepted: (300, LogIndex(1 << 33)),
+        bodies: vec![LogIndex(8), LogIndex(9)],
+    }
+}
+
+/// An envelope that takes level 4.
+fn extended() -> Envelope {
+    let notify = Some(Notify { success: false, failure: true, delay: true });
+    let asked = DsnRecipientOptions { notify, orcpt: Some("rfc822;old@example.com".into()) };
+    let extensions = Extensions {
+        utf8_header: true,
+        dsn: DsnOptions { ret: Some(Ret::Headers), envid: Some("Q+2B".into()) },
+        recipients: [(1, asked)].into(),
+        tls: TlsRequest::Required,
+        late: [1].into(),
+    };
+    Envelope { extensions, ..message().envelope }
+}
+
+/// An envelope that takes level 7.
+fn encrypted() -> Envelope {
+    let extensions = Extensions { tls: TlsRequest::Encrypted, ..extended().extensions };
+    Envelope { extensions, ..message().envelope }
+}
+
+#[test]
+fn golden_commands() {
+    let Message { id, envelope, size, .. } = message();
+    let piece = PieceRef { bytes: 70_000, digest: 0xdead_beef };
+    let fates = [
+        DeliveryStatus::Delivered,
+        DeliveryStatus::Failed,
+        DeliveryStatus::Deferred,
+        DeliveryStatus::Expired,
+        DeliveryStatus::Removed,
+    ];
+    let outcomes = (0..).zip(fates).map(|(recipient, fate)| RecipientOutcome {
+        id,
+        recipient,
+        fate,
+        reply: "250 ok".into(),
+    });
+    let notice =
+        Dsn { id: MessageId(id.0 + 1), envelope: Envelope { sender: ReversePath(None), ..envelope.clone() } };
+    let late =
+        vec![RecipientOutcome { id, recipient: 1, fate: DeliveryStatus::Delayed, reply: "451 later".into() }];
+    let change =
+        |change| Command::Route { domain: "example.com".into(), change, only_if: Some(LogIndex(300)) };
+    let mailboxes =
+        |change| Command::Mailboxes { domain: "example.com".into(), change, only_if: LogIndex(300) };
+    for (name, command) in [
+        ("accept", Command::Accept { id, envelope: envelope.clone(), size, pieces: vec![] }),
+        ("accept-of-pieces", Command::Accept { id, envelope, size, pieces: vec![piece, piece] }),
+        ("piece", Command::Piece { id, seq: 300, piece }),
+        ("withdraw", Command::Withdraw { id }),
+        ("settle", Command::Settle { outcomes: outcomes.collect(), notice: Some(notice) }),
+        ("tick", Command::Tick { now: ClusterTime(1 << 40) }),
+        ("route-set", change(RouteChange::Set(route(vec![])))),
+        ("route-pinned", change(RouteChange::Set(route(vec![[7; 32]])))),
+        ("route-lmtp", change(RouteChange::Set(Route { protocol: Protocol::Lmtp, ..route(vec![[7; 32]]) }))),
+        ("route-greylisted", change(RouteChange::Set(Route { greylist: true, ..route(vec![[7; 32]]) }))),
+        ("route-held", change(RouteChange::Hold)),
+        ("route-removed", change(RouteChange::Remove)),
+        ("level", Command::Level { level: 3 }),
+        ("accept-4", Command::Accept { id, envelope: extended(), size, pieces: vec![] }),
+        ("accept-7", Command::Accept { id, envelope: encrypted(), size, pieces: vec![] }),
+        ("settle-4", Command::Settle { outcomes: late, notice: None }),
+        ("mailboxes-add", mailboxes(ListChange::Add(vec!["ann".into(), String::new()]))),
+        ("mailboxes-remove", mailboxes(ListChange::Remove(vec!["ann".into()]))),
+        ("mailboxes-enforce", mailboxes(ListChange::Enforce)),
+        ("mailboxes-drop", mailboxes(ListChange::Drop)),
+        (
+            "greylist",
+            Command::Greylist {
+                triplets: vec![GreylistKey(1), GreylistKey(1 << 60)],
+                networks: vec![GreylistKey(2)],
+            },
+        ),
+        (
+            "policy",
+            Command::Policy {
+                fetched: FetchedPolicy {
+                    domain: "example.com".into(),
+                    id: "20261218".into(),
+                    text: "version: STSv1".into(),
+                    max_age_ms: 86_400_000,
+                    at: ClusterTime(70_000),
+                },
+            },
+        ),
+    ] {
+        assert_golden(name, &command.encode());
+        assert_eq!(Command::decode(&command.encode()).expect("what was encoded"), command);
+    }
+}
+
+#[test]
+fn golden_rows_and_tables() {
+    let message = message();
+    assert_golden("row", &message.row());
+    assert_eq!(Message::from_row(&message.row()).expect("what was encoded"), message);
+    let extended = Message { envelope: extended(), ..message.clone() };
+    assert_golden("row-4", &extended.row());
+    assert_eq!(Message::from_row(&extended.row()).expect("what was encoded"), extended);
+    let encrypted = Message { envelope: encrypted(), ..message.clone() };
+    assert_golden("row-7", &encrypted.row());
+    assert_eq!(Message::from_row(&encrypted.row()).expect("what was encoded"), encrypted);
+    let entry = |route| RouteEntry { route, since: ClusterTime(5), made_by: LogIndex(300) };
+    let piece = PieceRef { bytes: 70_000, digest: 1 };
+    let pieces = Pieces { parts: BTreeMap::from([(0, (LogIndex(300), piece))]), last: ClusterTime(9) };
+    let level2 = SmallTables {
+        raised_to: 0,
+        now: ClusterTime(1 << 40),
+        recent_ids: BTreeMap::from([(message.id, true), (MessageId(9), false)]),
+        routes: BTreeMap::from([("a.example".into(), entry(Some(route(vec![])))), ("*".into(), entry(None))]),
+        pieces: BTreeMap::from([(MessageId(11), pieces)]),
+    };
+    let mut level3 = level2.clone();
+    level3.raised_to = 3;
+    level3.routes.insert("b.example".into(), entry(Some(route(vec![[7; 32], [8; 32]]))));
+    let mut level5 = level3.clone();
+    level5.raised_to = 5;
+    let lmtp = Route { protocol: Protocol::Lmtp, ..route(vec![[7; 32]]) };
+    level5.routes.insert("c.example".into(), entry(Some(lmtp)));
+    let mut level6 = level5.clone();
+    level6.raised_to = 6;
+    level6.routes.insert("d.example".into(), entry(Some(Route { greylist: true, ..route(vec![]) })));
+    let all = [("tables-2", level2), ("tables-3", level3), ("tables-5", level5), ("tables-6", level6)];
+    for (name, tables) in all {
+        assert_golden(name, &tables.encode());
+        assert_eq!(SmallTables::decode(&tables.encode()).expect("what was encoded"), tables);
+    }
+}

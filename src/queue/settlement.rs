@@ -1,0 +1,75 @@
+//! Pure. The content of a `Settle` command: results per recipient, and the DSN that reports them.
+
+use bincode::{Decode, Encode};
+
+use super::message::{Envelope, MessageId, RecipientState};
+
+/// Result of a delivery attempt for one recipient.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub enum DeliveryStatus {
+    /// Accepted by the destination.
+    Delivered,
+    /// Rejected permanently.
+    Failed,
+    /// Rejected temporarily; the recipient stays pending.
+    Deferred,
+    /// Older than the queue lifetime.
+    Expired,
+    /// Removed by an operator.
+    Removed,
+    /// Still pending, and the sender gets a delay DSN. Needs [`super::feature_level::EXTENSIONS`].
+    Delayed,
+}
+
+/// The result for one recipient of a message.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct RecipientOutcome {
+    /// The message.
+    pub id: MessageId,
+    /// Index of the recipient in the envelope.
+    pub recipient: u16,
+    /// The result.
+    pub fate: DeliveryStatus,
+    /// The destination's reply, or a local reason.
+    pub reply: String,
+}
+
+/// A DSN whose content is the body of the settling entry. It is queued only if that entry applies
+/// an outcome to be reported.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct Dsn {
+    /// The DSN's message id.
+    pub id: MessageId,
+    /// Envelope from the null reverse-path to the original sender.
+    pub envelope: Envelope,
+}
+
+impl RecipientOutcome {
+    /// True if the sender wants a DSN for this outcome. `envelope` is the state before it applies.
+    pub(super) fn is_reported(&self, envelope: &Envelope) -> bool {
+        let dsn = envelope.dsn(self.recipient);
+        match self.fate {
+            DeliveryStatus::Failed | DeliveryStatus::Expired => dsn.wants_failure(),
+            DeliveryStatus::Delivered => dsn.wants_success(),
+            DeliveryStatus::Delayed => !envelope.extensions.late.contains(&self.recipient),
+            DeliveryStatus::Deferred | DeliveryStatus::Removed => false,
+        }
+    }
+
+    /// Records the outcome for its recipient, which must be pending in `envelope`.
+    pub(super) fn apply_to(self, envelope: &mut Envelope) {
+        let recipient = &mut envelope.recipients[self.recipient as usize];
+        match self.fate {
+            DeliveryStatus::Delivered => recipient.state = RecipientState::Delivered,
+            DeliveryStatus::Failed => recipient.state = RecipientState::Failed,
+            DeliveryStatus::Expired => recipient.state = RecipientState::Expired,
+            DeliveryStatus::Removed => recipient.state = RecipientState::Removed,
+            DeliveryStatus::Deferred => recipient.attempts += 1,
+            DeliveryStatus::Delayed => {
+                envelope.extensions.late.insert(self.recipient);
+                return;
+            }
+        }
+        recipient.last_reply = self.reply;
+    }
+}

@@ -1,0 +1,198 @@
+//! Pure. The queue's state, its queries, and the leader's unreplicated bookkeeping. Replicated
+//! state changes only in `state_machine.rs`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use holdfast_cluster::{LogIndex, Rows};
+
+use super::changes::{Change, ChangeFeed};
+use super::feature_level;
+use super::message::{ClusterTime, Message, MessageId};
+use super::message_store::{MessageStore, Page, Totals};
+use super::tables::RowTables;
+use super::tables::greylist::{GreylistDecision, GreylistKeys};
+use super::tables::mailboxes::{MailboxList, MailboxLookup};
+use super::tables::routes::{self, RouteEntry};
+use super::tables::small_tables::SmallTables;
+use super::tables::sts_policies::FetchedPolicy;
+use crate::smtp::address::Mailbox;
+
+/// The replicated queue, and this node's unreplicated notes about it.
+#[derive(Default)]
+pub struct Queue {
+    pub(crate) messages: MessageStore,
+    pub(crate) tables: SmallTables,
+    pub(super) row_tables: RowTables,
+    /// The rows of the newest complete checkpoint.
+    pub(super) rows: Option<Arc<dyn Rows>>,
+    /// Total bytes of `tables.pieces`.
+    pub(crate) piece_bytes: u64,
+    /// Set while this node leads.
+    feed: Option<ChangeFeed>,
+    /// Leader only, not replicated: messages whose delivery has started in this term.
+    pub(super) opened: BTreeSet<MessageId>,
+    /// Leader only, not replicated: messages with a proposed withdrawal.
+    pub(super) withdrawing: BTreeSet<MessageId>,
+    /// Leader only, not replicated: set while new mail could not be placed for want of room.
+    pub(super) no_room: bool,
+    /// This node only: finished messages not yet overwritten, by first body. Feeds the mail log.
+    pub(super) erasing: BTreeMap<LogIndex, MessageId>,
+}
+
+impl Queue {
+    /// The committed cluster time.
+    pub fn now(&self) -> ClusterTime {
+        self.tables.now
+    }
+
+    /// The cluster's feature level; see [`feature_level`].
+    pub fn level(&self) -> u8 {
+        self.tables.level()
+    }
+
+    /// Returns up to `max` messages after `after`. The whole queue may be larger than memory.
+    pub fn page(&self, after: Option<MessageId>, max: usize) -> Page {
+        self.messages.page(after, max)
+    }
+
+    /// Up to `max` ids above `after`, in rising order.
+    pub fn ids(&self, after: Option<MessageId>, max: usize) -> Vec<MessageId> {
+        self.messages.ids(after, max)
+    }
+
+    /// True if the message is queued.
+    pub fn contains(&self, id: MessageId) -> bool {
+        self.messages.contains(id)
+    }
+
+    /// Returns a queued message. An unreadable row gives `None`; the node is then shutting down.
+    pub fn message(&self, id: MessageId) -> Option<Arc<Message>> {
+        self.messages.get(id).unwrap_or_else(|error| {
+            tracing::error!(%id, %error, "a message cannot be read");
+            None
+        })
+    }
+
+    /// Number and size of the queued messages.
+    pub fn totals(&self) -> Totals {
+        self.messages.totals()
+    }
+
+    /// Number of messages in this node's memory; the others are read on demand.
+    pub fn young(&self) -> usize {
+        self.messages.young()
+    }
+
+    /// All routes.
+    pub fn routes(&self) -> &BTreeMap<String, RouteEntry> {
+        &self.tables.routes
+    }
+
+    /// Finds the route entry for `domain` and its name: exact, else nearest `.parent`, else `*`.
+    pub fn route(&self, domain: &str) -> Option<(&str, &RouteEntry)> {
+        routes::lookup(&self.tables.routes, domain)
+    }
+
+    /// The lists of mailboxes, by domain.
+    pub fn lists(&self) -> &BTreeMap<String, MailboxList> {
+        self.row_tables.mailboxes.lists()
+    }
+
+    /// Looks a mailbox up in its domain's list.
+    pub fn listing(&self, mailbox: &Mailbox) -> MailboxLookup {
+        self.row_tables.mailboxes.lookup(mailbox)
+    }
+
+    /// Decides whether an attempt passes greylisting: it must follow the first by `delay_ms`.
+    pub fn check_greylist(&self, attempt: GreylistKeys, delay_ms: u64) -> GreylistDecision {
+        match self.level() < feature_level::GREYLIST {
+            true => GreylistDecision::Pass,
+            false => self.row_tables.greylist.check(self.tables.now, attempt, delay_ms),
+        }
+    }
+
+    /// Returns a domain's MTA-STS policy, unless it has expired.
+    pub fn policy(&self, domain: &str) -> Option<&FetchedPolicy> {
+        self.row_tables.policies.get(domain, self.tables.now)
+    }
+
+    /// Starts the change feed when this node becomes leader.
+    pub fn begin_journal(&mut self) {
+        self.feed = Some(ChangeFeed::new());
+        self.opened.clear();
+        self.withdrawing.clear();
+    }
+
+    /// Sets whether the cluster's disks have room for new mail. Applies while this node leads.
+    pub fn set_takes_mail(&mut self, takes_mail: bool) {
+        self.no_room = !takes_mail;
+    }
+
+    /// See [`Queue::set_takes_mail`].
+    pub fn takes_mail(&self) -> bool {
+        !self.no_room
+    }
+
+    /// Ends the change feed when this node stops leading.
+    pub fn end_journal(&mut self) {
+        self.no_room = false;
+        self.feed = None;
+        self.opened.clear();
+        self.withdrawing.clear();
+    }
+
+    /// Marks a message as being delivered, unless it has left or is being withdrawn. It cannot be
+    /// withdrawn for the rest of this term.
+    pub fn mark_opened(&mut self, id: MessageId) -> Option<Arc<Message>> {
+        if self.feed.is_none() || self.withdrawing.contains(&id) {
+            return None;
+        }
+        let message = self.message(id)?;
+        self.opened.insert(id);
+        Some(message)
+    }
+
+    /// Returns, once, the finished message whose first body `body` has been overwritten.
+    pub fn erased(&mut self, body: LogIndex) -> Option<MessageId> {
+        self.erasing.remove(&body)
+    }
+
+    pub(crate) fn announce(&mut self, change: Change) {
+        if let Some(feed) = &mut self.feed {
+            feed.push(change);
+        }
+    }
+
+    /// Takes the changes since the last call.
+    pub fn take_journal(&mut self) -> Vec<Change> {
+        self.feed.as_mut().map(ChangeFeed::take).unwrap_or_default()
+    }
+
+    /// True if the feed holds changes.
+    pub fn has_changes(&self) -> bool {
+        self.feed.as_ref().is_some_and(ChangeFeed::has_changes)
+    }
+
+    /// Restarts the scan of the whole queue.
+    pub fn begin_survey(&mut self) {
+        self.feed.iter_mut().for_each(ChangeFeed::restart_scan);
+    }
+
+    /// Returns the scan's next page of up to `max` messages; `None` once the scan is complete.
+    pub fn survey(&mut self, max: usize) -> Option<Page> {
+        self.feed.as_mut()?.next_page(&self.messages, max)
+    }
+
+    /// True if a later page of the current scan covers `id`.
+    pub fn scan_will_reach(&self, id: MessageId) -> bool {
+        self.feed.as_ref().is_some_and(|feed| feed.scan_will_reach(id))
+    }
+
+    /// Announces released recipients to the scheduler. Other recipients keep their retry time.
+    pub fn reschedule(&mut self, id: MessageId, recipients: Vec<u16>) {
+        if self.messages.contains(id) && !self.scan_will_reach(id) {
+            self.announce(Change::Released(id, recipients));
+        }
+    }
+}

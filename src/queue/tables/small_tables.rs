@@ -1,0 +1,138 @@
+//! Pure. The state that each checkpoint writes whole, and its encoding at each feature level.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bincode::{Decode, Encode};
+use holdfast_cluster::LogIndex;
+
+use super::routes::{self, Protocol, Route, RouteEntry, RouteV2};
+use super::row_codec::{decode_row, encode_row, row_level};
+use crate::queue::feature_level;
+use crate::queue::message::{ClusterTime, MessageId};
+use crate::queue::pieces::Pieces;
+
+/// Replicated state that is small enough to be written whole at each checkpoint.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct SmallTables {
+    /// The feature level to which the cluster was raised; see [`SmallTables::level`].
+    pub(crate) raised_to: u8,
+    /// Cluster time.
+    pub(crate) now: ClusterTime,
+    /// Ids that recently left the queue; true if withdrawn.
+    pub(crate) recent_ids: BTreeMap<MessageId, bool>,
+    pub(crate) routes: BTreeMap<String, RouteEntry>,
+    pub(crate) pieces: BTreeMap<MessageId, Pieces>,
+}
+
+/// The encoding of a [`RouteEntry`]. Options of later feature levels are stored separately.
+#[derive(Encode, Decode)]
+struct EncodedRouteEntry {
+    route: Option<RouteV2>,
+    since: ClusterTime,
+    made_by: LogIndex,
+}
+
+/// Level 2: cluster time, recent ids, routes, pieces.
+type Level2 = (
+    ClusterTime,
+    BTreeMap<MessageId, bool>,
+    BTreeMap<String, EncodedRouteEntry>,
+    BTreeMap<MessageId, Pieces>,
+);
+/// Level 3: the same, then the cluster's level and the pinned keys by domain.
+type Level3 = (Level2, u8, BTreeMap<String, Vec<[u8; 32]>>);
+/// Level 5: the same, then the domains whose hosts speak LMTP.
+type Level5 = (Level3, BTreeSet<String>);
+/// Level 6: the same, then the domains that want greylisting.
+type Level6 = (Level5, BTreeSet<String>);
+
+impl SmallTables {
+    /// The cluster's feature level. Commands that need a higher one are refused.
+    pub(crate) fn level(&self) -> u8 {
+        self.raised_to.max(feature_level::OLDEST)
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut routes = BTreeMap::new();
+        let (mut pins, mut lmtp, mut greylisted) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
+        for (domain, RouteEntry { route, since, made_by }) in &self.routes {
+            if route.as_ref().is_some_and(|route| route.protocol == Protocol::Lmtp) {
+                lmtp.insert(domain);
+            }
+            if route.as_ref().is_some_and(|route| route.greylist) {
+                greylisted.insert(domain);
+            }
+            let split = route.as_ref().map(routes::split);
+            let (route, own) = split.map_or((None, Vec::new()), |(route, own)| (Some(route), own));
+            routes.insert(domain, EncodedRouteEntry { route, since: *since, made_by: *made_by });
+            if !own.is_empty() {
+                pins.insert(domain, own);
+            }
+        }
+        let level2 = (&self.now, &self.recent_ids, &routes, &self.pieces);
+        match self.level() {
+            feature_level::OLDEST => encode_row(feature_level::OLDEST, &level2),
+            // Level 4 has the layout of level 3.
+            level if level < feature_level::LMTP => encode_row(level, &(level2, level, pins)),
+            level if level < feature_level::GREYLIST => encode_row(level, &((level2, level, pins), lmtp)),
+            level => encode_row(level, &(((level2, level, pins), lmtp), greylisted)),
+        }
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Result<SmallTables, String> {
+        const WHAT: &str = "queue tables";
+        let none = BTreeSet::new;
+        let ((level3, lmtp), greylisted): Level6 = match row_level(WHAT, bytes)? {
+            feature_level::OLDEST => {
+                (((decode_row::<Level2>(WHAT, bytes)?, 0, BTreeMap::new()), none()), none())
+            }
+            level if level < feature_level::LMTP => ((decode_row(WHAT, bytes)?, none()), none()),
+            level if level < feature_level::GREYLIST => (decode_row(WHAT, bytes)?, none()),
+            _ => decode_row(WHAT, bytes)?,
+        };
+        let ((now, recent_ids, routes, pieces), raised_to, mut pins) = level3;
+        let routes = routes.into_iter().map(|(domain, EncodedRouteEntry { route, since, made_by })| {
+            let pins = pins.remove(&domain).unwrap_or_default();
+            let protocol = if lmtp.contains(&domain) { Protocol::Lmtp } else { Protocol::Smtp };
+            let greylist = greylisted.contains(&domain);
+            let route = route.map(|route| Route { pins, protocol, greylist, ..route.into() });
+            (domain, RouteEntry { route, since, made_by })
+        });
+        Ok(SmallTables { now, recent_ids, routes: routes.collect(), pieces, raised_to })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// P1: the largest window of recent ids is read back: four minutes at 12,000 messages a second.
+    #[test]
+    fn p1_a_long_window_is_read_back() {
+        let recent_ids = (0..3_000_000).map(|n| (MessageId(n), n % 2 == 0)).collect();
+        let tables = SmallTables { recent_ids, ..SmallTables::default() };
+        assert!(SmallTables::decode(&tables.encode()).unwrap() == tables);
+    }
+
+    /// The tables stay readable at level 2 until the cluster's level is raised.
+    #[test]
+    fn tables_say_who_can_read_them() {
+        let entry = |pins: &[[u8; 32]]| RouteEntry {
+            route: Some(Route { hosts: vec![("h".into(), 25)], pins: pins.to_vec(), ..Route::default() }),
+            since: ClusterTime(5),
+            made_by: LogIndex(7),
+        };
+        let held = RouteEntry { route: None, ..entry(&[]) };
+        let mut tables = SmallTables { now: ClusterTime(9), ..SmallTables::default() };
+        tables.routes = BTreeMap::from([("a".into(), entry(&[])), ("b".into(), held)]);
+        assert_eq!(tables.encode()[0], feature_level::OLDEST);
+        assert!(SmallTables::decode(&tables.encode()).unwrap() == tables);
+        tables.raised_to = feature_level::NEWEST;
+        tables.routes.insert("c".into(), entry(&[[3; 32], [4; 32]]));
+        assert_eq!(tables.encode()[0], feature_level::NEWEST);
+        assert!(SmallTables::decode(&tables.encode()).unwrap() == tables);
+        let mut newer = tables.encode();
+        newer[0] = feature_level::NEWEST + 1;
+        assert!(SmallTables::decode(&newer).unwrap_err().contains("run the version that wrote it"));
+    }
+}
