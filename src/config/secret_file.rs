@@ -1,4 +1,4 @@
-//! Files with secrets: keys and passwords. One that everybody may read is refused.
+//! Reads files of keys and passwords. A file that other users can access is refused.
 #![expect(clippy::disallowed_methods, reason = "settings, not the data directory")]
 
 use std::os::unix::fs::PermissionsExt;

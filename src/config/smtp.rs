@@ -1,4 +1,4 @@
-//! Pure. `[smtp]`: who may hand mail in, and how much of it.
+//! Pure. The `[smtp]` section: listeners, access rules and limits for incoming mail.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Size, Span};
-use crate::queue::command::TlsMin;
+use super::quantity::{Size, Span};
+use crate::queue::tables::routes::TlsMin;
 
 /// `[smtp]`
 #[derive(Clone, Debug, Serialize, Deserialize)]

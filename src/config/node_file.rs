@@ -1,0 +1,120 @@
+//! Pure. The whole node file, and values derived from it.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use holdfast_cluster::Member;
+use serde::{Deserialize, Serialize};
+
+use super::sections::{Admin, Cluster, Delivery, Dns, Log, LogOutput, Node, Peer, Queue, Storage};
+use super::smtp::Smtp;
+
+/// The node file as it is written.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Config {
+    /// This node.
+    pub node: Node,
+    /// The cluster and its peers.
+    pub cluster: Cluster,
+    /// Receiving mail.
+    pub smtp: Smtp,
+    /// Operators' access.
+    pub admin: Admin,
+    /// The queue.
+    #[serde(default)]
+    pub queue: Queue,
+    /// Delivery.
+    #[serde(default)]
+    pub delivery: Delivery,
+    /// Name resolution.
+    #[serde(default)]
+    pub dns: Dns,
+    /// The data directory's files.
+    #[serde(default)]
+    pub storage: Storage,
+    /// The mail log.
+    #[serde(default)]
+    pub log: Log,
+}
+
+impl Config {
+    /// Lists the paths that are set, except the mail log.
+    pub(super) fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+        let Config { node, cluster, smtp, admin, delivery, dns, storage, .. } = self;
+        let own = [
+            &mut node.data_dir,
+            &mut cluster.ca,
+            &mut cluster.cert,
+            &mut cluster.key,
+            &mut admin.ca,
+            &mut admin.cert,
+            &mut admin.key,
+        ];
+        let tls = smtp.tls_cert.iter_mut().chain(&mut smtp.tls_key);
+        let by_name = smtp.certificate.iter_mut().flat_map(|own| [&mut own.cert, &mut own.key]);
+        let listeners = smtp
+            .listener
+            .iter_mut()
+            .flat_map(|l| l.tls_cert.iter_mut().chain(&mut l.tls_key).chain(&mut l.users));
+        let optional =
+            [&mut dns.trust_anchor, &mut delivery.ca, &mut delivery.credentials, &mut storage.key_file];
+        let optional = optional.into_iter().filter(|path| !path.as_os_str().is_empty());
+        own.into_iter().chain(tls).chain(by_name).chain(listeners).chain(optional)
+    }
+
+    /// Lists the files that may change while the node runs: certificates, keys, and the system's
+    /// resolver settings if they are used.
+    pub fn watched_files(&self) -> Vec<PathBuf> {
+        let Config { cluster, smtp, admin, delivery, dns, .. } = self;
+        let machines = ["/etc/resolv.conf", "/etc/hosts"].map(PathBuf::from);
+        let machines = machines.into_iter().filter(|_| dns.servers.is_empty());
+        let own = [&cluster.ca, &cluster.cert, &cluster.key, &admin.ca, &admin.cert, &admin.key];
+        let more = Some(&delivery.ca).filter(|file| !file.as_os_str().is_empty());
+        let by_name = smtp.certificate.iter().flat_map(|own| [&own.cert, &own.key]);
+        let listeners = smtp.listener.iter().flat_map(|l| l.tls_cert.iter().chain(&l.tls_key));
+        let tls = smtp.tls_cert.iter().chain(&smtp.tls_key);
+        own.into_iter()
+            .chain(tls)
+            .chain(by_name)
+            .chain(listeners)
+            .chain(more)
+            .cloned()
+            .chain(machines)
+            .collect()
+    }
+
+    /// The members as the cluster layer wants them.
+    pub fn members(&self) -> BTreeMap<u64, Member> {
+        let member = |p: &Peer| Member {
+            address: p.address.clone(),
+            admin: p.admin.clone(),
+            placement: p.placement.clone().into(),
+        };
+        self.cluster.peers.iter().map(|p| (p.id, member(p))).collect()
+    }
+
+    /// Returns the mail log's destination.
+    pub fn log_output(&self) -> LogOutput {
+        match self.log.output.as_str() {
+            "stderr" => LogOutput::Stderr,
+            "syslog" => LogOutput::Syslog,
+            path => LogOutput::File(path.into()),
+        }
+    }
+
+    /// The effective settings, as TOML.
+    pub fn effective(&self) -> String {
+        toml::to_string(self).expect("every setting has a form in TOML")
+    }
+
+    /// A hash of the settings that all nodes should share.
+    pub fn hash(&self) -> String {
+        let c = &self.cluster;
+        let mut peers: Vec<&Peer> = c.peers.iter().collect();
+        peers.sort_by_key(|peer| peer.id);
+        let shared = (&c.id, &self.queue, peers, c.heartbeat, c.election_min, c.election_max);
+        let text = serde_json::to_string(&shared).expect("settings have a form in JSON");
+        format!("{:08x}", crc32fast::hash(text.as_bytes()))
+    }
+}
