@@ -1,4 +1,4 @@
-//! The `Clock` edge: monotonic time for deadlines, wall time for log lines and headers only, and randomness.
+//! The clock edge: monotonic time for deadlines, wall time for logs and headers, and randomness.
 #![expect(clippy::disallowed_methods, reason = "this is the Clock edge")]
 
 use std::time::{Duration, Instant, SystemTime};

@@ -1,4 +1,4 @@
-//! Settings that can be replaced while others use them: who took them before goes on with what it has.
+//! Settings that can be replaced while in use. A reader keeps the version that it took.
 
 use std::sync::{Arc, PoisonError, RwLock};
 

@@ -1,5 +1,5 @@
-//! Pure. What an answer of DNS says of a name: its records by way of its aliases, or that it has none; and what of that DNSSEC proves
-//! (RFC 4035).
+//! Pure. Interprets a DNS answer: follows aliases, classifies denials, and determines the DNSSEC
+//! status (RFC 4035).
 
 use std::net::IpAddr;
 

@@ -1,9 +1,13 @@
-//! The DNS edge, by hickory, whose resolvers `resolvers` makes: records of one name and type, and whether DNSSEC proves them (RFC 4035), as [`answer`] judges it.
-//! What they mean for mail is for who asks: `deliver/resolve` and `receive/block_lists`.
+//! DNS lookups through hickory, with DNSSEC validation (RFC 4035). Callers interpret the records.
 //!
-//! A careful look-up wants a proof where there can be one. One that fails its proof is not believed, unless no proof is to be had
-//! from these name servers at all, not even of the zone in which trust begins: then, by setting, mail goes on as if there were no
-//! DNSSEC. A resolver on this machine that checks proofs itself can be taken at its word instead.
+//! `Dns::lookup_checked` validates where it can and rejects bogus answers. If the name servers
+//! supply no DNSSEC data even for the trust anchor's zone, `dnssec = "auto"` falls back to plain
+//! lookups. With `"resolver"`, a validating resolver on this machine is trusted instead.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `resolvers` | the hickory resolvers and their caches |
+//! | `answer` | aliases, denials and the security status of an answer |
 #![expect(clippy::disallowed_methods, reason = "the trust anchor is a file")]
 
 pub(crate) mod answer;
@@ -26,19 +30,19 @@ use self::answer::{
     ALIASES_MAX, Denial, LookupFailure, RECORDS_MAX, Records, address, denial, denied, follow,
     interleave_families, is_expansion, is_of_zone_above, text,
 };
-use self::resolvers::{CachingResolver, NameServers, PlainResolver, ValidatingResolver};
+use self::resolvers::{
+    CACHED_ANSWERS_MAX, CachingResolver, NameServers, PlainResolver, ValidatingResolver, fully_qualified,
+};
 use crate::clock;
 use crate::config::{Dns as Settings, Dnssec};
 use crate::sync::lock;
 
 /// Labels of a name that are looked at for the zone that it is in.
 const LABELS_MAX: usize = 12;
-/// Answers that each resolver remembers, none of them with more than [`RECORDS_MAX`] records: strangers have a say in what they are.
-const REMEMBERED_MAX: u64 = 1024;
-/// How long a proof may take: strangers say how many look-ups there are to it.
-const PATIENCE: Duration = Duration::from_secs(20);
-/// For so long it is known whether these name servers give proofs.
-const KNOWN_FOR: Duration = Duration::from_secs(60);
+/// Time limit of a validation, because the zone's owner controls how many lookups it takes.
+const VALIDATION_TIMEOUT: Duration = Duration::from_secs(20);
+/// Time for which the probe for DNSSEC support is cached.
+const PROBE_RESULT_TTL: Duration = Duration::from_secs(60);
 
 /// The zone of the first key in a file of trust anchors: the first word of the first line that holds any.
 fn first_zone(anchors: &str) -> Option<String> {
@@ -54,14 +58,14 @@ pub(crate) struct Dns {
     with_hosts: Option<TokioResolver>,
     /// Checks signatures and says of each record whether it is secure.
     validating: Option<CachingResolver<ValidatingResolver>>,
-    /// The same, and shows what it does not believe.
-    judging: Option<ValidatingResolver>,
-    /// The same, without a memory.
-    probing: Option<CachingResolver<ValidatingResolver>>,
-    /// Asks for no proofs, and has no memory either.
-    asking: Option<CachingResolver<PlainResolver>>,
-    /// Asks, and has nobody check the proofs.
-    unjudged: Option<PlainResolver>,
+    /// Validates, and also returns bogus answers.
+    raw_validating: Option<ValidatingResolver>,
+    /// Validates without a cache, for the probe.
+    uncached_validating: Option<CachingResolver<ValidatingResolver>>,
+    /// Neither validates nor caches, for the probe.
+    uncached_plain: Option<CachingResolver<PlainResolver>>,
+    /// Returns answers unvalidated, with their signatures.
+    raw_plain: Option<PlainResolver>,
     /// Checks proofs itself and is taken at its word, if the policy is [`Dnssec::Resolver`].
     trusted: Option<PlainResolver>,
     policy: Dnssec,
@@ -81,7 +85,7 @@ impl Dns {
     pub(crate) fn new(settings: &Settings) -> anyhow::Result<Dns> {
         let servers = NameServers::new(settings);
         let trusted = match settings.dnssec {
-            Dnssec::Resolver => servers.asking()?,
+            Dnssec::Resolver => servers.raw_plain()?,
             Dnssec::Auto | Dnssec::Always | Dnssec::Off => None,
         };
         let (anchors, anchor) = match &settings.trust_anchor {
@@ -100,13 +104,13 @@ impl Dns {
         }
         let unsigned = settings.unsigned_zones.iter();
         Ok(Dns {
-            plain: servers.plain(REMEMBERED_MAX)?,
+            plain: servers.plain(CACHED_ANSWERS_MAX)?,
             with_hosts,
-            judging: servers.judge(anchors.clone())?,
-            probing: servers.validating(0, anchors.clone())?,
-            asking: servers.plain(0)?,
-            unjudged: servers.asking()?,
-            validating: servers.validating(REMEMBERED_MAX, anchors)?,
+            raw_validating: servers.raw_validating(anchors.clone())?,
+            uncached_validating: servers.validating(0, anchors.clone())?,
+            uncached_plain: servers.plain(0)?,
+            raw_plain: servers.raw_plain()?,
+            validating: servers.validating(CACHED_ANSWERS_MAX, anchors)?,
             trusted,
             policy: settings.dnssec,
             unsigned: unsigned.map(|zone| zone.trim_end_matches('.').to_ascii_lowercase()).collect(),
@@ -133,16 +137,16 @@ impl Dns {
 
     /// Looks up with a proof, or with a proof that there is none to be had. What fails it is not believed, and what takes too long is none.
     pub(crate) async fn lookup_secure(&self, name: &str, kind: RecordType) -> Result<Records, LookupFailure> {
-        let found = timeout(PATIENCE, self.step_by_step(name, kind)).await;
+        let found = timeout(VALIDATION_TIMEOUT, self.validate_alias_chain(name, kind)).await;
         found.unwrap_or_else(|_| Err(LookupFailure::Failed("no answer in time".into())))
     }
 
-    async fn step_by_step(&self, name: &str, kind: RecordType) -> Result<Records, LookupFailure> {
+    async fn validate_alias_chain(&self, name: &str, kind: RecordType) -> Result<Records, LookupFailure> {
         if never_exists(name) {
             return Err(LookupFailure::NoName);
         }
         if let Some(resolver) = &self.trusted {
-            let found = trusting(resolver, name, kind).await?;
+            let found = lookup_by_ad_bit(resolver, name, kind).await?;
             if !found.secure {
                 self.gives_no_proofs((&self.anchor, RecordType::SOA)).await; // which says so, if it checks none
             }
@@ -151,16 +155,16 @@ impl Dns {
         let Some(resolver) = &self.validating else { return Err(no_server()) };
         let (mut owner, mut before) = (name.to_owned(), None);
         for _ in 0..ALIASES_MAX {
-            let why = match self.judged(resolver, &owner, kind).await {
+            let why = match self.validate(resolver, &owner, kind).await {
                 Ok(found) => {
                     let (secure, begins_secure) = before.unwrap_or((true, found.begins_secure));
                     return Ok(Records { secure: secure && found.secure, begins_secure, ..found });
                 }
-                Err(Unproven::Nothing(nothing)) => return Err(nothing),
-                Err(Unproven::Disbelieved(why)) => why,
+                Err(Unproven::Failure(failure)) => return Err(failure),
+                Err(Unproven::Bogus(why)) => why,
             };
             // hickory judges an alias and what its target lacks as one answer: each is asked for by itself.
-            let alias = self.judged(resolver, &owner, RecordType::CNAME).await;
+            let alias = self.validate(resolver, &owner, RecordType::CNAME).await;
             let Ok(alias) = alias else { return Err(LookupFailure::Failed(why)) };
             let Some(RData::CNAME(to)) = alias.records.first() else {
                 return Err(LookupFailure::Failed(why));
@@ -173,14 +177,14 @@ impl Dns {
     }
 
     /// Looks up with a proof, as far as hickory and [`is_expansion`] find one in the answer as a whole.
-    async fn judged(
+    async fn validate(
         &self,
         resolver: &CachingResolver<ValidatingResolver>,
         name: &str,
         kind: RecordType,
     ) -> Result<Records, Unproven> {
         let unproven = || LookupFailure::Failed("nothing proves that there is none".into());
-        let nothing = match resolver.look_up(name, kind).await {
+        let failure = match resolver.look_up(name, kind).await {
             Ok(found) => return follow(found.answers(), name, kind).ok_or_else(|| unproven().into()),
             Err(NetError::Dns(DnsError::NoRecordsFound(answer))) => match denial(&answer) {
                 Denial::Proven | Denial::Unsigned => denied(&answer),
@@ -195,17 +199,20 @@ impl Dns {
                 return self.lookup_plain(name, kind).await.map_err(Into::into);
             }
             Err(e @ NetError::Dns(DnsError::DnssecBogus | DnsError::Nsec { .. })) => {
-                return self.expanded(name, kind).await.ok_or_else(|| Unproven::Disbelieved(e.to_string()));
+                return self
+                    .wildcard_expansion(name, kind)
+                    .await
+                    .ok_or_else(|| Unproven::Bogus(e.to_string()));
             }
             Err(e) => LookupFailure::Failed(e.to_string()),
         };
-        Err(nothing.into())
+        Err(failure.into())
     }
 
     /// The records that a wildcard made for a name, if that is proven.
-    async fn expanded(&self, name: &str, kind: RecordType) -> Option<Records> {
-        let query = Query::query(Name::from_ascii(whole(name)).ok()?, kind);
-        match self.judging.as_ref()?.lookup(query, with_proofs()).first_answer().await {
+    async fn wildcard_expansion(&self, name: &str, kind: RecordType) -> Option<Records> {
+        let query = Query::query(Name::from_ascii(fully_qualified(name)).ok()?, kind);
+        match self.raw_validating.as_ref()?.lookup(query, with_proofs()).first_answer().await {
             Err(NetError::Dns(DnsError::Nsec { response, .. }))
                 if is_expansion(&response.answers, &response.authorities) =>
             {
@@ -237,7 +244,7 @@ impl Dns {
             return self.lookup_plain(name, kind).await;
         }
         let is_auto = self.policy == Dnssec::Auto;
-        if is_auto && self.known() == Some(false) {
+        if is_auto && self.cached_probe_result() == Some(false) {
             return self.lookup_plain(name, kind).await;
         }
         match self.lookup_secure(name, kind).await {
@@ -251,17 +258,17 @@ impl Dns {
     /// Whether these name servers say something of a name, proven or not. Who refuses all questions for a moment, as a resolver does that has nobody to ask, says
     /// nothing of proofs.
     async fn answers(&self, (name, kind): (&str, RecordType)) -> bool {
-        let Some(asking) = &self.asking else { return false };
-        let said = asking.look_up(name, kind).await;
+        let Some(uncached_plain) = &self.uncached_plain else { return false };
+        let said = uncached_plain.look_up(name, kind).await;
         matches!(said, Ok(_) | Err(NetError::Dns(DnsError::NoRecordsFound(_))))
     }
 
     /// Whether these name servers give the signatures of the zone in which trust begins, good or not. That they do not hold is then no fault of theirs.
     async fn passes_signatures_on(&self) -> bool {
-        let Some(unjudged) = &self.unjudged else { return false };
+        let Some(raw_plain) = &self.raw_plain else { return false };
         // Of several name servers one may answer for the keys that strips nothing.
         for kind in [RecordType::SOA, RecordType::DNSKEY] {
-            let said = ask(unjudged, &self.anchor, kind).await;
+            let said = ask(raw_plain, &self.anchor, kind).await;
             let is_signature = |record: &Record| record.record_type() == RecordType::RRSIG;
             if !said.is_ok_and(|said| said.answers.iter().any(is_signature)) {
                 return false;
@@ -276,13 +283,13 @@ impl Dns {
             return Ok(vec![address]);
         }
         let resolver = self.with_hosts.as_ref().ok_or("no name server is configured")?;
-        let whole = Name::from_ascii(unambiguous(name)).map_err(|e| e.to_string())?;
-        let found = resolver.lookup_ip(whole.clone()).await.map_err(|e| e.to_string())?;
+        let name = Name::from_ascii(unambiguous(name)).map_err(|e| e.to_string())?;
+        let found = resolver.lookup_ip(name.clone()).await.map_err(|e| e.to_string())?;
         let (v4, v6) = found.iter().partition(IpAddr::is_ipv4);
         let addresses = interleave_families(vec![v6, v4]);
         if addresses.len() > RECORDS_MAX {
             for kind in [RecordType::A, RecordType::AAAA] {
-                resolver.clear_lookup_cache(whole.clone(), kind);
+                resolver.clear_lookup_cache(name.clone(), kind);
             }
         }
         if addresses.is_empty() { Err("has no address".into()) } else { Ok(addresses) }
@@ -304,26 +311,30 @@ impl Dns {
     }
 
     /// Whether these name servers give proofs, if that was asked not long ago.
-    fn known(&self) -> Option<bool> {
+    fn cached_probe_result(&self) -> Option<bool> {
         let (since, gives) = (*lock(&self.gives_proofs))?;
-        (clock::now().duration_since(since) < KNOWN_FOR).then_some(gives)
+        (clock::now().duration_since(since) < PROBE_RESULT_TTL).then_some(gives)
     }
 
     /// Whether these name servers answer, and do not pass on what proofs are made of: some strip it, and no record of the zone in
     /// which trust begins is secure then. Name servers that do not answer say nothing of it, nor do those that say nothing of what is wanted.
     async fn gives_no_proofs(&self, wanted: (&str, RecordType)) -> bool {
-        if let Some(gives) = self.known() {
+        if let Some(gives) = self.cached_probe_result() {
             return !gives;
         }
-        let (Some(probing), Some(asking)) = (&self.probing, &self.asking) else { return false };
-        let mut gives = self.proves_the_anchor(probing).await;
+        let (Some(uncached_validating), Some(uncached_plain)) =
+            (&self.uncached_validating, &self.uncached_plain)
+        else {
+            return false;
+        };
+        let mut gives = self.proves_the_anchor(uncached_validating).await;
         if !gives {
             // Any answer is one, also that the name servers know nothing of that zone.
-            if asking.look_up(&self.anchor, RecordType::SOA).await.is_err_and(|e| !is_answer(&e)) {
+            if uncached_plain.look_up(&self.anchor, RecordType::SOA).await.is_err_and(|e| !is_answer(&e)) {
                 return false;
             }
             // What is too large for the way to here never comes, and is no proof either; who fails may give one later.
-            if asking.look_up(&self.anchor, RecordType::DNSKEY).await.is_err_and(|e| is_failure(&e)) {
+            if uncached_plain.look_up(&self.anchor, RecordType::DNSKEY).await.is_err_and(|e| is_failure(&e)) {
                 tracing::warn!(
                     zone = self.anchor,
                     "the name servers fail for the DNSSEC keys of the zone in which trust begins: mail waits; see [dns] dnssec"
@@ -331,7 +342,7 @@ impl Dns {
                 return false;
             }
             // What could not be had for a moment is there by now.
-            gives = self.proves_the_anchor(probing).await;
+            gives = self.proves_the_anchor(uncached_validating).await;
             if !gives && !self.answers(wanted).await {
                 return false;
             }
@@ -356,11 +367,11 @@ impl Dns {
     }
 
     /// Whether a record of the zone in which trust begins is secure.
-    async fn proves_the_anchor(&self, probing: &CachingResolver<ValidatingResolver>) -> bool {
+    async fn proves_the_anchor(&self, uncached_validating: &CachingResolver<ValidatingResolver>) -> bool {
         let own = match &self.trusted {
-            Some(resolver) => trusting(resolver, &self.anchor, RecordType::SOA).await.ok(),
+            Some(resolver) => lookup_by_ad_bit(resolver, &self.anchor, RecordType::SOA).await.ok(),
             None => {
-                let found = probing.look_up(&self.anchor, RecordType::SOA).await;
+                let found = uncached_validating.look_up(&self.anchor, RecordType::SOA).await;
                 found.ok().and_then(|found| follow(found.answers(), &self.anchor, RecordType::SOA))
             }
         };
@@ -371,14 +382,14 @@ impl Dns {
 /// Why an answer is none.
 enum Unproven {
     /// It is as good as none.
-    Nothing(LookupFailure),
+    Failure(LookupFailure),
     /// Its proofs do not fit together, in hickory's eyes.
-    Disbelieved(String),
+    Bogus(String),
 }
 
 impl From<LookupFailure> for Unproven {
-    fn from(nothing: LookupFailure) -> Unproven {
-        Unproven::Nothing(nothing)
+    fn from(failure: LookupFailure) -> Unproven {
+        Unproven::Failure(failure)
     }
 }
 
@@ -402,19 +413,18 @@ fn no_server() -> LookupFailure {
     LookupFailure::Failed("no name server is configured".into())
 }
 
-/// A name is whole as it stands: no search list is tried.
-fn whole(name: &str) -> String {
-    format!("{}.", name.trim_end_matches('.'))
-}
-
 /// A name that a route or a policy has, as it is looked up with the machine's search list. One of several labels is whole as it stands: mail could go to
 /// somebody else's host as soon as a name server fails.
 fn unambiguous(name: &str) -> String {
-    if name.contains('.') { whole(name) } else { name.to_owned() }
+    if name.contains('.') { fully_qualified(name) } else { name.to_owned() }
 }
 
 /// Looks up with a resolver that checks proofs, refuses what fails them, and says of the rest whether it is proven: its AD bit (RFC 4035 §3.2.3).
-async fn trusting(resolver: &PlainResolver, name: &str, kind: RecordType) -> Result<Records, LookupFailure> {
+async fn lookup_by_ad_bit(
+    resolver: &PlainResolver,
+    name: &str,
+    kind: RecordType,
+) -> Result<Records, LookupFailure> {
     let answer = ask(resolver, name, kind).await?;
     let secure = answer.metadata.authentic_data;
     let found = follow(&answer.answers, name, kind).ok_or(LookupFailure::NoRecords)?;
@@ -438,7 +448,7 @@ fn with_proofs() -> DnsRequestOptions {
 }
 
 async fn ask(resolver: &PlainResolver, name: &str, kind: RecordType) -> Result<DnsResponse, LookupFailure> {
-    let name = Name::from_ascii(whole(name)).map_err(|e| LookupFailure::Failed(e.to_string()))?;
+    let name = Name::from_ascii(fully_qualified(name)).map_err(|e| LookupFailure::Failed(e.to_string()))?;
     match resolver.lookup(Query::query(name, kind), with_proofs()).first_answer().await {
         Ok(answer) => match answer.metadata.response_code {
             ResponseCode::NoError => Ok(answer),
@@ -566,11 +576,11 @@ mod tests {
         let mut again = 0;
         for _ in 0..2 {
             again = 0;
-            for n in 0..2 * REMEMBERED_MAX {
+            for n in 0..2 * CACHED_ANSWERS_MAX {
                 again += asked(&format!("m{n}.example")).await;
             }
         }
-        assert!(again > 0, "more than {REMEMBERED_MAX} are known");
+        assert!(again > 0, "more than {CACHED_ANSWERS_MAX} are known");
         // Nor is one remembered that is larger than it should be.
         let large = async || dns.lookup_plain("large.example", RecordType::A).await.unwrap().records.len();
         let before = counted.load(Ordering::SeqCst);
@@ -587,7 +597,7 @@ mod tests {
             dns.lookup_checked("fails.example", RecordType::A).await,
             Err(LookupFailure::Failed(_))
         ));
-        assert_eq!(dns.known(), None);
+        assert_eq!(dns.cached_probe_result(), None);
         assert!(matches!(
             dns.lookup_checked("mx.example", RecordType::A).await,
             Err(LookupFailure::Failed(_))
@@ -615,7 +625,7 @@ mod tests {
             dns.lookup_checked("mx.example", RecordType::A).await,
             Err(LookupFailure::Failed(_))
         ));
-        assert_eq!(dns.known(), None);
+        assert_eq!(dns.cached_probe_result(), None);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! hickory's resolvers over the same name servers: with the machine's hosts file or without it, with proofs or without.
+//! Builds hickory resolvers over the same name servers: plain, validating, or with the hosts file.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,7 +17,6 @@ use hickory_resolver::system_conf::read_system_conf;
 use hickory_resolver::{NameServerPool, PoolContext, TlsConfig, TokioResolver};
 
 use super::answer::RECORDS_MAX;
-use super::{REMEMBERED_MAX, whole};
 use crate::config::{Dns as Settings, name_server};
 
 /// Asks name servers, and remembers nothing.
@@ -26,6 +25,8 @@ pub(super) type PlainResolver = RetryDnsHandle<NameServerPool<TokioRuntimeProvid
 /// Checks proofs, and returns answers that fail it as they are.
 pub(super) type ValidatingResolver = DnssecDnsHandle<PlainResolver>;
 
+/// Most answers in each cache, which untrusted parties can fill. See also [`RECORDS_MAX`].
+pub(super) const CACHED_ANSWERS_MAX: u64 = 1024;
 /// Proofs that a [`ValidatingResolver`] remembers, each with the records that it proves: strangers have a say in how many these are, up to what an answer of 64 KiB holds,
 /// which takes a MiB.
 const PROOFS_MAX: usize = 64;
@@ -53,7 +54,7 @@ impl<H: DnsHandle> CachingResolver<H> {
     /// As hickory has them; that there is no such record is one.
     pub(super) async fn look_up(&self, name: &str, kind: RecordType) -> Result<Lookup, NetError> {
         // As text it would be refused for an underscore (RFC 2181 §11).
-        let query = Query::query(Name::from_ascii(whole(name))?, kind);
+        let query = Query::query(Name::from_ascii(fully_qualified(name))?, kind);
         let found = self.client.lookup(query.clone(), self.options).await;
         let records = match &found {
             Ok(found) => found.answers().len() + found.authorities().len() + found.additionals().len(),
@@ -96,7 +97,7 @@ impl NameServers {
         let (config, options) = self.0.clone()?;
         let mut builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
         *builder.options_mut() = options;
-        builder.options_mut().cache_size = REMEMBERED_MAX;
+        builder.options_mut().cache_size = CACHED_ANSWERS_MAX;
         builder.build().ok()
     }
 
@@ -104,28 +105,28 @@ impl NameServers {
     /// names.
     ///
     /// # Errors
-    /// As [`NameServers::asking`].
+    /// As [`NameServers::raw_plain`].
     pub(super) fn plain(&self, answers: u64) -> Result<Option<CachingResolver<PlainResolver>>, NetError> {
-        Ok(self.asking()?.map(|handle| CachingResolver::new(answers, handle, false)))
+        Ok(self.raw_plain()?.map(|handle| CachingResolver::new(answers, handle, false)))
     }
 
     /// Says of each record whether it is secure.
     ///
     /// # Errors
-    /// As [`NameServers::asking`].
+    /// As [`NameServers::raw_plain`].
     pub(super) fn validating(
         &self,
         answers: u64,
         anchors: Arc<TrustAnchors>,
     ) -> Result<Option<CachingResolver<ValidatingResolver>>, NetError> {
-        Ok(self.judge(anchors)?.map(|judge| CachingResolver::new(answers, judge, true)))
+        Ok(self.raw_validating(anchors)?.map(|validator| CachingResolver::new(answers, validator, true)))
     }
 
     /// Asks them alone.
     ///
     /// # Errors
     /// If there is no TLS, which is not used.
-    pub(super) fn asking(&self) -> Result<Option<PlainResolver>, NetError> {
+    pub(super) fn raw_plain(&self) -> Result<Option<PlainResolver>, NetError> {
         let Some((config, options)) = self.0.clone() else { return Ok(None) };
         let attempts = options.attempts;
         let context = Arc::new(PoolContext::new(options, TlsConfig::new()?));
@@ -136,13 +137,21 @@ impl NameServers {
     /// See [`ValidatingResolver`].
     ///
     /// # Errors
-    /// As [`NameServers::asking`].
-    pub(super) fn judge(&self, anchors: Arc<TrustAnchors>) -> Result<Option<ValidatingResolver>, NetError> {
-        let judge = |handle| {
+    /// As [`NameServers::raw_plain`].
+    pub(super) fn raw_validating(
+        &self,
+        anchors: Arc<TrustAnchors>,
+    ) -> Result<Option<ValidatingResolver>, NetError> {
+        let validator = |handle| {
             DnssecDnsHandle::with_trust_anchor(handle, anchors)
                 .validation_cache_size(PROOFS_MAX)
                 .positive_validation_ttl(Duration::ZERO..=AGE_MAX)
         };
-        Ok(self.asking()?.map(judge))
+        Ok(self.raw_plain()?.map(validator))
     }
+}
+
+/// Appends the root dot, so that no search list is tried.
+pub(super) fn fully_qualified(name: &str) -> String {
+    format!("{}.", name.trim_end_matches('.'))
 }

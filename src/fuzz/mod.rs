@@ -1,9 +1,14 @@
-//! Hostile input: what strangers may send, changed by chance again and again, goes through the pure code that reads it. Nothing may panic, and
-//! what [`readers`] says of each has to hold.
+//! A mutation fuzzer for the parsers of untrusted input. No input may cause a panic or break a
+//! property that [`readers`] asserts.
 //!
-//! A reader returns what came of an input, roughly. One with which something new comes of it is kept and changed further, so that chance gets
-//! deeper than at random. `HOLDFAST_FUZZ` is how many inputs each reader gets, `HOLDFAST_FUZZ_KEEP` has what was kept written to `corpus/`, where
-//! the next run begins. A failure prints the input, which `HOLDFAST_FUZZ_INPUT` tries again.
+//! Each reader returns a coarse signature of its result. An input with a new signature is kept and
+//! mutated further.
+//!
+//! | variable | effect |
+//! | --- | --- |
+//! | `HOLDFAST_FUZZ` | number of inputs per reader |
+//! | `HOLDFAST_FUZZ_KEEP` | writes the kept inputs to `corpus/`, where the next run starts |
+//! | `HOLDFAST_FUZZ_INPUT` | replays the input that a failure printed |
 #![expect(clippy::disallowed_methods, reason = "the test reads its environment and writes its corpus")]
 
 mod readers;

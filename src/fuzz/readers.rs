@@ -1,4 +1,4 @@
-//! The code that reads what strangers send, each with what has to hold whatever comes.
+//! The fuzz targets: each runs a parser of untrusted input and asserts its properties.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, OnceLock};

@@ -1,9 +1,9 @@
-//! Pure. Names and passwords within an SMTP session (RFC 4954): the mechanisms PLAIN (RFC 4616) and LOGIN, from both sides.
+//! Pure. SMTP AUTH (RFC 4954) with PLAIN (RFC 4616) and LOGIN, for server and client.
 //!
-//! | mechanism | asked | answered |
+//! | mechanism | challenges | responses |
 //! | --- | --- | --- |
-//! | PLAIN | nothing | who to act for, name and password, with a NUL between them |
-//! | LOGIN | `Username:`, `Password:` | each alone |
+//! | PLAIN | empty | authorization identity, user name and password, separated by NUL |
+//! | LOGIN | `Username:`, `Password:` | one value each |
 
 use std::fmt;
 

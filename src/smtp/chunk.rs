@@ -1,7 +1,7 @@
-//! Pure. Message data in counted chunks (`BDAT`, RFC 3030 §2): each octet belongs to the message, no dot is added or removed.
+//! Pure. Message data in counted chunks (`BDAT`, RFC 3030 §2), without dot-stuffing.
 //!
-//! BINARYMIME is not offered, so what comes is lines as with `DATA`: a bare CR, a bare LF and a NUL are noted, and the message is refused
-//! once all of it is here.
+//! BINARYMIME is not offered, so the content must be lines, as with `DATA`. A bare CR, bare LF or
+//! NUL is recorded, and the message is rejected after its last chunk.
 
 /// Reads chunks.
 #[derive(Clone, Debug, Default)]

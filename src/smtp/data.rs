@@ -1,7 +1,7 @@
-//! Pure. Message data between `DATA` and the final dot, in both directions (RFC 5321 §4.1.1.4, §4.5.2).
+//! Pure. Decodes and encodes the data between `DATA` and the final dot (RFC 5321 §4.1.1.4, §4.5.2).
 //!
-//! Only CR LF dot CR LF ends data. A bare CR or a bare LF never ends anything; it is noted, and the message refused after
-//! the true end. Exactly one leading dot is removed, and one is added on the way out.
+//! Only CR LF dot CR LF ends the data. A bare CR or LF is recorded, and the message is rejected
+//! after its real end. Decoding removes exactly one leading dot; encoding adds one.
 
 /// Where the reader stands; the input may be split anywhere.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,5 +1,4 @@
-//! Pure. What a sender asks of the notices on its message (RFC 3461): parameters of MAIL and RCPT, kept as they were written, as they are
-//! passed on so.
+//! Pure. The DSN parameters of MAIL and RCPT (RFC 3461), kept verbatim for the next hop.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Pure. Command lines off what a client has sent so far.
+//! Pure. Splits command lines off a client's input buffer.
 
 use bytes::{Bytes, BytesMut};
 

@@ -1,4 +1,11 @@
-//! Pure. SMTP on the wire, both directions: addresses, commands, replies, message data. Knows no queue and no socket.
+//! Pure. The SMTP wire format, for server and client. It uses no queue and no socket.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `line`, `command`, `reply` | command lines, their parser, and replies |
+//! | `address` | mailboxes, paths and domains |
+//! | `data`, `chunk` | message content with DATA and BDAT |
+//! | `auth`, `dsn_options`, `xclient` | AUTH, DSN parameters, XCLIENT and XFORWARD |
 
 pub mod address;
 pub mod auth;

@@ -1,5 +1,5 @@
-//! Pure. Replies (RFC 5321 §4.2), with enhanced status codes (RFC 2034, RFC 3463): ours to clients, and those of
-//! destinations, read strictly and within bounds.
+//! Pure. Replies (RFC 5321 §4.2) with enhanced status codes (RFC 2034, RFC 3463). Formats replies
+//! to clients, and parses those of destinations strictly and within size limits.
 
 use std::fmt::Write as _;
 

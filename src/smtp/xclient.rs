@@ -1,5 +1,5 @@
-//! Pure. XCLIENT and XFORWARD, by which a filter or a proxy in front of us says for whom it speaks. They are Postfix's (XCLIENT_README, XFORWARD_README): after
-//! the first it is as if that client had connected, the second is for the log.
+//! Pure. Postfix's XCLIENT and XFORWARD (XCLIENT_README, XFORWARD_README), with which a proxy names
+//! the original client. XCLIENT replaces the session's client; XFORWARD affects only the log.
 
 use std::net::IpAddr;
 
