@@ -1,29 +1,26 @@
-//! Pure. What operators' programs and nodes say to each other: one JSON object a line over mutual TLS; a request, then any
-//! number of items, then an end.
+//! Pure. The protocol of the admin port: one JSON object per line, over mutual TLS.
+//!
+//! The client sends one request. The node answers with any number of items and an end line.
 
-use std::net::IpAddr;
-
-use holdfast_cluster::NodeReport;
 use serde::{Deserialize, Serialize};
 
 use crate::operations::error::OperationError;
+use crate::operations::members::NewMember;
+use crate::operations::queue::Selector;
 use crate::operations::route_update::{RouteLifetime, RouteUpdate};
+use crate::operations::routes::QueuedMail;
 use crate::queue::command::{Protocol, TlsMin, TlsPolicy};
 use crate::queue::tables::mailboxes::ListChange;
-use crate::receive::not_accepting::NotAccepting;
-use crate::tls::certificate::{Certificate, parse_key_digest};
+use crate::tls::certificate::parse_key_digest;
 
 /// Longest line.
 pub const LINE_BYTES_MAX: usize = 1 << 20;
 
-/// The name that the certificate of an operator carries.
-pub const OPERATOR_NAME: &str = "operator.holdfast.internal";
-
-/// What is asked.
+/// An operator's request.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
 #[serde(tag = "request", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Request {
-    /// How the cluster is.
+    /// Reports the cluster's status.
     Status,
     /// Creates a route, or changes the named options of an existing route.
     RouteUpdate {
@@ -47,16 +44,16 @@ pub enum Request {
         /// SHA-256 of pinned keys, in hexadecimal.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pins: Vec<String>,
-        /// What the hosts speak.
+        /// The protocol of the hosts.
         #[serde(default, skip_serializing_if = "Protocol::is_smtp")]
         protocol: Protocol,
-        /// Whether strangers are asked to come again later.
+        /// Greylisting of untrusted clients.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         greylist: bool,
     },
     /// Lists routes.
     RouteList,
-    /// Tries where a domain's mail goes, without sending any.
+    /// Tries a domain's hosts without sending mail.
     RouteCheck {
         /// The domain.
         domain: String,
@@ -65,30 +62,30 @@ pub enum Request {
     RouteRemove {
         /// The domain.
         domain: String,
-        /// What becomes of mail that waits for it.
+        /// The fate of the route's waiting mail.
         waiting: QueuedMail,
     },
-    /// Lists the lists of mailboxes, or what is in one.
+    /// Lists the mailbox lists, or the mailboxes of one list.
     MailboxList {
-        /// The domain of that one.
+        /// The domain whose mailboxes to list.
         domain: Option<String>,
     },
     /// Changes a list of mailboxes.
     MailboxChange {
         /// Its domain.
         domain: String,
-        /// What becomes of it.
+        /// The change.
         change: ListChange,
         /// The log entry that changed it last; 0 if there is to be no list yet.
         only_if: u64,
     },
     /// Lists messages.
     QueueList(Selector),
-    /// Tries what waits, now.
+    /// Retries waiting messages now.
     QueueRetry(Selector),
     /// Removes messages without a notice.
     QueueRemove {
-        /// Which.
+        /// The messages to remove.
         selector: Selector,
         /// Only counts.
         dry_run: bool,
@@ -99,19 +96,19 @@ pub enum Request {
     ClusterRemove {
         /// Its id.
         id: u64,
-        /// Also if too few nodes answer then.
+        /// Removes the node even if too few nodes would answer to take mail.
         force: bool,
     },
-    /// Has this node let no clients in, and not lead while another one can.
+    /// Makes this node refuse clients and give up leadership.
     NodeDrain {
-        /// Also if too few nodes are left to take mail once it is stopped.
+        /// Drains the node even if the others could not take mail without it.
         force: bool,
     },
-    /// Ends that.
+    /// Ends this node's drain.
     NodeResume,
     /// Hands leadership over.
     ClusterTransfer {
-        /// To this node; to the one whose log is freshest if not said.
+        /// The next leader; by default the node with the longest log.
         to: Option<u64>,
     },
 }
@@ -149,135 +146,21 @@ impl RouteOptions {
     }
 }
 
-/// A node that is to come in.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
-#[serde(deny_unknown_fields)]
-pub struct NewMember {
-    /// Its id, which was never used.
-    pub id: u64,
-    /// Where its peers reach it, `HOST:PORT`.
-    pub address: String,
-    /// Where operators reach it, `HOST:PORT`.
-    pub admin: String,
-    /// Label of its datacenter; the leader's if not said.
-    pub datacenter: Option<String>,
-    /// Label of its power feed.
-    pub power: String,
-    /// Label of its network.
-    pub network: String,
-    /// Also if too few nodes answer then.
-    pub force: bool,
-}
-
-/// What becomes of mail whose route is removed.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
-#[serde(rename_all = "snake_case")]
-pub enum QueuedMail {
-    /// If there is any the route stays.
-    #[default]
-    Refuse,
-    /// It is held until there is a route again.
-    Hold,
-    /// It is returned to its senders.
-    Bounce,
-}
-
-/// Which messages.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
-#[serde(deny_unknown_fields, default)]
-pub struct Selector {
-    /// This one.
-    pub id: Option<String>,
-    /// Still waiting for this domain.
-    pub to_domain: Option<String>,
-    /// From this address.
-    pub from: Option<String>,
-    /// Older than this.
-    pub older_than_ms: Option<u64>,
-    /// In this state.
-    pub state: Option<String>,
-    /// Every one.
-    pub all: bool,
-}
-
-/// What a node says of its part in mail.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
-pub struct NodeStatus {
-    /// The addresses from which it delivers when it leads.
-    pub egress: Vec<IpAddr>,
-    /// Why it takes no mail, if so.
-    pub why_not: Option<NotAccepting>,
-    /// How far its search for rot has come.
-    #[serde(default)]
-    pub scrub: Option<Scrub>,
-    /// What its log is sealed with.
-    #[serde(default)]
-    pub at_rest: Option<AtRest>,
-    /// The newest feature level that it knows; see [`crate::queue::feature_level`].
-    #[serde(default)]
-    pub level: u8,
-    /// If it leads: how many messages are held, and how many of them were tried before.
-    #[serde(default)]
-    pub held: Option<(usize, usize)>,
-    /// Whether it is drained, or stops.
-    #[serde(default)]
-    pub drained: bool,
-    /// Its certificates.
-    #[serde(default)]
-    pub certificates: Vec<Certificate>,
-    /// Hash of the settings that all nodes should share.
-    #[serde(default)]
-    pub config_hash: String,
-}
-
-impl NodeStatus {
-    /// What a node's report has of it; `None` if another version wrote something else.
-    pub fn of(node: &NodeReport) -> Option<NodeStatus> {
-        serde_json::from_slice(&node.status_extension).ok()
-    }
-}
-
-/// What a node's log is sealed with; see `[storage] key_file`.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
-pub struct AtRest {
-    /// The id of the key that seals, if there is one.
-    pub key: Option<String>,
-    /// Octets of segments that hold something which that key did not seal.
-    pub other_key_bytes: u64,
-}
-
-/// A node's search for rot in what it holds; see `[storage] scrub_rate`.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
-pub struct Scrub {
-    /// Times that everything was read since its start.
-    pub passes: u64,
-    /// How much of this pass is done.
-    pub percent: u64,
-    /// Octets read since its start.
-    pub bytes: u64,
-    /// Damaged places found since its start.
-    pub damaged: u64,
-    /// Bodies that are still to be fetched from other nodes.
-    pub to_mend: u64,
-    /// How long the last whole pass took.
-    pub last_pass_s: Option<u64>,
-}
-
 /// A line of an answer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Line {
-    /// Something that was asked for.
+    /// A result or a progress report.
     Item(serde_json::Value),
     /// Nothing follows.
     End {
-        /// Why it failed, if it did.
+        /// The failure, if the request failed.
         error: Option<RequestError>,
     },
 }
 
 impl Request {
-    /// Whether it may change something, so that it matters whether it was carried out.
+    /// Returns true if the request may change state, so that a lost answer leaves its outcome open.
     pub fn changes(&self) -> bool {
         !matches!(
             self,
@@ -291,10 +174,10 @@ impl Request {
     }
 }
 
-/// Why a request failed.
+/// The wire form of an [`OperationError`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RequestError {
-    /// For people.
+    /// The message for the operator.
     pub text: String,
     /// The outcome is unknown: exit status 3.
     pub unknown: bool,

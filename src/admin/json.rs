@@ -3,7 +3,14 @@
 use serde_json::{Value, json};
 
 use crate::deliver::host::next_hop::hex;
+use crate::deliver::host::resolve::ResolveError;
+use crate::deliver::results::notify::Removal;
+use crate::operations::cluster_status::{ClusterStatus, MemberStatus};
+use crate::operations::mailboxes::ListSummary;
+use crate::operations::queue::{ListedMessage, ListedRecipient};
+use crate::operations::route_check::{HostCheck, HostProbe, RouteCheck};
 use crate::operations::routes::{DomainRoute, RouteSet};
+use crate::queue::message::{Recipient, RecipientState};
 
 pub(super) fn route(DomainRoute { domain, route }: &DomainRoute) -> Value {
     let Some(route) = route else { return json!({ "domain": domain, "held": true }) };
@@ -20,4 +27,120 @@ pub(super) fn route(DomainRoute { domain, route }: &DomainRoute) -> Value {
 pub(super) fn route_set(set: &RouteSet) -> Value {
     let notes: Vec<String> = set.notes.iter().map(ToString::to_string).collect();
     json!({ "was": set.was.as_ref().map(route), "now": route(&set.now), "notes": notes })
+}
+
+pub(super) fn host_check(check: HostCheck) -> Value {
+    let mut item = json!({ "host": check.name });
+    if let Some(HostProbe { host, took, session }) = check.probe {
+        item["address"] = host.address.to_string().into();
+        item["wants"] = host.need.to_string().into();
+        item["grounds"] = host.grounds.to_string().into();
+        item["took_ms"] = (took.as_millis() as u64).into();
+        if let Some(session) = session {
+            item["tls"] = session.tls.into();
+            item["why_clear"] = session.why_clear.into();
+            item["trust"] = session.trust.into();
+        }
+    }
+    if let Some(problem) = check.problem {
+        item["why"] = problem.into();
+    }
+    item
+}
+
+pub(super) fn route_check(asked_domain: &str, check: RouteCheck) -> Value {
+    let RouteCheck::Tried { domain, route, destination, verdict } = check else {
+        let why = "its route was removed, and its mail is held";
+        return json!({ "domain": asked_domain, "verdict": "held", "why": why });
+    };
+    let (verdict, why) = match verdict {
+        Ok(()) => ("good", None),
+        Err(ResolveError::Failed(why)) => ("returned", Some(why)),
+        Err(ResolveError::Temporary(why)) => ("waits", Some(why)),
+    };
+    json!({ "domain": domain, "route": route, "destination": destination, "verdict": verdict, "why": why })
+}
+
+pub(super) fn list_summary(list: &ListSummary) -> Value {
+    json!({
+        "domain": list.domain, "mailboxes": list.mailboxes, "enforced": list.is_enforced,
+        "changed_by": list.changed_by.0,
+    })
+}
+
+pub(super) fn removal(removal: Removal) -> Value {
+    json!({ "removed": removal.removed, "in_transit": removal.in_transit, "dry_run": false })
+}
+
+pub(super) fn message(listed: ListedMessage) -> Value {
+    let (message, envelope) = (&listed.message, &listed.message.envelope);
+    let recipients = envelope.recipients.iter().zip(listed.recipients);
+    let recipients: Vec<Value> =
+        recipients.map(|(stored, details)| recipient(stored, details, listed.next_attempt_ms)).collect();
+    json!({
+        "id": message.id.to_string(), "sender": envelope.sender.to_string(), "size": message.size,
+        "arrival_time": envelope.arrival_unix_s, "age_s": listed.age_ms / 1000,
+        "expires_in_s": listed.expires_in_ms / 1000, "state": listed.state.word(), "recipients": recipients,
+    })
+}
+
+fn recipient(stored: &Recipient, details: ListedRecipient, next_attempt_ms: Option<u64>) -> Value {
+    let state = match stored.state {
+        RecipientState::Pending if stored.attempts > 0 => "deferred",
+        RecipientState::Pending => "pending",
+        RecipientState::Delivered => "delivered",
+        RecipientState::Failed => "failed",
+        RecipientState::Expired => "expired",
+        RecipientState::Removed => "removed",
+    };
+    json!({
+        "address": stored.address.to_string(),
+        "destination": details.destination.as_deref().unwrap_or("held"),
+        "state": state, "attempts": stored.attempts, "next_attempt_s": next_attempt_ms.map(|ms| ms / 1000),
+        "last_reply": details.last_reply.unwrap_or_default(),
+    })
+}
+
+pub(super) fn status(status: &ClusterStatus) -> Value {
+    let (queue, totals) = (&status.queue, &status.queue.totals);
+    let nodes: Vec<Value> = status.members.iter().map(member).collect();
+    json!({
+        "cluster": status.cluster_id, "version": env!("CARGO_PKG_VERSION"), "config_hash": status.config_hash,
+        "stale": status.is_stale, "leader": status.leader, "term": status.term,
+        "accepting": status.why_not.is_none(), "why_not": status.why_not,
+        "feature_level": status.feature_level, "nodes": nodes, "warnings": status.warnings,
+        "queue": {
+            "messages": totals.messages, "bytes": totals.bytes, "deferred": totals.deferred,
+            "held": queue.held, "oldest_age_s": queue.oldest_ms / 1000, "young": queue.young,
+        },
+    })
+}
+
+fn member(node: &MemberStatus) -> Value {
+    let (member, report, status) = (&node.member, node.report.as_ref(), node.status.as_ref());
+    json!({
+        "id": node.id, "role": report.map_or("unreachable", |r| &r.role), "healthy": node.is_healthy,
+        "accepting": node.is_accepting(), "why_not": node.why_not,
+        "drained": status.map(|s| s.drained),
+        "egress": status.map(|s| &s.egress),
+        "certificates": status.map(|s| &s.certificates),
+        "scrub": status.map(|s| &s.scrub),
+        "at_rest": status.map(|s| &s.at_rest),
+        "address": member.address, "admin": member.admin,
+        "placement": {
+            "datacenter": member.placement.datacenter, "power": member.placement.power,
+            "network": member.placement.network,
+        },
+        "last_index": report.and_then(|r| r.last_index),
+        "applied_index": report.and_then(|r| r.applied_index),
+        "matched_index": node.matched_index,
+        "floor_index": report.and_then(|r| r.floor_index),
+        "disk_free_bytes": report.map(|r| r.disk_free_bytes),
+        "held_bytes": report.map(|r| r.held_bytes),
+        "sealed_bytes": report.map(|r| r.sealed_bytes),
+        "sealed_live_bytes": report.map(|r| r.sealed_live_bytes),
+        "live_body_bytes": report.map(|r| r.live_body_bytes),
+        "erase_backlog": report.map(|r| r.erase_backlog),
+        "index": report.map(|r| &r.index),
+    })
 }

@@ -1,5 +1,6 @@
-//! Pure. What a node tells a monitoring system: the text that Prometheus scrapes (exposition format 0.0.4), of this node's own state.
-//! It is served at `/metrics` on the operators' port to whoever shows a certificate of their authority.
+//! Pure. A node's own state in the Prometheus exposition format 0.0.4.
+//!
+//! The admin port serves it at `/metrics` to any client with a certificate from `[admin] ca`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -7,7 +8,7 @@ use std::sync::Arc;
 
 use holdfast_cluster::NodeReport;
 
-use super::api::NodeStatus;
+use crate::operations::node_status::NodeStatus;
 use crate::queue::Totals;
 use crate::tls::certificate::Certificate;
 
@@ -18,7 +19,7 @@ pub struct Sample<'a> {
     /// The node, as the cluster layer sees it.
     pub node: &'a NodeReport,
     /// The node, as its other layers see it.
-    pub about: &'a NodeStatus,
+    pub status: &'a NodeStatus,
     /// The queue, which is the same on all nodes but for what they have still to apply.
     pub totals: Totals,
     /// Age of the oldest message, ms.
@@ -106,7 +107,7 @@ impl Sample<'_> {
             one(node.sealed_live_bytes as f64),
         );
         tell("erase_backlog_bodies", "Bodies that wait to be overwritten.", one(node.erase_backlog as f64));
-        let scrub = self.about.scrub.clone().unwrap_or_default();
+        let scrub = self.status.scrub.clone().unwrap_or_default();
         tell(
             "scrub_passes",
             "Times that all that is held was read since the start.",
@@ -159,7 +160,7 @@ mod tests {
         let sample = Sample {
             why_not: Some("no room"),
             node: &node,
-            about: &NodeStatus::default(),
+            status: &NodeStatus::default(),
             totals: Totals { messages: 3, bytes: 4096, deferred: 2 },
             oldest_ms: 1500,
             held: Some((1, 1)),

@@ -1,9 +1,16 @@
-//! Operators' access: `api` is what is said over the wire, `server` answers on a node, `client` asks from the command line,
-//! `metrics` is what a monitoring system reads, `facts` what the node file says,
-//! `members` changes who belongs to the cluster, `drain` takes a node out of service for a while, `mailboxes` the lists of recipients, `check` tries where a domain's mail goes.
+//! The admin port: transport and JSON for [`crate::operations`].
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `api` | the requests and answer lines on the wire |
+//! | `server`, `client` | the two ends of the connection |
+//! | `dispatch` | from a request to its operation |
+//! | `json` | from an operation's result to JSON |
+//! | `metrics` | the text for Prometheus |
 
 pub mod api;
 pub mod client;
+mod dispatch;
 mod json;
 pub mod metrics;
 pub mod server;

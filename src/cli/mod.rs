@@ -23,10 +23,11 @@ use holdfast_cluster::recovery::affected_messages;
 use holdfast_storage::OpenError;
 use serde_json::Value;
 
-use crate::admin::api::{NewMember, Request};
+use crate::admin::api::Request;
 use crate::admin::client::{Client, RequestFailed};
 use crate::config::{Config, Span};
 use crate::node::at_rest_keys;
+use crate::operations::members::NewMember;
 use crate::queue::Queue;
 use crate::receive::policy::users;
 use crate::{demo, node};

@@ -6,7 +6,8 @@ use anyhow::Context;
 use clap::{Args, Subcommand};
 
 use super::{Access, HAS_ENOUGH, ask, ask_each, print, span_ms};
-use crate::admin::api::{Request, Selector};
+use crate::admin::api::Request;
+use crate::operations::queue::Selector;
 use crate::smtp::address::Mailbox;
 
 /// Which messages.

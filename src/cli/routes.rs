@@ -7,9 +7,10 @@ use clap::{Args, Subcommand};
 use serde_json::Value;
 
 use super::{Access, ask, ask_each, print, span_ms};
-use crate::admin::api::{QueuedMail, Request, RouteOptions};
+use crate::admin::api::{Request, RouteOptions};
 use crate::admin::client::RequestFailed;
 use crate::operations::route_update::RouteLifetime;
+use crate::operations::routes::QueuedMail;
 use crate::queue::command::Protocol;
 
 #[derive(Subcommand)]

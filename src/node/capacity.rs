@@ -1,68 +1,47 @@
-//! Room on the disks of a cluster, as its leader sees it: new mail is taken only while nodes on which it could be placed have room for
-//! it, and whoever has too little of it does not lead; nor does a node that an operator drains, or whose disk is ten seconds behind.
+//! The leader's watch over the cluster's disks. New mail is taken only while it can be placed on
+//! nodes with room, and an unfit leader steps down (`leadership.rs`).
 //!
-//! | the leader | others | then |
+//! | the leader | the other voters | result |
 //! | --- | --- | --- |
 //! | has room | all that answer have room | mail is taken |
-//! | has room | some are short; those that answer and have room are enough to place a message | mail is taken |
-//! | has room | some are short; too few others answer | new mail gets 452; what is here is delivered and erased |
-//! | has less than its reserve | one with a quarter more than that, whose log is as long | it hands leadership over once nothing is past its dot |
-//! | has less than its reserve | none | new mail gets 452 |
-//! | has as many messages as `[queue] messages_max` says | | new mail gets 452 |
-//! | is drained, or has not yet on its disk what the others had ten seconds ago | one with a quarter more than its reserve, whose log is as long, and that is not drained | it hands leadership over once nothing is past its dot |
+//! | has room | some are short, the rest suffice for a placement | mail is taken |
+//! | has room | some are short, too few others answer | 452; delivery and erasure go on |
+//! | is below its reserve | one has caught up and has 5/4 of the reserve | the leader steps down |
+//! | is below its reserve | none such | 452 |
+//! | holds `[queue] messages_max` | | 452 |
+//! | is drained, or its disk lags 10 s | one such is not drained | the leader steps down |
 //!
-//! A follower without room takes no bodies and goes on: settlements of what it has still reach it, since entries of settled messages
-//! carry none (`cluster`, peer/server).
+//! A follower without room refuses bodies and keeps running. Settlements still reach it, because
+//! the entries of settled messages carry no body (`cluster/src/peer/server.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use holdfast_cluster::placement::{Placement, is_placed};
-use holdfast_cluster::{Cluster, FOLLOWER, LogIndex};
+use holdfast_cluster::placement::is_placed;
+use holdfast_cluster::{Cluster, LogIndex};
 
-use crate::admin::api::NodeStatus;
+use super::leadership::{StepDown, Unfitness};
 use crate::clock;
 use crate::deliver::engine::DeliveryEngine;
+use crate::operations::succession::{self, Voter};
 use crate::queue::Queue;
 use crate::sync::lock;
 
-/// Pause between looks.
-const LOOK: Duration = Duration::from_secs(1);
-/// Leadership is handed over for want of room no more often than this; and so it is tried again if that failed, but not before as much is delivered as was
-/// waited in vain.
-const HAND_OVER_EVERY: Duration = Duration::from_secs(30);
-/// Entries by which the next leader may lag.
-const LAG_MAX: u64 = 1000;
-/// How long hosts may take to answer what is past its dot before leadership is handed over, and nothing new is delivered. It doubles with each try that
-/// fails, up to [`DOUBLINGS_MAX`] times.
-const DRAIN: Duration = Duration::from_secs(10);
-const DOUBLINGS_MAX: u32 = 3;
-/// A leader that has not on its disk what was committed so long ago has a slower one than the others, or one that hangs.
-const BEHIND: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Time after its commit by which an entry must be on the leader's own disk.
+const WRITE_LAG_MAX: Duration = Duration::from_secs(10);
 
-/// What a member has said of its disk.
-#[derive(Clone, Debug)]
-struct MemberDisk {
-    placement: Placement,
-    /// Free octets; `None` while it does not answer.
-    free: Option<u64>,
-    /// Whether it follows, with nearly all that the leader has: one that lags cannot take over, and a transfer is not taken back.
-    is_eligible_leader: bool,
-    /// Whether an operator drains it, or it stops; of the leader also whether its disk is behind.
-    should_not_lead: bool,
-}
-
-/// What to do about it.
+/// The outcome of one poll.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Decision {
-    /// Whether new mail can be placed.
+struct CapacityDecision {
+    /// True if new mail can be placed.
     takes_mail: bool,
-    /// Who should lead instead.
+    /// The node that should lead instead.
     hand_over_to: Option<u64>,
 }
 
-/// An entry that was committed by then, and perhaps is not on the leader's own disk yet.
+/// Watches one entry that was committed by `at` and may not be on the leader's disk yet.
 #[derive(Clone, Copy, Debug)]
 struct WriteLagProbe {
     index: LogIndex,
@@ -70,50 +49,45 @@ struct WriteLagProbe {
 }
 
 impl WriteLagProbe {
-    /// Looks at the disk, given the last entry that is committed now. Watches one entry after the other: that something waits for a disk all
-    /// the time says little of it.
-    fn look(&mut self, last: LogIndex, now: Instant, is_written: impl Fn(LogIndex) -> bool) {
+    /// Moves on to the entry `last` once the watched entry is written. Only one entry's wait shows
+    /// a lag, because a busy disk always has writes pending.
+    fn advance(&mut self, last: LogIndex, now: Instant, is_written: impl Fn(LogIndex) -> bool) {
         if is_written(self.index) {
             *self = WriteLagProbe { index: last, at: now };
         }
     }
 
-    /// Whether the disk is behind: it has had its time.
+    /// Returns true if the watched entry is overdue.
     fn is_behind(&self, now: Instant) -> bool {
-        now >= self.at + BEHIND
+        now >= self.at + WRITE_LAG_MAX
     }
 }
 
-fn decide(own: u64, disks: &BTreeMap<u64, MemberDisk>, reserve: u64) -> Decision {
-    let has = |disk: &MemberDisk, bytes: u64| disk.free.is_some_and(|free| free >= bytes);
-    let is_short = |disk: &MemberDisk| disk.free.is_some_and(|free| free < reserve);
-    let roomy: Vec<&MemberDisk> = disks.values().filter(|disk| has(disk, reserve)).collect();
-    let is_roomy = disks.get(&own).is_some_and(|disk| has(disk, reserve));
-    // Where nobody is short it is no question of room: without a quorum the reply is another one. A short one that is needed would
-    // refuse the bodies, and all that comes behind them in the log would wait.
+fn decide(own: u64, disks: &BTreeMap<u64, Voter>, reserve: u64) -> CapacityDecision {
+    let is_short = |disk: &Voter| disk.free.is_some_and(|free| free < reserve);
+    let roomy: Vec<&Voter> = disks.values().filter(|disk| disk.has_free(reserve)).collect();
+    let is_roomy = disks.get(&own).is_some_and(|disk| disk.has_free(reserve));
+    // With no disk short, a missing quorum gets another reply than 452. A needed node that is short
+    // would refuse bodies and stall the log behind them.
     let placeable = roomy.len() > disks.len() / 2 && is_placed(roomy.iter().map(|disk| &disk.placement));
     let takes_mail = is_roomy && (placeable || !disks.values().any(is_short));
-    let enough = reserve.saturating_add(reserve / 4);
-    let others =
-        disks.iter().filter(|(id, disk)| **id != own && disk.is_eligible_leader && has(disk, enough));
-    let best = others.max_by_key(|(_, disk)| (!disk.should_not_lead, disk.free));
-    let should_go = disks.get(&own).is_some_and(|disk| disk.should_not_lead);
-    let best = best.filter(|(_, disk)| !is_roomy || should_go && !disk.should_not_lead);
-    Decision { takes_mail, hand_over_to: best.map(|(id, _)| *id) }
+    CapacityDecision { takes_mail, hand_over_to: succession::replacement(own, disks, reserve) }
 }
 
-/// Looks for as long as the node runs.
-pub async fn run(cluster: Cluster, queue: Arc<Mutex<Queue>>, delivery: Arc<DeliveryEngine>, reserve: u64) {
-    let (mut handed_over, mut failures) = (None, 0);
-    let mut committed = None;
-    let set_takes_mail = |takes_mail| {
-        lock(&queue).set_takes_mail(takes_mail);
-    };
+/// Polls the disks for as long as the node runs.
+pub(super) async fn run(
+    cluster: Cluster,
+    queue: Arc<Mutex<Queue>>,
+    delivery: Arc<DeliveryEngine>,
+    reserve: u64,
+) {
+    let mut step_down = StepDown::default();
+    let mut probe = None;
     loop {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let Some(term) = cluster.leading() else {
-            set_takes_mail(true); // that is the leader's to say
-            committed = None;
+            lock(&queue).set_takes_mail(true); // Only the leader refuses.
+            probe = None;
             continue;
         };
         let report = cluster.report().await;
@@ -122,94 +96,36 @@ pub async fn run(cluster: Cluster, queue: Arc<Mutex<Queue>>, delivery: Arc<Deliv
         }
         let now = clock::now();
         let applied = LogIndex(cluster.applied().borrow().saturating_sub(1));
-        let watched: &mut WriteLagProbe = committed.get_or_insert(WriteLagProbe { index: applied, at: now });
-        watched.look(applied, now, |index| cluster.is_written(index));
-        let is_behind = watched.is_behind(now);
-        let last = report.matched.values().max().copied().unwrap_or(0);
-        // Who is still coming in counts for nothing.
-        let voters = report.voters;
-        let nodes = report.nodes.into_iter().filter(|(id, _)| voters.contains(id));
-        let disks = nodes.map(|(id, (member, node))| {
-            let matched = report.matched.get(&id).copied().unwrap_or(0);
-            let follows = node.as_ref().is_some_and(|node| node.role == FOLLOWER);
-            // Who has not what was committed so long ago has a disk that is no faster.
-            let is_faster = !is_behind || matched >= watched.index.0;
-            let can_lead = follows && matched + LAG_MAX >= last && is_faster;
-            let is_drained = node.as_ref().and_then(NodeStatus::of).is_some_and(|about| about.drained);
-            let should_not_lead = is_drained || is_behind && id == cluster.id();
-            let free = node.map(|node| node.disk_free_bytes);
-            (
-                id,
-                MemberDisk {
-                    placement: member.placement,
-                    free,
-                    is_eligible_leader: can_lead,
-                    should_not_lead,
-                },
-            )
-        });
-        let disks = disks.collect();
-        let Decision { takes_mail, hand_over_to } = decide(cluster.id(), &disks, reserve);
-        // Each takes memory of all nodes for as long as it waits.
-        let max = delivery.setup().settings.messages_max;
-        let is_full = lock(&queue).totals().messages >= max;
-        set_takes_mail(takes_mail && !is_full);
-        let now = clock::now();
-        let pause = HAND_OVER_EVERY.max(DRAIN * (1 << failures));
-        // A disk may catch up for a moment and be behind again.
-        if hand_over_to.is_none() && handed_over.is_none_or(|at| now >= at + 2 * pause) {
-            failures = 0;
+        let probe = probe.get_or_insert(WriteLagProbe { index: applied, at: now });
+        probe.advance(applied, now, |index| cluster.is_written(index));
+        let is_behind = probe.is_behind(now);
+        let voters = succession::voters(&report, cluster.id(), is_behind.then_some(probe.index));
+        let CapacityDecision { takes_mail, hand_over_to } = decide(cluster.id(), &voters, reserve);
+        // Each waiting message takes memory on every node.
+        let messages_max = delivery.setup().settings.messages_max;
+        let is_full = lock(&queue).totals().messages >= messages_max;
+        lock(&queue).set_takes_mail(takes_mail && !is_full);
+        if let Some(to) = step_down.due(hand_over_to, clock::now()) {
+            let is_drained = voters.get(&cluster.id()).is_some_and(|own| own.should_not_lead && !is_behind);
+            let unfitness = Unfitness { refuses_mail: !takes_mail, is_behind, is_drained };
+            step_down.attempt(&cluster, &delivery, to, unfitness).await;
         }
-        let Some(to) = hand_over_to.filter(|_| handed_over.is_none_or(|at| now >= at + pause)) else {
-            continue;
-        };
-        handed_over = Some(now);
-        tracing::warn!(
-            to,
-            is_behind,
-            "too little room here, drained, or a disk that is behind: handing leadership over"
-        );
-        // A transaction that does not end would be begun again by the next leader: then rather later.
-        let is_over = delivery.drain(DRAIN * (1 << failures)).await;
-        // While all mail is refused for want of room here, or waits for this disk, no host may hold that up: rather is something sent once more.
-        let must_go = (!takes_mail || is_behind) && failures == DOUBLINGS_MAX;
-        match (is_over || must_go) && cluster.hand_over(Some(to), DRAIN).await {
-            false => {
-                failures = DOUBLINGS_MAX.min(failures + 1);
-                handed_over = Some(clock::now());
-                tracing::warn!(to, "leadership was not handed over");
-            }
-            true => {
-                failures = 0;
-                // If a drained node leads again, nobody else could meanwhile.
-                let is_drained =
-                    disks.get(&cluster.id()).is_some_and(|own| own.should_not_lead && !is_behind);
-                handed_over = handed_over.filter(|_| !is_drained);
-            }
-        }
-        delivery.resume();
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use holdfast_cluster::Placement;
+
     use super::*;
 
-    fn disks(free: [Option<u64>; 3]) -> BTreeMap<u64, MemberDisk> {
+    fn disks(free: [Option<u64>; 3]) -> BTreeMap<u64, Voter> {
         let label =
             |n: u64| Placement { datacenter: "dc".into(), power: format!("p{n}"), network: format!("n{n}") };
         (1..)
             .zip(free)
             .map(|(id, free)| {
-                (
-                    id,
-                    MemberDisk {
-                        placement: label(id),
-                        free,
-                        is_eligible_leader: true,
-                        should_not_lead: false,
-                    },
-                )
+                (id, Voter { placement: label(id), free, is_eligible_leader: true, should_not_lead: false })
             })
             .collect()
     }
@@ -230,7 +146,7 @@ mod tests {
             ([Some(10), Some(10), Some(10)], false, None),
         ] {
             let decision = decide(1, &disks(free), 100);
-            assert_eq!(decision, Decision { takes_mail, hand_over_to }, "{free:?}");
+            assert_eq!(decision, CapacityDecision { takes_mail, hand_over_to }, "{free:?}");
         }
     }
 
@@ -258,14 +174,14 @@ mod tests {
         assert_eq!(decide(&[2], [Some(10), Some(900), Some(500)]), Some(3));
     }
 
-    /// P8: what the others have and a slow leader has not would fill its memory, or all mail would come at that disk's pace.
+    /// P8: unwritten entries would fill a slow leader's memory, or slow all mail to its pace.
     #[test]
     fn p8_a_leader_is_behind_when_one_entry_waits_for_long() {
         let start = clock::now();
         let mut watched = WriteLagProbe { index: LogIndex(100), at: start };
         let mut look = |seconds, last, written| {
             let now = start + Duration::from_secs(seconds);
-            watched.look(LogIndex(last), now, |index| index.0 <= written);
+            watched.advance(LogIndex(last), now, |index| index.0 <= written);
             watched.is_behind(now)
         };
         // Busy all the time, and never by much.

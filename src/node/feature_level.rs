@@ -1,37 +1,34 @@
-//! Raises the cluster's feature level (see [`crate::queue::feature_level`]) once every member runs a version that knows it.
+//! Raises the cluster's [feature level](crate::queue::feature_level) once every member knows it.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use holdfast_cluster::{Bytes, Cluster, Fence};
 
-use crate::admin::api::NodeStatus;
 use crate::clock;
+use crate::operations::node_status::NodeStatus;
 use crate::queue::feature_level::NEWEST;
 use crate::queue::{Command, Queue};
 use crate::sync::lock;
 
-/// Pause between looks at what the members know.
-const LOOK: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Looks until the level is the newest that this version knows. Only the leader asks and proposes; a level that was proposed twice is the
-/// same level.
+/// Polls until the level is this version's newest. Only the leader proposes; a repeated proposal is
+/// harmless.
 pub async fn run(cluster: Cluster, queue: Arc<Mutex<Queue>>) {
     loop {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let level = lock(&queue).level();
         if level >= NEWEST {
             return;
         }
         let Some(term) = cluster.leading() else { continue };
-        let members = cluster.report().await.nodes;
-        let known = members.values().map(|(_, report)| {
-            let about = report
-                .as_ref()
-                .and_then(|report| serde_json::from_slice::<NodeStatus>(&report.status_extension).ok());
-            about.map_or(0, |about| about.level)
-        });
-        // A member that is away may come back with an older version: it has to be there.
+        let report = cluster.report().await;
+        let known = report
+            .nodes
+            .keys()
+            .map(|id| NodeStatus::of_member(&report, *id).map_or(0, |status| status.level));
+        // An unreachable member counts as level 0, because it may return with an older version.
         let Some(known) = known.min().filter(|known| *known > level) else { continue };
         let command = Command::Level { level: known.min(NEWEST) }.encode();
         let deadline = clock::after(Duration::from_secs(5));

@@ -1,37 +1,110 @@
-//! A node that leads in the middle of a change of the membership which leaves it out: it ends what is open, and hands leadership over to
-//! somebody who can finish the change.
+//! Hands leadership over when the leader is removed or unfit: ends its open transactions, transfers,
+//! and backs off after a failure. `operations/succession.rs` chooses the next leader.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use holdfast_cluster::Cluster;
 
+use crate::clock;
 use crate::deliver::engine::DeliveryEngine;
-use crate::operations::members::successor;
+use crate::operations::succession::successor;
 
-/// Pause between looks.
-const LOOK: Duration = Duration::from_secs(1);
-/// Patience with what is open: as long as a slow server may take, and no longer, as the change holds up others.
-const DRAIN: Duration = Duration::from_secs(120);
-/// Patience with the next leader.
-const HAND_OVER: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Time for the next leader to take over.
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for a removed leader's transactions: enough for a slow host, but other changes are waiting.
+const REMOVED_DRAIN_TIMEOUT: Duration = Duration::from_secs(120);
+/// Time for an unfit leader's transactions, during which no delivery begins. Each failure doubles it.
+const UNFIT_DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+const DOUBLINGS_MAX: u32 = 3;
+/// Shortest pause between two attempts of an unfit leader to step down.
+const STEP_DOWN_PAUSE_MIN: Duration = Duration::from_secs(30);
 
-/// Looks for as long as the node runs.
-pub async fn run(cluster: Cluster, delivery: Arc<DeliveryEngine>) {
+/// Hands leadership over whenever a half-done membership change leaves this leader out.
+pub(super) async fn hand_over_when_removed(cluster: Cluster, delivery: Arc<DeliveryEngine>) {
     loop {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         if !cluster.is_leaving() {
             continue;
         }
         tracing::warn!(
             "a change of the membership that leaves this node out is half done: handing leadership over"
         );
-        // What does not end in time may be begun again by the next leader (P4: once more).
-        if !delivery.drain(DRAIN).await {
+        // The next leader may repeat a transaction that does not end in time (P4).
+        if !delivery.drain(REMOVED_DRAIN_TIMEOUT).await {
             tracing::warn!("some transactions did not end in time");
         }
-        if cluster.is_leaving() && !cluster.hand_over(successor(&cluster).await, HAND_OVER).await {
+        if cluster.is_leaving()
+            && !cluster.hand_over(successor(&cluster.report().await), HAND_OVER_TIMEOUT).await
+        {
             tracing::warn!("leadership was not handed over");
+        }
+        delivery.resume();
+    }
+}
+
+/// The condition of a leader that should step down.
+pub(super) struct Unfitness {
+    /// New mail is refused for lack of disk space.
+    pub(super) refuses_mail: bool,
+    /// The leader's disk lags behind the commits.
+    pub(super) is_behind: bool,
+    /// The leader is drained or stopping, and its disk keeps up.
+    pub(super) is_drained: bool,
+}
+
+/// Paces an unfit leader's attempts to step down.
+#[derive(Default)]
+pub(super) struct StepDown {
+    last_attempt: Option<Instant>,
+    /// Consecutive failures. failures <= DOUBLINGS_MAX
+    failures: u32,
+}
+
+impl StepDown {
+    fn drain_timeout(&self) -> Duration {
+        UNFIT_DRAIN_TIMEOUT * (1 << self.failures)
+    }
+
+    /// Returns `replacement` if an attempt is due.
+    pub(super) fn due(&mut self, replacement: Option<u64>, now: Instant) -> Option<u64> {
+        // Delivery runs for at least as long as a failed attempt has paused it.
+        let pause = STEP_DOWN_PAUSE_MIN.max(self.drain_timeout());
+        // Failures are forgotten late, because a disk may catch up for a moment only.
+        if replacement.is_none() && self.last_attempt.is_none_or(|at| now >= at + 2 * pause) {
+            self.failures = 0;
+        }
+        replacement.filter(|_| self.last_attempt.is_none_or(|at| now >= at + pause))
+    }
+
+    /// Pauses delivery and hands leadership to node `to` once nothing is past its final dot.
+    pub(super) async fn attempt(
+        &mut self,
+        cluster: &Cluster,
+        delivery: &DeliveryEngine,
+        to: u64,
+        unfitness: Unfitness,
+    ) {
+        let Unfitness { refuses_mail, is_behind, is_drained } = unfitness;
+        self.last_attempt = Some(clock::now());
+        tracing::warn!(
+            to,
+            is_behind,
+            "too little room here, drained, or a disk that is behind: handing leadership over"
+        );
+        // The next leader would repeat an unfinished transaction, so prefer a later attempt.
+        let is_idle = delivery.drain(self.drain_timeout()).await;
+        // A duplicate is the lesser harm once one slow host keeps all mail refused or stalled.
+        let must_go = (refuses_mail || is_behind) && self.failures == DOUBLINGS_MAX;
+        if (is_idle || must_go) && cluster.hand_over(Some(to), HAND_OVER_TIMEOUT).await {
+            self.failures = 0;
+            // A drained node is elected again only if no other could lead: it needs no pause.
+            self.last_attempt = self.last_attempt.filter(|_| !is_drained);
+        } else {
+            self.failures = DOUBLINGS_MAX.min(self.failures + 1);
+            self.last_attempt = Some(clock::now());
+            tracing::warn!(to, "leadership was not handed over");
         }
         delivery.resume();
     }

@@ -26,8 +26,7 @@ use rustix::fs::Mode;
 use rustix::process::{Resource, getrlimit, setrlimit, umask};
 use tokio::sync::watch;
 
-use crate::admin::api::{AtRest, NodeStatus, Scrub};
-use crate::admin::server::{self as admin_server, Operations};
+use crate::admin::server as admin_server;
 use crate::clock;
 use crate::config::{Config, Listener, ListenerTls, parse_networks};
 use crate::deliver::client::connection::Dialer;
@@ -41,8 +40,10 @@ use crate::deliver::tls::sts_cache::StsCache;
 use crate::maillog::{MailLog, Service};
 use crate::node::reload::{FileStamps, Reload, stamps};
 use crate::node::signals::{SignalAction, Signals};
-use crate::operations::members::successor;
+use crate::operations::Operations;
 use crate::operations::node_file_facts::NodeFileFacts;
+use crate::operations::node_status::{AtRest, NodeStatus, Scrub};
+use crate::operations::succession::successor;
 use crate::queue::Queue;
 use crate::queue::retry::Backoff;
 use crate::receive::connection::ListenerContext;
@@ -248,7 +249,7 @@ impl MailService {
         tokio::spawn(feature_level::run(cluster.clone(), queue.clone()));
         let reserve = config.storage.reserve_bytes.0;
         let room = tokio::spawn(capacity::run(cluster.clone(), queue, delivery.clone(), reserve));
-        let leaving = tokio::spawn(leadership::run(cluster, delivery.clone()));
+        let leaving = tokio::spawn(leadership::hand_over_when_removed(cluster, delivery.clone()));
         let limits =
             Arc::new(SessionLimits::new(config.smtp.max_sessions, config.smtp.max_sessions_per_client));
         let greylist = Arc::new(Greylist::new(intake.clone()));
@@ -297,7 +298,7 @@ impl MailService {
         let left = STOP.saturating_sub(clock::now().duration_since(began));
         let stop = async {
             self.delivery.drain(left / 2).await;
-            cluster.hand_over(successor(cluster).await, left / 4).await;
+            cluster.hand_over(successor(&cluster.report().await), left / 4).await;
             // Whoever has sent a message hears what became of it.
             while self.limits.sessions() > 0 {
                 tokio::time::sleep(Duration::from_millis(20)).await;

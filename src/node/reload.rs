@@ -11,10 +11,10 @@ use anyhow::Context;
 use holdfast_cluster::PeerTls;
 use tokio_rustls::TlsAcceptor;
 
-use crate::admin::server::Operations;
 use crate::config::Config;
 use crate::maillog::MailLog;
 use crate::node::{ListenerFactory, delivery_setup};
+use crate::operations::Operations;
 use crate::operations::node_file_facts::NodeFileFacts;
 use crate::receive::connection::ListenerContext;
 use crate::reloadable::Reloadable;

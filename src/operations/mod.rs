@@ -1,10 +1,29 @@
-//! Operations on a cluster, as typed functions.
+//! Everything that an operator can do, as typed methods of [`Operations`]. No JSON, no sockets.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `context`, `error` | the parts of the node that operations use; their error type |
+//! | `routes`, `route_update` | list, set and remove routes; the merge and checks of `route set` |
+//! | `route_check` | try a domain's hosts without sending mail |
+//! | `mailboxes` | read and change the lists of valid recipients |
+//! | `queue` | list, retry and remove messages |
+//! | `members`, `drain` | add, remove, drain and resume nodes; transfer leadership |
+//! | `succession` | which node leads next |
+//! | `node_status`, `node_file_facts` | the status that each node publishes |
+//! | `cluster_status` | the status of the whole cluster |
 
-pub(crate) mod drain;
+pub mod cluster_status;
+mod context;
+pub mod drain;
 pub mod error;
-pub(crate) mod mailboxes;
+pub mod mailboxes;
 pub mod members;
 pub mod node_file_facts;
-pub(crate) mod route_check;
+pub mod node_status;
+pub mod queue;
+pub mod route_check;
 pub mod route_update;
 pub mod routes;
+pub(crate) mod succession;
+
+pub use context::{Operations, Sink};

@@ -1,25 +1,26 @@
-//! What a node's file says that operators want to know, and where that is not what the cluster or another node has.
+//! The facts from a node file that `status` shows, and their differences from the cluster's view.
 
 use std::collections::BTreeMap;
 
 use holdfast_cluster::{Member, Placement};
 
-use crate::admin::api::NodeStatus;
+use super::node_status::NodeStatus;
 use crate::tls::certificate::Certificate;
 
-/// What the settings say that operators want to know.
+/// The facts from a node file that operators see.
 #[derive(Debug, Default)]
 pub struct NodeFileFacts {
     /// Hash of the shared settings.
     pub config_hash: String,
-    /// Members and where they stand, by the node file.
+    /// The members with their addresses and labels, according to the node file.
     pub members: BTreeMap<u64, Member>,
-    /// Its certificates.
+    /// The certificates that the node file names.
     pub certificates: Vec<Certificate>,
 }
 
 impl NodeFileFacts {
-    /// Members that stand elsewhere by the node file than by the cluster, whose word counts: what is said of a member is said when it joins.
+    /// Warns of members whose address or labels in the node file differ from those they joined
+    /// with. The cluster keeps using the latter.
     pub fn misplaced(&self, members: &BTreeMap<u64, Member>) -> Vec<String> {
         let differs = |(id, own): (&u64, &Member)| {
             let known = members.get(id)?;
@@ -44,11 +45,11 @@ impl NodeFileFacts {
     }
 }
 
-/// Nodes whose settings differ where all should have the same.
-pub(crate) fn differing(abouts: &[(u64, NodeStatus)]) -> Option<String> {
+/// Warns if nodes differ in settings that all must share.
+pub(crate) fn differing_settings(statuses: &[(u64, &NodeStatus)]) -> Option<String> {
     let mut by_hash: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for (id, about) in abouts.iter().filter(|(_, about)| !about.config_hash.is_empty()) {
-        by_hash.entry(&about.config_hash).or_default().push(id.to_string());
+    for (id, status) in statuses.iter().filter(|(_, status)| !status.config_hash.is_empty()) {
+        by_hash.entry(&status.config_hash).or_default().push(id.to_string());
     }
     let groups: Vec<String> = by_hash.values().map(|ids| ids.join(" and ")).collect();
     let differ = groups.join(" differs from that of node ");

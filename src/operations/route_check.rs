@@ -1,15 +1,13 @@
-//! What would become of mail for a domain now, found out without sending any: where it goes, what TLS its hosts get, and whether they answer.
+//! Tries a domain's hosts without sending mail: their addresses, their TLS, and whether they answer.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::ProposeError;
-use serde_json::{Value, json};
-use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::admin::api::RequestError;
-use crate::admin::server::{Operations, failed};
+use super::context::{Operations, Sink, postmaster_of};
+use super::error::OperationError;
 use crate::clock;
 use crate::deliver::client::connection::{ConnectionError, Dialer};
 use crate::deliver::host::next_hop::target;
@@ -18,28 +16,78 @@ use crate::deliver::host::selection::HostAttempts;
 use crate::deliver::tls::requirement::trust_word;
 use crate::queue::command::TlsMin;
 use crate::queue::message::{Recipient, TlsRequest};
-use crate::smtp::address::Mailbox;
+use crate::schedule::DestinationId;
 use crate::sync::lock;
 
-/// How long a host is waited for: longer than a connection or a handshake takes that comes to nothing, after which mail may go in the clear; and less
-/// than an operator's command waits for a line.
-const PATIENCE: Duration = Duration::from_secs(50);
+/// Time for one host. Longer than a failing handshake, after which mail may go in plaintext, and
+/// shorter than the command line waits for a line.
+const HOST_TIMEOUT: Duration = Duration::from_secs(50);
+
+/// The reason to skip an MX that is not preferred to this relay (RFC 5321 §5.1).
+const WOULD_LOOP: &str = "this relay is preferred to it, or as much: mail would come back";
+
+/// The result for one host.
+pub struct HostCheck {
+    /// The host's name.
+    pub name: String,
+    /// The reason why mail would not go to the host.
+    pub problem: Option<String>,
+    /// The connection attempt, unless the host was ruled out before.
+    pub probe: Option<HostProbe>,
+}
+
+/// A connection attempt.
+pub struct HostProbe {
+    /// The host's address and TLS requirement.
+    pub host: Host,
+    /// Duration of the attempt.
+    pub took: Duration,
+    /// The session, if one was established.
+    pub session: Option<ProbedSession>,
+}
+
+/// The security of an established session.
+pub struct ProbedSession {
+    /// Protocol and cipher; `None` for plaintext.
+    pub tls: Option<String>,
+    /// The trust in the certificate, in the mail log's words.
+    pub trust: Option<&'static str>,
+    /// The TLS failure that led to plaintext.
+    pub why_clear: Option<String>,
+}
+
+/// The result for a domain.
+pub enum RouteCheck {
+    /// The route was removed, and its mail is held.
+    Held,
+    /// The domain's hosts were tried.
+    Tried {
+        /// The domain, in normal form.
+        domain: String,
+        /// Name of the route that applies, if any.
+        route: Option<String>,
+        /// The next hop.
+        destination: DestinationId,
+        /// `Ok` if mail would go now; otherwise the reason why it would wait or bounce.
+        verdict: Result<(), ResolveError>,
+    },
+}
 
 impl Operations {
-    /// Tells of each host that mail for a domain would try, in order, and last the verdict. All are tried to which this relay is not preferred, though mail
-    /// goes to the first that is good.
-    pub(crate) async fn check_route(
+    /// Tries all usable hosts of a domain in order, and sends each result to `sink`.
+    ///
+    /// # Errors
+    /// If this node does not lead, `domain` is malformed, or `sink` fails.
+    pub async fn check_route(
         &self,
         domain: &str,
-        tell: &mpsc::Sender<Value>,
-    ) -> Result<(), RequestError> {
-        let gone = |_| failed("the operator has gone");
-        // It delivers, from its own addresses.
+        sink: &dyn Sink<HostCheck>,
+    ) -> Result<RouteCheck, OperationError> {
+        // Only the leader connects from the addresses that mail would come from.
         if self.cluster.leading().is_none() {
-            return Err(crate::admin::server::not_done(&ProposeError::NotTaken));
+            return Err(ProposeError::NotTaken.into());
         }
-        let mailbox = Mailbox::parse_international(&format!("postmaster@{domain}"));
-        let mailbox = mailbox.map_err(|_| failed(&format!("`{domain}` is no domain")))?;
+        let mailbox = postmaster_of(domain)?;
         let found = {
             let queue = lock(&self.queue);
             let route = queue.route(mailbox.domain()).map(|(name, _)| name.to_string());
@@ -47,8 +95,7 @@ impl Operations {
                 .map(|target| (route, target))
         };
         let Some((route, target)) = found else {
-            let why = "its route was removed, and its mail is held";
-            return tell.send(json!({ "domain": domain, "verdict": "held", "why": why })).await.map_err(gone);
+            return Ok(RouteCheck::Held);
         };
         let setup = self.delivery.setup();
         let found = setup.resolve.hosts(&target).await;
@@ -56,61 +103,49 @@ impl Operations {
             found.unwrap_or_else(|why| Hosts { hosts: Vec::new(), refused: Vec::new(), last: Some(why) });
         let mut tried = HostAttempts::new(&refused, last);
         for RejectedHost { name, why, .. } in refused {
-            tell.send(json!({ "host": name, "why": why })).await.map_err(gone)?;
+            sink.send(HostCheck { name, problem: Some(why), probe: None }).await?;
         }
         let mut is_good = false;
-        let comes_back = "this relay is preferred to it, or as much: mail would come back";
         for host in hosts {
+            let name = host.name.clone();
             if tried.is_worse_than_self(&host) {
-                tell.send(json!({ "host": host.name, "why": comes_back })).await.map_err(gone)?;
+                sink.send(HostCheck { name, problem: Some(WOULD_LOOP.into()), probe: None }).await?;
                 continue;
             }
-            let (mut item, broken) = self.try_host(&host, target.tls_min).await;
-            match broken {
-                None if tried.answers(&host) => is_good = true,
-                None => item["why"] = comes_back.into(),
-                Some(why) => tried.fails(&host, why),
+            let (probe, error) = Box::pin(self.probe(host, target.tls_min)).await;
+            let mut problem = error.as_ref().map(|error| error.0.clone());
+            match error {
+                None if tried.answers(&probe.host) => is_good = true,
+                None => problem = Some(WOULD_LOOP.into()),
+                Some(error) => tried.fails(&probe.host, error),
             }
-            tell.send(item).await.map_err(gone)?;
+            sink.send(HostCheck { name, problem, probe: Some(probe) }).await?;
         }
-        let (verdict, why) = match tried.verdict(&target, &lock(&self.queue)) {
-            _ if is_good => ("good", None),
-            ResolveError::Failed(why) => ("returned", Some(why)),
-            ResolveError::Temporary(why) => ("waits", Some(why)),
-        };
-        let item = json!({
-            "domain": mailbox.domain(), "route": route, "destination": target.key, "verdict": verdict, "why": why,
-        });
-        tell.send(item).await.map_err(gone)
+        let verdict = if is_good { Ok(()) } else { Err(tried.verdict(&target, &lock(&self.queue))) };
+        Ok(RouteCheck::Tried { domain: mailbox.domain().into(), route, destination: target.key, verdict })
     }
 
-    /// Connects, greets, encrypts as mail would, and says goodbye. Why the host is not good, if it is not.
-    async fn try_host(&self, host: &Host, oldest: TlsMin) -> (Value, Option<ConnectionError>) {
+    /// Connects, greets and encrypts as a delivery would, then quits.
+    async fn probe(&self, host: Host, oldest: TlsMin) -> (HostProbe, Option<ConnectionError>) {
         let began = clock::now();
-        // What failed some minutes ago may be mended.
+        // Ignore the hints, because an earlier failure may have been repaired.
         let dialer = Dialer { quirks: Arc::default(), ..self.delivery.setup().dialer.clone() };
-        let opened = timeout(PATIENCE, dialer.open(host, oldest, Duration::MAX)).await;
+        let opened = timeout(HOST_TIMEOUT, dialer.open(&host, oldest, Duration::MAX)).await;
         let opened = opened.unwrap_or_else(|_| {
-            Err(ConnectionError(format!("4.4.2 no answer within {} s", PATIENCE.as_secs())))
+            Err(ConnectionError(format!("4.4.2 no answer within {} s", HOST_TIMEOUT.as_secs())))
         });
-        let took_ms = clock::now().duration_since(began).as_millis() as u64;
-        let mut item = json!({
-            "host": host.name, "address": host.address.to_string(), "wants": host.need.to_string(),
-            "grounds": &*host.grounds, "took_ms": took_ms,
-        });
+        let took = clock::now().duration_since(began);
         match opened {
             Ok(connection) => {
-                item["tls"] = connection.tls.clone().into();
-                item["why_clear"] = connection.why_clear.clone().into();
-                item["trust"] =
-                    connection.tls.as_ref().map(|_| trust_word(&host.need, host.is_proven)).into();
+                let session = ProbedSession {
+                    tls: connection.tls.clone(),
+                    trust: connection.tls.as_ref().map(|_| trust_word(&host.need, host.is_proven)),
+                    why_clear: connection.why_clear.clone(),
+                };
                 connection.quit().await;
-                (item, None)
+                (HostProbe { host, took, session: Some(session) }, None)
             }
-            Err(why) => {
-                item["why"] = why.0.clone().into();
-                (item, Some(why))
-            }
+            Err(error) => (HostProbe { host, took, session: None }, Some(error)),
         }
     }
 }

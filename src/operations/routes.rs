@@ -4,18 +4,23 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use holdfast_cluster::{Fence, LogIndex, ProposeError};
+use serde::{Deserialize, Serialize};
 
+use super::context::Operations;
 use super::error::OperationError;
+use super::queue::QueuePages;
 use super::route_update::RouteUpdate;
-use crate::admin::server::Operations;
 use crate::clock;
+use crate::deliver::host::next_hop::pending_under;
 use crate::queue::command::{Command, CommandResult, Route, RouteChange, TlsMin, TlsPolicy};
-use crate::queue::feature_level;
+use crate::queue::{MessageId, feature_level};
 use crate::smtp::address::is_domain;
 use crate::sync::lock;
 
 /// Time for `route set` to get a current view of the route table, over all its attempts.
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
+/// Time that `route remove --bounce` waits for the results of open transactions.
+const BOUNCE_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A row of the route table.
@@ -74,6 +79,30 @@ impl fmt::Display for RouteNote {
             }
         })
     }
+}
+
+/// The fate of waiting mail whose route is removed.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "snake_case")]
+pub enum QueuedMail {
+    /// The route stays if any mail waits.
+    #[default]
+    Refuse,
+    /// The mail is held until there is a route again.
+    Hold,
+    /// The mail is returned to its senders.
+    Bounce,
+}
+
+/// The result of [`Operations::remove_route`].
+#[derive(Clone, Debug)]
+pub struct RouteRemoved {
+    /// The route's domain.
+    pub domain: String,
+    /// Messages that are now held.
+    pub held: usize,
+    /// Recipients that were returned to their senders.
+    pub bounced: usize,
 }
 
 impl Operations {
@@ -158,8 +187,95 @@ impl Operations {
         notes.into_iter().filter_map(|(note, applies)| applies.then_some(note)).collect()
     }
 
+    /// Removes a route.
+    ///
+    /// The route is held first, so that delivery and intake stop and all waiting mail can be counted.
+    /// Mail still being received for it is held once the route is gone, or takes a wider route.
+    ///
+    /// # Errors
+    /// If this node does not lead, the route is missing or changes meanwhile, or mail still waits.
+    pub async fn remove_route(
+        &self,
+        domain: &str,
+        queued: QueuedMail,
+    ) -> Result<RouteRemoved, OperationError> {
+        self.require_leader()?;
+        let domain = domain.to_ascii_lowercase();
+        let entry = lock(&self.queue).routes().get(&domain).cloned();
+        let entry =
+            entry.ok_or_else(|| OperationError::NotFound(format!("there is no route for {domain}")))?;
+        if queued == QueuedMail::Refuse {
+            // Counting first spares a busy route the interruption.
+            match self.waiting_under_route(&domain).await.len() {
+                0 => {}
+                waiting => return Err(mail_waits(&domain, waiting)),
+            }
+        }
+        if !self.change_route(&domain, RouteChange::Hold, Some(entry.made_by), Fence::Any).await? {
+            return Err(changed_meanwhile(&domain));
+        }
+        let held_by = self.held_by(&domain).ok_or_else(|| changed_meanwhile(&domain))?;
+        let waiting = self.waiting_under_route(&domain).await.len();
+        let bounced = match queued {
+            _ if waiting == 0 => 0,
+            QueuedMail::Hold => return Ok(RouteRemoved { domain, held: waiting, bounced: 0 }),
+            QueuedMail::Refuse => {
+                let restore = entry.route.map_or(RouteChange::Hold, RouteChange::Set);
+                self.change_route(&domain, restore, Some(held_by), Fence::Any).await?;
+                return Err(mail_waits(&domain, waiting));
+            }
+            QueuedMail::Bounce => self.bounce_held(&domain, held_by).await?,
+        };
+        if !self.change_route(&domain, RouteChange::Remove, Some(held_by), Fence::Any).await? {
+            return Err(changed_meanwhile(&domain));
+        }
+        Ok(RouteRemoved { domain, held: 0, bounced })
+    }
+
+    /// Bounces the mail of a held route until none is left. Returns the number of recipients.
+    async fn bounce_held(&self, domain: &str, held_by: LogIndex) -> Result<usize, OperationError> {
+        let deadline = clock::after(BOUNCE_TIMEOUT);
+        let mut bounced = 0;
+        loop {
+            let ids = self.waiting_under_route(domain).await;
+            if self.held_by(domain) != Some(held_by) {
+                return Err(changed_meanwhile(domain));
+            }
+            if ids.is_empty() {
+                return Ok(bounced);
+            }
+            if clock::now() > deadline {
+                return Err(OperationError::Incomplete(format!(
+                    "{bounced} recipients were returned; {} messages are still under way and are held if \
+                     they come back: remove the route again",
+                    ids.len()
+                )));
+            }
+            bounced += self.delivery.bounce(domain, &ids).await?;
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns the log entry that put a domain's mail on hold, if it is held.
+    fn held_by(&self, domain: &str) -> Option<LogIndex> {
+        let queue = lock(&self.queue);
+        queue.routes().get(domain).filter(|entry| entry.route.is_none()).map(|entry| entry.made_by)
+    }
+
+    /// Returns the messages with a pending recipient that the route `name` covers.
+    async fn waiting_under_route(&self, name: &str) -> Vec<MessageId> {
+        let mut found = Vec::new();
+        let mut pages = QueuePages::new(&self.queue);
+        while let Some(messages) = pages.next().await {
+            let queue = lock(&self.queue);
+            let under = messages.iter().filter(|m| pending_under(&queue, m, name).next().is_some());
+            found.extend(under.map(|m| m.id));
+        }
+        found
+    }
+
     /// Commits a change. Returns false if the row is no longer the one that entry `only_if` made.
-    pub(crate) async fn change_route(
+    async fn change_route(
         &self,
         domain: &str,
         change: RouteChange,
@@ -181,4 +297,11 @@ impl Operations {
 
 fn changed_meanwhile(domain: &str) -> OperationError {
     OperationError::Conflict(format!("the route of {domain} was changed meanwhile: look again"))
+}
+
+fn mail_waits(domain: &str, messages: usize) -> OperationError {
+    OperationError::Refused(format!(
+        "{messages} messages wait for {domain}: deliver or remove them first, keep them with --hold, or \
+         return them to their senders with --bounce"
+    ))
 }

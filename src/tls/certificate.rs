@@ -21,13 +21,15 @@ use serde::{Deserialize, Serialize};
 use tokio_rustls::TlsAcceptor;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
-use crate::admin::api::OPERATOR_NAME;
 use crate::clock;
 use crate::config::{Config, secret_file};
 use crate::queue::command::TlsMin;
 
 /// How long certificates of the cluster are valid, days.
 const VALID_DAYS: i64 = 825;
+/// The name that the certificate of an operator carries.
+pub const OPERATOR_NAME: &str = "operator.holdfast.internal";
+
 /// Warned of this long before they expire.
 const WARN_DAYS: i64 = 30;
 

@@ -1,0 +1,166 @@
+//! Calls the operation that a request names, and sends its results as JSON items.
+
+use futures_util::future::BoxFuture;
+use holdfast_cluster::LogIndex;
+use serde_json::{Value, json};
+use tokio::sync::mpsc;
+
+use super::api::{Request, RouteOptions};
+use super::{json, metrics};
+use crate::operations::drain::DrainProgress;
+use crate::operations::error::OperationError;
+use crate::operations::node_status::NodeStatus;
+use crate::operations::route_update::RouteLifetime;
+use crate::operations::{Operations, Sink};
+use crate::queue::tables::mailboxes::MailboxList;
+use crate::receive::not_accepting::NotAccepting;
+
+/// Mailbox names in one item.
+const NAMES_PER_ITEM: usize = 1000;
+
+/// The channel to the task that writes items to the operator's connection.
+type Items = mpsc::Sender<Value>;
+
+fn send(items: &Items, item: Value) -> BoxFuture<'_, Result<(), OperationError>> {
+    Box::pin(async move { items.send(item).await.map_err(|_| OperationError::Cancelled) })
+}
+
+/// Sends a progress item, or drops it if the operator reads slowly. False if the operator has gone.
+fn offer(items: &Items, item: Value) -> bool {
+    drop(items.try_send(item));
+    !items.is_closed()
+}
+
+/// Converts an operation's items to JSON and sends them.
+struct JsonSink<'a, T>(&'a Items, fn(T) -> Value);
+
+impl<T> Sink<T> for JsonSink<'_, T> {
+    fn send(&self, item: T) -> BoxFuture<'_, Result<(), OperationError>> {
+        send(self.0, self.1(item))
+    }
+}
+
+/// Carries out one request.
+pub(super) async fn answer(
+    operations: &Operations,
+    request: Request,
+    items: &Items,
+) -> Result<(), OperationError> {
+    let own_id = operations.cluster.id();
+    let result = match request {
+        Request::Status => json::status(&operations.status().await),
+        Request::RouteList => return list_routes(operations, items).await,
+        Request::RouteUpdate { domain, options } => {
+            json::route_set(&operations.set_route(&domain, &options.parse()?).await?)
+        }
+        Request::RouteSet { domain, to, tls, tls_min, lifetime_ms, pins, protocol, greylist } => {
+            let options = RouteOptions {
+                replace: true,
+                to: Some(to.into_iter().map(|(host, port)| (host, Some(port))).collect()),
+                tls: Some(tls),
+                tls_min: Some(tls_min),
+                lifetime: lifetime_ms.map(RouteLifetime::Ms),
+                pins: Some(pins),
+                protocol: Some(protocol),
+                greylist: Some(greylist),
+            };
+            return operations.set_route(&domain, &options.parse()?).await.map(drop);
+        }
+        Request::RouteCheck { domain } => {
+            let check = operations.check_route(&domain, &JsonSink(items, json::host_check)).await?;
+            json::route_check(&domain, check)
+        }
+        Request::RouteRemove { domain, waiting } => {
+            let removed = operations.remove_route(&domain, waiting).await?;
+            json!({ "domain": removed.domain, "held": removed.held, "bounced": removed.bounced })
+        }
+        Request::MailboxList { domain } => return list_mailboxes(operations, domain, items).await,
+        Request::MailboxChange { domain, change, only_if } => {
+            let index = operations.change_mailboxes(&domain, change, LogIndex(only_if)).await?;
+            json!({ "changed_by": index.0 })
+        }
+        Request::QueueList(selector) => {
+            return operations.list_messages(&selector, &JsonSink(items, json::message)).await;
+        }
+        Request::QueueRetry(selector) => json!({ "retried": operations.retry_messages(&selector).await? }),
+        Request::QueueRemove { selector, dry_run: true } => {
+            let count = operations.count_messages(&selector).await?;
+            json!({ "removed": count, "in_transit": 0, "dry_run": true })
+        }
+        Request::QueueRemove { selector, dry_run: false } => {
+            json::removal(operations.remove_messages(&selector, &JsonSink(items, json::removal)).await?)
+        }
+        Request::ClusterAdd(new) => {
+            let id = new.id;
+            let progress = |at: u64, of: u64| offer(items, json!({ "id": id, "at": at, "of": of }));
+            operations.add_member(new, &progress).await?;
+            json!({ "added": id })
+        }
+        Request::ClusterRemove { id, force } => {
+            operations.remove_member(id, force).await?;
+            json!({ "removed": id })
+        }
+        Request::ClusterTransfer { to } => json!({ "leader": operations.transfer_leadership(to).await? }),
+        Request::NodeDrain { force } => {
+            let progress = |DrainProgress { sessions, leads }| {
+                offer(items, json!({ "id": own_id, "sessions": sessions, "leads": leads }));
+            };
+            operations.drain(force, &progress).await?;
+            json!({ "drained": own_id })
+        }
+        Request::NodeResume => {
+            operations.resume()?;
+            json!({ "resumed": own_id })
+        }
+    };
+    send(items, result).await
+}
+
+async fn list_routes(operations: &Operations, items: &Items) -> Result<(), OperationError> {
+    for route in operations.routes() {
+        send(items, json::route(&route)).await?;
+    }
+    Ok(())
+}
+
+/// Sends the summaries of all lists, or the summary and the names of one domain's list.
+async fn list_mailboxes(
+    operations: &Operations,
+    domain: Option<String>,
+    items: &Items,
+) -> Result<(), OperationError> {
+    let Some(domain) = domain else {
+        for summary in operations.mailbox_lists() {
+            send(items, json::list_summary(&summary)).await?;
+        }
+        return Ok(());
+    };
+    let (summary, list) = operations.mailbox_list(&domain)?;
+    send(items, json::list_summary(&summary)).await?;
+    let names: Vec<&str> = list.iter().flat_map(MailboxList::names).collect();
+    for names in names.chunks(NAMES_PER_ITEM) {
+        send(items, json!({ "names": names })).await?;
+    }
+    Ok(())
+}
+
+/// Samples this node's state and returns the text of `/metrics`.
+pub(super) fn metrics_text(operations: &Operations) -> String {
+    let node = operations.cluster.own_report();
+    let status = NodeStatus::of(&node).unwrap_or_default();
+    let (totals, oldest_ms) = operations.queue_size();
+    // Full session slots concern load balancers; they are no outage.
+    let why_not = operations.readiness.why_not().filter(|why| *why != NotAccepting::TooManySessions);
+    let facts = operations.facts.get();
+    let sample = metrics::Sample {
+        why_not: why_not.as_ref().map(NotAccepting::text),
+        node: &node,
+        status: &status,
+        totals,
+        oldest_ms,
+        held: operations.delivery.held(),
+        routes_down: operations.delivery.routes_down(),
+        certificates: &facts.certificates,
+    };
+    sample.text()
+}
