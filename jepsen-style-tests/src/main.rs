@@ -154,7 +154,7 @@ fn main() -> ExitCode {
 
 /// Under `cargo run` the program that is tested is built as well: only this one was. In a test it has been.
 fn build() -> bool {
-    let (Some(cargo), None) = (std::env::var_os("CARGO"), std::env::var_os("NEXTEST")) else { return true };
+    let Some(cargo) = std::env::var_os("CARGO") else { return true };
     let is_release = std::env::current_exe().is_ok_and(|own| own.iter().any(|part| part == "release"));
     let profile = if is_release { "release" } else { "dev" };
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new("."));

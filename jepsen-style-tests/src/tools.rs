@@ -2,7 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -48,13 +48,13 @@ pub(crate) fn forget_clocks(pids: impl Iterator<Item = u32>) {
     }
 }
 
-/// Tests that run side by side look for ports in so many lanes.
-pub(crate) const LANES: u16 = 4;
+/// Ranges of ports: one for each test that may run at once.
+pub(crate) const LANES: u16 = 8;
 
-/// The lane of this test: no two that run now have the same `NEXTEST_TEST_GLOBAL_SLOT`.
+/// This test's range of ports. `cargo suite` and nextest give each running test another number.
 pub(crate) fn lane() -> u16 {
-    let slot = std::env::var("NEXTEST_TEST_GLOBAL_SLOT").ok().and_then(|slot| slot.parse::<u16>().ok());
-    slot.unwrap_or(0) % LANES
+    let slot = std::env::var("HOLDFAST_LANE").or_else(|_| std::env::var("NEXTEST_TEST_GLOBAL_SLOT"));
+    slot.ok().and_then(|slot| slot.parse().ok()).unwrap_or(0) % LANES
 }
 
 /// What load balancers hear from a node's `[smtp] health` when they ask whether it takes mail.
@@ -77,7 +77,7 @@ pub fn free_port() -> u16 {
     static ASKED: AtomicU16 = AtomicU16::new(0);
     let own = ASKED.fetch_add(1, Ordering::SeqCst);
     let seed = (std::process::id() as u16).wrapping_mul(41).wrapping_add(own);
-    let mut ports = (0..2_500).map(|n| 10_000 + 2_500 * lane() + seed.wrapping_add(n) % 2_500);
+    let mut ports = (0..1_250).map(|n| 10_000 + 1_250 * lane() + seed.wrapping_add(n) % 1_250);
     let is_free = |port: &u16| {
         let address = ("127.0.0.1", *port);
         std::net::TcpListener::bind(address).is_ok() && std::net::UdpSocket::bind(address).is_ok()
@@ -128,10 +128,41 @@ pub fn program(name: &str) -> Option<PathBuf> {
 /// If it is missing and `HOLDFAST_REQUIRE_PEERS` is set.
 pub fn needed<T>(name: &str, found: Option<T>) -> Option<T> {
     if found.is_none() {
-        assert!(std::env::var_os("HOLDFAST_REQUIRE_PEERS").is_none(), "{name} is not installed");
-        eprintln!("skipped: {name} is not installed; this run does not count");
+        skip(name);
     }
     found
+}
+
+/// Reports that the calling test is skipped because this machine lacks `what`.
+///
+/// # Panics
+/// If `HOLDFAST_REQUIRE_PEERS` is set, as it is in CI.
+pub fn skip(what: &str) {
+    assert!(std::env::var_os("HOLDFAST_REQUIRE_PEERS").is_none(), "{what} is not installed or not available");
+    eprintln!("skipped: needs {what}");
+}
+
+/// Returns the path in `variable`, or else `path` within `target/peers`, where `.ci/install` unpacks
+/// peers. Skips the test if nothing is there.
+pub fn unpacked(name: &str, variable: &str, path: &str) -> Option<PathBuf> {
+    let default = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("target/peers").join(path);
+    needed(name, Some(std::env::var_os(variable).map_or(default, PathBuf::from)).filter(|path| path.exists()))
+}
+
+/// True if this process runs as root.
+pub(crate) fn runs_as_root() -> bool {
+    std::fs::metadata("/proc/self").is_ok_and(|own| own.uid() == 0)
+}
+
+/// Skips the calling test unless it runs as root.
+pub fn root() -> Option<()> {
+    needed("root", runs_as_root().then_some(()))
+}
+
+/// Full name of the calling test, for running it again in namespaces.
+pub(crate) fn test_name() -> String {
+    let thread = std::thread::current();
+    thread.name().filter(|name| name.contains("::")).expect("a test's thread has its name").into()
 }
 
 /// Writes a file that only its owner reads.

@@ -89,7 +89,7 @@ fn stay_on(core: usize) {
 fn profile() -> &'static str {
     let own = std::env::current_exe().unwrap_or_default();
     let is_simulation = own.iter().any(|part| part == "simulation");
-    if is_simulation { "--cargo-profile simulation " } else { "" }
+    if is_simulation { "--profile simulation " } else { "" }
 }
 
 fn number(name: &str) -> Option<u64> {
@@ -172,8 +172,8 @@ fn p1_whatever_is_broken_no_mail_is_lost() {
     match play(seed, move |world| nemesis::torment(world, faults)) {
         Ok(summary) => println!("seed {seed}: {summary}"),
         Err(why) => panic!(
-            "seed {seed}: {why}\nagain: HOLDFAST_SEED={seed} HOLDFAST_SECONDS={} cargo nextest run {}--no-capture -p holdfast \
-             -E 'test(p1_whatever_is_broken)'",
+            "seed {seed}: {why}\nagain: HOLDFAST_SEED={seed} HOLDFAST_SECONDS={} cargo suite {}--no-capture \
+             p1_whatever_is_broken",
             faults.as_secs(),
             profile()
         ),

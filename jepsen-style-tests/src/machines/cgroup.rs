@@ -93,8 +93,8 @@ mod tests {
         let group = match Group::new(&name, 64 << 20) {
             Ok(group) => group,
             Err(why) => {
-                assert!(std::env::var_os("HOLDFAST_REQUIRE_PEERS").is_none(), "no control group: {why}");
-                return eprintln!("skipped: no control group can be made here: {why}");
+                eprintln!("{why}");
+                return crate::tools::skip("root and control groups");
             }
         };
         let taker = "i=0; s=$(printf '%01000000d' 0); while [ $i -lt 8 ]; do s=\"$s$s\"; i=$((i+1)); done";

@@ -28,11 +28,7 @@ impl SmallDisk {
         match &mut disk {
             Some(disk) => disk._own = Some(own),
             None => {
-                assert!(
-                    std::env::var_os("HOLDFAST_REQUIRE_PEERS").is_none(),
-                    "a loop device cannot be mounted"
-                );
-                eprintln!("skipped: a loop device cannot be mounted here; this run does not count");
+                crate::tools::skip("root and loop devices");
             }
         }
         disk

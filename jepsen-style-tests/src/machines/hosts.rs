@@ -16,6 +16,7 @@ use crate::machines::disk::SmallDisk;
 use crate::machines::links::{Links, Unavailable};
 use crate::machines::wires::{Quality, Switch};
 use crate::scratch::{self, PREFIX};
+use crate::tools;
 
 /// Set in the process that runs inside.
 const INSIDE: &str = "HOLDFAST_OWN_MACHINE";
@@ -26,20 +27,20 @@ pub fn seclude() -> Option<ExitCode> {
     if is_inside() { None } else { again(std::env::args_os().skip(1)) }
 }
 
-/// Runs the test of this name once more, with namespaces of its own. True in the process that is inside and does the work; whoever gets
+/// Runs the calling test once more, with namespaces of its own. True in the process that is inside and does the work; whoever gets
 /// false is outside, and the work is done.
 ///
 /// # Panics
 /// If the test fails inside, or no namespaces are to be had and `HOLDFAST_REQUIRE_PEERS` is set.
-pub fn are_own(test: &str) -> bool {
+pub fn are_own() -> bool {
     if is_inside() {
         return true;
     }
-    match again(["--exact", test, "--include-ignored", "--nocapture"].map(OsString::from).into_iter()) {
+    let test = tools::test_name();
+    match again(["--exact", &test, "--include-ignored", "--nocapture"].map(OsString::from).into_iter()) {
         Some(status) => assert_eq!(status, ExitCode::SUCCESS, "{test} failed on machines of its own"),
         None => {
-            assert!(std::env::var_os("HOLDFAST_REQUIRE_PEERS").is_none(), "no namespaces can be made");
-            eprintln!("skipped: no namespaces can be made here; this run does not count");
+            tools::skip("namespaces, iproute2 and nftables");
         }
     }
     false
@@ -48,9 +49,11 @@ pub fn are_own(test: &str) -> bool {
 /// Runs this program with these words within namespaces of its own. Nothing if none can be had.
 fn again(words: impl Iterator<Item = OsString>) -> Option<ExitCode> {
     let own = std::env::current_exe().ok()?;
-    let is_root = Command::new("id").arg("-u").output().is_ok_and(|o| o.stdout == b"0\n");
+    if !["ip", "nft"].into_iter().all(tools::is_installed) {
+        return None;
+    }
     let mut unshare = vec!["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"];
-    if !is_root {
+    if !tools::runs_as_root() {
         unshare.extend(["--user", "--map-root-user"]);
     }
     // Whoever is interrupted takes what it made with it.

@@ -2,6 +2,8 @@
 
 use std::process::{Command, Stdio};
 
+use crate::tools::{skip, test_name};
+
 /// Set in the process that runs inside.
 const INSIDE: &str = "HOLDFAST_OWN_NETWORK";
 
@@ -17,12 +19,10 @@ pub fn is_own() -> bool {
     let up = "ip link set lo up";
     let possible = Command::new("unshare").args(["--net", "sh", "-c", up]).stderr(Stdio::null()).status();
     if !possible.is_ok_and(|status| status.success()) {
-        assert!(std::env::var_os("HOLDFAST_REQUIRE_PEERS").is_none(), "no network namespace can be made");
-        eprintln!("skipped: no network namespace can be made here; this run does not count");
+        skip("root and iproute2");
         return false;
     }
-    let thread = std::thread::current();
-    let test = thread.name().filter(|name| name.contains("::")).expect("a test's thread has its name");
+    let test = test_name();
     let own = std::env::current_exe().expect("a test knows where it stands");
     let status = Command::new("unshare")
         .args([

@@ -20,6 +20,7 @@ impl Dovecot {
     /// If it does not start, which takes root.
     pub fn start(port: u16, users: &[(&str, u64)]) -> Option<Dovecot> {
         let program = program("dovecot")?;
+        crate::tools::root()?;
         let dir = tempfile::Builder::new().prefix("holdfast-dovecot-").tempdir().expect("a directory");
         let at = dir.path().display();
         let text = format!(

@@ -17,17 +17,14 @@ pub struct Exim {
 }
 
 impl Exim {
-    /// Starts an instance on `port` that keeps what comes for `test.example`, and sends what is for `via.example` to `relay`. `None` if the
-    /// environment does not say in `HOLDFAST_EXIM` where its program is.
+    /// Starts an instance on `port` that keeps what comes for `test.example`, and sends what is for `via.example` to `relay`. `None` without
+    /// Exim or root.
     ///
     /// # Panics
     /// If it does not start, which takes root, or if it is not there and `HOLDFAST_REQUIRE_PEERS` is set.
     pub fn start(port: u16, relay: &str) -> Option<Exim> {
-        let Some(program) = std::env::var_os("HOLDFAST_EXIM") else {
-            assert!(std::env::var_os("HOLDFAST_REQUIRE_PEERS").is_none(), "HOLDFAST_EXIM names no Exim");
-            eprintln!("skipped: HOLDFAST_EXIM names no Exim; this run does not count");
-            return None;
-        };
+        let program = crate::tools::unpacked("Exim", "HOLDFAST_EXIM", "exim/usr/sbin/exim4")?;
+        crate::tools::root()?;
         let dir = tempfile::Builder::new().prefix("holdfast-exim-").tempdir().expect("a directory");
         // It starts itself again as a user who may not reach where it was taken from.
         let binary = dir.path().join("exim4");

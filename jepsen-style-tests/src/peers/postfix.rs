@@ -79,6 +79,7 @@ impl Postfix {
 
     fn start_with(port: u16, settings: &str) -> Option<Postfix> {
         let postfix = program("postfix")?;
+        crate::tools::root()?;
         let dir = tempfile::Builder::new().prefix("holdfast-postfix-").tempdir().expect("a directory");
         let at = |name: &str| dir.path().join(name).display().to_string();
         for name in ["", "etc", "spool", "data"] {

@@ -500,8 +500,8 @@ fn free_base_port() -> u16 {
     // Each cluster of this process begins to look elsewhere: the ports of one that is starting are not taken yet.
     let own = CLUSTERS.fetch_add(1, Ordering::SeqCst).wrapping_mul(29);
     let seed = (std::process::id() as u16).wrapping_mul(37).wrapping_add(own);
-    for n in 0..87u16 {
-        let base = 21_000 + (seed.wrapping_add(n) % 87 * LANES + lane()) * 30;
+    for n in 0..48u16 {
+        let base = 21_000 + (seed.wrapping_add(n) % 48 * LANES + lane()) * 30;
         let ports = (1..=3).flat_map(|n| [n, n + 10, n + 13, n + 20]);
         if ports.map(|n| base + n).all(|port| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok()) {
             return base;

@@ -7,7 +7,9 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use jepsen_style_tests::tools::wait_for;
+use jepsen_style_tests::tools::{skip, wait_for};
+
+use crate::runs::{harness, lacking};
 
 /// Names in a directory of the system's.
 fn names(dir: &str) -> BTreeSet<String> {
@@ -47,7 +49,7 @@ fn left(run: u32) -> Vec<String> {
 fn interrupt(nemesis: &str, signal: &str, more: &[&str]) {
     let dir = tempfile::tempdir().unwrap();
     let before = (names("/sys/class/net"), names("/run/netns"), names("/dev/shm"));
-    let mut command = Command::new(env!("CARGO_BIN_EXE_jepsen-style-tests"));
+    let mut command = harness();
     command.args([
         "run",
         "--nemesis",
@@ -61,8 +63,12 @@ fn interrupt(nemesis: &str, signal: &str, more: &[&str]) {
     let mut child =
         command.args(more).process_group(0).stderr(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
     let mut lines = BufReader::new(child.stderr.take().unwrap()).lines().map_while(Result::ok);
-    let broken = lines.find(|line| line.contains(" ms  "));
+    let broken = lines.find(|line| line.contains(" ms  ") || lacking(line).is_some());
     let Some(broken) = broken else { panic!("nothing was broken with {nemesis}") };
+    if let Some(what) = lacking(&broken) {
+        child.wait().unwrap();
+        return skip(what);
+    }
     assert!(!left(child.id()).is_empty(), "this test sees nothing of a run: {broken}");
     let group = if signal == "KILL" { child.id().to_string() } else { format!("-{}", child.id()) };
     assert!(Command::new("kill").args(["-s", signal, "--", &group]).status().unwrap().success());

@@ -197,6 +197,7 @@ fn tls_comes_first_where_a_port_says_so() {
 /// its key is.
 #[test]
 fn old_certificates_will_do() {
+    let Some(openssl) = program("openssl") else { return };
     for (how, bits, is_pinned) in
         [("new", 2048, true), ("old", 2048, true), ("new", 1024, false), ("old", 1024, false)]
     {
@@ -206,7 +207,7 @@ fn old_certificates_will_do() {
                 let files = args.replace("KEY", &key.display().to_string());
                 let files = files.replace("REQUEST", &request.display().to_string());
                 let files = files.replace("CERTIFICATE", &certificate.display().to_string());
-                let output = Command::new("openssl").args(files.split(' ')).output().unwrap();
+                let output = Command::new(&openssl).args(files.split(' ')).output().unwrap();
                 output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
             };
             let new = format!("-newkey rsa:{bits} -nodes -subj /CN=old -keyout KEY");

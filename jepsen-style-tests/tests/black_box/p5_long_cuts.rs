@@ -17,7 +17,7 @@ const SOON: Duration = Duration::from_secs(9);
 
 #[test]
 fn p5_a_long_cut_is_over_once_it_is_mended() {
-    if !hosts::are_own("p5_a_long_cut_is_over_once_it_is_mended") {
+    if !hosts::are_own() {
         return;
     }
     let hosts = Hosts::new(3, None).unwrap();

@@ -8,6 +8,7 @@ use jepsen_style_tests::checkers::{NAME, judge};
 use jepsen_style_tests::run::customer::{Chunks, Customer};
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
+use jepsen_style_tests::tools;
 use jepsen_style_tests::tools::wait_for;
 
 #[test]
@@ -65,11 +66,6 @@ fn p7_odd_messages_arrive_as_they_were_sent() {
 
 /// Sends the text files of a directory of real mail, with the line ends of mail, and compares what arrives behind DATA and in chunks.
 fn real_mail_arrives(dir: &std::path::Path) {
-    if !dir.is_dir() {
-        assert!(std::env::var_os("HOLDFAST_REQUIRE_PEERS").is_none(), "{} is not here", dir.display());
-        eprintln!("skipped: {} is not here; this run does not count", dir.display());
-        return;
-    }
     for chunks in [Chunks::NotOffered, Chunks::Taken] {
         real_mail_arrives_by(dir, chunks);
     }
@@ -108,14 +104,19 @@ fn p7_cpythons_messages_arrive_as_they_were_sent() {
         "import test.test_email, os; print(os.path.join(os.path.dirname(test.test_email.__file__), 'data'))";
     let output = std::process::Command::new("python3").args(["-c", find]).output();
     let dir = output.map(|o| String::from_utf8_lossy(&o.stdout).trim().to_string()).unwrap_or_default();
+    if dir.is_empty() {
+        return tools::skip("libpython3-testsuite");
+    }
     real_mail_arrives(dir.as_ref());
 }
 
 /// The samples of Debian's spamassassin package: one message of each kind.
 #[test]
 fn p7_spamassassins_samples_arrive_as_they_were_sent() {
-    let dir = std::env::var_os("HOLDFAST_SPAMASSASSIN_SAMPLES");
-    real_mail_arrives(dir.unwrap_or("/usr/share/doc/spamassassin/examples".into()).as_ref());
+    let samples = "spamassassin/usr/share/doc/spamassassin/examples";
+    if let Some(dir) = tools::unpacked("SpamAssassin's samples", "HOLDFAST_SPAMASSASSIN_SAMPLES", samples) {
+        real_mail_arrives(&dir);
+    }
 }
 
 #[test]

@@ -41,8 +41,7 @@ fn p8_ten_thousand_idle_clients_cost_little_and_delay_nobody() {
         ])
         .status();
     if !raised.is_ok_and(|status| status.success()) {
-        assert!(std::env::var_os("HOLDFAST_REQUIRE_PEERS").is_none(), "so many files cannot be open");
-        eprintln!("skipped: so many files cannot be open here; this run does not count");
+        jepsen_style_tests::tools::skip("a higher limit of open files");
         return;
     }
     let customer = Customer::start();

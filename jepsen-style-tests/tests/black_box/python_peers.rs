@@ -12,17 +12,10 @@ use jepsen_style_tests::peers::knot::key_digest;
 use jepsen_style_tests::run::customer::{Chunks, Customer};
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{files_contain, free_port, program, secret, wait_for};
+use jepsen_style_tests::tools::{files_contain, free_port, program, secret, unpacked, wait_for};
 
 fn python() -> Option<PathBuf> {
-    let found = std::env::var_os("HOLDFAST_PYTHON").map(PathBuf::from);
-    if found.is_none() {
-        assert!(std::env::var_os("HOLDFAST_REQUIRE_PEERS").is_none(), "HOLDFAST_PYTHON names no Python");
-        eprintln!(
-            "skipped: HOLDFAST_PYTHON names no Python with aiosmtpd and dkimpy; this run does not count"
-        );
-    }
-    found
+    unpacked("aiosmtpd and dkimpy", "HOLDFAST_PYTHON", "python/bin/python")
 }
 
 /// A server that hands mail to one of aiosmtpd's handlers. Its arguments are its port, the handler and that one's arguments.

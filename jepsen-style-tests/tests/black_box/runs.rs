@@ -8,9 +8,22 @@ use jepsen_style_tests::checkers::NAME;
 use jepsen_style_tests::checkers::history::{Event, Fault, History, Outcome, Sent, What, digest};
 use jepsen_style_tests::folder::Options;
 use jepsen_style_tests::run::nemesis;
+use jepsen_style_tests::tools::skip;
+
+/// The harness's command, told not to build the product again.
+pub fn harness() -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_jepsen-style-tests"));
+    command.env_remove("CARGO");
+    command
+}
+
+/// What this machine lacks for a run, by the harness's refusal.
+pub fn lacking(stderr: &str) -> Option<&str> {
+    stderr.trim_end().strip_suffix(", which cannot be had here")?.rsplit(" takes ").next()
+}
 
 fn command(words: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_jepsen-style-tests")).args(words).output().unwrap()
+    harness().args(words).output().unwrap()
 }
 
 fn text(octets: &[u8]) -> String {
@@ -43,6 +56,9 @@ fn valid(workload: &str, nemeses: &str, seconds: &str, more: &[&str]) {
     let run = ["run", "--workload", workload, "--nemesis", nemeses, "--seconds", seconds, "--dir", &path];
     let output = command(&[&run, more].concat());
     let (told, how) = (text(&output.stdout), text(&output.stderr));
+    if let Some(what) = lacking(&how) {
+        return skip(what);
+    }
     let folder = std::fs::read_dir(dir.path()).unwrap().next().map(|folder| folder.unwrap().path());
     let why = if output.status.success() { String::new() } else { refusals(folder.as_deref()) };
     assert_eq!(output.status.code(), Some(0), "{told}\n{how}\n{why}");

@@ -3,15 +3,13 @@
 
 #![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test may panic, and looks into files")]
 
-mod common;
-
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use common::{at, until, wait};
+use crate::common::{self, at, until, wait};
 use holdfast_storage::codec::{SalvageReset, Vote};
 use holdfast_storage::disk::os::OsDisk;
 use holdfast_storage::disk::sim::SimDisk;

@@ -2,9 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
-mod common;
-
-use common::{at, body, entry, identity, open_with, options, outcome, segments, settle, until, wait};
+use crate::common::{at, body, entry, identity, open_with, options, outcome, segments, settle, until, wait};
 use std::sync::Arc;
 
 use holdfast_storage::codec::SalvageReset;

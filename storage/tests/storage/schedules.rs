@@ -2,11 +2,9 @@
 
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
-mod common;
-
 use std::sync::{Arc, Mutex};
 
-use common::{at, body, entry, open_with, options, outcome, segments, settle, until, wait};
+use crate::common::{at, body, entry, open_with, options, outcome, segments, settle, until, wait};
 use holdfast_storage::codec::Vote;
 use holdfast_storage::disk::Disk;
 use holdfast_storage::disk::sim::SimDisk;

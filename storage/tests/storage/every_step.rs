@@ -10,13 +10,11 @@
     reason = "a test may panic, and waits for threads"
 )]
 
-mod common;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use common::{at, body, entry, open_with, options, outcome, rekeyed, segments, side_by_side};
+use crate::common::{at, body, entry, open_with, options, outcome, rekeyed, segments, side_by_side};
 use holdfast_storage::codec::Vote;
 use holdfast_storage::disk::sim::SimDisk;
 use holdfast_storage::log::dump::{Line, dump};

@@ -3,13 +3,11 @@
 
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
-mod common;
-
 use std::io;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
-use common::{at, body, entry, identity, options, outcome, settle, until, wait};
+use crate::common::{at, body, entry, identity, options, outcome, settle, until, wait};
 use holdfast_storage::disk::sim::SimDisk;
 use holdfast_storage::disk::{Disk, DiskFile};
 use holdfast_storage::{Log, LogIndex};

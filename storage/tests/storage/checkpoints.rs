@@ -2,12 +2,11 @@
 
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
-mod common;
-
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 
-use common::entry;
+use crate::common;
+use crate::common::entry;
 use holdfast_storage::disk::sim::SimDisk;
 use holdfast_storage::index::IndexState;
 use holdfast_storage::index::sim::{Lie, SimShelf};

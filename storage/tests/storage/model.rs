@@ -7,16 +7,13 @@
 //!
 //! `storage/interleavings` builds it with small limits, which makes a life short: for many lives.
 
-// Where a test decides which thread goes on, nobody runs this.
-#![cfg(not(feature = "shuttle"))]
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
-
-mod common;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 
+use crate::common;
 use holdfast_storage::codec::Vote;
 use holdfast_storage::disk::Disk;
 use holdfast_storage::disk::sim::{SimDisk, WriteLie};

@@ -7,14 +7,12 @@
     reason = "a test may panic, and waits for threads"
 )]
 
-mod common;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
-use common::{SEGMENT, cases, identity, open_with, options, rekeyed};
+use crate::common::{SEGMENT, cases, identity, open_with, options, rekeyed};
 use holdfast_storage::codec::{SalvageReset, Vote};
 use holdfast_storage::disk::Disk;
 use holdfast_storage::disk::sim::SimDisk;

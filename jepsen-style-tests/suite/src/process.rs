@@ -1,0 +1,139 @@
+//! Runs one test in its own process. Tests stay in our process group, so that Ctrl-C reaches them.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use crate::plan::{Job, Load};
+
+/// Start of the line by which a test says what it lacks.
+const SKIPPED: &str = "skipped: needs ";
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Outcome {
+    Passed,
+    /// The machine lacks what is named.
+    Skipped(String),
+    Failed,
+    TimedOut,
+}
+
+pub struct Finished {
+    pub name: String,
+    pub outcome: Outcome,
+    pub time: Duration,
+    pub output: String,
+}
+
+impl Finished {
+    pub fn failed(&self) -> bool {
+        matches!(self.outcome, Outcome::Failed | Outcome::TimedOut)
+    }
+}
+
+pub struct Running {
+    name: String,
+    child: Child,
+    started: Instant,
+    timeout: Option<Duration>,
+    /// The test's output: a file, because a daemon that outlives it would hold a pipe open.
+    log: File,
+    output: Vec<u8>,
+    echo: bool,
+}
+
+impl Running {
+    pub fn start(job: &Job, lane: usize, timeout: Option<Duration>, echo: bool) -> io::Result<Running> {
+        let path = std::env::temp_dir().join(format!("holdfast-suite-{}-{lane}", std::process::id()));
+        let (writer, log) = (File::options().append(true).create_new(true).open(&path)?, File::open(&path)?);
+        fs::remove_file(&path)?;
+        let mut command = Command::new("nice");
+        command.args(["-n", if job.load == Load::Background { "19" } else { "0" }]);
+        command.arg(&job.test.program).args(["--exact", &job.test.function, "--nocapture"]);
+        command.current_dir(&job.test.package_dir).env("HOLDFAST_LANE", lane.to_string());
+        command.envs(job.variable.iter().map(|name| (name, "1")));
+        let child = command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer).spawn()?;
+        Ok(Running {
+            name: job.name(),
+            child,
+            started: Instant::now(),
+            timeout,
+            log,
+            output: Vec::new(),
+            echo,
+        })
+    }
+
+    /// Returns the result once the test has ended. Kills a test that is past its timeout.
+    pub fn poll(&mut self) -> io::Result<Option<Finished>> {
+        let (status, time) = (self.child.try_wait()?, self.started.elapsed());
+        let seen = self.output.len();
+        self.log.read_to_end(&mut self.output)?;
+        if self.echo {
+            io::stdout().write_all(&self.output[seen..])?;
+        }
+        if status.is_none() {
+            if self.timeout.is_none_or(|timeout| time < timeout) {
+                return Ok(None);
+            }
+            kill_tree(self.child.id())?;
+            self.child.wait()?;
+        }
+        let output = String::from_utf8_lossy(&self.output).into_owned();
+        let outcome = status.map_or(Outcome::TimedOut, |status| outcome(status.success(), &output));
+        Ok(Some(Finished { name: self.name.clone(), outcome, time, output }))
+    }
+}
+
+fn outcome(exited_well: bool, output: &str) -> Outcome {
+    if !exited_well || !output.contains("test result: ok. 1 passed") || output.contains("running 0 tests") {
+        return Outcome::Failed;
+    }
+    let lacks = output.lines().find_map(|line| line.split_once(SKIPPED));
+    lacks.map_or(Outcome::Passed, |(_, what)| Outcome::Skipped(what.into()))
+}
+
+/// Kills a process and its descendants.
+fn kill_tree(root: u32) -> io::Result<()> {
+    let with_parent = |entry: fs::DirEntry| {
+        let status = fs::read_to_string(entry.path().join("status")).ok()?;
+        let parent: u32 = status.lines().find_map(|line| line.strip_prefix("PPid:"))?.trim().parse().ok()?;
+        Some((entry.file_name().to_str()?.parse::<u32>().ok()?, parent))
+    };
+    let mut others: Vec<_> = fs::read_dir("/proc")?.flatten().filter_map(with_parent).collect();
+    let mut tree = vec![root];
+    while let Some(index) = others.iter().position(|(_, parent)| tree.contains(parent)) {
+        tree.push(others.swap_remove(index).0);
+    }
+    Command::new("sh")
+        .args(["-c", "kill -KILL \"$@\"", "sh"])
+        .args(tree.iter().map(u32::to_string))
+        .status()
+        .map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_test_passes_only_if_it_ran_to_its_end() {
+        let ok = "test result: ok. 1 passed";
+        assert_eq!(outcome(true, ok), Outcome::Passed);
+        assert_eq!(outcome(false, ok), Outcome::Failed);
+        assert_eq!(outcome(true, "running 1 test"), Outcome::Failed);
+        assert_eq!(outcome(true, &format!("running 0 tests\n{ok}")), Outcome::Failed);
+        assert_eq!(outcome(true, &format!("{SKIPPED}swaks\n{ok}")), Outcome::Skipped("swaks".into()));
+    }
+
+    #[test]
+    fn a_hung_test_is_killed_with_its_children() {
+        let script = "(echo; sleep 5; echo survived) & wait";
+        let mut child = Command::new("sh").args(["-c", script]).stdout(Stdio::piped()).spawn().unwrap();
+        child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        kill_tree(child.id()).unwrap();
+        let output = child.wait_with_output().unwrap();
+        assert!(!output.status.success() && output.stdout.is_empty());
+    }
+}
