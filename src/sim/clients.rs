@@ -1,6 +1,6 @@
-//! Clients that send mail, each message once, and note what they are told.
+//! Clients that send each message once and record the reply.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -8,10 +8,11 @@ use holdfast_cluster::net::{Stream, connect_from};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::time::{sleep, timeout};
 
-use super::customers;
+use super::chance::Chance;
 use super::mail::{Ledger, Told, is_long, octets_of, size_of};
 use super::relay::{self, NODES};
-use super::world::{Chance, World};
+use super::sites;
+use super::world::World;
 use crate::smtp::data::Encoder;
 use crate::sync::lock;
 
@@ -20,15 +21,12 @@ const CLIENTS: (u64, u64) = (4, 24);
 /// How long one waits for a reply.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-pub(super) fn address() -> IpAddr {
-    IpAddr::from([10, 0, 1, 1])
-}
-
 /// Clients send from now on.
 pub(super) fn start(world: &mut World) {
     let clients = CLIENTS.0 + world.chance.below(CLIENTS.1 - CLIENTS.0 + 1);
     let seeds: Vec<u64> = (0..=clients).map(|_| world.chance.next()).collect();
-    let (ledger, host) = (world.ledger.clone(), world.others.get_mut(&address()).expect("a host for them"));
+    let (ledger, host) =
+        (world.ledger.clone(), world.others.get_mut(&sites::client_address()).expect("a host for them"));
     host.start(seeds[0], |_| async move {
         for seed in &seeds[1..] {
             tokio::spawn(client(Chance(*seed), ledger.clone()));
@@ -45,7 +43,7 @@ pub(super) fn stop(world: &World) {
 /// A client sends a message to a node, one that comes in one piece and has at least so many octets; its number. Whatever is said to it is in the ledger, and before that
 /// [`Told::Nothing`].
 pub(super) fn send_to(world: &World, node: u64, least: u64) -> Result<u64, String> {
-    let recipients = [customers::anybody()];
+    let recipients = [sites::anybody()];
     let number = {
         let mut ledger = lock(&world.ledger);
         loop {
@@ -67,7 +65,7 @@ pub(super) fn send_to(world: &World, node: u64, least: u64) -> Result<u64, Strin
         };
         lock(&ledger).answered(number, told);
     };
-    let spawned = world.others[&address()].within(world.now(), || drop(tokio::spawn(one)));
+    let spawned = world.others[&sites::client_address()].within(world.now(), || drop(tokio::spawn(one)));
     spawned.map(|()| number).ok_or_else(|| "the clients' host is down".into())
 }
 
@@ -92,7 +90,7 @@ pub(super) fn probe(world: &mut World) -> Result<(), String> {
             lock(&taken).push(node);
         };
         let now = world.now();
-        let spawned = world.others[&address()].within(now, || drop(tokio::spawn(probe)));
+        let spawned = world.others[&sites::client_address()].within(now, || drop(tokio::spawn(probe)));
         spawned.ok_or("the clients' host is down")?;
     }
     let what = "a message taken by each node after all was mended";
@@ -101,7 +99,7 @@ pub(super) fn probe(world: &mut World) -> Result<(), String> {
 
 async fn probe_once(door: SocketAddr, ledger: &Mutex<Ledger>) -> Told {
     let Some(mut c) = greet(door).await else { return Told::Refused };
-    let recipients = [customers::anybody()];
+    let recipients = [sites::anybody()];
     let number = lock(ledger).send(&recipients);
     let told = match send(&mut c, number, &recipients).await {
         None => Told::Nothing,
@@ -125,7 +123,7 @@ async fn client(mut chance: Chance, ledger: Arc<Mutex<Ledger>>) {
             continue;
         }
         for _ in 0..1 + chance.below(4) {
-            let recipients = customers::some_recipients(&mut chance);
+            let recipients = sites::some_recipients(&mut chance);
             let number = ledger().send(&recipients);
             let answer = send(&mut c, number, &recipients).await;
             let told = match answer {

@@ -1,5 +1,5 @@
-//! Customers' servers: they take mail, put it off, refuse it for good, answer late, and go away between the end of the data and the
-//! reply. One of them is the senders' own, to which notices go.
+//! Customers' servers: they accept, defer or reject mail, answer late, or disconnect after the
+//! final dot. One of them receives the senders' DSNs.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
@@ -9,53 +9,18 @@ use holdfast_cluster::net::{Listener, Stream};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::sleep;
 
+use super::chance::Chance;
 use super::hold::Saying;
+use super::host::Host;
 use super::mail::{Copy, Ledger, number_of};
 use super::relay;
-use super::world::{Chance, World};
+use super::sites::{DOMAINS, addresses, is_refused};
 use crate::smtp::data::Decoder;
 use crate::sync::lock;
 
-/// Domains, each with a server of its own; the first is the senders'.
-pub(super) const DOMAINS: [&str; 3] = ["senders.test", "one.test", "two.test"];
-/// Users of each; nobody takes mail for the last.
-const USERS: [&str; 4] = ["ann", "bob", "cat", "nobody"];
-
-/// Whether its server refuses a recipient for good.
-pub(super) fn is_refused(recipient: &str) -> bool {
-    recipient.starts_with("nobody@")
-}
-
-pub(super) fn address(host: u8) -> IpAddr {
-    IpAddr::from([10, 0, 2, host])
-}
-
-pub(super) fn addresses() -> impl Iterator<Item = IpAddr> {
-    (1..=DOMAINS.len() as u8).map(address)
-}
-
-/// One who is not refused.
-pub(super) fn anybody() -> String {
-    format!("{}@{}", USERS[0], DOMAINS[1])
-}
-
-/// One to four of the customers' users.
-pub(super) fn some_recipients(chance: &mut Chance) -> Vec<String> {
-    let mut recipients = std::collections::BTreeSet::new();
-    for _ in 0..1 + chance.below(4) {
-        // Few are for nobody.
-        let of = if chance.below(8) == 0 { USERS.len() } else { USERS.len() - 1 };
-        let user = USERS[chance.below(of as u64) as usize];
-        recipients.insert(format!("{user}@{}", DOMAINS[1 + chance.below(2) as usize]));
-    }
-    recipients.into_iter().collect()
-}
-
 /// Starts a customer's server, if it is down.
-pub(super) fn start(world: &mut World, address: IpAddr) {
-    let (seed, ledger) = (world.chance.next(), world.ledger.clone());
+pub(super) fn start(host: &mut Host, address: IpAddr, seed: u64, ledger: Arc<Mutex<Ledger>>) {
     let domain = addresses().zip(DOMAINS).find(|(own, _)| *own == address).map_or("", |(_, domain)| domain);
-    let host = world.others.get_mut(&address).expect("a customer");
     if host.is_up() {
         return;
     }

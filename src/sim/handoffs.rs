@@ -1,5 +1,5 @@
-//! Schedules of one message around its final dot: its leader dies, is paused or hands over between the dot and what comes of it, or is not
-//! quite a leader yet. Each schedule fails if it did not meet its moment.
+//! Scenarios around the final dot: the leader dies, pauses, hands over or is not yet established.
+//! Each scenario fails if it missed its moment.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use super::mail::Told;
 use super::relay::{self, NODES, Order};
 use super::schedules::{leader, schedule, wait_leader};
 use super::world::World;
-use super::{clients, customers};
+use super::{clients, judge, sites};
 
 use crate::sync::lock;
 
@@ -70,7 +70,7 @@ fn recover(world: &mut World) -> Result<(), String> {
     lock(&world.ledger).hold.end();
     world.net.mend();
     world.boot_all();
-    world.wait_until(seconds(60), "all of them", relay::is_ready)
+    world.wait_until(seconds(60), "all of them", judge::is_ready)
 }
 
 fn cut(world: &World, a: u64, b: u64) {
@@ -116,7 +116,7 @@ fn p7_what_an_earlier_leader_may_have_handed_off_is_not_withdrawn() {
                 lock(&world.ledger).hold.release(0);
                 world.go_on(ms(30))?;
                 world.kill(leader, false);
-                for away in customers::addresses() {
+                for away in sites::addresses() {
                     world.others.get_mut(&away).ok_or("a customer")?.kill(true);
                 }
                 // It waits so long for what became of the message.
@@ -151,7 +151,7 @@ fn p4_a_new_leader_delivers_nothing_before_its_own_first_entry() {
             {
                 // Of what else there is to write the result would have to wait its turn.
                 for node in 1..=NODES {
-                    world.net.cut(clients::address(), relay::address(node));
+                    world.net.cut(sites::client_address(), relay::address(node));
                 }
                 world.go_on(seconds(3))?;
                 // It comes to the third node alone, and that it is committed would come after it.
@@ -226,7 +226,7 @@ fn p4_the_end_of_a_chunk_takes_a_permit_of_its_own() {
         let mut met = 0;
         for _ in 0..16 {
             let narrow =
-                |world: &World, _, _| customers::addresses().for_each(|host| world.net.narrow(host, WINDOW));
+                |world: &World, _, _| sites::addresses().for_each(|host| world.net.narrow(host, WINDOW));
             if let Some(Past { message, leader: old, entry, third }) =
                 past_dot(world, &[Saying::Unread], narrow)?
             {

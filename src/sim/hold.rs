@@ -1,4 +1,4 @@
-//! A hand-off that stands still before the customer's reply, or before it has read all, for as long as a schedule wants.
+//! Holds a hand-off before the customer's reply or within the data, until a scenario releases it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! A simulated machine: an address, a disk, and a process with an async runtime and threads of its own. The process lives in steps of
-//! simulated time; between two of them it may be killed, be stopped for a while, or lose power.
+//! A simulated machine: an address, a disk and a process with its own runtime and threads. Between
+//! two steps the process may be killed, paused or lose power.
 
 use std::future::Future;
 use std::net::IpAddr;

@@ -1,75 +1,26 @@
-//! What must be true: at every step of simulated time, and at the end.
-//!
-//! At every step no two nodes may deliver, no term has two leaders, nobody hands mail off after its successor has ([`super::succession`]),
-//! and whoever reads a 250 finds the message on two disks (see [`super::mail::Ledger::answered`]). At the end each acknowledged message was taken or its sender told, for each recipient; none that
-//! was refused was taken; none was altered; nothing of what was settled is on any disk; the nodes agree.
+//! Checks at the end of a run. Each recipient of acknowledged mail has it, or its sender has a DSN.
+//! No refused message was delivered, no settled one is on a disk, and the nodes agree.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use super::host::Host;
-use super::mail::{Ledger, Told, is_long, marked};
-use super::relay::{NODES, Shown};
+use super::mail::{Told, is_long, marked};
+use super::relay::NODES;
+use super::sites;
 use super::world::World;
 
 use crate::sync::lock;
 
-/// What is watched from step to step.
-#[derive(Default)]
-pub(super) struct Watch {
-    /// Changes of leadership.
-    pub(super) reigns: u64,
-}
-
-impl Watch {
-    pub(super) fn look(
-        &mut self,
-        shown: &BTreeMap<u64, Shown>,
-        nodes: &BTreeMap<u64, Host>,
-        ledger: &mut Ledger,
-    ) -> Result<(), String> {
-        let (mut may_deliver, now) = (Vec::new(), ledger.now);
-        for (id, shown) in shown {
-            let seen = lock(shown);
-            let Some(running) = &seen.running else { continue };
-            let look =
-                || (running.cluster.permit().map(|p| p.term().0), running.cluster.leading().map(|t| t.0));
-            let Some((permit, leads)) = nodes[id].within(now, look) else { continue };
-            may_deliver.extend(permit.map(|term| (*id, term)));
-            if let Some(term) = leads {
-                let is_new =
-                    ledger.succession.leads(*id, term).map_err(|why| format!("at {now:?}: {why}"))?;
-                self.reigns += u64::from(is_new);
-            }
-        }
-        match may_deliver.as_slice() {
-            [] | [_] => Ok(()),
-            several => Err(format!("at {now:?}: several nodes may deliver: {several:?} (node, term)")),
-        }
-    }
+/// Whether somebody leads and all nodes know all routes.
+pub(super) fn is_ready(world: &World) -> bool {
+    world.running().len() as u64 == NODES
+        && world.running().values().all(|node| lock(&node.queue).routes().len() == sites::DOMAINS.len())
 }
 
 /// Whether all nodes serve and no mail is left anywhere.
 pub(super) fn is_settled(world: &World) -> bool {
     let running = world.running();
     running.len() as u64 == NODES && running.values().all(|node| lock(&node.queue).totals().messages == 0)
-}
-
-/// How things stand, for whoever looks for a failure's cause.
-pub(super) fn standing(world: &World) -> String {
-    let mut text = String::new();
-    for (id, node) in world.running() {
-        let (totals, routes) = {
-            let queue = lock(&node.queue);
-            (queue.totals(), queue.routes().len())
-        };
-        let host = &world.nodes[&id];
-        let leader = host.within(world.now(), || (node.cluster.leader(), node.cluster.leading()));
-        text += &format!("node {id}: {totals:?}, {routes} routes, leader and own term {leader:?}; ");
-    }
-    let down = world.nodes.iter().filter(|(_, host)| !host.is_up()).map(|(id, _)| *id);
-    text + &format!("down: {:?}", down.collect::<Vec<u64>>())
 }
 
 /// What came of a run.

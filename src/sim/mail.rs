@@ -1,15 +1,15 @@
-//! What was sent, what its senders were told, and what customers took: the judges' evidence. Messages are made from their number, so that
-//! octets can be compared without being kept.
+//! The ledger of messages sent, replies and deliveries. It checks at each 250 that two disks hold
+//! the message. Messages derive from their number, so their bytes need not be kept.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use holdfast_storage::disk::sim::SimDisk;
 
-use super::customers::is_refused;
+use super::chance::Chance;
 use super::hold::Hold;
+use super::sites::is_refused;
 use super::succession::Succession;
-use super::world::Chance;
 
 /// Stands in each message at the beginning, at the end and every so many lines, each time with another number behind it: which message, and
 /// which of its marks.

@@ -1,13 +1,15 @@
-//! Simulation: whole nodes, with the product's own wiring, in one thread of one process. Disks, links, clocks, customers and clients are
-//! simulated; what time it is and who goes on is decided by one seed. A run has a time of faults and a time of healing, after which all
-//! must be well; see [`judge`] for what that means.
+//! Simulation: whole nodes in one process, with simulated disks, links, clocks and peers. One seed
+//! decides the run: load under faults, healing, then a verdict.
 //!
-//! What it is made of: a [`host::Host`] is a machine with a disk, on which a process runs, is killed, stopped or loses power; a
-//! [`world::World`] is some of those and the network between them, and moves time on; [`relay`] is the process that is a node;
-//! [`mail`] keeps what clients sent and were told and what customers took; [`clients`] and [`customers`] are those; [`nemesis`]
-//! breaks things by chance, and [`schedules`] are those that are worth being met each time.
+//! | files | job |
+//! | --- | --- |
+//! | `host`, `world`, `chance` | machines, network, time and randomness |
+//! | `relay`, `clients`, `customers`, `sites` | the processes and their addresses |
+//! | `nemesis`, `schedules`, `handoffs`, `hold` | random faults and fixed scenarios |
+//! | `mail`, `watch`, `succession`, `judge` | the evidence and its checks |
 #![expect(clippy::disallowed_methods, reason = "the test reads its environment and runs itself")]
 
+mod chance;
 mod clients;
 mod customers;
 mod handoffs;
@@ -18,7 +20,9 @@ mod mail;
 mod nemesis;
 mod relay;
 mod schedules;
+mod sites;
 mod succession;
+mod watch;
 mod world;
 
 use std::collections::BTreeMap;
@@ -26,7 +30,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-pub(crate) use world::Chance;
+pub(crate) use chance::Chance;
 use world::World;
 
 use crate::clock;
@@ -39,7 +43,7 @@ fn run(seed: u64, script: Script) -> Result<judge::Summary, String> {
     let began = Instant::now();
     let mut world = World::new(seed);
     world.boot_all();
-    world.wait_until(Duration::from_secs(60), "a leader and routes", relay::is_ready)?;
+    world.wait_until(Duration::from_secs(60), "a leader and routes", judge::is_ready)?;
     clients::start(&mut world);
     script(&mut world)?;
     clients::stop(&world);

@@ -1,5 +1,5 @@
-//! What breaks things. Each fault is chosen by chance, lasts a while, and several may overlap; what it may not do is what no cluster of
-//! three survives: take two copies of the same thing for good.
+//! Random, overlapping faults. None destroys two copies of the same data, which no cluster of three
+//! survives.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use holdfast_storage::index::sim::Lie;
 
 use super::relay::{self, NODES, Order};
 use super::world::World;
-use super::{clients, customers, mail};
+use super::{mail, sites};
 
 /// Breaks things for a while. At the end some may still be broken.
 pub(super) fn torment(world: &mut World, how_long: Duration) -> Result<(), String> {
@@ -49,7 +49,7 @@ impl Back {
                     world.boot(id);
                 }
             }
-            Back::Customer(n) => customers::start(world, customers::address(n)),
+            Back::Customer(n) => world.start_customer(sites::address(n)),
             Back::Links => world.net.mend(),
             Back::Disk(id) => {
                 let disk = &world.nodes[&id].disk;
@@ -192,7 +192,7 @@ fn one(world: &mut World) -> Vec<(Duration, Back)> {
             vec![(soon, Back::Links)]
         }
         Fault::NoClients => {
-            world.net.cut(a, clients::address());
+            world.net.cut(a, sites::client_address());
             vec![(soon, Back::Links)]
         }
         Fault::Reset => {
@@ -201,8 +201,8 @@ fn one(world: &mut World) -> Vec<(Duration, Back)> {
             vec![]
         }
         Fault::CustomerAway => {
-            let n = 1 + world.chance.below(customers::DOMAINS.len() as u64) as u8;
-            let host = world.others.get_mut(&customers::address(n)).expect("a customer");
+            let n = 1 + world.chance.below(sites::DOMAINS.len() as u64) as u8;
+            let host = world.others.get_mut(&sites::address(n)).expect("a customer");
             host.kill(true);
             vec![(soon, Back::Customer(n))]
         }

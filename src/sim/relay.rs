@@ -1,4 +1,4 @@
-//! The process that is a node, in simulation: the product's own wiring, with the simulated disk, index and network below it.
+//! A simulated node: the product's own wiring over the simulated disk, index and network.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -12,8 +12,7 @@ use holdfast_storage::disk::sim::SimDisk;
 use holdfast_storage::index::sim::SimShelf;
 use tokio::sync::mpsc;
 
-use super::customers;
-use super::world::World;
+use super::sites;
 use crate::cli::init;
 use crate::clock;
 use crate::config::{Config, LogFormat, LogOutput, Size, Span};
@@ -177,8 +176,8 @@ impl Files {
 
 /// An operator sets the routes, as soon as somebody leads.
 async fn routes(cluster: Cluster) {
-    for (domain, host) in customers::DOMAINS.iter().zip(1..) {
-        let address: SocketAddr = (customers::address(host), 25).into();
+    for (domain, host) in sites::DOMAINS.iter().zip(1..) {
+        let address: SocketAddr = (sites::address(host), 25).into();
         let route = Route {
             hosts: vec![(address.ip().to_string(), address.port())],
             tls: TlsPolicy::None,
@@ -198,10 +197,4 @@ async fn routes(cluster: Cluster) {
             break;
         }
     }
-}
-
-/// Whether somebody leads and all nodes know all routes.
-pub(super) fn is_ready(world: &World) -> bool {
-    world.running().len() as u64 == NODES
-        && world.running().values().all(|node| lock(&node.queue).routes().len() == customers::DOMAINS.len())
 }

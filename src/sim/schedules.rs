@@ -1,4 +1,4 @@
-//! Schedules that are worth being met each time, where chance may take long.
+//! Fixed scenarios that random faults would take long to produce.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,8 +8,8 @@ use holdfast_cluster::net::sim::Link;
 use super::judge::Summary;
 use super::mail::Told;
 use super::relay::{self, NODES, Order};
-use super::world::World;
-use super::{clients, customers, judge, nemesis, number, play};
+use super::world::{World, describe};
+use super::{clients, judge, nemesis, number, play, sites};
 
 use crate::sync::lock;
 
@@ -75,7 +75,7 @@ fn p4_voters_that_restart_within_the_lease_keep_their_promise() {
             };
             // Nothing is written meanwhile: who has less than the voter would not be elected anyhow.
             for node in 1..=NODES {
-                world.net.cut(clients::address(), relay::address(node));
+                world.net.cut(sites::client_address(), relay::address(node));
             }
             world.go_on(Duration::from_secs(4))?;
             part(world, candidate);
@@ -88,7 +88,7 @@ fn p4_voters_that_restart_within_the_lease_keep_their_promise() {
             let is_new = |world: &World| leader(world).is_some_and(|leader| leader != old);
             world.wait_until(Duration::from_secs(30), "another leader", is_new)?;
             world.net.mend();
-            world.wait_until(Duration::from_secs(30), "all of them", relay::is_ready)?;
+            world.wait_until(Duration::from_secs(30), "all of them", judge::is_ready)?;
         }
         Ok(())
     });
@@ -104,7 +104,7 @@ fn p4_who_has_just_started_votes_for_nobody() {
             let old = wait_leader(world)?;
             let (voter, candidate) = (1 + old % NODES, 1 + (old + 1) % NODES);
             for node in 1..=NODES {
-                world.net.cut(clients::address(), relay::address(node));
+                world.net.cut(sites::client_address(), relay::address(node));
             }
             world.go_on(Duration::from_secs(3))?;
             world.net.cut(relay::address(old), relay::address(candidate));
@@ -130,7 +130,7 @@ fn p4_who_has_just_started_votes_for_nobody() {
             }
             met += u64::from(is_met);
             world.net.mend();
-            world.wait_until(Duration::from_secs(30), "all of them", relay::is_ready)?;
+            world.wait_until(Duration::from_secs(30), "all of them", judge::is_ready)?;
         }
         if met < 10 { Err(format!("met {met} times")) } else { Ok(()) }
     });
@@ -171,7 +171,7 @@ fn p6_a_leader_whose_disk_is_filled_takes_no_mail() {
                 }
             }
             disk.set_capacity(u64::MAX);
-            world.wait_until(Duration::from_secs(60), "all of them", relay::is_ready)?;
+            world.wait_until(Duration::from_secs(60), "all of them", judge::is_ready)?;
             world.go_on(Duration::from_secs(2))?;
         }
         if turns < 3 || sent < 10 {
@@ -190,7 +190,7 @@ fn p1_a_node_that_was_away_for_long_leads() {
         world.kill(late, true);
         world.go_on(away)?;
         world.boot(late);
-        world.wait_until(Duration::from_secs(60), "all of them", relay::is_ready)?;
+        world.wait_until(Duration::from_secs(60), "all of them", judge::is_ready)?;
         let first = wait_leader(world)?;
         // Until it takes over: one that lags is not handed anything.
         for _ in 0..20 {
@@ -202,7 +202,7 @@ fn p1_a_node_that_was_away_for_long_leads() {
             world.go_on(Duration::from_secs(2))?;
         }
         if leader(world) != Some(late) {
-            return Err(format!("node {late} does not lead: {}", judge::standing(world)));
+            return Err(format!("node {late} does not lead: {}", describe(world)));
         }
         // Alone with the one that led least.
         world.kill(first, false);
@@ -224,7 +224,7 @@ fn p4_a_stop_ends_what_is_past_its_dot() {
                 !world.nodes[&old].is_up()
             })?;
             world.boot(old);
-            world.wait_until(Duration::from_secs(30), "all of them", relay::is_ready)?;
+            world.wait_until(Duration::from_secs(30), "all of them", judge::is_ready)?;
         }
         Ok(())
     });
@@ -242,7 +242,7 @@ fn p9_a_damaged_node_comes_back_while_mail_is_settled() {
             world.kill(id, turn % 2 == 0);
             nemesis::damage_a_header(world, id);
             world.boot(id);
-            world.wait_until(Duration::from_secs(60), "all of them", relay::is_ready)?;
+            world.wait_until(Duration::from_secs(60), "all of them", judge::is_ready)?;
         }
         Ok(())
     });
@@ -255,7 +255,7 @@ fn p9_a_snapshot_that_was_cut_short_leaves_nothing_to_mend() {
     schedule(6, |world| {
         let late = 1 + wait_leader(world)? % NODES;
         let seconds = Duration::from_secs;
-        for away in customers::addresses().skip(1) {
+        for away in sites::addresses().skip(1) {
             world.others.get_mut(&away).ok_or("a customer")?.kill(true);
         }
         world.kill(late, true);
@@ -283,8 +283,8 @@ fn p9_a_snapshot_that_was_cut_short_leaves_nothing_to_mend() {
             world.nodes[&late].disk.flip(name, *at as u64, 0);
         }
         world.net.mend();
-        for back in customers::addresses() {
-            customers::start(world, back);
+        for back in sites::addresses() {
+            world.start_customer(back);
         }
         world.wait_until(seconds(120), "the end of what is damaged", |world| {
             let others = (1..=NODES).filter(|id| *id != late);
@@ -292,7 +292,7 @@ fn p9_a_snapshot_that_was_cut_short_leaves_nothing_to_mend() {
             !marks.any(|(mark, _, _)| damaged.contains(&mark))
         })?;
         world.boot(late);
-        world.wait_until(seconds(60), "all of them", relay::is_ready)
+        world.wait_until(seconds(60), "all of them", judge::is_ready)
     });
 }
 
@@ -320,10 +320,10 @@ fn p5_nothing_is_handed_to_who_recovers() {
             world.order(old, Order::HandOver(late));
             world.go_on(Duration::from_millis(3_000))?;
             if leader(world) != Some(old) {
-                return Err(format!("node {old} does not lead any more: {}", judge::standing(world)));
+                return Err(format!("node {old} does not lead any more: {}", describe(world)));
             }
             world.net.mend();
-            world.wait_until(Duration::from_secs(60), "all of them", relay::is_ready)?;
+            world.wait_until(Duration::from_secs(60), "all of them", judge::is_ready)?;
         }
         Ok(())
     });
@@ -337,7 +337,7 @@ fn p5_who_was_away_for_long_gives_no_ids_of_that_time() {
         let late = 1 + wait_leader(world)? % NODES;
         world.kill(late, true);
         for node in 1..=NODES {
-            world.net.cut(clients::address(), relay::address(node));
+            world.net.cut(sites::client_address(), relay::address(node));
         }
         world.go_on(Duration::from_secs(260))?;
         world.net.mend();

@@ -1,5 +1,4 @@
-//! Who leads, term after term, and who hands mail off: the latter as customers see it at their doors, whatever a node believes of its
-//! right to.
+//! Checks, as customers see it, that no leader hands off mail after its successor has.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

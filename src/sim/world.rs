@@ -1,4 +1,4 @@
-//! Hosts, what is between them, and simulated time.
+//! Hosts, their network and simulated time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,11 +10,12 @@ use holdfast_storage::Keyring;
 use holdfast_storage::disk::sim::SimDisk;
 use holdfast_storage::index::sim::SimShelf;
 
+use super::chance::Chance;
 use super::host::Host;
-use super::judge::Watch;
 use super::mail::{Ledger, MARK};
 use super::relay::{self, Files, NODES, Order, Running, Shown};
-use super::{clients, customers};
+use super::watch::Watch;
+use super::{customers, sites};
 
 use crate::sync::lock;
 
@@ -23,30 +24,6 @@ const STEP: Duration = Duration::from_millis(1);
 
 /// How far a node's clock goes too fast or too slow, in millionths. Real ones are off by some hundreds; the lease's margin is far more.
 const DRIFT_MAX: u32 = 20_000;
-
-/// Numbers that look random. SplitMix64 (Steele et al., OOPSLA'14).
-#[derive(Clone)]
-pub(crate) struct Chance(pub(crate) u64);
-
-impl Chance {
-    pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    /// Below `bound`.
-    pub(crate) fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound
-    }
-
-    /// From `least` to `most`, milliseconds.
-    pub(crate) fn ms(&mut self, least: u64, most: u64) -> Duration {
-        Duration::from_millis(least + self.below(most - least + 1))
-    }
-}
 
 /// What panicked in this process, wherever: a task that does is gone without another word.
 static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
@@ -98,7 +75,7 @@ impl World {
             node.clock_rate = (1_000_000 - DRIFT_MAX + chance.below(2 * u64::from(DRIFT_MAX)) as u32).max(1);
             nodes.insert(id, node);
         }
-        let others = customers::addresses().chain([clients::address()]);
+        let others = sites::addresses().chain([sites::client_address()]);
         let others = others.map(|a| (a, Host::new(a, &net, SimDisk::new(0)))).collect();
         let disks = nodes.values().map(|node: &Host| node.disk.clone()).collect();
         World {
@@ -149,9 +126,15 @@ impl World {
                 self.boot(id);
             }
         }
-        for address in customers::addresses() {
-            customers::start(self, address);
+        for address in sites::addresses() {
+            self.start_customer(address);
         }
+    }
+
+    /// Starts a customer's server, if it is down.
+    pub(super) fn start_customer(&mut self, address: IpAddr) {
+        let host = self.others.get_mut(&address).expect("a customer");
+        customers::start(host, address, self.chance.next(), self.ledger.clone());
     }
 
     /// Nothing is broken any more.
@@ -270,8 +253,24 @@ impl World {
                 return Ok(());
             }
         }
-        Err(format!("within {patience:?} there was not {what}: {}", super::judge::standing(self)))
+        Err(format!("within {patience:?} there was not {what}: {}", describe(self)))
     }
+}
+
+/// Describes each node, for a failure's message.
+pub(super) fn describe(world: &World) -> String {
+    let mut text = String::new();
+    for (id, node) in world.running() {
+        let (totals, routes) = {
+            let queue = lock(&node.queue);
+            (queue.totals(), queue.routes().len())
+        };
+        let host = &world.nodes[&id];
+        let leader = host.within(world.now(), || (node.cluster.leader(), node.cluster.leading()));
+        text += &format!("node {id}: {totals:?}, {routes} routes, leader and own term {leader:?}; ");
+    }
+    let down = world.nodes.iter().filter(|(_, host)| !host.is_up()).map(|(id, _)| *id);
+    text + &format!("down: {:?}", down.collect::<Vec<u64>>())
 }
 
 impl Drop for World {
