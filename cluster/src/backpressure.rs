@@ -1,26 +1,29 @@
-//! What a leader takes in while its own disk is behind. The others' disks are enough for an acknowledgement, so nothing else would hold a
-//! proposal back: what they have and this one has not written yet would grow in memory for as long as they are faster.
+//! Limits the proposals that a leader accepts while its own disk lags.
+//!
+//! The followers' disks suffice for a commit. Without this limit, entries that the leader has not
+//! written would accumulate in its memory.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use holdfast_storage::Log;
 use holdfast_storage::limits::CACHE_BYTES_MAX;
 
-use crate::limits::RETRY;
+use crate::limits::RETRY_PAUSE;
+use crate::sync::lock;
 
 /// Octets of proposals that were let in and are not applied yet: the log may not have them. Those that it has count twice for a moment, so
 /// that others wait a little sooner.
 #[derive(Default)]
 pub(crate) struct ProposalBackpressure {
-    let_in: Mutex<u64>,
+    reserved: Mutex<u64>,
     /// Held by the first who waits. The others come in the order in which they came: a large message is many proposals, and fails with one.
     turn: tokio::sync::Mutex<()>,
 }
 
 /// One of them. It ends once the entry is applied, or never will be.
 pub(crate) struct ProposalPermit {
-    backlog: Arc<ProposalBackpressure>,
+    backpressure: Arc<ProposalBackpressure>,
     bytes: u64,
 }
 
@@ -31,33 +34,33 @@ impl ProposalBackpressure {
         self: &Arc<Self>,
         log: &Log,
         bytes: u64,
-        patience: Duration,
+        time_limit: Duration,
         leads: impl Fn() -> bool,
     ) -> Option<ProposalPermit> {
         let waited = async {
             let _turn = self.turn.lock().await;
-            while !self.try_let_in(log.unwritten_bytes(), bytes) {
+            while !self.try_reserve(log.unwritten_bytes(), bytes) {
                 if !leads() {
                     return None;
                 }
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_PAUSE).await;
             }
-            Some(ProposalPermit { backlog: self.clone(), bytes })
+            Some(ProposalPermit { backpressure: self.clone(), bytes })
         };
-        tokio::time::timeout(patience, waited).await.ok()?
+        tokio::time::timeout(time_limit, waited).await.ok()?
     }
 
-    fn try_let_in(&self, unwritten: u64, bytes: u64) -> bool {
-        let mut let_in = self.let_in.lock().unwrap_or_else(PoisonError::into_inner);
-        let has_room = unwritten + *let_in < CACHE_BYTES_MAX as u64;
-        *let_in += if has_room { bytes } else { 0 };
+    fn try_reserve(&self, unwritten: u64, bytes: u64) -> bool {
+        let mut reserved = lock(&self.reserved);
+        let has_room = unwritten + *reserved < CACHE_BYTES_MAX as u64;
+        *reserved += if has_room { bytes } else { 0 };
         has_room
     }
 }
 
 impl Drop for ProposalPermit {
     fn drop(&mut self) {
-        *self.backlog.let_in.lock().unwrap_or_else(PoisonError::into_inner) -= self.bytes;
+        *lock(&self.backpressure.reserved) -= self.bytes;
     }
 }
 
@@ -68,15 +71,15 @@ mod tests {
     /// P8: many that wait do not all come in at the moment when there is room for one.
     #[test]
     fn p8_who_is_let_in_counts_before_the_log_has_it() {
-        let backlog = Arc::new(ProposalBackpressure::default());
+        let backpressure = Arc::new(ProposalBackpressure::default());
         let (max, piece) = (CACHE_BYTES_MAX as u64, 256 << 10);
-        assert!(!backlog.try_let_in(max, piece), "the disk is behind");
-        let let_in =
-            |unwritten| (0..1000).take_while(|_| backlog.try_let_in(unwritten, piece)).count() as u64;
-        assert_eq!(let_in(max / 2), max / 2 / piece);
+        assert!(!backpressure.try_reserve(max, piece), "the disk is behind");
+        let reserved =
+            |unwritten| (0..1000).take_while(|_| backpressure.try_reserve(unwritten, piece)).count() as u64;
+        assert_eq!(reserved(max / 2), max / 2 / piece);
         for _ in 0..3 {
-            drop(ProposalPermit { backlog: backlog.clone(), bytes: piece });
+            drop(ProposalPermit { backpressure: backpressure.clone(), bytes: piece });
         }
-        assert_eq!(let_in(max / 2), 3, "what the log has counts there");
+        assert_eq!(reserved(max / 2), 3, "what the log has counts there");
     }
 }

@@ -1,4 +1,4 @@
-//! Work that may block, beside the async runtime.
+//! Runs blocking work outside the async runtime.
 
 use std::io;
 

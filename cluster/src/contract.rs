@@ -1,4 +1,4 @@
-//! openraft's own contract suite for stores, against ours.
+//! Runs openraft's storage test suite against our log store and state machine adapter.
 
 use std::sync::{Arc, Mutex};
 

@@ -1,9 +1,11 @@
-//! Pure. May we deliver, and may we vote: the leader's own lease, and what it rests on. openraft's leader does not step down by itself when it
-//! is cut off, so a leader asks here before it opens a transaction and again before it sends the final dot.
+//! Pure. The leader lease: decides when a leader may deliver and a restarted node may vote.
 //!
-//! A follower that heard from the leader at time t grants no vote before t plus one election timeout (on its own clock).
-//! The leader counts from the time it *sent* what a quorum answered, which is earlier, and gives up a margin for
-//! clocks that do not run alike and for the time between asking and sending.
+//! openraft's leader does not step down when partitioned. It therefore checks the lease before it
+//! opens a transaction, and again before the final dot.
+//!
+//! A follower grants no vote for one election timeout, by its own clock, after hearing the leader.
+//! The leader counts from an earlier time: when it *sent* the message that a quorum acknowledged. A
+//! margin covers clock drift and the delay between the check and the final dot.
 
 use std::time::{Duration, Instant};
 

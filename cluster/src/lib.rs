@@ -1,11 +1,25 @@
-//! Consensus: one Raft group over one log per node. openraft is named in this crate and nowhere else.
+//! Consensus: one Raft group over one log per node. Only this crate names openraft.
 //!
-//! What this crate promises: what [`Cluster::propose`] reports as applied is committed, and with a [`Receipt`] it is durable
-//! on nodes of two power and two network labels; a command's effect is the same on every node; a proposal may be
-//! repeated across a leader change, since the machine recognises it.
+//! [`StateMachine`] is the interface to the layer above. Commands, results and bodies are opaque
+//! bytes here: the crate knows no SMTP, addresses or routes.
 //!
-//! What it must not know: SMTP, addresses, routes, what a command means. Commands, outcomes and bodies are opaque bytes;
-//! [`StateMachine`] is the seam to the layer above.
+//! * A command that [`Cluster::propose`] reports as applied is committed.
+//! * A [`Receipt`] proves that it is durable under two power and two network labels.
+//! * A command has the same effect on every node.
+//! * A proposal may be repeated after a leader change; the state machine detects the duplicate.
+//!
+//! | module | content |
+//! | --- | --- |
+//! | `machine`, `cluster`, `status` | the interface to the layers above |
+//! | `settings`, `boot`, `formation` | start-up |
+//! | `proposal`, `backpressure`, `placement` | from a command to its receipt |
+//! | `lease`, `hand_over` | the right to deliver, and its transfer |
+//! | `quorum_contact`, `read_index`, `read_index_task` | freshness of this node's view |
+//! | `membership` | adding and removing nodes |
+//! | `housekeeping`, `retention`, `snapshot` | checkpoints, purging, catching up |
+//! | `recovery` | repair of a damaged log |
+//! | `raft`, `peer` | openraft's storage and network |
+//! | `net`, `clock`, `blocking`, `sync`, `limits` | system access and constants |
 //!
 //! An `async fn` is compiled in every crate that awaits it. Public functions that drive openraft
 //! therefore box or spawn their future in a non-generic, `#[inline(never)]` function.
@@ -15,6 +29,9 @@ mod blocking;
 mod boot;
 pub mod clock;
 mod cluster;
+mod formation;
+mod hand_over;
+mod housekeeping;
 pub mod lease;
 mod limits;
 mod machine;
@@ -26,16 +43,20 @@ mod proposal;
 mod quorum_contact;
 mod raft;
 mod read_index;
+mod read_index_task;
 pub mod recovery;
 mod retention;
+mod settings;
 mod snapshot;
+mod status;
+mod sync;
 
 #[cfg(test)]
 mod contract;
 
 pub use blocking::blocking;
-pub use boot::{Settings, StartError, run, start};
-pub use cluster::{Cluster, FOLLOWER, NodeReport, PlacementWatch, RECOVERING, Report};
+pub use boot::{run, start};
+pub use cluster::{Cluster, PlacementWatch};
 pub use holdfast_storage::{Bytes, LogIndex, LogPosition, ReadError, SpaceReport, Term};
 pub use lease::FinalDotPermit;
 pub use limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX};
@@ -49,3 +70,5 @@ pub use peer::tls::{PeerTls, TlsFault, node_name};
 pub use placement::receipt::Receipt;
 pub use placement::{Member, Placement};
 pub use proposal::{Fence, ProposeError, Proposed};
+pub use settings::{Settings, StartError};
+pub use status::{FOLLOWER, NodeReport, RECOVERING, Report};

@@ -1,4 +1,4 @@
-//! Pure. The bounds of what nodes say to each other.
+//! Pure. Size limits and timeouts of the peer protocol.
 
 use std::time::Duration;
 
@@ -19,29 +19,29 @@ pub(crate) const SNAPSHOT_BYTES_MAX: usize = 8 << 30;
 /// Bodies of a snapshot that a follower fetches at the same time: a few MiB of memory on either side.
 pub(crate) const BODIES_IN_FLIGHT_MAX: usize = 32;
 /// For so long after a follower that gets a snapshot was last heard of, the entries that it needs next are kept for it.
-pub(crate) const TRANSFER_PATIENCE: Duration = Duration::from_secs(300);
+pub(crate) const SNAPSHOT_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Entries that a follower keeps below its checkpoint, so that it rarely has to send a snapshot when it leads.
-pub(crate) const FOLLOWER_KEEPS: u64 = 2_000;
+pub(crate) const FOLLOWER_KEEP_ENTRIES: u64 = 2_000;
 /// Append messages on their way to one follower.
 pub(crate) const APPENDS_IN_FLIGHT_MAX: usize = 32;
 /// Requests on their way to one peer on one connection. More wait.
 pub(crate) const REQUESTS_IN_FLIGHT_MAX: usize = 1024;
 /// A stream of appends without an answer for this long is given up.
-pub(crate) const NO_PROGRESS: Duration = Duration::from_secs(2);
+pub(crate) const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 /// Connecting and shaking hands.
-pub(crate) const CONNECT: Duration = Duration::from_secs(2);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection between nodes ends when what was sent is not acknowledged by the other's system for so long.
-pub(crate) const UNACKNOWLEDGED: Duration = Duration::from_secs(4);
+pub(crate) const TCP_USER_TIMEOUT: Duration = Duration::from_secs(4);
 /// A request that is neither a vote nor a proposal.
-pub(crate) const REQUEST: Duration = Duration::from_secs(5);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest time for which a node works on another one's proposal.
-pub(crate) const PROPOSAL_MAX: Duration = Duration::from_secs(120);
+pub(crate) const PROPOSAL_TIMEOUT_MAX: Duration = Duration::from_secs(120);
 /// Taking a part of a snapshot.
-pub(crate) const SNAPSHOT_PART: Duration = Duration::from_secs(30);
+pub(crate) const SNAPSHOT_PART_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause before a proposal is tried again.
-pub(crate) const RETRY: Duration = Duration::from_millis(25);
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(25);
 /// The same on a leader that finds no room for what it brings.
-pub(crate) const WITHOUT_ROOM: Duration = Duration::from_millis(500);
+pub(crate) const DISK_FULL_PAUSE: Duration = Duration::from_millis(500);
 
 const _: () = assert!(SNAPSHOT_PART_BYTES + 2 * COMMAND_BYTES_MAX < FRAME_BYTES_MAX);
 const _: () = assert!(APPEND_BYTES_MAX + COMMAND_BYTES_MAX + BODY_BYTES_MAX < FRAME_BYTES_MAX);

@@ -1,5 +1,5 @@
-//! The seam to the queue: what a replicated state machine must be able to do. It sees committed commands in order and nothing
-//! of Raft but their term and index.
+//! The interface of the replicated state machine, which the queue implements. It receives committed
+//! commands in order, and sees only their term and index of Raft.
 
 use std::any::Any;
 use std::sync::Arc;

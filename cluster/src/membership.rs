@@ -1,5 +1,7 @@
-//! Members that come and go. A new one is empty and under an id that was never used; it catches up as a learner and votes then. Every
-//! change must leave a quorum and a placement among the nodes that answer, or be forced.
+//! Adds and removes members.
+//!
+//! A new node is empty and has an unused id. It catches up as a learner, then becomes a voter.
+//! Unless forced, a change must leave a quorum and a placement among the reachable nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,23 +14,26 @@ use openraft::errors::{ClientWriteError, RaftError};
 use openraft::raft::{ClientWriteResponse, Precondition};
 
 use crate::clock;
-use crate::cluster::{Cluster, NodeReport, RECOVERING};
-use crate::limits::REQUEST;
+use crate::cluster::Cluster;
+use crate::limits::REQUEST_TIMEOUT;
 use crate::peer::client::Peer;
 use crate::peer::frame::{Answer, FormationState, Request};
 use crate::placement::{Member, is_placed, placed_index};
-use crate::raft::types::{LogId, Raft, TypeConfig, position};
+use crate::raft::state_machine_adapter::Raft;
+use crate::raft::types::{LogId, TypeConfig, position};
+use crate::status::{NodeReport, RECOVERING};
+use crate::sync::lock;
 
 /// Entries that a new member may be behind when it gets its vote: what comes in while that is agreed on.
 const CAUGHT_UP_WITHIN: u64 = 1000;
 /// Pause between looks at how far a new member has come.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a node that is to go is kept until the others hold what it helped to acknowledge.
-const PLACE: Duration = Duration::from_secs(10);
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause between looks for a change that was left half done.
-const FINISH: Duration = Duration::from_secs(2);
+const JOINT_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// A change of the membership is committed within this time, or nobody knows what became of it.
-const COMMIT: Duration = Duration::from_secs(15);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Why the membership was not changed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -118,8 +123,8 @@ fn can_join(
 type OnProgress<'a> = Box<dyn Fn(u64, u64) -> bool + Send + 'a>;
 
 /// A change of the membership that has begun.
-struct Change<'a> {
-    _one: tokio::sync::MutexGuard<'a, ()>,
+struct MembershipChange<'a> {
+    _guard: tokio::sync::MutexGuard<'a, ()>,
     /// Where the membership stands that it was decided upon.
     known: Option<LogId>,
 }
@@ -128,8 +133,9 @@ impl Cluster {
     /// Who is there and has what it should have.
     async fn answering(&self) -> BTreeSet<u64> {
         let report = self.report().await;
-        let is_whole = |node: &Option<NodeReport>| node.as_ref().is_some_and(|node| node.role != RECOVERING);
-        report.nodes.into_iter().filter(|(_, (_, node))| is_whole(node)).map(|(id, _)| id).collect()
+        let has_recovered =
+            |node: &Option<NodeReport>| node.as_ref().is_some_and(|node| node.role != RECOVERING);
+        report.nodes.into_iter().filter(|(_, (_, node))| has_recovered(node)).map(|(id, _)| id).collect()
     }
 
     /// A node that is new must not be needed from its first moment on: if it dies then, nobody could take it out again.
@@ -139,10 +145,10 @@ impl Cluster {
         answering
     }
 
-    /// Whether mail would be taken if these nodes were stopped.
+    /// Checks that the cluster would still accept mail with the nodes in `gone` stopped.
     ///
     /// # Errors
-    /// Why not.
+    /// The missing quorum or placement.
     #[inline(never)]
     pub fn can_do_without<'a>(&'a self, gone: &'a BTreeSet<u64>) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
@@ -156,8 +162,8 @@ impl Cluster {
     }
 
     /// One change at a time, by the leader, and none across another one that is half done.
-    fn begin_change(&self) -> Result<Change<'_>, ChangeError> {
-        let one = self.inner.changing.try_lock().map_err(|_| under_way())?;
+    fn begin_change(&self) -> Result<MembershipChange<'_>, ChangeError> {
+        let guard = self.inner.changing.try_lock().map_err(|_| under_way())?;
         if self.leading().is_none() {
             return Err(ChangeError::NotLeader);
         }
@@ -167,13 +173,13 @@ impl Cluster {
         if self.configs().len() > 1 {
             return Err(under_way());
         }
-        Ok(Change { _one: one, known })
+        Ok(MembershipChange { _guard: guard, known })
     }
 
     /// Changes the membership if it is still the one that `change` was decided upon, and waits for that to be committed.
     async fn change(
         &self,
-        change: &mut Change<'_>,
+        change: &mut MembershipChange<'_>,
         to: ChangeMembers<u64, Member>,
         retain: bool,
     ) -> Result<(), ChangeError> {
@@ -183,8 +189,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// As leader: brings a new, empty node in. `tell` hears how far it is, in entries, and how far the leader is, and says whether
-    /// anybody still wants it.
+    /// Adds an empty node; only the leader can. `on_progress` receives the node's applied index and
+    /// the leader's last index, and returns false to stop waiting.
     ///
     /// # Errors
     /// See [`ChangeError`]. `force` overrides what would leave too few nodes that answer.
@@ -193,10 +199,10 @@ impl Cluster {
         id: u64,
         member: Member,
         force: bool,
-        patience: Duration,
-        tell: impl Fn(u64, u64) -> bool + Send + 'a,
+        time_limit: Duration,
+        on_progress: impl Fn(u64, u64) -> bool + Send + 'a,
     ) -> BoxFuture<'a, Result<(), ChangeError>> {
-        self.add_boxed(id, member, force, patience, Box::new(tell))
+        self.add_boxed(id, member, force, time_limit, Box::new(on_progress))
     }
 
     #[inline(never)]
@@ -205,10 +211,10 @@ impl Cluster {
         id: u64,
         member: Member,
         force: bool,
-        patience: Duration,
-        tell: OnProgress<'a>,
+        time_limit: Duration,
+        on_progress: OnProgress<'a>,
     ) -> BoxFuture<'a, Result<(), ChangeError>> {
-        Box::pin(self.add_member(id, member, force, patience, tell))
+        Box::pin(self.add_member(id, member, force, time_limit, on_progress))
     }
 
     async fn add_member(
@@ -216,8 +222,8 @@ impl Cluster {
         id: u64,
         member: Member,
         force: bool,
-        patience: Duration,
-        tell: OnProgress<'_>,
+        time_limit: Duration,
+        on_progress: OnProgress<'_>,
     ) -> Result<(), ChangeError> {
         let mut change = self.begin_change()?;
         let refused = |why: String| Err(ChangeError::Refused(why));
@@ -240,7 +246,7 @@ impl Cluster {
             let reach = |why: String| {
                 format!("node {id} at {}: {why}; start it with an empty data directory first", member.address)
             };
-            match peer.ask(Request::Past, Vec::new(), REQUEST).await {
+            match peer.ask(Request::Past, Vec::new(), REQUEST_TIMEOUT).await {
                 Ok((Answer::Past(FormationState::Pristine | FormationState::Prepared), _)) => {}
                 Ok((Answer::Past(FormationState::Formed(_)), _)) => {
                     return refused(reach("it has data".into()));
@@ -249,7 +255,7 @@ impl Cluster {
                 Err(e) => return refused(reach(e.to_string())),
             }
             // From here on it knows that it is wanted, also after a crash.
-            match peer.ask(Request::Prepare, Vec::new(), REQUEST).await {
+            match peer.ask(Request::Prepare, Vec::new(), REQUEST_TIMEOUT).await {
                 Ok((Answer::Done, _)) => {}
                 Ok((answer, _)) => return refused(reach(format!("{answer:?}"))),
                 Err(e) => return refused(reach(e.to_string())),
@@ -257,17 +263,17 @@ impl Cluster {
             let learner = BTreeMap::from([(id, member)]);
             self.change(&mut change, ChangeMembers::AddNodes(learner), true).await?;
         }
-        let deadline = clock::now() + patience;
+        let deadline = clock::now() + time_limit;
         loop {
             let (at, of) = (applied(&peer).await, self.last_index());
-            let is_wanted = tell(at, of);
+            let is_wanted = on_progress(at, of);
             if at + CAUGHT_UP_WITHIN >= of && at > 0 {
                 break;
             }
             if !is_wanted || clock::now() > deadline || self.leading().is_none() {
                 return Err(ChangeError::NotYet { id, at, of });
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         // It took a while: who answers now?
         if let Err(why) = keeps_quorum_and_placement(&after, &self.answering_but(id).await)
@@ -295,7 +301,7 @@ impl Cluster {
         placed_index(&durable, staying, committed).is_some_and(|(index, _)| index >= committed)
     }
 
-    /// As leader: takes a node out. What it holds stays on its disk.
+    /// Removes a node; only the leader can. The node's data stays on its disk.
     ///
     /// # Errors
     /// See [`ChangeError`]. `force` overrides what would leave too few nodes that answer.
@@ -345,12 +351,12 @@ impl Cluster {
     async fn wait_placed_without(&self, staying: &BTreeMap<u64, Member>) -> bool {
         let now = self.raft().data_metrics().borrow_watched().cluster_committed;
         let now = now.as_ref().map_or(LogIndex(0), |id| position(id).index);
-        let deadline = clock::now() + PLACE;
+        let deadline = clock::now() + PLACEMENT_TIMEOUT;
         while now.0 > 0 && !self.is_placed_without(staying, now) {
             if clock::now() > deadline {
                 return false;
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         true
     }
@@ -379,7 +385,7 @@ fn under_way() -> ChangeError {
 
 /// How far a node has applied the log; 0 if it does not answer.
 async fn applied(peer: &Peer) -> u64 {
-    match peer.ask(Request::Status, Vec::new(), REQUEST).await {
+    match peer.ask(Request::Status, Vec::new(), REQUEST_TIMEOUT).await {
         Ok((Answer::Status, raw)) => {
             let report = holdfast_storage::codec::decode::<NodeReport>("report", &raw);
             report.ok().and_then(|report| report.applied_index).unwrap_or(0)
@@ -390,22 +396,22 @@ async fn applied(peer: &Peer) -> u64 {
 
 /// Finishes what a leader has left half done: a change goes by way of a membership of two halves, and until it has left that both must
 /// agree. Ends with the node.
-pub(crate) async fn finish(cluster: Cluster) {
-    let mut said = false;
+pub(crate) async fn finish_joint_changes(cluster: Cluster) {
+    let mut logged = false;
     loop {
-        tokio::time::sleep(FINISH).await;
+        tokio::time::sleep(JOINT_POLL_INTERVAL).await;
         let configs = cluster.configs();
         if configs.len() < 2 || cluster.leading().is_none() {
-            said = false;
+            logged = false;
             continue;
         }
         if leaves_out(&configs, cluster.inner.id) {
             continue; // it would step down with mail in its hands: see `Cluster::is_leaving`
         }
-        let Ok(_one) = cluster.inner.changing.try_lock() else { continue };
+        let Ok(_guard) = cluster.inner.changing.try_lock() else { continue };
         let nobody = ChangeMembers::AddVoterIds(BTreeSet::new());
         let finished = committed(cluster.raft().change_membership(nobody, false)).await;
-        if !std::mem::replace(&mut said, true) {
+        if !std::mem::replace(&mut logged, true) {
             tracing::warn!(?finished, "a change of the membership was left half done: finishing it");
         }
     }
@@ -417,7 +423,7 @@ async fn committed(
         Output = Result<ClientWriteResponse<TypeConfig>, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>,
     >,
 ) -> Result<LogId, ChangeError> {
-    match tokio::time::timeout(COMMIT, change).await {
+    match tokio::time::timeout(COMMIT_TIMEOUT, change).await {
         Ok(Ok(response)) => Ok(response.log_id),
         Ok(Err(RaftError::APIError(ClientWriteError::PreconditionFailed(_)))) => Err(ChangeError::Refused(
             "the membership was changed meanwhile: look at `status` and decide again".into(),
@@ -430,7 +436,7 @@ async fn committed(
 }
 
 /// Keeps the connections to peers those of the membership. Ends with the node.
-pub(crate) async fn follow(cluster: Cluster, raft: Raft, mut addresses: BTreeMap<u64, String>) {
+pub(crate) async fn track_peers(cluster: Cluster, raft: Raft, mut addresses: BTreeMap<u64, String>) {
     let mut metrics = raft.server_metrics();
     loop {
         let wanted: BTreeMap<u64, String> = metrics
@@ -442,7 +448,7 @@ pub(crate) async fn follow(cluster: Cluster, raft: Raft, mut addresses: BTreeMap
             .collect();
         // A node that has no membership yet goes by its file.
         if !wanted.is_empty() && wanted != addresses {
-            let mut peers = cluster.inner.peers.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+            let mut peers = lock(&cluster.inner.peers);
             peers.retain(|id, _| wanted.contains_key(id));
             for (id, address) in &wanted {
                 if addresses.get(id) != Some(address) {

@@ -1,5 +1,5 @@
-//! The `Net` edge: TCP, for peers, clients and destinations alike; with the feature `sim`, within a simulated host, the simulated network
-//! of its world (`net::sim`).
+//! The `Net` edge: TCP for peers, clients and destinations. With the feature `sim`, a simulated
+//! host uses `net::sim` instead.
 #![expect(clippy::disallowed_methods, reason = "this is the Net edge")]
 
 #[cfg(feature = "sim")]
@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 /// A connection on which nothing was sent for so long is looked after.
-const IDLE: Duration = Duration::from_secs(1);
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(1);
 
 /// A connection.
 #[derive(Debug)]
@@ -94,7 +94,7 @@ impl Stream {
             Stream::Tcp(stream) => {
                 let millis = unacknowledged.as_millis().try_into().unwrap_or(u32::MAX);
                 sockopt::set_tcp_user_timeout(stream, millis)?;
-                sockopt::set_tcp_keepidle(stream, IDLE)?;
+                sockopt::set_tcp_keepidle(stream, KEEPALIVE_IDLE)?;
                 sockopt::set_tcp_keepintvl(stream, Duration::from_secs(1))?;
                 Ok(sockopt::set_socket_keepalive(stream, true)?)
             }

@@ -1,9 +1,9 @@
-//! Proposing, from any node: here if this node leads, at the leader otherwise, again at the next leader if that one dies.
+//! Proposes a command from any node: locally on the leader, otherwise by forwarding, with retries
+//! after a leader change.
 //!
-//! A proposal that is tried again may be committed twice. The machine recognises it by the id in its command, so that it
-//! takes effect once; openraft says the same of its `LogEntryDiscarded`.
+//! A retried proposal may be committed twice, also after openraft's `LogEntryDiscarded`. The state
+//! machine recognises the id in the command, so it takes effect once.
 
-use std::sync::PoisonError;
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -15,12 +15,13 @@ use tokio::task::JoinHandle;
 
 use crate::clock;
 use crate::cluster::Cluster;
-use crate::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX, RETRY, WITHOUT_ROOM};
-use crate::peer::client::AskError;
+use crate::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX, DISK_FULL_PAUSE, RETRY_PAUSE};
+use crate::peer::client::PeerError;
 use crate::peer::frame::{Answer, Request};
 use crate::placement::receipt::Receipt;
 use crate::placement::wait::LeadershipLost;
 use crate::raft::types::{Proposal, position};
+use crate::sync::lock;
 
 /// Whether another leader may propose it too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +66,7 @@ pub enum ProposeError {
 }
 
 /// One attempt at one leader.
-enum Attempt {
+enum ProposalAttempt {
     Done(Proposed),
     Refused(Vec<u8>),
     /// Certainly not proposed.
@@ -91,35 +92,43 @@ impl Cluster {
             return Err(ProposeError::TooLarge);
         }
         let proposal = Proposal { command, body };
-        let mut taken = false;
+        let mut may_be_committed = false;
         loop {
             let now = clock::now();
             let Some(left) = deadline.checked_duration_since(now).filter(|d| !d.is_zero()) else {
-                return Err(if taken { ProposeError::OutcomeUnknown } else { ProposeError::NotTaken });
+                return Err(if may_be_committed {
+                    ProposeError::OutcomeUnknown
+                } else {
+                    ProposeError::NotTaken
+                });
             };
             let attempt = match self.leader() {
                 Some(leader) => {
                     tokio::select! {
                         attempt = self.attempt(leader, &proposal, fence, placed, left) => attempt,
                         // A leader that hangs holds nobody up once another one leads.
-                        () = self.other_leader_than(leader) => Attempt::Unknown,
-                        () = tokio::time::sleep(left) => Attempt::Unknown,
+                        () = self.other_leader_than(leader) => ProposalAttempt::Unknown,
+                        () = tokio::time::sleep(left) => ProposalAttempt::Unknown,
                     }
                 }
-                None => Attempt::NotTaken,
+                None => ProposalAttempt::NotTaken,
             };
             match attempt {
-                Attempt::Done(proposed) => return Ok(proposed),
-                Attempt::Refused(outcome) => {
-                    return Err(ProposeError::Refused { outcome, may_be_committed: taken });
+                ProposalAttempt::Done(proposed) => return Ok(proposed),
+                ProposalAttempt::Refused(outcome) => {
+                    return Err(ProposeError::Refused { outcome, may_be_committed });
                 }
-                Attempt::NotTaken => {}
-                Attempt::Unknown => taken = true,
+                ProposalAttempt::NotTaken => {}
+                ProposalAttempt::Unknown => may_be_committed = true,
             }
             if fence != Fence::Any {
-                return Err(if taken { ProposeError::OutcomeUnknown } else { ProposeError::NotTaken });
+                return Err(if may_be_committed {
+                    ProposeError::OutcomeUnknown
+                } else {
+                    ProposeError::NotTaken
+                });
             }
-            tokio::time::sleep(RETRY.min(left)).await;
+            tokio::time::sleep(RETRY_PAUSE.min(left)).await;
         }
     }
 
@@ -130,12 +139,12 @@ impl Cluster {
         fence: Fence,
         placed: bool,
         left: std::time::Duration,
-    ) -> Attempt {
+    ) -> ProposalAttempt {
         if leader == self.id() {
-            let here = self.spawn_proposal(proposal.clone(), fence, placed, left);
-            return here.await.map_or(Attempt::Unknown, Into::into);
+            let local = self.spawn_proposal(proposal.clone(), fence, placed, left);
+            return local.await.map_or(ProposalAttempt::Unknown, Into::into);
         }
-        let Some(peer) = self.peer(leader) else { return Attempt::NotTaken };
+        let Some(peer) = self.peer(leader) else { return ProposalAttempt::NotTaken };
         let term = match fence {
             Fence::Any => None,
             Fence::Term(term) => Some(term),
@@ -146,11 +155,11 @@ impl Cluster {
             Ok((Answer::Proposed { at, nodes }, outcome)) => {
                 let nodes = self.members_of(&nodes);
                 let receipt = placed.then(|| Receipt::new(at.index, nodes));
-                Attempt::Done(Proposed { at, outcome: outcome.to_vec(), receipt })
+                ProposalAttempt::Done(Proposed { at, outcome: outcome.to_vec(), receipt })
             }
-            Ok((Answer::Refused, outcome)) => Attempt::Refused(outcome.to_vec()),
-            Ok((Answer::NotLeader(_), _)) | Err(AskError::NotSent(_)) => Attempt::NotTaken,
-            Ok(_) | Err(AskError::NoAnswer(_)) => Attempt::Unknown,
+            Ok((Answer::Refused, outcome)) => ProposalAttempt::Refused(outcome.to_vec()),
+            Ok((Answer::NotLeader(_), _)) | Err(PeerError::NotSent(_)) => ProposalAttempt::NotTaken,
+            Ok(_) | Err(PeerError::NoAnswer(_)) => ProposalAttempt::Unknown,
         }
     }
 
@@ -178,15 +187,15 @@ impl Cluster {
         if let Err(refusal) = self.admit(&proposal.command) {
             return LocalProposal::Refused(refusal.outcome);
         }
-        let is_draining = self.is_draining(&proposal.command);
+        let frees_space = self.frees_space(&proposal.command);
         let began = clock::now();
-        let mut let_in = None;
-        if !is_draining {
+        let mut permit = None;
+        if !frees_space {
             let bytes = (proposal.command.len() + proposal.body.len()) as u64;
             let leads = || self.leading().is_some();
-            let_in = self.inner.backlog.acquire(&self.inner.log, bytes, left, leads).await;
-            if let_in.is_none() {
-                self.give_up(&proposal.command);
+            permit = self.inner.backpressure.acquire(&self.inner.log, bytes, left, leads).await;
+            if permit.is_none() {
+                self.cancel_admitted(&proposal.command);
                 return LocalProposal::NotLeader(None);
             }
         }
@@ -194,27 +203,27 @@ impl Cluster {
         // How much room there is is asked for once a second, and this may be the moment after it went. At the next try it is refused for
         // want of room, or there is another leader; whoever proposes waits meanwhile, with its octets.
         let bytes = proposal.body.len() as u64;
-        if bytes > 0 && !is_draining && !self.inner.has_room_for(bytes, 0) {
-            self.give_up(&proposal.command);
-            tokio::time::sleep(WITHOUT_ROOM.min(left)).await;
+        if bytes > 0 && !frees_space && !self.inner.has_room_for(bytes, 0) {
+            self.cancel_admitted(&proposal.command);
+            tokio::time::sleep(DISK_FULL_PAUSE.min(left)).await;
             return LocalProposal::NotLeader(None);
         }
-        let (responder, told) = ProgressResponder::complete_only();
+        let (responder, response) = ProgressResponder::complete_only();
         let command = proposal.command.clone();
         let mut write = self.raft().write(proposal).responder(responder);
         if let Fence::Term(term) = fence {
             write = write.with_leader(term.0);
         }
         if write.await.is_err() {
-            self.give_up(&command);
+            self.cancel_admitted(&command);
             return LocalProposal::NotLeader(None);
         }
-        let told = told.await;
-        drop(let_in);
-        let written = match told {
+        let response = response.await;
+        drop(permit);
+        let written = match response {
             Ok(Ok(written)) => written,
             Ok(Err(ClientWriteError::ForwardToLeader(to))) => {
-                self.give_up(&command);
+                self.cancel_admitted(&command);
                 return LocalProposal::NotLeader(to.leader_id);
             }
             Ok(Err(_)) | Err(_) => return LocalProposal::Unknown,
@@ -222,7 +231,7 @@ impl Cluster {
         let at = position(&written.log_id);
         let mut receipt = None;
         if placed {
-            match tokio::time::timeout(left, self.gate().placed(at)).await {
+            match tokio::time::timeout(left, self.placement_waiter().placed(at)).await {
                 Ok(Ok(placed)) => receipt = Some(placed),
                 Ok(Err(LeadershipLost)) | Err(_) => return LocalProposal::Unknown,
             }
@@ -231,8 +240,8 @@ impl Cluster {
     }
 
     /// Whether a command brings nothing into the queue: whatever ends what is here is always taken.
-    fn is_draining(&self, command: &[u8]) -> bool {
-        self.inner.machine.lock().unwrap_or_else(PoisonError::into_inner).frees_space(command)
+    fn frees_space(&self, command: &[u8]) -> bool {
+        lock(&self.inner.machine).frees_space(command)
     }
 
     async fn other_leader_than(&self, leader: u64) {
@@ -258,13 +267,13 @@ pub(crate) enum LocalProposal {
     Unknown,
 }
 
-impl From<LocalProposal> for Attempt {
-    fn from(here: LocalProposal) -> Attempt {
-        match here {
-            LocalProposal::Done(proposed) => Attempt::Done(proposed),
-            LocalProposal::Refused(outcome) => Attempt::Refused(outcome),
-            LocalProposal::NotLeader(_) => Attempt::NotTaken,
-            LocalProposal::Unknown => Attempt::Unknown,
+impl From<LocalProposal> for ProposalAttempt {
+    fn from(local: LocalProposal) -> ProposalAttempt {
+        match local {
+            LocalProposal::Done(proposed) => ProposalAttempt::Done(proposed),
+            LocalProposal::Refused(outcome) => ProposalAttempt::Refused(outcome),
+            LocalProposal::NotLeader(_) => ProposalAttempt::NotTaken,
+            LocalProposal::Unknown => ProposalAttempt::Unknown,
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Pure. When was a quorum last known: what decides whether mail is taken. It grants nothing that a lease would.
+//! Pure. Tracks the last contact with a quorum, which decides whether a node accepts mail. Unlike
+//! the lease, it grants no right to deliver.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;

@@ -1,21 +1,22 @@
-//! Which entries a node keeps below its checkpoint. It could start without any of them; they are kept so that others that are behind
-//! get entries and no snapshot, and they pin the segments in which they stand.
+//! Decides which entries a node keeps below its checkpoint.
 //!
-//! | the node | and | keeps |
+//! A restart needs none of them. They spare lagging followers a snapshot, but pin their segments.
+//!
+//! | role | condition | entries kept |
 //! | --- | --- | --- |
-//! | any | less than twice the reserve is free | none: room to drain comes before whoever is behind |
-//! | leads | all followers are near | what the slowest of them lacks |
-//! | leads | a follower is far behind, or away | the newest `keep_entries` |
-//! | leads | a snapshot is on its way | also all that came after it |
-//! | follows | most of what is held is live | some, for when it leads, unless they are sealed with another key than now |
-//! | follows | most of it is dead | none |
+//! | any | less than twice the reserve is free | none: space to drain the queue comes first |
+//! | leader | all followers are close | those that the slowest lacks |
+//! | leader | a follower lags far or is unreachable | the newest `keep_entries` |
+//! | leader | a snapshot is being sent | also all after the snapshot |
+//! | follower | most stored bytes are live | some, in case it leads; none under an old key |
+//! | follower | most stored bytes are dead | none |
 
 use std::collections::BTreeMap;
 use std::time::Instant;
 
 use holdfast_storage::SpaceReport;
 
-use crate::limits::FOLLOWER_KEEPS;
+use crate::limits::FOLLOWER_KEEP_ENTRIES;
 use crate::snapshot::transfer::OutgoingSnapshots;
 
 /// What a node is asked to keep, and has room for.
@@ -40,22 +41,22 @@ impl Retention {
         &self,
         log: &LogProgress,
         space: &SpaceReport,
-        transfers: &OutgoingSnapshots,
+        outgoing_snapshots: &OutgoingSnapshots,
         now: Instant,
     ) -> u64 {
         let is_short = space.free_bytes < 2 * self.reserve_bytes;
         let newest = log.applied.saturating_sub(self.keep_entries);
         let Some(followers) = &log.followers else {
             // Who follows a snapshot that was sent is another leader's to care for.
-            transfers.end_all();
+            outgoing_snapshots.end_all();
             if is_short || is_wasteful(space) {
                 return log.checkpoint;
             }
-            let some = log.checkpoint.saturating_sub(FOLLOWER_KEEPS.min(self.keep_entries));
+            let some = log.checkpoint.saturating_sub(FOLLOWER_KEEP_ENTRIES.min(self.keep_entries));
             return log.checkpoint.min(some.max(space.other_key_upto.map_or(0, |upto| upto.0 + 1)));
         };
-        transfers.forget_who_caught_up(followers, newest);
-        let needed_next = transfers.needed_from(now).unwrap_or(u64::MAX);
+        outgoing_snapshots.forget_caught_up(followers, newest);
+        let needed_next = outgoing_snapshots.needed_from(now).unwrap_or(u64::MAX);
         if is_short {
             return log.checkpoint;
         }
@@ -75,7 +76,7 @@ mod tests {
 
     use super::*;
     use crate::clock;
-    use crate::limits::TRANSFER_PATIENCE;
+    use crate::limits::SNAPSHOT_IDLE_TIMEOUT;
 
     const RETENTION: Retention = Retention { keep_entries: 10_000, reserve_bytes: 100 };
 
@@ -109,9 +110,9 @@ mod tests {
         assert_eq!(kept(&leader(&[80_500, 90_000]), &short), 88_000);
         assert_eq!(kept(&follower(), &roomy()), 86_000);
         assert_eq!(kept(&follower(), &short), 88_000);
-        let transfers = sent_to_two();
-        assert_eq!(RETENTION.kept_from(&leader(&[0, 0]), &short, &transfers, clock::now()), 88_000);
-        assert_eq!(RETENTION.kept_from(&leader(&[0, 0]), &roomy(), &transfers, clock::now()), 70);
+        let outgoing_snapshots = sent_to_two();
+        assert_eq!(RETENTION.kept_from(&leader(&[0, 0]), &short, &outgoing_snapshots, clock::now()), 88_000);
+        assert_eq!(RETENTION.kept_from(&leader(&[0, 0]), &roomy(), &outgoing_snapshots, clock::now()), 70);
     }
 
     #[test]
@@ -146,15 +147,15 @@ mod tests {
     }
 
     fn sent_to_two() -> OutgoingSnapshots {
-        let transfers = OutgoingSnapshots::default();
-        transfers.begin(2, Some(LogPosition { term: Term(1), index: LogIndex(69) }));
-        transfers
+        let outgoing_snapshots = OutgoingSnapshots::default();
+        outgoing_snapshots.begin(2, Some(LogPosition { term: Term(1), index: LogIndex(69) }));
+        outgoing_snapshots
     }
 
     #[test]
     fn p6_who_is_back_by_a_snapshot_keeps_nothing_for_long() {
-        let (transfers, now) = (sent_to_two(), clock::now());
-        let kept = |has| RETENTION.kept_from(&leader(&[has, 89_000]), &roomy(), &transfers, now);
+        let (outgoing_snapshots, now) = (sent_to_two(), clock::now());
+        let kept = |has| RETENTION.kept_from(&leader(&[has, 89_000]), &roomy(), &outgoing_snapshots, now);
         assert_eq!(kept(69), 70, "it does not have it yet");
         assert_eq!(kept(70), 70, "it has, and what it needs next would go");
         assert_eq!(kept(79_999), 70);
@@ -164,18 +165,18 @@ mod tests {
 
     #[test]
     fn p1_what_comes_after_a_snapshot_is_kept_until_its_follower_is_given_up() {
-        let (transfers, now) = (sent_to_two(), clock::now());
-        let kept = |now| RETENTION.kept_from(&leader(&[0, 89_000]), &roomy(), &transfers, now);
+        let (outgoing_snapshots, now) = (sent_to_two(), clock::now());
+        let kept = |now| RETENTION.kept_from(&leader(&[0, 89_000]), &roomy(), &outgoing_snapshots, now);
         assert_eq!(kept(now), 70);
-        assert_eq!(kept(now + TRANSFER_PATIENCE * 2), 80_000);
+        assert_eq!(kept(now + SNAPSHOT_IDLE_TIMEOUT * 2), 80_000);
     }
 
     /// P6: a leader that was deposed kept all entries for five minutes for the followers of its snapshots.
     #[test]
     fn p6_who_leads_no_more_keeps_nothing_for_its_snapshots() {
-        let (transfers, now) = (sent_to_two(), clock::now());
-        assert_eq!(RETENTION.kept_from(&follower(), &roomy(), &transfers, now), 86_000);
-        let again = RETENTION.kept_from(&leader(&[0, 89_000]), &roomy(), &transfers, now);
+        let (outgoing_snapshots, now) = (sent_to_two(), clock::now());
+        assert_eq!(RETENTION.kept_from(&follower(), &roomy(), &outgoing_snapshots, now), 86_000);
+        let again = RETENTION.kept_from(&leader(&[0, 89_000]), &roomy(), &outgoing_snapshots, now);
         assert_eq!(again, 80_000, "when it leads again it sends another one");
     }
 }

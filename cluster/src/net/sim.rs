@@ -1,24 +1,26 @@
-//! A simulated network: hosts by their addresses, and between them links that delay, lose for a while and are cut, in each direction for
-//! itself. What goes over a link that is cut stays on its way, as TCP has it, and arrives some time after it was mended.
+//! A simulated network. Each direction of a link can delay data, drop it for a while, or be cut. As
+//! with TCP, data sent over a cut link arrives after the link is restored.
 //!
-//! The world moves what is on its way when it is told what time it is ([`Net::deliver`]), so what a host sends arrives with a later step
-//! at the earliest. All chance comes from one seed.
+//! Data moves only in [`Net::deliver`], so it arrives one step after sending at the earliest. All
+//! randomness comes from one seed.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use crate::sync::lock;
+
 /// Octets on their way in one direction of a connection, or waiting to be read.
 const WINDOW: usize = 256 << 10;
 /// What was lost or held up is sent again after this time.
-const AGAIN: Duration = Duration::from_millis(200);
+const RETRANSMIT_DELAY: Duration = Duration::from_millis(200);
 
 thread_local! {
     static HERE: RefCell<Option<Host>> = const { RefCell::new(None) };
@@ -124,7 +126,7 @@ impl World {
         let spread = most.saturating_sub(least).as_micros() as u64 + 1;
         let mut at = self.now + least + Duration::from_micros(self.random() % spread);
         while self.random() % 1000 < u64::from(link.loses.min(900)) {
-            at += AGAIN;
+            at += RETRANSMIT_DELAY;
         }
         at
     }
@@ -136,7 +138,7 @@ impl World {
         }
         // What was sent before the sender lost its power arrives.
         if self.cut.contains(&(from, to)) || self.dark.contains(&to) {
-            *at = self.now + AGAIN + Duration::from_micros(self.random() % 100_000);
+            *at = self.now + RETRANSMIT_DELAY + Duration::from_micros(self.random() % 100_000);
             return false;
         }
         true
@@ -258,7 +260,7 @@ impl Net {
     }
 
     fn world(&self) -> MutexGuard<'_, World> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// Does something as a host.

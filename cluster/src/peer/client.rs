@@ -1,7 +1,7 @@
-//! Asking a peer: one connection, many requests in flight, answers in any order.
+//! Sends requests to a peer: one connection, many requests in flight, answers in any order.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -14,10 +14,11 @@ use tokio_rustls::client::TlsStream;
 
 use super::frame::{self, Answer, Frame, Hello, PROTOCOL, Purpose, Request};
 use super::tls::{PeerTls, node_name};
-use crate::limits::{CONNECT, REQUESTS_IN_FLIGHT_MAX, UNACKNOWLEDGED};
+use crate::limits::{CONNECT_TIMEOUT, REQUESTS_IN_FLIGHT_MAX, TCP_USER_TIMEOUT};
 use crate::net::{self, Stream};
 use crate::quorum_contact::QuorumContact;
 use crate::snapshot::transfer::OutgoingSnapshots;
+use crate::sync::lock;
 
 /// Who speaks, and how it proves it.
 pub(crate) struct LocalNode {
@@ -25,7 +26,7 @@ pub(crate) struct LocalNode {
     pub(crate) id: u64,
     pub(crate) tls: PeerTls,
     /// Snapshots that this node sends.
-    pub(crate) transfers: Arc<OutgoingSnapshots>,
+    pub(crate) outgoing_snapshots: Arc<OutgoingSnapshots>,
     /// What was heard of other members.
     pub(crate) contact: Mutex<QuorumContact>,
 }
@@ -33,13 +34,13 @@ pub(crate) struct LocalNode {
 impl LocalNode {
     /// What was heard of other members.
     pub(crate) fn contact(&self) -> MutexGuard<'_, QuorumContact> {
-        self.contact.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.contact)
     }
 }
 
 /// Why there is no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum AskError {
+pub(crate) enum PeerError {
     /// The request was certainly not sent.
     #[error("not reached: {0}")]
     NotSent(String),
@@ -88,7 +89,7 @@ pub(crate) async fn connect(
     let open = async {
         let stream = net::connect(address).await.map_err(|e| format!("{address}: {e}"))?;
         stream.set_nodelay().map_err(|e| e.to_string())?;
-        stream.set_user_timeout(UNACKNOWLEDGED).map_err(|e| e.to_string())?;
+        stream.set_user_timeout(TCP_USER_TIMEOUT).map_err(|e| e.to_string())?;
         let name = ServerName::try_from(node_name(to)).map_err(|e| e.to_string())?;
         let connector = TlsConnector::from(local.tls.client());
         let stream = connector.connect(name, stream).await.map_err(|e| format!("{address}: TLS: {e}"))?;
@@ -100,13 +101,13 @@ pub(crate) async fn connect(
         writer.flush().await.map_err(|e| format!("{address}: {e}"))?;
         Ok((FrameReader::new(reader), writer))
     };
-    timeout(CONNECT, open).await.unwrap_or_else(|_| Err(format!("{address}: connecting timed out")))
+    timeout(CONNECT_TIMEOUT, open).await.unwrap_or_else(|_| Err(format!("{address}: connecting timed out")))
 }
 
 struct PendingAnswer {
     request: Request,
     raw: Vec<Bytes>,
-    answer: oneshot::Sender<Result<(Answer, Bytes), AskError>>,
+    answer: oneshot::Sender<Result<(Answer, Bytes), PeerError>>,
 }
 
 /// A peer that can be asked. Clones share the connection.
@@ -129,16 +130,16 @@ impl Peer {
         &self,
         request: Request,
         raw: Vec<Bytes>,
-        patience: Duration,
-    ) -> Result<(Answer, Bytes), AskError> {
+        time_limit: Duration,
+    ) -> Result<(Answer, Bytes), PeerError> {
         let (answer, answered) = oneshot::channel();
         let wait = async {
             if self.asked.send(PendingAnswer { request, raw, answer }).await.is_err() {
-                return Err(AskError::NotSent("shutting down".into()));
+                return Err(PeerError::NotSent("shutting down".into()));
             }
-            answered.await.unwrap_or_else(|_| Err(AskError::NoAnswer("connection closed".into())))
+            answered.await.unwrap_or_else(|_| Err(PeerError::NoAnswer("connection closed".into())))
         };
-        timeout(patience, wait).await.unwrap_or_else(|_| Err(AskError::NoAnswer("timed out".into())))
+        timeout(time_limit, wait).await.unwrap_or_else(|_| Err(PeerError::NoAnswer("timed out".into())))
     }
 }
 
@@ -149,11 +150,11 @@ async fn run(local: Arc<LocalNode>, id: u64, address: String, mut requests: mpsc
             continue;
         }
         match connect(&local, id, &address, Purpose::Request).await {
-            Ok(connection) => converse(connection, first, &mut requests).await,
+            Ok(connection) => run_connection(connection, first, &mut requests).await,
             Err(why) => {
                 // Whoever waits meanwhile would only wait for the same refusal.
                 let refuse =
-                    |asked: PendingAnswer| drop(asked.answer.send(Err(AskError::NotSent(why.clone()))));
+                    |asked: PendingAnswer| drop(asked.answer.send(Err(PeerError::NotSent(why.clone()))));
                 refuse(first);
                 while let Ok(asked) = requests.try_recv() {
                     refuse(asked);
@@ -163,7 +164,7 @@ async fn run(local: Arc<LocalNode>, id: u64, address: String, mut requests: mpsc
     }
 }
 
-async fn converse(
+async fn run_connection(
     connection: Connection,
     first: PendingAnswer,
     requests: &mut mpsc::Receiver<PendingAnswer>,
@@ -188,7 +189,7 @@ async fn converse(
                 writer.write_all(&out).await?;
                 writer.flush().await
             };
-            match timeout(crate::limits::REQUEST, sent).await {
+            match timeout(crate::limits::REQUEST_TIMEOUT, sent).await {
                 Ok(Ok(())) => out.clear(),
                 Ok(Err(e)) => break e.to_string(),
                 Err(_) => break "sending made no progress".into(),
@@ -201,7 +202,7 @@ async fn converse(
                 Ok(frame) => {
                     let answer = frame.head::<Answer>("answer");
                     if let Some(tell) = waiting.remove(&frame.id) {
-                        let answer = answer.map(|a| (a, frame.raw)).map_err(|e| AskError::NoAnswer(e.to_string()));
+                        let answer = answer.map(|a| (a, frame.raw)).map_err(|e| PeerError::NoAnswer(e.to_string()));
                         drop(tell.send(answer));
                     }
                 }
@@ -214,6 +215,6 @@ async fn converse(
         }
     };
     for tell in waiting.into_values() {
-        drop(tell.send(Err(AskError::NoAnswer(why.clone()))));
+        drop(tell.send(Err(PeerError::NoAnswer(why.clone()))));
     }
 }

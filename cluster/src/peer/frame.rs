@@ -1,8 +1,14 @@
-//! Pure. What nodes say to each other, byte by byte.
+//! Pure. The wire format between nodes.
 //!
-//! A frame is its length (u32, little-endian, without itself), then a kind (1 byte), then the message. Valid if and only if
-//! the length is at most 64 MiB and the message decodes wholly. The first frame of a connection is a [`Hello`]. Messages
-//! are bincode, but for the octets of entries and bodies, which follow raw.
+//! | field | encoding |
+//! | --- | --- |
+//! | length of the rest, at most 64 MiB | u32, little-endian |
+//! | request id | u64, little-endian |
+//! | length of the head | u32, little-endian |
+//! | head | bincode; must decode completely |
+//! | entries or body | raw bytes |
+//!
+//! The first frame of a connection is a [`Hello`].
 
 use std::collections::BTreeMap;
 
@@ -87,7 +93,7 @@ pub(crate) enum Request {
     /// Length and CRC-32 of the body of a committed entry. Answered only by a node that has applied it and lacks nothing itself: that
     /// the body is gone means then that it was erased on purpose.
     Digest(LogIndex),
-    /// A [`crate::snapshot::parts::Part`] follows. They come in the order of their numbers, from 0, before the snapshot itself.
+    /// A [`crate::snapshot::parts::SnapshotPart`] follows. They come in the order of their numbers, from 0, before the snapshot itself.
     SnapshotPart {
         last: Option<LogPosition>,
         number: u32,

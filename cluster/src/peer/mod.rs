@@ -1,11 +1,22 @@
-//! The `Peers` edge: nodes talking to nodes over mutual TLS.
+//! The `Peers` edge: the protocol between nodes, over mutual TLS.
 //!
-//! A connection is opened for one purpose and says so in its first frame: appends (a stream of their own, so that a large
-//! batch never delays a vote), or requests. Each side checks that the other's certificate names the node it claims to be.
+//! The first frame states a connection's purpose: appends or requests. Appends have their own
+//! connection, so a large batch never delays a vote. Each side checks the other's node id against
+//! its certificate.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `frame` | wire format |
+//! | `tls` | authentication |
+//! | `access` | authorization by membership |
+//! | `client`, `network` | outgoing requests, and openraft's network on top |
+//! | `server`, `pending_handshakes` | incoming connections |
+//! | `handlers` | the answer to each request |
 
 mod access;
 pub(crate) mod client;
 pub(crate) mod frame;
+mod handlers;
 pub(crate) mod network;
 pub(crate) mod pending_handshakes;
 pub(crate) mod server;

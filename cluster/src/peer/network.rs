@@ -1,7 +1,7 @@
-//! openraft's network over ours: appends as a pipelined stream, votes and snapshots as requests.
+//! Implements openraft's network: appends as a pipelined stream, votes and snapshots as requests.
 //!
-//! Reading and writing are driven inside the one stream that is returned. A stream without progress ends in an error, since a
-//! follower that is frozen with its connection open would otherwise block purging for good.
+//! The returned stream drives both reading and writing. It fails without progress, because a frozen
+//! follower with an open connection would otherwise block purging forever.
 #![expect(clippy::disallowed_methods, reason = "this is the Peers edge")]
 #![expect(clippy::result_large_err, reason = "the error type is openraft's")]
 
@@ -25,14 +25,14 @@ use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
 
-use super::client::{AskError, Connection, LocalNode, Peer, Reader, Writer, connect};
+use super::client::{Connection, LocalNode, Peer, PeerError, Reader, Writer, connect};
 use super::frame::{self, Answer, AppendAnswer, Purpose, Request};
 use crate::clock;
-use crate::limits::{APPENDS_IN_FLIGHT_MAX, NO_PROGRESS, REQUEST, SNAPSHOT_PART};
+use crate::limits::{APPEND_TIMEOUT, APPENDS_IN_FLIGHT_MAX, REQUEST_TIMEOUT, SNAPSHOT_PART_TIMEOUT};
 use crate::placement::Member;
 use crate::raft::codec::entry_to_stored;
-use crate::raft::types::{Snapshot, TypeConfig, Vote, log_id, position, raft_vote, stored_vote};
-use crate::snapshot::parts::SnapshotSource;
+use crate::raft::state_machine_adapter::{Snapshot, SnapshotSource};
+use crate::raft::types::{TypeConfig, Vote, log_id, position, raft_vote, stored_vote};
 
 /// Makes connections to peers.
 #[derive(Clone)]
@@ -64,13 +64,13 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-type Failure = RPCError<TypeConfig>;
+type RpcError = RPCError<TypeConfig>;
 
-fn unreachable(why: impl std::fmt::Display) -> Failure {
+fn unreachable(why: impl std::fmt::Display) -> RpcError {
     RPCError::Unreachable(Unreachable::from_string(why.to_string()))
 }
 
-fn broken(why: impl std::fmt::Display) -> Failure {
+fn broken(why: impl std::fmt::Display) -> RpcError {
     RPCError::Network(NetworkError::from_string(why.to_string()))
 }
 
@@ -85,7 +85,12 @@ struct StalledStream {
 
 impl StalledStream {
     /// A request is to be sent. Whether it is the second in a row that should have entries and has none.
-    fn sees(&mut self, previous: Option<LogPosition>, commit: Option<LogPosition>, is_empty: bool) -> bool {
+    fn is_stalled(
+        &mut self,
+        previous: Option<LogPosition>,
+        commit: Option<LogPosition>,
+        is_empty: bool,
+    ) -> bool {
         // A heartbeat, or one that tells a follower that has everything how far the commit is, lacks nothing.
         let lacks = is_empty && commit > previous;
         let again = lacks && self.behind == Some(previous);
@@ -101,7 +106,7 @@ struct AppendStream<'s, S> {
     reader: Reader,
     writer: Writer,
     in_flight: usize,
-    standstill: StalledStream,
+    stall: StalledStream,
     deadline: Instant,
     out: BytesMut,
     local: &'s LocalNode,
@@ -110,7 +115,7 @@ struct AppendStream<'s, S> {
 }
 
 impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> AppendStream<'_, S> {
-    async fn next(mut self) -> Option<(Result<StreamAppendResult<TypeConfig>, Failure>, Option<Self>)> {
+    async fn next(mut self) -> Option<(Result<StreamAppendResult<TypeConfig>, RpcError>, Option<Self>)> {
         loop {
             if self.input_ended && self.in_flight == 0 {
                 *self.spare = Some((self.reader, self.writer));
@@ -124,7 +129,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> AppendStream<'_
                         f.head::<AppendAnswer>("append answer").map_err(broken)
                     });
                     self.in_flight -= 1;
-                    self.deadline = Instant::now() + NO_PROGRESS;
+                    self.deadline = Instant::now() + APPEND_TIMEOUT;
                     return Some(match answer {
                         Ok(AppendAnswer::Durable(at)) => {
                             self.local.contact().followed(self.target, clock::now());
@@ -145,11 +150,11 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> AppendStream<'_
                     Some(request) => {
                         let previous = request.prev_log_id.as_ref().map(position);
                         let commit = request.leader_commit.as_ref().map(position);
-                        if self.standstill.sees(previous, commit, request.entries.is_empty()) {
+                        if self.stall.is_stalled(previous, commit, request.entries.is_empty()) {
                             return Some((Err(broken("what it reads was given up, or is being mended")), None));
                         }
                         if self.in_flight == 0 {
-                            self.deadline = Instant::now() + NO_PROGRESS;
+                            self.deadline = Instant::now() + APPEND_TIMEOUT;
                         }
                         self.in_flight += 1;
                         put(&mut self.out, request);
@@ -157,7 +162,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> AppendStream<'_
                             self.writer.write_all(&self.out).await?;
                             self.writer.flush().await
                         };
-                        match tokio::time::timeout(NO_PROGRESS, sent).await {
+                        match tokio::time::timeout(APPEND_TIMEOUT, sent).await {
                             Ok(Ok(())) => self.out.clear(),
                             Ok(Err(e)) => return Some((Err(broken(e)), None)),
                             Err(_) => return Some((Err(broken("sending made no progress")), None)),
@@ -180,12 +185,12 @@ fn put(out: &mut BytesMut, request: AppendEntriesRequest<TypeConfig>) {
 }
 
 impl Link {
-    async fn ask(&self, request: Request, raw: Vec<Bytes>, patience: Duration) -> Result<Answer, Failure> {
-        match self.peer.ask(request, raw, patience).await {
+    async fn ask(&self, request: Request, raw: Vec<Bytes>, time_limit: Duration) -> Result<Answer, RpcError> {
+        match self.peer.ask(request, raw, time_limit).await {
             Ok((Answer::Failed(why), _)) => Err(unreachable(why)),
             Ok((answer, _)) => Ok(answer),
-            Err(AskError::NotSent(why)) => Err(unreachable(why)),
-            Err(AskError::NoAnswer(why)) => Err(broken(why)),
+            Err(PeerError::NotSent(why)) => Err(unreachable(why)),
+            Err(PeerError::NoAnswer(why)) => Err(broken(why)),
         }
     }
 
@@ -193,7 +198,7 @@ impl Link {
         &self,
         request: Request,
         option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, Failure> {
+    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         match self.ask(request, Vec::new(), option.soft_ttl()).await? {
             Answer::Vote { vote, granted, last } => {
                 if granted {
@@ -221,7 +226,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, Failure> {
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
         let mut answers = self.stream_append(futures_util::stream::iter([rpc]), option).await?;
         answers.next().await.unwrap_or_else(|| Err(broken("no answer"))).map(Into::into)
     }
@@ -230,7 +235,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         &'s mut self,
         input: S,
         _option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, Failure>>, Failure>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -241,21 +246,21 @@ impl RaftNetworkV2<TypeConfig> for Link {
                     .await
                     .map_err(unreachable)?,
             };
-            let appending = AppendStream {
+            let appends = AppendStream {
                 input,
                 input_ended: false,
                 reader,
                 writer,
                 in_flight: 0,
-                standstill: StalledStream::default(),
-                deadline: Instant::now() + NO_PROGRESS,
+                stall: StalledStream::default(),
+                deadline: Instant::now() + APPEND_TIMEOUT,
                 out: BytesMut::new(),
                 local: &self.local,
                 target: self.target,
                 spare: &mut self.spare,
             };
             let stream =
-                futures_util::stream::unfold(Some(appending), |state| async move { state?.next().await });
+                futures_util::stream::unfold(Some(appends), |state| async move { state?.next().await });
             let stream: BoxStream<'s, _> = Box::pin(stream);
             Ok(stream)
         })
@@ -265,7 +270,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         &mut self,
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, Failure> {
+    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         self.ask_vote(Request::Vote(vote_request(&rpc)), option).await
     }
 
@@ -273,7 +278,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         &mut self,
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, Failure> {
+    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         self.ask_vote(Request::PreVote(vote_request(&rpc)), option).await
     }
 
@@ -284,23 +289,26 @@ impl RaftNetworkV2<TypeConfig> for Link {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let SnapshotSource::Here(state_machine) = snapshot.snapshot else {
+        let SnapshotSource::Local(state_machine) = snapshot.snapshot else {
             let why = Unreachable::from_string("the node is starting and has no snapshot yet");
             return Err(StreamingError::Unreachable(why));
         };
         let ask = async {
             // The state is read only for a node that is there.
-            self.ask(Request::Status, Vec::new(), REQUEST).await?;
+            self.ask(Request::Status, Vec::new(), REQUEST_TIMEOUT).await?;
             // Purging does not overtake what is being read and sent.
-            let transfers = &self.local.transfers;
-            transfers.begin(self.target, state_machine.position());
+            let outgoing_snapshots = &self.local.outgoing_snapshots;
+            outgoing_snapshots.begin(self.target, state_machine.position());
             let (last, mut sending) = state_machine.snapshot().await;
             let mut parts = 0;
-            transfers.still_fetching(self.target);
+            outgoing_snapshots.still_fetching(self.target);
             while let Some(part) = sending.next().await.map_err(unreachable)? {
                 let raw = vec![encode(&part).into()];
-                match self.ask(Request::SnapshotPart { last, number: parts }, raw, SNAPSHOT_PART).await? {
-                    Answer::Done => transfers.still_fetching(self.target),
+                match self
+                    .ask(Request::SnapshotPart { last, number: parts }, raw, SNAPSHOT_PART_TIMEOUT)
+                    .await?
+                {
+                    Answer::Done => outgoing_snapshots.still_fetching(self.target),
                     other => return Ok(other),
                 }
                 parts += 1;
@@ -310,11 +318,11 @@ impl RaftNetworkV2<TypeConfig> for Link {
             let request = Request::Snapshot { vote: stored_vote(&vote), last, parts };
             match self.peer.ask(request, Vec::new(), option.hard_ttl()).await {
                 Ok((Answer::Failed(why), _)) => {
-                    transfers.end(self.target);
+                    outgoing_snapshots.end(self.target);
                     Err(unreachable(why))
                 }
                 Ok((answer, _)) => {
-                    transfers.still_fetching(self.target);
+                    outgoing_snapshots.still_fetching(self.target);
                     Ok(answer)
                 }
                 // It may still be at it.
@@ -335,7 +343,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         &mut self,
         req: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<TransferLeaderResponse<TypeConfig>, Failure> {
+    ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
         let request = Request::TransferLeader {
             from: stored_vote(req.from_leader()),
             to: *req.to_node_id(),
@@ -359,8 +367,11 @@ mod tests {
     fn p1_a_stream_that_stands_still_ends() {
         let at = |index| Some(LogPosition { term: Term(2), index: LogIndex(index) });
         let mut stream = StalledStream::default();
-        assert!(!stream.sees(at(5), at(9), true), "the first may come from a probe, which is one request");
-        assert!(stream.sees(at(5), at(9), true));
+        assert!(
+            !stream.is_stalled(at(5), at(9), true),
+            "the first may come from a probe, which is one request"
+        );
+        assert!(stream.is_stalled(at(5), at(9), true));
         let mut stream = StalledStream::default();
         for (previous, commit, is_empty) in [
             (5, 9, true),
@@ -371,8 +382,8 @@ mod tests {
             (9, 12, true),
             (11, 12, true),
         ] {
-            assert!(!stream.sees(at(previous), at(commit), is_empty), "{previous} {commit} {is_empty}");
+            assert!(!stream.is_stalled(at(previous), at(commit), is_empty), "{previous} {commit} {is_empty}");
         }
-        assert!(!StalledStream::default().sees(None, None, true));
+        assert!(!StalledStream::default().is_stalled(None, None, true));
     }
 }

@@ -1,10 +1,12 @@
-//! Connections of which nobody knows yet who is there. There is room for so many, and one more takes the place of the oldest: who connects and says nothing
-//! keeps nobody out.
+//! Bounds unauthenticated connections. At the limit a new connection evicts the oldest, so silent
+//! clients cannot lock others out.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::sync::Notify;
+
+use crate::sync::lock;
 
 /// The places for them.
 #[derive(Clone, Debug)]
@@ -27,7 +29,7 @@ impl PendingHandshakes {
     }
 
     fn places(&self) -> MutexGuard<'_, VecDeque<Arc<Notify>>> {
-        self.places.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.places)
     }
 
     /// One more has come.

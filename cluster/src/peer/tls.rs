@@ -1,4 +1,4 @@
-//! Who is who among the nodes: TLS 1.3 with certificates of the cluster's own authority, in both directions.
+//! Authenticates nodes: mutual TLS 1.3 with certificates of the cluster's own authority.
 
 use std::sync::{Arc, PoisonError, RwLock};
 

@@ -1,4 +1,10 @@
-//! Pure. May we say 250: which nodes hold an entry, and do they share power or network.
+//! Pure. The placement rule behind a 250: an entry is durable under two power and two network
+//! labels.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `wait` | waiting until an entry is placed |
+//! | `receipt` | the proof of placement |
 
 pub(crate) mod receipt;
 pub(crate) mod wait;

@@ -1,5 +1,5 @@
-//! Proof that a message is durable where it must be. Only the placement check makes one, and it is the only thing from which
-//! a 250 to end-of-data can be built.
+//! Proof of placement. Only the placement check creates a receipt, and a 250 to end-of-data
+//! requires one.
 
 use holdfast_storage::LogIndex;
 
@@ -13,7 +13,7 @@ pub struct Receipt {
 }
 
 impl Receipt {
-    /// For `durability` and for the node that asked it over the wire.
+    /// Creates a receipt, in the placement waiter or from the leader's answer.
     pub(crate) fn new(index: LogIndex, nodes: Vec<(u64, Member)>) -> Receipt {
         Receipt { index, nodes }
     }

@@ -1,5 +1,5 @@
-//! Waiting until an entry is durable where it must be. One task watches what the leader knows of each node's synced log and
-//! wakes those whose entry the frontier has passed.
+//! Waits until an entry is placed. One task watches each node's synced index on the leader and
+//! wakes the waiters at or below the placed index.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::placement::receipt::Receipt;
 use crate::placement::{Member, placed_index};
-use crate::raft::types::{Raft, position};
+use crate::raft::state_machine_adapter::Raft;
+use crate::raft::types::position;
 
 /// The leader that was to place the entry leads no more. The entry may be placed by the next one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,7 +18,7 @@ pub(crate) struct LeadershipLost;
 
 type Waiters = BTreeMap<LogIndex, Vec<oneshot::Sender<Result<Receipt, LeadershipLost>>>>;
 
-struct Wait {
+struct PlacementRequest {
     at: LogPosition,
     tell: oneshot::Sender<Result<Receipt, LeadershipLost>>,
 }
@@ -34,8 +35,8 @@ pub(crate) struct PlacedIndex {
 /// Where to wait. Clones share the task.
 #[derive(Clone)]
 pub(crate) struct PlacementWaiter {
-    waits: mpsc::Sender<Wait>,
-    pub(crate) frontier: watch::Receiver<PlacedIndex>,
+    waits: mpsc::Sender<PlacementRequest>,
+    pub(crate) placed_index: watch::Receiver<PlacedIndex>,
 }
 
 /// Waiters that may be on their way to the task; more wait to wait.
@@ -46,15 +47,15 @@ const PRUNE_MIN: usize = 4096;
 impl PlacementWaiter {
     pub(crate) fn new(raft: Raft) -> PlacementWaiter {
         let (waits, receiver) = mpsc::channel(WAITS_MAX);
-        let (tell, frontier) = watch::channel(PlacedIndex::default());
+        let (tell, placed_index) = watch::channel(PlacedIndex::default());
         tokio::spawn(run(raft, receiver, tell));
-        PlacementWaiter { waits, frontier }
+        PlacementWaiter { waits, placed_index }
     }
 
     /// Waits until the entry that this node proposed at `at` is placed.
     pub(crate) async fn placed(&self, at: LogPosition) -> Result<Receipt, LeadershipLost> {
         let (tell, told) = oneshot::channel();
-        self.waits.send(Wait { at, tell }).await.map_err(|_| LeadershipLost)?;
+        self.waits.send(PlacementRequest { at, tell }).await.map_err(|_| LeadershipLost)?;
         told.await.unwrap_or(Err(LeadershipLost))
     }
 }
@@ -71,7 +72,7 @@ fn voters_and_term(raft: &Raft) -> (BTreeMap<u64, Member>, Term) {
     (members, Term(server.vote.leader_id().term))
 }
 
-async fn run(raft: Raft, mut waits: mpsc::Receiver<Wait>, tell: watch::Sender<PlacedIndex>) {
+async fn run(raft: Raft, mut waits: mpsc::Receiver<PlacementRequest>, tell: watch::Sender<PlacedIndex>) {
     let mut data = raft.data_metrics();
     let mut server = raft.server_metrics();
     let mut waiting = Waiters::new();

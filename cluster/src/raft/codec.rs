@@ -1,6 +1,7 @@
-//! Pure. What stands in the head of an entry, and the small tables of a checkpoint.
+//! Pure. Encodes entry heads and the small tables of a checkpoint.
 //!
-//! Head of an entry: one byte, 0 blank, 1 command, 2 membership; the rest is the command, or the membership in bincode.
+//! An entry head begins with one byte: 0 blank, 1 command, 2 membership. The command, or the
+//! membership in bincode, follows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,15 +40,15 @@ impl Members {
 
 /// The small tables of a checkpoint: ours, and the machine's.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
-pub(crate) struct Tables {
+pub(crate) struct CheckpointTables {
     pub(crate) members_at: Option<LogPosition>,
     pub(crate) members: Members,
     pub(crate) machine: Vec<u8>,
 }
 
-impl Tables {
-    pub(crate) fn new(membership: &StoredMembership, machine: Vec<u8>) -> Tables {
-        Tables {
+impl CheckpointTables {
+    pub(crate) fn new(membership: &StoredMembership, machine: Vec<u8>) -> CheckpointTables {
+        CheckpointTables {
             members_at: membership.log_id().as_ref().map(position),
             members: Members::of(membership.membership()),
             machine,
@@ -130,9 +131,9 @@ mod tests {
             assert_eq!(entry_from_stored(stored).expect("what was encoded"), entry);
         }
         let membership = StoredMembership::new(Some(log_id(at)), membership);
-        let tables = Tables::new(&membership, b"the machine's".to_vec());
+        let tables = CheckpointTables::new(&membership, b"the machine's".to_vec());
         holds("tables", &encode(&tables));
-        let read: Tables = decode("tables", &encode(&tables)).expect("what was encoded");
+        let read: CheckpointTables = decode("tables", &encode(&tables)).expect("what was encoded");
         assert_eq!(read.membership().expect("sound"), membership);
     }
 }

@@ -1,5 +1,5 @@
-//! openraft's log over ours. Only `save_vote` is awaited until it is durable; appends report through their callback, and
-//! truncations and purges are queued in order.
+//! Implements openraft's log storage. Only `save_vote` waits for durability. Appends report through
+//! their callback; truncations and purges are queued in order.
 
 use std::fmt::Debug;
 use std::io;

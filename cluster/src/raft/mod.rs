@@ -1,4 +1,11 @@
 //! Adapters between openraft and our log and state machine.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `types` | openraft's type parameters |
+//! | `codec` | encoding of entries and checkpoint tables |
+//! | `log_store` | the log |
+//! | `state_machine_adapter` | applying, checkpoints, snapshots |
 
 pub(crate) mod codec;
 pub(crate) mod log_store;

@@ -1,40 +1,72 @@
-//! openraft's state machine over the queue's: applies, checkpoints to the log, and hands out and installs snapshots.
+//! Adapts a [`StateMachine`] to openraft: applies entries, writes checkpoints to the log, and reads
+//! and installs snapshots.
 //!
-//! A crash at the worst moment leaves the checkpoint before; entries after it are applied again.
+//! A crash during a checkpoint leaves the previous one; later entries are applied again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use futures_util::{Stream, StreamExt};
 use holdfast_storage::codec::{decode_large, encode};
 use holdfast_storage::{Checkpoint, Completion, Log, LogIndex, LogPosition, ReadError, Replacement, Rows};
 use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::vote::leader_id_std::CommittedLeaderId;
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::{OwnedMutexGuard, oneshot, watch};
 
-use crate::blocking;
+use crate::blocking::blocking;
 use crate::machine::{Delta, SnapshotChunks, StateMachine, StateSnapshot};
 use crate::placement::Member;
-use crate::raft::codec::Tables;
-use crate::raft::types::{LogId, Outcome, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, position};
-use crate::snapshot::parts::{
-    ReceivedSnapshot, SnapshotAssembler, SnapshotPart, SnapshotReader, SnapshotSource,
-};
+use crate::raft::codec::CheckpointTables;
+use crate::raft::types::{EncodedResult, LogId, SnapshotMeta, StoredMembership, TypeConfig, position};
+use crate::snapshot::parts::{SnapshotAssembler, SnapshotPart, SnapshotReader};
+use crate::sync::lock;
 
-/// How far the machine has come.
+pub(crate) type Snapshot = openraft::storage::Snapshot<CommittedLeaderId<u64>, u64, Member, SnapshotSource>;
+pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachineAdapter>;
+
+/// A complete incoming snapshot. Its rows are in the log and take effect on installation.
+pub(crate) struct ReceivedSnapshot {
+    pub(crate) tables: CheckpointTables,
+    pub(crate) incoming: IncomingRows,
+    pub(crate) bodies: BTreeSet<LogIndex>,
+}
+
+/// openraft's snapshot data. The state is read when a snapshot is sent, not when it is taken.
+#[derive(Clone)]
+pub(crate) enum SnapshotSource {
+    /// A position and nothing to send.
+    None,
+    /// The state of this node, to be read when it is sent.
+    Local(StateMachineAdapter),
+    /// Another node's state, until it is installed.
+    Received(Arc<Mutex<Option<ReceivedSnapshot>>>),
+}
+
+impl std::fmt::Debug for SnapshotSource {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            SnapshotSource::None => "None",
+            SnapshotSource::Local(_) => "Local",
+            SnapshotSource::Received(_) => "Received",
+        })
+    }
+}
+
+/// The last applied entry and membership.
 #[derive(Clone, Default)]
-pub(crate) struct Progress {
+pub(crate) struct AppliedState {
     pub(crate) applied: Option<LogId>,
     pub(crate) membership: StoredMembership,
-    /// Octets of the commands that were applied since the last checkpoint was begun: about what they made the machine keep in memory.
+    /// Command bytes applied since the last checkpoint began; approximates the memory in use.
     bytes_since_checkpoint: u64,
 }
 
-/// What a start has found of bodies.
+/// The result of comparing stored bodies with the state at start-up.
 #[derive(Default)]
 pub(crate) struct StartupBodies {
-    /// How many nobody needs; they are being erased.
+    /// Number of unneeded bodies, which are being erased.
     pub(crate) erased: usize,
     /// The position of the state.
     pub(crate) applied: Option<LogPosition>,
@@ -48,27 +80,23 @@ pub(crate) struct StateMachineAdapter {
     machine: Arc<Mutex<dyn StateMachine>>,
     log: Arc<Log>,
     rows: Arc<Rows>,
-    /// One checkpoint at a time, from the machine's delta to the log's completion: a snapshot never comes in between.
+    /// Held from taking the delta until the checkpoint is durable, so no snapshot intervenes.
     checkpointing: Arc<tokio::sync::Mutex<()>>,
     /// Changed under the machine's lock only, so that rows and position agree.
-    progress: Arc<Mutex<Progress>>,
+    progress: Arc<Mutex<AppliedState>>,
     applied: watch::Sender<u64>,
-    /// While the node starts: the checkpoint from which it did. openraft asks for that position only, and gives back the log up to there;
-    /// what was applied again since is in no checkpoint yet.
+    /// The restored checkpoint, during start-up. openraft purges up to the position it is given,
+    /// and entries replayed since are in no checkpoint yet.
     starting: Arc<Mutex<Option<SnapshotMeta>>>,
 }
 
-fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl StateMachineAdapter {
-    /// See [`Progress`].
-    pub(crate) fn weight(&self) -> u64 {
+    /// See [`AppliedState`].
+    pub(crate) fn bytes_since_checkpoint(&self) -> u64 {
         lock(&self.progress).bytes_since_checkpoint
     }
 
-    /// The machine as a checkpoint left it, and a channel that tells the last applied index plus one.
+    /// Restores `checkpoint`. The returned channel carries the last applied index plus one.
     ///
     /// # Errors
     /// If the checkpoint does not decode: version skew.
@@ -78,16 +106,17 @@ impl StateMachineAdapter {
         rows: Arc<Rows>,
         checkpoint: Option<holdfast_storage::log::RecoveredCheckpoint>,
     ) -> Result<(StateMachineAdapter, watch::Receiver<u64>), String> {
-        let mut progress = Progress::default();
+        let mut progress = AppliedState::default();
         lock(&*machine).attach(rows.clone());
         if let Some(found) = checkpoint {
-            let tables: Tables = decode_large("tables", &found.tables).map_err(|e| e.to_string())?;
+            let tables: CheckpointTables =
+                decode_large("tables", &found.tables).map_err(|e| e.to_string())?;
             progress.membership = tables.membership().map_err(|e| e.to_string())?;
             progress.applied = Some(crate::raft::types::log_id(found.applied));
-            // It is noted with the next batch that an entry was committed: that note may be lost, and this one is not.
+            // The commit index is written with a later batch, so it can lag the checkpoint.
             log.save_committed(log.committed().map_or(found.applied, |known| known.max(found.applied)));
-            let reading = lock(&*machine).loader();
-            let state = reading(&tables.machine)?;
+            let loader = lock(&*machine).loader();
+            let state = loader(&tables.machine)?;
             lock(&*machine).restore(state);
         }
         let starting = Arc::new(Mutex::new(Some(Self::meta(&progress))));
@@ -105,13 +134,13 @@ impl StateMachineAdapter {
         Ok((state_machine, watch))
     }
 
-    /// Start-up is over: every body that the state does not need is erased, and snapshots may be sent.
+    /// Ends start-up: erases bodies that the state does not need, and allows sending snapshots.
     ///
     /// # Errors
     /// If the state cannot be read.
     pub(crate) async fn started(&self) -> Result<StartupBodies, io::Error> {
-        let (_one, progress, whole) = self.whole().await;
-        let needed = blocking(move || needed(whole.steps)).await?.map_err(io::Error::other)?;
+        let (_guard, progress, snapshot) = self.read_state().await;
+        let needed = blocking(move || needed(snapshot.steps)).await?.map_err(io::Error::other)?;
         *lock(&self.starting) = None;
         let Some(applied) = progress.applied.as_ref().map(position) else {
             return Ok(StartupBodies::default());
@@ -122,23 +151,24 @@ impl StateMachineAdapter {
 
     /// The state of another store of this very process, as a snapshot that came in.
     async fn copy(&self, other: &StateMachineAdapter) -> Result<ReceivedSnapshot, io::Error> {
-        let (at, mut sending) = other.snapshot().await;
-        let (mut assembly, mut rows, mut count) = (SnapshotAssembler::default(), Vec::new(), 0);
-        while let Some(part) = sending.next().await? {
-            rows.extend(assembly.add((0, at), count, part).map_err(io::Error::other)?);
+        let (at, mut outgoing) = other.snapshot().await;
+        let (mut assembler, mut rows, mut count) = (SnapshotAssembler::default(), Vec::new(), 0);
+        while let Some(part) = outgoing.next().await? {
+            rows.extend(assembler.add((0, at), count, part).map_err(io::Error::other)?);
             count += 1;
         }
-        drop(sending);
-        let (tables, bodies) = assembly.complete((0, at), count).map_err(io::Error::other)?;
+        drop(outgoing);
+        let (tables, bodies) = assembler.complete((0, at), count).map_err(io::Error::other)?;
         let mut incoming = self.replace().await;
         self.add_rows(&mut incoming, rows).await?;
         Ok(ReceivedSnapshot { tables, incoming, bodies })
     }
 
-    /// Begins to take in a snapshot's rows. While that is there no checkpoint is completed; if it is dropped, they do not count.
+    /// Begins receiving a snapshot's rows. The result blocks checkpoints; dropping it voids the
+    /// rows.
     pub(crate) async fn replace(&self) -> IncomingRows {
-        let one = self.checkpointing.clone().lock_owned().await;
-        IncomingRows { replacement: self.log.replace(), _one: one }
+        let guard = self.checkpointing.clone().lock_owned().await;
+        IncomingRows { replacement: self.log.replace(), _guard: guard }
     }
 
     /// Writes rows of a snapshot to the log. They count once it is installed.
@@ -163,22 +193,22 @@ impl StateMachineAdapter {
 
     /// A snapshot of now, and its position.
     pub(crate) async fn snapshot(&self) -> (Option<LogPosition>, OutgoingSnapshot) {
-        let (one, progress, StateSnapshot { tables, steps }) = self.whole().await;
-        let tables = Tables::new(&progress.membership, tables);
+        let (guard, progress, StateSnapshot { tables, steps }) = self.read_state().await;
+        let tables = CheckpointTables::new(&progress.membership, tables);
         let parts = Some(SnapshotReader::new(&tables, steps));
-        (progress.applied.as_ref().map(position), OutgoingSnapshot { parts, _one: one })
+        (progress.applied.as_ref().map(position), OutgoingSnapshot { parts, _guard: guard })
     }
 
-    /// The whole state and its position. It is to be read on a thread of its own, while commands are applied; no checkpoint is
-    /// completed as long as the guard is there.
-    async fn whole(&self) -> (OwnedMutexGuard<()>, Progress, StateSnapshot) {
-        let one = self.checkpointing.clone().lock_owned().await;
+    /// Returns the state and its position, for reading on another thread while commands are
+    /// applied. The guard blocks checkpoints.
+    async fn read_state(&self) -> (OwnedMutexGuard<()>, AppliedState, StateSnapshot) {
+        let guard = self.checkpointing.clone().lock_owned().await;
         let machine = lock(&*self.machine);
-        (one, lock(&self.progress).clone(), machine.snapshot())
+        (guard, lock(&self.progress).clone(), machine.snapshot())
     }
 
-    /// Those of these bodies that the state is done with: it has applied their entries, and needs them no more. No checkpoint is completed
-    /// while it is read, since rows come in.
+    /// Returns the `bodies` that are applied and no longer needed. `_incoming` blocks checkpoints
+    /// during the read.
     ///
     /// # Errors
     /// If the state cannot be read.
@@ -187,27 +217,27 @@ impl StateMachineAdapter {
         bodies: &[LogIndex],
         _incoming: &IncomingRows,
     ) -> Result<BTreeSet<LogIndex>, io::Error> {
-        let (applied, whole) = {
+        let (applied, snapshot) = {
             let machine = lock(&*self.machine);
             (lock(&self.progress).applied.as_ref().map(position), machine.snapshot())
         };
         let is_applied = |index: &&LogIndex| applied.is_some_and(|at| **index <= at.index);
-        let mut over: BTreeSet<LogIndex> = bodies.iter().filter(is_applied).copied().collect();
-        if over.is_empty() {
-            return Ok(over);
+        let mut settled: BTreeSet<LogIndex> = bodies.iter().filter(is_applied).copied().collect();
+        if settled.is_empty() {
+            return Ok(settled);
         }
         let rest = blocking(move || {
-            for step in whole.steps {
-                for needed in step?.bodies {
-                    over.remove(&needed);
+            for chunk in snapshot.steps {
+                for needed in chunk?.bodies {
+                    settled.remove(&needed);
                 }
             }
-            Ok::<_, ReadError>(over)
+            Ok::<_, ReadError>(settled)
         });
         rest.await?.map_err(io::Error::other)
     }
 
-    fn meta(progress: &Progress) -> SnapshotMeta {
+    fn meta(progress: &AppliedState) -> SnapshotMeta {
         SnapshotMeta { last_log_id: progress.applied, last_membership: progress.membership.clone() }
     }
 
@@ -224,7 +254,7 @@ impl StateMachineAdapter {
 /// Rows of another node's snapshot that are in the log and do not count yet.
 pub(crate) struct IncomingRows {
     pub(crate) replacement: Replacement,
-    _one: OwnedMutexGuard<()>,
+    _guard: OwnedMutexGuard<()>,
 }
 
 /// Waits until what the log was asked for is durable.
@@ -240,17 +270,17 @@ async fn durable(ask: impl FnOnce(Completion)) -> Result<(), io::Error> {
 /// Bodies that a state needs.
 fn needed(steps: SnapshotChunks) -> Result<BTreeSet<LogIndex>, ReadError> {
     let mut needed = BTreeSet::new();
-    for step in steps {
-        needed.extend(step?.bodies);
+    for chunk in steps {
+        needed.extend(chunk?.bodies);
     }
     Ok(needed)
 }
 
-/// A snapshot that is read part by part as it is sent. While it is there no checkpoint is completed.
+/// A snapshot that is read part by part as it is sent. It blocks checkpoints.
 pub(crate) struct OutgoingSnapshot {
     /// None once something went wrong.
     parts: Option<SnapshotReader>,
-    _one: OwnedMutexGuard<()>,
+    _guard: OwnedMutexGuard<()>,
 }
 
 impl OutgoingSnapshot {
@@ -270,9 +300,9 @@ impl OutgoingSnapshot {
 impl RaftSnapshotBuilder<TypeConfig> for StateMachineAdapter {
     type SnapshotData = SnapshotSource;
 
-    /// Writes a checkpoint to the log: what lives longer than the time between two of them is spilled by it.
+    /// Writes a checkpoint to the log, spilling rows older than one checkpoint interval.
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        let _one = self.checkpointing.lock().await;
+        let _guard = self.checkpointing.lock().await;
         let (delta, progress) = {
             let mut machine = lock(&*self.machine);
             let mut progress = lock(&self.progress);
@@ -283,7 +313,7 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachineAdapter {
             return Ok(Snapshot { meta: Self::meta(&progress), snapshot: SnapshotSource::None });
         };
         let Delta { rows, gone, tables } = delta;
-        let tables = encode(&Tables::new(&progress.membership, tables));
+        let tables = encode(&CheckpointTables::new(&progress.membership, tables));
         let applied = position(&applied);
         self.write_checkpoint(Checkpoint { applied, rows, gone, tables }).await?;
         Ok(Snapshot { meta: Self::meta(&progress), snapshot: SnapshotSource::None })
@@ -328,7 +358,7 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
             }
             self.applied.send_replace(index + 1);
             if let Some(responder) = responder {
-                responder.send(Outcome(outcome));
+                responder.send(EncodedResult(outcome));
             }
         }
         Ok(())
@@ -345,19 +375,19 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
     ) -> Result<(), io::Error> {
         let Some(applied) = meta.last_log_id else { return Ok(()) };
         let contents = match snapshot {
-            SnapshotSource::Contents(contents) => lock(&contents).take(),
-            SnapshotSource::Here(other) => Some(self.copy(&other).await?),
+            SnapshotSource::Received(contents) => lock(&contents).take(),
+            SnapshotSource::Local(other) => Some(self.copy(&other).await?),
             SnapshotSource::None => None,
         };
         let contents = contents.ok_or_else(|| io::Error::other("a snapshot without contents"))?;
-        let ReceivedSnapshot { tables, incoming: IncomingRows { replacement, _one }, bodies } = contents;
+        let ReceivedSnapshot { tables, incoming: IncomingRows { replacement, _guard }, bodies } = contents;
         // First the log has it, then the machine: rows are read from the log alone.
         let at = position(&applied);
         let encoded = encode(&tables);
         durable(|done| self.log.end_replacement(replacement, at, &encoded, done)).await?;
-        // All rows are read: neither the machine nor this thread, on which heartbeats are answered, is held up by that.
-        let reading = lock(&*self.machine).loader();
-        let state = blocking(move || reading(&tables.machine)).await?.map_err(io::Error::other)?;
+        // Loading reads all rows. It must not hold the machine's lock or delay heartbeats.
+        let loader = lock(&*self.machine).loader();
+        let state = blocking(move || loader(&tables.machine)).await?.map_err(io::Error::other)?;
         {
             let mut machine = lock(&*self.machine);
             machine.restore(state);
@@ -376,9 +406,9 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
         if let Some(meta) = starting {
             return Ok(meta.last_log_id.map(|_| Snapshot { meta, snapshot: SnapshotSource::None }));
         }
-        // The state is read when there is somebody to send it to: openraft asks here before every attempt, also at a node that is
-        // down, and applies nothing meanwhile. What is sent then is at this position or a later one.
+        // Reading is deferred: openraft calls this before every attempt, even for an unreachable
+        // node, and applies nothing meanwhile. The snapshot sent may be newer than `meta`.
         let meta = Self::meta(&lock(&self.progress));
-        Ok(meta.last_log_id.map(|_| Snapshot { meta, snapshot: SnapshotSource::Here(self.clone()) }))
+        Ok(meta.last_log_id.map(|_| Snapshot { meta, snapshot: SnapshotSource::Local(self.clone()) }))
     }
 }

@@ -1,4 +1,4 @@
-//! openraft's types, filled in: standard Raft (one leader a term), our proposal, our member.
+//! openraft's type parameters: standard Raft (one leader per term), our proposal and our member.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use openraft::vote::leader_id_std::CommittedLeaderId;
 
 use crate::placement::Member;
 
-/// What is proposed: a command for the machine, and perhaps a body that it does not look into.
+/// A command for the state machine, and an opaque body that may be empty.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Proposal {
     pub(crate) command: Bytes,
@@ -27,14 +27,14 @@ impl fmt::Display for Proposal {
     }
 }
 
-/// What the machine answered.
+/// The state machine's result for one command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Outcome(pub(crate) Vec<u8>);
+pub(crate) struct EncodedResult(pub(crate) Vec<u8>);
 
 openraft::declare_raft_types!(
     pub(crate) TypeConfig:
         D = Proposal,
-        R = Outcome,
+        R = EncodedResult,
         NodeId = u64,
         Node = Member,
         LeaderId = LeaderId<u64, u64>,
@@ -45,10 +45,7 @@ pub(crate) type Vote = openraft::impls::Vote<LeaderId<u64, u64>>;
 pub(crate) type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;
 pub(crate) type Membership = openraft::Membership<u64, Member>;
 pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId<u64>, u64, Member>;
-pub(crate) type Snapshot =
-    openraft::storage::Snapshot<CommittedLeaderId<u64>, u64, Member, crate::snapshot::parts::SnapshotSource>;
 pub(crate) type SnapshotMeta = openraft::storage::SnapshotMeta<CommittedLeaderId<u64>, u64, Member>;
-pub(crate) type Raft = openraft::Raft<TypeConfig, crate::raft::state_machine_adapter::StateMachineAdapter>;
 
 pub(crate) fn log_id(at: LogPosition) -> LogId {
     LogId::new(CommittedLeaderId::new(at.term.0), at.index.0)

@@ -1,4 +1,4 @@
-//! Whose the octets were that damage took from a log: names for people, from what is left of its directory.
+//! Names the messages that damage may have destroyed, from the remains of the log directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,15 +16,15 @@ pub fn name(damage: &mut Damage, disk: &dyn Disk, keys: &Keyring, machine: &dyn 
     let mut owners = BTreeSet::new();
     // By key: the newest checkpoint that has something to say of it, and what.
     let mut rows: BTreeMap<u128, (u64, Option<String>)> = BTreeMap::new();
-    let looked = remains(disk, keys, &mut |remnant| match remnant {
+    let looked = remains(disk, keys, &mut |item| match item {
         SurvivingItem::Body(index) => drop(bodies.insert(index)),
         SurvivingItem::Void(upto) => drop(bodies.split_off(&LogIndex(upto.0 + 1))),
         SurvivingItem::Hole(octets) => owners.extend(machine.owners_in(octets)),
         SurvivingItem::Row { .. } | SurvivingItem::Gone { .. } => {}
     });
     let looked = looked.and_then(|()| {
-        remains(disk, keys, &mut |remnant| {
-            let (key, checkpoint, owner) = match remnant {
+        remains(disk, keys, &mut |item| {
+            let (key, checkpoint, owner) = match item {
                 SurvivingItem::Gone { checkpoint: 0, key } => (key, u64::MAX, None),
                 SurvivingItem::Gone { checkpoint, key } => (key, checkpoint, None),
                 SurvivingItem::Row { checkpoint, key, row } => {

@@ -1,4 +1,4 @@
-//! Who else is to be heard by a node that may have forgotten something (`repair`), and what they say.
+//! Finds and queries the peers that a node must hear after it may have lost writes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use crate::peer::client::{LocalNode, Peer};
 use crate::peer::frame::{Answer, KnownMembers, PeerView, Request};
 
 /// How long one question to a peer may take.
-pub(crate) const ASK: Duration = Duration::from_secs(1);
+pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Times that a membership leads to a newer one, at the most, in one round of questions.
 const MEMBERSHIPS_MAX: usize = 5;
 
@@ -36,12 +36,12 @@ impl RecoveryPeers {
     ) -> RecoveryPeers {
         let mut others = RecoveryPeers { local, at: None, peers };
         if let Some(found) = found {
-            others.become_those_of(found);
+            others.adopt_membership(found);
         }
         others
     }
 
-    fn become_those_of(&mut self, known: KnownMembers) {
+    fn adopt_membership(&mut self, known: KnownMembers) {
         let others = known.voters.into_iter().filter(|(id, _)| *id != self.local.id);
         self.peers = others.map(|(id, at)| (id, Peer::new(self.local.clone(), id, at))).collect();
         self.at = known.at;
@@ -69,7 +69,7 @@ impl RecoveryPeers {
             // Asked after that, so that whatever they knew then is told.
             let told = memberships(&self.peers).await;
             match newer(self.at, told.values()) {
-                Some(newest) => self.become_those_of(newest),
+                Some(newest) => self.adopt_membership(newest),
                 None => return seen.into_iter().filter(|(id, _)| told.contains_key(id)).collect(),
             }
         }
@@ -85,7 +85,7 @@ fn newer<'k>(at: Option<LogPosition>, told: impl Iterator<Item = &'k KnownMember
 /// Asks all peers at once which membership they know.
 async fn memberships(peers: &BTreeMap<u64, Peer>) -> BTreeMap<u64, KnownMembers> {
     let asks = peers.iter().map(|(id, peer)| async move {
-        match peer.ask(Request::Members, Vec::new(), ASK).await {
+        match peer.ask(Request::Members, Vec::new(), QUERY_TIMEOUT).await {
             Ok((Answer::Members(known), _)) => Some((*id, known)),
             _ => None,
         }
@@ -96,7 +96,7 @@ async fn memberships(peers: &BTreeMap<u64, Peer>) -> BTreeMap<u64, KnownMembers>
 /// Asks all peers at once.
 pub(crate) async fn ask(peers: &BTreeMap<u64, Peer>) -> BTreeMap<u64, PeerView> {
     let asks = peers.iter().map(|(id, peer)| async move {
-        match peer.ask(Request::Seen, Vec::new(), ASK).await {
+        match peer.ask(Request::Seen, Vec::new(), QUERY_TIMEOUT).await {
             Ok((Answer::Seen(seen), _)) => Some((*id, seen)),
             _ => None, // also one that has nothing, since it was wiped
         }

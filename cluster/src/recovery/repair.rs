@@ -1,20 +1,23 @@
-//! A node that lost something of its log: what it must ask before it takes part, and how it gets back what it lacks.
+//! Repairs a node that lost part of its log.
 //!
-//! | lost | what the node does | who must be there |
+//! | loss | action | needs |
 //! | --- | --- | --- |
-//! | octets of a body, its record being right | opens, fetches the body from whoever has it, then serves and campaigns | one that has it |
-//! | a body, while it runs | fetches it and goes on | one that has it |
-//! | anything else, not at the end | keeps its bodies, voids the rest, gets the state by snapshot | a quorum, itself included, and one that has all entries that are left here |
-//! | anything else, with the end | the same, but first hears all other nodes: its newest vote may be among what is lost | all others |
-//! | perhaps what it wrote last: the tail is ambiguous | keeps its log, first hears all other nodes | all others |
-//! | what a leader saw it acknowledge: an old copy was restored | keeps its log, first hears all other nodes | all others |
+//! | a body, its record intact | fetch it, then serve and campaign | a node with the body |
+//! | a body, while running | fetch it and continue | a node with the body |
+//! | other records, tail intact | keep bodies, void the rest, get a snapshot | a quorum (1) |
+//! | other records and the tail | the same, but the newest vote may be lost | all others (2) |
+//! | possibly the last write (ambiguous tail) | keep the log | all others (2) |
+//! | acknowledged entries (old copy restored) | keep the log | all others (2) |
 //!
-//! All others are the voters of the newest membership that anybody tells (`others`). Until its own log is as long as what it may have
-//! acknowledged it does not campaign and votes for no shorter log: so it votes as it would have with what it lost (Raft §5.4.1). A vote that may be lost is spent: the highest term of all others is taken
-//! for one in which it has voted (protocol-aware recovery, Alagappan et al., FAST'18). A crash at any point leaves the same to do.
+//! 1. Counting this node. One peer must have all entries that remain here.
+//! 2. The voters of the newest membership that any node reports. They are heard first.
+//!
+//! Until its log covers all that it may have acknowledged, the node neither campaigns nor votes for
+//! a shorter log (Raft §5.4.1). If its vote may be lost, it assumes a vote in the highest term of
+//! any peer (protocol-aware recovery, Alagappan et al., FAST'18). After a crash at any point the
+//! same procedure runs again.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use holdfast_storage::codec::{SalvageReset, Vote};
@@ -25,19 +28,21 @@ use tokio::sync::oneshot;
 
 use crate::clock;
 use crate::cluster::Cluster;
-use crate::limits::REQUEST;
+use crate::limits::REQUEST_TIMEOUT;
 use crate::peer::client::Peer;
 use crate::peer::frame::{Answer, PeerView, Request};
 use crate::raft::codec::entry_from_stored;
-use crate::raft::types::{Raft, position, stored_vote};
-use crate::recovery::recovery_peers::{ASK, RecoveryPeers, ask};
+use crate::raft::state_machine_adapter::Raft;
+use crate::raft::types::{position, stored_vote};
+use crate::recovery::recovery_peers::{QUERY_TIMEOUT, RecoveryPeers, ask};
+use crate::sync::lock;
 
 /// Pause between rounds of questions.
-const AGAIN: Duration = Duration::from_millis(300);
+const RETRY_PAUSE: Duration = Duration::from_millis(300);
 /// Pause between looks for damage while the node runs.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// What nobody can mend is said again this much later.
-const SAY_AGAIN: Duration = Duration::from_secs(60);
+const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What this node tells a peer that asks.
 pub(crate) fn peer_view(cluster: &Cluster, raft: &Raft, asker: u64) -> PeerView {
@@ -61,7 +66,7 @@ pub(crate) fn peer_view(cluster: &Cluster, raft: &Raft, asker: u64) -> PeerView 
 }
 
 /// What it tells before it takes part: what is left of its log. So two nodes that forgot something do not wait for each other.
-pub(crate) fn seen_before(cluster: &Cluster) -> PeerView {
+pub(crate) fn peer_view_before_raft(cluster: &Cluster) -> PeerView {
     let log = &cluster.inner.log;
     let last = log.last().max(cluster.inner.state_machine.position());
     let (has, lost) = log.has();
@@ -113,10 +118,10 @@ pub(crate) async fn reset(mut others: RecoveryPeers, damage: &Damage) -> Salvage
     let void_but = damage.committed.map(|at| at.index);
     let mut answers = others.ask().await;
     let mut ends_well = damage.end_is_whole;
-    let mut said = None;
+    let mut logged = None;
     loop {
         // Also of whoever answers late.
-        ends_well &= !knows_better(own, &answers, damage.vote, damage.last);
+        ends_well &= !peer_remembers_more(own, &answers, damage.vote, damage.last);
         let waits_for =
             what_is_missing(ends_well, answers.len() == others.count(), (damage.last, void_but), &answers);
         let Some(waits_for) = waits_for else {
@@ -125,11 +130,11 @@ pub(crate) async fn reset(mut others: RecoveryPeers, damage: &Damage) -> Salvage
                 false => all_heard(own, &answers, damage.vote, damage.last, void_but),
             };
         };
-        if said.is_none_or(|(before, at)| before != waits_for || clock::now() >= at + SAY_AGAIN) {
-            said = Some((waits_for, clock::now()));
+        if logged.is_none_or(|(before, at)| before != waits_for || clock::now() >= at + LOG_REPEAT_INTERVAL) {
+            logged = Some((waits_for, clock::now()));
             tracing::error!(%damage, last = ?damage.last, heard = ?answers.keys(), "{waits_for}");
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_PAUSE).await;
         answers = others.ask().await;
     }
 }
@@ -155,7 +160,7 @@ fn what_is_missing(
 
 /// Whether a peer remembers more of this node's promises than the node itself: a leader saw it acknowledge more, or somebody follows
 /// it in a term of which it knows nothing.
-fn knows_better(
+fn peer_remembers_more(
     own: u64,
     answers: &BTreeMap<u64, PeerView>,
     vote: Option<Vote>,
@@ -171,7 +176,7 @@ fn knows_better(
 ///
 /// # Errors
 /// If it cannot be noted.
-pub(crate) async fn notice_loss(
+pub(crate) async fn detect_lost_writes(
     cluster: &Cluster,
     mut others: RecoveryPeers,
     ambiguous: bool,
@@ -181,7 +186,7 @@ pub(crate) async fn notice_loss(
     let mut answers = others.ask().await;
     // A doubt that was noted before is no news, nor is a snapshot whose floor was not written any more.
     let known = log.last().max(log.doubt()).max(cluster.inner.state_machine.position());
-    if !ambiguous && !knows_better(own, &answers, log.vote(), known) {
+    if !ambiguous && !peer_remembers_more(own, &answers, log.vote(), known) {
         return Ok(());
     }
     match ambiguous {
@@ -195,7 +200,7 @@ pub(crate) async fn notice_loss(
         ),
     }
     while answers.len() < others.count() {
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_PAUSE).await;
         answers = others.ask().await;
     }
     let reset = all_heard(own, &answers, log.vote(), known, None);
@@ -222,7 +227,7 @@ pub(crate) async fn catch_up(cluster: &Cluster) {
             tracing::info!(applied, "this node has what it lost, and holds back no more");
             return;
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_PAUSE).await;
     }
 }
 
@@ -232,7 +237,7 @@ pub(crate) async fn catch_up(cluster: &Cluster) {
 ///
 /// # Errors
 /// The reason, if every other node has answered, none has the body of a committed entry, and that is to be said loudly.
-pub(crate) async fn mend_entries(cluster: &Cluster) -> Result<(), String> {
+pub(crate) async fn repair_entry_bodies(cluster: &Cluster) -> Result<(), String> {
     let log = &cluster.inner.log;
     let lost = log.lost().into_iter().filter(|lost| log.term_of(lost.index).is_some());
     let lost: Vec<LostBody> = lost.collect();
@@ -242,7 +247,7 @@ pub(crate) async fn mend_entries(cluster: &Cluster) -> Result<(), String> {
     let mut holders = Holders::now(cluster).await;
     for lost in lost {
         let LostBody { index, .. } = lost;
-        if let Err(why) = mend_one(cluster, &mut holders, lost).await {
+        if let Err(why) = repair_body(cluster, &mut holders, lost).await {
             if is_committed(*cluster.inner.applied.borrow(), log.committed(), index) {
                 return Err(why);
             }
@@ -262,7 +267,7 @@ pub(crate) async fn mend_entries(cluster: &Cluster) -> Result<(), String> {
 ///
 /// # Errors
 /// The reason, if every other node has answered and none has one that is needed.
-pub(crate) async fn mend(
+pub(crate) async fn repair_state_bodies(
     cluster: &Cluster,
     applied: Option<LogPosition>,
     needed: &BTreeSet<LogIndex>,
@@ -282,7 +287,7 @@ pub(crate) async fn mend(
     wanted.extend(missing.map(|index| LostBody { index: *index, bytes: 0, crc: None }));
     let mut holders = Holders::now(cluster).await;
     for lost in wanted {
-        mend_one(cluster, &mut holders, lost).await?;
+        repair_body(cluster, &mut holders, lost).await?;
     }
     Ok(())
 }
@@ -304,7 +309,8 @@ impl Holders {
             let needed = peers.keys().copied().collect();
             return Holders { peers, needed };
         }
-        let mut others = RecoveryPeers::new(inner.local.clone(), inner.found.clone(), peers.clone());
+        let mut others =
+            RecoveryPeers::new(inner.local.clone(), inner.startup_members.clone(), peers.clone());
         others.ask().await;
         let newest = others.peers();
         let needed = newest.keys().copied().collect();
@@ -316,9 +322,9 @@ impl Holders {
 /// Fetches what is found damaged while the node runs. Ends with the node.
 pub(crate) async fn watch(cluster: Cluster) {
     let log = &cluster.inner.log;
-    let mut said = None;
+    let mut logged = None;
     loop {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         for lost in log.lost().into_iter().filter(|lost| may_be_needed(&cluster, lost.index)) {
             let fetched = fetch(&cluster, &Holders::now(&cluster).await, lost).await;
             if is_settled(&cluster, lost.index) {
@@ -328,9 +334,9 @@ pub(crate) async fn watch(cluster: Cluster) {
             // Its message waits: it is not handed off without its octets, and not taken for erased.
             let now = clock::now();
             if let Err(why) = fetched
-                && said.is_none_or(|said| now > said + SAY_AGAIN)
+                && logged.is_none_or(|logged| now > logged + LOG_REPEAT_INTERVAL)
             {
-                said = Some(now);
+                logged = Some(now);
                 tracing::error!("{why}");
             }
         }
@@ -354,9 +360,9 @@ fn is_committed(next: u64, known: Option<LogPosition>, index: LogIndex) -> bool 
     index.0 < next || known.is_some_and(|known| index <= known.index)
 }
 
-async fn mend_one(cluster: &Cluster, holders: &mut Holders, lost: LostBody) -> Result<(), String> {
+async fn repair_body(cluster: &Cluster, holders: &mut Holders, lost: LostBody) -> Result<(), String> {
     let LostBody { index, .. } = lost;
-    let mut said = false;
+    let mut logged = false;
     // It may be settled, or become so meanwhile.
     while !is_settled(cluster, index) {
         match fetch(cluster, holders, lost).await {
@@ -365,12 +371,12 @@ async fn mend_one(cluster: &Cluster, holders: &mut Holders, lost: LostBody) -> R
             Err(_) if is_settled(cluster, index) => break,
             Err(why) => return Err(why),
         }
-        if !said {
+        if !logged {
             let place = cluster.inner.log.lost_place(index).unwrap_or_default();
             tracing::error!(%index, place, "the damage to a body is still to be mended: not all nodes can be asked for it yet");
-            said = true;
+            logged = true;
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_PAUSE).await;
         *holders = Holders::now(cluster).await;
     }
     if is_settled(cluster, index) {
@@ -399,7 +405,7 @@ async fn fetch(cluster: &Cluster, holders: &Holders, lost: LostBody) -> Result<F
     let mut heard = BTreeSet::new();
     for (id, peer) in &holders.peers {
         // Answered only by one that has applied the entry: another one may have another leader's under this index.
-        let digest = match peer.ask(Request::Digest(index), Vec::new(), ASK).await {
+        let digest = match peer.ask(Request::Digest(index), Vec::new(), QUERY_TIMEOUT).await {
             Ok((answer @ (Answer::Digest(..) | Answer::BodyGone), _)) => Some(answer),
             _ => None,
         };
@@ -409,7 +415,7 @@ async fn fetch(cluster: &Cluster, holders: &Holders, lost: LostBody) -> Result<F
         };
         // Only the very octets count: those of this node's own header, or else of the committed entry.
         let expected = crc.map(|crc| (bytes, crc)).or(told);
-        match peer.ask(Request::Body(index), Vec::new(), REQUEST).await {
+        match peer.ask(Request::Body(index), Vec::new(), REQUEST_TIMEOUT).await {
             Ok((Answer::Body, body)) if Some((body.len() as u32, crc32fast::hash(&body))) == expected => {
                 let (tell, told) = oneshot::channel();
                 let body = Bytes::copy_from_slice(&body);
@@ -443,7 +449,7 @@ async fn fetch(cluster: &Cluster, holders: &Holders, lost: LostBody) -> Result<F
         Some(EntryPayload::Normal(proposal)) => Some(proposal.command),
         _ => None,
     };
-    let machine = cluster.inner.machine.lock().unwrap_or_else(PoisonError::into_inner);
+    let machine = lock(&cluster.inner.machine);
     let owners = machine.owners(index, command.as_deref());
     let owners = if owners.is_empty() { "no message that this node knows".into() } else { owners.join(", ") };
     Err(format!(

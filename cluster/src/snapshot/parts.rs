@@ -1,9 +1,10 @@
-//! A snapshot is a manifest: the machine's tables and rows, and a list of the bodies they need. It goes in parts of bounded size, which are
-//! read as they are sent; the follower writes the rows to its log as they come, fetches the bodies it lacks, and installs. A crash of
-//! either leaves nothing but work to do again.
+//! Splits a snapshot into parts of bounded size, and reassembles it.
+//!
+//! A snapshot holds tables, rows and a list of the bodies they need. The leader reads parts as it
+//! sends them. The follower logs the rows, fetches missing bodies, and installs. A crash of either
+//! only causes repeated work.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
 
 use bincode::{Decode, Encode};
 use holdfast_storage::codec::{decode_large, encode};
@@ -11,41 +12,12 @@ use holdfast_storage::{Bytes, LogIndex, LogPosition, ReadError};
 
 use crate::limits::{SNAPSHOT_BYTES_MAX, SNAPSHOT_PART_BYTES};
 use crate::machine::SnapshotChunks;
-use crate::raft::codec::Tables;
-use crate::raft::state_machine_adapter::{IncomingRows, StateMachineAdapter};
+use crate::raft::codec::CheckpointTables;
 
-/// A snapshot that came in. Its rows are in the log, and count once it is installed.
-pub(crate) struct ReceivedSnapshot {
-    pub(crate) tables: Tables,
-    pub(crate) incoming: IncomingRows,
-    pub(crate) bodies: BTreeSet<LogIndex>,
-}
-
-/// What openraft hands around as a snapshot. It is made when one is sent, not when one is taken.
-#[derive(Clone)]
-pub(crate) enum SnapshotSource {
-    /// A position and nothing to send.
-    None,
-    /// The state of this node, to be read when it is sent.
-    Here(StateMachineAdapter),
-    /// Another node's, until it is installed.
-    Contents(Arc<Mutex<Option<ReceivedSnapshot>>>),
-}
-
-impl std::fmt::Debug for SnapshotSource {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            SnapshotSource::None => "None",
-            SnapshotSource::Here(_) => "Here",
-            SnapshotSource::Contents(_) => "Contents",
-        })
-    }
-}
-
-/// Some of a snapshot's tables, rows and bodies: a large one goes in parts.
+/// One request's share of a snapshot's tables, rows and body indexes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct SnapshotPart {
-    /// Of the encoded tables.
+    /// A slice of the encoded tables.
     pub(crate) tables: Vec<u8>,
     pub(crate) rows: Vec<(u128, Vec<u8>)>,
     pub(crate) bodies: Vec<LogIndex>,
@@ -53,15 +25,15 @@ pub(crate) struct SnapshotPart {
 
 /// Cuts a state into parts of bounded size while it is read; at least one.
 pub(crate) struct SnapshotReader {
-    /// What is left of the encoded tables.
+    /// The unsent rest of the encoded tables.
     tables: Bytes,
-    steps: SnapshotChunks,
+    chunks: SnapshotChunks,
     is_first: bool,
 }
 
 impl SnapshotReader {
-    pub(crate) fn new(tables: &Tables, steps: SnapshotChunks) -> SnapshotReader {
-        SnapshotReader { tables: encode(tables).into(), steps, is_first: true }
+    pub(crate) fn new(tables: &CheckpointTables, chunks: SnapshotChunks) -> SnapshotReader {
+        SnapshotReader { tables: encode(tables).into(), chunks, is_first: true }
     }
 }
 
@@ -73,25 +45,25 @@ impl Iterator for SnapshotReader {
         let mut part = SnapshotPart { tables: piece.to_vec(), ..SnapshotPart::default() };
         let mut bytes = piece.len();
         while bytes < SNAPSHOT_PART_BYTES {
-            let step = match self.steps.next() {
+            let chunk = match self.chunks.next() {
                 None => break,
-                Some(Ok(step)) => step,
+                Some(Ok(chunk)) => chunk,
                 Some(Err(error)) => return Some(Err(error)),
             };
-            bytes += step.rows.iter().map(|(key, row)| row.len() + size_of_val(key)).sum::<usize>();
-            bytes += step.bodies.len() * (size_of::<LogIndex>() + 1);
-            part.rows.extend(step.rows);
-            part.bodies.extend(step.bodies);
+            bytes += chunk.rows.iter().map(|(key, row)| row.len() + size_of_val(key)).sum::<usize>();
+            bytes += chunk.bodies.len() * (size_of::<LogIndex>() + 1);
+            part.rows.extend(chunk.rows);
+            part.bodies.extend(chunk.bodies);
         }
         let is_any = std::mem::take(&mut self.is_first) || part != SnapshotPart::default();
         is_any.then_some(Ok(part))
     }
 }
 
-/// What is kept of the parts of a snapshot that have come so far. One snapshot at a time: the first part of another one begins anew.
+/// Collects the parts of one snapshot. Part 0 of any snapshot resets it.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotAssembler {
-    /// Who sends it, and its position.
+    /// The sender's id and the snapshot's position.
     of: Option<(u64, Option<LogPosition>)>,
     next: u32,
     bytes: usize,
@@ -103,7 +75,7 @@ impl SnapshotAssembler {
     /// Takes a part, and gives back its rows.
     ///
     /// # Errors
-    /// If it is not the next one of this snapshot, or the snapshot is larger than [`SNAPSHOT_BYTES_MAX`].
+    /// If the part is out of order, or the snapshot exceeds [`SNAPSHOT_BYTES_MAX`].
     pub(crate) fn add(
         &mut self,
         of: (u64, Option<LogPosition>),
@@ -135,7 +107,7 @@ impl SnapshotAssembler {
         &mut self,
         of: (u64, Option<LogPosition>),
         parts: u32,
-    ) -> Result<(Tables, BTreeSet<LogIndex>), String> {
+    ) -> Result<(CheckpointTables, BTreeSet<LogIndex>), String> {
         let found = std::mem::take(self);
         if found.of != Some(of) || found.next != parts {
             return Err(format!("{} of {parts} parts of the snapshot have come", found.next));
@@ -156,34 +128,38 @@ mod tests {
     fn p1_a_snapshot_in_parts_is_the_same_or_none() {
         let rows: Vec<(u128, Vec<u8>)> = (0..40_000).map(|key| (key, vec![key as u8; 300])).collect();
         let bodies: BTreeSet<LogIndex> = (0..900_000).map(LogIndex).collect();
-        let step = |n: usize| {
+        let chunk = |n: usize| {
             let rows = rows[n * 400..(n + 1) * 400].to_vec();
             SnapshotChunk { rows, bodies: bodies.iter().skip(n * 9000).take(9000).copied().collect() }
         };
-        let steps: Vec<_> = (0..100).map(|n| Ok(step(n))).collect();
-        let tables = Tables { machine: vec![7; 3 * SNAPSHOT_PART_BYTES], ..Tables::default() };
-        let parts = SnapshotReader::new(&tables, Box::new(steps.into_iter()));
+        let chunks: Vec<_> = (0..100).map(|n| Ok(chunk(n))).collect();
+        let tables =
+            CheckpointTables { machine: vec![7; 3 * SNAPSHOT_PART_BYTES], ..CheckpointTables::default() };
+        let parts = SnapshotReader::new(&tables, Box::new(chunks.into_iter()));
         let parts: Vec<SnapshotPart> = parts.map(|part| part.unwrap()).collect();
-        assert_eq!(SnapshotReader::new(&Tables::default(), Box::new(std::iter::empty())).count(), 1);
+        assert_eq!(
+            SnapshotReader::new(&CheckpointTables::default(), Box::new(std::iter::empty())).count(),
+            1
+        );
         let at = |index| (1, Some(LogPosition { term: Term(1), index: LogIndex(index) }));
         assert!(parts.len() > 3, "{} parts", parts.len());
-        let mut assembly = SnapshotAssembler::default();
+        let mut assembler = SnapshotAssembler::default();
         let count = parts.len() as u32;
         // Broken off and begun anew, another snapshot in between.
         for (number, part) in parts.iter().take(2).enumerate() {
-            assembly.add(at(7), number as u32, part.clone()).unwrap();
+            assembler.add(at(7), number as u32, part.clone()).unwrap();
         }
-        assert!(assembly.add(at(7), 3, parts[3].clone()).is_err(), "one is missing");
-        assembly.add(at(8), 0, parts[0].clone()).unwrap();
-        assert!(assembly.add(at(7), 2, parts[2].clone()).is_err(), "that one was given up");
+        assert!(assembler.add(at(7), 3, parts[3].clone()).is_err(), "one is missing");
+        assembler.add(at(8), 0, parts[0].clone()).unwrap();
+        assert!(assembler.add(at(7), 2, parts[2].clone()).is_err(), "that one was given up");
         let mut found = Vec::new();
         for (number, part) in parts.into_iter().enumerate() {
             assert!(encode(&part).len() <= SNAPSHOT_PART_BYTES + 300_000);
-            found.extend(assembly.add(at(7), number as u32, part).unwrap());
+            found.extend(assembler.add(at(7), number as u32, part).unwrap());
         }
         assert_eq!(found, rows);
         assert!(SnapshotAssembler::default().complete(at(7), count).is_err(), "a node that was restarted");
-        assert_eq!(assembly.complete(at(7), count).unwrap(), (tables, bodies));
-        assert!(assembly.complete(at(7), count).is_err(), "it is installed once");
+        assert_eq!(assembler.complete(at(7), count).unwrap(), (tables, bodies));
+        assert!(assembler.complete(at(7), count).is_err(), "it is installed once");
     }
 }

@@ -1,0 +1,97 @@
+//! Decides how an empty node enters a cluster: by the first formation, or by being added.
+//!
+//! The first formation needs every initial member present and empty. Two wiped nodes of three thus
+//! never form a new cluster over the mail of the third.
+
+use std::time::Duration;
+
+use crate::cluster::Cluster;
+use crate::limits::REQUEST_TIMEOUT;
+use crate::peer::client::Peer;
+use crate::peer::frame::{Answer, FormationState, Request};
+use crate::settings::StartError;
+use crate::sync::lock;
+
+/// Waits until this empty node may start Raft. Returns true if it must initialize the cluster.
+pub(crate) async fn negotiate(cluster: &Cluster) -> Result<bool, StartError> {
+    let inner = &cluster.inner;
+    let lowest = inner.configured.keys().min().copied().unwrap_or(inner.id);
+    let was_prepared = || *lock(&inner.prepared);
+    let mut logged = None;
+    loop {
+        let others: Vec<(u64, Peer)> = {
+            let peers = lock(&inner.peers);
+            peers.iter().map(|(id, peer)| (*id, peer.clone())).collect()
+        };
+        let asks = others.iter().map(|(id, peer)| async move {
+            (*id, peer.ask(Request::Past, Vec::new(), Duration::from_secs(1)).await)
+        });
+        let (mut empty, mut formed_peer) = (1, None);
+        for (id, answer) in futures_util::future::join_all(asks).await {
+            match answer {
+                Ok((Answer::Past(FormationState::Pristine | FormationState::Prepared), _)) => empty += 1,
+                Ok((Answer::Past(FormationState::Formed(members)), _)) if members.contains(&inner.id) => {
+                    if !was_prepared() {
+                        return Err(StartError::KnownElsewhere { by: id });
+                    }
+                    return Ok(false); // The agreed formation has happened.
+                }
+                Ok((Answer::Past(FormationState::Formed(_)), _)) => formed_peer = Some(id),
+                _ => {}
+            }
+        }
+        if inner.id == lowest && empty == inner.configured.len() {
+            let agree =
+                others.iter().map(|(_, peer)| peer.ask(Request::Prepare, Vec::new(), REQUEST_TIMEOUT));
+            let agreed = futures_util::future::join_all(agree).await;
+            if agreed.iter().all(|a| matches!(a, Ok((Answer::Done, _)))) {
+                prepare(cluster).await.map_err(StartError::State)?;
+                return Ok(true);
+            }
+        }
+        if was_prepared() && inner.id != lowest {
+            return Ok(false); // The node with the lowest id forms the cluster.
+        }
+        if logged != Some(formed_peer.is_some()) {
+            match formed_peer {
+                Some(by) => tracing::info!(
+                    by,
+                    "there is a cluster, and this node is not one of its members: waiting for `holdfast cluster add {}`",
+                    inner.id
+                ),
+                None => tracing::info!("waiting for all initial members: each must be present and empty"),
+            }
+            logged = Some(formed_peer.is_some());
+        }
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+}
+
+/// Returns whether this node is empty, has agreed to join, or has been in a cluster.
+pub(crate) fn state(cluster: &Cluster) -> FormationState {
+    let inner = &cluster.inner;
+    let voted = inner.log.vote().is_some_and(|vote| vote.term.0 > 0);
+    if inner.log.last().is_some() || inner.log.doubt().is_some() || voted {
+        let members = match inner.raft.get() {
+            Some(_) => cluster.members(),
+            None => inner.configured.clone(),
+        };
+        return FormationState::Formed(members.into_keys().collect());
+    }
+    match *lock(&inner.prepared) {
+        true => FormationState::Prepared,
+        false => FormationState::Pristine,
+    }
+}
+
+/// Agrees durably to join, so that the directory is never mistaken for a wiped one.
+pub(crate) async fn prepare(cluster: &Cluster) -> Result<(), String> {
+    if let FormationState::Formed(_) = state(cluster) {
+        return Err("this node has data of an earlier formation".into());
+    }
+    let (tell, told) = tokio::sync::oneshot::channel();
+    cluster.inner.log.save_vote(Default::default(), Box::new(move |result| drop(tell.send(result))));
+    told.await.map_err(|e| e.to_string())?.map_err(|e| e.to_string())?;
+    *lock(&cluster.inner.prepared) = true;
+    Ok(())
+}

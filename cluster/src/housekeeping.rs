@@ -1,0 +1,57 @@
+//! Triggers checkpoints and purges the log behind them.
+
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver;
+
+use crate::clock;
+use crate::cluster::Cluster;
+use crate::raft::types::LogId;
+use crate::retention::{LogProgress, Retention};
+
+/// Applied entries that trigger a checkpoint regardless of time.
+const CHECKPOINT_ENTRIES: u64 = 20_000;
+/// Command bytes that trigger a checkpoint. Young rows are in memory, and clients set their size.
+const CHECKPOINT_BYTES: u64 = 16 << 20;
+/// Interval between checks of the log.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Checkpoints the state and raises the floor until Raft stops. Returns the reason for the stop.
+pub(crate) async fn run(cluster: Cluster, keep_entries: u64, checkpoint_after: Duration) -> String {
+    let raft = cluster.raft().clone();
+    let retention = Retention { keep_entries, reserve_bytes: cluster.inner.reserve_bytes };
+    let mut last_time = clock::now();
+    let mut requested = 0;
+    loop {
+        tokio::time::sleep(POLL_INTERVAL.min(checkpoint_after)).await;
+        let (log, purged) = {
+            let metrics = raft.metrics();
+            let m = metrics.borrow_watched();
+            if let Err(fatal) = &m.running_state {
+                return format!("consensus has stopped: {fatal}");
+            }
+            let next = |id: &Option<LogId>| id.as_ref().map_or(0, |id| id.index() + 1);
+            let followers = m.replication.as_ref();
+            let followers = followers.map(|all| all.iter().map(|(id, at)| (*id, next(at))).collect());
+            let (applied, checkpoint) = (next(&m.last_applied), next(&m.snapshot));
+            (LogProgress { applied, checkpoint, followers }, next(&m.purged))
+        };
+        let now = clock::now();
+        let is_over_limit = log.applied >= requested + CHECKPOINT_ENTRIES
+            || cluster.inner.state_machine.bytes_since_checkpoint() >= CHECKPOINT_BYTES;
+        let due = is_over_limit || log.applied > requested && now >= last_time + checkpoint_after;
+        if due {
+            (requested, last_time) = (log.applied, now);
+            if let Err(fatal) = raft.trigger().snapshot().await {
+                return format!("consensus has stopped: {fatal}");
+            }
+        }
+        let floor =
+            retention.kept_from(&log, &cluster.inner.log.space(), &cluster.inner.outgoing_snapshots, now);
+        if floor > purged
+            && let Err(fatal) = raft.trigger().purge_log(floor - 1).await
+        {
+            return format!("consensus has stopped: {fatal}");
+        }
+    }
+}

@@ -1,0 +1,244 @@
+//! Checks a peer's access and answers each kind of request.
+
+use std::fmt::Display;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_storage::codec::{Vote, decode, encode};
+use holdfast_storage::{LogIndex, LogPosition, ReadError};
+use openraft::async_runtime::WatchReceiver;
+use openraft::raft::{TransferLeaderRequest, VoteRequest};
+
+use super::access::{self, PeerAccess};
+use super::frame::{self, Answer, FormationState, KnownMembers, Request};
+use crate::blocking::blocking;
+use crate::cluster::Cluster;
+use crate::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX, PROPOSAL_TIMEOUT_MAX};
+use crate::proposal::{Fence, LocalProposal};
+use crate::raft::state_machine_adapter::Raft;
+use crate::raft::types::{Proposal, TypeConfig, log_id, position, raft_vote, stored_vote};
+use crate::recovery::repair;
+use crate::snapshot::fetch::{self, InstallError};
+use crate::snapshot::parts::SnapshotPart;
+use crate::{clock, formation};
+
+/// An answer and the raw bytes that follow it.
+type Response = (Answer, Bytes);
+
+fn plain(answer: Answer) -> Response {
+    (answer, Bytes::new())
+}
+
+fn failed(why: &dyn Display) -> Response {
+    plain(Answer::Failed(why.to_string()))
+}
+
+/// Answers one request of node `from`.
+pub(super) async fn respond(cluster: &Cluster, request: Request, raw: Bytes, from: u64) -> Response {
+    if !access_of(cluster, from).allows(&request) {
+        tracing::debug!(from, ?request, "refused a request of a node that is not a member");
+        return plain(access::refusal(&request, from));
+    }
+    match (request, cluster.inner.raft.get()) {
+        (Request::Past, _) => plain(Answer::Past(formation::state(cluster))),
+        // Served before Raft runs, because two starting nodes may each need the other's bodies.
+        (Request::Body(index), _) => body(cluster, index, from),
+        (Request::Members, _) => plain(Answer::Members(newest_members(cluster).unwrap_or_default())),
+        (Request::Prepare, _) => match formation::prepare(cluster).await {
+            Ok(()) => plain(Answer::Done),
+            Err(why) => failed(&why),
+        },
+        (Request::Seen, None) if matches!(formation::state(cluster), FormationState::Formed(_)) => {
+            plain(Answer::Seen(repair::peer_view_before_raft(cluster)))
+        }
+        (_, None) => failed(&"this node is not part of the cluster yet"),
+        (Request::PreVote(request), Some(raft)) => vote(cluster, raft, request, true).await,
+        (Request::Vote(request), Some(raft)) => vote(cluster, raft, request, false).await,
+        (Request::TransferLeader { from, to, last }, Some(raft)) => {
+            let request = TransferLeaderRequest::new(raft_vote(&from), to, last.map(log_id));
+            transfer_leader(cluster, raft, request).await
+        }
+        (Request::Propose { command, term, placed, left_ms }, Some(_)) => {
+            let Some(proposal) = parse_proposal(raw, command as usize) else {
+                return failed(&"a proposal out of bounds");
+            };
+            let fence = term.map_or(Fence::Any, Fence::Term);
+            let left = Duration::from_millis(left_ms).min(PROPOSAL_TIMEOUT_MAX);
+            proposal_response(cluster.propose_locally(proposal, fence, placed, left).await)
+        }
+        (Request::Digest(index), Some(_)) => digest(cluster, index, from),
+        (Request::SnapshotPart { last, number }, Some(_)) => {
+            snapshot_part(cluster, last, number, raw, from).await
+        }
+        (Request::Snapshot { vote, last, parts }, Some(raft)) => {
+            install_snapshot(cluster, raft, vote, last, parts, from).await
+        }
+        (Request::Status, Some(_)) => (Answer::Status, encode(&cluster.own_report()).into()),
+        (Request::Seen, Some(raft)) => plain(Answer::Seen(repair::peer_view(cluster, raft, from))),
+        (Request::ReadIndex, Some(_)) => plain(Answer::Applied(cluster.applied_as_leader())),
+    }
+}
+
+/// Classifies node `from`. Runs for every frame, so a removal also affects open connections.
+pub(super) fn access_of(cluster: &Cluster, from: u64) -> PeerAccess {
+    if is_member(cluster, from) {
+        return PeerAccess::Member;
+    }
+    let complete = cluster.inner.raft.get().and_then(|_| cluster.complete_as_of());
+    PeerAccess::of_non_member(complete.map(|at| clock::now().saturating_duration_since(at)))
+}
+
+/// True from when the entry that adds node `id` is appended here until its removal is applied here.
+fn is_member(cluster: &Cluster, id: u64) -> bool {
+    let in_newest = cluster.inner.raft.get().and_then(|raft| {
+        let metrics = raft.server_metrics();
+        let newest = &metrics.borrow_watched().membership_config;
+        newest.log_id().is_some().then(|| newest.get_node(&id).is_some())
+    });
+    match in_newest {
+        Some(true) => true,
+        // An uncommitted removal can still be truncated, even by the node that it removes.
+        Some(false) => cluster.inner.state_machine.members().contains_key(&id),
+        // Until Raft has a membership, the peers are those found in the log, else the node file's.
+        None => cluster.peer(id).is_some(),
+    }
+}
+
+/// Copies a proposal out of `raw`, so that waiting for the disk does not pin the read buffer.
+fn parse_proposal(raw: Bytes, command_bytes: usize) -> Option<Proposal> {
+    if command_bytes > COMMAND_BYTES_MAX.min(raw.len()) || raw.len() - command_bytes > BODY_BYTES_MAX {
+        return None;
+    }
+    let (command, body) = raw.split_at(command_bytes);
+    Some(Proposal { command: Bytes::copy_from_slice(command), body: Bytes::copy_from_slice(body) })
+}
+
+fn proposal_response(result: LocalProposal) -> Response {
+    match result {
+        LocalProposal::Done(proposed) => {
+            let nodes = proposed.receipt.iter().flat_map(|r| r.nodes()).map(|(id, _)| *id).collect();
+            (Answer::Proposed { at: proposed.at, nodes }, proposed.outcome.into())
+        }
+        LocalProposal::Refused(outcome) => (Answer::Refused, outcome.into()),
+        LocalProposal::NotLeader(leader) => plain(Answer::NotLeader(leader)),
+        LocalProposal::Unknown => plain(Answer::Unknown),
+    }
+}
+
+async fn transfer_leader(
+    cluster: &Cluster,
+    raft: &Raft,
+    request: TransferLeaderRequest<TypeConfig>,
+) -> Response {
+    if !cluster.inner.has_recovered.load(Ordering::Relaxed) {
+        return failed(&"it lacks entries that it may have acknowledged");
+    }
+    match raft.handle_transfer_leader(request).await {
+        Ok(Ok(())) => plain(Answer::Done),
+        Ok(Err(e)) => failed(&e),
+        Err(e) => failed(&e),
+    }
+}
+
+async fn snapshot_part(
+    cluster: &Cluster,
+    last: Option<LogPosition>,
+    number: u32,
+    raw: Bytes,
+    from: u64,
+) -> Response {
+    let inner = &cluster.inner;
+    if inner.installing.try_lock().is_err() {
+        return plain(Answer::Installing);
+    }
+    if !inner.has_room_for(raw.len() as u64, 0) {
+        return failed(&"no room for the rows of a snapshot");
+    }
+    let part = match blocking(move || decode::<SnapshotPart>("snapshot part", &raw)).await {
+        Ok(Ok(part)) => part,
+        Ok(Err(e)) => return failed(&e),
+        Err(e) => return failed(&e),
+    };
+    let mut snapshot = inner.incoming_snapshot.lock().await;
+    match snapshot.add_part(&inner.state_machine, (from, last), number, part).await {
+        Ok(()) => plain(Answer::Done),
+        Err(why) => failed(&why),
+    }
+}
+
+async fn install_snapshot(
+    cluster: &Cluster,
+    raft: &Raft,
+    vote: Vote,
+    last: Option<LogPosition>,
+    parts: u32,
+    from: u64,
+) -> Response {
+    match fetch::receive(cluster, raft, last, parts, from).await {
+        Ok((snapshot, _guard)) => match raft.install_full_snapshot(raft_vote(&vote), snapshot).await {
+            Ok(response) => plain(Answer::Snapshot(stored_vote(&response.vote))),
+            Err(e) => failed(&e),
+        },
+        Err(InstallError::Busy) => plain(Answer::Installing),
+        Err(InstallError::Failed(why)) => failed(&why),
+    }
+}
+
+fn body(cluster: &Cluster, index: LogIndex, from: u64) -> Response {
+    cluster.inner.outgoing_snapshots.still_fetching(from);
+    match cluster.body(index) {
+        Ok(body) => (Answer::Body, body),
+        Err(ReadError::Absent(_)) => plain(Answer::BodyGone),
+        Err(ReadError::Damaged { .. }) => plain(Answer::BodyDamaged),
+        Err(e) => failed(&e),
+    }
+}
+
+fn digest(cluster: &Cluster, index: LogIndex, from: u64) -> Response {
+    cluster.inner.outgoing_snapshots.still_fetching(from);
+    match cluster.inner.log.digest(index) {
+        _ if !has_applied(cluster, index) => failed(&"it is not here yet"),
+        Ok((bytes, crc)) => plain(Answer::Digest(bytes, crc)),
+        Err(ReadError::Absent(_)) => plain(Answer::BodyGone),
+        Err(e) => failed(&e),
+    }
+}
+
+/// True if this node knows whether the body of committed entry `index` is still needed.
+fn has_applied(cluster: &Cluster, index: LogIndex) -> bool {
+    cluster.inner.has_recovered.load(Ordering::Relaxed) && *cluster.inner.applied.borrow() > index.0
+}
+
+async fn vote(cluster: &Cluster, raft: &Raft, r: frame::VoteRequest, pre: bool) -> Response {
+    if clock::now() < cluster.inner.votes_from {
+        return (Answer::Failed("just started: it has forgotten what it promised".into()), Bytes::new());
+    }
+    if let Some(doubt) = cluster.inner.log.doubt()
+        && r.last < Some(doubt)
+    {
+        // The entries to compare with are lost; `doubt` stands in for the end of the log.
+        let why = format!("it may have acknowledged entries up to {doubt}, and the candidate has fewer");
+        return (Answer::Failed(why), Bytes::new());
+    }
+    let mut request = VoteRequest::new(raft_vote(&r.vote), r.last.map(log_id));
+    request.leadership_transfer = r.transfer;
+    let response = if pre { raft.pre_vote(request).await } else { raft.vote(request).await };
+    let answer = match response {
+        Ok(v) => Answer::Vote {
+            vote: stored_vote(&v.vote),
+            granted: v.vote_granted,
+            last: v.last_log_id.as_ref().map(position),
+        },
+        Err(e) => Answer::Failed(e.to_string()),
+    };
+    (answer, Bytes::new())
+}
+
+/// Returns the newest membership: Raft's, or before Raft runs the one found in the log.
+fn newest_members(cluster: &Cluster) -> Option<KnownMembers> {
+    let Some(raft) = cluster.inner.raft.get() else { return cluster.inner.startup_members.clone() };
+    let metrics = raft.server_metrics();
+    let metrics = metrics.borrow_watched();
+    KnownMembers::of(&metrics.membership_config)
+}

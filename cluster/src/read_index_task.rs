@@ -1,0 +1,78 @@
+//! Keeps the [`ReadIndex`] current by polling the leader.
+
+use std::sync::MutexGuard;
+use std::time::{Duration, Instant};
+
+use crate::clock;
+use crate::cluster::Cluster;
+use crate::peer::client::Peer;
+use crate::peer::frame::{Answer, Request};
+use crate::read_index::ReadIndex;
+use crate::sync::lock;
+
+/// Interval between a follower's requests.
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// The interval until the state is first known to be complete.
+const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// Time allowed for the leader's answer.
+const READ_INDEX_TIMEOUT: Duration = Duration::from_millis(700);
+
+impl Cluster {
+    fn read_index(&self) -> MutexGuard<'_, ReadIndex> {
+        lock(&self.inner.read_index)
+    }
+
+    /// Returns the applied count, if this node holds the lease and has all commits of earlier
+    /// terms.
+    pub(crate) fn applied_as_leader(&self) -> Option<u64> {
+        let term = self.permit()?.term();
+        // The count is read last, because a higher count is safe.
+        (self.applied_term() == Some(term)).then(|| *self.inner.applied.borrow())
+    }
+
+    /// Returns when this node's state last contained every commit; `None` if unknown since
+    /// start-up.
+    pub fn complete_as_of(&self) -> Option<Instant> {
+        let now = clock::now();
+        match self.applied_as_leader() {
+            Some(_) => Some(now),
+            None => self.read_index().complete_as_of(*self.inner.applied.borrow()),
+        }
+    }
+}
+
+/// Polls the leader over a dedicated connection, so bodies cause no delay. Reconnects on failure.
+pub(crate) async fn poll_leader(cluster: Cluster) {
+    let mut leader = None;
+    loop {
+        let asked = clock::now();
+        let entries = match cluster.applied_as_leader() {
+            Some(entries) => Some(entries),
+            None => ask(&cluster, &mut leader).await,
+        };
+        let applied = *cluster.inner.applied.borrow();
+        let complete = {
+            let mut known = cluster.read_index();
+            entries.into_iter().for_each(|entries| known.leader_applied(entries, applied, asked));
+            known.complete_as_of(applied)
+        };
+        tokio::time::sleep(if complete.is_some() { POLL_INTERVAL } else { STARTUP_POLL_INTERVAL }).await;
+    }
+}
+
+async fn ask(cluster: &Cluster, connected: &mut Option<(u64, Peer)>) -> Option<u64> {
+    let leader = cluster.leader().filter(|leader| *leader != cluster.inner.id)?;
+    connected.take_if(|(id, _)| *id != leader);
+    if connected.is_none() {
+        let address = cluster.members().get(&leader)?.address.clone();
+        *connected = Some((leader, Peer::new(cluster.inner.local.clone(), leader, address)));
+    }
+    let (_, peer) = connected.as_ref()?;
+    match peer.ask(Request::ReadIndex, Vec::new(), READ_INDEX_TIMEOUT).await {
+        Ok((Answer::Applied(entries), _)) => entries,
+        _ => {
+            *connected = None;
+            None
+        }
+    }
+}

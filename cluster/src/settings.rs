@@ -1,0 +1,71 @@
+//! Settings for starting a node, and the errors of a start.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_storage::disk::Disk;
+use holdfast_storage::{IndexStore, OpenError, Options};
+
+use crate::peer::tls::PeerTls;
+use crate::placement::Member;
+
+/// A node's consensus settings.
+pub struct Settings {
+    /// The cluster's id, written by `init`.
+    pub cluster: String,
+    /// This node's id.
+    pub id: u64,
+    /// Initial members, this node included.
+    pub members: BTreeMap<u64, Member>,
+    /// Listen address for peers, `HOST:PORT`.
+    pub listen: String,
+    /// This node's TLS identity.
+    pub tls: PeerTls,
+    /// The data directory.
+    pub disk: Arc<dyn Disk>,
+    /// Options of the log.
+    pub log: Options,
+    /// Storage for the index.
+    pub index: Box<dyn IndexStore>,
+    /// Disk reserve. With less free space the index is dropped; below half, new bodies are refused.
+    pub reserve_bytes: u64,
+    /// Shortest and longest election timeout, ms. The lease follows from the longest.
+    pub election_ms: (u64, u64),
+    /// Heartbeat interval, ms.
+    pub heartbeat_ms: u64,
+    /// Called with the reason when Raft has stopped for good. The node must then exit.
+    pub on_fatal: Box<dyn Fn(&str) + Send + Sync>,
+    /// Entries that a leader keeps for a lagging follower, before it resorts to a snapshot.
+    pub keep_entries: u64,
+    /// The machine is checkpointed at least this often.
+    pub checkpoint_after: Duration,
+}
+
+/// Reason why a node cannot start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The data directory.
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    /// The peers' port.
+    #[error("[cluster] listen = {address}: {error}; is another process listening there?")]
+    Listen {
+        /// The address.
+        address: String,
+        /// The system's answer.
+        error: std::io::Error,
+    },
+    /// The directory is empty, and the others know this node.
+    #[error(
+        "the data directory is empty, but node {by} knows this node as a member with data: refusing to start. Restore the \
+         directory, or remove the node from the cluster and add it under a new id"
+    )]
+    KnownElsewhere {
+        /// The peer that lists this node as a member.
+        by: u64,
+    },
+    /// The state on disk does not decode, or Raft did not start.
+    #[error("{0}")]
+    State(String),
+}

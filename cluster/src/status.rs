@@ -1,0 +1,157 @@
+//! Status reports of this node and of the cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bincode::{Decode, Encode};
+use futures_util::future::BoxFuture;
+use holdfast_storage::index::IndexState;
+use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
+
+use crate::cluster::Cluster;
+use crate::peer::client::Peer;
+use crate::peer::frame::{Answer, Request};
+use crate::placement::Member;
+use crate::raft::types::position;
+
+/// Role of a recovered follower or candidate.
+pub const FOLLOWER: &str = "follower";
+/// Role of a node that is still repairing or replaying its log. Other nodes must not rely on it.
+pub const RECOVERING: &str = "recovering";
+
+/// One node's status.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct NodeReport {
+    /// The node's id.
+    pub id: u64,
+    /// `leader`, [`FOLLOWER`], `learner`, or [`RECOVERING`].
+    pub role: String,
+    /// The current term.
+    pub term: u64,
+    /// The leader known to the node.
+    pub leader: Option<u64>,
+    /// Last index of its log.
+    pub last_index: Option<u64>,
+    /// Last index it applied.
+    pub applied_index: Option<u64>,
+    /// Last index that it no longer keeps.
+    pub floor_index: Option<u64>,
+    /// Free bytes on its disk.
+    pub disk_free_bytes: u64,
+    /// Bytes of live bodies in its log.
+    pub live_body_bytes: u64,
+    /// Bytes of all segments.
+    pub held_bytes: u64,
+    /// Bytes of closed segments.
+    pub sealed_bytes: u64,
+    /// Live bytes in closed segments.
+    pub sealed_live_bytes: u64,
+    /// Bodies that wait to be overwritten.
+    pub erase_backlog: u64,
+    /// State of the on-disk index: `folding`, `ready` or `aside`.
+    pub index: String,
+    /// Opaque status of the layers above; see [`Cluster::tell_about`].
+    pub status_extension: Vec<u8>,
+}
+
+/// The cluster's status, as one node sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Report {
+    /// The leader, if one is known.
+    pub leader: Option<u64>,
+    /// The term.
+    pub term: u64,
+    /// True if no quorum is in touch.
+    pub stale: bool,
+    /// Members with their last report; `None` if unreachable.
+    pub nodes: BTreeMap<u64, (Member, Option<NodeReport>)>,
+    /// On the leader: the last index that each node has synced.
+    pub matched: BTreeMap<u64, u64>,
+    /// Voters. All other members are learners.
+    pub voters: BTreeSet<u64>,
+}
+
+/// Requests a peer's status, waiting at most one second.
+pub(crate) async fn report_of(peer: &Peer) -> Option<NodeReport> {
+    match peer.ask(Request::Status, Vec::new(), Duration::from_secs(1)).await {
+        Ok((Answer::Status, raw)) => holdfast_storage::codec::decode::<NodeReport>("report", &raw).ok(),
+        _ => None,
+    }
+}
+
+impl Cluster {
+    /// Sets the source of [`NodeReport::status_extension`]. Only the first call has an effect.
+    pub fn tell_about(&self, extension: impl Fn(&Cluster) -> Vec<u8> + Send + Sync + 'static) {
+        drop(self.inner.status_extension.set(Box::new(extension)));
+    }
+
+    /// Returns this node's status.
+    pub fn own_report(&self) -> NodeReport {
+        // Runs before the metrics are borrowed, because a nested borrow can deadlock with openraft.
+        let extension =
+            self.inner.status_extension.get().map(|extension| extension(self)).unwrap_or_default();
+        let metrics = self.raft().metrics();
+        let metrics = metrics.borrow_watched();
+        let role = match metrics.state {
+            ServerState::Leader => "leader",
+            _ if !self.inner.has_recovered.load(Ordering::Relaxed) => RECOVERING,
+            ServerState::Follower | ServerState::Candidate => FOLLOWER,
+            ServerState::Learner => "learner",
+            _ => RECOVERING,
+        };
+        let space = self.inner.log.space();
+        NodeReport {
+            id: self.inner.id,
+            role: role.into(),
+            term: metrics.current_term,
+            leader: metrics.current_leader,
+            last_index: metrics.last_log_index,
+            applied_index: metrics.last_applied.as_ref().map(|id| id.index()),
+            floor_index: self.inner.log.floor().map(|at| at.index.0),
+            disk_free_bytes: space.free_bytes,
+            live_body_bytes: space.live_body_bytes,
+            held_bytes: space.held_bytes,
+            sealed_bytes: space.sealed_bytes,
+            sealed_live_bytes: space.sealed_live_bytes,
+            erase_backlog: self.inner.log.erase_backlog() as u64,
+            index: match self.inner.rows.standing() {
+                IndexState::Folding => "folding",
+                IndexState::Ready => "ready",
+                IndexState::Aside => "aside",
+            }
+            .into(),
+            status_extension: extension,
+        }
+    }
+
+    /// Returns the cluster's status. Asks all peers concurrently, waiting at most one second.
+    #[inline(never)]
+    pub fn report(&self) -> BoxFuture<'_, Report> {
+        Box::pin(self.collect_reports())
+    }
+
+    async fn collect_reports(&self) -> Report {
+        let own = self.own_report();
+        let mut nodes = BTreeMap::new();
+        let mut asks = Vec::new();
+        for (id, member) in self.members() {
+            if id == self.inner.id {
+                nodes.insert(id, (member, Some(own.clone())));
+            } else if let Some(peer) = self.peer(id) {
+                asks.push(async move { (id, (member, report_of(&peer).await)) });
+            } else {
+                nodes.insert(id, (member, None));
+            }
+        }
+        nodes.extend(futures_util::future::join_all(asks).await);
+        let data = self.raft().data_metrics();
+        let matched = data.borrow_watched().replication.as_ref().map_or_else(BTreeMap::new, |replication| {
+            replication.iter().filter_map(|(id, at)| Some((*id, position(at.as_ref()?).index.0))).collect()
+        });
+        let stale = self.quorum_age() > Duration::from_secs(2);
+        let voters = self.voters();
+        Report { leader: own.leader.filter(|_| !stale), term: own.term, stale, nodes, matched, voters }
+    }
+}
