@@ -37,6 +37,7 @@ mod p8_memory;
 mod p9_damage;
 mod peer_membership;
 mod python_peers;
+mod quickstart;
 mod real_peers;
 mod require_tls;
 mod route_set;
