@@ -1,48 +1,75 @@
-//! Ends of messages that are on their way to destinations: the final dot, or the last octet of the last chunk. A leader that hands over waits for
-//! these alone. Of a message without its end a destination has nothing, so the next leader sends it anew, and no slow host holds up the change.
+//! Counts open transactions, and those past the final dot or the last byte of the last chunk.
+//!
+//! A leadership transfer must wait only for the latter. A host discards a message without its end,
+//! so the next leader can resend it and a slow host cannot delay the transfer.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use super::engine::DeliveryEngine;
 use crate::clock;
 
-/// Transactions that are open, those of them that are past their dot, and whether there may be more of either.
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Counters of transactions, and of the drains that block them.
 #[derive(Debug, Default)]
 pub(crate) struct InFlight {
     open: AtomicUsize,
-    under_way: AtomicUsize,
-    /// How many want no transaction to be opened, and how many want none to end.
-    closed: AtomicUsize,
-    held: AtomicUsize,
+    past_final_dot: AtomicUsize,
+    /// Drains that forbid new transactions.
+    pauses: AtomicUsize,
+    /// Drains that also forbid final dots.
+    final_dot_holds: AtomicUsize,
 }
 
-/// A transaction, while it is open.
+/// Counts a transaction as open until dropped.
 #[derive(Debug)]
 pub(crate) struct OpenTransaction(Arc<InFlight>);
 
-/// The end of one, until what came of it is settled.
+/// Counts a transaction as past its final dot. Drop it only after the settler has the results.
 #[derive(Debug)]
 pub(crate) struct FinalDotGuard(Arc<InFlight>);
 
 impl InFlight {
-    /// Opens a transaction.
     pub(crate) fn open(self: &Arc<Self>) -> OpenTransaction {
         self.open.fetch_add(1, Ordering::SeqCst);
         OpenTransaction(self.clone())
     }
 
-    /// Begins an end; not while they are held. It counts before that is asked: whoever holds them and sees none has none behind its back.
+    /// Registers a final dot; `None` while a drain forbids it.
     pub(crate) fn begin_final_dot(self: &Arc<Self>) -> Option<FinalDotGuard> {
-        self.under_way.fetch_add(1, Ordering::SeqCst);
-        let ending = FinalDotGuard(self.clone());
-        (self.held.load(Ordering::SeqCst) == 0).then_some(ending)
+        // Count before checking, so a drain that reads zero cannot have missed a dot.
+        self.past_final_dot.fetch_add(1, Ordering::SeqCst);
+        let guard = FinalDotGuard(self.clone());
+        (self.final_dot_holds.load(Ordering::SeqCst) == 0).then_some(guard)
     }
 
-    /// Whether no transaction is to be opened.
+    /// True while a drain forbids new transactions.
     pub(crate) fn is_paused(&self) -> bool {
-        self.closed.load(Ordering::SeqCst) > 0
+        self.pauses.load(Ordering::SeqCst) > 0
+    }
+
+    /// Forbids new transactions, and after at most a third of `timeout` also final dots.
+    ///
+    /// Returns true if, within `timeout`, no transaction is past its dot and `are_committed` holds.
+    pub(crate) async fn drain(&self, timeout: Duration, are_committed: &(dyn Fn() -> bool + Sync)) -> bool {
+        let (grace, deadline) = (clock::after(timeout / 3), clock::after(timeout));
+        self.pauses.fetch_add(1, Ordering::SeqCst);
+        while self.open.load(Ordering::SeqCst) > 0 && clock::now() < grace {
+            tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
+        }
+        self.final_dot_holds.fetch_add(1, Ordering::SeqCst);
+        let is_drained = || self.past_final_dot.load(Ordering::SeqCst) == 0 && are_committed();
+        while !is_drained() && clock::now() < deadline {
+            tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
+        }
+        is_drained()
+    }
+
+    /// Ends one [`InFlight::drain`].
+    pub(crate) fn resume(&self) {
+        self.final_dot_holds.fetch_sub(1, Ordering::SeqCst);
+        self.pauses.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
@@ -54,40 +81,7 @@ impl Drop for OpenTransaction {
 
 impl Drop for FinalDotGuard {
     fn drop(&mut self) {
-        self.0.under_way.fetch_sub(1, Ordering::SeqCst);
-    }
-}
-
-impl DeliveryEngine {
-    /// Opens no transactions, lets those that are open end for a third of `patience`, and lets no more of them end after that. Whether what is past
-    /// its dot has an answer that is committed before `patience` is over. [`DeliveryEngine::resume`] has to follow.
-    pub async fn drain(&self, patience: Duration) -> bool {
-        let ends = &self.in_flight;
-        let (grace, deadline) = (clock::after(patience / 3), clock::after(patience));
-        ends.closed.fetch_add(1, Ordering::SeqCst);
-        while ends.open.load(Ordering::SeqCst) > 0 && clock::now() < grace {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-        ends.held.fetch_add(1, Ordering::SeqCst);
-        let is_over = || ends.under_way.load(Ordering::SeqCst) == 0 && self.settler.count() == 0;
-        while !is_over() && clock::now() < deadline {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-        is_over()
-    }
-
-    /// Ends one [`DeliveryEngine::drain`]: if that was the last, and this node still leads, or leads again, it delivers.
-    pub fn resume(&self) {
-        self.in_flight.held.fetch_sub(1, Ordering::SeqCst);
-        self.in_flight.closed.fetch_sub(1, Ordering::SeqCst);
-    }
-
-    /// Waits for what is past its dot and hands leadership over, each within `patience`. False if one of the two took too long: what has no
-    /// answer would be sent again by the next leader, so this one goes on.
-    pub async fn hand_over(&self, to: Option<u64>, patience: Duration) -> bool {
-        let moved = self.drain(patience).await && self.cluster.hand_over(to, patience).await;
-        self.resume();
-        moved
+        self.0.past_final_dot.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
@@ -97,16 +91,18 @@ mod tests {
 
     #[test]
     fn p4_none_begins_while_they_are_held() {
-        let ends = Arc::new(InFlight::default());
-        let (count, hold) =
-            (|| ends.under_way.load(Ordering::SeqCst), |n| ends.held.store(n, Ordering::SeqCst));
-        let one = ends.begin_final_dot();
+        let in_flight = Arc::new(InFlight::default());
+        let (count, hold) = (
+            || in_flight.past_final_dot.load(Ordering::SeqCst),
+            |n| in_flight.final_dot_holds.store(n, Ordering::SeqCst),
+        );
+        let one = in_flight.begin_final_dot();
         hold(1);
-        assert!(one.is_some() && ends.begin_final_dot().is_none());
-        assert_eq!(count(), 1, "who was turned away does not count");
+        assert!(one.is_some() && in_flight.begin_final_dot().is_none());
+        assert_eq!(count(), 1, "a refused dot does not count");
         hold(0);
         drop(one);
-        assert!(ends.begin_final_dot().is_some());
+        assert!(in_flight.begin_final_dot().is_some());
         assert_eq!(count(), 0);
     }
 }

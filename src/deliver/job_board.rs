@@ -1,15 +1,28 @@
-//! Who has which recipients: the scheduler hears of them from the queue, connections take jobs into their hands and give them back. What waits when
-//! routes change is looked for in the queue anew.
+//! Turns queued messages into jobs, and gives each recipient to one claimant at a time.
+//!
+//! | recipient | next step |
+//! | --- | --- |
+//! | accepted in this term, not yet placed | waits, because its client may still get a 451 |
+//! | placed, or accepted in an earlier term | scheduled; held if it has no next hop |
+//! | scheduled | claimed by a worker or a leader action |
+//! | claimed | requeued, or released once the settler has its final result |
+//!
+//! A route change discards all jobs and scans the queue again.
+//!
+//! Lock order: queue, scheduler, next hops, claims.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use holdfast_cluster::LogIndex;
 
-use super::engine::{DeliveryEngine, Leadership};
-use super::host::next_hop::{NextHop, is_strangers_notice, target_of};
-use super::results::notify::{is_full, is_reply};
+use super::attempt::NO_SESSION;
+use super::context::DeliveryContext;
+use super::diagnostic::DiagnosticCode;
+use super::host::next_hop::{NextHop, is_backscatter, target_of};
+use super::leadership::Leadership;
+use super::results::dsn_tracker::DsnTracker;
+use super::results::settle::Settler;
 use crate::clock;
 use crate::maillog::Service;
 use crate::queue::command::Protocol;
@@ -17,238 +30,214 @@ use crate::queue::{Change, Message, MessageId, Queue};
 use crate::schedule::{DestinationId, Job, Scheduler};
 use crate::sync::lock;
 
-/// Recipients of one transaction: what every server must take (RFC 5321 §4.5.3.1.8).
+/// Recipients per transaction: the number that every server must take (RFC 5321 §4.5.3.1.8).
 const RECIPIENTS_PER_TRANSACTION: usize = 100;
-/// The same where each has a reply of its own, which takes time: what a leader has read of them when it dies is not known to the next.
+/// Fewer for LMTP, whose replies come one by one and are lost if the leader dies meanwhile.
 const RECIPIENTS_PER_LMTP_TRANSACTION: usize = 10;
-/// Messages that are scheduled in one go when the whole queue is looked at.
-const SURVEY_STEP: usize = 500;
-/// Why a destination is taken for dead that the last leader could not reach. What it said of one message is nothing for others.
-pub(crate) const UNREACHABLE_BEFORE: &str = "4.4.1 it could not be reached a while ago";
-/// Under a new leader a message waits so long at which a destination seemed dead.
-const DOUBTED_MS: u64 = 1000;
-/// How often a host may have put a message off, as far as a new leader knows: attempts count too that never reached it.
-const GUESSED_MAX: u32 = 5;
-/// A message that is being withdrawn is looked at again after this time.
+/// Messages per page of a queue scan.
+const SCAN_PAGE: usize = 500;
+/// Wait, under a new leader, of a message whose destination was unreachable at its last attempt.
+const UNREACHABLE_WAIT_MS: u64 = 1000;
+/// Most deferrals that a new leader assumes. The stored count includes attempts that reached no
+/// host.
+const ASSUMED_DEFERRALS_MAX: u32 = 5;
+/// Pause before a job that could not be attempted is checked again.
 pub(crate) const RECHECK_MS: u64 = 200;
 
-impl DeliveryEngine {
-    /// Schedules the next messages of the whole queue; whether there may be more. It goes in pages, which are read while the queue
-    /// is not locked.
-    pub(crate) async fn scan_queue(
+/// Messages of the current term that wait for placement, by log index.
+pub(crate) type Unplaced = BTreeMap<LogIndex, MessageId>;
+
+/// Feeds a term's scheduler and tracks the claimed and held recipients.
+pub(crate) struct JobBoard {
+    context: Arc<DeliveryContext>,
+    settler: Settler,
+    dsns: Arc<DsnTracker>,
+    /// Claims outlive the term, because its workers may still wait for replies.
+    claimed: Mutex<BTreeSet<(MessageId, u16)>>,
+    /// Messages with a held recipient; true if the message would otherwise count as deferred.
+    held: Mutex<BTreeMap<MessageId, bool>>,
+}
+
+/// The locked set of claimed recipients.
+pub(crate) struct Claims<'a> {
+    claimed: MutexGuard<'a, BTreeSet<(MessageId, u16)>>,
+    settler: &'a Settler,
+}
+
+impl Claims<'_> {
+    /// True if the recipient has neither an uncommitted final result nor a claimant.
+    pub(crate) fn is_free(&self, id: MessageId, recipient: u16) -> bool {
+        !self.settler.is_uncommitted(id, recipient) && !self.claimed.contains(&(id, recipient))
+    }
+
+    /// Claims `recipients`, which must be free.
+    pub(crate) fn claim(&mut self, id: MessageId, recipients: &[u16]) {
+        self.claimed.extend(recipients.iter().map(|n| (id, *n)));
+    }
+
+    /// Reduces `recipients` to the free ones, and claims those.
+    pub(crate) fn claim_free(&mut self, id: MessageId, recipients: &mut Vec<u16>) {
+        recipients.retain(|n| self.is_free(id, *n));
+        self.claim(id, recipients);
+    }
+}
+
+impl JobBoard {
+    pub(crate) fn new(context: Arc<DeliveryContext>, settler: Settler, dsns: Arc<DsnTracker>) -> JobBoard {
+        JobBoard { context, settler, dsns, claimed: Mutex::default(), held: Mutex::default() }
+    }
+
+    /// Forgets everything that the next term's scan rebuilds.
+    pub(crate) fn term_ended(&self) {
+        lock(&self.held).clear();
+        self.dsns.clear();
+    }
+
+    /// Counts the messages with a held recipient, and the deferred ones among them.
+    pub(crate) fn held_counts(&self) -> (usize, usize) {
+        let held = lock(&self.held);
+        (held.len(), held.values().filter(|is_deferred| **is_deferred).count())
+    }
+
+    pub(crate) fn lock_claims(&self) -> Claims<'_> {
+        Claims { claimed: lock(&self.claimed), settler: &self.settler }
+    }
+
+    /// Claims the free, pending recipients of the destination's next job. From then on the message
+    /// cannot be withdrawn.
+    pub(crate) fn claim(
         &self,
-        reign: &Leadership,
-        unplaced: &mut BTreeMap<LogIndex, MessageId>,
-    ) -> bool {
-        if lock(&reign.scheduler).index_cleared_waits() {
+        leadership: &Leadership,
+        destination: &DestinationId,
+    ) -> Option<(Arc<Message>, Job)> {
+        loop {
+            let mut queue = lock(&self.context.queue);
+            let mut scheduler = lock(&leadership.scheduler);
+            let mut job = scheduler.take(destination)?;
+            let Some(message) = queue.mark_opened(job.id) else {
+                if queue.contains(job.id) {
+                    // The message is being withdrawn, and must be delivered if that fails.
+                    scheduler.add_later(destination, job, self.context.now_ms() + RECHECK_MS);
+                }
+                continue;
+            };
+            let pending: Vec<u16> = message.pending().collect();
+            job.recipients.retain(|n| pending.contains(n));
+            self.reroute(leadership, &mut scheduler, &queue, &message, destination, &mut job);
+            self.lock_claims().claim_free(job.id, &mut job.recipients);
+            if !job.recipients.is_empty() {
+                return Some((message, job));
+            }
+        }
+    }
+
+    /// Ends the claim on `recipients`.
+    pub(crate) fn release(&self, id: MessageId, recipients: &[u16]) {
+        let mut claimed = lock(&self.claimed);
+        for n in recipients {
+            claimed.remove(&(id, *n));
+        }
+    }
+
+    /// Ends the claim after a leader's decision, and schedules recipients that are still pending.
+    ///
+    /// The decision may have failed to commit, and a job that came up during the claim was dropped.
+    pub(crate) fn release_and_reschedule(&self, queue: &mut Queue, id: MessageId, recipients: Vec<u16>) {
+        self.release(id, &recipients);
+        queue.reschedule(id, recipients);
+    }
+
+    /// Returns a claimed job, to be ready at `at_ms` or else at once.
+    ///
+    /// After a route change the job gets its new destination. After the term's end it goes to this
+    /// node's next term.
+    pub(crate) fn requeue(
+        &self,
+        leadership: &Leadership,
+        destination: &DestinationId,
+        mut job: Job,
+        at_ms: Option<u64>,
+    ) {
+        let mut queue = lock(&self.context.queue);
+        let mut scheduler = lock(&leadership.scheduler);
+        self.release(job.id, &job.recipients);
+        if *leadership.ended.borrow() {
+            queue.reschedule(job.id, job.recipients);
+            return;
+        }
+        let Some(message) = queue.message(job.id) else { return };
+        let is_known = lock(&leadership.next_hops).contains_key(destination);
+        if !is_known || queue.scan_will_reach(job.id) {
+            // Routes changed. Schedule the job anew, unless the scan will.
+            if let Some(at_ms) = at_ms {
+                scheduler.remember_wait(destination, &job, at_ms);
+            }
+            if !queue.scan_will_reach(job.id) {
+                let is_in_job = |n: &u16| job.recipients.contains(n);
+                self.schedule(leadership, &mut scheduler, &queue, &message, &mut Unplaced::new(), is_in_job);
+            }
+            return;
+        }
+        self.reroute(leadership, &mut scheduler, &queue, &message, destination, &mut job);
+        match at_ms {
+            _ if job.recipients.is_empty() => {}
+            Some(at_ms) => scheduler.add_later(destination, job, at_ms),
+            None => scheduler.return_job(destination, job),
+        }
+    }
+
+    /// Schedules the next page of the queue scan, read without the queue's lock. Returns true if
+    /// there may be more to do.
+    pub(crate) async fn scan_queue(&self, leadership: &Leadership, unplaced: &mut Unplaced) -> bool {
+        if lock(&leadership.scheduler).index_cleared_waits() {
             return true;
         }
-        let (page, in_hand) = {
-            let mut queue = lock(&self.queue);
-            let Some(page) = queue.survey(SURVEY_STEP) else {
-                lock(&reign.scheduler).scan_finished();
-                reign.routes_changed_at.store(u64::MAX, Ordering::Relaxed);
-                reign.is_new.store(false, Ordering::Relaxed);
+        let (page, claimed) = {
+            let mut queue = lock(&self.context.queue);
+            let Some(page) = queue.survey(SCAN_PAGE) else {
+                leadership.scan_finished();
                 return queue.has_changes();
             };
             (page, lock(&self.claimed).clone())
         };
         let Ok(messages) = holdfast_cluster::blocking(|| page.read()).await else { return false };
         for message in &messages {
-            // One at a time: some have a thousand recipients, and consensus waits for the queue.
-            let queue = lock(&self.queue);
+            // Lock per message: one may have a thousand recipients, and Raft waits for the queue.
+            let queue = lock(&self.context.queue);
             if queue.contains(message.id) {
-                // What a connection had in hand when the page was made comes back through `put_back`.
-                let free = |n: &u16| !in_hand.contains(&(message.id, *n));
-                self.schedule(reign, &mut lock(&reign.scheduler), &queue, message, unplaced, free);
+                // Recipients claimed when the page was made come back through `requeue`.
+                let was_free = |n: &u16| !claimed.contains(&(message.id, *n));
+                self.schedule(
+                    leadership,
+                    &mut lock(&leadership.scheduler),
+                    &queue,
+                    message,
+                    unplaced,
+                    was_free,
+                );
             }
         }
         true
     }
 
-    /// Gives a message's pending recipients to the scheduler, by destination.
-    fn schedule(
-        &self,
-        reign: &Leadership,
-        scheduler: &mut Scheduler,
-        queue: &Queue,
-        message: &Message,
-        unplaced: &mut BTreeMap<LogIndex, MessageId>,
-        wanted: impl Fn(&u16) -> bool,
-    ) {
-        let (term, index) = message.accepted;
-        if term == reign.term.0 {
-            let placed = self.cluster.placed().filter(|(t, _)| *t == reign.term).and_then(|(_, i)| i);
-            if placed.is_none_or(|placed| index > placed) {
-                unplaced.insert(index, message.id);
-                return;
-            }
-        }
-        lock(&self.delay_notices).note(message);
-        let mut by_target: BTreeMap<DestinationId, (NextHop, Vec<u16>)> = BTreeMap::new();
-        let free = |n: &u16| {
-            !self.settler.is_under_way(message.id, *n) && !lock(&self.claimed).contains(&(message.id, *n))
-        };
-        // One time for all, which were put off together.
-        let (now, random) = (self.now_ms(), u64::from(clock::random()));
-        for number in message.pending().filter(wanted).filter(free) {
-            let Some(target) = target_of(queue, message, number) else {
-                lock(&self.held).insert(message.id, message.is_deferred());
-                continue;
-            };
-            let recipient = &message.envelope.recipients[number as usize];
-            if is_strangers_notice(queue, &message.envelope, number) {
-                lock(&self.notices).note(message.id, recipient.address.domain());
-            }
-            let last = &recipient.last_reply;
-            if reign.is_new.load(Ordering::Relaxed) && recipient.attempts > 0 && !is_full(last) {
-                let wait = if is_reply(last) {
-                    // Its host put it off, and until when only the leader before knew. Not all are to come back at once for that (RFC 5321 §4.5.4.1).
-                    random
-                        % self
-                            .setup
-                            .get()
-                            .settings
-                            .retry
-                            .pause_ms(recipient.attempts.min(GUESSED_MAX), 0)
-                            .max(1)
-                } else {
-                    // It may be why its host seemed dead: another is first, if there is any.
-                    scheduler.doubt(&target.key, UNREACHABLE_BEFORE, recipient.attempts, now);
-                    DOUBTED_MS
-                };
-                let attempts = if is_reply(last) { recipient.attempts.min(GUESSED_MAX) } else { 0 };
-                let job = Job { id: message.id, recipients: vec![number], attempts };
-                scheduler.remember_wait(&target.key, &job, now + wait);
-            }
-            let route = queue.route(recipient.address.domain());
-            if route
-                .is_some_and(|(_, entry)| entry.since.0 >= reign.routes_changed_at.load(Ordering::Relaxed))
-            {
-                scheduler.forget_wait(message.id, number);
-            }
-            by_target.entry(target.key.clone()).or_insert_with(|| (target, Vec::new())).1.push(number);
-        }
-        for (key, (target, recipients)) in by_target {
-            let most = match target.protocol {
-                Protocol::Smtp => RECIPIENTS_PER_TRANSACTION,
-                Protocol::Lmtp => RECIPIENTS_PER_LMTP_TRANSACTION,
-            };
-            lock(&reign.targets).entry(key.clone()).or_insert(target);
-            for recipients in recipients.chunks(most) {
-                scheduler.add_from_scan(
-                    &key,
-                    Job { id: message.id, recipients: recipients.to_vec(), attempts: 0 },
-                );
-            }
-            reign.bells.notify(&key);
-        }
-    }
-
-    /// Takes the next job of a destination into the hands of a connection: those of its recipients that nobody else has in
-    /// hand and that are not settled. From here on the message is not withdrawn any more.
-    pub(crate) fn claim(&self, reign: &Leadership, key: &DestinationId) -> Option<(Arc<Message>, Job)> {
-        loop {
-            let mut queue = lock(&self.queue);
-            let mut scheduler = lock(&reign.scheduler);
-            let mut job = scheduler.take(key)?;
-            let Some(message) = queue.mark_opened(job.id) else {
-                if queue.contains(job.id) {
-                    // It is being withdrawn; if that comes to nothing it is delivered after all.
-                    scheduler.add_later(key, job, self.now_ms() + RECHECK_MS);
-                }
-                continue;
-            };
-            let pending: Vec<u16> = message.pending().collect();
-            job.recipients.retain(|n| pending.contains(n));
-            self.reroute(reign, &mut scheduler, &queue, &message, key, &mut job);
-            let mut in_hand = lock(&self.claimed);
-            job.recipients
-                .retain(|n| !self.settler.is_under_way(job.id, *n) && !in_hand.contains(&(job.id, *n)));
-            if job.recipients.is_empty() {
-                continue;
-            }
-            in_hand.extend(job.recipients.iter().map(|n| (job.id, *n)));
-            return Some((message, job));
-        }
-    }
-
-    /// Lets go of recipients that a connection has dealt with.
-    pub(crate) fn release(&self, id: MessageId, recipients: &[u16]) {
-        let mut in_hand = lock(&self.claimed);
-        for n in recipients {
-            in_hand.remove(&(id, *n));
-        }
-    }
-
-    /// Gives a job back, for now or for later. If routes changed meanwhile its destination is found anew; if this node's
-    /// term is over, the next term of its own hears of the message.
-    pub(crate) fn requeue(&self, reign: &Leadership, key: &DestinationId, job: Job, at_ms: Option<u64>) {
-        let mut queue = lock(&self.queue);
-        let mut scheduler = lock(&reign.scheduler);
-        self.release(job.id, &job.recipients);
-        if *reign.ended.borrow() {
-            queue.reschedule(job.id, job.recipients);
-            return;
-        }
-        let Some(message) = queue.message(job.id) else { return };
-        let mut job = job;
-        let is_known = lock(&reign.targets).contains_key(key);
-        if !is_known || queue.scan_will_reach(job.id) {
-            // Routes changed: it is looked for anew, if the survey does not find it.
-            at_ms.into_iter().for_each(|at| scheduler.remember_wait(key, &job, at));
-            if !queue.scan_will_reach(job.id) {
-                let is_own = |n: &u16| job.recipients.contains(n);
-                self.schedule(reign, &mut scheduler, &queue, &message, &mut BTreeMap::new(), is_own);
-            }
-            return;
-        }
-        self.reroute(reign, &mut scheduler, &queue, &message, key, &mut job);
-        match at_ms {
-            _ if job.recipients.is_empty() => {}
-            Some(at) => scheduler.add_later(key, job, at),
-            None => scheduler.return_job(key, job),
-        }
-    }
-
-    /// Takes those recipients out of a job whose route is another one by now, or that are held, and gives them to where they
-    /// belong. A destination may serve many domains: that it is still known says nothing of this one.
-    fn reroute(
-        &self,
-        reign: &Leadership,
-        scheduler: &mut Scheduler,
-        queue: &Queue,
-        message: &Message,
-        key: &DestinationId,
-        job: &mut Job,
-    ) {
-        let stays = |n: &u16| target_of(queue, message, *n).is_some_and(|target| target.key == *key);
-        let (own, others): (Vec<u16>, Vec<u16>) = job.recipients.iter().partition(|n| stays(n));
-        if !others.is_empty() {
-            job.recipients = own;
-            self.schedule(reign, scheduler, queue, message, &mut BTreeMap::new(), |n| others.contains(n));
-        }
-    }
-
-    pub(crate) fn apply_changes(&self, reign: &Leadership, unplaced: &mut BTreeMap<LogIndex, MessageId>) {
+    /// Applies the queue's changes since the last call, and logs the messages that left.
+    pub(crate) fn apply_changes(&self, leadership: &Leadership, unplaced: &mut Unplaced) {
         let mut removed = Vec::new();
         {
-            let mut queue = lock(&self.queue);
+            let mut queue = lock(&self.context.queue);
             let changes = queue.take_journal();
             if changes.is_empty() {
                 return;
             }
-            let mut scheduler = lock(&reign.scheduler);
-            let changed =
-                |change: &Change| if let Change::Routes(since) = change { Some(since.0) } else { None };
-            if let Some(first) = changes.iter().find_map(changed) {
-                // Jobs wait under the destination that their route had; the whole queue is looked at anew, but for what
-                // connections have in hand, which comes back through `put_back`.
+            let mut scheduler = lock(&leadership.scheduler);
+            let route_change =
+                |change: &Change| if let Change::Routes(at) = change { Some(*at) } else { None };
+            if let Some(at) = changes.iter().find_map(route_change) {
+                // Jobs wait under their old destinations. Claimed ones come back through `requeue`.
                 scheduler.clear_jobs();
-                reign.routes_changed_at.fetch_min(first, Ordering::Relaxed);
-                lock(&reign.targets).clear();
+                leadership.routes_changed(at);
                 lock(&self.held).clear();
-                *lock(&self.notices) = Default::default();
+                self.dsns.backscatter().clear();
                 unplaced.clear();
                 queue.begin_survey();
             }
@@ -257,20 +246,25 @@ impl DeliveryEngine {
                     Change::Added(id) | Change::Released(id, _) if queue.scan_will_reach(id) => {}
                     Change::Added(id) => {
                         if let Some(message) = queue.message(id) {
-                            self.schedule(reign, &mut scheduler, &queue, &message, unplaced, |_| true);
+                            self.schedule(leadership, &mut scheduler, &queue, &message, unplaced, |_| true);
                         }
                     }
                     Change::Released(id, recipients) => {
                         if let Some(message) = queue.message(id) {
-                            let is_one = |n: &u16| recipients.contains(n);
-                            self.schedule(reign, &mut scheduler, &queue, &message, unplaced, is_one);
+                            let is_released = |n: &u16| recipients.contains(n);
+                            self.schedule(
+                                leadership,
+                                &mut scheduler,
+                                &queue,
+                                &message,
+                                unplaced,
+                                is_released,
+                            );
                         }
                     }
                     Change::Removed(id) => {
-                        lock(&self.full_returns).remove(&id);
                         lock(&self.held).remove(&id);
-                        lock(&self.delay_notices).forget(id);
-                        lock(&self.notices).forget(id);
+                        self.dsns.forget(id);
                         removed.push((Service::Qmgr, format!("{id}: removed")));
                     }
                     Change::Routes(_) => {}
@@ -278,23 +272,145 @@ impl DeliveryEngine {
             }
         }
         if !removed.is_empty() {
-            self.log.write(0, &removed);
+            self.context.log.write(NO_SESSION, &removed);
         }
     }
 
-    pub(crate) fn release_placed(&self, reign: &Leadership, unplaced: &mut BTreeMap<LogIndex, MessageId>) {
-        let Some((term, Some(placed))) = self.cluster.placed() else { return };
-        if term != reign.term || unplaced.first_key_value().is_none_or(|(index, _)| *index > placed) {
+    /// Schedules the messages in `unplaced` that are placed by now.
+    pub(crate) fn schedule_placed(&self, leadership: &Leadership, unplaced: &mut Unplaced) {
+        let Some(placed) = self.placed_index(leadership) else { return };
+        if unplaced.first_key_value().is_none_or(|(index, _)| *index > placed) {
             return;
         }
         let later = unplaced.split_off(&LogIndex(placed.0 + 1));
         let ready = std::mem::replace(unplaced, later);
         for id in ready.into_values() {
-            // Anew for each: there may be thousands, and consensus waits for the queue.
-            let queue = lock(&self.queue);
+            // Lock per message: there may be thousands, and Raft waits for the queue.
+            let queue = lock(&self.context.queue);
             if let Some(message) = queue.message(id) {
-                self.schedule(reign, &mut lock(&reign.scheduler), &queue, &message, unplaced, |_| true);
+                self.schedule(
+                    leadership,
+                    &mut lock(&leadership.scheduler),
+                    &queue,
+                    &message,
+                    unplaced,
+                    |_| true,
+                );
             }
+        }
+    }
+
+    fn placed_index(&self, leadership: &Leadership) -> Option<LogIndex> {
+        let (term, placed) = self.context.cluster.placed()?;
+        placed.filter(|_| term == leadership.term)
+    }
+
+    /// Makes jobs, by destination, of the free pending recipients that `is_wanted` selects.
+    fn schedule(
+        &self,
+        leadership: &Leadership,
+        scheduler: &mut Scheduler,
+        queue: &Queue,
+        message: &Message,
+        unplaced: &mut Unplaced,
+        is_wanted: impl Fn(&u16) -> bool,
+    ) {
+        let (id, (term, index)) = (message.id, message.accepted);
+        if term == leadership.term.0 && self.placed_index(leadership).is_none_or(|placed| index > placed) {
+            unplaced.insert(index, id);
+            return;
+        }
+        self.dsns.delay_notices().note(message);
+        let mut by_destination: BTreeMap<DestinationId, (NextHop, Vec<u16>)> = BTreeMap::new();
+        let is_free =
+            |n: &u16| !self.settler.is_uncommitted(id, *n) && !lock(&self.claimed).contains(&(id, *n));
+        // Recipients that were deferred together get the same retry time.
+        let (now_ms, random) = (self.context.now_ms(), clock::random());
+        for number in message.pending().filter(is_wanted).filter(is_free) {
+            let Some(next_hop) = target_of(queue, message, number) else {
+                lock(&self.held).insert(id, message.is_deferred());
+                continue;
+            };
+            let recipient = &message.envelope.recipients[number as usize];
+            let domain = recipient.address.domain();
+            if is_backscatter(queue, &message.envelope, number) {
+                self.dsns.backscatter().note(id, domain);
+            }
+            if leadership.is_first_scan() && recipient.attempts > 0 {
+                self.estimate_wait(scheduler, &next_hop.key, message, number, now_ms, random);
+            }
+            // Mail under a changed route is tried at once.
+            if queue.route(domain).is_some_and(|(_, route)| leadership.is_new_route(route.since)) {
+                scheduler.forget_wait(id, number);
+            }
+            by_destination
+                .entry(next_hop.key.clone())
+                .or_insert_with(|| (next_hop, Vec::new()))
+                .1
+                .push(number);
+        }
+        for (destination, (next_hop, recipients)) in by_destination {
+            let per_job = match next_hop.protocol {
+                Protocol::Smtp => RECIPIENTS_PER_TRANSACTION,
+                Protocol::Lmtp => RECIPIENTS_PER_LMTP_TRANSACTION,
+            };
+            lock(&leadership.next_hops).entry(destination.clone()).or_insert(next_hop);
+            for recipients in recipients.chunks(per_job) {
+                scheduler
+                    .add_from_scan(&destination, Job { id, recipients: recipients.to_vec(), attempts: 0 });
+            }
+            leadership.job_signal.notify(&destination);
+        }
+    }
+
+    /// Sets the retry time of a recipient deferred by an earlier leader, which alone knew that
+    /// time.
+    fn estimate_wait(
+        &self,
+        scheduler: &mut Scheduler,
+        destination: &DestinationId,
+        message: &Message,
+        number: u16,
+        now_ms: u64,
+        random: u32,
+    ) {
+        let recipient = &message.envelope.recipients[number as usize];
+        let last = DiagnosticCode::parse(&recipient.last_reply);
+        if last.is_host_full() {
+            return;
+        }
+        let (attempts, wait_ms) = if last.is_reply() {
+            // Spread the retries, so the host does not get all at once (RFC 5321 §4.5.4.1).
+            let attempts = recipient.attempts.min(ASSUMED_DEFERRALS_MAX);
+            let pause_ms = self.context.config.get().settings.retry.pause_ms(attempts, 0);
+            (attempts, u64::from(random) % pause_ms.max(1))
+        } else {
+            // This message may be why the host seemed dead, so any other goes first.
+            scheduler.assume_unreachable(destination, recipient.attempts, now_ms);
+            (0, UNREACHABLE_WAIT_MS)
+        };
+        let job = Job { id: message.id, recipients: vec![number], attempts };
+        scheduler.remember_wait(destination, &job, now_ms + wait_ms);
+    }
+
+    /// Moves recipients out of `job` if they are now held or routed elsewhere.
+    ///
+    /// A destination can serve many domains, so it may outlive the route of this one.
+    fn reroute(
+        &self,
+        leadership: &Leadership,
+        scheduler: &mut Scheduler,
+        queue: &Queue,
+        message: &Message,
+        destination: &DestinationId,
+        job: &mut Job,
+    ) {
+        let stays =
+            |n: &u16| target_of(queue, message, *n).is_some_and(|next_hop| next_hop.key == *destination);
+        let (staying, moved): (Vec<u16>, Vec<u16>) = job.recipients.iter().partition(|n| stays(n));
+        if !moved.is_empty() {
+            job.recipients = staying;
+            self.schedule(leadership, scheduler, queue, message, &mut Unplaced::new(), |n| moved.contains(n));
         }
     }
 }

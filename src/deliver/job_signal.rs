@@ -1,4 +1,4 @@
-//! Wakes connections that wait for a job: those to one destination, or all.
+//! Wakes idle workers: those of one destination, or all.
 
 use std::array;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -8,11 +8,11 @@ use tokio::sync::futures::Notified;
 
 use crate::schedule::DestinationId;
 
-/// Destinations share so many.
-const BELLS: usize = 64;
+/// Number of slots that all destinations share.
+const SLOTS: usize = 64;
 
-/// A destination's connections hear one of them, and perhaps some of others do.
-pub(crate) struct JobSignal([Notify; BELLS]);
+/// Wake-ups by the destination's hash. A worker may also wake for another destination.
+pub(crate) struct JobSignal([Notify; SLOTS]);
 
 impl Default for JobSignal {
     fn default() -> JobSignal {
@@ -21,23 +21,23 @@ impl Default for JobSignal {
 }
 
 impl JobSignal {
-    fn of(&self, key: &DestinationId) -> &Notify {
+    fn slot(&self, destination: &DestinationId) -> &Notify {
         let mut hasher = DefaultHasher::new();
-        key.hash(&mut hasher);
-        &self.0[hasher.finish() as usize % BELLS]
+        destination.hash(&mut hasher);
+        &self.0[hasher.finish() as usize % SLOTS]
     }
 
-    /// Ends at the next ring for this destination after this call.
-    pub(crate) fn notified(&self, key: &DestinationId) -> Notified<'_> {
-        self.of(key).notified()
+    /// Completes at the destination's first signal after this call.
+    pub(crate) fn notified(&self, destination: &DestinationId) -> Notified<'_> {
+        self.slot(destination).notified()
     }
 
-    /// There is a job for this destination.
-    pub(crate) fn notify(&self, key: &DestinationId) {
-        self.of(key).notify_waiters();
+    /// Signals a new job for `destination`.
+    pub(crate) fn notify(&self, destination: &DestinationId) {
+        self.slot(destination).notify_waiters();
     }
 
-    /// There may be one for any.
+    /// Wakes all idle workers.
     pub(crate) fn notify_all(&self) {
         self.0.iter().for_each(Notify::notify_waiters);
     }

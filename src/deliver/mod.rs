@@ -1,14 +1,48 @@
-//! Handing mail on. `fate` decides what a reply means, `need` what TLS a host gets, `dane` and `mta_sts` what a certificate and a
-//! policy are worth (pure); the rest acts: `route` and `resolve` find hosts by way of DNS and `policies`, `connection` speaks SMTP to
-//! one (`quirks` has what it offers and cannot do, `credentials` the passwords that it wants), `opening` says what it is told of a message, `transaction` hands one over, `outcome` turns the result into log lines, notices and settlements, `delay` tells senders that mail waits, `notices` bounds how many notices do, `ends` counts what is past its dot, `next_hop` chooses among a destination's hosts, `reports` counts what comes of TLS and
-//! tells domains (`tls_rpt`, pure), `leader` runs it all while this node leads: `jobs` are what its connections take, each of them a `worker`, and `bells` wake those that wait.
+//! Outbound delivery. Only the Raft leader delivers.
+//!
+//! | question | answer |
+//! | --- | --- |
+//! | How does a node find out that it may deliver? | `wait_for_permit` in `leadership.rs` |
+//! | How does a destination's concurrency grow? | `reached` in `schedule/destination.rs` |
+//! | Which transactions count for or against that? | `Worker::update_destination` in `worker.rs` |
+//! | Which host gets the mail? | `host/next_hop.rs`, then `Connector::connect` in `connector.rs` |
+//! | What does a reply mean for a recipient? | the table in `client/reply_policy.rs` |
+//! | When is a deferred recipient retried? | `Worker::retry_pause_ms` in `worker.rs` |
+//! | When does the sender get a DSN? | `dsn_action` in `results/record.rs` |
+//!
+//! The parts call only downwards in this table.
+//!
+//! | file | responsibility |
+//! | --- | --- |
+//! | `engine.rs` | builds the parts; the interface to the rest of the node |
+//! | `leader_loop.rs` | one term's loop: follows the queue, starts workers, advances cluster time |
+//! | `worker.rs` | one connection and the jobs sent over it |
+//! | `leader_actions/` | results without an attempt: expiry, delay DSNs, operator commands |
+//! | `connector.rs` | connects to the first usable host of a destination |
+//! | `job_board.rs` | turns queued messages into jobs; claims and releases recipients |
+//! | `results/` | mail log lines, DSNs, settlement |
+//! | `context.rs`, `config.rs` | the handles and settings that all parts read |
+//! | `client/`, `host/`, `tls/` | the SMTP client, host lookup, TLS policy |
+//! | `leadership.rs`, `job_signal.rs` | the permit to deliver; the state of one term |
+//! | `in_flight.rs` | open transactions, which a leadership transfer waits for |
+//! | `attempt.rs`, `diagnostic.rs` | an attempt's results, with typed reply and status codes |
+//!
+//! `tls/report_sender.rs` is a separate task above the engine.
 
+mod attempt;
 pub mod client;
+pub mod config;
+mod connector;
+mod context;
+mod diagnostic;
 pub mod engine;
 pub mod host;
 mod in_flight;
 mod job_board;
 mod job_signal;
+pub mod leader_actions;
+mod leader_loop;
+mod leadership;
 pub(crate) mod results;
 pub mod tls;
 mod worker;

@@ -1,337 +1,444 @@
-//! One connection to a destination, from its beginning to its end: the jobs that it takes, and what becomes of their recipients.
+//! Workers: one task per outbound connection.
+//!
+//! A worker connects, then repeats: claim a job, run the transaction, tell the scheduler how the
+//! host behaved, record the results.
 
-use std::sync::OnceLock;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
-use holdfast_cluster::Fence;
+use tokio::sync::watch;
 use tracing::Instrument;
 
-use super::client::transaction::{DisconnectStage, TransactionContext, TransactionEnd, is_its_fault, run};
-use super::engine::{DeliveryEngine, Leadership};
-use super::host::next_hop::is_strangers_notice;
-use super::host::resolve::ResolveError;
-use super::job_board::RECHECK_MS;
-use super::results::notify::{AttemptSource, RespondingHost, is_full, is_reply, service};
-use super::results::settle::Settlement;
+use super::attempt::{AttemptResult, AttemptSource, FollowUp, RespondingHost};
+use super::client::connection::Connection;
+use super::client::transaction::{self, TransactionContext, is_host_at_fault};
+use super::client::transaction_end::{DisconnectStage, TransactionEnd};
+use super::connector::Connector;
+use super::context::DeliveryContext;
+use super::diagnostic::Diagnostic;
+use super::host::candidate::ResolveError;
+use super::in_flight::{FinalDotGuard, InFlight};
+use super::job_board::{JobBoard, RECHECK_MS};
+use super::leader_actions::give_up::GiveUp;
+use super::leadership::{LEASE_POLL_INTERVAL, Leadership, may_deliver};
+use super::results::log::service;
+use super::results::record::Results;
 use super::tls::requirement::TlsRequirement;
 use crate::clock;
 use crate::queue::Message;
-use crate::queue::command::{DeliveryStatus, RecipientOutcome};
+use crate::queue::command::DeliveryStatus;
 use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId, Job};
 use crate::sync::lock;
 
-/// An open connection waits this long for the next message.
+/// Time that an idle connection waits for the next job.
 const KEEPALIVE: Duration = Duration::from_secs(2);
+/// Command timeout for backscatter, which has few connections and hosts chosen by untrusted
+/// clients. The final dot keeps the normal timeout, or the DSN would be sent twice.
+const BACKSCATTER_COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
+/// Attempts after which the retry pause stops growing for a message that no host has read.
+const UNREAD_ATTEMPTS_MAX: u32 = 3;
+/// Cap on a destination's earlier failures when a single message may be their cause.
+const SINGLE_MESSAGE_FAILURES_MAX: u32 = 4;
 
-/// How long to wait for most replies where strangers have a say in who the host is: few connections are for these. Behind the final dot there is all the time
-/// that others have, as the notice would be sent twice.
-const FOR_NOTICES: Duration = Duration::from_secs(120);
+/// Starts workers and holds the parts that they use.
+pub(crate) struct Workers {
+    context: Arc<DeliveryContext>,
+    connector: Connector,
+    jobs: Arc<JobBoard>,
+    results: Arc<Results>,
+    in_flight: Arc<InFlight>,
+    next_session: AtomicU64,
+}
 
-/// A message that its host did not look at waits no longer than after so many attempts.
-const ATTEMPTS_AT_NOTHING: u32 = 3;
+impl Workers {
+    pub(crate) fn new(
+        context: Arc<DeliveryContext>,
+        jobs: Arc<JobBoard>,
+        results: Arc<Results>,
+        in_flight: Arc<InFlight>,
+    ) -> Workers {
+        let connector = Connector::new(context.clone());
+        Workers { context, connector, jobs, results, in_flight, next_session: AtomicU64::new(1) }
+    }
 
-/// A host that may mean one message alone is looked for after one more than so many failures at the latest.
-const FAILURES_FOR_ONE: u32 = 4;
+    /// Makes due jobs ready, and starts a worker for each connection that the scheduler allows.
+    pub(crate) fn start_due(self: &Arc<Self>, leadership: &Arc<Leadership>, now_ms: u64) {
+        if self.in_flight.is_paused() {
+            return;
+        }
+        if lock(&leadership.scheduler).advance(now_ms) {
+            leadership.job_signal.notify_all();
+        }
+        loop {
+            let Some(destination) = lock(&leadership.scheduler).open_next(now_ms) else { return };
+            let span = tracing::info_span!("delivery", destination, term = leadership.term.0);
+            tokio::spawn(self.clone().run_one(leadership.clone(), destination).instrument(span));
+        }
+    }
 
-/// Why an idle connection went on.
+    async fn run_one(self: Arc<Self>, leadership: Arc<Leadership>, destination: DestinationId) {
+        let worker = Worker {
+            context: &self.context,
+            jobs: &self.jobs,
+            results: &self.results,
+            in_flight: &self.in_flight,
+            leadership: &leadership,
+            destination: &destination,
+            is_backscatter: destination.ends_with(BACKSCATTER_SUFFIX),
+            session: self.next_session.fetch_add(1, Ordering::Relaxed),
+        };
+        worker.run(&self.connector).await;
+        lock(&leadership.scheduler).closed(&destination, self.context.now_ms());
+        leadership.wake.notify_one();
+    }
+}
+
+/// The task of one connection.
+struct Worker<'a> {
+    context: &'a DeliveryContext,
+    jobs: &'a JobBoard,
+    results: &'a Results,
+    in_flight: &'a Arc<InFlight>,
+    leadership: &'a Leadership,
+    destination: &'a DestinationId,
+    is_backscatter: bool,
+    /// The session's number in the mail log.
+    session: u64,
+}
+
+/// The end of a worker's wait for a job.
 enum IdleEnd {
-    Job,
-    Closed,
-    Enough,
+    Claimed(Arc<Message>, Job),
+    /// The host closed the connection or spoke out of turn.
+    Disconnected,
+    Quit,
 }
 
-fn outcomes_of(job: &Job, fate: DeliveryStatus, reply: &str) -> Vec<RecipientOutcome> {
-    let outcome =
-        |r: &u16| RecipientOutcome { id: job.id, recipient: *r, fate: fate.clone(), reply: reply.into() };
-    job.recipients.iter().map(outcome).collect()
-}
-
-impl DeliveryEngine {
-    /// One connection from its beginning to its end.
-    pub(crate) async fn connection(&self, reign: &Leadership, key: &DestinationId) {
-        let target = lock(&reign.targets).get(key).cloned();
-        let number = self.sessions.fetch_add(1, Ordering::Relaxed);
-        let connecting = clock::now();
-        let connected = match &target {
-            Some(target) => Some(self.connect(target, number).await),
+impl Worker<'_> {
+    async fn run(&self, connector: &Connector) {
+        let next_hop = lock(&self.leadership.next_hops).get(self.destination).cloned();
+        let started = clock::now();
+        let connected = match &next_hop {
+            Some(next_hop) => Some(connector.connect(next_hop, self.session).await),
             None => None,
         };
-        lock(&reign.scheduler).idle(key, false); // it takes a job now, or none
-        let Some(connected) = connected else {
-            // Routes changed since: its jobs go where they belong now.
-            while let Some((_, job)) = self.claim(reign, key) {
-                self.requeue(reign, key, job, None);
-                if lock(&reign.targets).contains_key(key) {
-                    break; // it is known again: the next connection goes there
-                }
-            }
-            return;
-        };
-        let mut connection = match connected {
-            Ok(connection) => connection,
-            Err(ResolveError::Temporary(why)) => return self.not_reached(reign, key, number, &why).await,
-            Err(ResolveError::Failed(why)) => {
-                return self.no_such_destination(reign, key, number, &why).await;
-            }
-        };
-        let mut setup = clock::now().duration_since(connecting);
-        self.log.line(number, service(Some(connection.host.protocol)), connection.tls_log_line());
+        self.set_idle(false); // The scheduler counts a connecting worker as idle.
+        match connected {
+            Some(Ok(connection)) => self.serve(connection, clock::now().duration_since(started)).await,
+            Some(Err(ResolveError::Temporary(why))) => self.defer_probe(&Diagnostic::parse(why)).await,
+            Some(Err(ResolveError::Failed(why))) => self.fail_all_jobs(&Diagnostic::parse(why)).await,
+            None => self.reroute_jobs(),
+        }
+    }
+
+    /// Delivers jobs until the connection ends.
+    async fn serve(&self, mut connection: Connection, mut connect_time: Duration) {
+        let (cluster, term) = (&self.context.cluster, self.leadership.term);
+        self.context.log.line(
+            self.session,
+            service(Some(connection.host.protocol)),
+            connection.tls_log_line(),
+        );
         let opened = clock::now();
-        let mut idle_since = None;
-        let mut over = reign.ended.subscribe();
-        // Strangers could have notices keep many connections to somebody else's host.
-        let linger = if key.ends_with(BACKSCATTER_SUFFIX) { Duration::ZERO } else { KEEPALIVE };
+        let mut term_ended = self.leadership.ended.subscribe();
         loop {
-            let more = reign.bells.notified(key);
-            let age_max = self.setup.get().settings.connection_age_max;
-            let is_old = connection.transactions > 0 && clock::now().duration_since(opened) > age_max;
-            let stopping =
-                is_old || connection.needs_new_connection || self.in_flight.is_paused() || *over.borrow();
-            let Some((message, job)) = (if stopping { None } else { self.claim(reign, key) }) else {
-                // It is rung for others too, and waits no longer for that.
-                let waits = clock::now().duration_since(*idle_since.get_or_insert_with(clock::now));
-                let left = linger.saturating_sub(waits);
-                if stopping || left.is_zero() {
-                    return connection.quit().await;
-                }
-                lock(&reign.scheduler).idle(key, true);
-                let waited = tokio::select! {
-                    () = more => IdleEnd::Job,
-                    () = connection.wait_for_input() => IdleEnd::Closed,
-                    _ = over.changed() => IdleEnd::Enough,
-                    () = tokio::time::sleep(left) => IdleEnd::Enough,
-                };
-                lock(&reign.scheduler).idle(key, false);
-                match waited {
-                    IdleEnd::Job => continue,
-                    IdleEnd::Closed => return,
-                    IdleEnd::Enough => return connection.quit().await,
-                }
+            let (message, job) = match self.next_job(&mut connection, opened, &mut term_ended).await {
+                IdleEnd::Claimed(message, job) => (message, job),
+                IdleEnd::Disconnected => return,
+                IdleEnd::Quit => return connection.quit().await,
             };
-            idle_since = None;
-            // The lease is asked when a transaction is opened, and again before the final dot.
-            if self.cluster.permit().is_none_or(|p| p.term() != reign.term) {
-                self.requeue(reign, key, job, None);
-                if self.cluster.leading() != Some(reign.term) {
+            // The transaction checks the permit again before the final dot.
+            if !may_deliver(cluster, term) {
+                self.requeue(job, None);
+                if cluster.leading() != Some(term) {
                     return connection.quit().await;
                 }
-                tokio::time::sleep(Duration::from_millis(10)).await;
+                tokio::time::sleep(LEASE_POLL_INTERVAL).await;
                 continue;
             }
-            let now = self.setup.get();
-            let (reply_timeout, eight_bit) = (now.dialer.reply_timeout, now.settings.eight_bit);
-            let longest = if key.ends_with(BACKSCATTER_SUFFIX) { FOR_NOTICES } else { Duration::MAX };
-            drop(now);
-            // It counts until what came of it is settled.
-            let ending = OnceLock::new();
-            let open = self.in_flight.open();
-            let (cluster, ends, term) = (&self.cluster, &self.in_flight, reign.term);
-            let takes_mail = || {
-                if lock(&reign.scheduler).sender_accepted(key, self.now_ms(), clock::random()) {
-                    reign.wake.notify_one();
-                }
-            };
-            let means = TransactionContext {
-                cluster,
-                term,
-                reply_timeout,
-                patience: (reply_timeout / 2).min(longest),
-                eight_bit,
-                ends,
-                ending: &ending,
-                takes_mail: &takes_mail,
-            };
-            let started = clock::now();
-            let span = tracing::debug_span!("transaction", id = %message.id);
-            let end = run(&means, &mut connection, &message, &job).instrument(span).await;
-            let times = (setup, clock::now().duration_since(started));
-            setup = Duration::ZERO;
-            let host = RespondingHost {
-                name: connection.host.name.clone(),
-                address: connection.host.address,
-                protocol: connection.host.protocol,
-                tells_senders: connection.offered.dsn,
-                wants_tls: matches!(connection.host.need, TlsRequirement::Always(_)),
-                will_do_better: connection.retry_with_tls,
-                took_nothing: connection.reports_system_failure,
-            };
-            let source = AttemptSource { number, host: Some(host), times };
-            let good = match end {
-                TransactionEnd::NotAttempted => {
-                    // It left the queue, or this node may not deliver now; the destination waits for data that will not come.
-                    self.requeue(reign, key, job, Some(self.now_ms() + RECHECK_MS));
-                    false
-                }
-                TransactionEnd::Stale => {
-                    self.requeue(reign, key, job, None);
-                    reign.bells.notify(key);
-                    false
-                }
-                TransactionEnd::Done(outcomes) if connection.reports_system_failure => {
-                    // It is looked for, and not asked to take each of its messages. Some say so of one sender or size.
-                    let (now, random) = (self.now_ms(), clock::random());
-                    let why = format!("4.3.0 {} takes no mail now", connection.host.name);
-                    let most = job.attempts.min(FAILURES_FOR_ONE);
-                    lock(&reign.scheduler).broke_off(key, &why, most, now, random);
-                    self.record_results(reign, key, &message, job, outcomes, &source).await;
-                    connection.needs_new_connection = true;
-                    true
-                }
-                TransactionEnd::Done(outcomes) => {
-                    lock(&reign.scheduler).reached(key);
-                    self.record_results(reign, key, &message, job, outcomes, &source).await;
-                    true
-                }
-                TransactionEnd::Lost(outcomes, how)
-                    if how != DisconnectStage::Closing
-                        && outcomes.iter().all(|o| o.fate != DeliveryStatus::Deferred) =>
-                {
-                    // It has said no to all, and goodbye: it is there.
-                    lock(&reign.scheduler).reached(key);
-                    self.record_results(reign, key, &message, job, outcomes, &source).await;
-                    false
-                }
-                TransactionEnd::Lost(outcomes, DisconnectStage::Closing)
-                    if outcomes.iter().any(|o| o.fate == DeliveryStatus::Failed && is_reply(&o.reply)) =>
-                {
-                    // It has said no so often that it had enough, as hosts do: that is no word on its other mail.
-                    self.record_results(reign, key, &message, job, outcomes, &source).await;
-                    false
-                }
-                TransactionEnd::Lost(outcomes, how) => {
-                    if is_its_fault(&connection, &outcomes) {
-                        connection.note_trouble();
-                    }
-                    let (now, random) = (self.now_ms(), clock::random());
-                    // It may be told of other mail that waits: nothing of what was said to this one.
-                    let why = format!("4.4.2 {} {how}", connection.host.name);
-                    // A host that says so may want fewer, or not this message.
-                    let most = if how == DisconnectStage::Closing { 1 } else { 0 };
-                    if connection.took_mail {
-                        lock(&reign.scheduler).broke_off(key, &why, most, now, random);
-                    } else {
-                        let sender = &message.envelope.sender.to_string();
-                        // Strangers could have a host asked by the second for notices.
-                        let most = if key.ends_with(BACKSCATTER_SUFFIX) {
-                            u32::MAX
-                        } else {
-                            job.attempts.min(FAILURES_FOR_ONE)
-                        };
-                        lock(&reign.scheduler).hung_up(key, sender, most, &why, now, random);
-                    }
-                    self.record_results(reign, key, &message, job, outcomes, &source).await;
-                    false
-                }
-            };
-            drop((open, ending)); // whoever hands over does not wait for goodbyes
-            if !good {
+            // Only the first transaction logs the time spent connecting.
+            if !self.deliver(&mut connection, &message, job, std::mem::take(&mut connect_time)).await {
                 return;
             }
         }
     }
 
-    /// Brings outcomes under way, writes them to the log, and puts off what is to be tried again.
+    /// Claims the next job, waiting up to [`KEEPALIVE`] for one.
+    async fn next_job(
+        &self,
+        connection: &mut Connection,
+        opened: Instant,
+        term_ended: &mut watch::Receiver<bool>,
+    ) -> IdleEnd {
+        // Untrusted clients could otherwise use DSNs to keep many connections to a third party
+        // open.
+        let keepalive = if self.is_backscatter { Duration::ZERO } else { KEEPALIVE };
+        let mut idle_since = None;
+        loop {
+            // Subscribe before claiming, so a job added in between is not missed.
+            let job_added = self.leadership.job_signal.notified(self.destination);
+            let age_max = self.context.config.get().settings.connection_age_max;
+            let is_old = connection.transactions > 0 && clock::now().duration_since(opened) > age_max;
+            if is_old || connection.needs_new_connection || self.in_flight.is_paused() || *term_ended.borrow()
+            {
+                return IdleEnd::Quit;
+            }
+            if let Some((message, job)) = self.claim() {
+                return IdleEnd::Claimed(message, job);
+            }
+            // Other workers' jobs wake this one too, which does not extend its idle time.
+            let idle_time = clock::now().duration_since(*idle_since.get_or_insert_with(clock::now));
+            let time_left = keepalive.saturating_sub(idle_time);
+            if time_left.is_zero() {
+                return IdleEnd::Quit;
+            }
+            self.set_idle(true);
+            let end = tokio::select! {
+                () = job_added => None,
+                () = connection.wait_for_input() => Some(IdleEnd::Disconnected),
+                _ = term_ended.changed() => Some(IdleEnd::Quit),
+                () = tokio::time::sleep(time_left) => Some(IdleEnd::Quit),
+            };
+            self.set_idle(false);
+            if let Some(end) = end {
+                return end;
+            }
+        }
+    }
+
+    /// Attempts one job and records its results. Returns true if the connection is still usable.
+    async fn deliver(
+        &self,
+        connection: &mut Connection,
+        message: &Message,
+        job: Job,
+        connect_time: Duration,
+    ) -> bool {
+        let open = self.in_flight.open();
+        let started = clock::now();
+        let (end, final_dot) = self.transact(connection, message, &job).await;
+        let transaction_time = clock::now().duration_since(started);
+        self.update_destination(connection, message, &job, &end);
+        let is_usable = matches!(end, TransactionEnd::Done(_));
+        match end {
+            // The host may still wait for data, so the connection is dropped.
+            TransactionEnd::NotAttempted => self.requeue(job, Some(self.context.now_ms() + RECHECK_MS)),
+            TransactionEnd::Stale => {
+                self.requeue(job, None);
+                self.leadership.job_signal.notify(self.destination);
+            }
+            TransactionEnd::Done(results) | TransactionEnd::Lost(results, _) => {
+                let host = Some(responding_host(connection));
+                let source = AttemptSource { session: self.session, host, connect_time, transaction_time };
+                self.record_results(message, job.attempts, results, &source).await;
+            }
+        }
+        // A leadership transfer waits until the settler has the results, but not for QUIT.
+        drop((open, final_dot));
+        is_usable
+    }
+
+    async fn transact(
+        &self,
+        connection: &mut Connection,
+        message: &Message,
+        job: &Job,
+    ) -> (TransactionEnd, Option<FinalDotGuard>) {
+        let leadership = self.leadership;
+        let on_sender_accepted = || {
+            if lock(&leadership.scheduler).sender_accepted(
+                self.destination,
+                self.context.now_ms(),
+                clock::random(),
+            ) {
+                leadership.wake.notify_one();
+            }
+        };
+        let timeout_max = if self.is_backscatter { BACKSCATTER_COMMAND_TIMEOUT } else { Duration::MAX };
+        let config = self.context.config.get();
+        let context = TransactionContext {
+            cluster: &self.context.cluster,
+            term: leadership.term,
+            data_timeout: config.dialer.reply_timeout,
+            command_timeout: (config.dialer.reply_timeout / 2).min(timeout_max),
+            eight_bit: config.settings.eight_bit,
+            in_flight: self.in_flight,
+            on_sender_accepted: &on_sender_accepted,
+        };
+        drop(config);
+        let span = tracing::debug_span!("transaction", id = %message.id);
+        transaction::run(&context, connection, message, &job.recipients).instrument(span).await
+    }
+
+    /// Tells the scheduler how the host behaved, which raises or lowers the destination's
+    /// concurrency.
+    fn update_destination(
+        &self,
+        connection: &mut Connection,
+        message: &Message,
+        job: &Job,
+        end: &TransactionEnd,
+    ) {
+        let (scheduler, destination) = (&self.leadership.scheduler, self.destination);
+        match end {
+            TransactionEnd::NotAttempted | TransactionEnd::Stale => {}
+            TransactionEnd::Done(_) if connection.reports_system_failure => {
+                // Probe the host instead of offering every message. The cap is for hosts that
+                // answer so to one sender or size only.
+                let (now_ms, random) = (self.context.now_ms(), clock::random());
+                let why = format!("4.3.0 {} takes no mail now", connection.host.name);
+                let failures_max = job.attempts.min(SINGLE_MESSAGE_FAILURES_MAX);
+                lock(scheduler).failed_mid_transaction(destination, &why, failures_max, now_ms, random);
+                connection.needs_new_connection = true;
+            }
+            TransactionEnd::Done(_) => lock(scheduler).reached(destination),
+            // The host answered for every recipient before it disconnected.
+            TransactionEnd::Lost(results, DisconnectStage::Before | DisconnectStage::Within)
+                if !results.iter().any(AttemptResult::is_deferred) =>
+            {
+                lock(scheduler).reached(destination);
+            }
+            // Hosts close after too many rejections, which says nothing about their other mail.
+            TransactionEnd::Lost(results, DisconnectStage::Closing)
+                if results.iter().any(AttemptResult::is_rejected_by_host) => {}
+            TransactionEnd::Lost(results, stage) => {
+                if is_host_at_fault(connection, results) {
+                    connection.record_failure();
+                }
+                self.report_disconnect(connection, message, job, *stage);
+            }
+        }
+    }
+
+    fn report_disconnect(
+        &self,
+        connection: &Connection,
+        message: &Message,
+        job: &Job,
+        stage: DisconnectStage,
+    ) {
+        let (scheduler, destination) = (&self.leadership.scheduler, self.destination);
+        let (now_ms, random) = (self.context.now_ms(), clock::random());
+        // Senders of other mail may see this reason, so it omits the host's reply.
+        let why = format!("4.4.2 {} {stage}", connection.host.name);
+        if connection.accepted_sender {
+            // A host that announces the close may want fewer connections, or not this message.
+            let failures_max = u32::from(stage == DisconnectStage::Closing);
+            lock(scheduler).failed_mid_transaction(destination, &why, failures_max, now_ms, random);
+        } else {
+            let sender = &message.envelope.sender.to_string();
+            // With a cap, untrusted clients could use DSNs to have a host probed every second.
+            let failures_max =
+                if self.is_backscatter { u32::MAX } else { job.attempts.min(SINGLE_MESSAGE_FAILURES_MAX) };
+            lock(scheduler).closed_before_sender(destination, sender, failures_max, &why, now_ms, random);
+        }
+    }
+
+    /// Logs and settles the results, then releases or requeues their recipients.
     async fn record_results(
         &self,
-        reign: &Leadership,
-        key: &DestinationId,
         message: &Message,
-        job: Job,
-        mut outcomes: Vec<RecipientOutcome>,
+        attempts: u32,
+        mut results: Vec<AttemptResult>,
         source: &AttemptSource,
     ) {
-        if self.exceeds_backscatter_limit(message.id, job.attempts) {
-            let queue = lock(&self.queue);
-            let is_notice =
-                |o: &RecipientOutcome| is_strangers_notice(&queue, &message.envelope, o.recipient);
-            let put_off = outcomes.iter_mut().filter(|o| o.fate == DeliveryStatus::Deferred && is_notice(o));
-            put_off.for_each(|outcome| outcome.fate = DeliveryStatus::Expired);
+        let id = message.id;
+        self.results.expire_excess_backscatter(message, attempts, &mut results);
+        let next = FollowUp::of(&results);
+        // Settle before releasing, so the recipients are never free for another claim.
+        self.results.record(message, results, source, self.leadership.term).await;
+        self.jobs.release(id, &next.finished);
+        if !next.given_up.is_empty() {
+            // The decision may already have failed to commit, while they were still claimed.
+            lock(&self.context.queue).reschedule(id, next.given_up);
         }
-        self.log_outcomes(message, &outcomes, source);
-        let has_delivered = outcomes.iter().any(|o| o.fate == DeliveryStatus::Delivered);
-        let has_refused = outcomes.iter().any(|o| o.fate == DeliveryStatus::Failed && is_reply(&o.reply));
-        let given_up =
-            outcomes.iter().filter(|o| matches!(o.fate, DeliveryStatus::Failed | DeliveryStatus::Expired));
-        let given_up: Vec<u16> = given_up.map(|o| o.recipient).collect();
-        let (put_off, ended): (Vec<&RecipientOutcome>, Vec<&RecipientOutcome>) =
-            outcomes.iter().partition(|o| o.fate == DeliveryStatus::Deferred);
-        // A host that takes fewer recipients at a time gets the others now (RFC 5321 §4.5.3.1.10).
-        let (next, put_off): (Vec<&RecipientOutcome>, Vec<&RecipientOutcome>) =
-            put_off.into_iter().partition(|o| has_delivered && is_full(&o.reply));
-        // One that had enough of refusing others has said nothing of these: their pauses get no longer for that.
-        let is_no_word = has_refused && put_off.iter().all(|o| o.reply.starts_with("421 "));
-        let numbers = |all: Vec<&RecipientOutcome>| all.iter().map(|o| o.recipient).collect::<Vec<u16>>();
-        let (next, put_off, ended) = (numbers(next), numbers(put_off), numbers(ended));
-        // Under way first, let go then: at no moment may somebody else take them.
-        self.settle_and_notify(message, outcomes, source, reign.term).await;
-        self.release(message.id, &ended);
-        if !given_up.is_empty() {
-            // That decision may have come to nothing already, while they were still in hand.
-            lock(&self.queue).reschedule(message.id, given_up);
+        let now_ms = self.context.now_ms();
+        if !next.retry_now.is_empty() {
+            self.requeue(Job { id, recipients: next.retry_now, attempts }, Some(now_ms));
         }
-        let now = self.now_ms();
-        if !next.is_empty() {
-            let job = Job { id: message.id, recipients: next, attempts: job.attempts };
-            self.requeue(reign, key, job, Some(now));
-        }
-        if !put_off.is_empty() {
-            let is_host = |is: fn(&RespondingHost) -> bool| source.host.as_ref().is_some_and(is);
-            let most = if is_host(|host| host.took_nothing) { ATTEMPTS_AT_NOTHING } else { u32::MAX };
-            let pause = match is_host(|host| host.will_do_better) {
-                true => 0,
-                false => {
-                    let retry = self.setup.get().settings.retry;
-                    retry.pause_ms((job.attempts + 1).min(most), clock::random())
-                }
-            };
-            let attempts = job.attempts + u32::from(!is_no_word);
-            let job = Job { id: message.id, recipients: put_off, attempts };
-            self.requeue(reign, key, job, Some(now + pause));
+        if !next.retry_later.is_empty() {
+            let at_ms = now_ms + self.retry_pause_ms(attempts + 1, source);
+            let attempts = attempts + u32::from(next.counts_as_attempt);
+            self.requeue(Job { id, recipients: next.retry_later, attempts }, Some(at_ms));
         }
     }
 
-    /// A destination that could not be reached: one line for the message that was its probe; all of them wait.
-    async fn not_reached(&self, reign: &Leadership, key: &DestinationId, number: u64, why: &str) {
-        if !lock(&reign.scheduler).not_reached(key, why, self.now_ms(), clock::random()) {
-            return; // one that was opened with this one has said so
-        }
-        let Some((message, job)) = self.claim(reign, key) else { return };
-        let outcomes = outcomes_of(&job, DeliveryStatus::Deferred, why);
-        self.log_outcomes(&message, &outcomes, &AttemptSource::own(number));
-        self.settler.settle(Settlement { outcomes, notice: None, fence: Fence::Any }).await;
-        // It was not tried: that its host is away is no reason for it to wait when that is back.
-        self.requeue(reign, key, job, None);
+    /// Returns the pause of a job that has been deferred `attempts` times.
+    fn retry_pause_ms(&self, attempts: u32, source: &AttemptSource) -> u64 {
+        let attempts = match &source.host {
+            Some(host) if host.retry_with_tls => return 0,
+            Some(host) if host.reports_system_failure => attempts.min(UNREAD_ATTEMPTS_MAX),
+            _ => attempts,
+        };
+        self.context.config.get().settings.retry.pause_ms(attempts, clock::random())
     }
 
-    /// A domain that takes no mail: everything for it fails at once. To say so takes the right to deliver.
-    async fn no_such_destination(&self, reign: &Leadership, key: &DestinationId, number: u64, why: &str) {
-        while self.cluster.permit().is_some_and(|p| p.term() == reign.term) {
+    /// Marks the destination as down. All its jobs wait, but only the first is logged as deferred.
+    async fn defer_probe(&self, why: &Diagnostic) {
+        if !self.report_unreachable(why) {
+            return; // A connection opened at the same time has reported it.
+        }
+        let Some((message, job)) = self.claim() else { return };
+        let results = AttemptResult::for_all(&job.recipients, DeliveryStatus::Deferred, why);
+        self.results
+            .record(&message, results, &AttemptSource::local(self.session), self.leadership.term)
+            .await;
+        // The job gets no pause of its own, so it goes as soon as the host is back.
+        self.requeue(job, None);
+    }
+
+    /// Fails all jobs of a destination that takes no mail. That decision needs the permit.
+    async fn fail_all_jobs(&self, why: &Diagnostic) {
+        let Worker { context, jobs, results, leadership, .. } = *self;
+        let give_up = GiveUp { context, jobs, results, term: leadership.term };
+        while may_deliver(&context.cluster, leadership.term) {
             if self.in_flight.is_paused() {
-                return; // somebody waits for what is under way, and there may be very much of this
+                return; // A drain waits for all settlements, and there may be very many jobs.
             }
-            let Some((message, job)) = self.claim(reign, key) else { return };
-            self.give_up_job(reign, number, &message, job, DeliveryStatus::Failed, why).await;
+            let Some((message, job)) = self.claim() else { return };
+            give_up.job(self.session, &message, job, DeliveryStatus::Failed, why).await;
         }
-        lock(&reign.scheduler).not_reached(key, why, self.now_ms(), clock::random());
+        self.report_unreachable(why);
     }
 
-    /// Gives up a job that is in hand and was not tried.
-    pub(crate) async fn give_up_job(
-        &self,
-        reign: &Leadership,
-        number: u64,
-        message: &Message,
-        job: Job,
-        fate: DeliveryStatus,
-        why: &str,
-    ) {
-        let outcomes = outcomes_of(&job, fate, why);
-        let source = AttemptSource::own(number);
-        self.log_outcomes(message, &outcomes, &source);
-        self.settle_and_notify(message, outcomes, &source, reign.term).await;
-        self.release(job.id, &job.recipients);
-        lock(&self.notices).forget(job.id);
-        lock(&self.queue).reschedule(job.id, job.recipients);
+    /// Moves jobs to their new destinations after a route change removed this one.
+    fn reroute_jobs(&self) {
+        while let Some((_, job)) = self.claim() {
+            self.requeue(job, None);
+            if lock(&self.leadership.next_hops).contains_key(self.destination) {
+                break; // The destination is in use again, and the next worker connects to it.
+            }
+        }
+    }
+
+    /// Reports a failed connection to the scheduler. Returns false if it counts no new failure.
+    fn report_unreachable(&self, why: &Diagnostic) -> bool {
+        let mut scheduler = lock(&self.leadership.scheduler);
+        scheduler.not_reached(self.destination, &why.text, self.context.now_ms(), clock::random())
+    }
+
+    fn claim(&self) -> Option<(Arc<Message>, Job)> {
+        self.jobs.claim(self.leadership, self.destination)
+    }
+
+    fn requeue(&self, job: Job, at_ms: Option<u64>) {
+        self.jobs.requeue(self.leadership, self.destination, job, at_ms);
+    }
+
+    fn set_idle(&self, is_idle: bool) {
+        lock(&self.leadership.scheduler).idle(self.destination, is_idle);
+    }
+}
+
+fn responding_host(connection: &Connection) -> RespondingHost {
+    RespondingHost {
+        name: connection.host.name.clone(),
+        address: connection.host.address,
+        protocol: connection.host.protocol,
+        offers_dsn: connection.offered.dsn,
+        requires_tls: matches!(connection.host.need, TlsRequirement::Always(_)),
+        retry_with_tls: connection.retry_with_tls,
+        reports_system_failure: connection.reports_system_failure,
     }
 }

@@ -1,20 +1,22 @@
-//! Pure. Jobs that wait for their time, and how long those were to wait that were forgotten when routes changed. There may be millions, so some are
-//! looked at in one go.
+//! Pure. Jobs that wait for their retry time, and the retry times of jobs cleared by a route
+//! change.
+//!
+//! There may be millions, so long operations work in pages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::scheduler::{DestinationId, Job};
+use super::job::{DestinationId, Job};
 use crate::queue::MessageId;
 
-/// Of jobs that wait, so many are looked at in one go: others have to get at them.
-const STEP: usize = 5000;
+/// Jobs handled under one lock of the scheduler.
+const PAGE_JOBS: usize = 5000;
 
-/// When a job is ready, ms, and its number among those that wait.
+/// A job's retry time in milliseconds, and a sequence number.
 pub(super) type ReadyAt = (u64, u64);
 
-/// Until when a job waits, for which destination, and how often it was put off.
+/// The retry time, destination and deferral count of a cleared job.
 #[derive(Debug)]
 struct RememberedWait {
     at_ms: u64,
@@ -27,9 +29,9 @@ struct RememberedWait {
 pub(super) struct DeferredJobs {
     jobs: BTreeMap<ReadyAt, (DestinationId, Job)>,
     count: u64,
-    /// Jobs that were forgotten, by the time at which they would have been ready; and of the rest of them, by message and recipient, when that is.
+    /// Cleared jobs that are not yet indexed in `remembered` by message and recipient.
     cleared: Vec<BTreeMap<ReadyAt, (DestinationId, Job)>>,
-    forgotten: BTreeMap<(MessageId, u16), Arc<RememberedWait>>,
+    remembered: BTreeMap<(MessageId, u16), Arc<RememberedWait>>,
 }
 
 impl DeferredJobs {
@@ -54,10 +56,10 @@ impl DeferredJobs {
         self.jobs.values().map(|(key, _)| key).collect()
     }
 
-    /// Some of them, behind the last that was `seen`.
-    pub(super) fn some(&self, seen: Option<ReadyAt>) -> impl Iterator<Item = (ReadyAt, &Job)> {
-        let from = seen.map_or(Bound::Unbounded, Bound::Excluded);
-        self.jobs.range((from, Bound::Unbounded)).take(STEP).map(|(at, (_, job))| (*at, job))
+    /// Returns the page of jobs after `cursor`.
+    pub(super) fn page(&self, cursor: Option<ReadyAt>) -> impl Iterator<Item = (ReadyAt, &Job)> {
+        let from = cursor.map_or(Bound::Unbounded, Bound::Excluded);
+        self.jobs.range((from, Bound::Unbounded)).take(PAGE_JOBS).map(|(at, (_, job))| (*at, job))
     }
 
     /// Takes one out.
@@ -65,14 +67,15 @@ impl DeferredJobs {
         self.jobs.remove(&at)
     }
 
-    /// Forgets all, but how long they were to wait, which is known once [`DeferredJobs::recall`] is through.
+    /// Clears all jobs. Their retry times are available once [`DeferredJobs::index_cleared`] has
+    /// finished.
     pub(super) fn clear(&mut self) {
         self.cleared.push(std::mem::take(&mut self.jobs));
     }
 
-    /// Notes until when some of the forgotten jobs were to wait; whether there are more.
-    pub(super) fn recall(&mut self) -> bool {
-        for _ in 0..STEP {
+    /// Remembers the retry times of one page of cleared jobs. Returns true if more may remain.
+    pub(super) fn index_cleared(&mut self) -> bool {
+        for _ in 0..PAGE_JOBS {
             let Some(all) = self.cleared.last_mut() else { return false };
             match all.pop_first() {
                 Some(((at, _), (key, job))) => self.remember(&key, &job, at),
@@ -82,33 +85,34 @@ impl DeferredJobs {
         true
     }
 
-    /// Until when a job is to wait that will be looked for.
+    /// Remembers that `job` waits until `at_ms`, for the queue scan.
     pub(super) fn remember(&mut self, key: &DestinationId, job: &Job, at_ms: u64) {
         let wait = Arc::new(RememberedWait { at_ms, key: key.clone(), attempts: job.attempts });
         for recipient in &job.recipients {
-            // What is known of it stands before what is guessed.
-            self.forgotten.entry((job.id, *recipient)).or_insert_with(|| wait.clone());
+            // A known time takes precedence over a later estimate.
+            self.remembered.entry((job.id, *recipient)).or_insert_with(|| wait.clone());
         }
     }
 
-    /// Until when a recipient was to wait for this destination, and how often it was put off; asked once.
-    pub(super) fn recalled(
+    /// Removes a recipient's retry time and deferral count, and returns them if they were for
+    /// `key`.
+    pub(super) fn take_wait(
         &mut self,
         key: &DestinationId,
         id: MessageId,
         recipient: u16,
     ) -> Option<(u64, u32)> {
-        let wait = self.forgotten.remove(&(id, recipient)).filter(|wait| wait.key == *key)?;
+        let wait = self.remembered.remove(&(id, recipient)).filter(|wait| wait.key == *key)?;
         Some((wait.at_ms, wait.attempts))
     }
 
     /// Recipients of these messages wait for nothing any more.
     pub(super) fn forget(&mut self, ids: &BTreeSet<MessageId>) {
-        self.forgotten.retain(|(id, _), _| !ids.contains(id));
+        self.remembered.retain(|(id, _), _| !ids.contains(id));
     }
 
-    /// All were looked for that had been forgotten.
+    /// Forgets all remembered retry times.
     pub(super) fn forget_all(&mut self) {
-        self.forgotten.clear();
+        self.remembered.clear();
     }
 }

@@ -1,7 +1,8 @@
-//! The `Dialer` edge: a connection to a destination, greeted and ready for transactions.
+//! Opens a connection to one host and makes it ready for transactions.
 //!
-//! Where TLS is used only if it is offered, a failed or stalled handshake is tried once more in the clear; where it is needed, mail waits.
-//! What was said before the handshake is forgotten (RFC 3207 §4.2).
+//! With opportunistic TLS, a failed or stalled handshake is followed by a plaintext connection.
+//! With required TLS the mail waits. Everything received before the handshake is discarded
+//! (RFC 3207 §4.2).
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -17,11 +18,12 @@ use tokio_rustls::TlsConnector;
 use super::credentials::HostCredentials;
 use super::envelope::Capabilities;
 use crate::clock;
+use crate::deliver::diagnostic::{DiagnosticCode, EnhancedStatus};
+use crate::deliver::host::candidate::Host;
 use crate::deliver::host::hints::HostHints;
-use crate::deliver::host::resolve::Host;
 use crate::deliver::tls::client::{CertificateCheck, ClientTls};
 use crate::deliver::tls::report::TlsFailure;
-use crate::deliver::tls::report_sender::TlsReportCounts;
+use crate::deliver::tls::report_counts::TlsReportCounts;
 use crate::deliver::tls::requirement::{TlsRequirement, trust_word};
 use crate::maillog::sanitize;
 use crate::queue::command::{Protocol, TlsMin};
@@ -65,28 +67,30 @@ pub struct Connection {
     pub host: Host,
     /// What it offers.
     pub offered: Capabilities,
-    /// Whether another host of the destination might have taken its place, and could not be used now.
+    /// Whether another host of the destination might have taken its place, and could not be used
+    /// now.
     pub is_fallback_host: bool,
     /// Whether there is another host of the destination, of which no trouble is known.
-    pub has_others: bool,
+    pub has_other_hosts: bool,
     /// Why it lacks the TLS that the host offers, if it does.
-    lack: Option<PlaintextCause>,
+    plaintext_cause: Option<PlaintextCause>,
     /// Why TLS did not come about, if it failed.
     pub why_clear: Option<String>,
     /// Whether the host has answered all that it was told.
     awaits_command: bool,
     /// Whether the next message is to have another connection.
     pub needs_new_connection: bool,
-    /// Whether what was refused is to be tried again at once: with TLS, which was left out and will not be the next time.
+    /// Whether what was refused is to be tried again at once: with TLS, which was left out and will
+    /// not be the next time.
     pub retry_with_tls: bool,
     /// Transactions that it has seen to the end.
     pub transactions: u64,
     /// Whether the host has said that its system takes no mail now, and there is no other.
     pub reports_system_failure: bool,
     /// Whether it has taken a MAIL command.
-    pub took_mail: bool,
+    pub accepted_sender: bool,
     /// Whether TLS stands, if there is any.
-    tls_stands: bool,
+    is_tls_confirmed: bool,
     quirks: Arc<HostHints>,
     /// Protocol and cipher, if encrypted.
     pub tls: Option<String>,
@@ -102,42 +106,40 @@ enum PlaintextCause {
 }
 
 /// The port on which TLS comes before all else (RFC 8314 §3.3).
-const SUBMISSIONS: u16 = 465;
+const SUBMISSIONS_PORT: u16 = 465;
 /// An AUTH command that is longer goes in two lines (RFC 4954 §4).
 const COMMAND_BYTES_MAX: usize = 510;
 /// Longest reason, characters.
 const REASON_CHARS_MAX: usize = 400;
-
-/// The status of a host that is this cluster (RFC 3463 §3.5: a loop).
-const LOOP_STATUS: &str = "4.4.6";
 
 /// Why there is no connection, or no longer one. Begins with an enhanced status code.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConnectionError(pub String);
 
 impl ConnectionError {
-    /// Whether the host is one of this cluster's own nodes.
-    pub fn is_by_itself(&self) -> bool {
-        self.0.starts_with(LOOP_STATUS)
+    pub(crate) fn code(&self) -> DiagnosticCode {
+        DiagnosticCode::parse(&self.0)
     }
 
     /// With more to be said.
     fn and(self, more: &str) -> ConnectionError {
-        // Our own texts hold no parenthesis, which would end a status in the log; a peer's greeting has no say in their length.
+        // Our own texts hold no parenthesis, which would end a status in the log; a peer's greeting
+        // has no say in their length.
         let text = (self.0 + more).replace('(', "[").replace(')', "]");
         ConnectionError(text.chars().take(REASON_CHARS_MAX).collect())
     }
 }
 
-fn broken(status: &str, why: impl std::fmt::Display) -> ConnectionError {
-    ConnectionError(status.into()).and(&format!(" {why}"))
+fn broken(status: EnhancedStatus, why: impl std::fmt::Display) -> ConnectionError {
+    ConnectionError(status.to_string()).and(&format!(" {why}"))
 }
 
 impl Dialer {
-    /// The addresses from which connections come, one of each family: that which is set, or what the system would choose for a
-    /// destination far away. Sends nothing.
+    /// The addresses from which connections come, one of each family: that which is set, or what
+    /// the system would choose for a destination far away. Sends nothing.
     pub fn egress(&self) -> Vec<IpAddr> {
-        // Addresses that are reserved for documentation (RFC 5737, RFC 3849): a route to anywhere is one to them.
+        // Addresses that are reserved for documentation (RFC 5737, RFC 3849): a route to anywhere
+        // is one to them.
         let far = [("0.0.0.0:0", "192.0.2.1:25"), ("[::]:0", "[2001:db8::1]:25")];
         let each = far.into_iter().filter_map(|(any, far)| {
             let far: std::net::SocketAddr = far.parse().ok()?;
@@ -155,52 +157,54 @@ impl Dialer {
         self.bind.iter().find(|a| a.is_ipv4() == destination.is_ipv4()).copied()
     }
 
-    /// Connects, greets, encrypts as the host needs it, and logs in if there is a name for it, within `patience` and the time that a message's reply may
-    /// take.
+    /// Connects, greets, encrypts as the host needs it, and logs in if there is a name for it,
+    /// within `patience` and the time that a message's reply may take.
     ///
     /// # Errors
-    /// [`ConnectionError`] with the reason, which is one to give mail up only if the mail itself requires TLS (RFC 8689 §4.2.1): one of 5.
+    /// [`ConnectionError`] with the reason, which is one to give mail up only if the mail itself
+    /// requires TLS (RFC 8689 §4.2.1): one of 5.
     pub async fn open(
         &self,
         host: &Host,
-        oldest: TlsMin,
-        patience: Duration,
+        tls_min: TlsMin,
+        time_limit: Duration,
     ) -> Result<Connection, ConnectionError> {
         // Each of its replies may take half of that.
-        let opened = timeout(self.reply_timeout.min(patience), self.open_patiently(host, oldest)).await;
+        let opened = timeout(self.reply_timeout.min(time_limit), self.open_and_log_in(host, tls_min)).await;
         opened.unwrap_or_else(|_| {
             // As the last one it has all the time that it may take.
             self.quirks.record_failure(host.address, clock::now());
-            Err(broken("4.4.2", format!("{} takes too long to begin", host.name)))
+            Err(broken(EnhancedStatus::BAD_CONNECTION, format!("{} takes too long to begin", host.name)))
         })
     }
 
-    async fn open_patiently(&self, host: &Host, oldest: TlsMin) -> Result<Connection, ConnectionError> {
-        // Who an MX is its domain says: it might name a host that there is a password for, and stand in its place.
+    async fn open_and_log_in(&self, host: &Host, tls_min: TlsMin) -> Result<Connection, ConnectionError> {
+        // Who an MX is its domain says: it might name a host that there is a password for, and
+        // stand in its place.
         let credentials = self.keychain.of(&host.name, host.address.port()).filter(|_| host.is_of_route);
-        let Some(credentials) = credentials else { return self.encrypted(host, oldest).await };
+        let Some(credentials) = credentials else { return self.encrypted(host, tls_min).await };
         if !matches!(
             host.need,
             TlsRequirement::Always(CertificateCheck::WebPki(_) | CertificateCheck::Anchors(_))
         ) {
             let why = format!("{} gets no password without a certificate for it: --tls verify", host.name);
-            return Err(broken("4.7.8", why));
+            return Err(broken(EnhancedStatus::LOGIN_FAILED, why));
         }
-        let mut connection = self.encrypted(host, oldest).await?;
+        let mut connection = self.encrypted(host, tls_min).await?;
         match connection.log_in(credentials, self.reply_timeout / 2).await {
             Ok(()) => Ok(connection),
             Err(why) => Err(connection.quit_and_fail(why).await),
         }
     }
 
-    async fn encrypted(&self, host: &Host, oldest: TlsMin) -> Result<Connection, ConnectionError> {
+    async fn encrypted(&self, host: &Host, tls_min: TlsMin) -> Result<Connection, ConnectionError> {
         let connection = self.connect(host).await?;
-        if host.address.port() == SUBMISSIONS && host.need != TlsRequirement::Clear {
-            let trust =
-                if let TlsRequirement::Always(trust) = &host.need { trust } else { &CertificateCheck::Any };
+        if host.address.port() == SUBMISSIONS_PORT && host.need != TlsRequirement::Clear {
+            let check =
+                if let TlsRequirement::Always(check) = &host.need { check } else { &CertificateCheck::Any };
             let wanted = format!("; {} needs {} [{}]", host.name, host.need, host.grounds);
             let encrypted =
-                connection.handshake(trust, oldest, self).await.map_err(|why| why.and(&wanted))?;
+                connection.handshake(check, tls_min, self).await.map_err(|why| why.and(&wanted))?;
             return encrypted.greet(self).await?.check_requiretls().await;
         }
         let connection = connection.greet(self).await?;
@@ -213,7 +217,7 @@ impl Dialer {
             TlsRequirement::Opportunistic
                 if self.quirks.fails_tls((&host.name, host.address), clock::now()) =>
             {
-                Ok(Connection { lack: Some(PlaintextCause::Remembered), ..connection })
+                Ok(Connection { plaintext_cause: Some(PlaintextCause::Remembered), ..connection })
             }
             TlsRequirement::Opportunistic => {
                 // An old version is better than none.
@@ -222,23 +226,31 @@ impl Dialer {
                     Ok(mut connection) => match connection.ehlo(self).await {
                         Ok(()) => return Ok(connection),
                         // What goes wrong within TLS is no reason to do without it.
-                        Err(why) if connection.tls_stands => return Err(why),
+                        Err(why) if connection.is_tls_confirmed => return Err(why),
                         Err(why) => why,
                     },
                 };
                 tracing::info!(host = host.name, why = why.0, "TLS failed; once more in the clear");
                 let connection = self.connect(host).await?.greet(self).await?;
                 self.quirks.note_failed_tls((&host.name, host.address), clock::now());
-                Ok(Connection { lack: Some(PlaintextCause::Failed), why_clear: Some(why.0), ..connection })
+                Ok(Connection {
+                    plaintext_cause: Some(PlaintextCause::Failed),
+                    why_clear: Some(why.0),
+                    ..connection
+                })
             }
             TlsRequirement::Always(_) if !connection.offered.starttls => {
-                let status = if host.must_require_tls { "5.7.10" } else { "4.7.4" };
+                let status = if host.must_require_tls {
+                    EnhancedStatus::ENCRYPTION_NEEDED
+                } else {
+                    EnhancedStatus::TLS_NOT_OFFERED
+                };
                 let why = format!("TLS is required, but {} does not offer it [{}]", host.name, host.grounds);
                 Err(connection.quit_and_fail(broken(status, why)).await)
             }
-            TlsRequirement::Always(trust) => {
+            TlsRequirement::Always(check) => {
                 let wanted = format!("; {} needs {} [{}]", host.name, host.need, host.grounds);
-                let encrypted = connection.encrypt(trust, oldest, self).await;
+                let encrypted = connection.encrypt(check, tls_min, self).await;
                 let mut connection = encrypted.map_err(|why| why.and(&wanted))?;
                 match connection.ehlo(self).await {
                     Ok(()) => connection.check_requiretls().await,
@@ -249,11 +261,15 @@ impl Dialer {
     }
 
     async fn connect(&self, host: &Host) -> Result<Connection, ConnectionError> {
-        let lost = |e: std::io::Error| broken("4.4.1", format!("connect to {}: {e}", host.address));
+        let lost = |e: std::io::Error| {
+            broken(EnhancedStatus::NO_ANSWER, format!("connect to {}: {e}", host.address))
+        };
         let connect = net::connect_from(self.source(host.address.ip()), host.address);
         let stream = timeout(self.connect_timeout, connect)
             .await
-            .map_err(|_| broken("4.4.1", format!("connect to {}: timed out", host.address)))?
+            .map_err(|_| {
+                broken(EnhancedStatus::NO_ANSWER, format!("connect to {}: timed out", host.address))
+            })?
             .map_err(lost)?;
         stream.set_nodelay().map_err(lost)?;
         Ok(Connection {
@@ -263,16 +279,16 @@ impl Dialer {
             host: host.clone(),
             offered: Capabilities::default(),
             is_fallback_host: false,
-            has_others: false,
-            lack: None,
+            has_other_hosts: false,
+            plaintext_cause: None,
             why_clear: None,
             awaits_command: false,
             needs_new_connection: false,
             retry_with_tls: false,
             transactions: 0,
             reports_system_failure: false,
-            took_mail: false,
-            tls_stands: false,
+            accepted_sender: false,
+            is_tls_confirmed: false,
             quirks: self.quirks.clone(),
             tls: None,
         })
@@ -286,8 +302,13 @@ fn is_of_certificate(e: &std::io::Error) -> bool {
     matches!(e, Some(rustls::Error::InvalidCertificate(_) | rustls::Error::General(_)))
 }
 
-/// What is reported of a session that stands: under a policy that is being tested, what would have come of it.
-fn tested(session: &rustls::ClientConnection, host: &Host, dialer: &Dialer) -> Result<(), TlsFailure> {
+/// What is reported of a session that stands: under a policy that is being tested, what would have
+/// come of it.
+fn testing_mode_result(
+    session: &rustls::ClientConnection,
+    host: &Host,
+    dialer: &Dialer,
+) -> Result<(), TlsFailure> {
     let Some(is_listed) = host.applied.as_ref().and_then(|applied| applied.tested) else { return Ok(()) };
     if !is_listed {
         return Err(TlsFailure::ValidationFailure);
@@ -299,19 +320,20 @@ fn tested(session: &rustls::ClientConnection, host: &Host, dialer: &Dialer) -> R
 
 /// Whose certificate a host has to show.
 fn server_name(
-    trust: &CertificateCheck,
+    check: &CertificateCheck,
     (host, address): (&str, IpAddr),
 ) -> Result<ServerName<'static>, ConnectionError> {
-    let name = match trust {
+    let name = match check {
         CertificateCheck::Anchors(anchors) => anchors.name(),
         CertificateCheck::WebPki(name) => name,
         CertificateCheck::Any => host,
     };
-    match (ServerName::try_from(name.to_owned()), trust) {
+    match (ServerName::try_from(name.to_owned()), check) {
         (Ok(name), _) => Ok(name),
-        // Some address would do for any name that no certificate can have: whoever answers for DNS could name one.
+        // Some address would do for any name that no certificate can have: whoever answers for DNS
+        // could name one.
         (Err(_), CertificateCheck::WebPki(_)) => {
-            Err(broken("4.7.5", format!("no certificate can be for {name}")))
+            Err(broken(EnhancedStatus::TLS_FAILED, format!("no certificate can be for {name}")))
         }
         (Err(_), CertificateCheck::Anchors(_) | CertificateCheck::Any) => Ok(ServerName::from(address)),
     }
@@ -322,9 +344,12 @@ impl Connection {
     async fn greet(mut self, dialer: &Dialer) -> Result<Connection, ConnectionError> {
         let greeting = self.reply(dialer.reply_timeout / 2).await?;
         let said = if greeting.code != 220 {
-            Err(broken("4.4.2", format!("{} greeted with {}", self.host.name, greeting.one_line())))
+            Err(broken(
+                EnhancedStatus::BAD_CONNECTION,
+                format!("{} greeted with {}", self.host.name, greeting.one_line()),
+            ))
         } else if greeting.lines.first().is_some_and(|line| line.ends_with(&dialer.mark)) {
-            Err(broken(LOOP_STATUS, format!("{} is this relay itself", self.host.name)))
+            Err(broken(EnhancedStatus::ROUTING_LOOP, format!("{} is this relay itself", self.host.name)))
         } else {
             self.ehlo(dialer).await
         };
@@ -339,12 +364,13 @@ impl Connection {
         if self.host.must_require_tls && !self.offered.require_tls {
             let name = &self.host.name;
             let why = format!("the message requires TLS, and {name} does not offer REQUIRETLS");
-            return Err(self.quit_and_fail(broken("5.7.30", why)).await);
+            return Err(self.quit_and_fail(broken(EnhancedStatus::REQUIRETLS_UNMET, why)).await);
         }
         Ok(self)
     }
 
-    /// Leaves a host that gets no mail for this reason; not without a word if it waits for one (RFC 5321 §4.1.1.10).
+    /// Leaves a host that gets no mail for this reason; not without a word if it waits for one
+    /// (RFC 5321 §4.1.1.10).
     async fn quit_and_fail(self, why: ConnectionError) -> ConnectionError {
         if self.awaits_command {
             self.quit().await;
@@ -352,7 +378,8 @@ impl Connection {
         why
     }
 
-    /// Greets the host: at the beginning, and once more within TLS, where nothing counts that was said before (RFC 3207 §4.2).
+    /// Greets the host: at the beginning, and once more within TLS, where nothing counts that was
+    /// said before (RFC 3207 §4.2).
     async fn ehlo(&mut self, dialer: &Dialer) -> Result<(), ConnectionError> {
         let is_lmtp = self.host.protocol == Protocol::Lmtp;
         // RFC 2033 §4.1
@@ -362,7 +389,7 @@ impl Connection {
         self.offered = Capabilities::default();
         if reply.code != 250 && (reply.code < 500 || is_lmtp) {
             let why = format!("{} answered {greeting} with {}", self.host.name, reply.one_line());
-            return Err(broken("4.4.2", why));
+            return Err(broken(EnhancedStatus::BAD_CONNECTION, why));
         }
         if reply.code != 250 {
             self.send(format!("HELO {}\r\n", dialer.helo).as_bytes()).await?;
@@ -370,7 +397,7 @@ impl Connection {
             return match reply.code {
                 250 => Ok(()),
                 _ => Err(broken(
-                    "4.4.2",
+                    EnhancedStatus::BAD_CONNECTION,
                     format!("{} answered HELO with {}", self.host.name, reply.one_line()),
                 )),
             };
@@ -380,7 +407,11 @@ impl Connection {
     }
 
     /// Says who we are (RFC 4954).
-    async fn log_in(&mut self, credentials: &Credentials, patience: Duration) -> Result<(), ConnectionError> {
+    async fn log_in(
+        &mut self,
+        credentials: &Credentials,
+        time_limit: Duration,
+    ) -> Result<(), ConnectionError> {
         let plain = format!("AUTH PLAIN {}", credentials.plain());
         let lines = match (self.offered.auth_plain, self.offered.auth_login) {
             (true, _) if plain.len() <= COMMAND_BYTES_MAX => vec![plain],
@@ -394,18 +425,19 @@ impl Connection {
                     "{} offers neither AUTH PLAIN nor LOGIN, and there is a password for it",
                     self.host.name
                 );
-                return Err(broken("4.7.8", why));
+                return Err(broken(EnhancedStatus::LOGIN_FAILED, why));
             }
         };
         let last = lines.len() - 1;
         for (n, line) in lines.into_iter().enumerate() {
             self.send(format!("{line}\r\n").as_bytes()).await?;
-            let reply = self.reply(patience).await?;
+            let reply = self.reply(time_limit).await?;
             if reply.code != if n == last { 235 } else { 334 } {
-                // Senders may read why their mail waits; names and what a host says to them are not for these.
+                // Senders may read why their mail waits; names and what a host says to them are not
+                // for these.
                 let (host, name, reply) = (&self.host.name, &credentials.name, reply.one_line());
                 tracing::warn!(host, name, reply, "a host does not let us in");
-                return Err(broken("4.7.8", format!("{host} does not let us in")));
+                return Err(broken(EnhancedStatus::LOGIN_FAILED, format!("{host} does not let us in")));
             }
         }
         Ok(())
@@ -422,133 +454,166 @@ impl Connection {
     }
 
     /// A transaction broke off, or the host takes no mail now.
-    pub fn note_trouble(&self) {
+    pub fn record_failure(&self) {
         self.quirks.record_failure(self.host.address, clock::now());
     }
 
     /// Whether TLS was left out that might be there.
     pub fn skipped_tls(&self) -> bool {
-        self.lack == Some(PlaintextCause::Remembered)
+        self.plaintext_cause == Some(PlaintextCause::Remembered)
     }
 
-    /// Whether a refusal may be for want of the TLS that the host offers, and that did not come about: no word on the mail. It is tried again then.
-    pub fn is_for_want_of_tls(&mut self, code: u16) -> bool {
-        let is_for_it = match self.lack {
-            // It was not even tried: whatever was refused is tried with it once.
+    /// True if a rejection with `code` may be due to missing TLS, which the host offers.
+    pub fn may_be_due_to_plaintext(&self, code: u16) -> bool {
+        match self.plaintext_cause {
+            // TLS was not even tried, so any rejection earns one attempt with it.
             Some(PlaintextCause::Remembered) => true,
             Some(PlaintextCause::Failed) => code == 530,
             None => false,
-        };
-        if is_for_it {
-            self.quirks.insist_on_tls((&self.host.name, self.host.address), clock::now());
-            (self.needs_new_connection, self.retry_with_tls) = (true, self.skipped_tls());
         }
-        is_for_it
+    }
+
+    /// Retires this connection and makes the next ones try TLS.
+    pub fn insist_on_tls(&mut self) {
+        self.quirks.insist_on_tls((&self.host.name, self.host.address), clock::now());
+        (self.needs_new_connection, self.retry_with_tls) = (true, self.skipped_tls());
     }
 
     async fn encrypt(
         mut self,
-        trust: &CertificateCheck,
-        oldest: TlsMin,
+        check: &CertificateCheck,
+        tls_min: TlsMin,
         dialer: &Dialer,
     ) -> Result<Connection, ConnectionError> {
         self.send(b"STARTTLS\r\n").await?;
-        // Who says nothing to it gets the mail in the clear, if that will do, while there is still time for it.
+        // Who says nothing to it gets the mail in the clear, if that will do, while there is still
+        // time for it.
         let is_needed = matches!(self.host.need, TlsRequirement::Always(_));
-        let patience = if is_needed { dialer.reply_timeout / 2 } else { dialer.connect_timeout };
-        let reply = self.reply(patience).await.inspect_err(|_| {
+        let time_limit = if is_needed { dialer.reply_timeout / 2 } else { dialer.connect_timeout };
+        let reply = self.reply(time_limit).await.inspect_err(|_| {
             dialer.reports.note(&self.host, self.from, Err(TlsFailure::StarttlsNotSupported));
         })?;
         if reply.code != 220 {
             dialer.reports.note(&self.host, self.from, Err(TlsFailure::StarttlsNotSupported));
-            let why = broken("4.7.4", format!("STARTTLS was answered with {}", reply.one_line()));
+            let why = broken(
+                EnhancedStatus::TLS_NOT_OFFERED,
+                format!("STARTTLS was answered with {}", reply.one_line()),
+            );
             return Err(self.quit_and_fail(why).await);
         }
-        self.handshake(trust, oldest, dialer).await
+        self.handshake(check, tls_min, dialer).await
     }
 
     /// Begins TLS.
     async fn handshake(
         self,
-        trust: &CertificateCheck,
-        oldest: TlsMin,
+        check: &CertificateCheck,
+        tls_min: TlsMin,
         dialer: &Dialer,
     ) -> Result<Connection, ConnectionError> {
-        let config = dialer.tls.config(trust, oldest).map_err(|e| broken("4.7.5", format!("TLS: {e}")))?;
-        let name = server_name(trust, (&self.host.name, self.host.address.ip()))?;
+        let config = dialer
+            .tls
+            .config(check, tls_min)
+            .map_err(|e| broken(EnhancedStatus::TLS_FAILED, format!("TLS: {e}")))?;
+        let name = server_name(check, (&self.host.name, self.host.address.ip()))?;
         let handshake = TlsConnector::from(config).connect(name, self.stream);
         let stream = timeout(dialer.connect_timeout, handshake)
             .await
             .map_err(|_| {
                 dialer.reports.note(&self.host, self.from, Err(TlsFailure::ValidationFailure));
-                broken("4.7.5", "TLS handshake timed out")
+                broken(EnhancedStatus::TLS_FAILED, "TLS handshake timed out")
             })?
             .map_err(|e| {
                 let error = e.get_ref().and_then(|e| e.downcast_ref());
                 dialer.reports.note(&self.host, self.from, Err(TlsFailure::of(error)));
                 let status = match self.host.must_require_tls && is_of_certificate(&e) {
-                    true => "5.7.30",
-                    false => "4.7.5",
+                    true => EnhancedStatus::REQUIRETLS_UNMET,
+                    false => EnhancedStatus::TLS_FAILED,
                 };
                 broken(status, format!("TLS handshake: {e}"))
             })?;
-        dialer.reports.note(&self.host, self.from, tested(stream.get_ref().1, &self.host, dialer));
+        dialer.reports.note(
+            &self.host,
+            self.from,
+            testing_mode_result(stream.get_ref().1, &self.host, dialer),
+        );
         let tls = Some(certificate::session_text(stream.get_ref().1));
-        // Octets that came in the clear after the 220 are forgotten with the buffer.
-        // In TLS 1.3 the host may refuse the handshake after we are through with it, until it has said something (RFC 8446 §2).
-        let tls_stands = stream.get_ref().1.protocol_version() != Some(rustls::ProtocolVersion::TLSv1_3);
+        // Octets that came in the clear after the 220 are forgotten with the buffer. In TLS 1.3 the
+        // host may refuse the handshake after we are through with it, until it has said something
+        // (RFC 8446 §2).
+        let is_tls_confirmed =
+            stream.get_ref().1.protocol_version() != Some(rustls::ProtocolVersion::TLSv1_3);
         let (stream, buffer) = (Box::new(stream), BytesMut::new());
-        Ok(Connection { stream, buffer, tls, tls_stands, ..self })
+        Ok(Connection { stream, buffer, tls, is_tls_confirmed, ..self })
     }
 
-    /// Sends octets. A destination that takes none for three minutes is given up (RFC 5321 §4.5.3.2.5).
-    pub async fn send(&mut self, octets: &[u8]) -> Result<(), ConnectionError> {
+    /// Sends octets. A destination that takes none for three minutes is given up
+    /// (RFC 5321 §4.5.3.2.5).
+    pub async fn send(&mut self, bytes: &[u8]) -> Result<(), ConnectionError> {
         self.awaits_command = false;
         let sent = async {
-            self.stream.write_all(octets).await?;
+            self.stream.write_all(bytes).await?;
             self.stream.flush().await
         };
         match timeout(Duration::from_secs(180), sent).await {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(e)) => Err(broken("4.4.2", format!("lost connection with {}: {e}", self.host.name))),
-            Err(_) => Err(broken("4.4.2", format!("{} takes no data", self.host.name))),
+            Ok(Err(e)) => Err(broken(
+                EnhancedStatus::BAD_CONNECTION,
+                format!("lost connection with {}: {e}", self.host.name),
+            )),
+            Err(_) => {
+                Err(broken(EnhancedStatus::BAD_CONNECTION, format!("{} takes no data", self.host.name)))
+            }
         }
     }
 
     /// Waits for a reply.
-    pub async fn reply(&mut self, patience: Duration) -> Result<Received, ConnectionError> {
+    pub async fn reply(&mut self, time_limit: Duration) -> Result<Received, ConnectionError> {
         let read = async {
             // So far it was looked at, and its last line begins there.
             let (mut looked, mut line) = (0, 0);
             loop {
                 let end = memchr::memrchr(b'\n', &self.buffer[looked..]).map(|at| looked + at + 1);
                 (looked, line) = (self.buffer.len(), end.unwrap_or(line));
-                // Only a line's end can be a reply's; a host that sends it by the octet is to cost no more than others.
+                // Only a line's end can be a reply's; a host that sends it by the octet is to cost
+                // no more than others.
                 if end.is_some() || looked - line > REPLY_LINE_BYTES_MAX {
                     match Received::take(&self.buffer) {
                         Ok(Some((reply, used))) => {
                             self.buffer.advance(used);
-                            (self.tls_stands, self.awaits_command) = (true, true);
+                            (self.is_tls_confirmed, self.awaits_command) = (true, true);
                             return Ok(reply);
                         }
                         Ok(None) => {}
-                        Err(e) => return Err(broken("4.5.0", format!("{}: {e}", self.host.name))),
+                        Err(e) => {
+                            return Err(broken(
+                                EnhancedStatus::PROTOCOL_ERROR,
+                                format!("{}: {e}", self.host.name),
+                            ));
+                        }
                     }
                 }
                 self.buffer.reserve(4096);
                 match self.stream.read_buf(&mut self.buffer).await {
                     Ok(0) => {
-                        return Err(broken("4.4.2", format!("{} closed the connection", self.host.name)));
+                        return Err(broken(
+                            EnhancedStatus::BAD_CONNECTION,
+                            format!("{} closed the connection", self.host.name),
+                        ));
                     }
                     Ok(_) => {}
                     Err(e) => {
-                        return Err(broken("4.4.2", format!("lost connection with {}: {e}", self.host.name)));
+                        return Err(broken(
+                            EnhancedStatus::BAD_CONNECTION,
+                            format!("lost connection with {}: {e}", self.host.name),
+                        ));
                     }
                 }
             }
         };
-        let waited = timeout(patience, read).await;
-        waited.unwrap_or_else(|_| Err(broken("4.4.2", "timed out waiting for a reply")))
+        let waited = timeout(time_limit, read).await;
+        waited
+            .unwrap_or_else(|_| Err(broken(EnhancedStatus::BAD_CONNECTION, "timed out waiting for a reply")))
     }
 
     /// What the log says of its TLS, and why it is so.
@@ -559,7 +624,7 @@ impl Connection {
             let trust = trust_word(need, *is_proven);
             return format!("{trust} TLS connection established to {to}: {tls}; wanted: {need} ({grounds})");
         }
-        let why = match self.lack {
+        let why = match self.plaintext_cause {
             Some(PlaintextCause::Failed) => "offered, and did not come about",
             Some(PlaintextCause::Remembered) => "offered, and did not come about some minutes ago",
             None if self.offered.starttls => "offered",
@@ -569,7 +634,8 @@ impl Connection {
         format!("No TLS connection to {to}: {why}{more}; wanted: {need} ({grounds})")
     }
 
-    /// Whether the host waits for its turn: it has said nothing that was not read, and has not hung up.
+    /// Whether the host waits for its turn: it has said nothing that was not read, and has not hung
+    /// up.
     pub async fn has_no_pending_input(&mut self) -> bool {
         if !self.buffer.is_empty() {
             return false;
@@ -583,7 +649,8 @@ impl Connection {
         }
     }
 
-    /// Waits until the destination says something or closes, which a destination that is not spoken to should not.
+    /// Waits until the destination says something or closes, which a destination that is not spoken
+    /// to should not.
     pub async fn wait_for_input(&mut self) {
         self.buffer.reserve(512);
         drop(self.stream.read_buf(&mut self.buffer).await);
@@ -591,11 +658,12 @@ impl Connection {
 
     /// Says goodbye.
     pub async fn quit(mut self) {
-        let patience = Duration::from_secs(5);
+        let time_limit = Duration::from_secs(5);
         if self.send(b"QUIT\r\n").await.is_ok() {
-            drop(self.reply(patience).await);
+            drop(self.reply(time_limit).await);
         }
-        drop(timeout(patience, self.stream.shutdown()).await); // TLS has an end of its own (RFC 8446 §6.1)
+        // TLS needs its own closure alert (RFC 8446 §6.1).
+        drop(timeout(time_limit, self.stream.shutdown()).await);
     }
 }
 
@@ -603,14 +671,18 @@ impl Connection {
 mod tests {
     use super::*;
 
-    /// Whoever answers for DNS may name a host that a policy's wildcard covers and no certificate can, and have a certificate for its address.
+    /// Whoever answers for DNS may name a host that a policy's wildcard covers and no certificate
+    /// can, and have a certificate for its address.
     #[test]
     fn an_address_stands_for_no_name_that_has_to_be_proven() {
         let address = IpAddr::from([192, 0, 2, 1]);
         let verified = |name: &str| server_name(&CertificateCheck::WebPki(name.into()), (name, address));
         assert!(verified("mx.example.com").is_ok() && verified("192.0.2.1").is_ok());
         for name in ["a-.example.com", "*.example.com", "a b.example.com", ""] {
-            assert!(verified(name).unwrap_err().0.starts_with("4.7.5"), "{name:?}");
+            assert!(
+                verified(name).unwrap_err().code() == DiagnosticCode::Local(EnhancedStatus::TLS_FAILED),
+                "{name:?}"
+            );
             assert!(
                 server_name(&CertificateCheck::Any, (name, address)).is_ok(),
                 "{name:?}: any certificate will do"

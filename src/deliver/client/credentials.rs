@@ -1,6 +1,7 @@
-//! Names and passwords for hosts that want them, from the file `[delivery] credentials`.
+//! Names and passwords for relay hosts, from the file `[delivery] credentials`.
 //!
-//! They go to a host that its certificate proves to be the one, and to no other: whoever stands in between would have them else.
+//! They go only to a host with a verified certificate, because an interceptor could otherwise read
+//! them.
 
 use std::collections::BTreeMap;
 use std::path::Path;

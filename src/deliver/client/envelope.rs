@@ -1,7 +1,8 @@
-//! Pure. How a transaction opens: what a host offers (RFC 5321 §4.1.1.1), and MAIL and RCPT as it can be told them.
+//! Pure. A host's EHLO capabilities (RFC 5321 §4.1.1.1), and the MAIL and RCPT commands they allow.
 //!
-//! What a sender asked of notices goes on to a host that offers DSN, and is ours to see to otherwise (RFC 3461 §5.2). Mail that is beyond
-//! ASCII takes a host that offers SMTPUTF8, as nothing of it is changed (RFC 6531 §3.6 leaves no other way); what is not goes without.
+//! DSN parameters pass to a host that offers DSN; otherwise this relay honours them
+//! (RFC 3461 §5.2). Internationalized mail needs SMTPUTF8, because it is never converted
+//! (RFC 6531 §3.6). ASCII mail goes without that parameter.
 
 use crate::config::EightBit;
 use crate::queue::Message;
@@ -59,7 +60,7 @@ impl Capabilities {
     }
 }
 
-/// The commands that open a transaction, without CR LF, and for whom there can be none with this host.
+/// MAIL and RCPT commands without CR LF, and the recipients that this host cannot take.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct EnvelopeCommands {
     pub(crate) mail: String,
@@ -67,22 +68,27 @@ pub(crate) struct EnvelopeCommands {
     pub(crate) impossible: Vec<(u16, MissingExtension)>,
 }
 
-/// An enhanced status code but for its class, and the extension for want of which it is so.
-pub(crate) type MissingExtension = (&'static str, &'static str);
+/// An extension that the host lacks, with the subject and detail of the enhanced status code.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct MissingExtension {
+    pub(crate) subject: u16,
+    pub(crate) detail: u16,
+    pub(crate) keyword: &'static str,
+}
 
-const ADDRESS: MissingExtension = (".6.7", "SMTPUTF8");
-const HEADER: MissingExtension = (".6.9", "SMTPUTF8");
-const CONTENT: MissingExtension = (".6.3", "8BITMIME");
+const ADDRESS: MissingExtension = MissingExtension { subject: 6, detail: 7, keyword: "SMTPUTF8" };
+const HEADER: MissingExtension = MissingExtension { subject: 6, detail: 9, keyword: "SMTPUTF8" };
+const CONTENT: MissingExtension = MissingExtension { subject: 6, detail: 3, keyword: "8BITMIME" };
 
-/// Opens a transaction for these recipients of a message.
-pub(crate) fn opening(
+/// Builds the MAIL and RCPT commands for `recipients`.
+pub(crate) fn envelope_commands(
     message: &Message,
     recipients: &[u16],
     offered: &Capabilities,
     eight_bit: EightBit,
 ) -> EnvelopeCommands {
     let envelope = &message.envelope;
-    let mut opening = EnvelopeCommands::default();
+    let mut commands = EnvelopeCommands::default();
     // RFC 6531 §3.5, RFC 5248: an address that is beyond ASCII, or only the header.
     let of_all = match (envelope.sender.is_ascii(), envelope.extensions.utf8_header) {
         (false, _) => Some(ADDRESS),
@@ -96,9 +102,9 @@ pub(crate) fn opening(
     for number in recipients {
         let address = &envelope.recipients[*number as usize].address;
         let own = if address.is_ascii() { None } else { Some(ADDRESS) };
-        let lack = of_all.or(own).filter(|_| !offered.utf8).or(is_too_wide.then_some(CONTENT));
-        if let Some(lack) = lack {
-            opening.impossible.push((*number, lack));
+        let missing = of_all.or(own).filter(|_| !offered.utf8).or(is_too_wide.then_some(CONTENT));
+        if let Some(missing) = missing {
+            commands.impossible.push((*number, missing));
             continue;
         }
         utf8 |= own.is_some();
@@ -106,26 +112,26 @@ pub(crate) fn opening(
         if offered.dsn {
             rcpt += &envelope.dsn(*number).to_string();
         }
-        opening.rcpt.push((*number, rcpt));
+        commands.rcpt.push((*number, rcpt));
     }
-    opening.mail = format!("MAIL FROM:<{}>", envelope.sender);
+    commands.mail = format!("MAIL FROM:<{}>", envelope.sender);
     if offered.size {
-        opening.mail += &format!(" SIZE={}", message.size);
+        commands.mail += &format!(" SIZE={}", message.size);
     }
     if offered.eight_bit && envelope.eight_bit {
-        opening.mail += " BODY=8BITMIME";
+        commands.mail += " BODY=8BITMIME";
     }
     if utf8 {
-        opening.mail += " SMTPUTF8";
+        commands.mail += " SMTPUTF8";
     }
     // Whether it may go to this host at all was asked before it was connected to.
     if offered.require_tls && envelope.extensions.tls.is_required() {
-        opening.mail += " REQUIRETLS";
+        commands.mail += " REQUIRETLS";
     }
     if offered.dsn {
-        opening.mail += &envelope.extensions.dsn.to_string();
+        commands.mail += &envelope.extensions.dsn.to_string();
     }
-    opening
+    commands
 }
 
 #[cfg(test)]
@@ -170,11 +176,12 @@ mod tests {
             ..Extensions::default()
         };
         let message = message("a@o.example", &["u@d.example", "v@d.example"], extensions);
-        let with = opening(&message, &[0, 1], &offered(&["DSN", "size 100", "8bitmime"]), EightBit::Send);
+        let with =
+            envelope_commands(&message, &[0, 1], &offered(&["DSN", "size 100", "8bitmime"]), EightBit::Send);
         assert_eq!(with.mail, "MAIL FROM:<a@o.example> SIZE=9 BODY=8BITMIME RET=FULL ENVID=Q+2B");
         assert_eq!(with.rcpt[0].1, "RCPT TO:<u@d.example>", "nothing is made up (RFC 3461 §5.2.1)");
         assert_eq!(with.rcpt[1].1, "RCPT TO:<v@d.example> NOTIFY=SUCCESS ORCPT=rfc822;x+2By@d");
-        let without = opening(&message, &[1], &offered(&["DSNX"]), EightBit::Send);
+        let without = envelope_commands(&message, &[1], &offered(&["DSNX"]), EightBit::Send);
         assert_eq!(without.mail, "MAIL FROM:<a@o.example>");
         assert_eq!(without.rcpt, [(1, "RCPT TO:<v@d.example>".into())]);
     }
@@ -186,20 +193,23 @@ mod tests {
         let (utf8, none) = (offered(&["SMTPUTF8"]), Capabilities::default());
         let two = ["u@d.example", "\u{fc}@d.example"];
         let mixed = message("a@o.example", &two, plain.clone());
-        assert_eq!(opening(&mixed, &[0, 1], &utf8, EightBit::Send).mail, "MAIL FROM:<a@o.example> SMTPUTF8");
         assert_eq!(
-            opening(&mixed, &[0], &utf8, EightBit::Send).mail,
+            envelope_commands(&mixed, &[0, 1], &utf8, EightBit::Send).mail,
+            "MAIL FROM:<a@o.example> SMTPUTF8"
+        );
+        assert_eq!(
+            envelope_commands(&mixed, &[0], &utf8, EightBit::Send).mail,
             "MAIL FROM:<a@o.example>",
             "all of it is ASCII"
         );
-        let split = opening(&mixed, &[0, 1], &none, EightBit::Send);
+        let split = envelope_commands(&mixed, &[0, 1], &none, EightBit::Send);
         assert_eq!((split.rcpt.len(), split.impossible), (1, vec![(1, ADDRESS)]));
-        for (sender, extensions, lack) in
+        for (sender, extensions, missing) in
             [("\u{fc}@o.example", plain, ADDRESS), ("a@o.example", header, HEADER)]
         {
             let message = message(sender, &two[..1], extensions);
-            assert_eq!(opening(&message, &[0], &none, EightBit::Send).impossible, [(0, lack)]);
-            assert!(opening(&message, &[0], &utf8, EightBit::Send).mail.ends_with("> SMTPUTF8"));
+            assert_eq!(envelope_commands(&message, &[0], &none, EightBit::Send).impossible, [(0, missing)]);
+            assert!(envelope_commands(&message, &[0], &utf8, EightBit::Send).mail.ends_with("> SMTPUTF8"));
         }
     }
 
@@ -207,7 +217,8 @@ mod tests {
     fn eight_bit_content_goes_where_it_is_not_offered_unless_a_setting_says_no() {
         let message = message("a@o.example", &["u@d.example"], Extensions::default());
         let (with, without) = (offered(&["8BITMIME"]), Capabilities::default());
-        let impossible = |offered, eight_bit| opening(&message, &[0], offered, eight_bit).impossible;
+        let impossible =
+            |offered, eight_bit| envelope_commands(&message, &[0], offered, eight_bit).impossible;
         assert_eq!(impossible(&without, EightBit::Bounce), [(0, CONTENT)]);
         for (offered, eight_bit) in
             [(&without, EightBit::Send), (&with, EightBit::Bounce), (&with, EightBit::Send)]
@@ -216,6 +227,10 @@ mod tests {
         }
         let mut notice = message;
         notice.envelope.sender = ReversePath(None);
-        assert_eq!(opening(&notice, &[0], &without, EightBit::Bounce).impossible, [], "nobody would hear");
+        assert_eq!(
+            envelope_commands(&notice, &[0], &without, EightBit::Bounce).impossible,
+            [],
+            "nobody would hear"
+        );
     }
 }

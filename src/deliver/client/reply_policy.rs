@@ -1,4 +1,4 @@
-//! Pure. The table from a reply or a failure to what becomes of a recipient (RFC 5321 §4.2.1, §4.5.4.1).
+//! Pure. The meaning of a reply or failure for a recipient (RFC 5321 §4.2.1, §4.5.4.1).
 //!
 //! | stage | 2yz or 354 | 4yz | 421 | 5yz | connection lost |
 //! | --- | --- | --- | --- | --- | --- |
@@ -8,12 +8,14 @@
 //! | DATA | goes on | later | lost | failed | later |
 //! | final dot | delivered | later | later | failed | later, may be sent twice |
 //!
-//! "later" is a deferral of the recipient; "lost" also tells the scheduler that the destination broke off, whose other hosts are tried before that one then.
+//! "later" defers the recipient. "lost" also reports a disconnect to the scheduler, and the
+//! destination's other hosts are then tried first.
 
+use crate::deliver::diagnostic::EnhancedStatus;
 use crate::queue::command::DeliveryStatus;
 use crate::smtp::reply::Received;
 
-/// Where in a transaction a reply came.
+/// The command that a reply answers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stage {
     /// To MAIL.
@@ -26,7 +28,7 @@ pub enum Stage {
     End,
 }
 
-/// What a reply means.
+/// The meaning of a reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReplyClass {
     /// Go on, or delivered at the final dot.
@@ -39,7 +41,7 @@ pub enum ReplyClass {
     Closing,
 }
 
-/// What a reply at a stage means.
+/// Classifies a reply code at `stage`.
 pub fn classify_reply(stage: Stage, code: u16) -> ReplyClass {
     match (stage, code) {
         (_, 421) => ReplyClass::Closing,
@@ -52,9 +54,9 @@ pub fn classify_reply(stage: Stage, code: u16) -> ReplyClass {
     }
 }
 
-/// The fate of recipients that a meaning ends, if it ends them.
-pub fn fate(stage: Stage, meaning: ReplyClass) -> Option<DeliveryStatus> {
-    match (stage, meaning) {
+/// Returns the recipients' result; `None` if the transaction goes on for them.
+pub fn delivery_status(stage: Stage, class: ReplyClass) -> Option<DeliveryStatus> {
+    match (stage, class) {
         (Stage::End, ReplyClass::Good) => Some(DeliveryStatus::Delivered),
         (_, ReplyClass::Good) => None,
         (_, ReplyClass::Later | ReplyClass::Closing) => Some(DeliveryStatus::Deferred),
@@ -62,21 +64,14 @@ pub fn fate(stage: Stage, meaning: ReplyClass) -> Option<DeliveryStatus> {
     }
 }
 
-/// Whether a reply to RCPT says that there are too many recipients, in the words of old servers (RFC 5321 §4.5.3.1.10); and not that one has no room.
+/// True if a 552 to RCPT means "too many recipients", as with old servers (RFC 5321 §4.5.3.1.10),
+/// and not a full mailbox.
 pub fn is_too_many(reply: &Received) -> bool {
-    reply.code == 552 && matches!(&*reply.enhanced(), "5.0.0" | "5.5.3")
-}
-
-/// The enhanced status code of a reply or of one of our own texts, which begin with one.
-pub fn status(reply: &str) -> String {
-    let mut words = reply.split(' ');
-    let first = words.next().unwrap_or("");
-    let code = first.parse::<u16>().ok();
-    match code {
-        Some(code) => Received { code, lines: vec![words.collect::<Vec<_>>().join(" ")] }.enhanced(),
-        None if first.split('.').count() == 3 => first.into(),
-        None => "4.0.0".into(),
-    }
+    reply.code == 552
+        && matches!(
+            EnhancedStatus::of_reply(reply),
+            EnhancedStatus::UNDEFINED_FAILURE | EnhancedStatus::TOO_MANY_RECIPIENTS
+        )
 }
 
 #[cfg(test)]
@@ -103,14 +98,11 @@ mod tests {
             (End, 421, Some(DeliveryStatus::Deferred)),
             (End, 554, Some(DeliveryStatus::Failed)),
         ] {
-            assert_eq!(fate(stage, classify_reply(stage, code)), expected, "{stage:?} {code}");
+            assert_eq!(delivery_status(stage, classify_reply(stage, code)), expected, "{stage:?} {code}");
         }
         let too_many = |text: &str| is_too_many(&Received { code: 552, lines: vec![text.into()] });
         assert!(
             too_many("too many recipients") && too_many("5.5.3 too many") && !too_many("5.2.2 mailbox full")
         );
-        assert_eq!(status("550 5.1.1 no such user"), "5.1.1");
-        assert_eq!(status("550 no"), "5.0.0");
-        assert_eq!(status("4.4.1 connect timed out"), "4.4.1");
     }
 }

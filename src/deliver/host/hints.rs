@@ -1,5 +1,6 @@
-//! What hosts turned out to be like: found out once, and not asked of them again for a while. Bounded; it is a convenience, and forgotten when
-//! this node starts or reads its settings again.
+//! Remembers how hosts behaved: BDAT support, failed TLS, lost connections.
+//!
+//! Hints are only an optimization. They are bounded, expire, and are lost at a restart or reload.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -11,15 +12,16 @@ use crate::sync::lock;
 /// Hosts that are remembered in each respect; the oldest goes when there are more.
 const HOSTS_MAX: usize = 1000;
 
-/// A host, by its address; and by the name for which it was asked, where what it does may depend on that: a stranger can give it any name.
-type Host = (String, SocketAddr);
+/// A host, by its address; and by the name for which it was asked, where what it does may depend on
+/// that: a stranger can give it any name.
+type HostKey = (String, SocketAddr);
 
 /// What was found out of hosts in one respect.
 #[derive(Debug)]
 struct HintTable {
     /// A host may have been mended after this long.
     lasts: Duration,
-    hosts: Mutex<BTreeMap<Host, (bool, Instant)>>,
+    hosts: Mutex<BTreeMap<HostKey, (bool, Instant)>>,
 }
 
 /// What is known of hosts.
@@ -27,14 +29,14 @@ struct HintTable {
 pub struct HostHints {
     chunks: HintTable,
     tls: HintTable,
-    trouble: HintTable,
+    failures: HintTable,
 }
 
 impl Default for HostHints {
     fn default() -> HostHints {
-        let memory =
+        let table =
             |minutes: u64| HintTable { lasts: Duration::from_secs(60 * minutes), hosts: Mutex::default() };
-        HostHints { chunks: memory(24 * 60), tls: memory(15), trouble: memory(10) }
+        HostHints { chunks: table(24 * 60), tls: table(15), failures: table(10) }
     }
 }
 
@@ -74,7 +76,8 @@ impl HostHints {
         }
     }
 
-    /// It may want TLS, whether that came about or not: it is tried with each connection for a while.
+    /// It may want TLS, whether that came about or not: it is tried with each connection for a
+    /// while.
     pub fn insist_on_tls(&self, host: (&str, SocketAddr), now: Instant) {
         self.tls.note(host, true, now);
     }
@@ -86,12 +89,12 @@ impl HostHints {
 
     /// A transaction with it broke off.
     pub fn record_failure(&self, host: SocketAddr, now: Instant) {
-        self.trouble.note(("", host), true, now);
+        self.failures.note(("", host), true, now);
     }
 
     /// Whether one did lately: others are tried before it.
     pub fn failed_recently(&self, host: SocketAddr, now: Instant) -> bool {
-        self.trouble.get(("", host), now).is_some()
+        self.failures.get(("", host), now).is_some()
     }
 }
 
@@ -100,40 +103,41 @@ mod tests {
     use super::*;
     use crate::clock;
 
-    /// Mail to a host whose TLS never comes about fails in the meantime as well, and must not have it forgotten that one message is tried with TLS.
+    /// Mail to a host whose TLS never comes about fails in the meantime as well, and must not have
+    /// it forgotten that one message is tried with TLS.
     #[test]
     fn who_may_want_tls_is_asked_for_it_for_a_while() {
-        let (quirks, now) = (HostHints::default(), clock::now());
+        let (hints, now) = (HostHints::default(), clock::now());
         let host = ("mx.example", SocketAddr::from(([192, 0, 2, 1], 25)));
-        quirks.note_failed_tls(host, now);
-        assert!(quirks.fails_tls(host, now));
-        assert!(!quirks.fails_tls(("other.example", host.1), now), "a name that it does not know");
-        quirks.insist_on_tls(host, now);
-        quirks.note_failed_tls(host, now);
-        assert!(!quirks.fails_tls(host, now));
+        hints.note_failed_tls(host, now);
+        assert!(hints.fails_tls(host, now));
+        assert!(!hints.fails_tls(("other.example", host.1), now), "a name that it does not know");
+        hints.insist_on_tls(host, now);
+        hints.note_failed_tls(host, now);
+        assert!(!hints.fails_tls(host, now));
         let later = now + Duration::from_secs(3600);
-        quirks.note_failed_tls(host, later);
-        assert!(quirks.fails_tls(host, later));
+        hints.note_failed_tls(host, later);
+        assert!(hints.fails_tls(host, later));
     }
 
     #[test]
     fn what_a_host_cannot_do_is_remembered_for_a_day() {
-        let (quirks, now) = (HostHints::default(), clock::now());
+        let (hints, now) = (HostHints::default(), clock::now());
         let day = Duration::from_secs(24 * 3600);
         let host = |n: u16| SocketAddr::from(([192, 0, 2, 1], n));
-        assert_eq!(quirks.takes_chunks(host(25), now), None);
-        quirks.note_chunks(host(25), false, now);
-        assert_eq!(quirks.takes_chunks(host(25), now + day - Duration::from_millis(1)), Some(false));
-        assert_eq!(quirks.takes_chunks(host(25), now + day), None);
-        assert_eq!(quirks.takes_chunks(host(26), now), None);
+        assert_eq!(hints.takes_chunks(host(25), now), None);
+        hints.note_chunks(host(25), false, now);
+        assert_eq!(hints.takes_chunks(host(25), now + day - Duration::from_millis(1)), Some(false));
+        assert_eq!(hints.takes_chunks(host(25), now + day), None);
+        assert_eq!(hints.takes_chunks(host(26), now), None);
         for n in 0..HOSTS_MAX as u16 {
-            quirks.note_chunks(host(1000 + n), true, now + Duration::from_millis(1 + u64::from(n)));
+            hints.note_chunks(host(1000 + n), true, now + Duration::from_millis(1 + u64::from(n)));
         }
-        let count = || quirks.chunks.hosts.lock().unwrap().len();
+        let count = || hints.chunks.hosts.lock().unwrap().len();
         assert_eq!(count(), HOSTS_MAX);
-        assert_eq!(quirks.takes_chunks(host(25), now), None, "the oldest went");
-        assert_eq!(quirks.takes_chunks(host(1000), now), Some(true));
-        quirks.note_chunks(host(25), false, now + 2 * day);
+        assert_eq!(hints.takes_chunks(host(25), now), None, "the oldest went");
+        assert_eq!(hints.takes_chunks(host(1000), now), Some(true));
+        hints.note_chunks(host(25), false, now + 2 * day);
         assert_eq!(count(), 1, "nobody is remembered for good");
     }
 }

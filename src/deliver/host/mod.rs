@@ -1,5 +1,14 @@
-//! Next hops: finds and chooses a destination's hosts.
+//! Next hops: finds a destination's hosts and chooses among them.
+//!
+//! | file | responsibility |
+//! | --- | --- |
+//! | `next_hop.rs` | a recipient's route or MX domain; holds and lifetimes |
+//! | `resolve.rs` | MX, address, TLSA and MTA-STS lookups |
+//! | `candidate.rs` | the hosts that these lookups return |
+//! | `selection.rs` | loop detection; the error if no host is usable |
+//! | `hints.rs` | remembered behaviour of hosts |
 
+pub mod candidate;
 pub(crate) mod hints;
 pub mod next_hop;
 pub mod resolve;

@@ -1,5 +1,4 @@
-//! Pure. Which destination a recipient's domain has: its route, or the MX of the domain; and when it has none, so that its mail is
-//! held.
+//! Pure. Maps a recipient to its next hop: a route or the domain's MX. Mail without one is held.
 //!
 //! | in the table of routes | mail that may go anywhere | other mail |
 //! | --- | --- | --- |
@@ -13,8 +12,9 @@ use crate::queue::retry::is_expired;
 use crate::queue::{Message, Queue};
 use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId};
 
-/// After a route was set, mail has at least this long to go there, however old it is, ms: it may have been held for longer than
-/// its lifetime, or its route been wrong. An attempt is made at once, and later ones an hour apart at the most.
+/// After a route was set, mail has at least this long to go there, however old it is, ms: it may
+/// have been held for longer than its lifetime, or its route been wrong. An attempt is made at
+/// once, and later ones an hour apart at the most.
 const AFTER_CHANGE_MS: u64 = 2 * 3600 * 1000;
 
 /// How long mail waits whose route says nothing of it, ms.
@@ -22,8 +22,8 @@ const AFTER_CHANGE_MS: u64 = 2 * 3600 * 1000;
 pub struct Lifetimes {
     /// All but these notices.
     pub mail: u64,
-    /// Those that strangers can have made, if it is less: very many may be for addresses that nobody answers at. RFC 5321 §4.5.4.1 has notices tried less
-    /// often than other mail.
+    /// Those that strangers can have made, if it is less: very many may be for addresses that
+    /// nobody answers at. RFC 5321 §4.5.4.1 has notices tried less often than other mail.
     pub notices: u64,
 }
 
@@ -33,7 +33,7 @@ pub struct NextHop {
     /// What it is called in the scheduler.
     pub key: DestinationId,
     /// Hosts of a route, or the domain whose MX is asked for.
-    pub way: HostSource,
+    pub source: HostSource,
     /// How TLS is used.
     pub tls: TlsPolicy,
     /// The oldest TLS version that is used.
@@ -42,8 +42,9 @@ pub struct NextHop {
     pub pins: Vec<[u8; 32]>,
     /// What its hosts speak.
     pub protocol: Protocol,
-    /// What the messages themselves have to say of TLS: those that differ in it share no connection.
-    pub wish: TlsRequest,
+    /// What the messages themselves have to say of TLS: those that differ in it share no
+    /// connection.
+    pub tls_request: TlsRequest,
 }
 
 /// How hosts are found.
@@ -61,7 +62,7 @@ pub fn hex(octets: &[u8]) -> String {
 }
 
 /// A recipient's destination, for a message that wishes so; `None` while it is held.
-pub fn target(queue: &Queue, recipient: &Recipient, wish: TlsRequest) -> Option<NextHop> {
+pub fn target(queue: &Queue, recipient: &Recipient, tls_request: TlsRequest) -> Option<NextHop> {
     let domain = recipient.address.domain();
     let route = match queue.route(domain) {
         Some((_, entry)) => Some(entry.route.as_ref()?),
@@ -69,11 +70,11 @@ pub fn target(queue: &Queue, recipient: &Recipient, wish: TlsRequest) -> Option<
         None => return None,
     };
     let (tls, tls_min) = route.map_or_else(Default::default, |route| (route.tls, route.tls_min));
-    let way = match route {
+    let source = match route {
         Some(route) if !route.hosts.is_empty() => HostSource::Hosts(route.hosts.clone()),
         _ => HostSource::Mx(domain.into()),
     };
-    let hosts = match &way {
+    let hosts = match &source {
         HostSource::Hosts(hosts) => {
             hosts.iter().map(|(h, p)| format!("{h}:{p}")).collect::<Vec<_>>().join(",")
         }
@@ -82,7 +83,7 @@ pub fn target(queue: &Queue, recipient: &Recipient, wish: TlsRequest) -> Option<
     let floor = if tls_min == TlsMin::Tls13 { "/1.3" } else { "" };
     let pins = route.map_or_else(Vec::new, |route| route.pins.clone());
     let pinned: String = pins.iter().map(|pin| format!("/{}", hex(&pin[..8]))).collect();
-    let wished = match wish {
+    let requested = match tls_request {
         TlsRequest::None => "",
         TlsRequest::Required | TlsRequest::Strict => "/requiretls",
         TlsRequest::Waived => "/waived",
@@ -90,8 +91,8 @@ pub fn target(queue: &Queue, recipient: &Recipient, wish: TlsRequest) -> Option<
     };
     let protocol = route.map_or_else(Protocol::default, |route| route.protocol);
     let spoken = if protocol == Protocol::Lmtp { "/lmtp" } else { "" };
-    let key = format!("{hosts}/{}{floor}{pinned}{spoken}{wished}", tls.word());
-    Some(NextHop { key, way, tls, tls_min, pins, protocol, wish })
+    let key = format!("{hosts}/{}{floor}{pinned}{spoken}{requested}", tls.word());
+    Some(NextHop { key, source, tls, tls_min, pins, protocol, tls_request })
 }
 
 /// Whether an operator has said where a domain's mail goes, by its own name or that of a parent.
@@ -99,20 +100,22 @@ pub fn is_routed(queue: &Queue, domain: &str) -> bool {
     queue.route(domain).is_some_and(|(name, _)| name != "*")
 }
 
-/// Whether it is a notice that a stranger may have caused and said where it goes.
-pub fn is_strangers_notice(queue: &Queue, envelope: &Envelope, number: u16) -> bool {
+/// True for a DSN to a domain without a route, which an untrusted client may have caused and
+/// addressed.
+pub fn is_backscatter(queue: &Queue, envelope: &Envelope, number: u16) -> bool {
     let is_unknown = |to: &Recipient| !is_routed(queue, to.address.domain());
     envelope.is_notice(number) && envelope.recipients.get(number as usize).is_some_and(is_unknown)
 }
 
-/// The destination of a message's recipient; `None` while it is held, or if there is none of this number. Mail without a sender to domains that no operator
-/// has said anything of has destinations of its own: strangers can have much of it made, and say where it goes.
+/// The destination of a message's recipient; `None` while it is held, or if there is none of this
+/// number. Mail without a sender to domains that no operator has said anything of has destinations
+/// of its own: strangers can have much of it made, and say where it goes.
 pub fn target_of(queue: &Queue, message: &Message, number: u16) -> Option<NextHop> {
     let envelope = &message.envelope;
     let recipient = envelope.recipients.get(number as usize)?;
     let mut target = target(queue, recipient, envelope.tls_wish())?;
     if envelope.sender.0.is_none()
-        && matches!(target.way, HostSource::Mx(_))
+        && matches!(target.source, HostSource::Mx(_))
         && !is_routed(queue, recipient.address.domain())
     {
         target.key += BACKSCATTER_SUFFIX;
@@ -125,8 +128,8 @@ pub fn is_held(queue: &Queue, message: &Message) -> bool {
     message.pending().any(|n| target_of(queue, message, n).is_none())
 }
 
-/// Whether mail for any of its recipients goes nowhere in the clear by its route.
-pub fn takes_tls(queue: &Queue, message: &Message) -> bool {
+/// True if any recipient's route forbids plaintext, or is on hold and so unknown.
+pub fn route_may_require_tls(queue: &Queue, message: &Message) -> bool {
     message.envelope.recipients.iter().any(|recipient| {
         let entry = queue.route(recipient.address.domain()).map(|(_, entry)| entry);
         // What the route was that is gone, nobody knows.
@@ -152,7 +155,7 @@ pub fn lifetime_ms(queue: &Queue, envelope: &Envelope, number: u16, lifetimes: L
     let domain = envelope.recipients[number as usize].address.domain();
     let route = queue.route(domain).and_then(|(_, entry)| entry.route.as_ref());
     let lifetime = route.and_then(|route| route.lifetime_ms).unwrap_or(lifetimes.mail);
-    match is_strangers_notice(queue, envelope, number) {
+    match is_backscatter(queue, envelope, number) {
         true => lifetime.min(lifetimes.notices),
         false => lifetime,
     }
@@ -246,7 +249,8 @@ mod tests {
         }
     }
 
-    /// P10: a notice to an address that a stranger made up waits for less long; one to a domain that an operator knows waits as all mail does.
+    /// P10: a notice to an address that a stranger made up waits for less long; one to a domain
+    /// that an operator knows waits as all mail does.
     #[test]
     fn p10_notices_have_a_lifetime_of_their_own() {
         let mx = RouteChange::Set(Route::default());

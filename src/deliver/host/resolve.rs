@@ -1,5 +1,7 @@
-//! From a host or a domain to addresses (RFC 5321 §5.1, RFC 7505), and what TLS each host gets: its TLSA records (RFC 7672) and its
-//! domain's MTA-STS policy are looked up here and weighed in [`crate::deliver::tls::requirement`].
+//! Resolves a next hop to hosts and addresses (RFC 5321 §5.1, RFC 7505).
+//!
+//! TLSA records (RFC 7672) and MTA-STS policies are looked up here, and evaluated in
+//! [`crate::deliver::tls::requirement`].
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -9,6 +11,7 @@ use futures_util::future::join_all;
 use hickory_resolver::proto::rr::{RData, RecordType};
 use tokio::time::timeout;
 
+pub use super::candidate::{Host, Hosts, RejectedHost, ResolveError}; // MOVED
 use super::next_hop::{HostSource, NextHop};
 use crate::clock;
 use crate::config;
@@ -16,98 +19,19 @@ use crate::deliver::tls::client::ClientTls;
 use crate::deliver::tls::dane::{self, DaneAnchors};
 use crate::deliver::tls::mta_sts::Mode;
 use crate::deliver::tls::report::{AppliedTlsPolicy, TlsFailure};
-use crate::deliver::tls::requirement::{HostTlsFacts, TlsRequirement, TlsaLookup, need, reason};
-use crate::deliver::tls::sts_cache::StsCache;
+use crate::deliver::tls::requirement::{HostTlsFacts, TlsaLookup, reason, tls_requirement};
+use crate::deliver::tls::sts_cache::{StsCache, StsLookup};
 use crate::dns::Dns;
 use crate::dns::answer::{LookupFailure, Records, address, interleave_families, text};
-use crate::queue::command::{Protocol, TlsPolicy};
+use crate::queue::command::TlsPolicy;
 use crate::queue::message::TlsRequest;
 
-/// Hosts that are tried for one delivery at the most.
+/// Most hosts tried for one connection.
 const HOSTS_MAX: usize = 10;
-/// How long one of them is looked up: others must not wait for it for long.
-const PATIENCE: Duration = Duration::from_secs(20);
-/// How it is said that a host is known to have none.
-const NO_ADDRESS: &str = "4.4.4 ";
-/// Addresses of one host that are tried at the most.
+/// Time allowed for one host's lookups, for which the other hosts wait.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(20);
+/// Most addresses tried per host.
 const ADDRESSES_MAX: usize = 5;
-
-/// A host to try, by its name and one address.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Host {
-    /// Its name, for the log.
-    pub name: String,
-    /// Where it listens.
-    pub address: SocketAddr,
-    /// What it speaks.
-    pub protocol: Protocol,
-    /// What TLS it gets.
-    pub need: TlsRequirement,
-    /// What that rests on, for people.
-    pub grounds: Arc<str>,
-    /// Whether DNSSEC proves that it is where the mail belongs. True of the host of a route.
-    pub is_proven: bool,
-    /// Whether a route names it, and not the domain.
-    pub is_of_route: bool,
-    /// Its preference among the hosts of its destination, as an MX record has it: those with a lower one come first.
-    pub preference: u16,
-    /// Whether it is an MX, and none is preferred to it.
-    pub is_best_mx: bool,
-    /// What its domain publishes on TLS, for the report; nothing of the host of a route.
-    pub applied: Option<Arc<AppliedTlsPolicy>>,
-    /// Whether it gets nothing unless it promises to require TLS as well (RFC 8689).
-    pub must_require_tls: bool,
-}
-
-/// Why there is nothing to connect to. Texts begin with an enhanced status code.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum ResolveError {
-    /// May be better later.
-    Temporary(String),
-    /// The domain says that it takes no mail, or does not exist.
-    Failed(String),
-}
-
-impl ResolveError {
-    /// After one host more could not be used, for this reason. That it may be better later with one of them counts for all, and what its TLS lacks says
-    /// more than that another is away.
-    pub(crate) fn after(before: Option<ResolveError>, why: String) -> ResolveError {
-        let is_of_tls = |why: &str| why.starts_with("4.7.");
-        match before {
-            Some(ResolveError::Temporary(first))
-                if why.starts_with('5') || is_of_tls(&first) && !is_of_tls(&why) =>
-            {
-                ResolveError::Temporary(first)
-            }
-            _ if why.starts_with('5') => ResolveError::Failed(why),
-            _ => ResolveError::Temporary(why),
-        }
-    }
-}
-
-/// A host that may not be tried.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct RejectedHost {
-    /// Its name.
-    pub name: String,
-    /// As [`Host::preference`].
-    pub preference: u16,
-    /// Why, with an enhanced status code.
-    pub why: String,
-    /// What its domain is to hear of it, if that is for want of what a TLS policy takes.
-    pub told: Option<(Arc<AppliedTlsPolicy>, TlsFailure)>,
-}
-
-/// What hosts a destination has.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Hosts {
-    /// In this order.
-    pub hosts: Vec<Host>,
-    /// Others, which may not.
-    pub refused: Vec<RejectedHost>,
-    /// What that means for the mail, if there are any.
-    pub last: Option<ResolveError>,
-}
 
 /// Finds hosts.
 pub struct HostResolver {
@@ -116,29 +40,129 @@ pub struct HostResolver {
     policies: Arc<StsCache>,
 }
 
-/// Where the mail of a way goes.
+/// A host's preference, name and port.
+type ListedHost = (u16, String, u16);
+
+/// The host names of a next hop.
 struct MxHosts {
-    /// Preferences, names and ports in order.
-    hosts: Vec<(u16, String, u16)>,
-    /// Whether DNSSEC proves that the mail belongs there.
+    /// The hosts, most preferred first.
+    hosts: Vec<ListedHost>,
+    /// True if DNSSEC proves the list, or no MX record was used.
     are_proven: bool,
-    /// Whether that is the domain itself, which has no MX.
+    /// True if the domain has no MX and is its own host.
     is_domain: bool,
-    /// What else a certificate of theirs may be for, under an authority in TLSA records (RFC 7672 §3.2.2): the domain, and what it is an alias of, if that
-    /// it has these hosts is proven.
+    /// Further names that a DANE-TA certificate may have (RFC 7672 §3.2.2): the domain and its
+    /// CNAME target. Empty unless the MX is proven.
     names: Vec<String>,
 }
 
-/// Where a host is.
+/// The result of a host's address lookups.
 struct HostAddresses {
     addresses: Vec<IpAddr>,
-    /// The names at which its TLSA records may stand, or why they cannot: what stands at its own name has to be secure (RFC 7672 §2.2.2). If
-    /// that is an alias and the whole way is secure, the records of what it stands for come first, those of the alias second.
+    /// The TLSA base domains, or the reason for none: the host's own name must be secure
+    /// (RFC 7672 §2.2.2). With a wholly secure CNAME chain, the target precedes the alias.
     names: Result<Vec<String>, String>,
 }
 
+/// The reason that a host has no address to try.
+enum AddressError {
+    /// The name exists, but has neither A nor AAAA records.
+    NoAddress,
+    /// The lookup failed, or the name does not exist.
+    Failed(String),
+}
+
+/// The facts that all hosts of a next hop share.
+struct DestinationFacts<'a> {
+    next_hop: &'a NextHop,
+    /// The domain whose MX hosts these are; `None` for a route's hosts or an address literal.
+    domain: Option<&'a str>,
+    /// The policy that sets how strictly DNS answers are validated.
+    dns_policy: TlsPolicy,
+    uses_tlsa: bool,
+    mx: MxHosts,
+    sts: StsLookup,
+}
+
+impl DestinationFacts<'_> {
+    /// Adds a host to `hosts`: once per address, or as rejected if the TLS policy forbids it.
+    fn add_host(&self, hosts: &mut Hosts, host: &ListedHost, addresses: Vec<IpAddr>, tlsa: &TlsaLookup) {
+        let (next_hop, &(preference, ref name, port)) = (self.next_hop, host);
+        let tls_facts = HostTlsFacts {
+            name,
+            domain: self.domain,
+            is_proven: self.mx.are_proven,
+            tlsa,
+            pins: &next_hop.pins,
+            sts: self.sts.policy(),
+            is_sts_known: matches!(self.sts, StsLookup::Found(_) | StsLookup::Absent),
+        };
+        let applied = self.reported_policy(name, tlsa);
+        let requirement = match tls_requirement(next_hop.tls, next_hop.tls_request, tls_facts) {
+            Ok(requirement) => requirement,
+            Err(why) => {
+                let failure = match next_hop.tls {
+                    TlsPolicy::Dane => TlsFailure::DaneRequired,
+                    _ => TlsFailure::ValidationFailure,
+                };
+                let tls_failure = applied.map(|applied| (applied, failure));
+                return hosts.reject(RejectedHost { name: name.clone(), preference, why, tls_failure });
+            }
+        };
+        let reason: Arc<str> = reason(next_hop.tls, next_hop.tls_request, tls_facts).into();
+        let best = self.mx.hosts.first().map(|(preference, ..)| *preference);
+        hosts.hosts.extend(addresses.into_iter().take(ADDRESSES_MAX).map(|address| Host {
+            name: name.clone(),
+            address: SocketAddr::new(address, port),
+            protocol: next_hop.protocol,
+            need: requirement.clone(),
+            grounds: reason.clone(),
+            is_proven: self.mx.are_proven,
+            is_of_route: matches!(next_hop.source, HostSource::Hosts(_)),
+            preference,
+            is_best_mx: self.domain.is_some() && best == Some(preference),
+            applied: applied.clone(),
+            must_require_tls: next_hop.tls_request.is_required(),
+        }));
+    }
+
+    /// Returns the policy under which TLS reports count this host; `None` if they omit it.
+    fn reported_policy(&self, name: &str, tlsa: &TlsaLookup) -> Option<Arc<AppliedTlsPolicy>> {
+        let (domain, sts) = (self.domain?, self.sts.policy());
+        let enforced = sts.filter(|sts| sts.mode == Mode::Enforce);
+        let domain_requires_tls =
+            matches!(tlsa, TlsaLookup::Usable(_) | TlsaLookup::Unknown(_)) || enforced.is_some();
+        let was_looked_up = self.uses_tlsa || sts.is_some();
+        // Reports cover neither policies that were not looked up nor a requirement of the message
+        // alone.
+        if !was_looked_up || (self.next_hop.tls_request.is_required() && !domain_requires_tls) {
+            return None;
+        }
+        // TLSA records do not admit an unproven host that MTA-STS excludes.
+        let is_excluded = enforced.is_some_and(|sts| !sts.lists(name)) && !self.mx.are_proven;
+        let tlsa = if is_excluded { &TlsaLookup::None(String::new()) } else { tlsa };
+        let is_sts_available = !matches!(self.sts, StsLookup::Unavailable);
+        Some(Arc::new(AppliedTlsPolicy::new(domain, name, tlsa, sts, is_sts_available)))
+    }
+
+    /// Rejects a host that has no address to try.
+    fn unresolved(&self, (preference, name, _): &ListedHost, error: AddressError) -> RejectedHost {
+        let why = match error {
+            // A domain with neither MX nor address takes no mail (RFC 5321 §5.1). Under `dane` that
+            // would need proof.
+            AddressError::NoAddress if self.mx.is_domain && self.dns_policy != TlsPolicy::Dane => {
+                format!("5.4.4 host {name}: it has no address, and there is no MX")
+            }
+            AddressError::NoAddress => format!("4.4.4 host {name}: it has no address"),
+            AddressError::Failed(why) => why,
+        };
+        RejectedHost { name: name.clone(), preference: *preference, why, tls_failure: None }
+    }
+}
+
 impl HostResolver {
-    /// With the name servers of the settings. Policies that are known stay so with `policies`.
+    /// Creates a resolver for the name servers in `settings`. `policies` carries the MTA-STS cache
+    /// across reloads.
     ///
     /// # Errors
     /// If the trust anchor cannot be read.
@@ -150,12 +174,12 @@ impl HostResolver {
         Ok(HostResolver { dns: Dns::new(settings)?, tls, policies })
     }
 
-    /// What connections beside those for mail are made with.
-    pub(crate) fn means(&self) -> (&Dns, &ClientTls) {
+    /// Returns the DNS and TLS clients, for HTTPS requests.
+    pub(crate) fn dns_and_tls(&self) -> (&Dns, &ClientTls) {
         (&self.dns, &self.tls)
     }
 
-    /// The texts at a name, or why they cannot be looked up.
+    /// Returns the TXT records at `name`, or the reason that the lookup failed.
     pub(crate) async fn texts(&self, name: &str) -> Result<Vec<String>, String> {
         match self.dns.lookup_checked(name, RecordType::TXT).await {
             Ok(found) => Ok(found.texts()),
@@ -164,145 +188,105 @@ impl HostResolver {
         }
     }
 
-    /// The policies that are known.
+    /// Returns the MTA-STS cache.
     pub fn policies(&self) -> Arc<StsCache> {
         self.policies.clone()
     }
 
-    /// Whether there are name servers.
+    /// True if any name server is configured.
     pub fn has_name_servers(&self) -> bool {
         self.dns.has_servers()
     }
 
-    /// The hosts for a target in the order in which they are tried, without those that its TLS policy forbids.
+    /// Returns the hosts of `next_hop` in the order to try, and separately the rejected ones.
     ///
     /// # Errors
     /// If it cannot be known what hosts there are. [`ResolveError`] says whether that may change.
-    pub async fn hosts(&self, target: &NextHop) -> Result<Hosts, ResolveError> {
-        let domain = match &target.way {
+    pub async fn hosts(&self, next_hop: &NextHop) -> Result<Hosts, ResolveError> {
+        let facts = self.destination_facts(next_hop).await?;
+        let listed = &facts.mx.hosts[..facts.mx.hosts.len().min(HOSTS_MAX)];
+        let (names, tlsa_policy) =
+            (facts.domain.map(|_| &facts.mx.names[..]), facts.uses_tlsa.then_some(facts.dns_policy));
+        let look_up = async |(_, name, port): &ListedHost| {
+            let found = timeout(LOOKUP_TIMEOUT, self.find(name, *port, names, tlsa_policy)).await;
+            found.unwrap_or_else(|_| {
+                Err(AddressError::Failed(format!("4.4.3 host {name}: no answer in time")))
+            })
+        };
+        // The lookups run concurrently, so unanswered ones do not add up.
+        let lookups = join_all(listed.iter().map(look_up)).await;
+        let mut hosts = Hosts::default();
+        for (host, lookup) in listed.iter().zip(lookups) {
+            match lookup {
+                Ok((addresses, tlsa)) => facts.add_host(&mut hosts, host, addresses, &tlsa),
+                Err(error) => hosts.reject(facts.unresolved(host, error)),
+            }
+        }
+        Ok(hosts)
+    }
+
+    /// Looks up the MX hosts and the MTA-STS policy, as far as they apply.
+    async fn destination_facts<'a>(
+        &self,
+        next_hop: &'a NextHop,
+    ) -> Result<DestinationFacts<'a>, ResolveError> {
+        let domain = match &next_hop.source {
             HostSource::Mx(domain) if !domain.starts_with('[') => Some(domain.as_str()),
             _ => None,
         };
-        // What a message wishes decides what has to be known of its hosts.
-        let proof = match (target.tls, target.wish) {
-            (TlsPolicy::None | TlsPolicy::Require | TlsPolicy::Verify, wish) if wish.is_required() => {
+        // A message that requires TLS needs DNSSEC, DANE and MTA-STS lookups under any policy.
+        let dns_policy = match next_hop.tls {
+            TlsPolicy::None | TlsPolicy::Require | TlsPolicy::Verify
+                if next_hop.tls_request.is_required() =>
+            {
                 TlsPolicy::Opportunistic
             }
-            (policy, _) => policy,
+            policy => policy,
         };
-        let is_waived = target.wish == TlsRequest::Waived && target.tls == TlsPolicy::Opportunistic;
-        let hops = match &target.way {
-            HostSource::Hosts(hosts) => {
-                let hosts = (0..).zip(hosts).map(|(n, (name, port))| (n, name.clone(), *port));
-                MxHosts { hosts: hosts.collect(), are_proven: true, is_domain: false, names: Vec::new() }
-            }
-            HostSource::Mx(domain) => match domain.strip_prefix('[').and_then(|d| d.strip_suffix(']')) {
-                Some(literal) => {
-                    let literal = literal
-                        .get(..5)
-                        .filter(|t| t.eq_ignore_ascii_case("ipv6:"))
-                        .map_or(literal, |_| &literal[5..]);
-                    let hosts = vec![(0, literal.to_string(), 25)];
-                    MxHosts { hosts, are_proven: true, is_domain: false, names: Vec::new() }
-                }
-                None => self.mx(domain, proof).await?,
-            },
-        };
-        let (sts, is_sts_known, is_sts_missing) = match (proof, domain) {
+        let is_waived =
+            next_hop.tls_request == TlsRequest::Waived && next_hop.tls == TlsPolicy::Opportunistic;
+        let mx = self.listed_hosts(&next_hop.source, dns_policy).await?;
+        let sts = match (dns_policy, domain) {
             (TlsPolicy::Opportunistic | TlsPolicy::Verify, Some(domain)) if !is_waived => {
-                self.policies.of(domain, &self.dns, &self.tls).await
+                self.policies.look_up(domain, &self.dns, &self.tls).await
             }
-            _ => (None, true, false),
+            _ => StsLookup::Absent,
         };
-        let looks_for_tlsa = !is_waived
-            && matches!((proof, domain), (TlsPolicy::Dane, _) | (TlsPolicy::Opportunistic, Some(_)));
-        let tlsa_by = looks_for_tlsa.then_some(proof);
-        let (mut hosts, mut refused, mut last) = (Vec::new(), Vec::new(), None);
-        // A domain that has neither MX nor address takes no mail (RFC 5321 §5.1); under `dane` it would have to prove that.
-        let is_certain = hops.is_domain && proof != TlsPolicy::Dane;
-        let mut refuse = |name: String,
-                          preference: u16,
-                          why: String,
-                          told: Option<(Arc<AppliedTlsPolicy>, TlsFailure)>| {
-            let why = match why.strip_prefix(NO_ADDRESS) {
-                Some(rest) if is_certain => format!("5.4.4 {rest}, and there is no MX"),
-                _ => why,
-            };
-            last = Some(ResolveError::after(last.take(), why.clone()));
-            refused.push(RejectedHost { name, preference, why, told });
-        };
-        let best = hops.hosts.first().map(|(preference, ..)| *preference);
-        let tried = &hops.hosts[..hops.hosts.len().min(HOSTS_MAX)];
-        // All at once: who has one host that nobody answers for has others.
-        let look = async |(_, name, port): &(u16, String, u16)| {
-            let found = self.find(name, *port, domain.map(|_| &hops.names[..]), tlsa_by);
-            let found = timeout(PATIENCE, found).await;
-            found.unwrap_or_else(|_| Err(format!("4.4.3 host {name}: no answer in time")))
-        };
-        let all_found = join_all(tried.iter().map(look)).await;
-        for ((preference, name, port), found) in tried.iter().cloned().zip(all_found) {
-            let (addresses, tlsa) = match found {
-                Ok(found) => found,
-                Err(why) => {
-                    refuse(name, preference, why, None);
-                    continue;
-                }
-            };
-            let (is_proven, pins, sts) = (hops.are_proven, &target.pins, sts.as_ref());
-            let candidate =
-                HostTlsFacts { name: &name, domain, is_proven, tlsa: &tlsa, pins, sts, is_sts_known };
-            // Whoever did not look for what it publishes cannot tell it of that.
-            // What only the message asks for is no matter of the domain's.
-            let asks = matches!(tlsa, TlsaLookup::Usable(_) | TlsaLookup::Unknown(_))
-                || sts.is_some_and(|sts| sts.mode == Mode::Enforce);
-            let is_looked_for = looks_for_tlsa || sts.is_some();
-            let told = domain.filter(|_| is_looked_for && (asks || !target.wish.is_required()));
-            // Whom the domain's policy excludes its records do not let in.
-            let is_excluded = sts.is_some_and(|sts| sts.mode == Mode::Enforce && !sts.lists(&name));
-            let published = if is_excluded && !is_proven { &TlsaLookup::None(String::new()) } else { &tlsa };
-            let applied = told.map(|domain| {
-                Arc::new(AppliedTlsPolicy::new(domain, &name, published, sts, !is_sts_missing))
-            });
-            let grounds: Arc<str> = reason(target.tls, target.wish, candidate).into();
-            let need = match need(target.tls, target.wish, candidate) {
-                Ok(need) => need,
-                Err(why) => {
-                    let for_want_of = match target.tls {
-                        TlsPolicy::Dane => TlsFailure::DaneRequired,
-                        _ => TlsFailure::ValidationFailure,
-                    };
-                    refuse(name, preference, why, applied.map(|applied| (applied, for_want_of)));
-                    continue;
-                }
-            };
-            hosts.extend(addresses.into_iter().take(ADDRESSES_MAX).map(|address| Host {
-                name: name.clone(),
-                address: SocketAddr::new(address, port),
-                protocol: target.protocol,
-                need: need.clone(),
-                grounds: grounds.clone(),
-                is_proven,
-                is_of_route: matches!(target.way, HostSource::Hosts(_)),
-                preference,
-                is_best_mx: domain.is_some() && best == Some(preference),
-                applied: applied.clone(),
-                must_require_tls: target.wish.is_required(),
-            }));
-        }
-        Ok(Hosts { hosts, refused, last })
+        let uses_tlsa = !is_waived
+            && matches!((dns_policy, domain), (TlsPolicy::Dane, _) | (TlsPolicy::Opportunistic, Some(_)));
+        Ok(DestinationFacts { next_hop, domain, dns_policy, uses_tlsa, mx, sts })
     }
 
-    /// A host's addresses, and its TLSA records if they are looked for, with the proof that a policy takes. `names` are those of the domain whose MX it is.
+    /// Lists the hosts of a route, an address literal or a domain.
+    async fn listed_hosts(&self, source: &HostSource, policy: TlsPolicy) -> Result<MxHosts, ResolveError> {
+        let hosts = match source {
+            HostSource::Hosts(hosts) => {
+                (0..).zip(hosts).map(|(n, (name, port))| (n, name.clone(), *port)).collect()
+            }
+            HostSource::Mx(domain) => {
+                let Some(literal) = domain.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) else {
+                    return self.mx(domain, policy).await;
+                };
+                let is_ipv6 = literal.get(..5).is_some_and(|tag| tag.eq_ignore_ascii_case("ipv6:"));
+                let address = if is_ipv6 { &literal[5..] } else { literal };
+                vec![(0, address.to_string(), 25)]
+            }
+        };
+        Ok(MxHosts { hosts, are_proven: true, is_domain: false, names: Vec::new() })
+    }
+
+    /// Looks up a host's addresses and, with a `tlsa_policy`, its TLSA records. `names` is
+    /// [`MxHosts::names`] if the host is an MX.
     async fn find(
         &self,
         name: &str,
         port: u16,
         names: Option<&[String]>,
-        tlsa_by: Option<TlsPolicy>,
-    ) -> Result<(Vec<IpAddr>, TlsaLookup), String> {
-        let Some(policy) = tlsa_by else {
+        tlsa_policy: Option<TlsPolicy>,
+    ) -> Result<(Vec<IpAddr>, TlsaLookup), AddressError> {
+        let Some(policy) = tlsa_policy else {
             let addresses = match names {
-                None => self.addresses(name).await?,
+                None => self.addresses(name).await.map_err(AddressError::Failed)?,
                 Some(_) => self.locate(name, TlsPolicy::None).await?.addresses,
             };
             return Ok((addresses, TlsaLookup::None(String::new())));
@@ -326,7 +310,7 @@ impl HostResolver {
             .map_err(|why| format!("4.4.3 host {}: {why}", name.trim_end_matches('.')))
     }
 
-    /// Looks up with the proof that a policy takes.
+    /// Looks up records with the DNSSEC validation that `policy` needs.
     async fn look_up(
         &self,
         name: &str,
@@ -340,8 +324,9 @@ impl HostResolver {
         }
     }
 
-    /// Looks for a host, but not in the machine's hosts file: what that says is not signed, and a stranger's word must not pass for it.
-    async fn locate(&self, name: &str, policy: TlsPolicy) -> Result<HostAddresses, String> {
+    /// Looks up a host in DNS only. The hosts file is unsigned, and not meant for names from
+    /// untrusted sources.
+    async fn locate(&self, name: &str, policy: TlsPolicy) -> Result<HostAddresses, AddressError> {
         if let Ok(address) = name.parse::<IpAddr>() {
             let names = Err(format!("4.7.5 {name} is no name, and DANE needs one"));
             return Ok(HostAddresses { addresses: vec![address], names });
@@ -377,12 +362,13 @@ impl HostResolver {
         let addresses = interleave_families(families);
         if addresses.is_empty() {
             return Err(match failed {
-                Some(why) => format!("4.4.3 host {name}: {why}"),
-                None => format!("{NO_ADDRESS}host {name}: it has no address"),
+                Some(why) => AddressError::Failed(format!("4.4.3 host {name}: {why}")),
+                None => AddressError::NoAddress,
             });
         }
         if !is_secure && begins_secure {
-            // It is a secure alias of what is not: only its own records can be (RFC 7672 §2.2.3).
+            // A secure alias of an insecure name can have only its own TLSA records
+            // (RFC 7672 §2.2.3).
             names.clear();
         } else if !is_secure {
             let names = Err(format!("4.7.5 the addresses of {name} are not secured by DNSSEC"));
@@ -394,7 +380,8 @@ impl HostResolver {
         Ok(HostAddresses { addresses, names: Ok(names) })
     }
 
-    /// The TLSA records for a host's port, at the first of these names that has any. `others` are names that its certificate may be for as well.
+    /// The TLSA records for a host's port, at the first of these names that has any. `others` are
+    /// names that its certificate may be for as well.
     async fn tlsa(&self, bases: &[String], host: &str, port: u16, others: &[String]) -> TlsaLookup {
         for base in bases {
             let found = match self.dns.lookup_secure(&format!("_{port}._tcp.{base}"), RecordType::TLSA).await
@@ -417,7 +404,8 @@ impl HostResolver {
         TlsaLookup::None(format!("4.7.5 {host} has no secure TLSA record for port {port}"))
     }
 
-    /// MX hosts by preference, equals in any order; the domain itself if it has none (RFC 5321 §5.1).
+    /// MX hosts by preference, equals in any order; the domain itself if it has none
+    /// (RFC 5321 §5.1).
     async fn mx(&self, domain: &str, policy: TlsPolicy) -> Result<MxHosts, ResolveError> {
         let strict = policy == TlsPolicy::Dane;
         let itself = || MxHosts {
@@ -428,14 +416,16 @@ impl HostResolver {
         };
         let found = match self.look_up(domain, RecordType::MX, policy).await {
             Ok(found) => found,
-            // Under `dane` nothing is believed that is not proven, and hickory does not say whether a denial was.
+            // Under `dane` nothing is believed that is not proven, and hickory does not say whether
+            // a denial was.
             Err(LookupFailure::NoName) if strict => {
                 return Err(ResolveError::Temporary(format!("4.1.2 domain {domain} does not exist")));
             }
             Err(LookupFailure::NoName) => {
                 return Err(ResolveError::Failed(format!("5.1.2 domain {domain} does not exist")));
             }
-            // The domain itself is the host that was asked for, however it is known that it has no MX.
+            // The domain itself is the host that was asked for, however it is known that it has no
+            // MX.
             Err(LookupFailure::NoRecords) => {
                 return Ok(itself());
             }
@@ -449,7 +439,8 @@ impl HostResolver {
             _ => None,
         });
         let mut hosts = by_preference(named, clock::random);
-        // `0 .` alone says that the domain takes no mail (RFC 7505 §3); beside others it is ignored.
+        // `0 .` alone says that the domain takes no mail (RFC 7505 §3); beside others it is
+        // ignored.
         if !hosts.is_empty() && hosts.iter().all(|(_, name)| name.is_empty()) {
             if strict && !are_proven {
                 return Err(ResolveError::Temporary(format!(
@@ -492,7 +483,7 @@ pub(crate) async fn published(settings: &config::Dns, name: &str) -> anyhow::Res
     }
 }
 
-/// Who is preferred first, and those who are preferred alike in any order, so that each has its share (RFC 5321 §5.1).
+/// Sorts hosts by preference, and equals randomly to spread the load (RFC 5321 §5.1).
 fn by_preference(
     named: impl Iterator<Item = (u16, String)>,
     mut random: impl FnMut() -> u32,
@@ -507,19 +498,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_may_be_better_later_with_one_host_may_be_for_all() {
-        let after = |whys: &[&str]| {
-            whys.iter().fold(None, |before, why| Some(ResolveError::after(before, why.to_string()))).unwrap()
-        };
-        assert_eq!(after(&["5.7.30 a", "5.7.10 b"]), ResolveError::Failed("5.7.10 b".into()));
-        assert_eq!(after(&["5.7.30 a", "4.4.1 b"]), ResolveError::Temporary("4.4.1 b".into()));
-        assert_eq!(after(&["4.4.1 a", "5.7.30 b"]), ResolveError::Temporary("4.4.1 a".into()));
-    }
-
-    #[test]
     fn hosts_that_are_preferred_alike_share_the_mail() {
         let named = [(20, "d"), (10, "a"), (10, "b"), (10, "c"), (30, "e")];
-        let mut drawn = (0..6000u32).map(|n| n.wrapping_mul(2_654_435_769)); // Knuth's multiplicative hash
+        // Knuth's multiplicative hash.
+        let mut drawn = (0..6000u32).map(|n| n.wrapping_mul(2_654_435_769));
         let mut firsts = std::collections::BTreeMap::new();
         for _ in 0..1000 {
             let named = named.iter().map(|(preference, name)| (*preference, name.to_string()));

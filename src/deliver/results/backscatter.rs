@@ -1,46 +1,43 @@
-//! How many notices wait for senders whose domains no operator has said anything of. Strangers can have very many made, for senders that they invent: mail
-//! that a customer refuses, to domains where nobody answers, or somebody very slowly.
+//! Pure. Limits backscatter: queued DSNs to senders whose domains have no route.
 //!
-//! | so many wait | what becomes of them |
+//! Untrusted clients can cause many, by sending mail that the next hop rejects, with forged senders
+//! at dead or slow domains.
+//!
+//! | DSNs queued | treatment |
 //! | --- | --- |
 //! | up to `[queue] notices_max` | all wait for their lifetime |
-//! | more | those do no longer whose hosts are away, or have put them off again and again |
-//! | for one site more than there is room for others, up to twice as many in all | its senders are not told what came of their mail, and the log says so; but for one notice |
+//! | more | those expire whose hosts are unreachable or keep deferring them |
+//! | as many for one site as are left of twice the limit | it gets no more, which is logged |
 //!
-//! Whose mail is returned since it expired, or by an operator, is told in any case: that notice takes the place of the message.
+//! A site without a queued DSN still gets one, up to four times the limit in all. Expiry and an
+//! operator's bounce always make a DSN, because it replaces the message.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use crate::deliver::engine::{DeliveryEngine, Leadership};
-use crate::deliver::host::next_hop::is_routed;
-use crate::queue::command::DeliveryStatus;
+use crate::queue::MessageId;
 use crate::queue::message::ClusterTime;
 use crate::queue::retry::is_expired;
-use crate::queue::{Message, MessageId, Queue};
-use crate::sync::lock;
 
-/// Destinations that are away, and notices for one of them, that are looked at in one go.
-const AWAY_MAX: usize = 100;
+/// Deferrals that a DSN above the limit survives. Greylisting hosts accept it within minutes.
+pub(crate) const DEFERRALS_MAX: u32 = 2;
 
-/// A notice that was put off more often is one of those that are given up. Hosts that greylist take one within minutes.
-const PUT_OFF_MAX: u32 = 2;
-
-/// Such notices as a leader has scheduled, with the sites that they are for.
+/// The backscatter that the leader has scheduled, with each DSN's site (organizational domain).
 #[derive(Debug, Default)]
 pub(crate) struct Backscatter {
     all: BTreeMap<MessageId, String>,
     by_site: BTreeMap<String, usize>,
 }
 
-/// Whose notices are counted together: a domain may have names without end. All addresses of hosts count as one.
+/// Returns the site under which DSNs are counted, because a domain can have endless subdomains. All
+/// address literals are one site.
 fn organizational_domain(domain: &str) -> &str {
     if domain.starts_with('[') {
         return "[";
     }
     let mut labels = domain.rsplit('.');
     let (top, second) = (labels.next().unwrap_or_default(), labels.next().unwrap_or_default());
-    // Many countries have everybody's domains below such names.
+    // Many country registries assign domains below these labels.
     let is_registry =
         top.len() == 2 && ["ac", "co", "com", "edu", "go", "gov", "ne", "net", "or", "org"].contains(&second);
     let from = domain.rmatch_indices('.').nth(if is_registry { 2 } else { 1 });
@@ -48,7 +45,7 @@ fn organizational_domain(domain: &str) -> &str {
 }
 
 impl Backscatter {
-    /// One waits.
+    /// Counts a queued DSN, once.
     pub(crate) fn note(&mut self, id: MessageId, domain: &str) {
         if let Entry::Vacant(free) = self.all.entry(id) {
             let site = free.insert(organizational_domain(domain).into());
@@ -56,7 +53,7 @@ impl Backscatter {
         }
     }
 
-    /// A message left, or is leaving.
+    /// Stops counting a message that is leaving the queue.
     pub(crate) fn forget(&mut self, id: MessageId) {
         let Some(site) = self.all.remove(&id) else { return };
         if let Some(count) = self.by_site.get_mut(&site) {
@@ -67,58 +64,30 @@ impl Backscatter {
         }
     }
 
-    /// Those that are older than this, the oldest first, up to `max`.
+    pub(crate) fn clear(&mut self) {
+        *self = Backscatter::default();
+    }
+
+    pub(crate) fn contains(&self, id: MessageId) -> bool {
+        self.all.contains_key(&id)
+    }
+
+    /// True if more than `max` DSNs are queued.
+    pub(crate) fn exceeds(&self, max: usize) -> bool {
+        self.all.len() > max
+    }
+
+    /// Returns up to `max` DSNs older than `lifetime_ms`, oldest first.
     pub(crate) fn older_than(&self, lifetime_ms: u64, now: ClusterTime, max: usize) -> Vec<MessageId> {
         let old = self.all.keys().take_while(|id| is_expired(id.created_at(), lifetime_ms, now));
         old.take(max).copied().collect()
     }
 
-    /// Whether there is room for another one to this domain: its site may have as many as are left for all others.
-    fn has_room(&self, domain: &str, max: usize) -> bool {
+    /// True if another DSN to `domain` fits. Its site may have as many as are left for all others.
+    pub(crate) fn has_room(&self, domain: &str, max: usize) -> bool {
         let own = self.by_site.get(organizational_domain(domain)).copied().unwrap_or(0);
         let left = |times: usize| max.saturating_mul(times).saturating_sub(self.all.len());
         own < left(2) || own == 0 && left(4) > 0
-    }
-}
-
-impl DeliveryEngine {
-    /// Whether a message that was put off so often is a notice that is to be given up.
-    pub(crate) fn exceeds_backscatter_limit(&self, id: MessageId, attempts: u32) -> bool {
-        let max = self.setup().settings.notices_max;
-        let notices = lock(&self.notices);
-        attempts > PUT_OFF_MAX && notices.all.len() > max && notices.all.contains_key(&id)
-    }
-
-    /// Whether there is room for a notice to a message's sender.
-    pub(crate) fn has_room_for_notice(&self, queue: &Queue, message: &Message) -> bool {
-        let max = self.setup().settings.notices_max;
-        message.envelope.sender.0.as_ref().is_none_or(|sender| {
-            is_routed(queue, sender.domain()) || lock(&self.notices).has_room(sender.domain(), max)
-        })
-    }
-
-    /// While there are too many, those wait no more whose hosts are known to be away.
-    pub(crate) async fn drop_excess_backscatter(&self, reign: &Leadership) {
-        let max = self.setup().settings.notices_max;
-        let are_few = || lock(&self.notices).all.len() <= max;
-        if are_few() || self.cluster.permit().is_none_or(|permit| permit.term() != reign.term) {
-            return;
-        }
-        let away = lock(&reign.scheduler).notices_down(AWAY_MAX);
-        for (key, why) in away {
-            let mut others = Vec::new();
-            for _ in 0..AWAY_MAX {
-                let Some((message, job)) = (if are_few() { None } else { self.claim(reign, &key) }) else {
-                    break;
-                };
-                if self.exceeds_backscatter_limit(job.id, u32::MAX) {
-                    self.give_up_job(reign, 0, &message, job, DeliveryStatus::Expired, &why).await;
-                } else {
-                    others.push(job);
-                }
-            }
-            others.into_iter().rev().for_each(|job| self.requeue(reign, &key, job, None));
-        }
     }
 }
 
@@ -142,7 +111,7 @@ mod tests {
         }
     }
 
-    /// P8: whoever has one domain with a host that never comes to an end leaves room for notices to others.
+    /// P8: one domain with a stalling host leaves room for DSNs to others.
     #[test]
     fn p8_no_domain_has_all_notices() {
         let (mut notices, max) = (Backscatter::default(), 100);

@@ -1,6 +1,19 @@
-//! Results of delivery attempts: log lines, settlements and DSNs.
+//! Results of delivery attempts: mail log lines, DSNs and settlements.
+//!
+//! | file | responsibility |
+//! | --- | --- |
+//! | `record.rs` | the entry point; decides which results need a DSN and a fence |
+//! | `log.rs` | mail log lines |
+//! | `notify.rs` | makes or suppresses a DSN |
+//! | `settle.rs` | commits results to the Raft log |
+//! | `dsn_tracker.rs` | the leader's in-memory state about DSNs |
+//! | `delay_notices.rs` | messages whose senders asked for a delay DSN |
+//! | `backscatter.rs` | the limit on DSNs to senders that may be forged |
 
-pub(crate) mod backscatter;
-pub(crate) mod delay_notices;
+mod backscatter;
+mod delay_notices;
+pub(crate) mod dsn_tracker;
+pub(crate) mod log;
 pub(crate) mod notify;
+pub(crate) mod record;
 pub(crate) mod settle;

@@ -1,5 +1,5 @@
-//! TLS on the way out: a session with any certificate, with one for the host's name, or with one that its TLSA records or pinned keys
-//! vouch for.
+//! TLS client configurations. They accept any certificate, one valid for a name, or one matching
+//! TLSA records or pinned keys.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +16,9 @@ use crate::queue::command::TlsMin;
 use crate::tls::certificate::versions;
 use crate::tls::raw_key::RawKeyVerifier;
 
-/// Takes any certificate, as `opportunistic` and `require` promise no more than encryption (RFC 7435). The peer must still
-/// hold the certificate's key, if that can be checked: who stands between could show a certificate of its own.
+/// Takes any certificate, as `opportunistic` and `require` promise no more than encryption
+/// (RFC 7435). The peer must still hold the certificate's key, if that can be checked: who stands
+/// between could show a certificate of its own.
 #[derive(Debug)]
 struct AnyCertificate(RawKeyVerifier);
 
@@ -81,8 +82,8 @@ impl ClientTls {
     /// With the roots that browsers trust, and more of the operator's own.
     ///
     /// # Errors
-    /// If one of those is no authority's certificate, or the cryptography provider lacks TLS 1.2 or 1.3, which a build of ours does
-    /// not.
+    /// If one of those is no authority's certificate, or the cryptography provider lacks TLS 1.2 or
+    /// 1.3, which a build of ours does not.
     pub fn new(more: Vec<CertificateDer<'static>>) -> Result<ClientTls, rustls::Error> {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let mut roots = RootCertStore::empty();
@@ -165,7 +166,8 @@ mod tests {
 
     use super::*;
 
-    /// RFC 8446 §4.4.3: certificates are public, and whoever shows one has to hold its key, also where nothing else of it counts.
+    /// RFC 8446 §4.4.3: certificates are public, and whoever shows one has to hold its key, also
+    /// where nothing else of it counts.
     #[test]
     fn a_certificate_is_nothing_without_its_key() {
         let [own, other] = [(); 2].map(|()| KeyPair::generate().unwrap());

@@ -1,4 +1,4 @@
-//! Pure. DANE for SMTP (RFC 7672, RFC 7671): which TLSA records can be used, and whether a certificate is what they say.
+//! Pure. DANE for SMTP (RFC 7672, RFC 7671): selects usable TLSA records and checks certificates.
 //!
 //! | usage | what it vouches for | names and dates |
 //! | --- | --- | --- |
@@ -80,7 +80,8 @@ pub struct DaneAnchors {
 }
 
 impl DaneAnchors {
-    /// The keys that a route has pinned, for a host of this name: as good as TLSA records of usage 3 for them.
+    /// The keys that a route has pinned, for a host of this name: as good as TLSA records of usage
+    /// 3 for them.
     pub fn of_pins(pins: &[[u8; 32]], name: &str) -> Option<DaneAnchors> {
         let pinned =
             |pin: &[u8; 32]| Tlsa { usage: END_ENTITY, selector: 1, matching: 1, data: pin.to_vec() };
@@ -88,8 +89,9 @@ impl DaneAnchors {
         Some(DaneAnchors { what: "pinned key", ..anchors })
     }
 
-    /// Keeps the records that can be used; `None` if there are none. Where there are several digests of one thing only the strongest
-    /// counts (RFC 7671 §9). `names` are the server's name, and the domain whose MX it is.
+    /// Keeps the records that can be used; `None` if there are none. Where there are several
+    /// digests of one thing only the strongest counts (RFC 7671 §9). `names` are the server's name,
+    /// and the domain whose MX it is.
     pub fn new(records: Vec<Tlsa>, names: Vec<String>) -> Option<DaneAnchors> {
         let mut usable: Vec<Tlsa> = records.into_iter().take(RECORDS_MAX).filter(Tlsa::is_usable).collect();
         let strong: Vec<(u8, u8)> =
@@ -98,7 +100,8 @@ impl DaneAnchors {
         (!usable.is_empty()).then_some(DaneAnchors { records: usable, names, what: "TLSA record" })
     }
 
-    /// Whether a server with this chain is one that they vouch for, as far as names and dates do not count.
+    /// Whether a server with this chain is one that they vouch for, as far as names and dates do
+    /// not count.
     pub(crate) fn name_one_of(&self, chain: &[CertificateDer<'_>]) -> bool {
         self.records.iter().any(|record| {
             let named = if record.usage == END_ENTITY { chain.get(..1) } else { chain.get(1..) };
@@ -165,7 +168,8 @@ impl DaneAnchors {
         });
         let entity = match verified {
             Ok(entity) => Some(entity),
-            // Private authorities make such certificates, as OpenSSL does if it is not told otherwise, and other senders take them.
+            // Private authorities make such certificates, as OpenSSL does if it is not told
+            // otherwise, and other senders take them.
             Err(webpki::Error::UnsupportedCertVersion | webpki::Error::CaUsedAsEndEntity)
                 if sent
                     .clone()
@@ -412,7 +416,8 @@ mod tests {
         [&[tag][..], &length, &content].concat()
     }
 
-    /// Certificates of the first version have no extensions (RFC 5280 §4.1.2.1), and some private authorities still make them.
+    /// Certificates of the first version have no extensions (RFC 5280 §4.1.2.1), and some private
+    /// authorities still make them.
     #[test]
     fn a_certificate_of_the_first_version_will_do() {
         let mut own = CertificateParams::new(Vec::new()).unwrap();
@@ -468,7 +473,8 @@ mod tests {
         }
         let wrong = Tlsa { data: vec![7; 64], ..record(3, 1, 2, &good.leaf) };
         assert!(!check(vec![record(3, 1, 1, &good.leaf), wrong.clone()], &good.leaf, &[]));
-        // Whoever publishes the next key by a weaker digest than the present one has senders wait once it is used.
+        // Whoever publishes the next key by a weaker digest than the present one has senders wait
+        // once it is used.
         let published = DaneAnchors::new(vec![record(3, 1, 1, &good.leaf), wrong.clone()], vec![]).unwrap();
         assert!(!published.name_one_of(std::slice::from_ref(&good.leaf)));
         assert!(check(vec![record(3, 0, 1, &good.leaf), wrong], &good.leaf, &[]), "another selector");

@@ -1,4 +1,4 @@
-//! One HTTPS request: to a host whose certificate a public authority vouches for, without following it elsewhere.
+//! Makes one HTTPS request, with WebPKI verification and without following redirects.
 #![expect(clippy::disallowed_methods, reason = "this is an edge, for policies and reports")]
 
 use std::net::SocketAddr;
@@ -24,7 +24,8 @@ const CONNECT: Duration = Duration::from_secs(5);
 /// Addresses of a host that are tried.
 const ADDRESSES_MAX: usize = 4;
 
-/// Asks a host. The answer, of up to so many octets, or without any if that is 0; the caller bounds the time that it takes.
+/// Asks a host. The answer, of up to so many octets, or without any if that is 0; the caller bounds
+/// the time that it takes.
 ///
 /// # Errors
 /// Why there is none.
@@ -69,7 +70,8 @@ pub(crate) async fn ask(
     let mut ask = std::pin::pin!(ask);
     tokio::select! {
         answer = &mut ask => answer,
-        // What came before the connection ended may be all of it: many hosts end TLS without saying so.
+        // What came before the connection ended may be all of it: many hosts end TLS without saying
+        // so.
         ended = connection => {
             let answer = ask.await;
             answer.or_else(|why| ended.map_err(anyhow::Error::from).and(Err(why)))

@@ -1,4 +1,4 @@
-//! Pure. MTA-STS (RFC 8461): what a domain's record and policy say, and when a policy that is known is asked for again.
+//! Pure. Parses MTA-STS records and policies (RFC 8461), and decides when to fetch a policy again.
 
 use std::time::Duration;
 
@@ -10,9 +10,11 @@ pub const POLICY_BYTES_MAX: usize = 64 * 1024;
 const AGE_MAX_S: u64 = 31_557_600;
 /// MX patterns of one policy.
 const PATTERNS_MAX: usize = 128;
-/// After a policy could not be fetched it is not asked for again for so long (RFC 8461 §3.3 asks for a pause).
+/// After a policy could not be fetched it is not asked for again for so long (RFC 8461 §3.3 asks
+/// for a pause).
 const FAILED_PAUSE: Duration = Duration::from_secs(300);
-/// After a policy was fetched it is not asked for again for so long, whatever its age and the domain's record say.
+/// After a policy was fetched it is not asked for again for so long, whatever its age and the
+/// domain's record say.
 const FETCHED_PAUSE: Duration = Duration::from_secs(60);
 
 /// What a policy asks of those who send.
@@ -37,8 +39,8 @@ pub struct Policy {
     pub max_age_s: u64,
 }
 
-/// Finds the policy's id in the TXT records of `_mta-sts.` and the domain (RFC 8461 §3.1). `None` unless just one of them is such a
-/// record.
+/// Finds the policy's id in the TXT records of `_mta-sts.` and the domain (RFC 8461 §3.1). `None`
+/// unless just one of them is such a record.
 pub fn record_id(records: &[String]) -> Option<String> {
     let mut ours = records.iter().filter_map(|record| {
         let rest = record.strip_prefix("v=STSv1")?.trim_start_matches([' ', '\t']);
@@ -136,7 +138,8 @@ pub enum StsRecord {
 /// A policy is fetched again after a day.
 const RENEWED_S: u64 = 86_400;
 
-/// A policy that is kept, or the memory of one that could not be fetched. Times are those of a clock that only goes on.
+/// A policy that is kept, or the memory of one that could not be fetched. Times are those of a
+/// clock that only goes on.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CachedPolicy {
     /// Its id.
@@ -161,7 +164,8 @@ impl CachedPolicy {
         CachedPolicy { id: id.into(), policy: Some(policy), fetched: now, not_before: now + FETCHED_PAUSE }
     }
 
-    /// What is kept from now on if another node has fetched this; nothing new if it was not fetched later than what is kept.
+    /// What is kept from now on if another node has fetched this; nothing new if it was not fetched
+    /// later than what is kept.
     pub fn newer(kept: Option<&CachedPolicy>, other: CachedPolicy) -> Option<CachedPolicy> {
         match kept {
             Some(kept) if kept.policy.is_some() && other.fetched <= kept.fetched => None,
@@ -170,7 +174,8 @@ impl CachedPolicy {
         }
     }
 
-    /// What is kept after a fetch of the policy of this id came to nothing: what was there, for as long as it counts.
+    /// What is kept after a fetch of the policy of this id came to nothing: what was there, for as
+    /// long as it counts.
     pub fn after_failure(kept: Option<&CachedPolicy>, id: &str, now: Duration) -> CachedPolicy {
         let not_before = now + FAILED_PAUSE;
         match kept {
@@ -180,9 +185,11 @@ impl CachedPolicy {
     }
 }
 
-/// The id under which a policy is to be fetched now, if it is: one that is new, or has another id, or is a day old or past half of its age, so that it does not
-/// end while it cannot be fetched, and one that was old when it was fetched does not stay. One that counts is renewed also while nothing can be heard
-/// of any: whoever keeps that to himself is not to have it end (RFC 8461 §3.3, §10.2).
+/// The id under which a policy is to be fetched now, if it is: one that is new, or has another id,
+/// or is a day old or past half of its age, so that it does not end while it cannot be fetched, and
+/// one that was old when it was fetched does not stay. One that counts is renewed also while
+/// nothing can be heard of any: whoever keeps that to himself is not to have it end (RFC 8461 §3.3,
+/// §10.2).
 pub fn fetch(kept: Option<&CachedPolicy>, announced: &StsRecord, now: Duration) -> Option<String> {
     // One that asks for nothing may end: its domain has left.
     let counts = |kept: &&CachedPolicy| kept.valid(now).is_some_and(|policy| policy.mode != Mode::None);
@@ -267,7 +274,8 @@ mod tests {
         assert!(!Policy { mode: Mode::None, ..policy }.lists("mail.example.com"));
     }
 
-    /// Who cuts us off from DNS or from the policy's host gains nothing before the policy that is known has ended.
+    /// Who cuts us off from DNS or from the policy's host gains nothing before the policy that is
+    /// known has ended.
     #[test]
     fn a_known_policy_survives_until_its_end() {
         let at = Duration::from_secs;
@@ -300,7 +308,8 @@ mod tests {
         assert_eq!(CachedPolicy::after_failure(None, "1", at(5)).valid(at(5)), None);
     }
 
-    /// Who leads next takes over what the last one knew, and who leads again what others have fetched since.
+    /// Who leads next takes over what the last one knew, and who leads again what others have
+    /// fetched since.
     #[test]
     fn what_was_fetched_last_counts() {
         let at = Duration::from_secs;

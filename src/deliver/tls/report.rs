@@ -1,4 +1,4 @@
-//! Pure. Reports on TLS (RFC 8460): what came of sessions with the hosts of each domain's MX, under which policy, and who is to hear of it.
+//! Pure. TLS reports (RFC 8460): session results by domain and policy, and their collectors.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -89,9 +89,11 @@ pub struct AppliedTlsPolicy {
     kind: Kind,
     text: Vec<String>,
     mx: Vec<String>,
-    /// Whether its certificate is looked at for the report alone; and if so, whether the policy names the host.
+    /// Whether its certificate is looked at for the report alone; and if so, whether the policy
+    /// names the host.
     pub tested: Option<bool>,
-    /// What of it could not be had or used: so much is told of its sessions, whatever else came of them.
+    /// What of it could not be had or used: so much is told of its sessions, whatever else came of
+    /// them.
     pub lacks: Option<TlsFailure>,
 }
 
@@ -253,8 +255,8 @@ impl Counts {
     }
 }
 
-/// The URIs to which a domain wants its reports over HTTPS, by the TXT records of `_smtp._tls.` and the domain (RFC 8460 §3). None unless just one of them is such
-/// a record.
+/// The URIs to which a domain wants its reports over HTTPS, by the TXT records of `_smtp._tls.` and
+/// the domain (RFC 8460 §3). None unless just one of them is such a record.
 pub fn collectors(records: &[String]) -> Vec<String> {
     let mut ours = records.iter().filter_map(|record| record.strip_prefix("v=TLSRPTv1;"));
     let (Some(record), None) = (ours.next(), ours.next()) else { return Vec::new() };

@@ -1,23 +1,31 @@
-//! Pure. What TLS one host gets: by its route's policy, by its TLSA records (RFC 7672) and by its domain's MTA-STS policy (RFC 8461),
-//! which decides where DANE says nothing, and who an MX may be where DNSSEC does not.
+//! Pure. Decides which TLS a host must provide, from the route's policy, TLSA records (RFC 7672)
+//! and MTA-STS (RFC 8461).
+//!
+//! MTA-STS applies where DANE says nothing, and limits the MX hosts where DNSSEC does not.
 //!
 //! | policy | TLSA records | MTA-STS | session |
 //! | --- | --- | --- | --- |
-//! | `none` | | | in the clear |
-//! | `opportunistic` | usable | enforced, and names this MX as little as DNSSEC proves it | not with this host |
-//! | `opportunistic` | usable | anything else | with the certificate that they vouch for |
-//! | `opportunistic` | could not be looked up | | not with this host |
-//! | `opportunistic` | none, or none usable | enforced | with a certificate for the MX's name, if the policy names it; else not with this host |
-//! | `opportunistic` | none usable | | with any certificate |
-//! | `opportunistic` | none | | if it is offered |
-//! | `require` | | | with any certificate |
-//! | `verify` | | | with a pinned key; or with a certificate for the host's name, which for an MX must be vouched for by DNSSEC or MTA-STS, or else the domain's |
-//! | `dane` | usable, of a host whose place DNSSEC proves | | with the certificate that they vouch for |
-//! | `dane` | anything else | | not with this host |
+//! | `none` | | | plaintext |
+//! | `opportunistic` | usable | enforced; MX neither listed nor DNSSEC-proven | host rejected |
+//! | `opportunistic` | usable | anything else | certificate matching TLSA |
+//! | `opportunistic` | lookup failed | | host rejected |
+//! | `opportunistic` | none, or none usable | enforced; MX listed | certificate for the MX's name |
+//! | `opportunistic` | none, or none usable | enforced; MX not listed | host rejected |
+//! | `opportunistic` | none usable | | any certificate |
+//! | `opportunistic` | none | | TLS if offered |
+//! | `require` | | | any certificate |
+//! | `verify` | | | pinned key, or certificate for the host's name |
+//! | `dane` | usable, and the host is DNSSEC-proven | | certificate matching TLSA |
+//! | `dane` | anything else | | host rejected |
 //!
-//! A message may say more (RFC 8689). One that requires TLS goes only to a host that a pinned key, DANE or WebPKI proves to be the right one, whatever its
-//! route's policy lets others do. One that waives it goes under `opportunistic` as if nothing were published. One that came in by a listener whose mail
-//! never goes in the clear gets TLS with any certificate where others need none.
+//! Under `verify`, an MX confirmed by neither DNSSEC nor MTA-STS needs a certificate for the
+//! domain.
+//!
+//! | message (RFC 8689) | effect |
+//! | --- | --- |
+//! | requires TLS | a pinned key, DANE or WebPKI must authenticate the host, under any policy |
+//! | waives TLS | `opportunistic` ignores TLSA records and MTA-STS |
+//! | came by a listener whose mail never goes in plaintext | at least TLS with any certificate |
 
 use std::fmt;
 use std::sync::Arc;
@@ -37,7 +45,8 @@ pub enum TlsaLookup {
     Unusable(String),
     /// There are none that DNSSEC proves, or none were looked for. Why, for people.
     None(String),
-    /// They may be there: the host is secure, and its records could not be looked up. Why, for people.
+    /// They may be there: the host is secure, and its records could not be looked up. Why, for
+    /// people.
     Unknown(String),
 }
 
@@ -91,8 +100,12 @@ impl fmt::Display for TlsRequirement {
 ///
 /// # Errors
 /// Why no such mail may go there, with an enhanced status code. That may change if it is one of 4.
-pub fn need(policy: TlsPolicy, wish: TlsRequest, host: HostTlsFacts<'_>) -> Result<TlsRequirement, String> {
-    match wish {
+pub fn tls_requirement(
+    policy: TlsPolicy,
+    request: TlsRequest,
+    host: HostTlsFacts<'_>,
+) -> Result<TlsRequirement, String> {
+    match request {
         TlsRequest::Required | TlsRequest::Strict if policy != TlsPolicy::Dane => required(host),
         TlsRequest::Waived if policy == TlsPolicy::Opportunistic => Ok(TlsRequirement::Opportunistic),
         TlsRequest::Encrypted => by_policy(policy, host).map(|need| match need {
@@ -105,17 +118,18 @@ pub fn need(policy: TlsPolicy, wish: TlsRequest, host: HostTlsFacts<'_>) -> Resu
     }
 }
 
-/// What that rests on, for people: the route's policy, what the mail itself wishes, and what is published as far as it counts.
-pub fn reason(policy: TlsPolicy, wish: TlsRequest, host: HostTlsFacts<'_>) -> String {
+/// What that rests on, for people: the route's policy, what the mail itself wishes, and what is
+/// published as far as it counts.
+pub fn reason(policy: TlsPolicy, request: TlsRequest, host: HostTlsFacts<'_>) -> String {
     let mut grounds = vec![format!("policy {}", policy.word())];
-    let of_mail = match wish {
+    let of_mail = match request {
         TlsRequest::None => None,
         TlsRequest::Required | TlsRequest::Strict => Some("the message requires TLS"),
         TlsRequest::Encrypted => Some("its listener's mail never goes in the clear"),
         TlsRequest::Waived => Some("the message waives TLS"),
     };
     grounds.extend(of_mail.map(String::from));
-    if matches!(policy, TlsPolicy::Opportunistic | TlsPolicy::Dane) || wish.is_required() {
+    if matches!(policy, TlsPolicy::Opportunistic | TlsPolicy::Dane) || request.is_required() {
         match host.tlsa {
             TlsaLookup::Usable(anchors) => grounds.push(format!("TLSA {}", anchors.texts().join(", "))),
             TlsaLookup::Unusable(why) | TlsaLookup::None(why) | TlsaLookup::Unknown(why)
@@ -173,7 +187,8 @@ fn by_policy(policy: TlsPolicy, host: HostTlsFacts<'_>) -> Result<TlsRequirement
         (TlsPolicy::Dane, _) if !host.is_proven => {
             Err(format!("4.7.5 the MX of {} is not secured by DNSSEC", host.domain.unwrap_or(name)))
         }
-        // Whoever answers for an unsigned domain's MX can name a host of his own, TLSA records and all.
+        // Whoever answers for an unsigned domain's MX can name a host of his own, TLSA records and
+        // all.
         (TlsPolicy::Opportunistic, TlsaLookup::Usable(_)) if !host.is_proven && is_excluded => {
             Err(unlisted(name))
         }
@@ -227,9 +242,9 @@ mod tests {
             (TlsaLookup::None("4.7.5 no records".into()), DaneAnchors::of_pins(&[[1; 32]], "mx").unwrap());
         let usable = TlsaLookup::Usable(Arc::new(anchors));
         let sts = Policy { mode: Mode::Enforce, mx: vec!["mx".into()], max_age_s: 60 };
-        let of = |policy, wish, tlsa, sts, is_sts_known, pins| {
+        let of = |policy, request, tlsa, sts, is_sts_known, pins| {
             let (name, domain, is_proven) = ("mx", Some("example"), true);
-            reason(policy, wish, HostTlsFacts { name, domain, is_proven, tlsa, pins, sts, is_sts_known })
+            reason(policy, request, HostTlsFacts { name, domain, is_proven, tlsa, pins, sts, is_sts_known })
         };
         use TlsPolicy::{None as Clear, Opportunistic, Require, Verify};
         assert_eq!(of(Clear, TlsRequest::None, &none, None, true, &[]), "policy none");
@@ -250,7 +265,8 @@ mod tests {
         );
     }
 
-    /// The whole table: each policy with each state of TLSA records and each MTA-STS policy, for an MX that is proven or not.
+    /// The whole table: each policy with each state of TLSA records and each MTA-STS policy, for an
+    /// MX that is proven or not.
     #[test]
     fn the_table_of_tls_policies() {
         let anchors = || Arc::new(DaneAnchors::of_pins(&[[1; 32]], "mx.example").unwrap());
@@ -278,7 +294,8 @@ mod tests {
             Ok(TlsRequirement::Always(CertificateCheck::Anchors(_))) => "anchors".into(),
             Err(_) => "-".into(),
         };
-        // For each policy and state of TLSA records: without MTA-STS or with none, testing (listed, not), enforced (listed, not).
+        // For each policy and state of TLSA records: without MTA-STS or with none, testing (listed,
+        // not), enforced (listed, not).
         let table = [
             (TlsPolicy::None, ["clear"; 4].map(|w| [w; 6])),
             (TlsPolicy::Require, ["any"; 4].map(|w| [w; 6])),
@@ -307,7 +324,7 @@ mod tests {
                         is_sts_known: true,
                     };
                     assert_eq!(
-                        word(need(policy, TlsRequest::None, host)),
+                        word(tls_requirement(policy, TlsRequest::None, host)),
                         expected,
                         "{policy:?} {tlsa:?} {sts:?}"
                     );
@@ -331,10 +348,14 @@ mod tests {
                 sts: None,
                 is_sts_known: true,
             };
-            assert_eq!(need(TlsPolicy::Dane, TlsRequest::None, with(&usable)).is_ok(), is_proven);
-            assert!(others.iter().all(|tlsa| need(TlsPolicy::Dane, TlsRequest::None, with(tlsa)).is_err()));
+            assert_eq!(tls_requirement(TlsPolicy::Dane, TlsRequest::None, with(&usable)).is_ok(), is_proven);
+            assert!(
+                others
+                    .iter()
+                    .all(|tlsa| tls_requirement(TlsPolicy::Dane, TlsRequest::None, with(tlsa)).is_err())
+            );
         }
-        let need = need(
+        let need = tls_requirement(
             TlsPolicy::Opportunistic,
             TlsRequest::None,
             HostTlsFacts {
@@ -365,13 +386,17 @@ mod tests {
         };
         let web_pki = |name: &str| Ok(TlsRequirement::Always(CertificateCheck::WebPki(name.into())));
         assert_eq!(
-            need(TlsPolicy::Verify, TlsRequest::None, host),
+            tls_requirement(TlsPolicy::Verify, TlsRequest::None, host),
             web_pki("mx.example"),
             "DNSSEC vouches for the MX"
         );
         let of_route = HostTlsFacts { domain: None, ..host };
-        assert_eq!(need(TlsPolicy::Verify, TlsRequest::None, of_route), web_pki("mx.example"));
-        let pinned = need(TlsPolicy::Verify, TlsRequest::None, HostTlsFacts { pins: &[[1; 32]], ..of_route });
+        assert_eq!(tls_requirement(TlsPolicy::Verify, TlsRequest::None, of_route), web_pki("mx.example"));
+        let pinned = tls_requirement(
+            TlsPolicy::Verify,
+            TlsRequest::None,
+            HostTlsFacts { pins: &[[1; 32]], ..of_route },
+        );
         assert!(matches!(pinned, Ok(TlsRequirement::Always(CertificateCheck::Anchors(_)))));
         assert_eq!(trust_word(&pinned.unwrap(), true), "Verified");
     }
@@ -408,7 +433,7 @@ mod tests {
             (&none, false, Some(&listed), "mx.example", "IfOffered"),
             (&none, true, Some(&other), "4.7.5 ", "IfOffered"),
         ] {
-            let with = |policy, wish| word(need(policy, wish, host(tlsa, is_proven, sts)));
+            let with = |policy, request| word(tls_requirement(policy, request, host(tlsa, is_proven, sts)));
             for policy in [TlsPolicy::None, TlsPolicy::Opportunistic, TlsPolicy::Require, TlsPolicy::Verify] {
                 assert_eq!(with(policy, TlsRequest::Required), required, "{policy:?} {tlsa:?} {is_proven}");
             }
@@ -424,7 +449,7 @@ mod tests {
             assert!(stricter.iter().all(|p| with(*p, TlsRequest::Waived) == with(*p, TlsRequest::None)));
         }
         assert!(
-            need(TlsPolicy::Dane, TlsRequest::Required, host(&none, true, None))
+            tls_requirement(TlsPolicy::Dane, TlsRequest::Required, host(&none, true, None))
                 .unwrap_err()
                 .starts_with("a")
         );

@@ -1,5 +1,7 @@
-//! The `PolicyFetch` edge: MTA-STS policies of domains, fetched over HTTPS (RFC 8461 §3.3) and kept for as long as they count, here and by the
-//! replicated queue, where the next leader finds them. When one is fetched decides [`super::mta_sts`].
+//! Fetches MTA-STS policies over HTTPS (RFC 8461 §3.3) and caches them while they are valid.
+//!
+//! Policies are also replicated, so the next leader has them. [`super::mta_sts`] decides when to
+//! fetch.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -32,23 +34,43 @@ const WEIGHT_MAX: usize = 16 << 20;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(20);
 /// Policies that are fetched at the same time.
 const FETCHES_MAX: usize = 64;
-/// All nodes hear of a policy within this time, or later.
-const TELL: Duration = Duration::from_secs(30);
-const TELL_PAUSE: Duration = Duration::from_secs(600);
+/// Time allowed for one proposal that replicates a policy.
+const SHARE_TIMEOUT: Duration = Duration::from_secs(30);
+const SHARE_RETRY_PAUSE: Duration = Duration::from_secs(600);
+
+/// The result of looking for a domain's policy.
+pub(crate) enum StsLookup {
+    /// The domain has this valid policy.
+    Found(Policy),
+    /// The domain announces no policy, or none applies to this mail.
+    Absent,
+    /// The domain announces a policy that cannot be fetched now.
+    Unavailable,
+    /// The DNS lookup failed, and no valid policy is cached.
+    Unknown,
+}
+
+impl StsLookup {
+    pub(crate) fn policy(&self) -> Option<&Policy> {
+        if let StsLookup::Found(policy) = self { Some(policy) } else { None }
+    }
+}
 
 /// A policy that this node fetched, or tried to.
 struct LocalPolicy {
-    kept: CachedPolicy,
+    cached: CachedPolicy,
     /// Before this the other nodes are not told of it.
-    told: Duration,
+    share_after: Duration,
 }
 
-/// Policies that are known. All times are the cluster's, so that nodes can tell which was fetched last.
+/// Policies that are known. All times are the cluster's, so that nodes can tell which was fetched
+/// last.
 pub struct StsCache {
     cluster: Cluster,
     queue: Arc<Mutex<Queue>>,
-    own: Mutex<BTreeMap<String, LocalPolicy>>,
-    /// Whoever fetches a domain's policy holds its lock; the others that want it wait and then find it.
+    local: Mutex<BTreeMap<String, LocalPolicy>>,
+    /// Whoever fetches a domain's policy holds its lock; the others that want it wait and then find
+    /// it.
     fetching: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
     room: Semaphore,
 }
@@ -59,14 +81,14 @@ impl StsCache {
         StsCache {
             cluster,
             queue,
-            own: Mutex::default(),
+            local: Mutex::default(),
             fetching: Mutex::default(),
             room: Semaphore::new(FETCHES_MAX),
         }
     }
 
-    fn own(&self) -> MutexGuard<'_, BTreeMap<String, LocalPolicy>> {
-        lock(&self.own)
+    fn local(&self) -> MutexGuard<'_, BTreeMap<String, LocalPolicy>> {
+        lock(&self.local)
     }
 
     fn now(&self) -> Duration {
@@ -83,10 +105,10 @@ impl StsCache {
     /// What is known of a domain's policy, here or by all nodes.
     fn known(&self, domain: &str) -> Option<CachedPolicy> {
         let other = self.shared(domain);
-        let own = self.own().get(domain).map(|own| own.kept.clone());
+        let local = self.local().get(domain).map(|local| local.cached.clone());
         match other {
-            Some(other) => CachedPolicy::newer(own.as_ref(), other).or(own),
-            None => own,
+            Some(other) => CachedPolicy::newer(local.as_ref(), other).or(local),
+            None => local,
         }
     }
 
@@ -96,33 +118,35 @@ impl StsCache {
         if lock(&self.queue).level() < feature_level::POLICIES {
             return; // an older leader would be asked for what it does not know
         }
-        let mut all = self.own();
-        let Some(LocalPolicy { kept, told }) = all.get_mut(domain) else { return };
+        let mut all = self.local();
+        let Some(LocalPolicy { cached, share_after }) = all.get_mut(domain) else { return };
         // One that counts no more still ends what was known before it.
-        let is_news = shared.map_or(kept.valid(now).is_some(), |shared| shared.fetched < kept.fetched);
-        let Some(policy) = kept.policy.as_ref().filter(|_| is_news && now >= *told) else { return };
-        *told = now + TELL_PAUSE;
+        let is_news = shared.map_or(cached.valid(now).is_some(), |shared| shared.fetched < cached.fetched);
+        let Some(policy) = cached.policy.as_ref().filter(|_| is_news && now >= *share_after) else { return };
+        *share_after = now + SHARE_RETRY_PAUSE;
         let (mut text, mut max_age_ms) = (policy.texts().join("\n"), policy.max_age_s * 1000);
         if text.len() > SHARED_BYTES_MAX {
             (text, max_age_ms) = (String::new(), 0);
         }
         let (domain, id, at) =
-            (domain.to_owned(), kept.id.clone(), ClusterTime(kept.fetched.as_millis() as u64));
+            (domain.to_owned(), cached.id.clone(), ClusterTime(cached.fetched.as_millis() as u64));
         let fetched = FetchedPolicy { domain, id, text, max_age_ms, at };
         let (cluster, command) = (self.cluster.clone(), Bytes::from(Command::Policy { fetched }.encode()));
         tokio::spawn(async move {
-            let told = cluster.propose(command, Bytes::new(), Fence::Any, false, clock::after(TELL)).await;
-            if let Err(why) = told {
+            let proposed =
+                cluster.propose(command, Bytes::new(), Fence::Any, false, clock::after(SHARE_TIMEOUT)).await;
+            if let Err(why) = proposed {
                 tracing::info!(%why, "an MTA-STS policy is known to this node alone");
             }
         });
     }
 
-    /// A domain's policy, if there is one that counts, whether that is known, and whether there is one that cannot be had now. It is fetched if need be.
-    pub(crate) async fn of(&self, domain: &str, dns: &Dns, tls: &ClientTls) -> (Option<Policy>, bool, bool) {
+    /// Returns the domain's valid policy, fetching it if necessary.
+    pub(crate) async fn look_up(&self, domain: &str, dns: &Dns, tls: &ClientTls) -> StsLookup {
         let found = announced(domain, dns).await;
         let announced = found.clone().unwrap_or(StsRecord::Nothing);
-        // Who says that there is none is not asked for one (RFC 8461 §3.1); that nothing can be heard is no such word.
+        // A domain without a record is not asked for a policy (RFC 8461 §3.1). A failed lookup is
+        // no such denial.
         let is_none = found == Some(StsRecord::Nothing);
         let due = |known: &Option<CachedPolicy>| match is_none {
             true => None,
@@ -135,7 +159,7 @@ impl StsCache {
                 fetching.retain(|_, lock| Arc::strong_count(lock) > 1);
                 fetching.entry(domain.to_owned()).or_default().clone()
             };
-            // Who has one that counts waits for nobody.
+            // A caller with a valid policy does not wait for another's fetch.
             let is_valid = known.as_ref().is_some_and(|known| known.valid(self.now()).is_some());
             let turn = if is_valid { lock.try_lock().ok() } else { Some(lock.lock().await) };
             if turn.is_some() {
@@ -147,9 +171,12 @@ impl StsCache {
         }
         self.share(domain);
         let policy = known.and_then(|known| known.valid(self.now()).cloned());
-        let is_known = policy.is_some() || found == Some(StsRecord::Nothing);
-        let is_missing = policy.is_none() && matches!(found, Some(StsRecord::Id(_)));
-        (policy, is_known, is_missing)
+        match (policy, found) {
+            (Some(policy), _) => StsLookup::Found(policy),
+            (None, Some(StsRecord::Nothing)) => StsLookup::Absent,
+            (None, Some(StsRecord::Id(_))) => StsLookup::Unavailable,
+            (None, None) => StsLookup::Unknown,
+        }
     }
 
     /// Fetches a policy, and keeps it or that it could not be fetched.
@@ -174,26 +201,27 @@ impl StsCache {
                 CachedPolicy::after_failure(known.as_ref(), id, now)
             }
         };
-        let mut all = self.own();
-        all.insert(domain.to_owned(), LocalPolicy { kept: entry.clone(), told: Duration::ZERO });
+        let mut all = self.local();
+        all.insert(domain.to_owned(), LocalPolicy { cached: entry.clone(), share_after: Duration::ZERO });
         make_room(&mut all, WEIGHT_MAX);
         entry
     }
 }
 
-/// Lets go of some until the rest fits: first of those that could not be fetched, then of the longest, so that a stranger's do not take the place of
-/// others.
+/// Lets go of some until the rest fits: first of those that could not be fetched, then of the
+/// longest, so that a stranger's do not take the place of others.
 fn make_room(all: &mut BTreeMap<String, LocalPolicy>, weight_max: usize) {
-    let of_policy = |own: &LocalPolicy| own.kept.policy.as_ref().map_or(0, Policy::weight);
-    let weight = |domain: &String, own: &LocalPolicy| domain.len() + own.kept.id.len() + 150 + of_policy(own);
-    let mut total: usize = all.iter().map(|(domain, own)| weight(domain, own)).sum();
+    let of_policy = |local: &LocalPolicy| local.cached.policy.as_ref().map_or(0, Policy::weight);
+    let weight =
+        |domain: &String, local: &LocalPolicy| domain.len() + local.cached.id.len() + 150 + of_policy(local);
+    let mut total: usize = all.iter().map(|(domain, local)| weight(domain, local)).sum();
     while total > weight_max {
-        let worth = |(_, own): &(&String, &LocalPolicy)| {
-            (own.kept.policy.is_some(), Reverse(of_policy(own)), own.kept.fetched)
+        let worth = |(_, local): &(&String, &LocalPolicy)| {
+            (local.cached.policy.is_some(), Reverse(of_policy(local)), local.cached.fetched)
         };
         let Some(least) = all.iter().min_by_key(worth).map(|(domain, _)| domain.clone()) else { return };
-        if let Some((domain, own)) = all.remove_entry(&least) {
-            total -= weight(&domain, &own);
+        if let Some((domain, local)) = all.remove_entry(&least) {
+            total -= weight(&domain, &local);
         }
     }
 }
@@ -236,13 +264,13 @@ mod tests {
         let mut add = |name: String, mx: Option<usize>, at| {
             let mx = mx.map(|count| vec!["mx.example".to_owned(); count]);
             let policy = mx.map(|mx| Policy { mode: Mode::Enforce, mx, max_age_s: 1000 });
-            let kept = CachedPolicy {
+            let cached = CachedPolicy {
                 id: "1".into(),
                 policy,
                 fetched: Duration::from_secs(at),
                 not_before: Duration::ZERO,
             };
-            all.insert(name, LocalPolicy { kept, told: Duration::ZERO });
+            all.insert(name, LocalPolicy { cached, share_after: Duration::ZERO });
             make_room(&mut all, 10_000);
             all.len()
         };

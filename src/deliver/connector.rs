@@ -1,0 +1,102 @@
+//! Connects to the first usable host of a destination, in order of preference (RFC 5321 §5.1).
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::client::connection::Connection;
+use super::context::DeliveryContext;
+use super::host::candidate::{Host, Hosts, ResolveError};
+use super::host::next_hop::NextHop;
+use super::host::selection::HostAttempts;
+use super::results::log::service;
+use crate::clock;
+use crate::maillog::sanitize;
+use crate::schedule::BACKSCATTER_SUFFIX;
+use crate::sync::lock;
+
+/// Approximate time for all hosts but the last. Destinations share the connection limit, and a
+/// domain may list many silent hosts.
+const ALL_HOSTS_TIMEOUT: Duration = Duration::from_secs(300);
+/// Least time for each host.
+const HOST_TIMEOUT_MIN: Duration = Duration::from_secs(10);
+/// Time for the last host of backscatter, which has few connections and hosts chosen by untrusted
+/// clients.
+const BACKSCATTER_HOST_TIMEOUT: Duration = Duration::from_secs(60);
+/// Most mail log lines about skipped hosts per connection, because a domain may list many.
+const SKIPPED_LINES_MAX: usize = 5;
+
+/// Resolves a next hop and dials its hosts.
+pub(crate) struct Connector {
+    context: Arc<DeliveryContext>,
+}
+
+impl Connector {
+    pub(crate) fn new(context: Arc<DeliveryContext>) -> Connector {
+        Connector { context }
+    }
+
+    /// Returns a connection that is ready for MAIL, and logs skipped hosts under `session`.
+    pub(crate) async fn connect(&self, next_hop: &NextHop, session: u64) -> Result<Connection, ResolveError> {
+        let config = self.context.config.get();
+        let dialer = &config.dialer;
+        let Hosts { mut hosts, refused: rejected, last } = config.resolve.hosts(next_hop).await?;
+        // A host that greets and then disconnects goes last for a while, or it would block the
+        // others.
+        let failed_recently = |host: &Host| dialer.quirks.failed_recently(host.address, clock::now());
+        let failing: Vec<SocketAddr> =
+            hosts.iter().filter(|h| failed_recently(h)).map(|h| h.address).collect();
+        let (started, count) = (clock::now(), hosts.len());
+        hosts.sort_by_cached_key(|host| (failed_recently(host), host.preference));
+        let log_skipped = |(host, why): &(String, String)| {
+            let line = format!("{host} is passed over: {}", sanitize(why));
+            self.context.log.line(session, service(Some(next_hop.protocol)), line);
+        };
+        let mut skipped = Vec::new();
+        let mut attempts = HostAttempts::new(&rejected, last);
+        for (n, host) in hosts.into_iter().enumerate() {
+            if attempts.is_worse_than_self(&host) {
+                continue;
+            }
+            let timeout = host_timeout(next_hop, started, n + 1 == count);
+            match dialer.open(&host, next_hop.tls_min, timeout).await {
+                Ok(connection) if !attempts.answers(&host) => connection.quit().await,
+                Ok(mut connection) => {
+                    // A rejected host matters only if it would have been preferred.
+                    for better in rejected.iter().filter(|other| other.preference < host.preference) {
+                        dialer.reports.note_rejected(better);
+                        skipped.push((better.name.clone(), better.why.clone()));
+                    }
+                    skipped.iter().take(SKIPPED_LINES_MAX).for_each(log_skipped);
+                    connection.is_fallback_host = connection.skipped_tls()
+                        || attempts.has_missed_better(&host)
+                        || failing.iter().any(|other| *other != host.address);
+                    connection.has_other_hosts =
+                        count - failing.len() > 1 && !failing.contains(&host.address);
+                    return Ok(connection);
+                }
+                Err(why) => {
+                    let relay = format!("{}[{}]:{}", host.name, host.address.ip(), host.address.port());
+                    skipped.push((relay, why.0.clone()));
+                    attempts.fails(&host, why);
+                }
+            }
+        }
+        rejected.iter().for_each(|host| dialer.reports.note_rejected(host));
+        let error = attempts.verdict(next_hop, &lock(&self.context.queue));
+        // Log the last failure unless the message's own line will show it.
+        let (ResolveError::Temporary(reported) | ResolveError::Failed(reported)) = &error;
+        skipped.last().into_iter().filter(|(_, why)| why != reported).for_each(log_skipped);
+        Err(error)
+    }
+}
+
+/// Returns the time that the next host has to become ready for MAIL.
+fn host_timeout(next_hop: &NextHop, started: Instant, is_last: bool) -> Duration {
+    let time_left = ALL_HOSTS_TIMEOUT.saturating_sub(clock::now().duration_since(started));
+    match is_last {
+        false => (time_left / 2).max(HOST_TIMEOUT_MIN),
+        true if next_hop.key.ends_with(BACKSCATTER_SUFFIX) => BACKSCATTER_HOST_TIMEOUT,
+        true => Duration::MAX,
+    }
+}

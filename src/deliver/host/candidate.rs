@@ -1,0 +1,113 @@
+//! Pure. The results of resolving a next hop: hosts to try, rejected hosts, or an error.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use crate::deliver::diagnostic::DiagnosticCode;
+use crate::deliver::tls::report::{AppliedTlsPolicy, TlsFailure};
+use crate::deliver::tls::requirement::TlsRequirement;
+use crate::queue::command::Protocol;
+
+/// A host to try, by its name and one address.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Host {
+    /// The host's name.
+    pub name: String,
+    /// The address and port to connect to.
+    pub address: SocketAddr,
+    /// SMTP or LMTP.
+    pub protocol: Protocol,
+    /// The TLS that the host must provide.
+    pub need: TlsRequirement,
+    /// The reason for the TLS requirement, for logs and operators.
+    pub grounds: Arc<str>,
+    /// True if DNSSEC proves that the mail belongs here, or a route names the host.
+    pub is_proven: bool,
+    /// True if a route names the host, false if the domain does.
+    pub is_of_route: bool,
+    /// The MX preference, or the position in a route. Lower goes first.
+    pub preference: u16,
+    /// True for an MX with the lowest preference value.
+    pub is_best_mx: bool,
+    /// The domain's published policy, for TLS reports. `None` for a route's host.
+    pub applied: Option<Arc<AppliedTlsPolicy>>,
+    /// True if the host must offer REQUIRETLS (RFC 8689).
+    pub must_require_tls: bool,
+}
+
+/// The reason that no host is usable. The text begins with an enhanced status code.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ResolveError {
+    /// A later attempt may succeed.
+    Temporary(String),
+    /// The failure is permanent, as when the domain does not exist or takes no mail.
+    Failed(String),
+}
+
+impl ResolveError {
+    /// Combines `before` with one more host's failure. A temporary failure outranks a permanent
+    /// one, and a TLS failure outranks other temporary ones.
+    pub(crate) fn after(before: Option<ResolveError>, why: String) -> ResolveError {
+        let is_of_tls = |why: &str| DiagnosticCode::parse(why).is_temporary_security_failure();
+        let is_permanent = DiagnosticCode::parse(&why).is_permanent();
+        match before {
+            Some(ResolveError::Temporary(first)) if is_permanent || is_of_tls(&first) && !is_of_tls(&why) => {
+                ResolveError::Temporary(first)
+            }
+            _ if is_permanent => ResolveError::Failed(why),
+            _ => ResolveError::Temporary(why),
+        }
+    }
+}
+
+/// A host that may not be tried.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RejectedHost {
+    /// The host's name.
+    pub name: String,
+    /// As [`Host::preference`].
+    pub preference: u16,
+    /// The reason, beginning with an enhanced status code.
+    pub why: String,
+    /// The entry for the domain's TLS report, if a TLS policy caused the rejection.
+    pub tls_failure: Option<(Arc<AppliedTlsPolicy>, TlsFailure)>,
+}
+
+impl RejectedHost {
+    pub(crate) fn is_permanent(&self) -> bool {
+        DiagnosticCode::parse(&self.why).is_permanent()
+    }
+}
+
+/// The hosts of a destination.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Hosts {
+    /// The hosts to try, in order.
+    pub hosts: Vec<Host>,
+    /// The hosts that may not be tried.
+    pub refused: Vec<RejectedHost>,
+    /// The combined error of the rejected hosts, if there are any.
+    pub last: Option<ResolveError>,
+}
+
+impl Hosts {
+    pub(crate) fn reject(&mut self, host: RejectedHost) {
+        self.last = Some(ResolveError::after(self.last.take(), host.why.clone()));
+        self.refused.push(host);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_may_be_better_later_with_one_host_may_be_for_all() {
+        let after = |whys: &[&str]| {
+            whys.iter().fold(None, |before, why| Some(ResolveError::after(before, why.to_string()))).unwrap()
+        };
+        assert_eq!(after(&["5.7.30 a", "5.7.10 b"]), ResolveError::Failed("5.7.10 b".into()));
+        assert_eq!(after(&["5.7.30 a", "4.4.1 b"]), ResolveError::Temporary("4.4.1 b".into()));
+        assert_eq!(after(&["4.4.1 a", "5.7.30 b"]), ResolveError::Temporary("4.4.1 a".into()));
+    }
+}

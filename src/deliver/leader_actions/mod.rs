@@ -1,0 +1,15 @@
+//! Results that the leader decides without a transaction.
+//!
+//! | file | responsibility |
+//! | --- | --- |
+//! | `expire.rs` | bounces mail older than its lifetime |
+//! | `operator.rs` | removes or bounces mail on an operator's command |
+//! | `dsn_upkeep.rs` | sends delay DSNs; drops excess backscatter |
+//! | `give_up.rs` | fails claimed recipients and releases them |
+//! | `wait_reason.rs` | explains why a recipient waits |
+
+pub(crate) mod dsn_upkeep;
+pub(crate) mod expire;
+pub(crate) mod give_up;
+pub mod operator;
+pub(crate) mod wait_reason;

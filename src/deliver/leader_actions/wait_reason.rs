@@ -1,0 +1,44 @@
+//! Explains to operators and senders why a recipient is still queued.
+
+use crate::deliver::diagnostic::{Diagnostic, EnhancedStatus};
+use crate::deliver::host::next_hop::target_of;
+use crate::deliver::leadership::{Leadership, down_text};
+use crate::queue::message::{Recipient, RecipientState};
+use crate::queue::{Message, Queue};
+use crate::schedule::DownReason;
+use crate::sync::lock;
+
+/// Returns the reason that the recipient's destination is down, and its last reply, where known.
+pub(crate) fn for_operator(
+    leadership: Option<&Leadership>,
+    queue: &Queue,
+    message: &Message,
+    recipient: u16,
+) -> Option<String> {
+    let Recipient { state, last_reply: last, .. } = &message.envelope.recipients[recipient as usize];
+    let next_hop = target_of(queue, message, recipient).filter(|_| *state == RecipientState::Pending);
+    let down = next_hop.and_then(|next_hop| lock(&leadership?.scheduler).why_down(&next_hop.key));
+    match down {
+        _ if last.is_empty() => down.map(|reason| down_text(reason).to_string()),
+        Some(DownReason::Failure(why)) if *why != **last => Some(format!("{why}; before that: {last}")),
+        Some(DownReason::Failure(_) | DownReason::UnreachableBefore) | None => Some(last.clone()),
+    }
+}
+
+/// Returns the host's last reply, else the reason that operators see, else `fallback`.
+pub(crate) fn for_sender(
+    leadership: &Leadership,
+    queue: &Queue,
+    message: &Message,
+    recipient: u16,
+    fallback: &str,
+) -> Diagnostic {
+    let last = Diagnostic::parse(message.envelope.recipients[recipient as usize].last_reply.clone());
+    if last.code.is_reply() {
+        return last;
+    }
+    match for_operator(Some(leadership), queue, message, recipient) {
+        Some(text) => Diagnostic::parse(text),
+        None => Diagnostic::local(EnhancedStatus::TIME_EXPIRED, fallback),
+    }
+}
