@@ -7,7 +7,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 
 use crate::clock;
-use crate::tls::certificate::{Authority, write_new};
+use crate::tls::cluster_ca::{Authority, write_new};
 
 /// What to write.
 #[derive(Args, Clone, Debug)]

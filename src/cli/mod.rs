@@ -30,6 +30,7 @@ use crate::node::at_rest_keys;
 use crate::operations::members::NewMember;
 use crate::queue::Queue;
 use crate::receive::policy::users;
+use crate::tls::cluster_ca::Authority;
 use crate::{demo, node};
 
 /// A mail relay whose queue is a replicated log: a message is acknowledged when two nodes hold it, and erased when it was
@@ -294,14 +295,14 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Cluster(command) => cluster(command)?,
         Command::Node(command) => node_command(command)?,
         Command::Pki(PkiCommand::Operator { dir }) => {
-            crate::tls::certificate::Authority::open(&dir)?.operator(&dir)?;
+            Authority::open(&dir)?.operator(&dir)?;
             println!("wrote {}/operator.pem", dir.display());
         }
         Command::Pki(PkiCommand::Node { id, host, dir }) => {
             if !(1..=255).contains(&id) {
                 anyhow::bail!("{id}: a node's id is 1 to 255");
             }
-            crate::tls::certificate::Authority::open(&dir)?.node(&dir, id, &host)?;
+            Authority::open(&dir)?.node(&dir, id, &host)?;
             println!("wrote {0}/node-{id}.crt and {0}/node-{id}.key", dir.display());
         }
     }

@@ -1,4 +1,4 @@
-//! The file that `[storage] key_file` names: the at-rest keys, which seal what the log writes ([`holdfast_storage::encryption`]).
+//! Reads `[storage] key_file`: the keys that encrypt the log ([`holdfast_storage::encryption`]).
 
 use std::path::Path;
 

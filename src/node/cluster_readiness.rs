@@ -19,7 +19,7 @@ const PLACEMENT_LAG_ENTRIES_MAX: u64 = 10_000;
 const NO_PLACEMENT_GRACE: Duration = Duration::from_secs(10);
 
 /// Keeps `from_peers` up to date for as long as the node runs.
-pub async fn run(cluster: Cluster, from_peers: Arc<Reloadable<Option<NotAccepting>>>) {
+pub(super) async fn run(cluster: Cluster, from_peers: Arc<Reloadable<Option<NotAccepting>>>) {
     let mut unplaced_since: Option<Instant> = None;
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -15,7 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Polls until the level is this version's newest. Only the leader proposes; a repeated proposal is
 /// harmless.
-pub async fn run(cluster: Cluster, queue: Arc<Mutex<Queue>>) {
+pub(super) async fn run(cluster: Cluster, queue: Arc<Mutex<Queue>>) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let level = lock(&queue).level();

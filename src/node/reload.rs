@@ -1,26 +1,30 @@
-//! SIGHUP: the node file and all certificates are read again. Either all of it can be used and takes effect, or nothing changes and
-//! the reason is said. Sessions and connections that are open go on as they began.
+//! Reloads the node file and all certificates on SIGHUP, and the certificates when they change.
+//!
+//! A reload takes effect as a whole, or changes nothing and logs the reason. Open sessions and
+//! connections keep the settings they began with.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
 use holdfast_cluster::PeerTls;
 use tokio_rustls::TlsAcceptor;
 
+use super::listeners::ListenerFactory;
+use super::settings::delivery_config;
+use super::signals::{SignalAction, Signals};
+use super::tls;
 use crate::config::Config;
 use crate::maillog::MailLog;
-use crate::node::{ListenerFactory, delivery_setup};
 use crate::operations::Operations;
 use crate::operations::node_file_facts::NodeFileFacts;
 use crate::receive::connection::ListenerContext;
 use crate::reloadable::Reloadable;
-use crate::tls::certificate;
 
-/// Settings that take effect at a reload, by the beginning of their names. All others wait for the next start.
+/// Prefixes of the settings that a reload applies. All others wait for the next start.
 const RELOADABLE: [&str; 31] = [
     "admin.ca",
     "admin.cert",
@@ -55,33 +59,36 @@ const RELOADABLE: [&str; 31] = [
     "smtp.tls_networks",
 ];
 
-/// What a running node can exchange.
-pub struct Reload {
+/// Pause between checks for changed certificate files.
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The parts of a running node that a reload replaces.
+pub(super) struct Reload {
     /// The node file.
-    pub file: PathBuf,
-    /// What it said at the start.
-    pub config: Config,
-    /// What it said at the last reload, and how the files were then that others change.
-    pub newest: (Config, FileStamps),
-    /// This node among its peers.
-    pub peer_tls: PeerTls,
+    pub(super) file: PathBuf,
+    /// The settings at the start.
+    pub(super) config: Config,
+    /// The settings and file stamps at the last reload.
+    pub(super) newest: (Config, FileStamps),
+    /// TLS on the peer port.
+    pub(super) peer_tls: PeerTls,
     /// TLS for operators.
-    pub admin_tls: Arc<Reloadable<TlsAcceptor>>,
-    /// What operators see.
-    pub admin: Arc<Operations>,
+    pub(super) admin_tls: Arc<Reloadable<TlsAcceptor>>,
+    /// Holds the delivery engine and the node file's facts.
+    pub(super) operations: Arc<Operations>,
     /// The mail log.
-    pub log: Arc<MailLog>,
-    /// Makes what sessions share.
-    pub doors: ListenerFactory,
-    /// What they share now, by listener.
-    pub listeners: BTreeMap<SocketAddr, Arc<Reloadable<ListenerContext>>>,
+    pub(super) log: Arc<MailLog>,
+    /// Builds new listener contexts.
+    pub(super) factory: ListenerFactory,
+    /// The current context of each listener.
+    pub(super) listeners: BTreeMap<SocketAddr, Arc<Reloadable<ListenerContext>>>,
 }
 
-/// When each file that others change was changed, and its length; nothing of one that is not there.
-pub type FileStamps = Vec<Option<(SystemTime, u64)>>;
+/// Modification time and length of each watched file; `None` for a missing file.
+pub(super) type FileStamps = Vec<Option<(SystemTime, u64)>>;
 
-/// How the files are now that others change.
-pub fn stamps(config: &Config) -> FileStamps {
+/// Returns the current stamps of the watched files.
+pub(super) fn stamps(config: &Config) -> FileStamps {
     let stamp = |path: PathBuf| {
         let found = std::fs::metadata(path).ok()?;
         Some((found.modified().ok()?, found.len()))
@@ -90,38 +97,40 @@ pub fn stamps(config: &Config) -> FileStamps {
 }
 
 impl Reload {
-    /// Reads everything again; the settings that changed and wait for the next start.
+    /// Reloads everything. Returns the changed settings that wait for the next start.
     ///
     /// # Errors
-    /// What cannot be used. Nothing has changed.
-    pub fn run(&mut self) -> anyhow::Result<Vec<String>> {
+    /// If any part is unusable. Nothing has changed then.
+    fn run(&mut self) -> anyhow::Result<Vec<String>> {
         let new = Config::load(&self.file)?;
-        self.take(&new)
+        self.apply(&new)
     }
 
-    /// Reads certificates, keys, passwords and name servers again if one of these files has changed; whether it has.
+    /// Reloads certificates, keys, passwords and name servers if a watched file has changed.
+    /// Returns true if one has.
     ///
     /// # Errors
-    /// What cannot be used: half of a new pair may be there. Nothing has changed then, and the next look tries again.
-    pub fn renew_certificates(&mut self) -> anyhow::Result<bool> {
+    /// If a file is unusable, such as half of a new pair. Nothing changes, and the next poll
+    /// retries.
+    fn renew_certificates(&mut self) -> anyhow::Result<bool> {
         if stamps(&self.newest.0) == self.newest.1 {
             return Ok(false);
         }
-        self.take(&self.newest.0.clone())?;
+        self.apply(&self.newest.0.clone())?;
         Ok(true)
     }
 
-    fn take(&mut self, new: &Config) -> anyhow::Result<Vec<String>> {
+    fn apply(&mut self, new: &Config) -> anyhow::Result<Vec<String>> {
         let seen = stamps(new);
         if (&new.cluster.id, new.node.id) != (&self.config.cluster.id, self.config.node.id) {
             anyhow::bail!("{}: [node] id and [cluster] id cannot change", self.file.display());
         }
-        // First all that can fail.
-        let (peer_tls, certificates) = certificate::peer_tls(new, &self.admin.facts.get().certificates)?;
-        let admin_tls = certificate::admin_tls(new)?;
-        let shared = self.doors.open(new)?;
-        let old = self.admin.delivery.setup();
-        let setup = delivery_setup(new, old.resolve.policies(), old.dialer.reports.clone())?;
+        // All steps that can fail come first.
+        let (peer_tls, certificates) = tls::peer_tls(new, &self.operations.facts.get().certificates)?;
+        let admin_tls = tls::admin_tls(new)?;
+        let contexts = self.factory.contexts(new)?;
+        let old = self.operations.delivery.setup();
+        let setup = delivery_config(new, old.resolve.policies(), old.dialer.reports.clone())?;
         self.log
             .reopen(&new.log.name, new.log.format, &new.log_output())
             .with_context(|| format!("[log] output = {}", new.log.output))?;
@@ -134,35 +143,65 @@ impl Reload {
         effective.queue.notice_lifetime = new.queue.notice_lifetime;
         effective.queue.notices_max = new.queue.notices_max;
         effective.cluster.peers = new.cluster.peers.clone();
-        self.admin.facts.set(NodeFileFacts {
+        self.operations.facts.set(NodeFileFacts {
             config_hash: effective.hash(),
             members: new.members(),
             certificates,
         });
-        let is_nobody_asked = old.resolve.has_name_servers() && !setup.resolve.has_name_servers();
-        if is_nobody_asked {
+        let lost_name_servers = old.resolve.has_name_servers() && !setup.resolve.has_name_servers();
+        if lost_name_servers {
             tracing::warn!(
                 "the machine names no name server any more: [delivery], [dns], [queue] and block_lists stay as they were"
             );
         } else {
-            self.admin.delivery.set_up(setup);
+            self.operations.delivery.set_up(setup);
         }
         let mut waiting = waiting(&self.config, new);
-        let mut shared: BTreeMap<SocketAddr, ListenerContext> = shared.into_iter().collect();
+        let mut contexts: BTreeMap<SocketAddr, ListenerContext> = contexts.into_iter().collect();
         for (address, listener) in &self.listeners {
-            match shared.remove(address) {
-                Some(shared) if is_nobody_asked => {
+            match contexts.remove(address) {
+                Some(context) if lost_name_servers => {
                     listener
-                        .set(ListenerContext { block_lists: listener.get().block_lists.clone(), ..shared });
+                        .set(ListenerContext { block_lists: listener.get().block_lists.clone(), ..context });
                 }
-                Some(shared) => listener.set(shared),
+                Some(context) => listener.set(context),
                 None => waiting.push(format!("listener {address}, gone from the file")),
             }
         }
-        waiting.extend(shared.keys().map(|address| format!("listener {address}, new in the file")));
+        waiting.extend(contexts.keys().map(|address| format!("listener {address}, new in the file")));
         self.newest = (new.clone(), seen);
-        // What waits for the next start is said again at the next reload.
+        // `self.config` stays, so the next reload reports these settings again.
         Ok(waiting)
+    }
+}
+
+/// Reloads on SIGHUP and on changed certificates, until SIGTERM or SIGINT arrives.
+pub(super) async fn until_stop(mut signals: Signals, mut reload: Reload) {
+    loop {
+        tokio::select! {
+            action = signals.next() => match action {
+                SignalAction::Stop => return,
+                SignalAction::Reload => {}
+            },
+            () = tokio::time::sleep(POLL_INTERVAL) => {
+                match reload.renew_certificates() {
+                    Ok(true) => tracing::info!("certificates or name servers have changed, and were read again"),
+                    Ok(false) => {}
+                    Err(e) => tracing::warn!("certificates or name servers have changed, and cannot be used yet: {e:#}"),
+                }
+                continue;
+            }
+        }
+        match reload.run() {
+            Ok(waiting) if waiting.is_empty() => tracing::info!("settings and certificates were read again"),
+            Ok(waiting) => {
+                tracing::warn!(
+                    "settings and certificates were read again; changed, and waiting for the next start: {}",
+                    waiting.join(", ")
+                );
+            }
+            Err(e) => tracing::error!("settings stay as they were: {e:#}"),
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! What the system and operators say to the process.
+//! The signals that stop a node or reload its settings.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 

@@ -1,4 +1,11 @@
 //! Keys and certificates, for every part that speaks TLS.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `certificate` | reading certificates and keys |
+//! | `cluster_ca` | issuing the cluster's own certificates |
+//! | `raw_key` | verifying a handshake against a bare public key |
 
 pub mod certificate;
+pub mod cluster_ca;
 pub(crate) mod raw_key;

@@ -1,5 +1,7 @@
-//! Whether a peer holds the key of the certificate that it shows, and nothing else of that certificate: old hosts and clients have some of version 1, or with
-//! odd fields, and where any will do, or its key is known, none of it counts (RFC 7435, RFC 7672 §3.1.1).
+//! Verifies that a peer holds the key of its certificate, and ignores the rest of the certificate.
+//!
+//! Old peers show X.509 version 1 or odd fields. Neither matters where any certificate is accepted
+//! or the key is already known (RFC 7435, RFC 7672 §3.1.1).
 
 use std::sync::Arc;
 

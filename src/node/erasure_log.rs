@@ -1,0 +1,36 @@
+//! The last step of a message: storage reports its body as erased, and the mail log records that.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use holdfast_cluster::LogIndex;
+
+use crate::maillog::{MailLog, Service};
+use crate::queue::Queue;
+use crate::sync::lock;
+
+/// Turns erased bodies into `erased` lines of the mail log.
+pub(super) struct ErasureLog {
+    pub(super) log: Arc<MailLog>,
+    pub(super) queue: Arc<Mutex<Queue>>,
+    /// The value of `[queue] erase_within`; a later erasure is logged as an error.
+    pub(super) within: Duration,
+}
+
+impl ErasureLog {
+    /// Logs erased bodies, each given by its log index and the time since its settlement.
+    pub(super) fn record(&self, erased: &[(LogIndex, Duration)]) {
+        let mut lines = Vec::with_capacity(erased.len());
+        for (body, lag) in erased {
+            let id = lock(&self.queue).erased(*body);
+            let Some(id) = id else { continue };
+            if *lag > self.within {
+                tracing::error!(%id, lag_s = lag.as_secs(), "erased later than erase_within allows");
+            }
+            lines.push((Service::Erase, format!("{id}: erased, lag={:.1}", lag.as_secs_f64())));
+        }
+        if !lines.is_empty() {
+            self.log.write(0, &lines);
+        }
+    }
+}

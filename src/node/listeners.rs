@@ -1,0 +1,132 @@
+//! Builds the context of each SMTP listener from the node file, at the start and at each reload.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context, bail};
+use tokio::sync::watch;
+
+use super::settings::cluster_marker;
+use crate::config::{Config, Listener, ListenerTls, parse_networks};
+use crate::maillog::MailLog;
+use crate::receive::connection::ListenerContext;
+use crate::receive::intake::Intake;
+use crate::receive::limits::admission::AdmissionState;
+use crate::receive::limits::client_rates::{ClientRates, PerMinute};
+use crate::receive::listener::SessionLimits;
+use crate::receive::not_accepting::Readiness;
+use crate::receive::policy::dnsbl::Dnsbl;
+use crate::receive::policy::greylist::Greylist;
+use crate::receive::policy::users::Users;
+use crate::receive::session::Settings as SessionSettings;
+use crate::receive::tls;
+use crate::smtp::address::Mailbox;
+use crate::tls::certificate;
+
+/// The state that all SMTP listeners share and that survives a reload.
+#[derive(Clone)]
+pub(super) struct ListenerFactory {
+    log: Arc<MailLog>,
+    intake: Arc<Intake>,
+    sessions: Arc<SessionLimits>,
+    admission: watch::Receiver<AdmissionState>,
+    rates: ClientRates,
+    greylist: Arc<Greylist>,
+}
+
+impl ListenerFactory {
+    /// Creates the shared state and starts the task that commits greylist rows.
+    pub(super) fn start(log: Arc<MailLog>, readiness: &Readiness) -> ListenerFactory {
+        let Readiness { admission, intake, sessions, .. } = readiness.clone();
+        let greylist = Arc::new(Greylist::new(intake.clone()));
+        tokio::spawn(greylist.clone().run());
+        ListenerFactory {
+            log,
+            intake,
+            sessions,
+            admission: admission.watch(),
+            rates: ClientRates::default(),
+            greylist,
+        }
+    }
+
+    /// Builds a context for each listener in `config`.
+    ///
+    /// # Errors
+    /// If a certificate cannot be read.
+    pub(super) fn contexts(&self, config: &Config) -> anyhow::Result<Vec<(SocketAddr, ListenerContext)>> {
+        let smtp = &config.smtp;
+        let block_lists = Dnsbl::new(&smtp.block_lists, &config.dns).context("[dns]")?.map(Arc::new);
+        let public = smtp.listen.iter().map(|address| Listener::public(*address, &smtp.relay_networks));
+        let all = public.chain(smtp.listener.iter().cloned());
+        all.map(|listener| {
+            Ok((
+                listener.address,
+                self.listener_context(config, &listener, &block_lists)
+                    .with_context(|| format!("listener {}", listener.name))?,
+            ))
+        })
+        .collect()
+    }
+
+    fn listener_context(
+        &self,
+        config: &Config,
+        listener: &Listener,
+        block_lists: &Option<Arc<Dnsbl>>,
+    ) -> anyhow::Result<ListenerContext> {
+        let smtp = &config.smtp;
+        let Ok(postmaster) = Mailbox::parse(&smtp.postmaster) else { bail!("smtp.postmaster was checked") };
+        let certificates: Vec<(&Path, &Path)> = match (&listener.tls_cert, &listener.tls_key) {
+            (Some(cert), Some(key)) => vec![(cert, key)],
+            _ => {
+                let first = smtp.tls_cert.as_deref().zip(smtp.tls_key.as_deref());
+                first.into_iter().chain(smtp.certificate.iter().map(|own| (&*own.cert, &*own.key))).collect()
+            }
+        };
+        let tls = tls::acceptor(&certificates, !listener.client_keys.is_empty(), listener.tls_min)?;
+        let users = listener.users.as_ref().map(|file| Users::read("users", file)).transpose()?;
+        let keys = listener
+            .client_keys
+            .iter()
+            .map(|text| certificate::parse_key_digest(text).map_err(anyhow::Error::msg));
+        let settings = SessionSettings {
+            hostname: smtp.hostname.clone(),
+            mark: cluster_marker(config),
+            postmaster,
+            message_bytes_max: smtp.max_message_bytes.0,
+            starttls: tls.is_some() && listener.tls != ListenerTls::Implicit,
+            require_tls: listener.tls == ListenerTls::Require,
+            logins: users.is_some(),
+        };
+        Ok(ListenerContext {
+            strict: Arc::new(SessionSettings { require_tls: true, ..settings.clone() }),
+            settings: Arc::new(settings),
+            relay_networks: parse_networks(&listener.relay_networks),
+            proxy_from: parse_networks(&listener.proxy_from),
+            xclient_from: parse_networks(&listener.xclient_from),
+            users,
+            client_keys: keys.collect::<anyhow::Result<_>>()?,
+            tls,
+            implicit_tls: listener.tls == ListenerTls::Implicit,
+            outbound_tls: listener.outbound_tls,
+            intake: self.intake.clone(),
+            log: self.log.clone(),
+            limits: self.sessions.clone(),
+            idle_timeout: smtp.idle_timeout.0,
+            greet_pause: smtp.greet_pause.0,
+            paces: self.rates.with(PerMinute {
+                connections: smtp.connections_per_minute,
+                commands: smtp.commands_per_minute,
+                refusals: smtp.refusals_per_minute,
+            }),
+            strangers_messages_max: config.queue.messages_max - config.queue.messages_max / 8,
+            block_lists: block_lists.clone(),
+            greylist: (self.greylist.clone(), smtp.greylist_delay.0),
+            exempt_networks: parse_networks(&smtp.exempt_networks),
+            tls_networks: parse_networks(&smtp.tls_networks),
+            entry: self.admission.clone(),
+        })
+    }
+}

@@ -1,0 +1,122 @@
+//! Starts and stops intake, delivery and their background tasks. The simulation runs the same code.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use holdfast_cluster::Cluster;
+
+use super::listeners::ListenerFactory;
+use super::settings::delivery_config;
+use super::status::publish_status;
+use super::{capacity, feature_level, leadership};
+use crate::clock;
+use crate::config::Config;
+use crate::deliver::engine::DeliveryEngine;
+use crate::deliver::tls::sts_cache::StsCache;
+use crate::maillog::MailLog;
+use crate::operations::node_file_facts::NodeFileFacts;
+use crate::operations::succession::successor;
+use crate::queue::Queue;
+use crate::receive::connection::ListenerContext;
+use crate::receive::intake::Intake;
+use crate::receive::limits::admission::Admission;
+use crate::receive::listener::{self, SessionLimits};
+use crate::receive::not_accepting::Readiness;
+use crate::reloadable::Reloadable;
+
+/// Time for a node to exit after SIGTERM.
+const STOP_TIMEOUT: Duration = Duration::from_secs(28);
+
+/// The mail-handling parts of a running node.
+pub(crate) struct MailService {
+    pub(super) readiness: Readiness,
+    pub(super) delivery: Arc<DeliveryEngine>,
+    pub(super) listeners: ListenerFactory,
+    /// Tasks that hand leadership over. A stop aborts them, so that they cannot resume delivery.
+    leadership_tasks: [tokio::task::JoinHandle<()>; 2],
+}
+
+impl MailService {
+    /// Starts delivery, which is active while this node leads. The listeners stay closed.
+    ///
+    /// # Errors
+    /// If a file that the settings name cannot be read.
+    pub(crate) fn new(
+        config: &Config,
+        log: Arc<MailLog>,
+        queue: Arc<Mutex<Queue>>,
+        cluster: Cluster,
+        facts: Arc<Reloadable<NodeFileFacts>>,
+    ) -> anyhow::Result<MailService> {
+        let admission = Arc::new(Admission::new(config.smtp.stop_delay.0));
+        let intake = Arc::new(Intake::new(
+            cluster.clone(),
+            queue.clone(),
+            cluster.starts(),
+            config.queue.accept_timeout.0,
+            config.storage.reserve_bytes.0,
+            config.smtp.receive_memory.0,
+        ));
+        let policies = Arc::new(StsCache::new(cluster.clone(), queue.clone()));
+        let setup = delivery_config(config, policies, Arc::default())?;
+        let delivery =
+            DeliveryEngine::new(cluster.clone(), queue.clone(), log.clone(), intake.clone(), setup);
+        let delivery = Arc::new(delivery);
+        tokio::spawn(delivery.clone().run());
+        publish_status(&cluster, &delivery, &intake, admission.clone(), facts);
+        tokio::spawn(feature_level::run(cluster.clone(), queue.clone()));
+        let reserve = config.storage.reserve_bytes.0;
+        let when_unfit = tokio::spawn(capacity::run(cluster.clone(), queue, delivery.clone(), reserve));
+        let when_removed = tokio::spawn(leadership::hand_over_when_removed(cluster, delivery.clone()));
+        let sessions =
+            Arc::new(SessionLimits::new(config.smtp.max_sessions, config.smtp.max_sessions_per_client));
+        let readiness = Readiness { admission, intake, from_peers: Arc::default(), sessions };
+        let listeners = ListenerFactory::start(log, &readiness);
+        Ok(MailService { readiness, delivery, listeners, leadership_tasks: [when_unfit, when_removed] })
+    }
+
+    /// Opens the SMTP listeners.
+    ///
+    /// # Errors
+    /// If a certificate cannot be read or an address is taken.
+    pub(crate) async fn open(
+        &self,
+        config: &Config,
+    ) -> anyhow::Result<BTreeMap<SocketAddr, Arc<Reloadable<ListenerContext>>>> {
+        let mut listeners = BTreeMap::new();
+        for (address, context) in self.listeners.contexts(config)? {
+            let listener = listener::bind(address).await.map_err(anyhow::Error::msg)?;
+            let context = Arc::new(Reloadable::new(context));
+            tokio::spawn(listener::run(listener, context.clone()));
+            listeners.insert(address, context);
+        }
+        Ok(listeners)
+    }
+
+    /// Transfers leadership as `cluster transfer` does.
+    #[cfg(test)]
+    pub(crate) async fn hand_over(&self, to: u64, timeout: Duration) {
+        self.delivery.hand_over(Some(to), timeout).await;
+    }
+
+    /// Refuses new clients, finishes open transactions, and hands leadership over.
+    pub(crate) async fn stop(&self, cluster: &Cluster) {
+        self.leadership_tasks.iter().for_each(tokio::task::JoinHandle::abort);
+        let began = clock::now();
+        self.readiness.admission.stop().await;
+        let left = STOP_TIMEOUT.saturating_sub(clock::now().duration_since(began));
+        let stop = async {
+            self.delivery.drain(left / 2).await;
+            cluster.hand_over(successor(&cluster.report().await), left / 4).await;
+            // Clients that have sent a message still get their reply.
+            while self.readiness.sessions.sessions() > 0 {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        if tokio::time::timeout(left, stop).await.is_err() {
+            tracing::warn!("stopping took too long; what was open is done again by the next leader");
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! Translates the node file into the settings of the cluster, the log and delivery.
+
+use std::sync::{Arc, Mutex};
+
+use anyhow::Context;
+use holdfast_cluster::PeerTls;
+use holdfast_storage::disk::Disk;
+use holdfast_storage::{IndexStore, Keyring, Options};
+
+use super::erasure_log::ErasureLog;
+use super::tls::delivery_authorities;
+use crate::config::Config;
+use crate::deliver::client::connection::Dialer;
+use crate::deliver::client::credentials::HostCredentials;
+use crate::deliver::engine::{DeliveryConfig, Settings as DeliverySettings};
+use crate::deliver::host::next_hop::Lifetimes;
+use crate::deliver::host::resolve::HostResolver;
+use crate::deliver::tls::client::ClientTls;
+use crate::deliver::tls::report_sender::TlsReportCounts;
+use crate::deliver::tls::sts_cache::StsCache;
+use crate::maillog::MailLog;
+use crate::queue::Queue;
+use crate::queue::retry::Backoff;
+use crate::schedule;
+
+/// The storage of a node, real or simulated.
+pub(crate) struct NodeStorage {
+    /// The data directory.
+    pub(crate) disk: Arc<dyn Disk>,
+    /// The store of the message index.
+    pub(crate) index: Box<dyn IndexStore>,
+    /// The at-rest keys.
+    pub(crate) keys: Keyring,
+    /// Ends the node: the log or consensus has stopped for good, for this reason.
+    pub(crate) end: Arc<dyn Fn(&str) + Send + Sync>,
+}
+
+/// Builds the settings of this node's Raft member and its log.
+pub(crate) fn cluster_settings(
+    config: &Config,
+    tls: PeerTls,
+    storage: NodeStorage,
+    log: &Arc<MailLog>,
+    queue: &Arc<Mutex<Queue>>,
+) -> holdfast_cluster::Settings {
+    let NodeStorage { disk, index, keys, end } = storage;
+    let erasures = ErasureLog { log: log.clone(), queue: queue.clone(), within: config.queue.erase_within.0 };
+    let failed = end.clone();
+    holdfast_cluster::Settings {
+        cluster: config.cluster.id.clone(),
+        id: config.node.id,
+        members: config.members(),
+        listen: config.cluster.listen.to_string(),
+        tls,
+        disk,
+        index,
+        reserve_bytes: config.storage.reserve_bytes.0,
+        log: Options {
+            segment_bytes: config.storage.segment_bytes.0,
+            move_below_percent: holdfast_storage::limits::MOVE_BELOW_PERCENT,
+            scrub_bytes_per_second: config.storage.scrub_rate.0,
+            keys,
+            on_erased: Arc::new(move |erased| erasures.record(erased)),
+            on_failure: Arc::new(move |why| failed(&format!("the log has stopped: {why}"))),
+        },
+        election_ms: (config.cluster.election_min.ms(), config.cluster.election_max.ms()),
+        heartbeat_ms: config.cluster.heartbeat.ms(),
+        on_fatal: Box::new(move |why| end(why)),
+        keep_entries: config.storage.keep_entries,
+        checkpoint_after: config.storage.young_horizon.0,
+    }
+}
+
+/// Returns the suffix of this cluster's greetings, by which delivery detects a loop under any name.
+pub(super) fn cluster_marker(config: &Config) -> String {
+    format!("Holdfast {:08x}", crc32fast::hash(config.cluster.id.as_bytes()))
+}
+
+/// Builds the configuration of delivery.
+///
+/// # Errors
+/// If a file that the settings name cannot be read.
+pub(crate) fn delivery_config(
+    config: &Config,
+    policies: Arc<StsCache>,
+    reports: Arc<TlsReportCounts>,
+) -> anyhow::Result<DeliveryConfig> {
+    let d = &config.delivery;
+    let tls = ClientTls::new(delivery_authorities(config)?).context("[delivery] ca")?;
+    let helo = if d.helo.is_empty() { config.smtp.hostname.clone() } else { d.helo.clone() };
+    let dialer = Dialer {
+        bind: d.bind.clone(),
+        helo,
+        mark: cluster_marker(config),
+        connect_timeout: d.connect_timeout.0,
+        reply_timeout: d.reply_timeout.0,
+        tls: tls.clone(),
+        reports,
+        keychain: HostCredentials::read(&d.credentials)?,
+        quirks: Arc::default(),
+    };
+    let pace = schedule::ConcurrencyPolicy {
+        connections_initial: 5,
+        connections_max: d.max_connections_per_destination,
+        probe: Backoff { min_ms: d.probe_min.ms(), max_ms: d.probe_max.ms() },
+    };
+    let settings = DeliverySettings {
+        hostname: config.smtp.hostname.clone(),
+        postmaster: config.smtp.postmaster.clone(),
+        tls_reports: d.tls_reports,
+        connection_age_max: d.max_connection_age.0,
+        eight_bit: d.eight_bit,
+        lifetimes: Lifetimes { mail: config.queue.lifetime.ms(), notices: config.queue.notice_lifetime.ms() },
+        messages_max: config.queue.messages_max,
+        notices_max: config.queue.notices_max,
+        delay_notice_ms: config.queue.delay_notice.ms(),
+        retry: Backoff { min_ms: d.retry_min.ms(), max_ms: d.retry_max.ms() },
+        limits: schedule::ConnectionLimits { connections_max: d.max_connections, pace },
+    };
+    let resolve = HostResolver::new(&config.dns, tls, policies).context("[dns]")?;
+    Ok(DeliveryConfig { dialer, resolve, settings })
+}
