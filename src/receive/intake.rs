@@ -1,8 +1,14 @@
-//! The only place that chooses between 250, 451, 452 and hanging up after the data of a message (RFC 5321 §4.2.5, RFC 1047).
+//! Proposes received messages to the cluster, and decides between 250, 451, 452 and hanging up
+//! (RFC 5321 §4.2.5, RFC 1047). [`Intake::accept`] finds the outcome; [`reply`] words it.
 //!
-//! 250 is made from a [`Receipt`] and nothing else. 451 is said only when the message is certainly not kept: no leader took it,
-//! or its withdrawal was committed. When neither is known in time the connection is closed without a reply, and the client,
-//! having heard nothing, tries again.
+//! | known about the message | outcome | reply |
+//! | --- | --- | --- |
+//! | committed and placed, proven by a [`Receipt`] | `Accepted` | 250 |
+//! | no leader took it, the queue refused it, or it was withdrawn | `NotAccepted` | 451 |
+//! | certainly refused for lack of room | `NoRoom` | 452 |
+//! | none of these in time | `Unknown` | none; the connection closes |
+//!
+//! No reply is a guess. A client that gets none sends the message again.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
@@ -14,23 +20,24 @@ use super::limits::partial_quota::PartialQuota;
 use super::limits::receive_memory::ReceiveMemory;
 use crate::clock;
 use crate::queue::command::{Command, CommandResult, PieceRef};
-use crate::queue::message::{ClusterTime, Envelope};
+use crate::queue::ids::IdGenerator;
+use crate::queue::message::Envelope;
 use crate::queue::tables::greylist::GreylistKey;
 use crate::queue::{MessageId, Queue};
 use crate::smtp::reply::Reply;
 use crate::sync::lock;
 
-/// Times that it is tried to give up pieces.
+/// Attempts to withdraw the pieces of an abandoned message.
 const ABANDON_TRIES: usize = 8;
 
-/// A node that knows of no route for a domain, or of no such mailbox, says so for good only if it knew all of them this recently; else it
-/// refuses for now.
+/// Age of the route table and mailbox lists beyond which an unknown recipient is only deferred.
 const ROUTES_FRESH_MAX: Duration = Duration::from_secs(2);
 
-/// A node whose state is older gives no ids: they would look as if they were from long ago (`queue::apply::WINDOW_MS`).
-const LAG_MAX: Duration = Duration::from_secs(60);
+/// Age of the state beyond which a node issues no ids, because they would look too old for the
+/// queue's `WINDOW_MS`.
+const STATE_AGE_MAX: Duration = Duration::from_secs(60);
 
-/// What the client is told.
+/// The outcome of a message, which determines the reply to its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AcceptOutcome {
     /// 250: placed as the receipt says.
@@ -39,18 +46,8 @@ pub enum AcceptOutcome {
     NotAccepted,
     /// 452 4.3.1: no room, certainly not kept.
     NoRoom,
-    /// Nothing can be said: close without a reply.
+    /// No reply: the message may or may not be kept, and the connection closes.
     Unknown,
-}
-
-/// Gives ids to messages. Ids carry the cluster's time, which goes on between two committed ticks by this node's clock.
-struct IdGenerator {
-    node: u64,
-    start: u64,
-    committed: ClusterTime,
-    seen: Instant,
-    last: ClusterTime,
-    count: u16,
 }
 
 /// Puts messages into the queue.
@@ -58,7 +55,7 @@ pub struct Intake {
     cluster: Cluster,
     queue: Arc<Mutex<Queue>>,
     ids: Mutex<IdGenerator>,
-    /// Since when the state is too old for ids, as far as that was asked.
+    /// The time at which the state was first seen to be too old for ids.
     behind_since: Mutex<Option<Instant>>,
     accept_timeout: Duration,
     reserve_bytes: u64,
@@ -67,7 +64,7 @@ pub struct Intake {
 }
 
 impl Intake {
-    /// An intake; `start` is how often this node was started.
+    /// Creates the intake. `start` counts the starts of this node.
     pub fn new(
         cluster: Cluster,
         queue: Arc<Mutex<Queue>>,
@@ -76,51 +73,31 @@ impl Intake {
         reserve_bytes: u64,
         memory_bytes: u64,
     ) -> Intake {
-        let ids = IdGenerator {
-            node: cluster.id(),
-            start,
-            committed: ClusterTime(0),
-            seen: clock::now(),
-            last: ClusterTime(0),
-            count: 0,
-        };
+        let ids = IdGenerator::new(cluster.id(), start, clock::now());
         let memory = ReceiveMemory::new(memory_bytes);
         let (ids, unfinished) = (Mutex::new(ids), Arc::default());
         let behind_since = Mutex::default();
         Intake { cluster, queue, ids, behind_since, accept_timeout, reserve_bytes, memory, unfinished }
     }
 
-    /// A fresh id.
+    /// Returns a fresh message id.
     pub fn new_id(&self) -> MessageId {
         let committed = lock(&self.queue).now();
         let now = clock::now();
-        let mut ids = lock(&self.ids);
-        if committed > ids.committed {
-            (ids.committed, ids.seen) = (committed, now);
-        }
-        let estimate = ClusterTime(ids.committed.0 + now.duration_since(ids.seen).as_millis() as u64);
-        if estimate > ids.last {
-            (ids.last, ids.count) = (estimate, 0);
-        } else if ids.count == u16::MAX {
-            // More ids than fit into a tick: borrow from the next one.
-            (ids.last, ids.count) = (ClusterTime(ids.last.0 + 1), 0);
-        } else {
-            ids.count += 1;
-        }
-        MessageId::new(ids.last, ids.node, ids.start, ids.count)
+        lock(&self.ids).next_id(committed, now)
     }
 
-    /// Memory for messages under way.
+    /// Returns the memory budget of messages being received.
     pub(crate) fn memory(&self) -> &ReceiveMemory {
         &self.memory
     }
 
-    /// What clients have replicated of messages under way.
+    /// Returns the quota for replicated pieces of unfinished messages.
     pub(crate) fn unfinished(&self) -> &Arc<PartialQuota> {
         &self.unfinished
     }
 
-    /// The queue, for a look at its routes.
+    /// Locks the queue.
     pub(crate) fn queue(&self) -> MutexGuard<'_, Queue> {
         lock(&self.queue)
     }
@@ -135,7 +112,7 @@ impl Intake {
         self.cluster.quorum_age()
     }
 
-    /// Returns how long the state has been too old for ids, counted from the first call that saw it.
+    /// Returns how long the state has been too old for ids, since the first call that saw it.
     pub(super) fn time_behind(&self) -> Duration {
         let is_behind = !self.is_current();
         let mut since = lock(&self.behind_since);
@@ -143,13 +120,13 @@ impl Intake {
         since.map_or(Duration::ZERO, |since| clock::now().duration_since(since))
     }
 
-    /// Whether this node's state is recent enough for ids, and for recipients of strangers.
+    /// Returns true if the state is recent enough for ids and for untrusted clients' recipients.
     pub(crate) fn is_current(&self) -> bool {
         let complete = self.complete_as_of();
-        complete.is_some_and(|at| clock::now().saturating_duration_since(at) < LAG_MAX)
+        complete.is_some_and(|at| clock::now().saturating_duration_since(at) < STATE_AGE_MAX)
     }
 
-    /// Whether ids can be given, for which it is waited as long as for a message's acceptance.
+    /// Waits up to `accept_timeout` until ids can be issued. Returns false on timeout.
     pub(crate) async fn wait_until_current(&self) -> bool {
         let deadline = clock::after(self.accept_timeout);
         while !self.is_current() {
@@ -161,13 +138,13 @@ impl Intake {
         true
     }
 
-    /// As of when there are no routes and no mailboxes but those that this node knows. One that has just started, or was cut off or stopped,
-    /// may lack some.
+    /// Returns the latest time at which this node knew all routes and mailboxes. A node that just
+    /// started, or was cut off or paused, may lack some.
     pub(crate) fn complete_as_of(&self) -> Option<Instant> {
         self.cluster.complete_as_of()
     }
 
-    /// Whether who looked after that knew all of them until a moment ago.
+    /// Returns true if `complete`, read before a look-up, is within the last `ROUTES_FRESH_MAX`.
     pub(crate) fn is_recent(complete: Option<Instant>) -> bool {
         complete.is_some_and(|at| clock::now().saturating_duration_since(at) < ROUTES_FRESH_MAX)
     }
@@ -183,13 +160,13 @@ impl Intake {
             self.cluster.propose(command.encode().into(), body, Fence::Any, placed, deadline).await;
         match proposed {
             Ok(p) => ProposalReply::Answer(CommandResult::decode(&p.outcome), p.receipt),
-            Err(ProposeError::Refused { outcome, may_be_committed: perhaps }) => {
+            Err(ProposeError::Refused { outcome, may_be_committed }) => {
                 match CommandResult::decode(&outcome) {
-                    // There is no room for it now, or a leader knows too little; an earlier one may have had it.
-                    Some(CommandResult::NoRoom | CommandResult::LevelTooLow) if perhaps => {
+                    // This leader refuses, but an earlier leader may have committed the proposal.
+                    Some(CommandResult::NoRoom | CommandResult::LevelTooLow) if may_be_committed => {
                         ProposalReply::Unknown
                     }
-                    answer => ProposalReply::Answer(answer, None),
+                    result => ProposalReply::Answer(result, None),
                 }
             }
             Err(ProposeError::NotTaken | ProposeError::TooLarge) => ProposalReply::NotTaken,
@@ -197,26 +174,26 @@ impl Intake {
         }
     }
 
-    /// Replicates a piece of a message that is still coming in. Its octets may leave memory once this returns.
+    /// Replicates a piece of a message still being received. Its bytes may then leave memory.
     ///
     /// # Errors
-    /// The verdict on the message if the piece was not taken.
+    /// The message's outcome, if the piece was not taken.
     pub(crate) async fn piece(
         &self,
         id: MessageId,
         seq: u32,
-        octets: Bytes,
+        bytes: Bytes,
     ) -> Result<PieceRef, AcceptOutcome> {
-        let piece = PieceRef { bytes: octets.len() as u32, digest: crc32fast::hash(&octets) };
+        let piece = PieceRef { bytes: bytes.len() as u32, digest: crc32fast::hash(&bytes) };
         let deadline = clock::after(self.accept_timeout);
-        match self.propose(&Command::Piece { id, seq, piece }, octets, false, deadline).await {
+        match self.propose(&Command::Piece { id, seq, piece }, bytes, false, deadline).await {
             ProposalReply::Answer(Some(CommandResult::Done), _) => Ok(piece),
             ProposalReply::Answer(Some(CommandResult::NoRoom), _) => Err(AcceptOutcome::NoRoom),
             _ => Err(AcceptOutcome::NotAccepted),
         }
     }
 
-    /// Has all nodes remember clients, as [`Command::Greylist`] says. Whether it is done.
+    /// Commits a [`Command::Greylist`]. Returns true on success.
     pub(crate) async fn commit_greylist(
         &self,
         triplets: impl Iterator<Item = GreylistKey>,
@@ -224,23 +201,23 @@ impl Intake {
     ) -> bool {
         let command = Command::Greylist { triplets: triplets.collect(), networks: networks.collect() };
         let deadline = clock::after(self.accept_timeout);
-        let said = self.propose(&command, Bytes::new(), false, deadline).await;
-        matches!(said, ProposalReply::Answer(Some(CommandResult::Done), _))
+        let reply = self.propose(&command, Bytes::new(), false, deadline).await;
+        matches!(reply, ProposalReply::Answer(Some(CommandResult::Done), _))
     }
 
-    /// Gives up a message of which pieces were sent; it is certainly never accepted, since nobody else knows its id.
+    /// Withdraws a message's pieces. The message is never accepted, because no other knows its id.
     pub(crate) async fn abandon(&self, id: MessageId) {
-        // Without a leader for longer than that they wait for `ORPHAN_MS`.
+        // If all attempts fail, the pieces expire after `ORPHAN_MS`.
         for _ in 0..ABANDON_TRIES {
             let deadline = clock::after(self.accept_timeout);
-            let said = self.propose(&Command::Withdraw { id }, Bytes::new(), false, deadline).await;
-            if matches!(said, ProposalReply::Answer(..)) {
+            let reply = self.propose(&Command::Withdraw { id }, Bytes::new(), false, deadline).await;
+            if matches!(reply, ProposalReply::Answer(..)) {
                 return;
             }
         }
     }
 
-    /// Accepts a message: its octets are `body`, or the pieces sent before.
+    /// Proposes a message and waits for its placement. The content is `body` or the `pieces`.
     pub async fn accept(
         &self,
         id: MessageId,
@@ -253,35 +230,43 @@ impl Intake {
         let deadline = clock::after(self.accept_timeout);
         match self.propose(&accept, body.clone(), true, deadline).await {
             ProposalReply::NotTaken => AcceptOutcome::NotAccepted,
-            ProposalReply::Answer(answer, receipt) => verdict(answer, receipt),
-            ProposalReply::Unknown => {
-                let deadline = clock::after(self.accept_timeout);
-                match self.propose(&Command::Withdraw { id }, Bytes::new(), false, deadline).await {
-                    ProposalReply::Answer(Some(CommandResult::Withdrawn), _) => AcceptOutcome::NotAccepted,
-                    // It stands: proposed again, the queue knows it, and the answer comes when it is placed.
-                    ProposalReply::Answer(Some(CommandResult::NotWithdrawn), _) => {
-                        match self.propose(&accept, body, true, deadline).await {
-                            // A leader that has not applied it yet has no room for it, and it stands.
-                            ProposalReply::Answer(Some(CommandResult::NoRoom), _) => AcceptOutcome::Unknown,
-                            ProposalReply::Answer(answer, receipt) => verdict(answer, receipt),
-                            ProposalReply::NotTaken | ProposalReply::Unknown => AcceptOutcome::Unknown,
-                        }
-                    }
-                    _ => AcceptOutcome::Unknown,
-                }
-            }
+            ProposalReply::Answer(result, receipt) => verdict(result, receipt),
+            // Boxed, so that this rare path does not enlarge every session's future.
+            ProposalReply::Unknown => Box::pin(self.resolve_unknown(id, &accept, body)).await,
+        }
+    }
+
+    /// Seeks certainty about an `accept` that may have been committed, by withdrawing the message.
+    async fn resolve_unknown(&self, id: MessageId, accept: &Command, body: Bytes) -> AcceptOutcome {
+        let deadline = clock::after(self.accept_timeout);
+        match self.propose(&Command::Withdraw { id }, Bytes::new(), false, deadline).await {
+            ProposalReply::Answer(Some(CommandResult::Withdrawn), _) => return AcceptOutcome::NotAccepted,
+            ProposalReply::Answer(Some(CommandResult::NotWithdrawn), _) => {}
+            _ => return AcceptOutcome::Unknown,
+        }
+        // The message stays. The queue recognizes the repeated proposal, which yields the receipt.
+        match self.propose(accept, body, true, deadline).await {
+            // A leader that has not applied the message yet may refuse it, although it stays.
+            ProposalReply::Answer(Some(CommandResult::NoRoom), _) => AcceptOutcome::Unknown,
+            ProposalReply::Answer(result, receipt) => verdict(result, receipt),
+            ProposalReply::NotTaken | ProposalReply::Unknown => AcceptOutcome::Unknown,
         }
     }
 }
 
+/// The cluster's reply to a proposal.
 enum ProposalReply {
+    /// The queue's result, if it can be decoded, and the receipt if placement was awaited.
     Answer(Option<CommandResult>, Option<Receipt>),
+    /// The proposal is certainly in no log.
     NotTaken,
+    /// The proposal may have been committed, or may still be.
     Unknown,
 }
 
-fn verdict(answer: Option<CommandResult>, receipt: Option<Receipt>) -> AcceptOutcome {
-    match (answer, receipt) {
+/// Maps the queue's result for an accept to its outcome: 250 needs a receipt, 4xx needs certainty.
+fn verdict(result: Option<CommandResult>, receipt: Option<Receipt>) -> AcceptOutcome {
+    match (result, receipt) {
         (Some(CommandResult::Accepted), Some(receipt)) => AcceptOutcome::Accepted(receipt),
         (Some(CommandResult::Withdrawn | CommandResult::PiecesMissing | CommandResult::LevelTooLow), _) => {
             AcceptOutcome::NotAccepted
@@ -291,9 +276,9 @@ fn verdict(answer: Option<CommandResult>, receipt: Option<Receipt>) -> AcceptOut
     }
 }
 
-/// The reply to a message's data. There is none for [`AcceptOutcome::Unknown`].
-pub fn reply(verdict: &AcceptOutcome, id: MessageId) -> Option<Reply> {
-    match verdict {
+/// Returns the reply to a message's data; `None` means hanging up.
+pub fn reply(outcome: &AcceptOutcome, id: MessageId) -> Option<Reply> {
+    match outcome {
         AcceptOutcome::Accepted(_) => Some(Reply::new(250, "2.0.0", &format!("Ok: queued as {id}"))),
         AcceptOutcome::NotAccepted => {
             Some(Reply::new(451, "4.3.0", "Error: not replicated, nothing was kept, try again later"))
@@ -310,7 +295,7 @@ mod tests {
     /// P6: whatever the queue answers, 250 needs a receipt, and 451 needs certainty.
     #[test]
     fn p6_no_reply_is_a_guess() {
-        for answer in [
+        for result in [
             Some(CommandResult::Accepted),
             Some(CommandResult::Done),
             Some(CommandResult::NotWithdrawn),
@@ -318,7 +303,7 @@ mod tests {
             Some(CommandResult::Malformed),
             None,
         ] {
-            assert_eq!(verdict(answer.clone(), None), AcceptOutcome::Unknown, "{answer:?} without a receipt");
+            assert_eq!(verdict(result.clone(), None), AcceptOutcome::Unknown, "{result:?} without a receipt");
         }
         assert_eq!(verdict(Some(CommandResult::Withdrawn), None), AcceptOutcome::NotAccepted);
         assert!(reply(&AcceptOutcome::Unknown, MessageId(0)).is_none());
