@@ -1,4 +1,4 @@
-//! Asking a node from the command line. If the node of the configuration is down, the others in its list are tried.
+//! The client of the admin port. It tries the configured node first, then the other peers.
 #![expect(
     clippy::disallowed_methods,
     reason = "this is the edge to the nodes' admin ports, and to the operator's key"
@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use futures_util::future::LocalBoxFuture;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use serde_json::Value;
@@ -92,12 +93,12 @@ impl Client {
         let mut status = Value::Null;
         self.ask(&Request::Status, &mut |item| status = item).await?;
         let is_status = *request == Request::Status;
-        // It may have come in after the file was written.
+        // The leader may have joined after the node file was written.
         let nodes = status["nodes"].as_array().into_iter().flatten();
         let leader = nodes.into_iter().find(|node| node["id"].is_u64() && node["id"] == status["leader"]);
         match leader.and_then(|node| Some((node["id"].as_u64()?, node["admin"].as_str()?))) {
             Some((id, address)) => match self.ask_node(id, address, request, each).await {
-                // What another node knows is better than nothing, while the leader cannot be asked.
+                // Fall back to the first node's status if the leader is unreachable.
                 Err(why) if is_status => {
                     eprintln!(
                         "holdfast: the leader does not answer, this is what another node knows: {why:#}"
@@ -129,7 +130,18 @@ impl Client {
         self.ask_node(id, address, request, each).await
     }
 
-    async fn ask_node(
+    /// Asks one node. Boxed, because each caller would otherwise embed the TLS state.
+    fn ask_node<'a>(
+        &'a self,
+        id: u64,
+        address: &'a str,
+        request: &'a Request,
+        each: &'a mut dyn FnMut(Value),
+    ) -> LocalBoxFuture<'a, anyhow::Result<()>> {
+        Box::pin(self.exchange(id, address, request, each))
+    }
+
+    async fn exchange(
         &self,
         id: u64,
         address: &str,
@@ -148,12 +160,12 @@ impl Client {
             .with_context(context)?;
         let mut line = serde_json::to_vec(request)?;
         line.push(b'\n');
-        let said = async {
+        let answered = async {
             stream.write_all(&line).await.with_context(context)?;
-            heard(stream, &context, each).await
+            read_answer(stream, &context, each).await
         };
-        said.await.map_err(|e: anyhow::Error| match e.downcast_ref::<RequestFailed>() {
-            // It was asked for, and perhaps done.
+        answered.await.map_err(|e: anyhow::Error| match e.downcast_ref::<RequestFailed>() {
+            // The request was sent and may have been carried out.
             None if request.changes() => RequestFailed(RequestError {
                 text: format!("{e:#}: whether it was done is not known"),
                 unknown: true,
@@ -165,8 +177,8 @@ impl Client {
     }
 }
 
-/// Takes a node's answer.
-async fn heard(
+/// Reads the items of an answer up to its end line.
+async fn read_answer(
     stream: impl AsyncRead + Unpin,
     context: &impl Fn() -> String,
     each: &mut dyn FnMut(Value),

@@ -9,15 +9,15 @@ use clap::Args;
 use crate::clock;
 use crate::tls::cluster_ca::{Authority, write_new};
 
-/// What to write.
+/// The arguments of `init`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Options {
-    /// Where to write node-1.toml, node-2.toml ... and pki/
+    /// Directory for node-1.toml, node-2.toml ... and pki/
     pub dir: PathBuf,
-    /// How many nodes, on this host
+    /// Number of nodes, all on one host
     #[arg(long, default_value_t = 3, conflicts_with = "node")]
     pub nodes: u64,
-    /// Node i listens for SMTP on this plus i, for peers plus 10, for operators plus 20
+    /// Node N uses this port + N for SMTP, + 10 + N for peers, and + 20 + N for operators
     #[arg(long, default_value_t = 2500, conflicts_with = "node")]
     pub base_port: u16,
     /// The datacenter's label
@@ -26,7 +26,7 @@ pub(crate) struct Options {
     /// The host on which all nodes run
     #[arg(long, default_value = "127.0.0.1", conflicts_with = "node")]
     pub host: String,
-    /// A node: ID=HOST,power=P,network=N; once for each node
+    /// A node on its own host, as ID=HOST,power=P,network=N; repeat for each node
     #[arg(long)]
     pub node: Vec<String>,
     /// The SMTP port of nodes given with --node

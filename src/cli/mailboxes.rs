@@ -1,4 +1,4 @@
-//! `holdfast mailbox`: which mailboxes a domain has. What is to change is worked out here, and shown before it is done.
+//! `holdfast mailbox`: computes the changes to a domain's mailbox list, shows them, and sends them.
 #![expect(clippy::disallowed_methods, reason = "it reads the operator's file")]
 
 use std::collections::BTreeSet;
@@ -8,7 +8,7 @@ use anyhow::{Context, bail};
 use clap::Subcommand;
 use serde_json::{Value, json};
 
-use super::{Access, ask};
+use super::access::{Access, ask};
 use crate::admin::api::Request;
 use crate::queue::tables::mailboxes::{CHANGE_MAX, ListChange, MAILBOXES_MAX, NAME_BYTES_MAX, address, name};
 use crate::smtp::address::Mailbox;
@@ -18,17 +18,16 @@ const SHOWN: usize = 10;
 
 #[derive(Subcommand)]
 pub(super) enum MailboxCommand {
-    /// Make a domain's list that of a CSV file: its first column has the addresses, @DOMAIN stands for all others. From then on unknown
-    /// ones are refused with 550 5.1.1
+    /// Replace a domain's list with a CSV file. Recipients outside the list get 550 5.1.1
     Load {
         /// The domain
         domain: String,
-        /// The file; what it lacks leaves the list
+        /// CSV file with the addresses in its first column; @DOMAIN is a catch-all
         file: PathBuf,
         /// Only show what would change
         #[arg(long)]
         dry_run: bool,
-        /// Also if more than a fifth of the list would vanish
+        /// Proceed even if more than a fifth of the list would be removed
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -42,12 +41,12 @@ pub(super) enum MailboxCommand {
         #[command(flatten)]
         access: Access,
     },
-    /// Take mailboxes out of a domain's list
+    /// Remove mailboxes from a domain's list
     Remove {
         /// The addresses, all of one domain
         #[arg(required = true)]
         addresses: Vec<String>,
-        /// Also if more than a fifth of the list would vanish
+        /// Proceed even if more than a fifth of the list would be removed
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -60,7 +59,7 @@ pub(super) enum MailboxCommand {
         #[command(flatten)]
         access: Access,
     },
-    /// Have no list for a domain any more: its own server decides about each recipient
+    /// Delete a domain's list, leaving it to the domain's server to refuse unknown recipients
     Drop {
         /// The domain
         domain: String,

@@ -1,9 +1,21 @@
-//! Printing for people and for programs.
+//! Prints the answers of nodes, as text or as JSON.
 
 use std::io::Write;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use holdfast_storage::log::dump::Line;
 use serde_json::{Value, json};
+
+/// Set once the reader of standard output has closed it.
+pub(super) static STDOUT_CLOSED: AtomicBool = AtomicBool::new(false);
+
+/// Writes a line to standard output.
+pub(super) fn line(line: std::fmt::Arguments<'_>) {
+    match writeln!(std::io::stdout().lock(), "{line}") {
+        Err(e) if e.kind() == std::io::ErrorKind::BrokenPipe => STDOUT_CLOSED.store(true, Ordering::Relaxed),
+        written => written.expect("standard output can be written"),
+    }
+}
 
 fn text(value: &Value) -> String {
     match value {

@@ -1,22 +1,24 @@
-//! `holdfast queue`: the messages that wait.
+//! `holdfast queue`: lists, retries and removes messages.
 
 use std::sync::atomic::Ordering;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
 
-use super::{Access, HAS_ENOUGH, ask, ask_each, print, span_ms};
+use super::access::{Access, ask, ask_each};
+use super::parse::span_ms;
+use super::print;
 use crate::admin::api::Request;
 use crate::operations::queue::Selector;
 use crate::smtp::address::Mailbox;
 
-/// Which messages.
+/// The options that select messages.
 #[derive(Args, Clone)]
 pub(super) struct MessageSelection {
     /// The message with this id
     #[arg(long = "id", value_name = "ID")]
     named: Option<String>,
-    /// Messages that still wait for this domain; `remove` takes out its recipients alone
+    /// Messages with a pending recipient in this domain; `remove` removes only those recipients
     #[arg(long)]
     to_domain: Option<String>,
     /// Messages from this address
@@ -25,7 +27,8 @@ pub(super) struct MessageSelection {
     /// Messages older than this, such as 2h
     #[arg(long)]
     older_than: Option<String>,
-    /// Messages in this state: deferred (tried, and put off), held, or active (all others, also while their host is down)
+    /// Messages in this state: deferred (an attempt failed temporarily), held (no route), or active
+    /// (all others, even if their host is down)
     #[arg(long)]
     state: Option<String>,
     /// All messages
@@ -55,23 +58,23 @@ pub(super) enum QueueCommand {
     /// List messages, oldest first
     List {
         #[command(flatten)]
-        which: MessageSelection,
+        selection: MessageSelection,
         #[command(flatten)]
         access: Access,
     },
     /// Show one message
     Show {
-        /// Its id
+        /// The message's id
         id: String,
         #[command(flatten)]
         access: Access,
     },
-    /// Try messages that wait, now
+    /// Retry waiting messages now
     Retry {
         /// A message's id
         id: Option<String>,
         #[command(flatten)]
-        which: MessageSelection,
+        selection: MessageSelection,
         #[command(flatten)]
         access: Access,
     },
@@ -80,11 +83,11 @@ pub(super) enum QueueCommand {
         /// A message's id
         id: Option<String>,
         #[command(flatten)]
-        which: MessageSelection,
-        /// Do not ask
+        selection: MessageSelection,
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
-        /// Only count them
+        /// Only count the messages
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
@@ -92,16 +95,16 @@ pub(super) enum QueueCommand {
     },
 }
 
-/// Does what it says.
+/// Runs a `queue` subcommand.
 pub(super) fn run(command: QueueCommand) -> anyhow::Result<()> {
     match command {
-        QueueCommand::List { which, access } => {
-            let selector = which.selector(None)?;
+        QueueCommand::List { selection, access } => {
+            let selector = selection.selector(None)?;
             let (named, mut count) = (selector.id.clone(), 0);
             ask_each(&access, &Request::QueueList(selector), true, &mut |item| {
                 count += 1;
                 print::message(&item, access.json);
-                if HAS_ENOUGH.load(Ordering::Relaxed) {
+                if print::STDOUT_CLOSED.load(Ordering::Relaxed) {
                     std::process::exit(0); // there may be millions more
                 }
             })?;
@@ -115,13 +118,13 @@ pub(super) fn run(command: QueueCommand) -> anyhow::Result<()> {
             let message = found.first().with_context(|| format!("{id}: no such message"))?;
             print::message(message, access.json);
         }
-        QueueCommand::Retry { id, which, access } => {
-            let request = Request::QueueRetry(which.selector(id.as_ref())?);
+        QueueCommand::Retry { id, selection, access } => {
+            let request = Request::QueueRetry(selection.selector(id.as_ref())?);
             let answer = ask(&access, &request, true)?;
             print::count(&answer, "retried", access.json);
         }
-        QueueCommand::Remove { id, which, yes, dry_run, access } => {
-            let selector = which.selector(id.as_ref())?;
+        QueueCommand::Remove { id, selection, yes, dry_run, access } => {
+            let selector = selection.selector(id.as_ref())?;
             let request = |dry_run| Request::QueueRemove { selector: selector.clone(), dry_run };
             let found = ask(&access, &request(true), true)?;
             let count = found.first().and_then(|a| a["removed"].as_u64()).unwrap_or(0);

@@ -6,7 +6,9 @@ use anyhow::Context;
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
-use super::{Access, ask, ask_each, print, span_ms};
+use super::access::{Access, ask, ask_each};
+use super::parse::{host_and_port, span_ms};
+use super::print;
 use crate::admin::api::{Request, RouteOptions};
 use crate::admin::client::RequestFailed;
 use crate::operations::route_update::RouteLifetime;
@@ -30,21 +32,22 @@ pub(super) enum RouteCommand {
         #[command(flatten)]
         access: Access,
     },
-    /// Try where a domain's mail goes, without sending any: hosts, TLS, and the verdict; exit status 1 unless it would go now
+    /// Try a domain's hosts and their TLS without sending mail. Exit with 1 unless mail could be
+    /// delivered now
     Check {
         /// The domain
         domain: String,
         #[command(flatten)]
         access: Access,
     },
-    /// Remove a route; refused while mail waits for it, unless you say what becomes of that
+    /// Remove a route; needs --hold or --bounce while mail waits for it
     Remove {
         /// The domain
         domain: String,
-        /// Hold mail that waits: nothing is tried and nothing expires until there is a route again
+        /// Hold waiting mail: it is not tried and does not expire until there is a route again
         #[arg(long, conflicts_with = "bounce")]
         hold: bool,
-        /// Return mail that waits to its senders
+        /// Return waiting mail to its senders
         #[arg(long)]
         bounce: bool,
         #[command(flatten)]
@@ -162,40 +165,4 @@ fn set(domain: String, options: RouteOptions, access: &Access) -> anyhow::Result
     };
     answer.iter().for_each(|set| print::route_set(set, access.json));
     Ok(())
-}
-
-/// Parses `HOST`, `HOST:PORT`, `[V6]` or `[V6]:PORT`.
-pub(super) fn host_and_port(text: &str) -> anyhow::Result<(String, Option<u16>)> {
-    let bad = || format!("`{text}` is not HOST[:PORT] or [IPV6][:PORT]");
-    let (host, port) = match text.strip_prefix('[') {
-        Some(rest) => {
-            let (host, port) = rest.split_once(']').with_context(bad)?;
-            host.parse::<std::net::Ipv6Addr>().with_context(bad)?;
-            (host, if port.is_empty() { None } else { Some(port.strip_prefix(':').with_context(bad)?) })
-        }
-        None => text.rsplit_once(':').map_or((text, None), |(host, port)| (host, Some(port))),
-    };
-    let host_is_good = host.parse::<std::net::IpAddr>().is_ok() || crate::smtp::address::is_domain(host);
-    if !host_is_good {
-        anyhow::bail!(bad());
-    }
-    let port = port.map(|port| port.parse::<u16>().ok().filter(|port| *port > 0).with_context(bad));
-    Ok((host.into(), port.transpose()?))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn hosts_of_routes() {
-        let of = host_and_port;
-        assert_eq!(of("mx.example.org").unwrap(), ("mx.example.org".into(), None));
-        assert_eq!(of("127.0.0.1:2525").unwrap(), ("127.0.0.1".into(), Some(2525)));
-        assert_eq!(of("[2001:db8::1]:25").unwrap(), ("2001:db8::1".into(), Some(25)));
-        assert_eq!(of("[2001:db8::1]").unwrap(), ("2001:db8::1".into(), None));
-        for bad in ["", "a b", "host:0", "host:x", "[::1", "[x]:25"] {
-            assert!(of(bad).is_err(), "{bad}");
-        }
-    }
 }

@@ -1,5 +1,7 @@
-//! The TLSA records of a node's certificates for mail: with them in a signed zone, senders that use DANE know our servers (RFC 7672). Such a sender sends
-//! nothing to a server whose certificate no record names, so a new one has to be published well before it is used.
+//! `holdfast tls tlsa`: the TLSA records of a node's SMTP certificates, for DANE (RFC 7672).
+//!
+//! A DANE sender refuses a certificate that no record names, so the record of a new certificate
+//! must be published well before its use.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

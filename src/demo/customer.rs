@@ -1,5 +1,5 @@
-//! The customer's server of the demonstration: takes mail, with STARTTLS if it is asked for, and prints a line for each copy:
-//! its name, and whether its octets are those that were sent.
+//! The demonstration's destination server. It accepts mail, with STARTTLS on request, and prints
+//! each copy's name and whether its bytes are intact.
 #![expect(clippy::disallowed_methods, reason = "a server of its own, on a free port")]
 
 use std::path::PathBuf;

@@ -1,7 +1,13 @@
-//! The whole story on one machine: three node processes, a customer's server, real mail, the leader killed with SIGKILL half
-//! way and restarted, then a table of what was accepted, handed off, lost, duplicated and erased.
+//! `holdfast demo`: three nodes relay mail on one machine while the leader is killed and restarted.
 //!
-//! Everything runs as a user would run it, by this program's own command line, on free ports of the loopback address.
+//! The result is a table of accepted, handed off, lost, duplicated and erased messages. All parts
+//! run through this program's own command line, on free loopback ports.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `processes` | starting and killing the nodes and the customer's server |
+//! | `sender` | the SMTP clients |
+//! | `customer` | the destination's SMTP server |
 #![expect(
     clippy::disallowed_methods,
     reason = "the demonstration starts processes, binds free ports and reads files"
@@ -32,10 +38,10 @@ pub struct Options {
     /// Messages to send
     #[arg(long, default_value_t = 1500)]
     messages: usize,
-    /// Messages a second, over all nodes
+    /// Messages per second, over all nodes
     #[arg(long, default_value_t = 150)]
     rate: u32,
-    /// Octets of most messages; some are shorter, some eight times as long, one is larger than a piece
+    /// Typical message size in bytes; some messages are smaller and some much larger
     #[arg(long, default_value_t = 4096)]
     size: usize,
     /// Keep files and logs in this directory
@@ -49,7 +55,7 @@ pub struct Options {
 /// Clients of each node.
 const CLIENTS_PER_NODE: usize = 4;
 /// The first hand-off after which the customer must have everything.
-const DRAIN: Duration = Duration::from_secs(40);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(40);
 /// The erasure time of the demonstration's nodes.
 const ERASE_WITHIN: Duration = Duration::from_secs(5);
 
@@ -155,7 +161,7 @@ async fn story(options: &Options) -> anyhow::Result<ExitCode> {
         .filter(|s| s.outcome == Outcome::Accepted)
         .flat_map(|s| s.copies.iter().cloned())
         .collect();
-    let deadline = clock::after(DRAIN);
+    let deadline = clock::after(DELIVERY_TIMEOUT);
     while clock::now() < deadline && !accepted.iter().all(|copy| customer.has(copy)) {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }

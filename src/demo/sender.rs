@@ -1,5 +1,6 @@
-//! Clients of the demonstration: they send mail at a steady rate, half of them within TLS, and note what they were told.
-//! A client of a killed node connects again until it is back; it never repeats a message, so that each has one outcome.
+//! The demonstration's clients. They send at a steady rate, half over TLS, and record the replies.
+//!
+//! A client of a killed node reconnects but never repeats a message, so each has one outcome.
 #![expect(clippy::disallowed_methods, reason = "the demonstration is a client like any other")]
 
 use std::sync::{Arc, Mutex};

@@ -135,3 +135,56 @@ fn run_sets_its_umask_and_names_tls_keys_that_everybody_may_read() {
     let status = std::fs::read_to_string(format!("/proc/{}/status", nodes[0].0.id())).unwrap();
     assert!(status.contains("Umask:\t0077"), "{status}");
 }
+
+/// Wraps a line of help at 100 columns, continuing below the start of its description.
+fn wrapped(line: &str) -> String {
+    let indent = line.rfind("  ").map_or(0, |gap| gap + 2);
+    let (mut text, mut column) = (line[..indent].to_string(), indent);
+    for word in line[indent..].split(' ') {
+        if column > indent && column + 1 + word.len() > 100 {
+            text += &format!("\n{:indent$}", "");
+            column = indent;
+        } else if column > indent {
+            text.push(' ');
+            column += 1;
+        }
+        text += word;
+        column += word.len();
+    }
+    text + "\n"
+}
+
+/// Appends the help of the command `words`, then that of each of its subcommands.
+fn append_help(page: &mut String, words: &[&str]) {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast"));
+    // The help shows the values of environment variables.
+    let output = command.args(&words[1..]).arg("--help").env_clear().output().unwrap();
+    assert!(output.status.success(), "{}", said(&output));
+    let help = String::from_utf8(output.stdout).unwrap();
+    let text: String = help.lines().map(str::trim_end).map(wrapped).collect();
+    *page += &format!("\n{} {}\n\n```text\n{text}```\n", "#".repeat(words.len().max(2)), words.join(" "));
+    let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1);
+    for name in listed.map_while(|line| line.split_whitespace().next()).filter(|name| *name != "help") {
+        append_help(page, &[words, &[name]].concat());
+    }
+}
+
+#[test]
+fn the_page_of_commands_is_the_programs_help() {
+    let mut page = String::from(
+        "# Commands\n\n\
+         This page is the output of `--help` for every command. A test compares the two, and rewrites the\n\
+         page when it runs with `HOLDFAST_BLESS=1`.\n\n\
+         Exit status: 0 done, 1 failed, 2 wrong usage, 3 outcome unknown. `holdfast run` exits with 4 when\n\
+         its log or consensus has stopped for good, as after a disk error.\n",
+    );
+    append_help(&mut page, &["holdfast"]);
+    assert!(page.contains("\n### holdfast route set\n"), "{page}");
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/src/docs/commands.md");
+    if std::env::var_os("HOLDFAST_BLESS").is_some() {
+        std::fs::write(file, &page).unwrap();
+    }
+    let kept = std::fs::read_to_string(file).unwrap_or_default();
+    let difference = kept.lines().zip(page.lines()).find(|(kept, help)| kept != help);
+    assert!(kept == page, "{file} is out of date; run this test with HOLDFAST_BLESS=1: {difference:?}");
+}

@@ -1,0 +1,66 @@
+//! Connects a command to the admin port of a running cluster.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use futures_util::future::LocalBoxFuture;
+use serde_json::Value;
+
+use crate::admin::api::Request;
+use crate::admin::client::Client;
+use crate::config::Config;
+
+/// The options of every command that talks to a running cluster.
+#[derive(Args, Clone)]
+pub(super) struct Access {
+    /// The node file of any member
+    #[arg(long, env = "HOLDFAST_CONFIG")]
+    config: PathBuf,
+    /// The operator's certificate and key [default: pki/operator.pem beside the node file]
+    #[arg(long, env = "HOLDFAST_IDENTITY")]
+    identity: Option<PathBuf>,
+    /// Print JSON
+    #[arg(long)]
+    pub(super) json: bool,
+}
+
+fn client(access: &Access) -> anyhow::Result<Client> {
+    let config = Config::load(&access.config)?;
+    let beside = || access.config.parent().map(|dir| dir.join("pki/operator.pem")).unwrap_or_default();
+    Client::new(&config, &access.identity.clone().unwrap_or_else(beside))
+}
+
+/// Sends a request to any node, or to the leader, and collects the items.
+pub(super) fn ask(access: &Access, request: &Request, leader: bool) -> anyhow::Result<Vec<Value>> {
+    let mut items = Vec::new();
+    ask_each(access, request, leader, &mut |item| items.push(item))?;
+    Ok(items)
+}
+
+/// As [`ask`], but passes each item to `each` as it arrives.
+pub(super) fn ask_each(
+    access: &Access,
+    request: &Request,
+    leader: bool,
+    each: &mut dyn FnMut(Value),
+) -> anyhow::Result<()> {
+    let client = client(access)?;
+    match leader {
+        true => block_on(Box::pin(client.ask_leader(request, each))),
+        false => block_on(Box::pin(client.ask(request, each))),
+    }
+}
+
+/// Sends a request to member `id` itself.
+pub(super) fn ask_member(
+    access: &Access,
+    id: u64,
+    request: &Request,
+    each: &mut dyn FnMut(Value),
+) -> anyhow::Result<()> {
+    block_on(Box::pin(client(access)?.ask_member(id, request, each)))
+}
+
+fn block_on(request: LocalBoxFuture<'_, anyhow::Result<()>>) -> anyhow::Result<()> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(request)
+}
