@@ -88,7 +88,7 @@ fn pure_files_touch_nothing() {
 fn openraft_and_the_layers_of_crates_are_named_where_they_belong() {
     for (path, text) in sources() {
         let place = path.display().to_string();
-        if place == "src/tidy.rs" {
+        if place == "src/tidy/mod.rs" {
             continue;
         }
         let code: String = text.lines().filter(|l| !l.trim_start().starts_with("//")).collect();
@@ -105,7 +105,7 @@ fn openraft_and_the_layers_of_crates_are_named_where_they_belong() {
 fn nothing_is_left_over() {
     for (path, text) in sources() {
         let place = path.display().to_string();
-        if place == "src/tidy.rs" {
+        if place == "src/tidy/mod.rs" {
             continue;
         }
         for word in ["dbg!(", "FIXME", "XXX", "todo!(", "unimplemented!(", "#[ignore"] {
