@@ -1,8 +1,33 @@
 //! Holdfast: a mail relay whose queue is a replicated log.
 //!
-//! A message is acknowledged only when it is on stable storage on at least two nodes that share neither power nor network, and
-//! erased from every node once its destination has taken it. `docs/architecture.md` has the map; the order of the modules
-//! here is the order in which they may know each other: smtp, dns, queue, schedule, receive, deliver, admin, node.
+//! A message is acknowledged only when it is on stable storage on at least two nodes that share
+//! neither power nor network. It is erased from every node once its destination has taken it.
+//! `src/docs/architecture.md` has the map.
+//!
+//! A module may name only the modules listed before it. `src/tidy` reads this list and enforces it.
+//!
+//! ```text
+//! sync        mutex locking
+//! clock       time and randomness
+//! reloadable  values that are replaced at run time
+//! smtp        SMTP syntax: commands, replies, addresses, data
+//! queue       the replicated state machine
+//! tls         keys and certificates
+//! config      the node file
+//! maillog     the mail log
+//! dns         lookups and DNSSEC
+//! receive     the SMTP server
+//! schedule    order and concurrency of deliveries
+//! deliver     the leader's delivery engine and SMTP client
+//! operations  operator actions as typed functions
+//! admin       the operators' port
+//! node        start, reload and stop
+//! demo        a cluster on one machine
+//! cli         the command line
+//! sim         tests: simulation of a whole cluster
+//! fuzz        tests: fuzzing of the parsers
+//! tidy        tests: checks of the source tree
+//! ```
 
 pub mod admin;
 pub mod cli;

@@ -1,157 +1,163 @@
-//! The tree checks itself: layers, pure files, leftovers, and links in documents.
+//! Tests of the source tree itself. Each check lists all offenders at once.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | this one | pure files, crate boundaries, leftovers, and references in documents |
+//! | `imports` | the order of modules, and import circles |
+//! | `style` | function length and module heads |
+//! | `tree`, `tokens`, `modules` | reading the files, their tokens, and a crate's paths |
 #![expect(clippy::disallowed_methods, reason = "it reads the source tree")]
 
-use std::path::{Path, PathBuf};
+mod imports;
+mod modules;
+mod style;
+mod tokens;
+mod tree;
 
-/// The order in which the modules of this crate may know each other.
-const LAYERS: [&str; 9] = ["smtp", "dns", "queue", "schedule", "receive", "deliver", "admin", "node", "demo"];
+use tree::{Sources, assert_none, forged, read_all, root};
 
-fn root() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR"))
+/// The opening of a file that does no I/O, reads no clock and takes no lock.
+const PURE: &str = "//! Pure.";
+const FILE_LINES_MAX: usize = 760;
+
+/// Reads every Rust file except this one, which has to spell the forbidden words.
+fn other_sources() -> Sources {
+    let mut sources = read_all("rs");
+    sources.remove("src/tidy/mod.rs");
+    sources
 }
 
-fn files(dir: &Path, extension: &str, out: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(dir).unwrap().flatten() {
-        let path = entry.path();
-        let name = entry.file_name().to_string_lossy().into_owned();
-        if path.is_dir() && name != "target" && !name.starts_with(".git") {
-            files(&path, extension, out);
-        } else if path.extension().is_some_and(|e| e == extension) {
-            out.push(path);
+fn forbidden(file: &str, text: &str, words: &[&str]) -> Vec<String> {
+    words.iter().filter(|word| text.contains(**word)).map(|word| format!("{file}: has `{word}`")).collect()
+}
+
+fn impurities(sources: &Sources) -> Vec<String> {
+    let words = [
+        "tokio",
+        "async fn",
+        "std::fs",
+        "std::net::Tcp",
+        "crate::clock",
+        "Mutex",
+        "std::thread",
+        "SystemTime",
+    ];
+    let mut offenders = Vec::new();
+    for (file, text) in sources.iter().filter(|(_, text)| text.starts_with(PURE)) {
+        let before_tests = text.split("#[cfg(test)]").next().unwrap_or(text);
+        offenders.extend(forbidden(file, before_tests, &words));
+    }
+    offenders
+}
+
+/// Finds openraft outside the cluster crate, and product crates in the black-box tests.
+fn misplaced_crates(sources: &Sources) -> Vec<String> {
+    let mut offenders = Vec::new();
+    for (file, text) in sources {
+        let code: String = text.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
+        if !file.starts_with("cluster/") {
+            offenders.extend(forbidden(file, &code, &["openraft::", "use openraft"]));
+        }
+        if file.starts_with("jepsen-style-tests/") {
+            offenders.extend(forbidden(file, &code, &["use holdfast"]));
         }
     }
+    offenders
 }
 
-fn sources() -> Vec<(PathBuf, String)> {
-    let mut found = Vec::new();
-    files(&root(), "rs", &mut found);
-    found.sort();
-    found
-        .into_iter()
-        .map(|p| (p.strip_prefix(root()).unwrap().to_owned(), std::fs::read_to_string(&p).unwrap()))
-        .collect()
+fn leftovers(sources: &Sources) -> Vec<String> {
+    let words = ["dbg!(", "FIXME", "XXX", "todo!(", "unimplemented!(", "#[ignore"];
+    let mut offenders = Vec::new();
+    for (file, text) in sources {
+        offenders.extend(forbidden(file, text, &words));
+        let padded = (1..).zip(text.lines()).filter(|(_, line)| *line != line.trim_end());
+        offenders.extend(padded.map(|(number, _)| format!("{file}:{number}: trailing blanks")));
+        let lines = text.lines().count();
+        if lines > FILE_LINES_MAX {
+            offenders.push(format!("{file}: has {lines} lines"));
+        }
+        if !text.starts_with("//!") {
+            offenders.push(format!("{file}: has no module head"));
+        }
+    }
+    offenders
 }
 
-fn layer(path: &Path) -> Option<usize> {
-    let name = path.strip_prefix("src").ok()?.components().next()?.as_os_str().to_string_lossy().into_owned();
-    LAYERS.iter().position(|layer| *layer == name.trim_end_matches(".rs"))
+/// Returns the file paths and function names that `page` puts in backticks.
+fn cited_names(page: &str) -> impl Iterator<Item = &str> {
+    page.split('`').skip(1).step_by(2).filter(|name| !name.contains(' ') && name.contains(['/', '_']))
 }
 
-/// The part of a file before its tests.
-fn code(text: &str) -> &str {
-    text.split("#[cfg(test)]").next().unwrap_or(text)
+fn missing_names(page: &str, sources: &Sources) -> Vec<String> {
+    let exists = |name: &str| match name.contains('/') {
+        true => root().join(name).exists(),
+        false => sources.values().any(|text| text.contains(&format!("fn {name}("))),
+    };
+    cited_names(page).filter(|name| !exists(name)).map(|name| format!("there is no {name}")).collect()
 }
 
-#[test]
-fn modules_know_only_what_stands_below_them() {
-    for (path, text) in sources() {
-        let Some(own) = layer(&path) else { continue };
-        for line in text.lines().map(str::trim) {
-            let Some(used) = line.strip_prefix("use crate::") else { continue };
-            let name: String = used.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
-            if let Some(other) = LAYERS.iter().position(|layer| *layer == name) {
-                assert!(other <= own, "{}: `{line}` looks up from {}", path.display(), LAYERS[own]);
+fn broken_links(documents: &Sources) -> Vec<String> {
+    let mut offenders = Vec::new();
+    for (file, text) in documents {
+        for target in text.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next()) {
+            let is_file = !target.is_empty() && !target.contains("://");
+            if is_file && !root().join(file).with_file_name(target).exists() {
+                offenders.push(format!("{file}: {target} leads nowhere"));
             }
         }
     }
+    offenders
 }
 
 #[test]
 fn pure_files_touch_nothing() {
-    let mut pure = 0;
-    for (path, text) in sources() {
-        if !text.starts_with("//! Pure.") {
-            continue;
-        }
-        pure += 1;
-        for word in [
-            "tokio",
-            "async fn",
-            "std::fs",
-            "std::net::Tcp",
-            "crate::clock",
-            "Mutex",
-            "std::thread",
-            "SystemTime",
-        ] {
-            assert!(
-                !code(&text).contains(word),
-                "{} says that it is pure and names `{word}`",
-                path.display()
-            );
-        }
-    }
+    let sources = other_sources();
+    assert_none(&impurities(&sources));
+    let pure = sources.values().filter(|text| text.starts_with(PURE)).count();
     assert!(pure > 20, "only {pure} files are pure");
 }
 
 #[test]
 fn openraft_and_the_layers_of_crates_are_named_where_they_belong() {
-    for (path, text) in sources() {
-        let place = path.display().to_string();
-        if place == "src/tidy/mod.rs" {
-            continue;
-        }
-        let code: String = text.lines().filter(|l| !l.trim_start().starts_with("//")).collect();
-        if !place.starts_with("cluster/") {
-            assert!(!code.contains("openraft::") && !code.contains("use openraft"), "{place} names openraft");
-        }
-        if place.starts_with("jepsen-style-tests/") {
-            assert!(!code.contains("use holdfast"), "{place} links a product crate");
-        }
-    }
+    assert_none(&misplaced_crates(&other_sources()));
 }
 
 #[test]
 fn nothing_is_left_over() {
-    for (path, text) in sources() {
-        let place = path.display().to_string();
-        if place == "src/tidy/mod.rs" {
-            continue;
-        }
-        for word in ["dbg!(", "FIXME", "XXX", "todo!(", "unimplemented!(", "#[ignore"] {
-            assert!(!text.contains(word), "{place} has `{word}`");
-        }
-        for (n, line) in text.lines().enumerate() {
-            assert!(line == line.trim_end(), "{place}:{}: trailing blanks", n + 1);
-        }
-        let lines = text.lines().count();
-        assert!(lines <= 760, "{place} has {lines} lines: find the noun that hides in it");
-        assert!(text.starts_with("//!"), "{place} does not say what it is for");
-    }
+    assert_none(&leftovers(&other_sources()));
 }
 
-/// Each rule of mail names where it is decided and what holds it.
+/// Each rule in `standards.md` names the code that follows it and the test that proves it.
 #[test]
 fn files_and_tests_that_rules_name_are_there() {
-    let all = sources();
-    let text = std::fs::read_to_string(root().join("src/docs/standards.md")).unwrap();
-    let mut tests = 0;
-    for name in text.split('`').skip(1).step_by(2).filter(|name| !name.contains(' ')) {
-        let is_there = match name.contains('/') {
-            true => root().join(name).exists(),
-            false => !name.contains('_') || all.iter().any(|(_, text)| text.contains(&format!("fn {name}("))),
-        };
-        assert!(is_there, "standards.md: there is no {name}");
-        tests += usize::from(name.contains('_') && !name.contains('/'));
-    }
-    assert!(tests > 50, "{tests}");
+    let page = std::fs::read_to_string(root().join("src/docs/standards.md")).unwrap();
+    assert_none(&missing_names(&page, &other_sources()));
+    let tests = cited_names(&page).filter(|name| !name.contains('/')).count();
+    assert!(tests > 50, "standards.md names only {tests} tests");
 }
 
 #[test]
 fn links_in_documents_lead_somewhere() {
-    let mut found = Vec::new();
-    files(&root(), "md", &mut found);
-    assert!(!found.is_empty());
-    for path in found {
-        let text = std::fs::read_to_string(&path).unwrap();
-        for part in text.split("](").skip(1) {
-            let link = part.split(')').next().unwrap_or("");
-            let file = link.split('#').next().unwrap_or("");
-            if file.is_empty() || file.contains("://") {
-                continue;
-            }
-            let target = path.parent().unwrap().join(file);
-            assert!(target.exists(), "{}: {link} leads nowhere", path.display());
-        }
-    }
+    assert_none(&broken_links(&read_all("md")));
+}
+
+#[test]
+fn forbidden_words_are_caught() {
+    let sources =
+        forged(&[("a.rs", "//! Pure.\nuse tokio; \nuse openraft;"), ("b.rs", "use tokio; // FIXME")]);
+    assert_eq!(impurities(&sources), ["a.rs: has `tokio`"]);
+    assert_eq!(misplaced_crates(&sources), ["a.rs: has `use openraft`"]);
+    assert_eq!(
+        leftovers(&sources),
+        ["a.rs:2: trailing blanks", "b.rs: has `FIXME`", "b.rs: has no module head"]
+    );
+}
+
+#[test]
+fn dead_references_are_caught() {
+    let missing =
+        missing_names("`is_here` `is_gone` `src/lib.rs` `src/gone.rs`", &forged(&[("a.rs", "fn is_here()")]));
+    assert_eq!(missing, ["there is no is_gone", "there is no src/gone.rs"]);
+    let documents = forged(&[("src/a.md", "[a](lib.rs#top) [b](gone.md) [c](#top)")]);
+    assert_eq!(broken_links(&documents), ["src/a.md: gone.md leads nowhere"]);
 }
