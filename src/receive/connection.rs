@@ -1,624 +1,481 @@
-//! One client's connection: reads lines and data, asks the session what to answer, and does what it says.
+//! The loop of one SMTP connection: reads a line, lets [`Session`] decide, and carries that out.
 //!
-//! Bounded: a line, 256 KiB of a message's octets beside what is being replicated, the time a client may be silent. A client
-//! that dies before the reply to its data leaves nothing queued; its pieces are withdrawn.
+//! `SessionLoop` has one method for each command that needs I/O: `data`, `bdat`, `auth`, `xclient`,
+//! `starttls` and `close`.
+//!
+//! A connection buffers one line, and 256 KiB of a message beside the pieces being replicated. A
+//! client that disconnects before the end of its data leaves nothing queued: its pieces are
+//! withdrawn.
 
-use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use holdfast_cluster::net::Stream;
 use tokio::sync::watch;
-use tokio::time::timeout;
-use tokio_rustls::TlsAcceptor;
-use tracing::Instrument;
+use tokio::time::{sleep, timeout};
 
-use super::client::{Client, POLL_INTERVAL};
-use super::intake::{AcceptOutcome, Intake, reply};
+use super::client::{Client, SessionResult};
+pub use super::context::ListenerContext; // MOVED
 use super::limits::admission::AdmissionState;
-use super::limits::client_rates::ClientRates;
+use super::limits::pace::{DRAIN_MESSAGE_MAX, POLL_INTERVAL, TIMEOUTS_PER_MESSAGE, drain_time_left};
 use super::limits::rate_limiter::Throttle;
-use super::listener::{self, SessionLimits};
-use super::message_reader::{IncomingMessage, ReadOutcome};
+use super::limits::sessions::SessionSlot;
+use super::message_reader::{ChunkOutcome, IncomingMessage};
 use super::policy::client_policy::ClientPolicy;
-use super::policy::dnsbl::Dnsbl;
-use super::policy::greylist::Greylist;
-use super::policy::recipient_policy::{Network, RelayRight};
-use super::policy::users::Users;
-use super::session::{AcceptedRecipient, Action, ERRORS_MAX, Session, Settings, Transaction};
-use super::trace::MessageHeader;
+use super::session::{Action, ERRORS_MAX, Session};
+use super::transaction::Transaction;
 use crate::clock;
-use crate::config::OutboundTls;
-use crate::maillog::{MailLog, Service, address_for_log, sanitize};
-use crate::queue::feature_level;
-use crate::queue::message::{Envelope, Extensions, Recipient, TlsRequest};
+use crate::maillog::{Service, sanitize};
 use crate::smtp::address::split_path;
 use crate::smtp::auth::Credentials;
 use crate::smtp::line::{self, Line};
 use crate::smtp::reply::Reply;
+use crate::smtp::xclient::XclientAttributes;
 
-/// A client has so many times the time that it may be silent to come to its next message.
-const TIMEOUTS_PER_MESSAGE: u32 = 12;
-
-/// The longest that strangers may be silent while sessions or memory run short.
-const IDLE_MAX_UNDER_LOAD: Duration = Duration::from_secs(10);
-
-/// Who is in the middle of a message may end it within this time when nobody is let in any more.
-const DRAIN_MESSAGE_MAX: Duration = Duration::from_secs(10);
-
-/// Who goes on with a message while a node is drained may do so for so long; less than `node drain` waits for.
-const DRAIN_TOTAL_MAX: Duration = Duration::from_secs(100);
-
-/// Behind a message whose reply is so recent more may be on its way.
+/// Time after a message or chunk during which pipelined input may still be in transit.
 const PIPELINE_GRACE: Duration = Duration::from_secs(5);
 
-/// A wrong password is answered after this time.
-const AFTER_WRONG_PASSWORD: Duration = Duration::from_secs(1);
+/// Delay of the reply to a wrong password.
+const AUTH_FAILURE_PAUSE: Duration = Duration::from_secs(1);
 
-/// What all sessions of a listener share.
-pub struct ListenerContext {
-    /// The session's settings.
-    pub settings: Arc<Settings>,
-    /// The same for clients that send mail within TLS or not at all, and who they are.
-    pub strict: Arc<Settings>,
-    /// See `strict`.
-    pub tls_networks: Vec<Network>,
-    /// Networks that may relay.
-    pub relay_networks: Vec<Network>,
-    /// Load balancers, whose connections begin with a PROXY header.
-    pub proxy_from: Vec<Network>,
-    /// Filters and proxies, which may say for whom they speak.
-    pub xclient_from: Vec<Network>,
-    /// Who may log in, if anybody may.
-    pub users: Option<Users>,
-    /// Clients that may send anywhere, by SHA-256 of their keys.
-    pub client_keys: Vec<[u8; 32]>,
-    /// For STARTTLS, if there is a certificate.
-    pub tls: Option<TlsAcceptor>,
-    /// Whether TLS begins with the first octet.
-    pub implicit_tls: bool,
-    /// How what comes in uses TLS on its way out.
-    pub outbound_tls: OutboundTls,
-    /// Where messages go.
-    pub intake: Arc<Intake>,
-    /// How many sessions there may be, over all listeners of the node.
-    pub limits: Arc<SessionLimits>,
-    /// The log.
-    pub log: Arc<MailLog>,
-    /// How long a client may be silent.
-    pub idle_timeout: Duration,
-    /// How long strangers wait for the greeting.
-    pub greet_pause: Duration,
-    /// What clients of one network may do how often.
-    pub paces: ClientRates,
-    /// With so many messages in the queue strangers bring no more: one of them could fill it through a customer who is away.
-    pub strangers_messages_max: usize,
-    /// Who is asked about strangers, if anybody is.
-    pub block_lists: Option<Arc<Dnsbl>>,
-    /// Who puts strangers off, and for how long.
-    pub greylist: (Arc<Greylist>, Duration),
-    /// Clients that are no strangers to these, and are greeted at once.
-    pub exempt_networks: Vec<Network>,
-    /// Whether clients are let in.
-    pub entry: watch::Receiver<AdmissionState>,
-}
-
-impl ListenerContext {
-    /// The settings of the session with whoever connects from this address.
-    pub(crate) fn settings_for(&self, client: IpAddr, is_named: bool) -> &Arc<Settings> {
-        let is_strict = self.tls_networks.iter().any(|network| network.contains(client));
-        if is_strict && is_named { &self.strict } else { &self.settings }
-    }
-
-    /// The address under which it counts how often a client does something; none for who may relay, for load balancers and filters.
-    pub(crate) fn rate_limit_key(&self, client: IpAddr, is_named: bool) -> Option<IpAddr> {
-        let may_relay = self.relay_networks.iter().any(|network| network.contains(client));
-        let is_free = !is_named || may_relay || self.is_filter(client);
-        (!is_free).then_some(client)
-    }
-
-    /// Whether a filter or a proxy has this address, which may say for whom it speaks.
-    pub(crate) fn is_filter(&self, client: IpAddr) -> bool {
-        self.xclient_from.iter().any(|network| network.contains(client))
-    }
-
-    /// Whether a client is one of whom nothing is known, and of whom something can be.
-    pub(crate) fn is_untrusted(&self, client: IpAddr, is_named: bool) -> bool {
-        let is_exempt = self.exempt_networks.iter().any(|network| network.contains(client));
-        !is_exempt && self.rate_limit_key(client, is_named).is_some()
-    }
-
-    /// How long a client may be silent, and how slow.
-    pub(crate) fn patience(&self, client: &Client) -> IdleLimit {
-        let is_short = self.intake.memory().is_short() || self.intake.unfinished().is_crowded();
-        let is_crowded = self.limits.is_crowded() || is_short;
-        match is_crowded && client.is_stranger(self) {
-            true => IdleLimit { silence: self.idle_timeout.min(IDLE_MAX_UNDER_LOAD), is_short: true },
-            false => IdleLimit { silence: self.idle_timeout, is_short: false },
-        }
-    }
-
-    /// Octets that are read of what was refused, so that the client hears why. One that sends more is let go.
-    pub(crate) fn refused_bytes_max(&self) -> u64 {
-        self.settings.message_bytes_max.saturating_mul(4)
-    }
-
-    /// Whether the cluster keeps what senders use extensions for.
-    pub(crate) fn keeps_extensions(&self) -> bool {
-        self.intake.queue().level() >= feature_level::EXTENSIONS
-    }
-}
-
-/// What is borne of a client.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct IdleLimit {
-    /// It may be silent for so long.
-    pub(crate) silence: Duration,
-    /// Whether others wait for what it has: it has to send faster then.
-    pub(crate) is_short: bool,
-}
-
-/// What a client hears that does too much of something.
-pub(crate) fn too_many_reply(shared: &ListenerContext, what: &str) -> Reply {
-    Reply::new(421, "4.7.0", &format!("{} Error: too many {what}", shared.settings.hostname))
-}
-
-/// How long a client may still take for a message since nobody is let in any more, of which it last sent something then.
-pub(crate) fn drain_time_left(entry: AdmissionState, closed_since: Instant, heard: Instant) -> Duration {
-    let since = |then: Instant| clock::now().saturating_duration_since(then);
-    match entry.is_drained() {
-        true => {
-            let silence = DRAIN_MESSAGE_MAX.saturating_sub(since(closed_since.max(heard)));
-            silence.min(DRAIN_TOTAL_MAX.saturating_sub(since(closed_since)))
-        }
-        false => DRAIN_MESSAGE_MAX.saturating_sub(since(closed_since)),
-    }
-}
-
-/// What clients hear that are let in no more (RFC 5321 §3.8).
-pub(crate) fn shutting_down_reply(shared: &ListenerContext) -> Reply {
-    let text = format!("{} Service not available, closing transmission channel", shared.settings.hostname);
-    Reply::new(421, "4.3.2", &text)
-}
-
-/// Why a connection ended, for the debug log; none of it is an error of ours.
-pub(crate) type SessionResult = Result<(), String>;
-
-/// Serves one client to the end. `is_named` is false for a load balancer that speaks for nobody: its own address gives it no rights.
-pub async fn serve(
-    shared: Arc<ListenerContext>,
-    stream: holdfast_cluster::net::Stream,
+/// Serves one client until its connection ends.
+pub(crate) async fn serve(
+    context: &ListenerContext,
+    stream: Stream,
     peer: SocketAddr,
-    is_named: bool,
+    address_counts: bool,
     number: u64,
 ) {
-    let who = format!("unknown[{}]", peer.ip());
-    shared.log.line(number, Service::Smtpd, format!("connect from {who}"));
+    let name = format!("unknown[{}]", peer.ip());
+    context.log.line(number, Service::Smtpd, format!("connect from {name}"));
     if let Err(e) = stream.set_nodelay() {
         tracing::debug!(error = %e, "TCP_NODELAY");
     }
-    let client = Client::new(&shared, stream, peer, is_named, number);
-    match run_session(&shared, client).await {
-        Ok(()) => {}
-        Err(why) => {
-            tracing::debug!(%peer, why, "session ended");
-            shared.log.line(number, Service::Smtpd, format!("lost connection from {who}"));
-        }
+    let client = Client::new(context, stream, peer, address_counts, number);
+    let result = SessionLoop::new(context, client).run().await;
+    if let Err(why) = result {
+        tracing::debug!(%peer, why, "session ended");
+        context.log.line(number, Service::Smtpd, format!("lost connection from {name}"));
     }
-    shared.log.line(number, Service::Smtpd, format!("disconnect from {who}"));
+    context.log.line(number, Service::Smtpd, format!("disconnect from {name}"));
 }
 
-async fn run_session(shared: &ListenerContext, mut client: Client) -> SessionResult {
-    let acceptor = shared.tls.as_ref();
-    if shared.implicit_tls {
-        client = client.encrypt(shared, acceptor.ok_or("no certificate")?).await?;
+/// Tells the loop whether the session goes on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+#[must_use]
+enum Flow {
+    Continue,
+    End,
+}
+
+/// The state of one connection.
+struct SessionLoop<'a> {
+    context: &'a ListenerContext,
+    /// Slot of the client that XCLIENT named. Stands before `client` to be freed before the close.
+    xclient_slot: Option<SessionSlot>,
+    /// The message being received; between commands, only one that awaits more chunks.
+    message: Option<IncomingMessage>,
+    client: Client,
+    session: Session,
+    admission: watch::Receiver<AdmissionState>,
+    /// Unsent replies. Those to pipelined commands go out together (RFC 2920 §3.2).
+    replies: Vec<Reply>,
+    /// The session's error count when it was last checked against the rate limit.
+    errors_charged: u32,
+    /// True once "too many recipients" was logged for this transaction.
+    logged_recipient_limit: bool,
+    /// Time of the greeting or of the last message's end.
+    last_message: Instant,
+    /// Time of the greeting or of the last chunk's end.
+    last_chunk: Instant,
+    /// Time at which waiting for a command first found that the node admits no clients.
+    closed_since: Option<Instant>,
+}
+
+impl<'a> SessionLoop<'a> {
+    fn new(context: &'a ListenerContext, client: Client) -> SessionLoop<'a> {
+        let (session, greeting) = Session::new(client.settings.clone(), context.implicit_tls);
+        let now = clock::now();
+        SessionLoop {
+            context,
+            xclient_slot: None,
+            message: None,
+            client,
+            session,
+            admission: context.entry.clone(),
+            replies: vec![greeting],
+            errors_charged: 0,
+            logged_recipient_limit: false,
+            last_message: now,
+            last_chunk: now,
+            closed_since: None,
+        }
     }
-    if client.is_early_talker(shared).await? {
-        return Ok(());
+
+    /// Greets the client and executes its commands until the session ends.
+    async fn run(&mut self) -> SessionResult {
+        if self.context.implicit_tls {
+            self.client.encrypt(self.context).await?;
+        }
+        if self.client.is_early_talker(self.context).await? {
+            return Ok(());
+        }
+        self.flush().await?;
+        self.last_message = clock::now();
+        self.last_chunk = self.last_message;
+        loop {
+            let Some(line) = self.next_line().await? else { return Ok(()) };
+            // Throttle first, so that the reply to an accepted message is never delayed.
+            if self.throttle_command().await? == Flow::End {
+                return Ok(());
+            }
+            if self.execute(&line).await? == Flow::End {
+                return Ok(());
+            }
+        }
     }
-    let (mut session, greeting) = Session::new(client.settings.clone(), shared.implicit_tls);
-    client.send(&[greeting]).await?;
-    let mut entry = shared.entry.clone();
-    let mut replies = Vec::new();
-    let mut message: Option<(IncomingMessage, Transaction)> = None;
-    // Refusals for good of which its pace was told.
-    let mut errors = 0;
-    // Since when a line is waited for, and a message.
-    let mut waits: Option<Instant> = None;
-    let mut last_message = clock::now();
-    // One that comes in chunks has an end of its own.
-    let mut last_chunk = last_message;
-    // Whether it has named too many recipients in this transaction.
-    let mut has_more = false;
-    // Since when nobody is let in.
-    let mut closed_since: Option<Instant> = None;
-    // Of a client for whom a filter speaks; the filter has none.
-    let mut seat;
-    loop {
-        client.is_user = session.has_user();
-        let patience = shared.patience(&client);
-        let silence_max = patience.silence;
-        let is_slow = message.as_ref().is_some_and(|(incoming, _)| incoming.is_too_slow(patience));
-        let line = match line::take(&mut client.buffer) {
-            _ if is_slow => return Err(client.time_out(shared, "chunks come too slowly").await),
-            Some(line) => {
-                waits = None;
-                line
+
+    /// Executes one command line and queues its reply.
+    async fn execute(&mut self, line: &Line) -> SessionResult<Flow> {
+        if let Line::Whole(line) = line
+            && self.session.is_within_message()
+        {
+            self.client.prepare_first_rcpt(self.context, line).await;
+        }
+        let (reply, action) = self.decide(line);
+        let (closes, is_auth) = (action == Action::Close, matches!(action, Action::LogIn(_)));
+        let flow = match action {
+            Action::Continue | Action::Close => self.queue_reply(reply),
+            Action::Data(transaction) => self.data(transaction, reply).await?,
+            Action::Chunk { transaction, octets, last } => {
+                self.bdat(transaction, octets, last, reply).await?
             }
-            None => {
-                // Replies to pipelined commands go out together (RFC 2920 §3.2).
-                client.send(&std::mem::take(&mut replies)).await?;
-                let now = clock::now();
-                let since = |then: Instant| now.saturating_duration_since(then);
-                let to_line = silence_max.saturating_sub(since(*waits.get_or_insert(now)));
-                let to_message = match message {
-                    Some(_) => Duration::MAX,
-                    None => (silence_max * TIMEOUTS_PER_MESSAGE).saturating_sub(since(last_message)),
-                };
-                let is_open = entry.borrow().admits_clients() && entry.has_changed().is_ok();
-                closed_since = if is_open { None } else { closed_since.or(Some(now)) };
-                let to_finish = match closed_since {
-                    Some(then) if session.expects_chunks() => {
-                        drain_time_left(*entry.borrow(), then, last_chunk)
-                    }
-                    Some(then) if session.is_within_message() => {
-                        DRAIN_MESSAGE_MAX.saturating_sub(since(then))
-                    }
-                    Some(_) => Duration::ZERO,
-                    None => POLL_INTERVAL,
-                };
-                if to_finish.is_zero() && since(last_message.max(last_chunk)) < PIPELINE_GRACE {
-                    // More may be on its way behind that message: its reply must not be taken back.
-                    return client.lingering_close(&[shutting_down_reply(shared)]).await;
-                } else if to_finish.is_zero() {
-                    return client.close(&[shutting_down_reply(shared)]).await;
-                }
-                let patience = to_line.min(to_message);
-                if patience.is_zero() {
-                    return Err(client.time_out(shared, "it was silent").await);
-                }
-                tokio::select! {
-                    biased;
-                    () = async { drop(entry.wait_for(|entry| !entry.admits_clients()).await) }, if is_open => {}
-                    more = timeout(patience.min(to_finish).min(POLL_INTERVAL), client.fill()) => {
-                        more.unwrap_or(Ok(()))?;
-                    }
-                }
-                continue;
-            }
+            Action::Discard(bytes) => self.discard_chunk(bytes, reply).await?,
+            Action::LogIn(credentials) => self.auth(credentials, reply).await?,
+            Action::ApplyXclient(attributes) => self.xclient(attributes, reply).await?,
+            Action::StartTls => return self.starttls(reply).await,
         };
-        // Before it is carried out: what was taken is told at once.
-        match shared.paces.on_command(shared.rate_limit_key(client.peer.ip(), client.address_counts)) {
+        if flow == Flow::End || self.throttle_errors(is_auth, closes).await? == Flow::End {
+            return Ok(Flow::End);
+        }
+        if closes { self.close().await } else { Ok(Flow::Continue) }
+    }
+
+    /// Passes `line` to the protocol state machine, and logs a refusal.
+    fn decide(&mut self, line: &Line) -> (Reply, Action) {
+        let (reply, action) = match line {
+            Line::Whole(line) => {
+                let policy = ClientPolicy { context: self.context, client: &self.client };
+                let (reply, action) = self.session.line(line, &policy);
+                // A client may name a thousand recipients too many: log only the first.
+                let is_repeat = self.session.hit_recipient_limit()
+                    && std::mem::replace(&mut self.logged_recipient_limit, true);
+                if reply.code() >= 400 && !is_repeat {
+                    self.log_refused_command(line, &reply);
+                }
+                (reply, action)
+            }
+            Line::TooLong(line) => self.session.long_line(line),
+            Line::BareLf => self.session.bare_line(),
+        };
+        self.logged_recipient_limit &= self.session.is_within_message();
+        if !self.session.expects_chunks() && !matches!(action, Action::Chunk { .. }) {
+            self.message = None; // Withdraws the pieces of an abandoned message.
+        }
+        (reply, action)
+    }
+
+    /// DATA: sends 354, then receives and submits the message.
+    async fn data(&mut self, transaction: Transaction, go_ahead: Reply) -> SessionResult<Flow> {
+        let context = self.context;
+        if self.client.enforces_greet_pause(context) && !self.client.buffer.is_empty() {
+            // DATA must be the last command of a pipelined group (RFC 2920 §3.1).
+            let refusal = Reply::new(554, "5.5.1", "Error: wait for 354");
+            self.log_refused_command(b"DATA", &refusal);
+            context.paces.on_refusal(self.client.rate_limit_key(context));
+            self.replies.push(refusal);
+            return Err(self.client.reject_and_close(&self.replies, context).await);
+        }
+        self.replies.push(go_ahead);
+        self.flush().await?;
+        let message = self.message.insert(IncomingMessage::data(context, &self.client, transaction));
+        let reply = message.receive_data(context, &mut self.client).await?;
+        Ok(self.end_message(reply))
+    }
+
+    /// BDAT: receives a chunk. `transaction` comes with the first chunk of a message.
+    async fn bdat(
+        &mut self,
+        transaction: Option<Transaction>,
+        bytes: u64,
+        last: bool,
+        chunk_ok: Reply,
+    ) -> SessionResult<Flow> {
+        match last {
+            // The reply to an earlier message must not wait for this one to be replicated.
+            true => self.flush().await?,
+            false => self.flush_before_chunk(bytes).await?,
+        }
+        if let Some(transaction) = transaction {
+            self.message = Some(IncomingMessage::chunks(self.context, &self.client, transaction));
+        }
+        let message = self.message.as_mut().ok_or("a chunk of no message")?;
+        let outcome = message.receive_chunk(self.context, &mut self.client, bytes, last).await?;
+        self.last_chunk = clock::now();
+        Ok(match outcome {
+            ChunkOutcome::More => self.queue_reply(chunk_ok),
+            ChunkOutcome::Ended(reply) => {
+                self.session.chunk_refused(reply.as_ref()); // No effect after the last chunk.
+                self.end_message(reply)
+            }
+        })
+    }
+
+    /// Refused BDAT: reads the chunk before replying (RFC 3030 §2).
+    async fn discard_chunk(&mut self, bytes: u64, refusal: Reply) -> SessionResult<Flow> {
+        self.flush_before_chunk(bytes).await?;
+        self.client.discard(bytes, self.context).await?;
+        Ok(self.queue_reply(refusal))
+    }
+
+    /// Queues a message's final reply, or hangs up if its outcome is unknown and there is none.
+    fn end_message(&mut self, reply: Option<Reply>) -> Flow {
+        self.message = None;
+        self.last_message = clock::now();
+        let Some(reply) = reply else { return Flow::End };
+        match reply.code() {
+            500.. => self.session.note_error(),
+            250 => self.session.reset_errors(),
+            _ => {}
+        }
+        self.queue_reply(reply)
+    }
+
+    /// AUTH: verifies `credentials`, and replies with `success` if they are valid.
+    async fn auth(&mut self, credentials: Credentials, success: Reply) -> SessionResult<Flow> {
+        let context = self.context;
+        let try_later = || Reply::new(454, "4.7.0", "Temporary authentication failure");
+        // Without this check, each of many open connections could still try a password.
+        if context.paces.refusals_exhausted(self.client.rate_limit_key(context)) {
+            return Ok(self.queue_reply(try_later()));
+        }
+        self.flush().await?;
+        let Some(users) = &context.users else { return Ok(self.queue_reply(try_later())) };
+        let name = credentials.name.clone();
+        let reply = match users.verify(credentials).await {
+            Some(true) => {
+                self.session.log_in(name);
+                success
+            }
+            Some(false) => {
+                self.session.note_error();
+                let (address, name) = (self.client.peer.ip(), sanitize(&name));
+                let text =
+                    format!("warning: unknown[{address}]: authentication failed: sasl_username={name}");
+                context.log.line(self.client.number, Service::Smtpd, text);
+                sleep(AUTH_FAILURE_PAUSE).await;
+                Reply::new(535, "5.7.8", "Error: authentication failed")
+            }
+            None => try_later(),
+        };
+        Ok(self.queue_reply(reply))
+    }
+
+    /// XCLIENT: continues as if the named client had connected, under that client's limits.
+    async fn xclient(&mut self, attributes: XclientAttributes, greeting: Reply) -> SessionResult<Flow> {
+        if let Some(address) = attributes.address {
+            self.client.address_counts = address.is_some();
+            self.client.peer = SocketAddr::new(address.unwrap_or(self.client.peer.ip()), attributes.port);
+            // An unknown address stands for many clients, so it takes no slot.
+            self.xclient_slot = address.and_then(|address| self.context.acquire_slot(address, true));
+            if let Some(address) = address
+                && (self.xclient_slot.is_none() || !self.context.pass_connect_rate(address, true).await)
+            {
+                return self.close_for_too_many("connections").await;
+            }
+        }
+        // The named client inherits none of the proxy's rights.
+        self.client.has_listed_key = false;
+        self.client.may_use_xclient = false;
+        self.client.is_direct = false;
+        self.client.dnsbl_reason = None;
+        Ok(self.queue_reply(greeting))
+    }
+
+    /// STARTTLS: sends 220, performs the handshake and restarts the session.
+    async fn starttls(&mut self, ready: Reply) -> SessionResult<Flow> {
+        self.replies.push(ready);
+        self.flush().await?;
+        self.client.encrypt(self.context).await?;
+        self.session.restart_encrypted();
+        Ok(Flow::Continue)
+    }
+
+    /// QUIT or a fatal error: sends the queued replies and closes.
+    async fn close(&mut self) -> SessionResult<Flow> {
+        match self.replies.last().map(Reply::code) {
+            Some(221) => self.client.close(&self.replies).await?,
+            Some(421) => self.client.lingering_close(&self.replies).await?,
+            _ => {
+                // A server announces that it closes the connection (RFC 5321 §3.8).
+                let text = format!("{} Error: closing connection", self.context.settings.hostname);
+                self.replies.push(Reply::new(421, "4.5.2", &text));
+                self.client.lingering_close(&self.replies).await?;
+            }
+        }
+        Ok(Flow::End)
+    }
+
+    /// Returns the next command line, or `None` after closing because the node drains or stops.
+    async fn next_line(&mut self) -> SessionResult<Option<Line>> {
+        self.client.is_authenticated = self.session.has_user();
+        let mut waiting_since = None;
+        loop {
+            let limit = self.client.idle_limit(self.context);
+            if self.message.as_ref().is_some_and(|message| message.is_too_slow(limit)) {
+                return Err(self.client.time_out(self.context, "chunks come too slowly").await);
+            }
+            if let Some(line) = line::take(&mut self.client.buffer) {
+                return Ok(Some(line));
+            }
+            self.flush().await?;
+            let now = clock::now();
+            let is_open = self.admission.borrow().admits_clients() && self.admission.has_changed().is_ok();
+            self.closed_since = if is_open { None } else { self.closed_since.or(Some(now)) };
+            let drain_left = self.drain_left(now);
+            if drain_left.is_zero() {
+                self.close_for_shutdown(now).await?;
+                return Ok(None);
+            }
+            let idle_left = self.idle_left(limit.silence, *waiting_since.get_or_insert(now), now);
+            if idle_left.is_zero() {
+                return Err(self.client.time_out(self.context, "it was silent").await);
+            }
+            let Self { admission, client, .. } = self;
+            tokio::select! {
+                biased;
+                () = async { drop(admission.wait_for(|state| !state.admits_clients()).await) }, if is_open => {}
+                more = timeout(idle_left.min(drain_left).min(POLL_INTERVAL), client.fill()) => {
+                    more.unwrap_or(Ok(()))?;
+                }
+            }
+        }
+    }
+
+    /// Returns the time left to complete this line or to begin a message, whichever is less.
+    fn idle_left(&self, silence_max: Duration, waiting_since: Instant, now: Instant) -> Duration {
+        let since = |then: Instant| now.saturating_duration_since(then);
+        let for_line = silence_max.saturating_sub(since(waiting_since));
+        if self.message.is_some() {
+            return for_line; // A chunked message is bounded by the minimum data rate.
+        }
+        for_line.min((silence_max * TIMEOUTS_PER_MESSAGE).saturating_sub(since(self.last_message)))
+    }
+
+    /// Returns the time that a draining or stopping node still gives this session.
+    fn drain_left(&self, now: Instant) -> Duration {
+        let Some(closed_since) = self.closed_since else { return Duration::MAX };
+        if self.session.expects_chunks() {
+            drain_time_left(*self.admission.borrow(), closed_since, self.last_chunk)
+        } else if self.session.is_within_message() {
+            DRAIN_MESSAGE_MAX.saturating_sub(now.saturating_duration_since(closed_since))
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    async fn close_for_shutdown(&mut self, now: Instant) -> SessionResult {
+        let replies = [self.context.shutting_down_reply()];
+        if now.saturating_duration_since(self.last_message.max(self.last_chunk)) < PIPELINE_GRACE {
+            // Input behind that message would reset the connection and lose the message's reply.
+            self.client.lingering_close(&replies).await
+        } else {
+            self.client.close(&replies).await
+        }
+    }
+
+    /// Charges a command to the client's rate limit, and pauses or closes if that is exceeded.
+    async fn throttle_command(&mut self) -> SessionResult<Flow> {
+        match self.context.paces.on_command(self.client.rate_limit_key(self.context)) {
             Throttle::Free => {}
             Throttle::Slow(pause) => {
-                client.send(&std::mem::take(&mut replies)).await?;
-                tokio::time::sleep(pause).await;
+                self.flush().await?;
+                sleep(pause).await;
+            }
+            Throttle::Reject => return self.close_for_too_many("commands").await,
+        }
+        Ok(Flow::Continue)
+    }
+
+    /// Charges a new error to the client's rate limit, which may delay or withhold the last reply.
+    async fn throttle_errors(&mut self, is_auth: bool, closes: bool) -> SessionResult<Flow> {
+        let errors = self.session.errors();
+        if errors <= std::mem::replace(&mut self.errors_charged, errors) {
+            return Ok(Flow::Continue);
+        }
+        // Large senders, whose customers share a network, can be exempt, but not for failed logins.
+        let is_charged = is_auth || self.client.has_untrusted_address(self.context);
+        let key = self.client.rate_limit_key(self.context).filter(|_| is_charged);
+        match self.context.paces.on_refusal(key) {
+            Throttle::Free => {}
+            Throttle::Slow(pause) => {
+                let delayed = self.replies.pop();
+                self.flush().await?;
+                sleep(pause).await;
+                self.replies.extend(delayed);
             }
             Throttle::Reject => {
-                return client.end_with(too_many_reply(shared, "commands"), replies, shared).await;
+                self.replies.pop(); // A guessing client learns nothing more.
+                return self.close_for_too_many("errors").await;
             }
         }
-        let (reply, action) = match &line {
-            Line::Whole(line) => {
-                if session.is_within_message() {
-                    client.prepare_first_rcpt(shared, line).await;
-                }
-                let Client {
-                    peer,
-                    address_counts: is_named,
-                    has_listed_key: is_known,
-                    speaks_for_others,
-                    ..
-                } = client;
-                let blocked = client.dnsbl_reason.clone().flatten();
-                session.line(
-                    line,
-                    &ClientPolicy { shared, peer, is_named, is_known, speaks_for_others, blocked },
-                )
-            }
-            Line::TooLong(line) => session.long_line(line),
-            Line::BareLf => session.bare_line(),
+        if !closes && errors > ERRORS_MAX {
+            return self.close_for_too_many("errors").await;
+        }
+        Ok(Flow::Continue)
+    }
+
+    /// Logs that the client exceeded the limit on `what`, and closes with 421.
+    async fn close_for_too_many(&mut self, what: &str) -> SessionResult<Flow> {
+        let reply = self.context.too_many_reply(what);
+        self.client.log_refusal(self.context, "CONNECT", Some(&reply), "");
+        self.replies.push(reply);
+        self.client.lingering_close(&self.replies).await?;
+        Ok(Flow::End)
+    }
+
+    fn queue_reply(&mut self, reply: Reply) -> Flow {
+        self.replies.push(reply);
+        Flow::Continue
+    }
+
+    async fn flush(&mut self) -> SessionResult {
+        self.client.send(&std::mem::take(&mut self.replies)).await
+    }
+
+    /// Sends the queued replies, unless the whole chunk of `bytes` has already arrived.
+    async fn flush_before_chunk(&mut self, bytes: u64) -> SessionResult {
+        if self.client.buffer.len() as u64 >= bytes { Ok(()) } else { self.flush().await }
+    }
+
+    /// Logs the refusal of a command, if the command is part of a mail transaction.
+    fn log_refused_command(&self, line: &[u8], reply: &Reply) {
+        let verb: String = line.iter().take_while(|b| b.is_ascii_alphabetic()).map(|b| *b as char).collect();
+        let verb = verb.to_ascii_uppercase();
+        let is_logged = match verb.as_str() {
+            "RCPT" | "MAIL" | "DATA" => true,
+            "BDAT" => !matches!(reply.code(), 503 | 530),
+            _ => false,
         };
-        // A client may name a thousand more than there is room for: one line tells of all.
-        let is_more = reply.text().starts_with("4.5.3");
-        if reply.code() >= 400
-            && !(is_more && has_more)
-            && let Line::Whole(line) = &line
-        {
-            log_refused_command(shared, &client, &session, line, &reply);
+        if !is_logged {
+            return;
         }
-        has_more = session.is_within_message() && (has_more || is_more);
-        if !session.expects_chunks() && !matches!(action, Action::Chunk { .. }) {
-            message = None; // what came of it is withdrawn
-        }
-        let closes = action == Action::Close;
-        let is_log_in = matches!(action, Action::LogIn(_));
-        let said = match action {
-            Action::Continue | Action::Close => Some(reply),
-            Action::ApplyXclient(original) => {
-                if let Some(address) = original.address {
-                    client.address_counts = address.is_some();
-                    client.peer = SocketAddr::new(address.unwrap_or(client.peer.ip()), original.port);
-                    // Those whose address it does not know are many.
-                    seat = address.and_then(|address| listener::acquire_slot(shared, address, true));
-                    if let Some(address) = address
-                        && (seat.is_none() || !listener::pass_connect_rate(shared, address, true).await)
-                    {
-                        return client.end_with(too_many_reply(shared, "connections"), replies, shared).await;
-                    }
-                }
-                // Whoever comes through the proxy is not to say so as well, nor has the proxy's rights.
-                (client.has_listed_key, client.speaks_for_others, client.is_direct) = (false, false, false);
-                client.dnsbl_reason = None;
-                Some(reply)
-            }
-            // Else each of many connections could try a password whenever it likes.
-            Action::LogIn(_)
-                if shared
-                    .paces
-                    .has_enough(shared.rate_limit_key(client.peer.ip(), client.address_counts)) =>
-            {
-                Some(Reply::new(454, "4.7.0", "Temporary authentication failure"))
-            }
-            Action::LogIn(who) => {
-                client.send(&std::mem::take(&mut replies)).await?;
-                Some(log_in(shared, (client.peer.ip(), client.number), &mut session, who, reply).await)
-            }
-            Action::StartTls => {
-                replies.push(reply);
-                client.send(&std::mem::take(&mut replies)).await?;
-                client = client.encrypt(shared, acceptor.ok_or("no certificate")?).await?;
-                session = session.encrypted();
-                continue;
-            }
-            Action::Data(_) if client.enforces_greet_pause(shared) && !client.buffer.is_empty() => {
-                // The last command of a group is the last that is sent (RFC 2920 §3.1).
-                let said = Reply::new(554, "5.5.1", "Error: wait for 354");
-                log_refused_command(shared, &client, &session, b"DATA", &said);
-                shared.paces.refused(shared.rate_limit_key(client.peer.ip(), client.address_counts));
-                replies.push(said);
-                return Err(client.reject_and_close(&replies, shared).await);
-            }
-            Action::Data(transaction) => {
-                replies.push(reply);
-                client.send(&std::mem::take(&mut replies)).await?;
-                let mut incoming = IncomingMessage::data(shared, &client, &transaction);
-                let received = incoming.receive(shared, &mut client, true).await?;
-                let said = finish_message(shared, &mut client, &transaction, incoming, received).await;
-                last_message = clock::now();
-                note(&mut session, said)
-            }
-            Action::Chunk { transaction, octets, last } => {
-                match last {
-                    // What was said to a message before this one waits for nothing.
-                    true => client.send(&std::mem::take(&mut replies)).await?,
-                    false => client.flush_before_chunk(octets, &mut replies).await?,
-                }
-                let begun = transaction.map(|of| (IncomingMessage::chunks(shared, &client, &of), of));
-                let (mut incoming, of) = begun.or(message.take()).ok_or("a chunk of no message")?;
-                let received = incoming.chunk(shared, &mut client, octets, last).await?;
-                last_chunk = clock::now();
-                match received {
-                    ReadOutcome::Part => {
-                        message = Some((incoming, of));
-                        Some(reply)
-                    }
-                    received => {
-                        let said = finish_message(shared, &mut client, &of, incoming, received).await;
-                        last_message = clock::now();
-                        session.chunk_refused(said.as_ref()); // if it was the last one, that is over as well
-                        note(&mut session, said)
-                    }
-                }
-            }
-            Action::Discard(octets) => {
-                client.flush_before_chunk(octets, &mut replies).await?;
-                client.discard(octets, shared).await?;
-                Some(reply)
-            }
-        };
-        let Some(said) = said else { return Ok(()) }; // nothing can be said: close
-        replies.push(said);
-        errors = errors.min(session.errors());
-        if session.errors() > errors {
-            errors = session.errors();
-            // Large senders have one network for all their customers, and can be exempt; who guesses passwords cannot.
-            let counted = shared.rate_limit_key(client.peer.ip(), client.address_counts);
-            let is_counted = is_log_in || shared.is_untrusted(client.peer.ip(), client.address_counts);
-            let pace = shared.paces.refused(counted.filter(|_| is_counted));
-            if let Throttle::Slow(pause) = pace {
-                let last = replies.split_off(replies.len() - 1);
-                client.send(&std::mem::replace(&mut replies, last)).await?;
-                tokio::time::sleep(pause).await;
-            }
-            if pace == Throttle::Reject {
-                replies.pop(); // who guesses learns nothing more
-            }
-            if pace == Throttle::Reject || !closes && errors > ERRORS_MAX {
-                return client.end_with(too_many_reply(shared, "errors"), replies, shared).await;
-            }
-        }
-        if closes {
-            let last = replies.last().map_or(0, Reply::code);
-            if last == 221 {
-                return client.close(&replies).await;
-            }
-            if last != 421 {
-                // Nobody else closes a connection without a word (RFC 5321 §3.8).
-                let text = format!("{} Error: closing connection", shared.settings.hostname);
-                replies.push(Reply::new(421, "4.5.2", &text));
-            }
-            return client.lingering_close(&replies).await;
-        }
-    }
-}
-
-/// Looks whether a client is who it says. What is said to it: `good` if it is.
-async fn log_in(
-    shared: &ListenerContext,
-    (client, number): (IpAddr, u64),
-    session: &mut Session,
-    who: Credentials,
-    good: Reply,
-) -> Reply {
-    let name = who.name.clone();
-    let Some(users) = &shared.users else {
-        return Reply::new(454, "4.7.0", "Temporary authentication failure");
-    };
-    match users.admits(who).await {
-        Some(true) => {
-            session.log_in(name);
-            return good;
-        }
-        Some(false) => {}
-        None => return Reply::new(454, "4.7.0", "Temporary authentication failure"),
-    }
-    session.note_error();
-    let text =
-        format!("warning: unknown[{client}]: authentication failed: sasl_username={}", sanitize(&name));
-    shared.log.line(number, Service::Smtpd, text);
-    tokio::time::sleep(AFTER_WRONG_PASSWORD).await;
-    Reply::new(535, "5.7.8", "Error: authentication failed")
-}
-
-/// What is said to a message, which counts as an error of the session if it was refused for good, and makes up for earlier ones if it was taken.
-fn note(session: &mut Session, said: Option<Reply>) -> Option<Reply> {
-    match said.as_ref().map(Reply::code) {
-        Some(500..) => session.note_error(),
-        Some(250) => session.reset_errors(),
-        _ => {}
-    }
-    said
-}
-
-/// Logs that a command was refused which is about mail.
-fn log_refused_command(
-    shared: &ListenerContext,
-    client: &Client,
-    session: &Session,
-    line: &[u8],
-    reply: &Reply,
-) {
-    let verb: String = line.iter().take_while(|b| b.is_ascii_alphabetic()).map(|b| *b as char).collect();
-    let verb = verb.to_ascii_uppercase();
-    let is_told = match verb.as_str() {
-        "RCPT" | "MAIL" | "DATA" => true,
-        "BDAT" => !matches!(reply.code(), 503 | 530),
-        _ => false,
-    };
-    if !is_told {
-        return;
-    }
-    let argument = String::from_utf8_lossy(line);
-    let path =
-        argument.find('<').and_then(|at| split_path(&argument[at..]).ok()).map_or("", |(path, _)| path);
-    let sender = session.sender().to_string();
-    let (from, to) = if verb == "MAIL" { (path, "") } else { (sender.as_str(), path) };
-    client.log_refusal(shared, &verb, Some(reply), &client.mail_in_log(from, Some(to), session.helo()));
-}
-
-/// What travels with a message.
-fn envelope(
-    shared: &ListenerContext,
-    client: &Client,
-    transaction: &Transaction,
-    header: &MessageHeader,
-    eight_bit: bool,
-) -> Envelope {
-    let taken = &transaction.recipients;
-    let asked = taken.iter().enumerate().filter(|(_, taken)| !taken.dsn.is_empty());
-    let never_clear = shared.outbound_tls == OutboundTls::Require;
-    // Of a message that says both, the parameter counts (RFC 8689 §3).
-    let tls = match transaction.with.require_tls {
-        true if never_clear => TlsRequest::Strict,
-        true => TlsRequest::Required,
-        false if never_clear => TlsRequest::Encrypted,
-        false if header.waives_tls && shared.keeps_extensions() => TlsRequest::Waived,
-        false => TlsRequest::None,
-    };
-    let extensions = Extensions {
-        tls,
-        late: Default::default(),
-        utf8_header: transaction.with.utf8 && header.is_international,
-        dsn: transaction.with.dsn.clone(),
-        recipients: asked.map(|(n, taken)| (n as u16, taken.dsn.clone())).collect(),
-    };
-    let recipient = |taken: &AcceptedRecipient| {
-        Recipient::new(taken.mailbox.clone(), taken.right == RelayRight::Anywhere)
-    };
-    Envelope {
-        sender: transaction.sender.clone(),
-        recipients: taken.iter().map(recipient).collect(),
-        eight_bit,
-        arrival_unix_s: clock::unix_s(),
-        confidential: client.settings.require_tls
-            || shared.implicit_tls
-            || transaction.with.require_tls
-            || never_clear,
-        extensions,
-    }
-}
-
-/// Has a message accepted that is here, or refused. The reply, or `None` if nothing can be said.
-async fn finish_message(
-    shared: &ListenerContext,
-    client: &mut Client,
-    transaction: &Transaction,
-    mut incoming: IncomingMessage,
-    received: ReadOutcome,
-) -> Option<Reply> {
-    let of_mail = client.mail_in_log(&transaction.sender.to_string(), None, &transaction.helo.0);
-    match received {
-        ReadOutcome::Part => None,
-        ReadOutcome::Refused(reply) => {
-            client.log_refusal(shared, "END-OF-MESSAGE", Some(&reply), &of_mail);
-            Some(reply)
-        }
-        ReadOutcome::Whole { id, body, pieces, size, eight_bit, header } => {
-            let envelope = envelope(shared, client, transaction, &header, eight_bit);
-            let (count, came) = (envelope.recipients.len(), clock::wall());
-            let span = tracing::debug_span!("accept", %id);
-            let verdict = shared.intake.accept(id, envelope, size, body, pieces).instrument(span).await;
-            if verdict != AcceptOutcome::NoRoom {
-                incoming.mark_submitted(); // else its pieces take room, and are withdrawn
-            }
-            if let AcceptOutcome::Accepted(receipt) = &verdict {
-                let join = |label: fn(&holdfast_cluster::Member) -> &str| {
-                    let mut labels: Vec<&str> = receipt.nodes().iter().map(|(_, m)| label(m)).collect();
-                    labels.dedup();
-                    labels.join("+")
-                };
-                let user =
-                    transaction.user.as_ref().map(|name| format!(", sasl_username={}", sanitize(name)));
-                let original =
-                    transaction.forwarded_for.map(|client| format!(", orig_client=unknown[{client}]"));
-                let user = user.unwrap_or_default() + &original.unwrap_or_default();
-                let ids: Vec<String> = receipt.nodes().iter().map(|(n, _)| n.to_string()).collect();
-                let sender = &transaction.sender;
-                let lines = [
-                    (Service::Smtpd, format!("{id}: client=unknown[{}]{user}", client.peer.ip())),
-                    (Service::Cleanup, format!("{id}: message-id={}", header.message_id)),
-                    (
-                        Service::Qmgr,
-                        format!(
-                            "{id}: from=<{}>, size={size}, nrcpt={count} (queue active)",
-                            address_for_log(sender)
-                        ),
-                    ),
-                ];
-                // The leader may have handed it off by now, and summaries count what comes before that.
-                shared.log.write_of(came, client.number, &lines);
-                let durable = format!(
-                    "{id}: durable, nodes={}, power={}, network={}, index={}",
-                    ids.join("+"),
-                    join(|m| &m.placement.power),
-                    join(|m| &m.placement.network),
-                    receipt.index()
-                );
-                shared.log.line(client.number, Service::Cluster, durable);
-            } else {
-                client.log_refusal(shared, "END-OF-MESSAGE", reply(&verdict, id).as_ref(), &of_mail);
-            }
-            reply(&verdict, id)
-        }
+        let argument = String::from_utf8_lossy(line);
+        let path =
+            argument.find('<').and_then(|at| split_path(&argument[at..]).ok()).map_or("", |(path, _)| path);
+        let sender = self.session.sender().to_string();
+        let (from, to) = if verb == "MAIL" { (path, "") } else { (sender.as_str(), path) };
+        let envelope_text = self.client.envelope_for_log(from, Some(to), self.session.helo());
+        self.client.log_refusal(self.context, &verb, Some(reply), &envelope_text);
     }
 }

@@ -1,95 +1,59 @@
-//! A message that is coming in: read off its connection, cut into pieces that are replicated while more comes, bounded in memory, and
-//! judged at its end.
+//! An incoming message, from its first byte after DATA or BDAT to its final reply.
+//!
+//! `read` takes the data off the connection within the limits on size, rate and memory. A long
+//! message is cut into pieces, which are replicated while more arrives. `finish` submits the
+//! message to [`Intake::accept`] and logs the result.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use chrono::{DateTime, Utc};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
+use holdfast_cluster::{Member, Receipt};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
+use tracing::Instrument;
 
-use super::client::Client;
-use super::connection::{IdleLimit, ListenerContext};
+use super::client::{Client, SessionResult};
+use super::context::ListenerContext;
 use super::intake::{AcceptOutcome, Intake, reply};
+use super::limits::pace::{IdleLimit, ReceiveProgress};
 use super::limits::partial_quota::PartialShare;
 use super::limits::receive_memory::STEP_BYTES;
-use super::session::Transaction;
+use super::policy::recipient_policy::RelayRight;
 use super::trace::{self, MessageHeader, Trace};
+use super::transaction::{AcceptedRecipient, Transaction};
 use crate::clock;
+use crate::config::OutboundTls;
+use crate::maillog::{Service, address_for_log, sanitize};
 use crate::queue::command::PieceRef;
-use crate::queue::message::MessageId;
+use crate::queue::message::{Envelope, Extensions, MessageId, Recipient, TlsRequest};
 use crate::smtp::reply::Reply;
 use crate::smtp::{chunk, data};
 
-/// Octets of a message in one entry; a longer one goes in pieces.
+/// Most message bytes in one log entry. A longer message is cut into pieces.
 const PIECE_BYTES: usize = holdfast_cluster::BODY_BYTES_MAX;
 /// Pieces of one message that are being replicated at the same time.
 const PIECES_IN_FLIGHT_MAX: usize = 4;
-/// How long a message waits for memory without getting on before it is refused with 452. Not for each step of it: messages that
-/// hold some and wait for more would keep each other waiting for as many times as there are steps.
-const MEMORY_WAIT: Duration = Duration::from_secs(10);
+/// Total wait for memory without progress, before 452. A timeout per step would let messages that
+/// each hold some memory block one another once for every step.
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(10);
 /// More `Received` headers than this mean a loop (RFC 5321 §6.3).
 const HOPS_MAX: usize = 100;
-/// A message may come in so many chunks, and in one more for each KiB of it: each costs a reply.
+/// Chunks allowed per message, plus one per KiB, because each costs a reply.
 const CHUNKS_FREE: u64 = 1000;
-/// A client that sends data more slowly than this, after the time it may be silent, is let go.
-const BYTES_PER_SECOND_MIN: u64 = 1024;
-/// The same while strangers are in each other's way: a few of them could hold all memory that they may have.
-const BYTES_PER_SECOND_WHILE_CROWDED: u64 = 16 << 10;
 
-/// Nobody takes longer for a message, however steadily it comes.
-const TIME_MAX: Duration = Duration::from_secs(2 * 3600);
-
-/// Whether so many octets since then are fewer than a client has to send that may be silent for so long.
-pub(crate) fn is_too_slow(began: Instant, octets: u64, patience: IdleLimit) -> bool {
-    let pace = if patience.is_short { BYTES_PER_SECOND_WHILE_CROWDED } else { BYTES_PER_SECOND_MIN };
-    let patience = patience.silence + Duration::from_secs(octets / pace);
-    clock::now().saturating_duration_since(began) > patience.min(TIME_MAX)
-}
-
-/// Since when octets come, in all and since the last whole piece.
-struct ReceiveProgress {
-    began: Instant,
-    /// With the octets before it.
-    last: (Instant, u64),
-}
-
-impl ReceiveProgress {
-    fn new() -> ReceiveProgress {
-        let now = clock::now();
-        ReceiveProgress { began: now, last: (now, 0) }
-    }
-
-    /// Whether so many octets are too few. Whoever was fast at first may not be silent for that.
-    fn is_too_slow(&self, octets: u64, patience: IdleLimit) -> bool {
-        let (since, before) = self.last;
-        is_too_slow(self.began, octets, patience)
-            || is_too_slow(since, octets.saturating_sub(before), patience)
-    }
-
-    /// Another piece is whole, with which there are so many octets.
-    fn advance(&mut self, octets: u64) {
-        self.last = (clock::now(), octets);
-    }
-
-    /// The client was kept waiting since then, and is no slower for that.
-    fn exclude_wait(&mut self, since: Instant) {
-        let waited = clock::now().saturating_duration_since(since);
-        (self.began, self.last.0) = (self.began + waited, self.last.0 + waited);
-    }
-}
-
-/// A piece that is being replicated, with the memory that it takes. It goes on if its client is gone, and holds that for as long.
+/// The task that replicates a piece. It keeps running, and holds its memory, if the client leaves.
 type PieceInFlight = JoinHandle<(Result<PieceRef, AcceptOutcome>, Vec<OwnedSemaphorePermit>)>;
 
-/// Memory that the octets of a message under way hold, in steps.
+/// Memory permits for a message's buffered bytes, one per [`STEP_BYTES`].
 #[derive(Default)]
 struct HeldMemory {
     permits: Vec<OwnedSemaphorePermit>,
-    /// How long it has waited for them since it last got a piece replicated.
+    /// Time spent waiting for permits since the last piece was replicated.
     waited: Duration,
 }
 
@@ -98,22 +62,22 @@ impl HeldMemory {
         self.permits.len() * STEP_BYTES
     }
 
-    /// What so many octets hold, which go elsewhere.
+    /// Takes out the permits for `bytes`.
     fn split_off(&mut self, bytes: usize) -> Vec<OwnedSemaphorePermit> {
         self.permits.split_off(self.permits.len().saturating_sub(bytes.div_ceil(STEP_BYTES)))
     }
 
-    /// Gives back what is more than needed.
+    /// Returns the permits that `bytes` do not need.
     fn shrink_to(&mut self, bytes: usize) {
         self.permits.truncate(bytes.div_ceil(STEP_BYTES));
     }
 }
 
-/// How its end is told.
+/// The way the end of the data is marked.
 enum Framing {
-    /// By a line with nothing but a dot.
+    /// DATA: a line with a single dot.
     Dot(data::Decoder),
-    /// By counting.
+    /// BDAT: a byte count.
     Chunks(chunk::Reader),
 }
 
@@ -149,86 +113,79 @@ impl Framing {
     }
 }
 
-/// What came of it.
-pub(crate) enum ReadOutcome {
-    /// More chunks come.
-    Part,
-    Whole {
-        id: MessageId,
-        body: Bytes,
-        pieces: Vec<PieceRef>,
-        size: u64,
-        /// Whether it has octets beyond ASCII.
-        eight_bit: bool,
-        header: MessageHeader,
-    },
-    Refused(Reply),
+/// The result of reading a BDAT chunk.
+pub(crate) enum ChunkOutcome {
+    /// The message continues in another chunk.
+    More,
+    /// The transaction ended with this reply; `None` means hanging up.
+    Ended(Option<Reply>),
 }
 
-/// A message that is coming in. One that is dropped before the queue was asked to accept it leaves nothing behind.
+/// A message being received. Dropping it before it is submitted withdraws its pieces.
 pub(crate) struct IncomingMessage {
     intake: Arc<Intake>,
+    transaction: Transaction,
     progress: ReceiveProgress,
     framing: Framing,
-    /// Chunks that have come.
+    /// Chunks received so far.
     chunks: u64,
-    /// Given when the first octets are replicated, since an id must not be old when it is proposed.
+    /// Assigned just before the first proposal, because the queue refuses old ids.
     id: Option<MessageId>,
-    /// The trace header, once the id is known.
-    header: Box<dyn Fn(MessageId) -> String + Send>,
-    /// Octets that are not yet in a piece.
-    octets: Vec<u8>,
-    /// Octets of the message so far, the trace header included once it stands.
+    /// Builds the `Received` header once the id is known.
+    trace_header: Box<dyn Fn(MessageId) -> String + Send>,
+    /// Bytes that are not yet in a piece.
+    buffer: Vec<u8>,
+    /// Bytes of the message so far, including `trace_bytes`.
     size: u64,
-    header_bytes: u64,
-    /// Whether some of those of the client are beyond ASCII.
+    trace_bytes: u64,
+    /// True if the client sent a non-ASCII byte.
     eight_bit: bool,
-    /// Pieces that were sent to be replicated.
+    /// Pieces proposed so far; reset to 0 once they need no withdrawal.
     seq: u32,
     pieces: Vec<PieceRef>,
     refused: Option<Reply>,
     held: HeldMemory,
-    is_strangers: bool,
-    part: PartialShare,
-    /// What its header has.
-    seen: Option<MessageHeader>,
+    is_untrusted: bool,
+    quota: PartialShare,
+    /// The client's header, once parsed.
+    header: Option<MessageHeader>,
 }
 
 impl IncomingMessage {
-    /// One that comes after `DATA`.
+    /// Begins a message sent with DATA.
     pub(crate) fn data(
-        shared: &ListenerContext,
+        context: &ListenerContext,
         client: &Client,
-        transaction: &Transaction,
+        transaction: Transaction,
     ) -> IncomingMessage {
-        IncomingMessage::new(shared, client, transaction, Framing::Dot(data::Decoder::default()))
+        IncomingMessage::new(context, client, transaction, Framing::Dot(data::Decoder::default()))
     }
 
-    /// One that comes in chunks.
+    /// Begins a message sent with BDAT.
     pub(crate) fn chunks(
-        shared: &ListenerContext,
+        context: &ListenerContext,
         client: &Client,
-        transaction: &Transaction,
+        transaction: Transaction,
     ) -> IncomingMessage {
-        IncomingMessage::new(shared, client, transaction, Framing::Chunks(chunk::Reader::default()))
+        IncomingMessage::new(context, client, transaction, Framing::Chunks(chunk::Reader::default()))
     }
 
     fn new(
-        shared: &ListenerContext,
+        context: &ListenerContext,
         client: &Client,
-        transaction: &Transaction,
+        transaction: Transaction,
         framing: Framing,
     ) -> IncomingMessage {
         let only = match &transaction.recipients[..] {
-            // What is ASCII stays so.
+            // The trace header must keep an ASCII message ASCII.
             [one] if one.mailbox.is_ascii() => Some(one.mailbox.to_string()),
             _ => None,
         };
-        let (settings, tls, address) = (shared.settings.clone(), client.tls.clone(), client.peer.ip());
-        let counted = client.is_stranger(shared).then_some(address);
+        let (settings, tls, address) = (context.settings.clone(), client.tls.clone(), client.peer.ip());
+        let counted = client.is_untrusted(context).then_some(address);
         let (helo, utf8, authenticated) =
             (transaction.helo.clone(), transaction.with.utf8, transaction.user.is_some());
-        let header = move |id| {
+        let trace_header = move |id| {
             trace::received(&Trace {
                 helo: &helo.0,
                 client: address,
@@ -244,175 +201,209 @@ impl IncomingMessage {
         };
         let declared = transaction.with.size.unwrap_or(0).min(PIECE_BYTES as u64) as usize;
         IncomingMessage {
-            intake: shared.intake.clone(),
+            intake: context.intake.clone(),
+            transaction,
             progress: ReceiveProgress::new(),
             framing,
             chunks: 0,
             id: None,
-            header: Box::new(header),
-            octets: Vec::with_capacity(declared + 512),
+            trace_header: Box::new(trace_header),
+            buffer: Vec::with_capacity(declared + 512),
             size: 0,
-            header_bytes: 0,
+            trace_bytes: 0,
             eight_bit: false,
             seq: 0,
             pieces: Vec::new(),
             refused: None,
             held: HeldMemory::default(),
-            is_strangers: counted.is_some(),
-            part: shared.intake.unfinished().begin(counted),
-            seen: None,
+            is_untrusted: counted.is_some(),
+            quota: context.intake.unfinished().begin(counted),
+            header: None,
         }
     }
 
-    /// Gives the message its id, and puts the trace header before its first octets.
-    fn begin(&mut self, shared: &ListenerContext) -> MessageId {
+    /// Returns the message's id. The first call assigns it and prepends the trace header.
+    fn ensure_id(&mut self, context: &ListenerContext) -> MessageId {
         if let Some(id) = self.id {
             return id;
         }
-        let id = shared.intake.new_id();
-        let header = (self.header)(id);
-        self.header_bytes = header.len() as u64;
-        self.size += self.header_bytes;
-        self.octets.splice(0..0, header.bytes());
+        let id = context.intake.new_id();
+        let header = (self.trace_header)(id);
+        self.trace_bytes = header.len() as u64;
+        self.size += self.trace_bytes;
+        self.buffer.splice(0..0, header.bytes());
         self.id = Some(id);
         id
     }
 
-    /// Whether it has come more slowly than a message may; what it holds others wait for.
-    pub(crate) fn is_too_slow(&self, patience: IdleLimit) -> bool {
-        self.progress.is_too_slow(self.size, patience)
+    /// True if the message arrives below the minimum rate.
+    pub(crate) fn is_too_slow(&self, limit: IdleLimit) -> bool {
+        self.progress.is_too_slow(self.size, limit)
     }
 
-    /// Reads the next chunk, of so many octets; the message ends with the last one.
+    /// Reads up to the final dot and submits the message. Returns the reply, or `None` to hang up.
     ///
     /// # Errors
     /// If the client is gone or too slow.
-    pub(crate) async fn chunk(
+    pub(crate) async fn receive_data(
         &mut self,
-        shared: &ListenerContext,
+        context: &ListenerContext,
         client: &mut Client,
-        octets: u64,
+    ) -> SessionResult<Option<Reply>> {
+        self.read(context, client, true).await?;
+        Ok(self.finish(context, client).await)
+    }
+
+    /// Reads a chunk of `length` bytes, and submits the message if that chunk is the `last`.
+    ///
+    /// # Errors
+    /// If the client is gone or too slow.
+    pub(crate) async fn receive_chunk(
+        &mut self,
+        context: &ListenerContext,
+        client: &mut Client,
+        length: u64,
         last: bool,
-    ) -> Result<ReadOutcome, String> {
-        client.check_chunk_size(octets, shared).await?;
+    ) -> SessionResult<ChunkOutcome> {
+        client.check_chunk_size(length, context).await?;
         if let Framing::Chunks(reader) = &mut self.framing {
-            reader.begin(octets);
+            reader.begin(length);
         }
         self.chunks += 1;
         if self.chunks > CHUNKS_FREE + self.size / 1024 {
             self.refuse(552, "5.3.4", "Error: message in too many chunks");
         }
-        self.receive(shared, client, last).await
+        self.read(context, client, last).await?;
+        if last || self.refused.is_some() {
+            return Ok(ChunkOutcome::Ended(self.finish(context, client).await));
+        }
+        self.held.shrink_to(self.buffer.len()); // The next chunk may take long.
+        Ok(ChunkOutcome::More)
     }
 
-    /// Reads up to the end of the data, or of the chunk.
-    ///
-    /// # Errors
-    /// If the client is gone or too slow.
-    pub(crate) async fn receive(
-        &mut self,
-        shared: &ListenerContext,
-        client: &mut Client,
-        last: bool,
-    ) -> Result<ReadOutcome, String> {
+    /// Reads to the end of the data or chunk, and waits until its pieces are replicated.
+    async fn read(&mut self, context: &ListenerContext, client: &mut Client, last: bool) -> SessionResult {
         let mut in_flight: FuturesOrdered<PieceInFlight> = FuturesOrdered::new();
         loop {
-            if self.is_too_slow(shared.patience(client)) {
-                return Err(client.time_out(shared, "data comes too slowly").await);
+            if self.is_too_slow(client.idle_limit(context)) {
+                return Err(client.time_out(context, "data comes too slowly").await);
             }
-            if self.size > shared.refused_bytes_max() {
+            if self.size > context.refused_bytes_max() {
                 let refusal = self.refused.take();
-                client.log_refusal(shared, self.framing.command(), refusal.as_ref(), "");
-                return Err(client.reject_and_close(refusal.as_slice(), shared).await);
+                client.log_refusal(context, self.framing.command(), refusal.as_ref(), "");
+                return Err(client.reject_and_close(refusal.as_slice(), context).await);
             }
-            let before = self.octets.len();
-            let is_over = self.framing.read(&mut client.buffer, &mut self.octets);
-            self.size += (self.octets.len() - before) as u64;
-            self.eight_bit |= !self.octets[before..].is_ascii();
-            self.enforce_limits(shared, &mut in_flight).await;
-            if is_over && last || self.octets.len() > PIECE_BYTES {
+            let before = self.buffer.len();
+            let is_over = self.framing.read(&mut client.buffer, &mut self.buffer);
+            self.size += (self.buffer.len() - before) as u64;
+            self.eight_bit |= !self.buffer[before..].is_ascii();
+            self.enforce_limits(context, &mut in_flight).await;
+            if is_over && last || self.buffer.len() > PIECE_BYTES {
                 self.parse_header();
                 let since = clock::now();
-                if self.id.is_none() && !shared.intake.wait_until_current().await {
+                if self.id.is_none() && !context.intake.wait_until_current().await {
                     self.refuse(451, "4.3.0", "Error: catching up, try again later");
                 }
                 self.progress.exclude_wait(since);
-                self.begin(shared); // the trace header counts before the message is cut
+                self.ensure_id(context); // The trace header must be in place before cutting.
             }
-            while self.octets.len() > PIECE_BYTES && self.refused.is_none() {
-                if in_flight.len() >= PIECES_IN_FLIGHT_MAX {
-                    let since = clock::now();
-                    let sent = in_flight.next().await.expect("not empty");
-                    self.progress.exclude_wait(since);
-                    self.note_piece(sent);
-                    continue;
-                }
-                if !self.part.try_reserve(PIECE_BYTES as u64) {
-                    self.refuse(452, "4.3.1", "Error: too much of yours is under way, try again later");
-                    break;
-                }
-                let rest = self.octets.split_off(PIECE_BYTES);
-                let piece = std::mem::replace(&mut self.octets, rest);
-                in_flight.push_back(self.replicate(shared, piece));
-                self.progress.advance(self.size);
-            }
+            self.replicate_full_pieces(context, &mut in_flight).await;
             if self.refused.is_some() {
-                self.withdraw(); // others may need the room before its client has sent the rest
+                self.withdraw(); // Free the room now: the rest of the data may take long.
             }
             if is_over {
                 break;
             }
             tokio::select! {
                 biased;
-                Some(sent) = in_flight.next(), if !in_flight.is_empty() => self.note_piece(sent),
-                more = client.read_more(shared) => match more? {
+                Some(sent) = in_flight.next(), if !in_flight.is_empty() => self.on_piece_done(sent),
+                more = client.read_more(context) => match more? {
                     true => {}
-                    false => return Err(client.time_out(shared, "silent within data").await),
+                    false => return Err(client.time_out(context, "silent within data").await),
                 },
             }
         }
         if last {
             self.check_content();
-            self.begin(shared);
+            self.ensure_id(context);
             if self.refused.is_none() && self.seq > 0 {
-                let rest = std::mem::take(&mut self.octets);
-                in_flight.push_back(self.replicate(shared, rest));
+                let rest = std::mem::take(&mut self.buffer);
+                in_flight.push_back(self.replicate(context, rest));
             }
         }
         let since = clock::now();
         while let Some(sent) = in_flight.next().await {
-            self.note_piece(sent);
+            self.on_piece_done(sent);
         }
         self.progress.exclude_wait(since);
-        if let Some(reply) = self.refused.take() {
-            return Ok(ReadOutcome::Refused(reply));
-        }
-        if !last {
-            self.held.shrink_to(self.octets.len()); // it may be long until the next one
-            return Ok(ReadOutcome::Part);
-        }
-        self.octets.shrink_to_fit(); // a client may have announced much, and others keep the octets
-        Ok(ReadOutcome::Whole {
-            id: self.begin(shared),
-            body: std::mem::take(&mut self.octets).into(),
-            pieces: std::mem::take(&mut self.pieces),
-            size: self.size,
-            eight_bit: self.eight_bit,
-            header: self.parse_header(),
-        })
+        Ok(())
     }
 
-    /// Has its next piece replicated.
-    fn replicate(&mut self, shared: &ListenerContext, octets: Vec<u8>) -> PieceInFlight {
-        let (id, seq, held) = (self.begin(shared), self.seq, self.held.split_off(octets.len()));
+    /// Ends the transaction: submits the message unless it was refused, and logs the result.
+    async fn finish(&mut self, context: &ListenerContext, client: &mut Client) -> Option<Reply> {
+        if let Some(refusal) = self.refused.take() {
+            self.log_refused(context, client, Some(&refusal));
+            return Some(refusal);
+        }
+        // The body outlives this session, and SIZE may have reserved far more than arrived.
+        self.buffer.shrink_to_fit();
+        let (id, header) = (self.ensure_id(context), self.parse_header());
+        let body = Bytes::from(std::mem::take(&mut self.buffer));
+        let pieces = std::mem::take(&mut self.pieces);
+        let envelope = envelope(context, client, &self.transaction, &header, self.eight_bit);
+        let arrived_at = clock::wall();
+        let span = tracing::debug_span!("accept", %id);
+        let outcome = context.intake.accept(id, envelope, self.size, body, pieces).instrument(span).await;
+        // The queue now decides about the pieces. After `NoRoom`, `drop` withdraws them.
+        if outcome != AcceptOutcome::NoRoom {
+            self.seq = 0;
+        }
+        let reply = reply(&outcome, id);
+        if let AcceptOutcome::Accepted(receipt) = &outcome {
+            self.log_accepted(context, client, id, &header, arrived_at);
+            context.log.line(client.number, Service::Cluster, durable_line(id, receipt));
+        } else {
+            self.log_refused(context, client, reply.as_ref());
+        }
+        reply
+    }
+
+    /// Cuts pieces off the buffer and starts replicating them, until the rest fits in one.
+    async fn replicate_full_pieces(
+        &mut self,
+        context: &ListenerContext,
+        in_flight: &mut FuturesOrdered<PieceInFlight>,
+    ) {
+        while self.buffer.len() > PIECE_BYTES && self.refused.is_none() {
+            if in_flight.len() >= PIECES_IN_FLIGHT_MAX {
+                let since = clock::now();
+                let sent = in_flight.next().await.expect("not empty");
+                self.progress.exclude_wait(since);
+                self.on_piece_done(sent);
+                continue;
+            }
+            if !self.quota.try_reserve(PIECE_BYTES as u64) {
+                self.refuse(452, "4.3.1", "Error: too much of yours is under way, try again later");
+                break;
+            }
+            let rest = self.buffer.split_off(PIECE_BYTES);
+            let piece = std::mem::replace(&mut self.buffer, rest);
+            in_flight.push_back(self.replicate(context, piece));
+            self.progress.advance(self.size);
+        }
+    }
+
+    /// Starts replicating `bytes` as the next piece.
+    fn replicate(&mut self, context: &ListenerContext, bytes: Vec<u8>) -> PieceInFlight {
+        let (id, seq, held) = (self.ensure_id(context), self.seq, self.held.split_off(bytes.len()));
         self.seq += 1;
         let intake = self.intake.clone();
-        tokio::spawn(async move { (intake.piece(id, seq, octets.into()).await, held) })
+        tokio::spawn(async move { (intake.piece(id, seq, bytes.into()).await, held) })
     }
 
-    /// What was replicated of it is not needed.
+    /// Returns the quota and withdraws the pieces proposed so far.
     fn withdraw(&mut self) {
-        self.part.clear();
+        self.quota.clear();
         if let Some(id) = self.id.filter(|_| self.seq > 0) {
             self.seq = 0;
             let intake = self.intake.clone();
@@ -420,60 +411,55 @@ impl IncomingMessage {
         }
     }
 
-    /// The queue is asked to accept it: that decides what becomes of its pieces.
-    pub(crate) fn mark_submitted(&mut self) {
-        self.seq = 0;
-    }
-
-    fn note_piece(&mut self, sent: <PieceInFlight as Future>::Output) {
+    fn on_piece_done(&mut self, sent: <PieceInFlight as Future>::Output) {
         let (sent, held) = sent.unwrap_or((Err(AcceptOutcome::NotAccepted), Vec::new()));
         self.held.permits.extend(held);
         match sent {
             Ok(piece) => self.pieces.push(piece),
-            Err(verdict) => {
-                self.refused = self.refused.take().or(reply(&verdict, self.id.unwrap_or(MessageId(0))))
+            Err(outcome) => {
+                self.refused = self.refused.take().or(reply(&outcome, self.id.unwrap_or(MessageId(0))))
             }
         }
     }
 
-    /// Looks at the header in the first octets, before any of them leave.
+    /// Returns the parsed header. The first call must come before any piece leaves the buffer.
     fn parse_header(&mut self) -> MessageHeader {
-        let window = &self.octets[..self.octets.len().min(PIECE_BYTES)];
-        self.seen.get_or_insert_with(|| MessageHeader::of(window)).clone()
+        let window = &self.buffer[..self.buffer.len().min(PIECE_BYTES)];
+        self.header.get_or_insert_with(|| MessageHeader::of(window)).clone()
     }
 
-    /// Refuses what is too big or finds no memory; the rest of the data is then read and dropped.
+    /// Refuses a message that is too big or gets no memory. Its remaining data is read and dropped.
     async fn enforce_limits(
         &mut self,
-        shared: &ListenerContext,
+        context: &ListenerContext,
         in_flight: &mut FuturesOrdered<PieceInFlight>,
     ) {
-        if self.size - self.header_bytes > shared.settings.message_bytes_max {
+        if self.size - self.trace_bytes > context.settings.message_bytes_max {
             self.refuse(552, "5.3.4", "Error: message too big");
         }
         loop {
             if self.refused.is_some() {
-                self.octets = Vec::new(); // what it held counts no more
+                self.buffer = Vec::new(); // Frees the memory whose permits are returned below.
             }
-            let needed = self.octets.len().min(2 * PIECE_BYTES);
+            let needed = self.buffer.len().min(2 * PIECE_BYTES);
             self.held.shrink_to(needed);
             if self.held.bytes() >= needed || self.refused.is_some() {
                 return;
             }
-            let step = shared.intake.memory().take(self.is_strangers);
-            let (since, patience) = (clock::now(), MEMORY_WAIT.saturating_sub(self.held.waited));
+            let step = context.intake.memory().take(self.is_untrusted);
+            let (since, limit) = (clock::now(), MEMORY_TIMEOUT.saturating_sub(self.held.waited));
             let before = in_flight.len();
-            // Own pieces go on meanwhile: what they hold may be what is waited for.
+            // Collect finished pieces meanwhile, because they may hold the memory that is needed.
             tokio::select! {
                 biased;
-                Some(sent) = in_flight.next(), if !in_flight.is_empty() => self.note_piece(sent),
-                step = timeout(patience, step) => match step {
+                Some(sent) = in_flight.next(), if !in_flight.is_empty() => self.on_piece_done(sent),
+                step = timeout(limit, step) => match step {
                     Ok(Some(step)) => self.held.permits.push(step),
                     _ => self.refuse(452, "4.3.1", "Error: no room, try again later"),
                 },
             }
             self.progress.exclude_wait(since);
-            // One that gets pieces replicated goes on; it gives back what it holds and waits anew.
+            // A replicated piece is progress and restarts the timeout.
             self.held.waited = match in_flight.len() < before {
                 true => Duration::ZERO,
                 false => self.held.waited + clock::now().duration_since(since),
@@ -495,6 +481,35 @@ impl IncomingMessage {
             self.refuse(554, "5.4.6", "Error: too many hops");
         }
     }
+
+    fn log_refused(&self, context: &ListenerContext, client: &Client, reply: Option<&Reply>) {
+        let Transaction { sender, helo, .. } = &self.transaction;
+        let envelope_text = client.envelope_for_log(&sender.to_string(), None, &helo.0);
+        client.log_refusal(context, "END-OF-MESSAGE", reply, &envelope_text);
+    }
+
+    /// Logs the message under the time `arrived_at`. The leader may have delivered it by now, and
+    /// log summaries need the arrival to come first.
+    fn log_accepted(
+        &self,
+        context: &ListenerContext,
+        client: &Client,
+        id: MessageId,
+        header: &MessageHeader,
+        arrived_at: DateTime<Utc>,
+    ) {
+        let Transaction { sender, recipients, user, forwarded_for, .. } = &self.transaction;
+        let user = user.as_ref().map(|name| format!(", sasl_username={}", sanitize(name)));
+        let original = forwarded_for.map(|client| format!(", orig_client=unknown[{client}]"));
+        let origin = user.unwrap_or_default() + &original.unwrap_or_default();
+        let (sender, size, count) = (address_for_log(sender), self.size, recipients.len());
+        let lines = [
+            (Service::Smtpd, format!("{id}: client=unknown[{}]{origin}", client.peer.ip())),
+            (Service::Cleanup, format!("{id}: message-id={}", header.message_id)),
+            (Service::Qmgr, format!("{id}: from=<{sender}>, size={size}, nrcpt={count} (queue active)")),
+        ];
+        context.log.write_of(arrived_at, client.number, &lines);
+    }
 }
 
 impl Drop for IncomingMessage {
@@ -503,25 +518,61 @@ impl Drop for IncomingMessage {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_message_comes_at_a_pace_and_has_an_end() {
-        let (now, silence) = (clock::now(), Duration::from_secs(300));
-        let patience = IdleLimit { silence, is_short: false };
-        let ago =
-            |seconds| now.checked_sub(Duration::from_secs(seconds)).expect("the clock goes so far back");
-        let late = ReceiveProgress { began: ago(20), last: (ago(12), 24 << 20) };
-        assert!(!is_too_slow(ago(290), 0, patience) && is_too_slow(ago(310), 0, patience));
-        assert!(!is_too_slow(ago(310), 50 * BYTES_PER_SECOND_MIN, patience), "it comes, if slowly");
-        let steady = 100_000 * BYTES_PER_SECOND_MIN;
-        assert!(!is_too_slow(ago(7_100), steady, patience) && is_too_slow(ago(7_300), steady, patience));
-        // P8: what a stranger holds who sends by the octet, others wait for.
-        let crowded = IdleLimit { silence: Duration::from_secs(10), is_short: true };
-        assert!(!is_too_slow(ago(20), 255 << 10, crowded) && is_too_slow(ago(30), 255 << 10, crowded));
-        let much = 24 << 20;
-        assert!(late.is_too_slow(much + 9, crowded) && !late.is_too_slow(much + (64 << 10), crowded));
+/// Builds the envelope that is stored with a message.
+fn envelope(
+    context: &ListenerContext,
+    client: &Client,
+    transaction: &Transaction,
+    header: &MessageHeader,
+    eight_bit: bool,
+) -> Envelope {
+    let accepted = &transaction.recipients;
+    let with_dsn = accepted.iter().enumerate().filter(|(_, accepted)| !accepted.dsn.is_empty());
+    let listener_requires_tls = context.outbound_tls == OutboundTls::Require;
+    // REQUIRETLS overrides a `TLS-Required: No` header (RFC 8689 §3).
+    let tls = match transaction.with.require_tls {
+        true if listener_requires_tls => TlsRequest::Strict,
+        true => TlsRequest::Required,
+        false if listener_requires_tls => TlsRequest::Encrypted,
+        false if header.waives_tls && context.keeps_extensions() => TlsRequest::Waived,
+        false => TlsRequest::None,
+    };
+    let extensions = Extensions {
+        tls,
+        late: Default::default(),
+        utf8_header: transaction.with.utf8 && header.is_international,
+        dsn: transaction.with.dsn.clone(),
+        recipients: with_dsn.map(|(n, accepted)| (n as u16, accepted.dsn.clone())).collect(),
+    };
+    let recipient = |accepted: &AcceptedRecipient| {
+        Recipient::new(accepted.mailbox.clone(), accepted.right == RelayRight::Anywhere)
+    };
+    Envelope {
+        sender: transaction.sender.clone(),
+        recipients: accepted.iter().map(recipient).collect(),
+        eight_bit,
+        arrival_unix_s: clock::unix_s(),
+        confidential: client.settings.require_tls
+            || context.implicit_tls
+            || transaction.with.require_tls
+            || listener_requires_tls,
+        extensions,
     }
+}
+
+/// Formats the log line that names the nodes on which a message is stored.
+fn durable_line(id: MessageId, receipt: &Receipt) -> String {
+    let join = |label: fn(&Member) -> &str| {
+        let mut labels: Vec<&str> = receipt.nodes().iter().map(|(_, member)| label(member)).collect();
+        labels.dedup();
+        labels.join("+")
+    };
+    let nodes: Vec<String> = receipt.nodes().iter().map(|(node, _)| node.to_string()).collect();
+    format!(
+        "{id}: durable, nodes={}, power={}, network={}, index={}",
+        nodes.join("+"),
+        join(|member| &member.placement.power),
+        join(|member| &member.placement.network),
+        receipt.index()
+    )
 }

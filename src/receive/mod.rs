@@ -1,8 +1,32 @@
-//! Taking mail. `session`, `policy`, `rates`, `refusals` and `trace` decide (pure); `listener`, `connection`, `incoming` and `intake` act, `client` is whom they talk to, `standing` is what a client may do, `users` knows who may log in, `block_lists` and `greylist` who is not let in or not yet, `tls` which certificate is shown, `gate` whether clients are let in, `health` tells load balancers, `memory` and `unfinished` bound what clients leave half said. Knows the queue's
-//! commands, and nothing of delivery.
+//! The SMTP server: accepts mail into the replicated queue, and knows nothing of delivery.
+//!
+//! | decision | place |
+//! | --- | --- |
+//! | 250, 451, 452 or hanging up after the data | `intake.rs`: `Intake::accept`, then `reply` |
+//! | who may relay | `policy/client_policy.rs`: `may_relay` |
+//! | whether a recipient is accepted | `policy/client_policy.rs`: `recipient` |
+//! | whether a connection is served | `listener.rs`: `admit` |
+//! | the reply to each command | `session.rs`: `Session::line` |
+//!
+//! A message passes three files from DATA to 250: `SessionLoop::data` in `connection.rs` calls
+//! `IncomingMessage::receive_data` in `message_reader.rs`, which calls `Intake::accept`.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `listener`, `proxy`, `tls` | sockets, the PROXY header, server certificates |
+//! | `connection` | the loop of one connection |
+//! | `session`, `transaction`, `reject_replies` | the protocol state machine and its output (pure) |
+//! | `message_reader`, `trace` | message data, its pieces, and the `Received` header |
+//! | `intake` | proposals to the cluster |
+//! | `client` | a connection's stream and its client's identity |
+//! | `context` | settings and handles that a listener's sessions share |
+//! | `not_accepting`, `health` | reasons for taking no mail, and the check for load balancers |
+//! | `policy/` | which client may send to which recipient |
+//! | `limits/` | sessions, time, rates and memory |
 
 mod client;
 pub mod connection;
+pub mod context;
 pub mod health;
 pub mod intake;
 pub mod limits;
@@ -15,3 +39,4 @@ mod reject_replies;
 pub mod session;
 pub mod tls;
 pub mod trace;
+pub mod transaction;

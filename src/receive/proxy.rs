@@ -1,6 +1,7 @@
-//! The PROXY protocol, versions 1 and 2: who the client is that a load balancer speaks for. Only peers that the listener names
-//! (`proxy_from`) are asked, and from these a connection without a header is closed: its client is not known, and a guess would
-//! give it the load balancer's rights.
+//! The PROXY protocol, versions 1 and 2, by which a load balancer names the real client.
+//!
+//! The header is read only from peers in `proxy_from`. Their connections are closed if it is
+//! missing, because the unknown client would otherwise get the load balancer's rights.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -12,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
 
 /// How long a load balancer may take to send the header; it comes with the connection.
-const PATIENCE: Duration = Duration::from_secs(5);
+const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How a header of version 2 begins.
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
 /// What follows it where the load balancer speaks for nobody: version 2, command LOCAL.
@@ -28,11 +29,12 @@ const REST_BYTES_MAX: usize = 4096;
 /// # Errors
 /// Why there is no header that can be read.
 pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> Result<Option<SocketAddr>, String> {
-    let header = timeout(PATIENCE, octets(stream)).await.map_err(|_| "no PROXY header in time")??;
+    let header =
+        timeout(HEADER_TIMEOUT, read_header(stream)).await.map_err(|_| "no PROXY header in time")??;
     parse(&header)
 }
 
-async fn octets(stream: &mut (impl AsyncRead + Unpin)) -> Result<Vec<u8>, String> {
+async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> Result<Vec<u8>, String> {
     let lost = |e: std::io::Error| format!("in the PROXY header: {e}");
     let mut header = vec![0; SIGNATURE.len()];
     stream.read_exact(&mut header).await.map_err(lost)?;

@@ -1,4 +1,4 @@
-//! Pure. What a client is told of what is not taken (RFC 5321 §4.2, RFC 3463).
+//! Pure. Replies to rejected commands and recipients (RFC 5321 §4.2, RFC 3463).
 
 use super::policy::recipient_policy::RejectReason;
 use crate::maillog::address_for_log;
@@ -6,7 +6,7 @@ use crate::smtp::address::{BadAddress, Mailbox};
 use crate::smtp::command::BadCommand;
 use crate::smtp::reply::Reply;
 
-/// To a recipient that is not taken.
+/// Answers a rejected recipient.
 pub(crate) fn to_recipient(why: RejectReason, mailbox: &Mailbox) -> Reply {
     match why {
         RejectReason::Relaying => {
@@ -28,7 +28,7 @@ pub(crate) fn to_recipient(why: RejectReason, mailbox: &Mailbox) -> Reply {
     }
 }
 
-/// To data for nobody.
+/// Answers DATA or BDAT after all recipients were rejected.
 pub(crate) fn no_valid_recipients(why: &RejectReason) -> Reply {
     match why.is_temporary() {
         false => Reply::new(554, "5.5.1", "Error: no valid recipients"),
@@ -36,17 +36,17 @@ pub(crate) fn no_valid_recipients(why: &RejectReason) -> Reply {
     }
 }
 
-/// To parameters of extensions that are not offered now (RFC 5321 §4.1.1.11).
+/// Answers parameters of extensions that are not offered (RFC 5321 §4.1.1.11).
 pub(crate) fn not_offered(parameters: &str) -> Reply {
     Reply::new(555, "5.5.4", &format!("Unsupported option: {parameters} are not offered"))
 }
 
-/// To an EHLO or HELO that names nobody: without an enhanced status code (RFC 2034 §4).
-pub(crate) fn no_greeting() -> Reply {
+/// Answers a malformed EHLO or HELO, without an enhanced status code (RFC 2034 §4).
+pub(crate) fn bad_helo() -> Reply {
     Reply::plain(501, vec!["Syntax: a host name or an address in brackets is required".into()])
 }
 
-/// To a command that cannot be taken.
+/// Answers a command that cannot be parsed.
 pub(crate) fn refusal(bad: BadCommand) -> Reply {
     match bad {
         BadCommand::Chunk => Reply::new(501, "5.5.4", "Syntax: BDAT octets [LAST]"),
@@ -62,4 +62,14 @@ pub(crate) fn refusal(bad: BadCommand) -> Reply {
             Reply::new(555, "5.5.4", &format!("Unsupported option: {shown}"))
         }
     }
+}
+
+/// Answers a command that is not valid in the session's state.
+pub(crate) fn bad_sequence() -> Reply {
+    Reply::new(503, "5.5.1", "Error: bad sequence of commands")
+}
+
+/// Answers a command that comes before required TLS has begun (RFC 3207 §4).
+pub(crate) fn tls_required() -> Reply {
+    Reply::new(530, "5.7.0", "Must issue a STARTTLS command first")
 }

@@ -1,4 +1,4 @@
-//! Pure. The server side of an SMTP session (RFC 5321): what is answered to each line, and what the edge has to do.
+//! Pure. The SMTP server state machine (RFC 5321): maps each line to a reply and an action.
 //!
 //! | state | EHLO, HELO | MAIL | RCPT | DATA | BDAT | BDAT LAST | STARTTLS |
 //! | --- | --- | --- | --- | --- | --- | --- | --- |
@@ -9,13 +9,18 @@
 //! | data | message bytes, then greeted | | | | | | |
 //! | chunks | greeted | 503 | 503 | 503 | chunks; greeted if refused | greeted | 503 |
 //!
-//! All of it, with refusals and on three kinds of listeners, is in `testdata/transitions.txt`, with which a test compares. AUTH is taken in greeted, once, and its answers come in the lines after it. The octets of a chunk are read before anything is said, also if it is 503 (RFC 3030 §2). RSET leads from any state but connected to greeted. A state owns what only it has: without a reverse-path there are no
-//! recipients. A session that ends in any state before the reply to its data leaves nothing behind.
+//! `testdata/transitions.txt` has the full table for three kinds of listener, checked by a test.
+//! AUTH is accepted once, in greeted; the following lines are its responses. RSET leads to greeted
+//! from any state but connected. A chunk is read before its reply, even a 503 (RFC 3030 §2). Each
+//! state owns its data, so there are no recipients without a reverse-path.
 
 use std::net::IpAddr;
 
 use super::policy::recipient_policy::{RejectReason, RelayRight};
-use super::reject_replies::{no_greeting, no_valid_recipients, not_offered, refusal, to_recipient};
+use super::reject_replies::{
+    bad_helo, bad_sequence, no_valid_recipients, not_offered, refusal, tls_required, to_recipient,
+};
+use super::transaction::{AcceptedRecipient, Transaction};
 use crate::queue::command::{RECIPIENT_BYTES_MAX, RECIPIENTS_MAX};
 use crate::smtp::address::{BadAddress, Mailbox, ReversePath};
 use crate::smtp::auth::{Credentials, Exchange, Step};
@@ -26,119 +31,92 @@ use crate::smtp::xclient::{self, XclientAttributes};
 
 /// Errors after which the session is ended with 421.
 pub const ERRORS_MAX: u32 = 20;
-/// Chunks that may be on their way when one is refused: no client has so many of them under way without an answer.
-const CHUNKS_ON_THEIR_WAY: u64 = 1000;
-/// A chunk counts once more for each so many octets.
-const CHUNK_OCTETS: u64 = 64 << 10;
+/// Chunks tolerated after a refused one. No real client pipelines more.
+const CHUNKS_IN_FLIGHT_MAX: u64 = 1000;
+/// A chunk counts as one more for each multiple of this size.
+const CHUNK_UNIT_BYTES: u64 = 64 << 10;
 /// Commands that bring no mail, between two messages; each beyond counts as an error.
 const IDLE_COMMANDS_MAX: u32 = 100;
 
-/// Octets that more than a hundred recipients of somebody who may not relay take in one transaction; others come in another one. Thousands may be open at
-/// a time.
-const RECIPIENT_BYTES_OF_STRANGERS: usize = 24 << 10;
-/// The same of fewer (RFC 5321 §4.5.3.1.8 has room for a hundred): their addresses are longer than any that people have.
-const RECIPIENT_BYTES_OF_FEW: usize = 48 << 10;
-/// What a recipient takes beside its address.
-const RECIPIENT_BYTES_BESIDE: usize = 128;
+/// Memory for 100 or more recipients of a client that may not relay, per transaction. Thousands of
+/// transactions may be open at once.
+const MANY_RECIPIENTS_BYTES_MAX: usize = 24 << 10;
+/// Memory for fewer than 100 (the minimum of RFC 5321 §4.5.3.1.8). Real addresses never reach it.
+const FEW_RECIPIENTS_BYTES_MAX: usize = 48 << 10;
+/// Memory that a recipient needs beside its address.
+const RECIPIENT_OVERHEAD_BYTES: usize = 128;
 
-/// What does not change during a session.
+/// Settings that are fixed for a session.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// Our name.
     pub hostname: String,
-    /// What greetings end with: the same for all nodes of a cluster, by which it knows itself.
+    /// End of the greeting. All nodes of a cluster share it, to detect delivery to themselves.
     pub mark: String,
-    /// Where `<Postmaster>` goes.
+    /// The mailbox for `<Postmaster>`.
     pub postmaster: Mailbox,
-    /// Largest message, octets.
+    /// Largest message, in bytes.
     pub message_bytes_max: u64,
     /// Whether STARTTLS is offered.
     pub starttls: bool,
     /// Whether mail is taken only within TLS.
     pub require_tls: bool,
-    /// Whether clients may log in (RFC 4954), within TLS. Then mail is taken from those that did, and from who may send anywhere without.
+    /// True if AUTH (RFC 4954) is offered within TLS. Only clients that may relay can then send.
     pub logins: bool,
 }
 
-/// What the edge knows when a line comes in.
+/// The questions that a session asks about its client and the node.
 pub trait SessionPolicy {
-    /// Whether the client may say for whom it speaks (XCLIENT, XFORWARD).
+    /// True if the client may use XCLIENT and XFORWARD.
     fn may_use_xclient(&self) -> bool;
-    /// Whether the client is of a network that may send anywhere.
+    /// True if the client may relay without logging in.
     fn may_relay(&self) -> bool;
-    /// By what right a recipient is taken, if it is.
+    /// Decides whether a recipient is accepted, and on which ground.
     fn recipient(
         &self,
         sender: &ReversePath,
         mailbox: &Mailbox,
         may_relay: bool,
     ) -> Result<RelayRight, RejectReason>;
-    /// Whether a route leads the mail of a domain to somebody, be it the one for any domain.
+    /// True if a route covers `domain`, including the route `*`.
     fn has_route(&self, domain: &str) -> bool;
-    /// Why no mail is taken now, if so: said at MAIL.
+    /// Returns the reply to MAIL if the node accepts no mail at present.
     fn not_accepting(&self) -> Option<Reply>;
-    /// Whether what DSN and SMTPUTF8 bring is kept with a message: not while a member of the cluster may not know it.
+    /// True if every member of the cluster can store DSN and SMTPUTF8 parameters.
     fn keeps_extensions(&self) -> bool;
 }
 
-/// A recipient that was taken.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct AcceptedRecipient {
-    /// The address.
-    pub mailbox: Mailbox,
-    /// By what right it was taken.
-    pub right: RelayRight,
-    /// What the sender asked for it.
-    pub dsn: dsn_options::DsnRecipientOptions,
-}
-
-/// A transaction that is ready for its data.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Transaction {
-    /// The name in EHLO or HELO, and whether it was EHLO.
-    pub helo: (String, bool),
-    /// Where it comes from.
-    pub sender: ReversePath,
-    /// Whom it is for.
-    pub recipients: Vec<AcceptedRecipient>,
-    /// What was said of it at MAIL.
-    pub with: MailParameters,
-    /// Who sends it, if the client has logged in.
-    pub user: Option<String>,
-    /// From whom the client has it, if it said so.
-    pub forwarded_for: Option<IpAddr>,
-}
-
-/// What the edge has to do, in this order: send the reply, then this.
+/// The I/O that the connection performs for a command: after the reply, unless stated otherwise.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Action {
     /// Nothing more.
     Continue,
     /// Read message data until its end, then ask the intake.
     Data(Transaction),
-    /// Before the reply: read a chunk. What the edge has to say instead of it counts, and after a refusal [`Session::chunk_refused`].
+    /// Before the reply: read a chunk. If that ends the message, send the message's reply instead
+    /// and call [`Session::chunk_refused`].
     Chunk {
-        /// Of the first one: what it is for.
+        /// The transaction, with the first chunk only.
         transaction: Option<Transaction>,
         /// Its length.
         octets: u64,
-        /// Whether the message ends with it: the intake is asked then.
+        /// True if the message ends with this chunk.
         last: bool,
     },
-    /// Before the reply: read and forget so many octets.
+    /// Before the reply: read and discard this many bytes.
     Discard(u64),
-    /// Before the reply: look whether there is such a user. If so [`Session::log_in`], and else the edge says so instead.
+    /// Before the reply: verify the credentials, then call [`Session::log_in`] or refuse instead.
     LogIn(Credentials),
-    /// The client speaks for this one from now on: it is as if that had connected.
+    /// Continue as if the named client had connected.
     ApplyXclient(XclientAttributes),
-    /// Forget what was read beyond this line and shake hands (RFC 3207 §4.2).
+    /// Discard input beyond this line and perform the TLS handshake (RFC 3207 §4.2).
     StartTls,
     /// Close the connection.
     Close,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum State {
+enum SessionState {
     Connected,
     Greeted {
         helo: (String, bool),
@@ -147,7 +125,7 @@ enum State {
         helo: (String, bool),
         sender: ReversePath,
         recipients: Vec<AcceptedRecipient>,
-        /// Octets of their addresses and of what was asked for them.
+        /// Bytes of the recipients' addresses and ORCPT parameters.
         recipient_bytes: usize,
         refused: Option<RejectReason>,
         with: MailParameters,
@@ -158,31 +136,28 @@ enum State {
     },
 }
 
-/// A session.
+/// The protocol state of one SMTP session.
 #[derive(Clone, Debug)]
 pub struct Session {
     settings: std::sync::Arc<Settings>,
-    state: State,
+    state: SessionState,
     tls: bool,
-    /// Who has logged in.
+    /// The user who has logged in.
     user: Option<String>,
-    /// From whom the client has what it sends, if it said so.
+    /// The original client's address, from XFORWARD.
     forwarded_for: Option<IpAddr>,
-    /// What the client is asked: its next line is the answer, and no command.
+    /// The open AUTH challenge. The next line is its response, not a command.
     exchange: Option<Exchange>,
     errors: u32,
-    /// Commands since the last message that bring none, and recipients that were named in vain: refused for now, or once more.
-    idle: u32,
+    /// Commands since the last message that carry no mail.
+    idle_commands: u32,
+    /// Weighted count of rejected or duplicate recipients since the last message.
     rejected_recipients: usize,
-    /// Why a message was not taken, if that is for now: the same is said to what was sent along with it.
-    turned_away: Option<Reply>,
-    /// What may still be on its way of a message whose transaction is over: chunks, of which a long one counts as several.
+    /// The 4xx that ended a transaction, repeated to the commands pipelined behind it.
+    deferral: Option<Reply>,
+    /// Chunks of a refused message that may still arrive without counting as errors.
     chunks_in_flight: u64,
-}
-
-/// RFC 3207 §4.
-fn has_to_encrypt() -> Reply {
-    Reply::new(530, "5.7.0", "Must issue a STARTTLS command first")
+    hit_recipient_limit: bool,
 }
 
 impl Session {
@@ -190,16 +165,17 @@ impl Session {
     pub fn new(settings: std::sync::Arc<Settings>, tls: bool) -> (Session, Reply) {
         let session = Session {
             settings,
-            state: State::Connected,
+            state: SessionState::Connected,
             tls,
             user: None,
             forwarded_for: None,
             exchange: None,
             errors: 0,
-            idle: 0,
+            idle_commands: 0,
             rejected_recipients: 0,
-            turned_away: None,
+            deferral: None,
             chunks_in_flight: 0,
+            hit_recipient_limit: false,
         };
         let greeting = session.greeting();
         (session, greeting)
@@ -209,12 +185,12 @@ impl Session {
         Reply::plain(220, vec![format!("{} ESMTP {}", self.settings.hostname, self.settings.mark)])
     }
 
-    /// The same connection after a TLS handshake: everything said before is forgotten (RFC 3207 §4.2).
-    pub fn encrypted(self) -> Session {
-        Session { state: State::Connected, tls: true, user: None, forwarded_for: None, ..self }
+    /// Forgets everything the client said before the TLS handshake (RFC 3207 §4.2).
+    pub fn restart_encrypted(&mut self) {
+        (self.state, self.tls, self.user, self.forwarded_for) = (SessionState::Connected, true, None, None);
     }
 
-    /// The client is this user.
+    /// Records a successful login.
     pub fn log_in(&mut self, name: String) {
         self.user = Some(name);
     }
@@ -237,241 +213,250 @@ impl Session {
     /// The name the client gave itself.
     pub fn helo(&self) -> &str {
         match &self.state {
-            State::Connected => "",
-            State::Greeted { helo } | State::Mail { helo, .. } | State::Chunks { helo, .. } => &helo.0,
+            SessionState::Connected => "",
+            SessionState::Greeted { helo }
+            | SessionState::Mail { helo, .. }
+            | SessionState::Chunks { helo, .. } => &helo.0,
         }
     }
 
     /// The reverse-path of the transaction, for the log.
     pub fn sender(&self) -> ReversePath {
         match &self.state {
-            State::Mail { sender, .. } | State::Chunks { sender, .. } => sender.clone(),
+            SessionState::Mail { sender, .. } | SessionState::Chunks { sender, .. } => sender.clone(),
             _ => ReversePath(None),
         }
     }
 
-    /// Counts an error in message data.
+    /// Counts an error in message data or credentials.
     pub fn note_error(&mut self) {
         self.errors += 1;
     }
 
-    /// It has brought a message: what went wrong before is forgotten.
+    /// Clears the error count, after an accepted message.
     pub fn reset_errors(&mut self) {
         self.errors = 0;
     }
 
-    /// How often it was refused something for good.
+    /// Returns the number of errors since the last accepted message.
     pub fn errors(&self) -> u32 {
         self.errors
     }
 
+    /// True if the last call of [`Session::line`] answered "too many recipients".
+    pub(crate) fn hit_recipient_limit(&self) -> bool {
+        self.hit_recipient_limit
+    }
+
     /// Whether a message has begun, with MAIL.
     pub fn is_within_message(&self) -> bool {
-        matches!(self.state, State::Mail { .. } | State::Chunks { .. })
+        matches!(self.state, SessionState::Mail { .. } | SessionState::Chunks { .. })
     }
 
     /// Whether a message comes in chunks, and its last one has not come.
     pub fn expects_chunks(&self) -> bool {
-        matches!(self.state, State::Chunks { .. })
+        matches!(self.state, SessionState::Chunks { .. })
     }
 
-    /// This was said to a chunk that was refused, and the transaction is over with it.
-    pub fn chunk_refused(&mut self, said: Option<&Reply>) {
-        if let State::Chunks { helo, .. } = &self.state {
-            self.state = State::Greeted { helo: helo.clone() };
-            self.remember_rejection(said);
+    /// Ends the transaction after a chunk was refused with `reply`.
+    pub fn chunk_refused(&mut self, reply: Option<&Reply>) {
+        if let SessionState::Chunks { helo, .. } = &self.state {
+            self.state = SessionState::Greeted { helo: helo.clone() };
+            self.remember_rejection(reply);
         }
     }
 
-    /// This ended a message of which more may be on its way. That hears the same if it is for now, since a client may look at the last reply alone; else it is
-    /// 503.
-    fn remember_rejection(&mut self, said: Option<&Reply>) {
-        self.chunks_in_flight = CHUNKS_ON_THEIR_WAY;
-        self.turned_away = said.filter(|said| said.code() < 500).cloned();
+    /// Prepares for commands pipelined behind a refusal. They get the same reply if it is a 4xx,
+    /// because a client may read only the last one. Otherwise they get 503.
+    fn remember_rejection(&mut self, reply: Option<&Reply>) {
+        self.chunks_in_flight = CHUNKS_IN_FLIGHT_MAX;
+        self.deferral = reply.filter(|reply| reply.code() < 500).cloned();
+    }
+
+    /// True if the client may send to any domain: by its login, its address or its TLS key.
+    fn may_relay(&self, policy: &dyn SessionPolicy) -> bool {
+        self.user.is_some() || policy.may_relay()
+    }
+
+    fn out_of_order(&self) -> Reply {
+        self.deferral.clone().unwrap_or_else(bad_sequence)
     }
 
     fn recipients(&self) -> usize {
-        if let State::Mail { recipients, .. } = &self.state { recipients.len() } else { 0 }
+        if let SessionState::Mail { recipients, .. } = &self.state { recipients.len() } else { 0 }
     }
 
     fn is_without_utf8(&self) -> bool {
-        matches!(&self.state, State::Mail { with, .. } if !with.utf8)
+        matches!(&self.state, SessionState::Mail { with, .. } if !with.utf8)
     }
 
     /// Answers a command line without its CR LF.
-    pub fn line(&mut self, line: &[u8], world: &dyn SessionPolicy) -> (Reply, Action) {
+    pub fn line(&mut self, line: &[u8], policy: &dyn SessionPolicy) -> (Reply, Action) {
+        self.hit_recipient_limit = false;
         if let Some(exchange) = self.exchange.take() {
-            let (reply, action) = self.take_answer(exchange, line);
+            let (reply, action) = self.auth_response(exchange, line);
             return self.count_error(reply, action, false);
         }
         let parsed = command::parse(line);
-        let is_of_the_gone = match &parsed {
+        let is_about_recipients = match &parsed {
             Ok(Command::Rcpt(..)) => true,
-            // It went along with their names.
-            Ok(Command::Data) => matches!(&self.state, State::Mail { refused: Some(_), .. }),
+            // DATA was pipelined behind the rejected recipients.
+            Ok(Command::Data) => matches!(&self.state, SessionState::Mail { refused: Some(_), .. }),
             _ => false,
         };
-        let is_free = is_of_the_gone && (self.user.is_some() || world.may_relay());
+        let is_free = is_about_recipients && self.may_relay(policy);
         let (reply, action) = match parsed {
             Err(bad) if may_begin_a_chunk(line) || is_http(line) => {
-                (if self.must_encrypt() { has_to_encrypt() } else { refusal(bad) }, Action::Close)
+                (if self.must_encrypt() { tls_required() } else { refusal(bad) }, Action::Close)
             }
             parsed if self.must_encrypt() && !may_be_in_the_clear(line) => match parsed {
-                Ok(Command::Bdat { octets, .. }) => (has_to_encrypt(), Action::Discard(octets)),
-                _ => (has_to_encrypt(), Action::Continue),
+                Ok(Command::Bdat { octets, .. }) => (tls_required(), Action::Discard(octets)),
+                _ => (tls_required(), Action::Continue),
             },
-            // RFC 6531 §3.4: without SMTPUTF8 there is nothing beyond ASCII, in a domain and a parameter neither.
+            // Without SMTPUTF8, domains and parameters must be ASCII too (RFC 6531 §3.4).
             Ok(Command::Rcpt(..)) if !line.is_ascii() && self.is_without_utf8() => {
                 (refusal(BadCommand::Address(BadAddress::NotAscii)), Action::Continue)
             }
-            Ok(command) => self.command(command, world),
-            Err(_) if is_greeting(line) => (no_greeting(), Action::Continue),
+            Ok(command) => self.command(command, policy),
+            Err(_) if is_helo(line) => (bad_helo(), Action::Continue),
             Err(bad) => (refusal(bad), Action::Continue),
         };
         self.count_error(reply, action, is_free)
     }
 
-    /// Answers a line that was too long, and ended by CR LF. After one that may be BDAT, what is a command cannot be told from what is a chunk.
+    /// Answers an overlong line. Closes if it may be BDAT, because the chunk's end is then unknown.
     pub fn long_line(&mut self, line: &[u8]) -> (Reply, Action) {
         self.exchange = None;
         let action = if may_begin_a_chunk(line) { Action::Close } else { Action::Continue };
         let reply = Reply::new(500, "5.5.2", "Error: line too long");
-        self.count_error(if self.must_encrypt() { has_to_encrypt() } else { reply }, action, false)
+        self.count_error(if self.must_encrypt() { tls_required() } else { reply }, action, false)
     }
 
-    /// Answers a line that LF alone ended. What follows it is perhaps no command to whoever passed it on (RFC 5321 §2.3.8).
+    /// Answers a line that ends in a bare LF. Closes, because the previous hop may have taken the
+    /// following input for data (RFC 5321 §2.3.8).
     pub fn bare_line(&mut self) -> (Reply, Action) {
         let reply = Reply::new(500, "5.5.2", "Error: a line must end with CR LF");
-        self.count_error(if self.must_encrypt() { has_to_encrypt() } else { reply }, Action::Close, false)
+        self.count_error(if self.must_encrypt() { tls_required() } else { reply }, Action::Close, false)
     }
 
-    /// Counts errors; one that is free is none, as of a list's server that names many who are gone.
+    /// Counts a 5xx as an error unless `is_free`, as for a trusted list server's stale recipients.
     fn count_error(&mut self, reply: Reply, action: Action, is_free: bool) -> (Reply, Action) {
         // Chunks that were on their way when one was refused are no new errors.
-        let is_on_its_way = match action {
+        let was_in_flight = match action {
             Action::Discard(octets) => {
                 let before = self.chunks_in_flight;
-                self.chunks_in_flight = before.saturating_sub(1 + octets / CHUNK_OCTETS);
+                self.chunks_in_flight = before.saturating_sub(1 + octets / CHUNK_UNIT_BYTES);
                 Some(before > 0)
             }
             _ => None,
         };
-        if is_on_its_way.map_or(reply.code() >= 500 && !is_free, |is_on_its_way| !is_on_its_way) {
+        if was_in_flight.map_or(reply.code() >= 500 && !is_free, |was_in_flight| !was_in_flight) {
             self.errors += 1;
         }
         if self.errors > ERRORS_MAX && action != Action::Close {
+            self.hit_recipient_limit = false;
             let text = format!("{} Error: too many errors", self.settings.hostname);
             return (Reply::new(421, "4.7.0", &text), Action::Close);
         }
         (reply, action)
     }
 
-    fn command(&mut self, command: Command, world: &dyn SessionPolicy) -> (Reply, Action) {
-        let simple = |code, enhanced, text: &str| (Reply::new(code, enhanced, text), Action::Continue);
-        let turned_away = self.turned_away.clone();
-        let out_of_order = || match turned_away.clone() {
-            Some(reply) => (reply, Action::Continue),
-            None => simple(503, "5.5.1", "Error: bad sequence of commands"),
-        };
+    fn command(&mut self, command: Command, policy: &dyn SessionPolicy) -> (Reply, Action) {
         let brings_mail = match command {
             Command::Bdat { octets, .. } => octets > 0,
             Command::Mail(..) | Command::Rcpt(..) | Command::Data => true,
             _ => false,
         };
         if !brings_mail {
-            self.idle += 1;
-            self.errors += u32::from(self.idle > IDLE_COMMANDS_MAX);
+            self.idle_commands += 1;
+            self.errors += u32::from(self.idle_commands > IDLE_COMMANDS_MAX);
         }
+        let deferral = self.deferral.clone();
         if !matches!(command, Command::Rcpt(..) | Command::Data | Command::Bdat { .. } | Command::Noop) {
-            (self.turned_away, self.chunks_in_flight) = (None, 0);
+            (self.deferral, self.chunks_in_flight) = (None, 0);
         }
         match command {
             Command::Ehlo(name) => {
                 self.forwarded_for = None;
-                self.state = State::Greeted { helo: (name, true) };
-                (Reply::plain(250, self.extensions(world)), Action::Continue)
+                self.state = SessionState::Greeted { helo: (name, true) };
+                (Reply::plain(250, self.extensions(policy)), Action::Continue)
             }
             Command::Helo(name) => {
                 self.forwarded_for = None;
-                self.state = State::Greeted { helo: (name, false) };
+                self.state = SessionState::Greeted { helo: (name, false) };
                 (Reply::plain(250, vec![self.settings.hostname.clone()]), Action::Continue)
             }
-            Command::Mail(from, with) => self.mail(from, with, world),
+            Command::Mail(from, with) => self.mail(from, with, policy),
             Command::Rcpt(recipient, dsn) => {
                 let before = self.recipients();
-                let said = self.rcpt(recipient, dsn, world);
+                let reply = self.rcpt(recipient, dsn, policy);
                 // A list's server may name a thousand more than there is room for.
-                let weight = if said.0.code() == 452 { 1 } else { 10 };
+                let weight = if reply.0.code() == 452 { 1 } else { 10 };
                 self.rejected_recipients += weight * usize::from(self.recipients() == before);
                 self.errors += u32::from(self.rejected_recipients > 10 * RECIPIENTS_MAX);
-                said
+                reply
             }
-            Command::Data => match std::mem::replace(&mut self.state, State::Connected) {
-                State::Mail { helo, sender, recipients, with, .. } if !recipients.is_empty() => {
-                    self.state = State::Greeted { helo: helo.clone() };
-                    let go = Reply::plain(354, vec!["End data with <CR><LF>.<CR><LF>".into()]);
-                    (go, Action::Data(self.transaction(helo, sender, recipients, with)))
-                }
-                State::Mail { refused: Some(why), helo, .. } => {
-                    self.state = State::Greeted { helo };
-                    (no_valid_recipients(&why), Action::Continue)
-                }
-                state => {
-                    self.state = state;
-                    out_of_order()
-                }
-            },
+            Command::Data => self.data(),
             Command::Bdat { octets, last } => self.bdat(octets, last),
             Command::Rset => {
                 self.forwarded_for = None;
-                if let State::Mail { helo, .. } | State::Chunks { helo, .. } = &self.state {
-                    self.state = State::Greeted { helo: helo.clone() };
+                if let SessionState::Mail { helo, .. } | SessionState::Chunks { helo, .. } = &self.state {
+                    self.state = SessionState::Greeted { helo: helo.clone() };
                 }
                 simple(250, "2.0.0", "Ok")
             }
             Command::Noop => simple(250, "2.0.0", "Ok"),
-            Command::Xclient(_) | Command::Xforward(_) if !world.may_use_xclient() => {
+            Command::Xclient(_) | Command::Xforward(_) if !policy.may_use_xclient() => {
                 simple(550, "5.7.0", "Error: insufficient authorization")
             }
-            Command::Xclient(_) | Command::Xforward(_)
-                if matches!(self.state, State::Mail { .. } | State::Chunks { .. }) =>
-            {
-                out_of_order()
+            Command::Xclient(_) | Command::Xforward(_) if self.is_within_message() => {
+                (self.out_of_order(), Action::Continue)
             }
-            Command::Xclient(original) => {
+            Command::Xclient(attributes) => {
                 (self.state, self.user, self.forwarded_for) =
-                    (State::Connected, original.login.clone(), None);
-                (self.greeting(), Action::ApplyXclient(original))
+                    (SessionState::Connected, attributes.login.clone(), None);
+                (self.greeting(), Action::ApplyXclient(attributes))
             }
-            Command::Xforward(original) => {
+            Command::Xforward(attributes) => {
                 // It may come in several commands.
-                self.forwarded_for = original.address.unwrap_or(self.forwarded_for);
+                self.forwarded_for = attributes.address.unwrap_or(self.forwarded_for);
                 simple(250, "2.0.0", "Ok")
             }
-            Command::Auth(..) if !self.settings.logins => {
-                simple(503, "5.5.1", "Error: authentication not enabled")
-            }
-            Command::Auth(..) if !self.tls => simple(538, "5.7.11", "Encryption required"),
-            Command::Auth(mechanism, answer) => match (&self.state, Exchange::of(&mechanism)) {
-                (State::Greeted { .. }, Some(exchange)) if self.user.is_none() => match answer {
-                    Some(answer) => self.take_answer(exchange, answer.as_bytes()),
-                    None => self.ask(exchange),
-                },
-                (State::Greeted { .. }, None) => simple(504, "5.5.4", "Error: mechanism not known"),
-                _ => out_of_order(),
-            },
+            Command::Auth(mechanism, response) => self.auth(&mechanism, response, deferral),
             Command::Help => simple(214, "2.0.0", "See RFC 5321"),
             Command::Vrfy => simple(252, "2.0.0", "Send some mail, and it will be tried"),
             Command::Expn => simple(502, "5.5.1", "Error: command not implemented"),
             Command::Quit => (Reply::new(221, "2.0.0", "Bye"), Action::Close),
-            Command::StartTls => match &self.state {
-                State::Greeted { .. } if self.tls => simple(503, "5.5.1", "Error: TLS already active"),
-                State::Greeted { .. } if self.settings.starttls => {
-                    (Reply::new(220, "2.0.0", "Ready to start TLS"), Action::StartTls)
-                }
-                State::Greeted { .. } => simple(454, "4.7.0", "TLS not available"),
-                _ => out_of_order(),
-            },
+            Command::StartTls => self.starttls(),
+        }
+    }
+
+    fn data(&mut self) -> (Reply, Action) {
+        match std::mem::replace(&mut self.state, SessionState::Connected) {
+            SessionState::Mail { helo, sender, recipients, with, .. } if !recipients.is_empty() => {
+                self.state = SessionState::Greeted { helo: helo.clone() };
+                let go = Reply::plain(354, vec!["End data with <CR><LF>.<CR><LF>".into()]);
+                (go, Action::Data(self.transaction(helo, sender, recipients, with)))
+            }
+            SessionState::Mail { refused: Some(why), helo, .. } => {
+                self.state = SessionState::Greeted { helo };
+                (no_valid_recipients(&why), Action::Continue)
+            }
+            state => {
+                self.state = state;
+                (self.out_of_order(), Action::Continue)
+            }
+        }
+    }
+
+    fn starttls(&self) -> (Reply, Action) {
+        match &self.state {
+            SessionState::Greeted { .. } if self.tls => simple(503, "5.5.1", "Error: TLS already active"),
+            SessionState::Greeted { .. } if self.settings.starttls => {
+                (Reply::new(220, "2.0.0", "Ready to start TLS"), Action::StartTls)
+            }
+            SessionState::Greeted { .. } => simple(454, "4.7.0", "TLS not available"),
+            _ => (self.out_of_order(), Action::Continue),
         }
     }
 
@@ -482,52 +467,65 @@ impl Session {
         recipients: Vec<AcceptedRecipient>,
         with: MailParameters,
     ) -> Transaction {
-        (self.idle, self.rejected_recipients) = (0, 0);
+        (self.idle_commands, self.rejected_recipients) = (0, 0);
         let (user, forwarded_for) = (self.user.clone(), self.forwarded_for.take());
         Transaction { helo, sender, recipients, with, user, forwarded_for }
     }
 
-    fn ask(&mut self, exchange: Exchange) -> (Reply, Action) {
+    fn auth(&mut self, mechanism: &str, initial: Option<String>, deferral: Option<Reply>) -> (Reply, Action) {
+        match (&self.state, Exchange::of(mechanism)) {
+            _ if !self.settings.logins => simple(503, "5.5.1", "Error: authentication not enabled"),
+            _ if !self.tls => simple(538, "5.7.11", "Encryption required"),
+            (SessionState::Greeted { .. }, Some(exchange)) if self.user.is_none() => match initial {
+                Some(response) => self.auth_response(exchange, response.as_bytes()),
+                None => self.challenge(exchange),
+            },
+            (SessionState::Greeted { .. }, None) => simple(504, "5.5.4", "Error: mechanism not known"),
+            _ => (deferral.unwrap_or_else(bad_sequence), Action::Continue),
+        }
+    }
+
+    fn challenge(&mut self, exchange: Exchange) -> (Reply, Action) {
         let challenge = exchange.challenge();
         self.exchange = Some(exchange);
         (Reply::plain(334, vec![challenge]), Action::Continue)
     }
 
-    fn take_answer(&mut self, exchange: Exchange, line: &[u8]) -> (Reply, Action) {
+    fn auth_response(&mut self, exchange: Exchange, line: &[u8]) -> (Reply, Action) {
         match exchange.answer(line) {
-            Step::Ask(next) => self.ask(next),
+            Step::Ask(next) => self.challenge(next),
             Step::Done(credentials) => {
                 (Reply::new(235, "2.7.0", "Authentication successful"), Action::LogIn(credentials))
             }
-            Step::Bad(why) => (Reply::new(501, "5.5.2", why), Action::Continue),
+            Step::Bad(why) => simple(501, "5.5.2", why),
         }
     }
 
     fn bdat(&mut self, octets: u64, last: bool) -> (Reply, Action) {
-        let (helo, sender, transaction) = match std::mem::replace(&mut self.state, State::Connected) {
-            State::Mail { helo, sender, recipients, with, .. } if !recipients.is_empty() => {
+        let (helo, sender, transaction) = match std::mem::replace(&mut self.state, SessionState::Connected) {
+            SessionState::Mail { helo, sender, recipients, with, .. } if !recipients.is_empty() => {
                 let (to, from) = (helo.clone(), sender.clone());
                 (to, from, Some(self.transaction(helo, sender, recipients, with)))
             }
-            State::Chunks { helo, sender } => (helo, sender, None),
-            State::Mail { refused: Some(why), helo, .. } => {
+            SessionState::Chunks { helo, sender } => (helo, sender, None),
+            SessionState::Mail { refused: Some(why), helo, .. } => {
                 let reply = no_valid_recipients(&why);
-                self.state = State::Greeted { helo };
+                self.state = SessionState::Greeted { helo };
                 self.remember_rejection(Some(&reply));
                 return (reply, Action::Discard(octets));
             }
             state => {
                 self.state = state;
-                let reply = Reply::new(503, "5.5.1", "Error: bad sequence of commands");
-                return (self.turned_away.clone().unwrap_or(reply), Action::Discard(octets));
+                return (self.out_of_order(), Action::Discard(octets));
             }
         };
-        self.state = if last { State::Greeted { helo } } else { State::Chunks { helo, sender } };
+        self.state =
+            if last { SessionState::Greeted { helo } } else { SessionState::Chunks { helo, sender } };
         let reply = Reply::new(250, "2.0.0", &format!("Ok: {octets} octets"));
         (reply, Action::Chunk { transaction, octets, last })
     }
 
-    fn extensions(&self, world: &dyn SessionPolicy) -> Vec<String> {
+    fn extensions(&self, policy: &dyn SessionPolicy) -> Vec<String> {
         let mut lines = vec![self.settings.hostname.clone()];
         if !self.must_encrypt() {
             lines.push("PIPELINING".into()); // there is nothing to pipeline before STARTTLS
@@ -537,13 +535,13 @@ impl Session {
             lines.push("STARTTLS".into());
         }
         lines.extend(["ENHANCEDSTATUSCODES".into(), "8BITMIME".into(), "CHUNKING".into()]);
-        if world.may_use_xclient() && !self.must_encrypt() {
+        if policy.may_use_xclient() && !self.must_encrypt() {
             lines.extend([xclient::XCLIENT.into(), xclient::XFORWARD.into()]);
         }
         if self.settings.logins && self.is_encrypted() {
             lines.push("AUTH PLAIN LOGIN".into());
         }
-        if world.keeps_extensions() {
+        if policy.keeps_extensions() {
             lines.extend(["DSN".into(), "SMTPUTF8".into()]);
             if self.is_encrypted() {
                 lines.push("REQUIRETLS".into()); // RFC 8689 §2: not in the clear
@@ -556,31 +554,31 @@ impl Session {
         &mut self,
         sender: ReversePath,
         with: MailParameters,
-        world: &dyn SessionPolicy,
+        policy: &dyn SessionPolicy,
     ) -> (Reply, Action) {
-        let State::Greeted { helo } = &self.state else {
-            return (Reply::new(503, "5.5.1", "Error: bad sequence of commands"), Action::Continue);
+        let SessionState::Greeted { helo } = &self.state else {
+            return (bad_sequence(), Action::Continue);
         };
-        if self.settings.logins && self.user.is_none() && !world.may_relay() {
-            return (Reply::new(530, "5.7.0", "Authentication required"), Action::Continue);
+        if self.settings.logins && !self.may_relay(policy) {
+            return simple(530, "5.7.0", "Authentication required");
         }
         if with.auth && !self.settings.logins {
             return (not_offered("AUTH"), Action::Continue);
         }
-        if (with.utf8 || !with.dsn.is_empty()) && !world.keeps_extensions() {
+        if (with.utf8 || !with.dsn.is_empty()) && !policy.keeps_extensions() {
             return (not_offered("SMTPUTF8, RET and ENVID"), Action::Continue);
         }
-        if with.require_tls && !(self.is_encrypted() && world.keeps_extensions()) {
+        if with.require_tls && !(self.is_encrypted() && policy.keeps_extensions()) {
             return (not_offered("REQUIRETLS"), Action::Continue);
         }
         if with.size.is_some_and(|size| size > self.settings.message_bytes_max) {
-            return (Reply::new(552, "5.3.4", "Error: message too big"), Action::Continue);
+            return simple(552, "5.3.4", "Error: message too big");
         }
-        if let Some(reply) = world.not_accepting() {
+        if let Some(reply) = policy.not_accepting() {
             self.remember_rejection(Some(&reply));
             return (reply, Action::Continue);
         }
-        self.state = State::Mail {
+        self.state = SessionState::Mail {
             helo: helo.clone(),
             sender,
             recipients: Vec::new(),
@@ -588,45 +586,47 @@ impl Session {
             refused: None,
             with,
         };
-        (Reply::new(250, "2.1.0", "Ok"), Action::Continue)
+        simple(250, "2.1.0", "Ok")
     }
 
     fn rcpt(
         &mut self,
         recipient: Recipient,
         dsn: dsn_options::DsnRecipientOptions,
-        world: &dyn SessionPolicy,
+        policy: &dyn SessionPolicy,
     ) -> (Reply, Action) {
-        let may_relay = self.user.is_some() || world.may_relay();
-        let State::Mail { sender, recipients, recipient_bytes, refused, .. } = &mut self.state else {
+        let may_relay = self.may_relay(policy);
+        let SessionState::Mail { sender, recipients, recipient_bytes, refused, .. } = &mut self.state else {
             let reply = Reply::new(503, "5.5.1", "Error: need MAIL command");
-            return (self.turned_away.clone().unwrap_or(reply), Action::Continue);
+            return (self.deferral.clone().unwrap_or(reply), Action::Continue);
         };
-        if !dsn.is_empty() && !world.keeps_extensions() {
+        if !dsn.is_empty() && !policy.keeps_extensions() {
             return (not_offered("NOTIFY and ORCPT"), Action::Continue);
         }
-        let taken = *recipient_bytes + recipients.len() * RECIPIENT_BYTES_BESIDE;
-        let most = if recipients.len() < 100 { RECIPIENT_BYTES_OF_FEW } else { RECIPIENT_BYTES_OF_STRANGERS };
+        let taken = *recipient_bytes + recipients.len() * RECIPIENT_OVERHEAD_BYTES;
+        let most = if recipients.len() < 100 { FEW_RECIPIENTS_BYTES_MAX } else { MANY_RECIPIENTS_BYTES_MAX };
         let is_much = !may_relay && taken >= most;
         if recipients.len() >= RECIPIENTS_MAX || *recipient_bytes >= RECIPIENT_BYTES_MAX || is_much {
-            return (Reply::new(452, "4.5.3", "Error: too many recipients"), Action::Continue);
+            self.hit_recipient_limit = true;
+            return simple(452, "4.5.3", "Error: too many recipients");
         }
         let (mailbox, right) = match recipient {
             Recipient::Postmaster => {
                 let mailbox = self.settings.postmaster.clone();
-                // Mail for our own name comes back to us, unless a route leads it to somebody: its sender, who may be made up, would be told.
+                // Without a route, mail for our own name would loop and bounce to a sender that may
+                // be forged.
                 let is_own = mailbox.domain().eq_ignore_ascii_case(&self.settings.hostname);
-                if is_own && !world.has_route(mailbox.domain()) {
+                if is_own && !policy.has_route(mailbox.domain()) {
                     *refused = Some(RejectReason::RoutesIncomplete);
                     let text = "Error: no way is known to the postmaster yet, try again later";
-                    return (Reply::new(451, "4.3.5", text), Action::Continue);
+                    return simple(451, "4.3.5", text);
                 }
                 (mailbox, RelayRight::Anywhere)
             }
-            Recipient::Mailbox(mailbox) => match world.recipient(sender, &mailbox, may_relay) {
+            Recipient::Mailbox(mailbox) => match policy.recipient(sender, &mailbox, may_relay) {
                 Ok(right) => (mailbox, right),
                 Err(why) => {
-                    // One that may be taken later is enough for a sender to come again.
+                    // One deferred recipient is enough to make the reply to DATA temporary.
                     if !refused.as_ref().is_some_and(RejectReason::is_temporary) {
                         *refused = Some(why.clone());
                     }
@@ -634,27 +634,32 @@ impl Session {
                 }
             },
         };
-        // One that is named twice gets one copy, and what was asked for it first counts.
+        // A duplicate recipient gets one copy, with the DSN options given first.
         if recipients.iter().all(|known| known.mailbox != mailbox) {
             let orcpt = dsn.orcpt.as_ref().map_or(0, String::len);
             *recipient_bytes += mailbox.local().len() + mailbox.domain().len() + orcpt;
             recipients.push(AcceptedRecipient { mailbox, right, dsn });
         }
-        (Reply::new(250, "2.1.5", "Ok"), Action::Continue)
+        simple(250, "2.1.5", "Ok")
     }
 }
 
-/// Whether octets may follow this line that are no command.
+/// Builds a reply that needs no action.
+fn simple(code: u16, enhanced: &str, text: &str) -> (Reply, Action) {
+    (Reply::new(code, enhanced, text), Action::Continue)
+}
+
+/// True if chunk data may follow `line`.
 fn may_begin_a_chunk(line: &[u8]) -> bool {
     line.get(..4).is_some_and(|verb| verb.eq_ignore_ascii_case(b"BDAT"))
 }
 
-fn is_greeting(line: &[u8]) -> bool {
+fn is_helo(line: &[u8]) -> bool {
     let verb = line.get(..4).unwrap_or_default();
     ["EHLO", "HELO"].iter().any(|greeting| verb.eq_ignore_ascii_case(greeting.as_bytes()))
 }
 
-/// Commands that are answered where TLS is required and has not begun (RFC 3207 §4): no others are, malformed and unknown ones included.
+/// True for the only commands that are allowed before required TLS has begun (RFC 3207 §4).
 fn may_be_in_the_clear(line: &[u8]) -> bool {
     let verb = line.split(|octet| *octet == b' ').next().unwrap_or_default();
     ["EHLO", "NOOP", "STARTTLS", "QUIT"].iter().any(|allowed| verb.eq_ignore_ascii_case(allowed.as_bytes()))

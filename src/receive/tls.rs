@@ -1,7 +1,7 @@
-//! TLS of listeners for mail: which certificate a client sees, and which clients are known by their own.
+//! TLS for SMTP listeners: choice of the server certificate, and optional client certificates.
 //!
-//! A client that names the host it looks for (SNI, RFC 6066 §3) sees the first certificate for that name; any other client, and one that looks for a
-//! name of which there is none, the first of all. Those whose signatures it does not know are passed over.
+//! A client gets the first certificate that matches its SNI name (RFC 6066 §3), or else the first
+//! of all. Certificates whose signature schemes it does not support are skipped.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Pure. The one header that is put on top of a message (RFC 5321 §4.4, RFC 3848).
+//! Pure. Writes the `Received` header (RFC 5321 §4.4, RFC 3848), and reads the few fields that a
+//! relay needs from an incoming header.
 
 use std::fmt::Write as _;
 use std::net::IpAddr;

@@ -1,4 +1,5 @@
-//! How often clients connect, give commands and are refused, over all listeners of a node. [`super::rate_limiter`] decides what comes of it.
+//! Rate limits on connections, commands and refusals, shared by all listeners of a node.
+//! [`super::rate_limiter`] does the arithmetic.
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
@@ -23,17 +24,17 @@ pub struct PerMinute {
 #[derive(Clone)]
 pub struct ClientRates {
     began: Instant,
-    connected: Arc<Mutex<RateLimiter>>,
-    commanded: Arc<Mutex<RateLimiter>>,
-    refused: Arc<Mutex<RateLimiter>>,
+    connections: Arc<Mutex<RateLimiter>>,
+    commands: Arc<Mutex<RateLimiter>>,
+    refusals: Arc<Mutex<RateLimiter>>,
     free: PerMinute,
 }
 
 impl Default for ClientRates {
     fn default() -> ClientRates {
-        let (connected, commanded) = Default::default();
-        let refused = Arc::new(Mutex::new(RateLimiter::with_burst_penalty()));
-        ClientRates { began: clock::now(), connected, commanded, refused, free: PerMinute::default() }
+        let (connections, commands) = Default::default();
+        let refusals = Arc::new(Mutex::new(RateLimiter::with_burst_penalty()));
+        ClientRates { began: clock::now(), connections, commands, refusals, free: PerMinute::default() }
     }
 }
 
@@ -45,33 +46,35 @@ impl ClientRates {
 
     /// A client has connected, if it counts. Those of a network that was refused too much wait: each of them may be one more guess.
     pub(crate) fn on_connect(&self, client: Option<IpAddr>) -> Throttle {
-        match self.note(&self.connected, client, self.free.connections) {
-            Throttle::Free | Throttle::Slow(_) if self.has_enough(client) => Throttle::Slow(PAUSE_MAX),
-            pace => pace,
+        match self.charge(&self.connections, client, self.free.connections) {
+            Throttle::Free | Throttle::Slow(_) if self.refusals_exhausted(client) => {
+                Throttle::Slow(PAUSE_MAX)
+            }
+            throttle => throttle,
         }
     }
 
     /// Whether a client, if it counts, is of a network that was refused too much.
-    pub(crate) fn has_enough(&self, client: Option<IpAddr>) -> bool {
+    pub(crate) fn refusals_exhausted(&self, client: Option<IpAddr>) -> bool {
         let now = clock::now().saturating_duration_since(self.began);
-        let refused = lock(&self.refused);
-        self.free.refusals > 0 && client.is_some_and(|client| refused.is_exhausted(client, now))
+        let refusals = lock(&self.refusals);
+        self.free.refusals > 0 && client.is_some_and(|client| refusals.is_exhausted(client, now))
     }
 
     /// A client has given a command, if it counts.
     pub(crate) fn on_command(&self, client: Option<IpAddr>) -> Throttle {
-        self.note(&self.commanded, client, self.free.commands)
+        self.charge(&self.commands, client, self.free.commands)
     }
 
     /// A client was refused something for good, if it counts.
-    pub(crate) fn refused(&self, client: Option<IpAddr>) -> Throttle {
-        self.note(&self.refused, client, self.free.refusals)
+    pub(crate) fn on_refusal(&self, client: Option<IpAddr>) -> Throttle {
+        self.charge(&self.refusals, client, self.free.refusals)
     }
 
-    fn note(&self, rates: &Mutex<RateLimiter>, client: Option<IpAddr>, per_minute: u32) -> Throttle {
+    fn charge(&self, rates: &Mutex<RateLimiter>, client: Option<IpAddr>, per_minute: u32) -> Throttle {
         let Some(client) = client.filter(|_| per_minute > 0) else { return Throttle::Free };
         let now = clock::now().saturating_duration_since(self.began);
-        lock(rates).note(client, per_minute, now)
+        lock(rates).charge(client, per_minute, now)
     }
 }
 
@@ -82,13 +85,13 @@ mod tests {
     /// To be refused again and again is no way to connect more often than others.
     #[test]
     fn who_was_refused_too_much_connects_no_more_often_for_that() {
-        let paces = ClientRates::default().with(PerMinute { connections: 5, commands: 0, refusals: 1 });
+        let rates = ClientRates::default().with(PerMinute { connections: 5, commands: 0, refusals: 1 });
         let client = Some([192, 0, 2, 1].into());
         for _ in 0..10 {
-            paces.refused(client);
+            rates.on_refusal(client);
         }
-        let came: Vec<Throttle> = (0..11).map(|_| paces.on_connect(client)).collect();
-        assert!(came[..10].iter().all(|pace| *pace == Throttle::Slow(PAUSE_MAX)), "{came:?}");
+        let came: Vec<Throttle> = (0..11).map(|_| rates.on_connect(client)).collect();
+        assert!(came[..10].iter().all(|throttle| *throttle == Throttle::Slow(PAUSE_MAX)), "{came:?}");
         assert_eq!(came[10], Throttle::Reject);
     }
 }

@@ -1,5 +1,7 @@
-//! Pure. How often clients of one network may do what costs us and brings nobody mail: connect, and be refused. Who does it more often is slowed
-//! down, and let go at twice the rate. What is owed fades evenly, so that one who stops is as good as new after two minutes.
+//! Pure. A leaky bucket for each client network.
+//!
+//! A network above its rate is delayed, and rejected at twice the rate. The bucket drains evenly:
+//! from the point of rejection it is empty after two quiet minutes.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -54,7 +56,7 @@ pub(crate) fn scopes(counted: IpAddr) -> impl Iterator<Item = (NetworkScope, u32
 /// What each network and each site owes.
 #[derive(Debug, Default)]
 pub struct RateLimiter {
-    debts: BTreeMap<NetworkScope, Bucket>,
+    buckets: BTreeMap<NetworkScope, Bucket>,
     /// The most that one of them can owe beyond two minutes; with 0 whoever has enough owes no more for trying again.
     beyond_ms: u64,
 }
@@ -78,42 +80,43 @@ impl RateLimiter {
 
     /// Whether a client's network has enough, without doing it once more.
     pub fn is_exhausted(&self, client: IpAddr, now: Duration) -> bool {
-        let owes_much = |scope| self.debts.get(&scope).is_some_and(|debt| debt.now(now) > 2 * MINUTE_MS);
+        let owes_much =
+            |scope| self.buckets.get(&scope).is_some_and(|bucket| bucket.now(now) > 2 * MINUTE_MS);
         scopes(network(client)).any(|(scope, _)| owes_much(scope))
     }
 
     /// A client did it once more; so many times a minute are free, and with 0 all are. `now` is the time since anything.
-    pub fn note(&mut self, client: IpAddr, per_minute: u32, now: Duration) -> Throttle {
-        let mut pace = Throttle::Free;
+    pub fn charge(&mut self, client: IpAddr, per_minute: u32, now: Duration) -> Throttle {
+        let mut throttle = Throttle::Free;
         for (scope, times) in scopes(network(client)) {
             // What somebody does beyond that is no debt of its neighbours.
-            if pace != Throttle::Reject {
-                pace = pace.max(self.note_one(scope, per_minute.saturating_mul(times), now));
+            if throttle != Throttle::Reject {
+                throttle = throttle.max(self.charge_scope(scope, per_minute.saturating_mul(times), now));
             }
         }
-        pace
+        throttle
     }
 
     /// Does it once more for a client if that is free; who does it too often owes nothing for the rest.
     pub fn try_charge(&mut self, client: IpAddr, per_minute: u32, now: Duration) -> bool {
         let is_free = |(scope, times): (NetworkScope, u32)| {
             let one_ms = MINUTE_MS / u64::from(per_minute.saturating_mul(times)).max(1);
-            self.debts.get(&scope).map_or(0, |debt| debt.now(now)) + one_ms <= MINUTE_MS
+            self.buckets.get(&scope).map_or(0, |bucket| bucket.now(now)) + one_ms <= MINUTE_MS
         };
-        scopes(network(client)).all(is_free) && self.note(client, per_minute, now) == Throttle::Free
+        scopes(network(client)).all(is_free) && self.charge(client, per_minute, now) == Throttle::Free
     }
 
-    fn note_one(&mut self, client: NetworkScope, per_minute: u32, now: Duration) -> Throttle {
+    fn charge_scope(&mut self, client: NetworkScope, per_minute: u32, now: Duration) -> Throttle {
         let Some(one_ms) = MINUTE_MS.checked_div(per_minute.into()) else { return Throttle::Free };
-        if self.debts.len() >= NETWORKS_MAX && !self.debts.contains_key(&client) {
-            self.debts.retain(|_, debt| debt.now(now) > MINUTE_MS / 2);
-            if self.debts.len() >= NETWORKS_MAX {
-                self.debts.clear();
+        if self.buckets.len() >= NETWORKS_MAX && !self.buckets.contains_key(&client) {
+            self.buckets.retain(|_, bucket| bucket.now(now) > MINUTE_MS / 2);
+            if self.buckets.len() >= NETWORKS_MAX {
+                self.buckets.clear();
             }
         }
-        let owed = self.debts.get(&client).map_or(0, |debt| debt.now(now));
+        let owed = self.buckets.get(&client).map_or(0, |bucket| bucket.now(now));
         let owed_ms = (owed + one_ms.max(1)).min(2 * MINUTE_MS + one_ms + self.beyond_ms);
-        self.debts.insert(client, Bucket { owed_ms, at: now });
+        self.buckets.insert(client, Bucket { owed_ms, at: now });
         match owed_ms {
             ..=MINUTE_MS => Throttle::Free,
             _ if owed_ms > 2 * MINUTE_MS => Throttle::Reject,
@@ -133,27 +136,28 @@ mod tests {
     #[test]
     fn who_does_it_too_often_waits_and_then_leaves() {
         let (mut rates, client) = (RateLimiter::default(), "192.0.2.1".parse().unwrap());
-        let mut note = |now| rates.note(client, 60, now);
-        assert!((0..60).all(|_| note(s(0)) == Throttle::Free));
-        let slow: Vec<Throttle> = (0..60).map(|_| note(s(0))).collect();
-        assert!(slow.iter().all(|pace| matches!(pace, Throttle::Slow(_))));
+        let mut charge = |now| rates.charge(client, 60, now);
+        assert!((0..60).all(|_| charge(s(0)) == Throttle::Free));
+        let slow: Vec<Throttle> = (0..60).map(|_| charge(s(0))).collect();
+        assert!(slow.iter().all(|throttle| matches!(throttle, Throttle::Slow(_))));
         assert_eq!(slow.last(), Some(&Throttle::Slow(PAUSE_MAX)));
-        assert!((0..1000).all(|_| note(s(0)) == Throttle::Reject));
-        assert!(matches!(note(s(3)), Throttle::Slow(_)), "a thousand more cost no more time");
-        assert_eq!(note(s(130)), Throttle::Free);
+        assert!((0..1000).all(|_| charge(s(0)) == Throttle::Reject));
+        assert!(matches!(charge(s(3)), Throttle::Slow(_)), "a thousand more cost no more time");
+        assert_eq!(charge(s(130)), Throttle::Free);
         // A site's addresses are without end: its network counts.
         let addresses = (0..60).map(|n| std::net::IpAddr::from([0x2001, 0xdb8, 1, 2, 0, 0, 0, n]));
-        assert!(addresses.clone().all(|address| rates.note(address, 60, s(0)) == Throttle::Free));
-        assert!(addresses.clone().all(|address| rates.note(address, 60, s(0)) != Throttle::Free));
-        assert_eq!(rates.note("192.0.2.2".parse().unwrap(), 60, s(0)), Throttle::Free, "another one");
+        assert!(addresses.clone().all(|address| rates.charge(address, 60, s(0)) == Throttle::Free));
+        assert!(addresses.clone().all(|address| rates.charge(address, 60, s(0)) != Throttle::Free));
+        assert_eq!(rates.charge("192.0.2.2".parse().unwrap(), 60, s(0)), Throttle::Free, "another one");
         // And so does all that a site has, which may do four times as much.
         let networks = |n: u16| std::net::IpAddr::from([0x2001, 0xdb8, 2, n, 0, 0, 0, 1]);
-        assert!((0..240).all(|n| rates.note(networks(n), 60, s(0)) == Throttle::Free));
-        assert!((240..480).all(|n| rates.note(networks(n), 60, s(0)) != Throttle::Free));
+        assert!((0..240).all(|n| rates.charge(networks(n), 60, s(0)) == Throttle::Free));
+        assert!((240..480).all(|n| rates.charge(networks(n), 60, s(0)) != Throttle::Free));
         assert!(
-            rates.note(networks(0), 60, s(0)) == Throttle::Reject && rates.is_exhausted(networks(999), s(0))
+            rates.charge(networks(0), 60, s(0)) == Throttle::Reject
+                && rates.is_exhausted(networks(999), s(0))
         );
-        assert!((0..1000).all(|_| rates.note(client, 0, s(0)) == Throttle::Free), "no limit");
+        assert!((0..1000).all(|_| rates.charge(client, 0, s(0)) == Throttle::Free), "no limit");
     }
 
     /// Else who never stops has nothing for free any more.
@@ -169,11 +173,11 @@ mod tests {
     fn who_does_much_at_once_waits_for_all_of_it() {
         let (mut rates, client) = (RateLimiter::with_burst_penalty(), "192.0.2.1".parse().unwrap());
         for _ in 0..320 {
-            rates.note(client, 120, s(0));
+            rates.charge(client, 120, s(0));
         }
         assert!(rates.is_exhausted(client, s(39)) && !rates.is_exhausted(client, s(41)));
         for _ in 0..100_000 {
-            rates.note(client, 120, s(41));
+            rates.charge(client, 120, s(41));
         }
         assert!(!rates.is_exhausted(client, s(41 + 2 * 60 + 1)), "not for ever");
     }
@@ -191,8 +195,8 @@ mod tests {
     fn p8_what_is_remembered_of_networks_is_bounded() {
         let mut rates = RateLimiter::default();
         for n in 0..3 * NETWORKS_MAX as u32 {
-            rates.note(IpAddr::from(n.to_be_bytes()), 1, s(0));
-            assert!(rates.debts.len() <= NETWORKS_MAX);
+            rates.charge(IpAddr::from(n.to_be_bytes()), 1, s(0));
+            assert!(rates.buckets.len() <= NETWORKS_MAX);
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Memory for messages that are coming in. A quarter of it is for clients that are no strangers: these can always send something.
+//! Memory budget for incoming messages. A quarter is reserved for trusted clients, so that
+//! untrusted ones cannot starve them.
 
 use std::sync::Arc;
 
@@ -18,9 +19,9 @@ impl ReceiveMemory {
     /// So many octets.
     pub(crate) fn new(bytes: u64) -> ReceiveMemory {
         let steps = bytes as usize / STEP_BYTES;
-        let of_all = steps - steps / 4;
+        let shared = steps - steps / 4;
         let semaphore = |steps| Arc::new(Semaphore::new(steps));
-        ReceiveMemory { shared: semaphore(of_all), reserved: semaphore(steps / 4), short_below: of_all / 4 }
+        ReceiveMemory { shared: semaphore(shared), reserved: semaphore(steps / 4), short_below: shared / 4 }
     }
 
     /// Whether most of what strangers may have is taken.
@@ -29,12 +30,12 @@ impl ReceiveMemory {
     }
 
     /// Waits for a step.
-    pub(crate) async fn take(&self, is_stranger: bool) -> Option<OwnedSemaphorePermit> {
-        let (of_all, kept) = (self.shared.clone().acquire_owned(), self.reserved.clone().acquire_owned());
+    pub(crate) async fn take(&self, is_untrusted: bool) -> Option<OwnedSemaphorePermit> {
+        let (shared, reserved) = (self.shared.clone().acquire_owned(), self.reserved.clone().acquire_owned());
         let step = tokio::select! {
             biased;
-            step = of_all => step,
-            step = kept, if !is_stranger => step,
+            step = shared => step,
+            step = reserved, if !is_untrusted => step,
         };
         step.ok()
     }

@@ -1,5 +1,5 @@
-//! Lists of clients that others will not take mail from, asked over DNS (RFC 5782). A list that does not answer in time has nobody, nor
-//! does one that has everybody.
+//! DNS block lists (RFC 5782). A list is ignored if it does not answer in time, or if it lists
+//! every address.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,34 +18,34 @@ use crate::dns::answer::LookupFailure;
 use crate::sync::lock;
 
 /// How long a client waits for all lists together.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TOTAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long it waits for an answer of one.
-const PATIENCE_FOR_ONE: Duration = Duration::from_secs(2);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// One that was silent so often in a row is not asked for a while, so that others are asked in its stead.
-const SILENCES_MAX: u32 = 3;
-const LEFT_OUT_FOR: Duration = Duration::from_secs(10);
+const TIMEOUTS_MAX: u32 = 3;
+const BACKOFF_PAUSE: Duration = Duration::from_secs(10);
 /// Characters of a list's own words that are passed on.
-const REASON_MAX: usize = 200;
+const REASON_CHARS_MAX: usize = 200;
 
 /// For its reason, of a list that has somebody.
-const PATIENCE_FOR_REASON: Duration = Duration::from_secs(1);
+const REASON_TIMEOUT: Duration = Duration::from_secs(1);
 /// Clients about whom lists are asked at the same time; others wait. Each takes some sockets.
-const AT_ONCE: usize = 64;
+const LOOKUPS_MAX: usize = 64;
 
 /// The lists that are asked.
 pub struct Dnsbl {
     dns: Arc<Dns>,
     zones: Vec<Arc<Zone>>,
-    room: Semaphore,
+    permits: Semaphore,
     /// Whether it was said that they do not answer.
-    is_told: AtomicBool,
+    has_warned: AtomicBool,
 }
 
 struct Zone {
     name: String,
     /// Whether it was said that it has everybody.
-    is_told: AtomicBool,
-    silence: Mutex<TimeoutBackoff>,
+    has_warned: AtomicBool,
+    backoff: Mutex<TimeoutBackoff>,
 }
 
 /// How often a list did not answer since it last did, and when it was last asked then.
@@ -56,7 +56,7 @@ impl TimeoutBackoff {
     /// Whether it is to be asked.
     fn is_over(&self, now: Instant) -> bool {
         self.0.is_none_or(|(times, last)| {
-            times < SILENCES_MAX || now.saturating_duration_since(last) >= LEFT_OUT_FOR
+            times < TIMEOUTS_MAX || now.saturating_duration_since(last) >= BACKOFF_PAUSE
         })
     }
 
@@ -68,11 +68,11 @@ impl TimeoutBackoff {
         }
         let (times, last) = self.0.map_or((0, None), |(times, last)| (times, Some(last)));
         // Those who waited for it at the same time have heard one silence.
-        if last.is_some_and(|last| now.saturating_duration_since(last) < PATIENCE_FOR_ONE) {
+        if last.is_some_and(|last| now.saturating_duration_since(last) < QUERY_TIMEOUT) {
             return false;
         }
         self.0 = Some((times.saturating_add(1), now));
-        times + 1 == SILENCES_MAX
+        times + 1 == TIMEOUTS_MAX
     }
 }
 
@@ -111,57 +111,57 @@ impl Dnsbl {
             return Ok(None);
         }
         let zone = |name: &String| {
-            let (is_told, silence) = Default::default();
-            Arc::new(Zone { name: name.clone(), is_told, silence })
+            let (has_warned, backoff) = Default::default();
+            Arc::new(Zone { name: name.clone(), has_warned, backoff })
         };
         Ok(Some(Dnsbl {
             dns: Arc::new(Dns::new(dns)?),
             zones: zones.iter().map(zone).collect(),
-            room: Semaphore::new(AT_ONCE),
-            is_told: AtomicBool::new(false),
+            permits: Semaphore::new(LOOKUPS_MAX),
+            has_warned: AtomicBool::new(false),
         }))
     }
 
     /// Why mail is not taken from a client, if a list has it: the first one to say so.
     pub(crate) async fn reason(&self, client: IpAddr) -> Option<Arc<str>> {
         let first = async {
-            let _room = self.room.acquire().await.ok()?;
+            let _permit = self.permits.acquire().await.ok()?;
             let mut asked = JoinSet::new();
-            for zone in self.zones.iter().filter(|zone| zone.silence().is_over(clock::now())) {
+            for zone in self.zones.iter().filter(|zone| zone.backoff().is_over(clock::now())) {
                 let (zone, dns) = (zone.clone(), self.dns.clone());
                 asked.spawn(async move { zone.reason(&dns, client).await });
             }
-            while let Some(said) = asked.join_next().await {
-                if let Ok(Some(reason)) = said {
+            while let Some(answer) = asked.join_next().await {
+                if let Ok(Some(reason)) = answer {
                     return Some(reason);
                 }
             }
             None
         };
-        let said = timeout(PATIENCE, first).await;
-        if said.is_err() && !self.is_told.swap(true, Ordering::Relaxed) {
+        let answer = timeout(TOTAL_TIMEOUT, first).await;
+        if answer.is_err() && !self.has_warned.swap(true, Ordering::Relaxed) {
             tracing::warn!("block lists do not answer in time: clients are taken for good ones");
         }
-        said.unwrap_or_default()
+        answer.unwrap_or_default()
     }
 }
 
 impl Zone {
-    fn silence(&self) -> MutexGuard<'_, TimeoutBackoff> {
-        lock(&self.silence)
+    fn backoff(&self) -> MutexGuard<'_, TimeoutBackoff> {
+        lock(&self.backoff)
     }
 
     /// Whether it has an address.
-    async fn has(&self, dns: &Dns, address: IpAddr) -> Result<bool, LookupFailure> {
+    async fn lists(&self, dns: &Dns, address: IpAddr) -> Result<bool, LookupFailure> {
         let about = name(address, &self.name);
-        let said = timeout(PATIENCE_FOR_ONE, dns.lookup_plain(&about, RecordType::A)).await;
-        if self.silence().note(said.is_ok(), clock::now()) {
+        let answer = timeout(QUERY_TIMEOUT, dns.lookup_plain(&about, RecordType::A)).await;
+        if self.backoff().note(answer.is_ok(), clock::now()) {
             tracing::warn!(
                 zone = self.name,
                 "this block list does not answer in time: it has nobody until it does"
             );
         }
-        match said.unwrap_or_else(|_| Err(LookupFailure::Failed("no answer in time".into()))) {
+        match answer.unwrap_or_else(|_| Err(LookupFailure::Failed("no answer in time".into()))) {
             Ok(found) => Ok(found.records.iter().any(is_listing)),
             Err(LookupFailure::NoName | LookupFailure::NoRecords) => Ok(false),
             Err(failed) => Err(failed),
@@ -170,13 +170,13 @@ impl Zone {
 
     /// What it says of a client that it has.
     async fn reason(&self, dns: &Dns, client: IpAddr) -> Option<Arc<str>> {
-        if self.has(dns, client).await != Ok(true) {
+        if self.lists(dns, client).await != Ok(true) {
             return None;
         }
         // No list has this address (RFC 5782 §5): one that does has everybody, as some do that are given up.
-        let has_everybody = self.has(dns, IpAddr::from([127, 0, 0, 1])).await;
+        let has_everybody = self.lists(dns, IpAddr::from([127, 0, 0, 1])).await;
         if has_everybody != Ok(false) {
-            if has_everybody == Ok(true) && !self.is_told.swap(true, Ordering::Relaxed) {
+            if has_everybody == Ok(true) && !self.has_warned.swap(true, Ordering::Relaxed) {
                 tracing::warn!(
                     zone = self.name,
                     "this block list has everybody, and counts for nothing: take it out of block_lists"
@@ -186,11 +186,11 @@ impl Zone {
         }
         let mut reason = format!("Client host [{client}] blocked using {}", self.name);
         let about = name(client, &self.name);
-        let text = timeout(PATIENCE_FOR_REASON, dns.lookup_plain(&about, RecordType::TXT)).await;
+        let text = timeout(REASON_TIMEOUT, dns.lookup_plain(&about, RecordType::TXT)).await;
         let text = text.ok().and_then(Result::ok).and_then(|found| found.texts().into_iter().next());
         if let Some(text) = text.filter(|text| !text.is_empty()) {
             reason += "; ";
-            reason.extend(text.chars().take(REASON_MAX));
+            reason.extend(text.chars().take(REASON_CHARS_MAX));
         }
         Some(reason.into())
     }
@@ -216,15 +216,15 @@ mod tests {
     /// Else all clients wait for it, and are asked about nowhere.
     #[test]
     fn a_silent_list_is_left_out_for_a_while() {
-        let (mut silence, began) = (TimeoutBackoff::default(), clock::now());
+        let (mut backoff, began) = (TimeoutBackoff::default(), clock::now());
         let at = |s| began + Duration::from_secs(s);
-        (0..100).for_each(|_| assert!(!silence.note(false, at(0))));
-        assert!(!silence.note(false, at(2)) && silence.is_over(at(3)), "an answer may be lost");
-        assert!(silence.note(false, at(4)));
-        assert!(!silence.is_over(at(13)) && silence.is_over(at(14)));
-        assert!(!silence.note(false, at(14)), "that is known");
-        assert!(!silence.is_over(at(15)));
-        assert!(!silence.note(true, at(15)) && silence.is_over(at(15)));
+        (0..100).for_each(|_| assert!(!backoff.note(false, at(0))));
+        assert!(!backoff.note(false, at(2)) && backoff.is_over(at(3)), "an answer may be lost");
+        assert!(backoff.note(false, at(4)));
+        assert!(!backoff.is_over(at(13)) && backoff.is_over(at(14)));
+        assert!(!backoff.note(false, at(14)), "that is known");
+        assert!(!backoff.is_over(at(15)));
+        assert!(!backoff.note(true, at(15)) && backoff.is_over(at(15)));
     }
 
     #[test]

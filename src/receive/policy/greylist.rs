@@ -1,5 +1,7 @@
-//! Greylisting (RFC 6647): strangers are asked to come again later, to whichever node. What comes of each attempt is for `queue/greylist` to
-//! say; what is to be remembered of it is committed in batches, after the reply. If that is lost, a sender has to come once more.
+//! Greylisting (RFC 6647): defers an untrusted client until it retries, at any node.
+//!
+//! `queue::tables::greylist` decides each attempt. This file commits new rows in batches, after the
+//! reply. If a batch is lost, the sender has to retry once more.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -16,15 +18,15 @@ use crate::smtp::address::{Mailbox, ReversePath};
 use crate::sync::lock;
 
 /// What was seen within this time is committed together.
-const BATCH: Duration = Duration::from_millis(200);
+const BATCH_INTERVAL: Duration = Duration::from_millis(200);
 /// After a failure.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Triplets of one network that are remembered in [`MINUTES`]. One that has more is put off and not remembered, so that few cannot fill the memory; it is known as soon as one
-/// of them has come back.
-const NEW_AT_ONCE: u32 = 15;
-/// See [`NEW_AT_ONCE`].
-const MINUTES: u32 = 10;
+/// New triplets stored per network in [`WINDOW_MINUTES`]. Further ones are deferred but not stored,
+/// so a few networks cannot fill the table. One successful retry clears the whole network.
+const NEW_TRIPLETS_MAX: u32 = 15;
+/// See [`NEW_TRIPLETS_MAX`].
+const WINDOW_MINUTES: u32 = 10;
 
 /// What is to be remembered, and is not committed yet.
 #[derive(Default)]
@@ -38,7 +40,7 @@ struct PendingGreylist {
 /// Puts strangers off.
 pub struct Greylist {
     intake: Arc<Intake>,
-    noted: Mutex<PendingGreylist>,
+    pending: Mutex<PendingGreylist>,
     wake: Notify,
     began: Instant,
 }
@@ -46,11 +48,11 @@ pub struct Greylist {
 impl Greylist {
     /// Nobody was met yet on this node.
     pub fn new(intake: Arc<Intake>) -> Greylist {
-        Greylist { intake, noted: Mutex::default(), wake: Notify::new(), began: clock::now() }
+        Greylist { intake, pending: Mutex::default(), wake: Notify::new(), began: clock::now() }
     }
 
-    fn noted(&self) -> MutexGuard<'_, PendingGreylist> {
-        lock(&self.noted)
+    fn pending(&self) -> MutexGuard<'_, PendingGreylist> {
+        lock(&self.pending)
     }
 
     /// Whether a client is to come again after this time.
@@ -60,53 +62,53 @@ impl Greylist {
         (sender, recipient): (&ReversePath, &Mailbox),
         delay: Duration,
     ) -> bool {
-        let attempt = GreylistKeys::new(client, sender, recipient);
-        let meeting = self.intake.queue().check_greylist(attempt, delay.as_millis() as u64);
-        let mut noted = self.noted();
-        let is_put_off = match meeting {
+        let keys = GreylistKeys::new(client, sender, recipient);
+        let decision = self.intake.queue().check_greylist(keys, delay.as_millis() as u64);
+        let mut pending = self.pending();
+        let is_deferred = match decision {
             GreylistDecision::Pass => false,
             GreylistDecision::PassAndLearn => {
-                if noted.networks.len() < NOTED_MAX {
-                    noted.networks.insert(attempt.network);
+                if pending.networks.len() < NOTED_MAX {
+                    pending.networks.insert(keys.network);
                 }
                 false
             }
             GreylistDecision::Defer => true,
-            GreylistDecision::DeferAndLearn if noted.triplets.contains(&attempt.triplet) => true,
+            GreylistDecision::DeferAndLearn if pending.triplets.contains(&keys.triplet) => true,
             // Who cannot be remembered is not put off.
-            GreylistDecision::DeferAndLearn if noted.triplets.len() >= NOTED_MAX => false,
+            GreylistDecision::DeferAndLearn if pending.triplets.len() >= NOTED_MAX => false,
             GreylistDecision::DeferAndLearn => {
-                let now = clock::now().saturating_duration_since(self.began) / MINUTES;
-                if noted.rates.try_charge(client, NEW_AT_ONCE, now) {
-                    noted.triplets.insert(attempt.triplet);
+                let now = clock::now().saturating_duration_since(self.began) / WINDOW_MINUTES;
+                if pending.rates.try_charge(client, NEW_TRIPLETS_MAX, now) {
+                    pending.triplets.insert(keys.triplet);
                 }
                 true
             }
         };
         self.wake.notify_one();
-        is_put_off
+        is_deferred
     }
 
     /// Has the cluster remember what was noted, for as long as the node runs.
     pub async fn run(self: Arc<Self>) {
         loop {
             self.wake.notified().await;
-            tokio::time::sleep(BATCH).await;
+            tokio::time::sleep(BATCH_INTERVAL).await;
             let (triplets, networks) = {
-                let noted = self.noted();
-                (noted.triplets.clone(), noted.networks.clone())
+                let pending = self.pending();
+                (pending.triplets.clone(), pending.networks.clone())
             };
             if triplets.is_empty() && networks.is_empty() {
                 continue;
             }
             if !self.intake.commit_greylist(triplets.iter().copied(), networks.iter().copied()).await {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_PAUSE).await;
                 self.wake.notify_one();
                 continue;
             }
-            let mut noted = self.noted();
-            noted.triplets.retain(|key| !triplets.contains(key));
-            noted.networks.retain(|key| !networks.contains(key));
+            let mut pending = self.pending();
+            pending.triplets.retain(|key| !triplets.contains(key));
+            pending.networks.retain(|key| !networks.contains(key));
         }
     }
 }

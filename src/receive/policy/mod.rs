@@ -1,4 +1,12 @@
 //! Policy for incoming mail: which client may send to which recipient.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `client_policy` | the right to relay, and the order of checks on a recipient |
+//! | `recipient_policy` | the rule for routes and mailbox lists (pure) |
+//! | `dnsbl` | DNS block lists |
+//! | `greylist` | greylisting |
+//! | `users` | accounts for AUTH |
 
 pub(crate) mod client_policy;
 pub mod dnsbl;

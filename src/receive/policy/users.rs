@@ -1,7 +1,7 @@
-//! Who may log in at a listener, from the file that its setting `users` names.
+//! Accounts for SMTP AUTH, read from the file in a listener's `users` setting.
 //!
-//! A guess costs the node some tens of milliseconds and some 20 MiB, by design of the hash (RFC 9106): so few are looked at at the same time, and a
-//! name that is not there takes as long as one that is.
+//! Verifying a password takes tens of milliseconds and about 20 MiB by design (RFC 9106), so few
+//! verifications run at once. An unknown name takes as long as a known one.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,15 +15,15 @@ use tokio::time::timeout;
 use crate::config::secret_file;
 use crate::smtp::auth::{Credentials, Exchange, Step};
 
-/// Passwords that are looked at at the same time.
-const AT_ONCE: usize = 2;
-/// How long one waits for its turn.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Passwords that are verified concurrently.
+const VERIFICATIONS_MAX: usize = 2;
+/// Longest wait for a verification to start.
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Users by name, with the hashes of their passwords.
 pub struct Users {
     hashes: Arc<BTreeMap<String, String>>,
-    room: Semaphore,
+    permits: Semaphore,
 }
 
 impl Users {
@@ -50,20 +50,20 @@ impl Users {
                 bail!("line {number}: {name} is there twice");
             }
         }
-        Ok(Users { hashes: Arc::new(hashes), room: Semaphore::new(AT_ONCE) })
+        Ok(Users { hashes: Arc::new(hashes), permits: Semaphore::new(VERIFICATIONS_MAX) })
     }
 
-    /// Whether there is such a user with this password; `None` if too many others are looked at.
-    pub async fn admits(&self, who: Credentials) -> Option<bool> {
-        let _room = timeout(PATIENCE, self.room.acquire()).await.ok()?.ok()?;
+    /// Checks name and password. Returns `None` if too many verifications are waiting.
+    pub async fn verify(&self, credentials: Credentials) -> Option<bool> {
+        let _permit = timeout(PERMIT_TIMEOUT, self.permits.acquire()).await.ok()?.ok()?;
         let hashes = self.hashes.clone();
-        let looked = holdfast_cluster::blocking(move || {
-            let known = hashes.get(&who.name);
+        let verified = holdfast_cluster::blocking(move || {
+            let known = hashes.get(&credentials.name);
             let hash = known.or_else(|| hashes.values().next());
-            hash.is_some_and(|hash| password_auth::verify_password(&who.password, hash).is_ok())
+            hash.is_some_and(|hash| password_auth::verify_password(&credentials.password, hash).is_ok())
                 && known.is_some()
         });
-        looked.await.ok()
+        verified.await.ok()
     }
 }
 
@@ -72,10 +72,10 @@ impl Users {
 /// # Errors
 /// If a client could not say them.
 pub fn line(name: &str, password: &str) -> anyhow::Result<String> {
-    let who = Credentials { name: name.into(), password: password.into() };
+    let credentials = Credentials { name: name.into(), password: password.into() };
     if name.contains(':')
         || name.starts_with('#')
-        || Exchange::Plain.answer(who.plain().as_bytes()) != Step::Done(who)
+        || Exchange::Plain.answer(credentials.plain().as_bytes()) != Step::Done(credentials)
     {
         bail!("a name and a password have 1 to 255 octets each, and a name no colon");
     }
@@ -94,16 +94,17 @@ mod tests {
     async fn a_user_is_known_by_name_and_password() {
         let users =
             Users::parse(&format!("# partners\n{}\n{}\n", line("ann", "one"), line("bob", "two"))).unwrap();
-        let who = |name: &str, password: &str| Credentials { name: name.into(), password: password.into() };
+        let credentials =
+            |name: &str, password: &str| Credentials { name: name.into(), password: password.into() };
         for (name, password, is_in) in
             [("ann", "one", true), ("bob", "two", true), ("ann", "two", false), ("eve", "one", false)]
         {
-            assert_eq!(users.admits(who(name, password)).await, Some(is_in), "{name} {password}");
+            assert_eq!(users.verify(credentials(name, password)).await, Some(is_in), "{name} {password}");
         }
         // Who is there is not to be told by the clock.
         let took = async |name: &str| {
             let began = crate::clock::now();
-            users.admits(who(name, "wrong")).await;
+            users.verify(credentials(name, "wrong")).await;
             crate::clock::now().duration_since(began)
         };
         let (known, unknown) =
@@ -114,7 +115,7 @@ mod tests {
             ["", "a:b", "#a"].iter().all(|name| super::line(name, "x").is_err())
                 && super::line("a", "").is_err()
         );
-        assert!(nobody.admits(who("ann", "one")).await == Some(false));
+        assert!(nobody.verify(credentials("ann", "one")).await == Some(false));
     }
 
     #[test]

@@ -1,6 +1,14 @@
-//! Transcripts of sessions, and what holds in all of them. The worlds that they meet serve `src/fuzz` too.
+//! Session transcripts and invariants. `src/fuzz` reuses the policies defined here.
 
 use super::*;
+
+impl Session {
+    /// Returns this session as it is after a TLS handshake.
+    pub(crate) fn encrypted(mut self) -> Session {
+        self.restart_encrypted();
+        self
+    }
+}
 
 /// Of a cluster all of whose members know the newest level, or not.
 pub(crate) struct Open(pub(crate) bool);
@@ -270,9 +278,9 @@ fn chunks_behind_one_that_has_to_wait_wait_too() {
 fn chunks_behind_a_refusal_have_an_end() {
     // Be it for good or for now.
     for (chunk, domain, most) in [
-        ("BDAT 1", "elsewhere", CHUNKS_ON_THEIR_WAY),
+        ("BDAT 1", "elsewhere", CHUNKS_IN_FLIGHT_MAX),
         ("BDAT 200000000", "elsewhere", 1),
-        ("BDAT 1", "unknown", CHUNKS_ON_THEIR_WAY),
+        ("BDAT 1", "unknown", CHUNKS_IN_FLIGHT_MAX),
     ] {
         let mut session = greeted();
         for line in ["MAIL FROM:<a@b.example>", &format!("RCPT TO:<u@{domain}.example>")] {
@@ -381,7 +389,7 @@ fn what_was_said_before_tls_is_forgotten() {
     session.log_in("ann".into());
     session.forwarded_for = Some([192, 0, 2, 1].into());
     let session = session.encrypted();
-    assert_eq!((session.user, session.forwarded_for, session.state), (None, None, State::Connected));
+    assert_eq!((session.user, session.forwarded_for, session.state), (None, None, SessionState::Connected));
 }
 
 /// What each command does in each state: the table at the head of `session.rs`, whole and with refusals. `testdata/transitions.txt` has it.
@@ -414,12 +422,12 @@ fn the_table_of_transitions() {
         "QUIT",
         "XYZZY",
     ];
-    let name = |state: &State| match state {
-        State::Connected => "connected",
-        State::Greeted { .. } => "greeted",
-        State::Mail { recipients, .. } if recipients.is_empty() => "mail",
-        State::Mail { .. } => "recipients",
-        State::Chunks { .. } => "chunks",
+    let name = |state: &SessionState| match state {
+        SessionState::Connected => "connected",
+        SessionState::Greeted { .. } => "greeted",
+        SessionState::Mail { recipients, .. } if recipients.is_empty() => "mail",
+        SessionState::Mail { .. } => "recipients",
+        SessionState::Chunks { .. } => "chunks",
     };
     let settings = |require_tls, logins| Settings {
         hostname: "mx.test".into(),
