@@ -1,38 +1,136 @@
-//! Keeps the data directories of three nodes for the test of upgrades. To be run once for each feature level, with the last program
-//! that writes it and nothing higher, in a network of its own, since the ports are fixed:
+//! Archives the data directories of three nodes for the upgrade tests. Run it once per feature
+//! level, with the last program of that level. It needs Knot, OpenSSL and, because its ports are
+//! fixed, a network namespace:
 //!
 //! ```text
 //! HOLDFAST_BINARY=.../holdfast unshare --net sh -c \
 //!     'ip link set lo up && cargo run --offline -p jepsen-style-tests --example keep feature-N'
 //! ```
 
+use std::net::TcpStream;
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use jepsen_style_tests::checkers::history::Outcome;
-use jepsen_style_tests::kept::{BASE_PORT, MESSAGES, archive, octets, tar};
+use jepsen_style_tests::kept::{self, MAIL_OPTIONS, MESSAGES, RCPT_OPTIONS, archive, octets, rcpt, tar};
+use jepsen_style_tests::peers::knot::{Knot, certificate};
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
-use jepsen_style_tests::run::sender::Client;
+use jepsen_style_tests::run::sender::{Client, message};
+use jepsen_style_tests::tools::wait_for;
+
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn main() {
-    let feature = std::env::args().nth(1).expect("the name of the archive, such as feature-2");
-    let customer = Customer::start();
-    customer.set_down(true);
-    let mut nodes = Nodes::prepare_at(BASE_PORT, |_, text| text.replace("8MiB", "4MiB"));
+    let feature = std::env::args().nth(1).expect("the name of the archive, such as feature-8");
+    let knot = Knot::start(kept::ZONE).expect("Knot is installed");
+    let customer = Customer::start_at("127.0.0.1:2601");
+    let mut nodes = kept::prepare(&knot.address());
     (1..=3).for_each(|id| nodes.start(id));
     nodes.wait_accepting();
+    nodes.wait_level(8);
     nodes.route("test.example", customer.address());
-    nodes.route("other.example", "mail.other.example:2525");
-    let mut client = Client::connect(1, &nodes.smtp(1)).expect("a node that accepts mail");
-    let mut send = |n, recipients: &[&str]| {
-        let (name, octets) = octets(n);
-        assert_eq!(client.transact(&name, recipients, &octets).outcome, Outcome::Ok);
-    };
-    (0..MESSAGES).for_each(|n| send(n, &["r1", "r2"]));
-    // Until checkpoints have written rows; the last message stands in the log alone.
+    // A delivered message leaves a recent id.
+    send(&nodes, ("delivered".into(), message("delivered", 1500)), &["r1"]);
+    nodes.wait_drained(TIMEOUT);
+    customer.set_down(true);
+    set_routes(&nodes);
+    fill_mailboxes_and_greylist(&nodes);
+    fetch_policy(&nodes);
+    send_with_extensions(&nodes);
+    (0..MESSAGES).for_each(|n| send(&nodes, octets(n), &["r1", "r2"]));
+    // A message without its final dot leaves pieces.
+    let mut unfinished = connect(&nodes);
+    assert!(unfinished.open("unfinished", &["r1"], &message("unfinished", 600_000)).is_ok());
+    // Wait for checkpoints of all this; the last message is in the log only.
     std::thread::sleep(Duration::from_secs(5));
-    send(MESSAGES, &["r1"]);
+    send(&nodes, octets(MESSAGES), &["r1"]);
     (1..=3).for_each(|id| nodes.kill(id));
-    let files = ["--exclude=index", "data/node-1", "data/node-2", "data/node-3", "node-1.toml"];
+    let files = ["--exclude=index", "data/node-1", "data/node-2", "data/node-3", "node-1.toml", "routes.txt"];
     tar("czSf", &archive(&feature), nodes.dir(), &files);
+}
+
+fn connect(nodes: &Nodes) -> Client {
+    Client::connect(1, &nodes.smtp(1)).expect("a node that accepts mail")
+}
+
+fn send(nodes: &Nodes, (name, content): (String, Vec<u8>), recipients: &[&str]) {
+    assert_eq!(connect(nodes).transact(&name, recipients, &content).outcome, Outcome::Ok);
+}
+
+fn run(nodes: &Nodes, args: &[&str]) -> Vec<u8> {
+    let output = nodes.insist(args);
+    assert!(output.status.success(), "{output:?}");
+    output.stdout
+}
+
+/// Sets routes with every option, holds one with its mail, and saves their listing.
+fn set_routes(nodes: &Nodes) {
+    let pins = format!("{},{}", "12".repeat(32), "34".repeat(32));
+    let all = format!(
+        "--to a.example:24,b.example:2424 --lmtp --greylist --lifetime 9d --tls verify --tls-min 1.3 --pin {pins}"
+    );
+    for (domain, options) in [
+        ("all.example", all.as_str()),
+        ("other.example", "--to mail.other.example:2525"),
+        ("dane.example", "--mx --tls dane"),
+        (".plain.test", "--mx"),
+        ("grey.example", "--to 127.0.0.1:2601 --greylist --tls none"),
+        ("listed.example", "--to 127.0.0.1:2601 --tls require"),
+        ("dsn.example", "--to 127.0.0.2:2601"),
+        ("held.example", "--to 127.0.0.2:2601"),
+    ] {
+        nodes.set_route(domain, &options.split(' ').collect::<Vec<_>>());
+    }
+    send(nodes, ("held".into(), message("held", 1500)), &["r1@held.example"]);
+    run(nodes, &["route", "remove", "held.example", "--hold"]);
+    std::fs::write(nodes.dir().join("routes.txt"), run(nodes, &["route", "list"])).expect("a scratch file");
+}
+
+fn fill_mailboxes_and_greylist(nodes: &Nodes) {
+    let file = nodes.dir().join("mailboxes.txt");
+    std::fs::write(&file, "ann@listed.example\nbob@listed.example\n").expect("a scratch file");
+    run(nodes, &["mailbox", "load", "listed.example", &file.display().to_string()]);
+    for client in [kept::DEFERRED_CLIENT, kept::PASSED_CLIENT] {
+        assert_eq!(rcpt(client, "r1@grey.example"), 450);
+    }
+    wait_for("the greylist delay", TIMEOUT, || rcpt(kept::PASSED_CLIENT, "r1@grey.example") == 250);
+}
+
+/// An HTTPS server that is killed on drop.
+struct PolicyHost(Child);
+
+impl Drop for PolicyHost {
+    fn drop(&mut self) {
+        drop(self.0.kill());
+        drop(self.0.wait());
+    }
+}
+
+fn fetch_policy(nodes: &Nodes) {
+    let dir = nodes.dir().join("policy");
+    let policy = "version: STSv1\r\nmode: enforce\r\nmx: other.plain.test\r\nmax_age: 604800\r\n";
+    std::fs::create_dir_all(dir.join(".well-known")).expect("a scratch directory");
+    std::fs::write(dir.join(".well-known/mta-sts.txt"), policy).expect("a scratch file");
+    certificate(&nodes.dir().join("pki"), "sts", &["mta-sts.sts.plain.test".into()])
+        .expect("OpenSSL is installed");
+    let server = Command::new("openssl")
+        .args(["s_server", "-quiet", "-accept", "127.0.0.3:443", "-WWW"])
+        .args(["-cert", "../pki/sts.crt", "-key", "../pki/sts.key"])
+        .current_dir(dir)
+        .stdin(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn();
+    let _host = PolicyHost(server.expect("OpenSSL starts"));
+    wait_for("the policy host", TIMEOUT, || TcpStream::connect("127.0.0.3:443").is_ok());
+    kept::assert_policy_applies(nodes);
+}
+
+fn send_with_extensions(nodes: &Nodes) {
+    let mut client = connect(nodes);
+    let mut say = |line: &str| client.say(&format!("{line}\r\n")).expect("a reply");
+    assert_eq!(say(&format!("MAIL FROM:<sender@client.test.example> {MAIL_OPTIONS}")), 250);
+    assert_eq!(say(&format!("RCPT {RCPT_OPTIONS}")), 250);
+    assert_eq!(say("DATA"), 354);
+    assert_eq!(say("Subject: caf\u{e9}\r\n\r\ntext\r\n."), 250);
 }

@@ -1,17 +1,80 @@
-//! Data directories that were kept: three nodes of an earlier format with mail that waits, as `examples/keep.rs` writes them.
+//! Archived data directories of three nodes, written by an earlier version with `examples/keep.rs`.
+//! Holds the settings and probes that the writer shares with the upgrade tests.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::run::sender::message;
+use crate::run::nodes::Nodes;
+use crate::run::sender::{Client, message};
 
 /// Members find each other at the addresses with which their cluster was formed.
-pub const BASE_PORT: u16 = 2500;
+const BASE_PORT: u16 = 2500;
 
 /// Messages for two recipients each; one more is for one recipient.
 pub const MESSAGES: usize = 12;
 
-/// Where the archive of a feature level stands.
+/// Records of the zone `plain.test`, in which `sts` announces an MTA-STS policy.
+pub const ZONE: &str = "mx A 127.0.0.2\nsts MX 10 mx\nmta-sts.sts A 127.0.0.3\n\
+                        _mta-sts.sts TXT \"v=STSv1; id=1;\"\n";
+
+/// A client that passed greylisting, so that its network is recorded.
+pub const PASSED_CLIENT: &str = "192.0.2.1";
+
+/// A client that was greylisted once and did not retry.
+pub const DEFERRED_CLIENT: &str = "198.51.100.1";
+
+/// MAIL parameters of the waiting message that uses extensions.
+pub const MAIL_OPTIONS: &str = "SMTPUTF8 RET=HDRS ENVID=kept+2B1";
+
+/// RCPT arguments of that message.
+pub const RCPT_OPTIONS: &str =
+    "TO:<j\u{fc}rgen@dsn.example> NOTIFY=SUCCESS,DELAY ORCPT=rfc822;old@dsn.example";
+
+/// Node 1's listener that accepts XCLIENT.
+const PROXY_LISTENER: &str = "127.0.0.1:2600";
+
+/// Writes the node files that the writer and the readers of an archive share.
+pub fn prepare(name_server: &str) -> Nodes {
+    Nodes::prepare_at(BASE_PORT, |id, text| {
+        let mut text = text
+            .replace("8MiB", "4MiB")
+            .replace("[smtp]\n", "[smtp]\ngreylist_delay = \"1s\"\n")
+            .replace("[delivery]\n", "[delivery]\nca = \"pki/ca.crt\"\n");
+        text += &format!("\n[dns]\nservers = [\"{name_server}\"]\ndnssec = \"off\"\n");
+        if id == 1 {
+            text += &format!(
+                "\n[[smtp.listener]]\nname = \"proxy\"\naddress = \"{PROXY_LISTENER}\"\n\
+                 xclient_from = [\"127.0.0.1\"]\n"
+            );
+        }
+        text
+    })
+}
+
+/// Returns the reply code to RCPT for an untrusted client with the IP address `client`.
+///
+/// # Panics
+/// If the session fails before RCPT.
+pub fn rcpt(client: &str, recipient: &str) -> u16 {
+    let mut session = Client::connect(1, PROXY_LISTENER).expect("node 1 listens");
+    let mut say = |line: &str| session.insist(&format!("{line}\r\n")).expect("a reply");
+    assert_eq!(say(&format!("XCLIENT ADDR={client}")), 220);
+    assert_eq!(say("EHLO client.test.example"), 250);
+    assert_eq!(say("MAIL FROM:<sender@client.test.example>"), 250);
+    say(&format!("RCPT TO:<{recipient}>"))
+}
+
+/// Asserts that the MTA-STS policy of `sts.plain.test` excludes that domain's MX.
+///
+/// # Panics
+/// If `route check` reports anything else.
+pub fn assert_policy_applies(nodes: &Nodes) {
+    let output = nodes.insist(&["route", "check", "sts.plain.test"]);
+    let expected = "mx.plain.test is not among the MX hosts of its domain's MTA-STS policy";
+    assert!(String::from_utf8_lossy(&output.stdout).contains(expected), "{output:?}");
+}
+
+/// Returns the path of a feature level's archive.
 pub fn archive(feature: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("kept/{feature}.tar.gz"))
 }

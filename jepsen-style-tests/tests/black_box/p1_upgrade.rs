@@ -1,79 +1,146 @@
-//! Data directories of earlier formats, kept as they were written: a node of today opens them, and their mail is delivered.
+//! Upgrades: today's nodes open data directories that earlier versions wrote, and lose nothing.
 //!
-//! | archive | written by |
+//! | archive | content |
 //! | --- | --- |
-//! | `kept/feature-2.tar.gz` | feature level 2, the first that was kept |
+//! | `kept/feature-2.tar.gz` | waiting mail and plain routes |
+//! | `kept/feature-8.tar.gz` | also DSN options, all route options and every kind of table |
 
 use std::process::Command;
 use std::time::Duration;
 
 use jepsen_style_tests::checkers::history::{Outcome, Sent, digest};
 use jepsen_style_tests::checkers::judge;
-use jepsen_style_tests::kept::{BASE_PORT, MESSAGES, archive, octets, tar};
+use jepsen_style_tests::kept::{self, MESSAGES, archive, octets, rcpt, tar};
 use jepsen_style_tests::machines::network;
+use jepsen_style_tests::peers::knot::Knot;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
-use jepsen_style_tests::tools::wait_for;
+use jepsen_style_tests::run::sender::message;
+use jepsen_style_tests::tools::{files_contain, wait_for};
 
-/// Every message that waits in a kept directory is there, and is delivered once its customer is back.
+const TIMEOUT: Duration = Duration::from_secs(40);
+
+/// An unused port in the test's own network, for tests that look nothing up.
+const NO_NAME_SERVER: &str = "127.0.0.1:2653";
+
+/// Starts three nodes on an archive. Also returns the directory with the archive's other files.
+fn open(feature: &str, name_server: &str) -> (Nodes, tempfile::TempDir) {
+    let mut nodes = kept::prepare(name_server);
+    let aside = tempfile::tempdir().unwrap();
+    tar("xzf", &archive(feature), aside.path(), &[]);
+    let cluster = |file: &str| {
+        let id = file.lines().skip_while(|line| *line != "[cluster]").find(|line| line.starts_with("id ="));
+        id.unwrap().to_string()
+    };
+    let kept = cluster(&std::fs::read_to_string(aside.path().join("node-1.toml")).unwrap());
+    for id in 1..=3 {
+        let file = nodes.config(id);
+        let text = std::fs::read_to_string(&file).unwrap();
+        std::fs::write(&file, text.replace(&cluster(&text), &kept)).unwrap();
+        std::fs::create_dir_all(nodes.data(id).parent().unwrap()).unwrap();
+        let moved =
+            Command::new("mv").arg(aside.path().join(format!("data/node-{id}"))).arg(nodes.data(id)).status();
+        assert!(moved.is_ok_and(|status| status.success()));
+        nodes.start(id);
+    }
+    nodes.wait_accepting();
+    (nodes, aside)
+}
+
+/// Routes `test.example` to a new server and asserts that exactly the numbered messages arrive.
+fn deliver_waiting_mail(nodes: &Nodes) {
+    let customer = Customer::start();
+    nodes.route("test.example", customer.address());
+    nodes.wait_drained(Duration::from_secs(40));
+    let history: Vec<Sent> = (0..=MESSAGES)
+        .map(|n| {
+            let (name, octets) = octets(n);
+            let recipients = if n == MESSAGES { vec!["r1"] } else { vec!["r1", "r2"] };
+            let recipients = recipients.into_iter().map(str::to_string).collect();
+            let (bytes, digest) = (octets.len(), digest(&octets));
+            Sent { name, recipients, node: 1, outcome: Outcome::Ok, id: None, bytes, digest }
+        })
+        .collect();
+    judge(&history, &customer.taken()).assert_good();
+}
+
+/// Every archived message is still queued, and is delivered once its destination is back.
 #[test]
 fn p1_directories_of_earlier_formats_open_and_lose_nothing() {
     if !network::is_own() {
         return;
     }
-    for feature in ["feature-2"] {
-        let mut nodes = Nodes::prepare_at(BASE_PORT, |_, text| text);
-        let aside = tempfile::tempdir().unwrap();
-        tar("xzf", &archive(feature), aside.path(), &[]);
-        let cluster = |file: &str| {
-            let id =
-                file.lines().skip_while(|line| *line != "[cluster]").find(|line| line.starts_with("id ="));
-            id.unwrap().to_string()
-        };
-        let kept = cluster(&std::fs::read_to_string(aside.path().join("node-1.toml")).unwrap());
-        for id in 1..=3 {
-            let file = nodes.config(id);
-            let text = std::fs::read_to_string(&file).unwrap();
-            std::fs::write(&file, text.replace(&cluster(&text), &kept)).unwrap();
-            std::fs::create_dir_all(nodes.data(id).parent().unwrap()).unwrap();
-            let moved = Command::new("mv")
-                .arg(aside.path().join(format!("data/node-{id}")))
-                .arg(nodes.data(id))
-                .status();
-            assert!(moved.is_ok_and(|status| status.success()));
-            nodes.start(id);
-        }
-        nodes.wait_accepting();
-        wait_for("the queue", Duration::from_secs(20), || nodes.queued() == Some(MESSAGES as u64 + 1));
-        let routes = String::from_utf8_lossy(&nodes.ask(&["route", "list"]).stdout).into_owned();
-        assert!(
-            routes.contains("other.example  to mail.other.example:2525  tls opportunistic"),
-            "{feature}: {routes}"
-        );
-        let customer = Customer::start();
-        nodes.route("test.example", customer.address());
-        nodes.wait_drained(Duration::from_secs(40));
-        let history: Vec<Sent> = (0..=MESSAGES)
-            .map(|n| {
-                let (name, octets) = octets(n);
-                let recipients = if n == MESSAGES { vec!["r1"] } else { vec!["r1", "r2"] };
-                let recipients = recipients.into_iter().map(str::to_string).collect();
-                let (bytes, digest) = (octets.len(), digest(&octets));
-                Sent { name, recipients, node: 1, outcome: Outcome::Ok, id: None, bytes, digest }
-            })
-            .collect();
-        judge(&history, &customer.taken()).assert_good();
-        // All members are of today: what came since may be used, and survives another start of all.
-        nodes.wait_level(3);
-        let pin = "ab".repeat(32);
-        nodes.set_route("pinned.example", &["--to", "192.0.2.7", "--tls", "verify", "--pin", &pin]);
-        std::thread::sleep(Duration::from_secs(1)); // a checkpoint
-        for id in 1..=3 {
-            nodes.kill(id);
-            nodes.start(id);
-        }
-        nodes.wait_accepting();
-        let routes = String::from_utf8_lossy(&nodes.ask(&["route", "list"]).stdout).into_owned();
-        assert!(routes.contains(&pin) && routes.contains("mail.other.example:2525"), "{feature}: {routes}");
+    let feature = "feature-2";
+    let (mut nodes, _) = open(feature, NO_NAME_SERVER);
+    wait_for("the queue", Duration::from_secs(20), || nodes.queued() == Some(MESSAGES as u64 + 1));
+    let routes = String::from_utf8_lossy(&nodes.ask(&["route", "list"]).stdout).into_owned();
+    assert!(
+        routes.contains("other.example  to mail.other.example:2525  tls opportunistic"),
+        "{feature}: {routes}"
+    );
+    deliver_waiting_mail(&nodes);
+    // All members are upgraded: newer features work, and survive a restart of all nodes.
+    nodes.wait_level(3);
+    let pin = "ab".repeat(32);
+    nodes.set_route("pinned.example", &["--to", "192.0.2.7", "--tls", "verify", "--pin", &pin]);
+    std::thread::sleep(Duration::from_secs(1)); // a checkpoint
+    for id in 1..=3 {
+        nodes.kill(id);
+        nodes.start(id);
     }
+    nodes.wait_accepting();
+    let routes = String::from_utf8_lossy(&nodes.ask(&["route", "list"]).stdout).into_owned();
+    assert!(routes.contains(&pin) && routes.contains("mail.other.example:2525"), "{feature}: {routes}");
+}
+
+#[test]
+fn p1_mail_and_tables_of_feature_level_8_survive_an_upgrade() {
+    if !network::is_own() {
+        return;
+    }
+    let (nodes, files) = open("feature-8", NO_NAME_SERVER);
+    // The numbered messages, a held one, and one with extensions.
+    let waiting = MESSAGES as u64 + 3;
+    wait_for("the queue", TIMEOUT, || nodes.queued() == Some(waiting));
+    let routes = String::from_utf8(nodes.insist(&["route", "list"]).stdout).unwrap();
+    assert_eq!(routes, std::fs::read_to_string(files.path().join("routes.txt")).unwrap());
+
+    let new_client = "203.0.113.1";
+    assert_eq!(rcpt(new_client, "ann@listed.example"), 250);
+    assert_eq!(rcpt(new_client, "eve@listed.example"), 550);
+    assert_eq!(rcpt(new_client, "r1@grey.example"), 450);
+    assert_eq!(rcpt(kept::PASSED_CLIENT, "r2@grey.example"), 250, "its network is recorded");
+    assert_eq!(rcpt(kept::DEFERRED_CLIENT, "r2@grey.example"), 450, "a new triplet");
+    assert_eq!(rcpt(kept::DEFERRED_CLIENT, "r1@grey.example"), 250, "the recorded triplet");
+
+    let customer = Customer::start();
+    customer.set_offers(&["DSN", "SMTPUTF8"]);
+    nodes.route("dsn.example", customer.address());
+    wait_for("the message with extensions", TIMEOUT, || nodes.queued() == Some(waiting - 1));
+    let commands = customer.commands().join("\n");
+    for option in kept::MAIL_OPTIONS.split(' ').chain(kept::RCPT_OPTIONS.split(' ')) {
+        assert!(commands.contains(option), "{option}: {commands}");
+    }
+    assert!(customer.taken()[0].octets.ends_with("Subject: caf\u{e9}\r\n\r\ntext\r\n".as_bytes()));
+
+    let customer = Customer::start();
+    nodes.route("held.example", customer.address());
+    wait_for("the held message", TIMEOUT, || nodes.queued() == Some(waiting - 2));
+    assert_eq!(customer.taken()[0].digest, Some(digest(&message("held", 1500))));
+
+    // Neither the message delivered before the upgrade nor the unfinished one may arrive.
+    deliver_waiting_mail(&nodes);
+    wait_for("erasure", TIMEOUT, || !files_contain(&nodes.data(1), b"canary-kept"));
+    assert!(files_contain(&nodes.data(1), b"canary-unfinished"), "pieces stay until they expire");
+}
+
+/// No policy host runs, so only the archived row can supply the policy.
+#[test]
+fn an_mta_sts_policy_of_feature_level_8_survives_an_upgrade() {
+    if !network::is_own() {
+        return;
+    }
+    let Some(knot) = Knot::start(kept::ZONE) else { return };
+    let (nodes, _) = open("feature-8", &knot.address());
+    kept::assert_policy_applies(&nodes);
 }

@@ -2,7 +2,7 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `small_tables` | the state written whole at each checkpoint: time, recent ids, routes, pieces |
+//! | `small_tables` | written whole at each checkpoint: time, recent ids, routes, pieces |
 //! | `routes` | routes, their lookup and their changes |
 //! | `table` | `trait Table`, for tables that are checkpointed row by row |
 //! | `mailboxes`, `greylist`, `sts_policies` | one such table each |
