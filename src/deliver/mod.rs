@@ -10,7 +10,7 @@
 //! | When is a deferred recipient retried? | `Worker::retry_pause_ms` in `worker.rs` |
 //! | When does the sender get a DSN? | `dsn_action` in `results/record.rs` |
 //!
-//! The parts call only downwards in this table.
+//! The parts call only downwards in this table, except that `leadership.rs` stores next hops.
 //!
 //! | file | responsibility |
 //! | --- | --- |

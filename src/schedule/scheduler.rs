@@ -45,6 +45,7 @@ pub struct Scheduler {
     probes: [BTreeSet<(u64, DestinationId)>; CLASSES],
     /// The class of the last connection opened.
     last_class: usize,
+    /// By class: true if its last connection was a probe.
     last_was_probe: [bool; CLASSES],
     deferred: DeferredJobs,
     /// Open connections. `open_unresponsive + open_backscatter <= open_mx <= open`.

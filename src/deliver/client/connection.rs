@@ -31,26 +31,26 @@ use crate::smtp::auth::Credentials;
 use crate::smtp::reply::{REPLY_LINE_BYTES_MAX, Received};
 use crate::tls::certificate;
 
-/// How connections are made.
+/// The settings and shared state for opening connections.
 #[derive(Clone)]
 pub struct Dialer {
     /// Source addresses, at most one of each family.
     pub bind: Vec<IpAddr>,
     /// Our name in EHLO.
     pub helo: String,
-    /// What the greetings of this cluster's own nodes end with.
+    /// The marker at the end of this cluster's own greetings, for loop detection.
     pub mark: String,
-    /// How long to wait for a connection.
+    /// Timeout for the TCP connection, and for a TLS handshake.
     pub connect_timeout: Duration,
-    /// How long to wait for the reply to the final dot; others are waited for half as long.
+    /// Timeout for the reply to the final dot. Other replies get half of it.
     pub reply_timeout: Duration,
-    /// TLS.
+    /// TLS client configurations.
     pub tls: ClientTls,
-    /// What comes of TLS is told to.
+    /// Counts TLS results for reports.
     pub reports: Arc<TlsReportCounts>,
     /// Names and passwords for hosts that want them.
     pub keychain: HostCredentials,
-    /// What is known of hosts.
+    /// Remembered behaviour of hosts.
     pub quirks: Arc<HostHints>,
 }
 
@@ -65,54 +65,52 @@ pub struct Connection {
     buffer: BytesMut,
     /// The host.
     pub host: Host,
-    /// What it offers.
+    /// The extensions in the host's EHLO reply.
     pub offered: Capabilities,
-    /// Whether another host of the destination might have taken its place, and could not be used
-    /// now.
+    /// True if a better host or session may be available later.
     pub is_fallback_host: bool,
-    /// Whether there is another host of the destination, of which no trouble is known.
+    /// True if the destination has another host without recent failures.
     pub has_other_hosts: bool,
-    /// Why it lacks the TLS that the host offers, if it does.
+    /// Set if the session is plaintext although the host offers TLS.
     plaintext_cause: Option<PlaintextCause>,
-    /// Why TLS did not come about, if it failed.
+    /// The error, if TLS failed.
     pub why_clear: Option<String>,
-    /// Whether the host has answered all that it was told.
+    /// True if the host has replied since the last write.
     awaits_command: bool,
-    /// Whether the next message is to have another connection.
+    /// True if the next message must use another connection.
     pub needs_new_connection: bool,
-    /// Whether what was refused is to be tried again at once: with TLS, which was left out and will
-    /// not be the next time.
+    /// True if rejected recipients are retried at once, with the TLS that was skipped.
     pub retry_with_tls: bool,
-    /// Transactions that it has seen to the end.
+    /// Number of completed transactions.
     pub transactions: u64,
-    /// Whether the host has said that its system takes no mail now, and there is no other.
+    /// True if the host's system takes no mail now, and there is no other host.
     pub reports_system_failure: bool,
-    /// Whether it has taken a MAIL command.
+    /// True once the host has accepted a MAIL command.
     pub accepted_sender: bool,
-    /// Whether TLS stands, if there is any.
+    /// True once the host can no longer reject the TLS handshake.
     is_tls_confirmed: bool,
     quirks: Arc<HostHints>,
     /// Protocol and cipher, if encrypted.
     pub tls: Option<String>,
 }
 
-/// Why a connection is in the clear though the host offers TLS.
+/// The reason for a plaintext session with a host that offers TLS.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum PlaintextCause {
-    /// It did not come about.
+    /// TLS failed just now.
     Failed,
-    /// It did not come about some minutes ago, and was not tried.
+    /// TLS failed some minutes ago, and was skipped.
     Remembered,
 }
 
-/// The port on which TLS comes before all else (RFC 8314 §3.3).
+/// The port of implicit TLS (RFC 8314 §3.3).
 const SUBMISSIONS_PORT: u16 = 465;
 /// An AUTH command that is longer goes in two lines (RFC 4954 §4).
 const COMMAND_BYTES_MAX: usize = 510;
 /// Longest reason, characters.
 const REASON_CHARS_MAX: usize = 400;
 
-/// Why there is no connection, or no longer one. Begins with an enhanced status code.
+/// The reason that a connection failed. The text begins with an enhanced status code.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConnectionError(pub String);
 
@@ -121,10 +119,10 @@ impl ConnectionError {
         DiagnosticCode::parse(&self.0)
     }
 
-    /// With more to be said.
+    /// Appends `more` to the text.
     fn and(self, more: &str) -> ConnectionError {
-        // Our own texts hold no parenthesis, which would end a status in the log; a peer's greeting
-        // has no say in their length.
+        // A parenthesis would end the status in the mail log, and a long greeting must not inflate
+        // it.
         let text = (self.0 + more).replace('(', "[").replace(')', "]");
         ConnectionError(text.chars().take(REASON_CHARS_MAX).collect())
     }
@@ -135,8 +133,8 @@ fn broken(status: EnhancedStatus, why: impl std::fmt::Display) -> ConnectionErro
 }
 
 impl Dialer {
-    /// The addresses from which connections come, one of each family: that which is set, or what
-    /// the system would choose for a destination far away. Sends nothing.
+    /// Returns the source address of each family: the configured one, or the system's choice for a
+    /// remote host. Sends nothing.
     pub fn egress(&self) -> Vec<IpAddr> {
         // Addresses that are reserved for documentation (RFC 5737, RFC 3849): a route to anywhere
         // is one to them.
@@ -152,17 +150,16 @@ impl Dialer {
         each.collect()
     }
 
-    /// The address that is set for destinations of this one's family.
+    /// Returns the configured source address for the family of `destination`.
     fn source(&self, destination: IpAddr) -> Option<IpAddr> {
         self.bind.iter().find(|a| a.is_ipv4() == destination.is_ipv4()).copied()
     }
 
-    /// Connects, greets, encrypts as the host needs it, and logs in if there is a name for it,
-    /// within `patience` and the time that a message's reply may take.
+    /// Connects, greets, starts TLS and logs in as needed, within both `time_limit` and
+    /// `reply_timeout`.
     ///
     /// # Errors
-    /// [`ConnectionError`] with the reason, which is one to give mail up only if the mail itself
-    /// requires TLS (RFC 8689 §4.2.1): one of 5.
+    /// The error is permanent only if the message itself requires TLS (RFC 8689 §4.2.1).
     pub async fn open(
         &self,
         host: &Host,
@@ -172,15 +169,14 @@ impl Dialer {
         // Each of its replies may take half of that.
         let opened = timeout(self.reply_timeout.min(time_limit), self.open_and_log_in(host, tls_min)).await;
         opened.unwrap_or_else(|_| {
-            // As the last one it has all the time that it may take.
+            // The host goes last next time, where it gets the full timeout.
             self.quirks.record_failure(host.address, clock::now());
             Err(broken(EnhancedStatus::BAD_CONNECTION, format!("{} takes too long to begin", host.name)))
         })
     }
 
     async fn open_and_log_in(&self, host: &Host, tls_min: TlsMin) -> Result<Connection, ConnectionError> {
-        // Who an MX is its domain says: it might name a host that there is a password for, and
-        // stand in its place.
+        // An MX gets no password, because any domain could name such a host and impersonate it.
         let credentials = self.keychain.of(&host.name, host.address.port()).filter(|_| host.is_of_route);
         let Some(credentials) = credentials else { return self.encrypted(host, tls_min).await };
         if !matches!(
@@ -225,7 +221,7 @@ impl Dialer {
                     Err(why) => why,
                     Ok(mut connection) => match connection.ehlo(self).await {
                         Ok(()) => return Ok(connection),
-                        // What goes wrong within TLS is no reason to do without it.
+                        // A failure within established TLS is no reason for plaintext.
                         Err(why) if connection.is_tls_confirmed => return Err(why),
                         Err(why) => why,
                     },
@@ -295,15 +291,14 @@ impl Dialer {
     }
 }
 
-/// Whether a handshake failed for the host's certificate, and not for want of a connection.
+/// True if the handshake failed because of the host's certificate.
 fn is_of_certificate(e: &std::io::Error) -> bool {
     let e = e.get_ref().and_then(|e| e.downcast_ref::<rustls::Error>());
-    // The latter has our own verifier's words.
+    // `General` carries the errors of this relay's own verifier.
     matches!(e, Some(rustls::Error::InvalidCertificate(_) | rustls::Error::General(_)))
 }
 
-/// What is reported of a session that stands: under a policy that is being tested, what would have
-/// come of it.
+/// Returns the result to report for a session: under MTA-STS `testing`, the result of enforcement.
 fn testing_mode_result(
     session: &rustls::ClientConnection,
     host: &Host,
@@ -318,7 +313,7 @@ fn testing_mode_result(
     judged.map_err(|e| TlsFailure::of(Some(&e)))
 }
 
-/// Whose certificate a host has to show.
+/// Returns the name that the host's certificate must match.
 fn server_name(
     check: &CertificateCheck,
     (host, address): (&str, IpAddr),
@@ -330,8 +325,7 @@ fn server_name(
     };
     match (ServerName::try_from(name.to_owned()), check) {
         (Ok(name), _) => Ok(name),
-        // Some address would do for any name that no certificate can have: whoever answers for DNS
-        // could name one.
+        // Do not fall back to the address, because a forged DNS answer could choose it.
         (Err(_), CertificateCheck::WebPki(_)) => {
             Err(broken(EnhancedStatus::TLS_FAILED, format!("no certificate can be for {name}")))
         }
@@ -359,7 +353,7 @@ impl Connection {
         }
     }
 
-    /// Stays only with a host that promises what the mail needs (RFC 8689 §4.2.1).
+    /// Fails if the mail needs REQUIRETLS and the host lacks it (RFC 8689 §4.2.1).
     async fn check_requiretls(self) -> Result<Connection, ConnectionError> {
         if self.host.must_require_tls && !self.offered.require_tls {
             let name = &self.host.name;
@@ -369,8 +363,7 @@ impl Connection {
         Ok(self)
     }
 
-    /// Leaves a host that gets no mail for this reason; not without a word if it waits for one
-    /// (RFC 5321 §4.1.1.10).
+    /// Returns `why`, after QUIT if the host awaits a command (RFC 5321 §4.1.1.10).
     async fn quit_and_fail(self, why: ConnectionError) -> ConnectionError {
         if self.awaits_command {
             self.quit().await;
@@ -378,8 +371,7 @@ impl Connection {
         why
     }
 
-    /// Greets the host: at the beginning, and once more within TLS, where nothing counts that was
-    /// said before (RFC 3207 §4.2).
+    /// Sends EHLO, LHLO or HELO. Runs again within TLS, replacing the capabilities (RFC 3207 §4.2).
     async fn ehlo(&mut self, dialer: &Dialer) -> Result<(), ConnectionError> {
         let is_lmtp = self.host.protocol == Protocol::Lmtp;
         // RFC 2033 §4.1
@@ -406,7 +398,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Says who we are (RFC 4954).
+    /// Authenticates (RFC 4954).
     async fn log_in(
         &mut self,
         credentials: &Credentials,
@@ -433,8 +425,7 @@ impl Connection {
             self.send(format!("{line}\r\n").as_bytes()).await?;
             let reply = self.reply(time_limit).await?;
             if reply.code != if n == last { 235 } else { 334 } {
-                // Senders may read why their mail waits; names and what a host says to them are not
-                // for these.
+                // Senders may see the error, so it omits the login name and the host's reply.
                 let (host, name, reply) = (&self.host.name, &credentials.name, reply.one_line());
                 tracing::warn!(host, name, reply, "a host does not let us in");
                 return Err(broken(EnhancedStatus::LOGIN_FAILED, format!("{host} does not let us in")));
@@ -443,22 +434,22 @@ impl Connection {
         Ok(())
     }
 
-    /// Whether the host takes the chunks that it offers to take, if that was found out.
+    /// Returns whether BDAT works with this host, if known.
     pub fn takes_chunks(&self) -> Option<bool> {
         self.quirks.takes_chunks(self.host.address, clock::now())
     }
 
-    /// That is found out.
+    /// Remembers whether BDAT works with this host.
     pub fn note_chunks(&self, takes_them: bool) {
         self.quirks.note_chunks(self.host.address, takes_them, clock::now());
     }
 
-    /// A transaction broke off, or the host takes no mail now.
+    /// Remembers a lost transaction or system failure, so other hosts go first.
     pub fn record_failure(&self) {
         self.quirks.record_failure(self.host.address, clock::now());
     }
 
-    /// Whether TLS was left out that might be there.
+    /// True if TLS was skipped because of an earlier failure.
     pub fn skipped_tls(&self) -> bool {
         self.plaintext_cause == Some(PlaintextCause::Remembered)
     }
@@ -486,8 +477,7 @@ impl Connection {
         dialer: &Dialer,
     ) -> Result<Connection, ConnectionError> {
         self.send(b"STARTTLS\r\n").await?;
-        // Who says nothing to it gets the mail in the clear, if that will do, while there is still
-        // time for it.
+        // Opportunistic TLS waits only briefly, to leave time for a plaintext connection.
         let is_needed = matches!(self.host.need, TlsRequirement::Always(_));
         let time_limit = if is_needed { dialer.reply_timeout / 2 } else { dialer.connect_timeout };
         let reply = self.reply(time_limit).await.inspect_err(|_| {
@@ -538,17 +528,15 @@ impl Connection {
             testing_mode_result(stream.get_ref().1, &self.host, dialer),
         );
         let tls = Some(certificate::session_text(stream.get_ref().1));
-        // Octets that came in the clear after the 220 are forgotten with the buffer. In TLS 1.3 the
-        // host may refuse the handshake after we are through with it, until it has said something
-        // (RFC 8446 §2).
+        // Plaintext received after the 220 is discarded with the buffer. In TLS 1.3 the host may
+        // still reject the handshake until it sends data (RFC 8446 §2).
         let is_tls_confirmed =
             stream.get_ref().1.protocol_version() != Some(rustls::ProtocolVersion::TLSv1_3);
         let (stream, buffer) = (Box::new(stream), BytesMut::new());
         Ok(Connection { stream, buffer, tls, is_tls_confirmed, ..self })
     }
 
-    /// Sends octets. A destination that takes none for three minutes is given up
-    /// (RFC 5321 §4.5.3.2.5).
+    /// Sends `bytes`, giving up after three minutes (RFC 5321 §4.5.3.2.5).
     pub async fn send(&mut self, bytes: &[u8]) -> Result<(), ConnectionError> {
         self.awaits_command = false;
         let sent = async {
@@ -570,14 +558,13 @@ impl Connection {
     /// Waits for a reply.
     pub async fn reply(&mut self, time_limit: Duration) -> Result<Received, ConnectionError> {
         let read = async {
-            // So far it was looked at, and its last line begins there.
-            let (mut looked, mut line) = (0, 0);
+            // Offsets of the first unscanned byte and of the last line's start.
+            let (mut scanned, mut line) = (0, 0);
             loop {
-                let end = memchr::memrchr(b'\n', &self.buffer[looked..]).map(|at| looked + at + 1);
-                (looked, line) = (self.buffer.len(), end.unwrap_or(line));
-                // Only a line's end can be a reply's; a host that sends it by the octet is to cost
-                // no more than others.
-                if end.is_some() || looked - line > REPLY_LINE_BYTES_MAX {
+                let end = memchr::memrchr(b'\n', &self.buffer[scanned..]).map(|at| scanned + at + 1);
+                (scanned, line) = (self.buffer.len(), end.unwrap_or(line));
+                // Parse only at line ends, so a reply sent byte by byte costs no more than others.
+                if end.is_some() || scanned - line > REPLY_LINE_BYTES_MAX {
                     match Received::take(&self.buffer) {
                         Ok(Some((reply, used))) => {
                             self.buffer.advance(used);
@@ -616,7 +603,7 @@ impl Connection {
             .unwrap_or_else(|_| Err(broken(EnhancedStatus::BAD_CONNECTION, "timed out waiting for a reply")))
     }
 
-    /// What the log says of its TLS, and why it is so.
+    /// Returns the mail log line about this session's TLS.
     pub fn tls_log_line(&self) -> String {
         let Host { name, address, need, grounds, is_proven, .. } = &self.host;
         let to = format!("{name}[{}]:{}", address.ip(), address.port());
@@ -634,8 +621,7 @@ impl Connection {
         format!("No TLS connection to {to}: {why}{more}; wanted: {need} ({grounds})")
     }
 
-    /// Whether the host waits for its turn: it has said nothing that was not read, and has not hung
-    /// up.
+    /// True if the host has neither sent unread input nor closed the connection.
     pub async fn has_no_pending_input(&mut self) -> bool {
         if !self.buffer.is_empty() {
             return false;
@@ -644,19 +630,18 @@ impl Connection {
         tokio::select! {
             biased;
             _ = self.stream.read_buf(&mut self.buffer) => false,
-            // What has come is known to the runtime by then.
+            // After one yield the runtime has noticed any input that has arrived.
             () = tokio::task::yield_now() => true,
         }
     }
 
-    /// Waits until the destination says something or closes, which a destination that is not spoken
-    /// to should not.
+    /// Waits until the host sends input or closes. Either makes an idle connection unusable.
     pub async fn wait_for_input(&mut self) {
         self.buffer.reserve(512);
         drop(self.stream.read_buf(&mut self.buffer).await);
     }
 
-    /// Says goodbye.
+    /// Sends QUIT and closes the connection.
     pub async fn quit(mut self) {
         let time_limit = Duration::from_secs(5);
         if self.send(b"QUIT\r\n").await.is_ok() {
@@ -671,8 +656,8 @@ impl Connection {
 mod tests {
     use super::*;
 
-    /// Whoever answers for DNS may name a host that a policy's wildcard covers and no certificate
-    /// can, and have a certificate for its address.
+    /// Forged DNS could give a name that matches a policy's wildcard but no certificate, and an
+    /// address that has one.
     #[test]
     fn an_address_stands_for_no_name_that_has_to_be_proven() {
         let address = IpAddr::from([192, 0, 2, 1]);

@@ -44,7 +44,7 @@ pub(crate) struct Settlement {
     pub(crate) fence: Fence,
 }
 
-/// Where results go. Clones share it.
+/// A handle to the task that commits results.
 #[derive(Clone)]
 pub(crate) struct Settler {
     queue: mpsc::Sender<Settlement>,
@@ -155,7 +155,7 @@ async fn gather(
                             tracing::error!(results = names.len(), "results are larger than an entry");
                             break;
                         }
-                        // Whoever leads now decides anew.
+                        // The current leader decides anew.
                         Err(_) if fence != Fence::Any => break,
                         Err(e) => tracing::warn!(error = %e, results = names.len(), "settling; trying again"),
                     }

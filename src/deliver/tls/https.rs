@@ -20,7 +20,7 @@ use crate::dns::Dns;
 use crate::queue::command::TlsMin;
 
 /// For one address.
-const CONNECT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Addresses of a host that are tried.
 const ADDRESSES_MAX: usize = 4;
 
@@ -45,7 +45,7 @@ pub(crate) async fn ask(
     let mut stream = Err(anyhow::anyhow!("host {host} has no address"));
     for address in addresses.into_iter().take(ADDRESSES_MAX) {
         let address = SocketAddr::new(address, port);
-        match timeout(CONNECT, TcpStream::connect(address)).await {
+        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
             Ok(Ok(connected)) => {
                 stream = Ok(connected);
                 break;

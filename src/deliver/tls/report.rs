@@ -19,7 +19,7 @@ const COLLECTORS_MAX: usize = 4;
 
 /// What a domain publishes on TLS (RFC 8460 §4.4, policy-type).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Kind {
+pub enum PolicyKind {
     /// TLSA records (DANE).
     Tlsa,
     /// An MTA-STS policy.
@@ -86,7 +86,7 @@ impl TlsFailure {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AppliedTlsPolicy {
     domain: String,
-    kind: Kind,
+    kind: PolicyKind,
     text: Vec<String>,
     mx: Vec<String>,
     /// Whether its certificate is looked at for the report alone; and if so, whether the policy
@@ -108,7 +108,7 @@ impl AppliedTlsPolicy {
     ) -> AppliedTlsPolicy {
         let nothing = AppliedTlsPolicy {
             domain: domain.into(),
-            kind: Kind::None,
+            kind: PolicyKind::None,
             text: Vec::new(),
             mx: Vec::new(),
             tested: None,
@@ -117,22 +117,28 @@ impl AppliedTlsPolicy {
         // That is a word that there is none (RFC 8461 §5).
         let sts = sts.filter(|sts| sts.mode != Mode::None);
         let lacking = |kind, what| AppliedTlsPolicy { kind, lacks: Some(what), ..nothing.clone() };
-        let of_host = |what| AppliedTlsPolicy { mx: vec![host.into()], ..lacking(Kind::Tlsa, what) };
+        let of_host = |what| AppliedTlsPolicy { mx: vec![host.into()], ..lacking(PolicyKind::Tlsa, what) };
         match (tlsa, sts) {
             (TlsaLookup::Usable(anchors), _) => {
                 let mut text = anchors.texts();
                 text.sort(); // name servers give them in any order
                 let name = if anchors.name().is_empty() { host } else { anchors.name() };
-                AppliedTlsPolicy { kind: Kind::Tlsa, text, mx: vec![name.into()], ..nothing }
+                AppliedTlsPolicy { kind: PolicyKind::Tlsa, text, mx: vec![name.into()], ..nothing }
             }
             (TlsaLookup::Unknown(_), _) => of_host(TlsFailure::DnssecInvalid),
             (_, Some(sts)) => {
                 let tested = (sts.mode == Mode::Testing).then(|| sts.lists(host));
-                AppliedTlsPolicy { kind: Kind::Sts, text: sts.texts(), mx: sts.mx.clone(), tested, ..nothing }
+                AppliedTlsPolicy {
+                    kind: PolicyKind::Sts,
+                    text: sts.texts(),
+                    mx: sts.mx.clone(),
+                    tested,
+                    ..nothing
+                }
             }
             (TlsaLookup::Unusable(_), None) => of_host(TlsFailure::TlsaInvalid),
             (TlsaLookup::None(_), None) if !is_sts_known => {
-                lacking(Kind::Sts, TlsFailure::StsPolicyFetchError)
+                lacking(PolicyKind::Sts, TlsFailure::StsPolicyFetchError)
             }
             (TlsaLookup::None(_), None) => nothing,
         }
@@ -143,10 +149,10 @@ impl AppliedTlsPolicy {
 pub type SessionAddresses = [Option<IpAddr>; 2];
 
 /// A policy: whose, of what kind, its text, and the MX hosts that it is for.
-type Key = (String, Kind, Vec<String>, Vec<String>);
+type Key = (String, PolicyKind, Vec<String>, Vec<String>);
 
 #[derive(Debug, Default)]
-struct Counted {
+struct PolicyCounts {
     good: u64,
     failed: u64,
     failures: BTreeMap<(TlsFailure, String, SessionAddresses), u64>,
@@ -154,8 +160,8 @@ struct Counted {
 
 /// What was counted on one day, by policy.
 #[derive(Debug, Default)]
-pub struct Counts {
-    by_policy: BTreeMap<Key, Counted>,
+pub struct DailyCounts {
+    by_policy: BTreeMap<Key, PolicyCounts>,
     text_bytes: usize,
 }
 
@@ -171,7 +177,7 @@ pub struct ReportHeader<'a> {
     pub node: u64,
 }
 
-impl Counts {
+impl DailyCounts {
     /// Counts a session with a host; one without addresses never began.
     pub fn note(
         &mut self,
@@ -210,12 +216,12 @@ impl Counts {
         let mut policies: BTreeMap<String, Vec<Value>> = BTreeMap::new();
         for ((domain, kind, text, mx), counted) in self.by_policy {
             let word = match kind {
-                Kind::Tlsa => "tlsa",
-                Kind::Sts => "sts",
-                Kind::None => "no-policy-found",
+                PolicyKind::Tlsa => "tlsa",
+                PolicyKind::Sts => "sts",
+                PolicyKind::None => "no-policy-found",
             };
             // TLSA records are those of a host (RFC 8460 §1.1).
-            let base = mx.first().filter(|_| kind == Kind::Tlsa).unwrap_or(&domain).clone();
+            let base = mx.first().filter(|_| kind == PolicyKind::Tlsa).unwrap_or(&domain).clone();
             let failure = |((failure, host, ends), count): (
                 &(TlsFailure, String, SessionAddresses),
                 &u64,
@@ -277,11 +283,11 @@ mod tests {
 
     #[test]
     fn a_report_has_what_was_counted() {
-        let mut counts = Counts::default();
+        let mut counts = DailyCounts::default();
         let sts = Policy { mode: Mode::Testing, mx: vec!["*.d.example".into()], max_age_s: 60 };
         let none = TlsaLookup::None(String::new());
         let testing = AppliedTlsPolicy::new("d.example", "mx.d.example", &none, Some(&sts), true);
-        assert_eq!((testing.tested, testing.kind), (Some(true), Kind::Sts));
+        assert_eq!((testing.tested, testing.kind), (Some(true), PolicyKind::Sts));
         assert_eq!(
             AppliedTlsPolicy::new("d.example", "mx.e.example", &none, Some(&sts), true).tested,
             Some(false)
@@ -320,15 +326,15 @@ mod tests {
         let sts = Policy { mode: Mode::Enforce, mx: vec!["mx.d.example".into()], max_age_s: 60 };
         let why = String::new;
         for (tlsa, sts, is_sts_known, kind, lacks) in [
-            (TlsaLookup::Unknown(why()), Some(&sts), true, Kind::Tlsa, Some(TlsFailure::DnssecInvalid)),
-            (TlsaLookup::Unusable(why()), Some(&sts), true, Kind::Sts, None),
-            (TlsaLookup::Unusable(why()), None, true, Kind::Tlsa, Some(TlsFailure::TlsaInvalid)),
-            (TlsaLookup::None(why()), None, false, Kind::Sts, Some(TlsFailure::StsPolicyFetchError)),
-            (TlsaLookup::None(why()), None, true, Kind::None, None),
+            (TlsaLookup::Unknown(why()), Some(&sts), true, PolicyKind::Tlsa, Some(TlsFailure::DnssecInvalid)),
+            (TlsaLookup::Unusable(why()), Some(&sts), true, PolicyKind::Sts, None),
+            (TlsaLookup::Unusable(why()), None, true, PolicyKind::Tlsa, Some(TlsFailure::TlsaInvalid)),
+            (TlsaLookup::None(why()), None, false, PolicyKind::Sts, Some(TlsFailure::StsPolicyFetchError)),
+            (TlsaLookup::None(why()), None, true, PolicyKind::None, None),
         ] {
             let applied = AppliedTlsPolicy::new("d.example", "mx.d.example", &tlsa, sts, is_sts_known);
             assert_eq!((applied.kind, applied.lacks), (kind, lacks), "{tlsa:?}");
-            let mut counts = Counts::default();
+            let mut counts = DailyCounts::default();
             counts.note(&applied, "mx.d.example", [None; 2], Ok(()));
             let counted = counts.by_policy.values().next().unwrap();
             assert_eq!((counted.good, counted.failed), if lacks.is_some() { (0, 1) } else { (1, 0) });
@@ -337,7 +343,7 @@ mod tests {
 
     #[test]
     fn memory_is_bounded() {
-        let mut counts = Counts::default();
+        let mut counts = DailyCounts::default();
         let none = TlsaLookup::None(String::new());
         for n in 0..POLICIES_MAX + 10 {
             let applied = AppliedTlsPolicy::new(&n.to_string(), "mx", &none, None, true);
@@ -352,12 +358,12 @@ mod tests {
                 Err(TlsFailure::ValidationFailure),
             );
         }
-        let first = &counts.by_policy[&("0".into(), Kind::None, vec![], vec![])];
+        let first = &counts.by_policy[&("0".into(), PolicyKind::None, vec![], vec![])];
         assert_eq!(
             (counts.by_policy.len(), first.failed, first.failures.len()),
             (POLICIES_MAX, 256, FAILURES_MAX)
         );
-        let mut counts = Counts::default();
+        let mut counts = DailyCounts::default();
         for n in 0..1000 {
             let long = AppliedTlsPolicy {
                 text: vec!["x".repeat(100_000)],

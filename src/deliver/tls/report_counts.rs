@@ -5,7 +5,7 @@
 use std::net::IpAddr;
 use std::sync::Mutex;
 
-use super::report::{AppliedTlsPolicy, Counts, SessionAddresses, TlsFailure};
+use super::report::{AppliedTlsPolicy, DailyCounts, SessionAddresses, TlsFailure};
 use crate::clock;
 use crate::deliver::host::candidate::{Host, RejectedHost};
 use crate::sync::lock;
@@ -16,8 +16,8 @@ const SPREAD_S: u64 = 4 * 3600;
 const DAYS_MAX: usize = 2;
 
 struct Days {
-    today: (u64, Counts),
-    finished: Vec<(u64, Counts)>,
+    today: (u64, DailyCounts),
+    finished: Vec<(u64, DailyCounts)>,
 }
 
 /// Counts that are not yet reported.
@@ -29,7 +29,7 @@ pub struct TlsReportCounts {
 
 impl Default for TlsReportCounts {
     fn default() -> TlsReportCounts {
-        let days = Days { today: (clock::unix_s() / 86_400, Counts::default()), finished: Vec::new() };
+        let days = Days { today: (clock::unix_s() / 86_400, DailyCounts::default()), finished: Vec::new() };
         TlsReportCounts { days: Mutex::new(days), at_s: u64::from(clock::random()) % SPREAD_S }
     }
 }
@@ -62,7 +62,7 @@ impl TlsReportCounts {
     }
 
     /// Takes the finished days whose reporting time has come.
-    pub(super) fn due(&self, now_s: u64) -> Vec<(u64, Counts)> {
+    pub(super) fn due(&self, now_s: u64) -> Vec<(u64, DailyCounts)> {
         let mut days = lock(&self.days);
         days.roll_over(now_s / 86_400);
         let is_due = |day: u64| now_s >= (day + 1) * 86_400 + self.at_s;
@@ -73,7 +73,7 @@ impl TlsReportCounts {
 impl Days {
     fn roll_over(&mut self, today: u64) {
         if today != self.today.0 {
-            let finished = std::mem::replace(&mut self.today, (today, Counts::default()));
+            let finished = std::mem::replace(&mut self.today, (today, DailyCounts::default()));
             self.finished.push(finished);
             self.finished.drain(..self.finished.len().saturating_sub(DAYS_MAX));
         }

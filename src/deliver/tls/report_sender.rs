@@ -12,7 +12,7 @@ use hyper::{Request, Uri};
 use tokio::time::timeout;
 
 use super::https;
-use super::report::{Counts, ReportHeader, collectors};
+use super::report::{DailyCounts, ReportHeader, collectors};
 pub use super::report_counts::TlsReportCounts; // MOVED
 use crate::clock;
 use crate::deliver::config::DeliveryConfig;
@@ -48,7 +48,7 @@ struct PendingReport {
 }
 
 /// Sends one day's reports, unless the engine is dropped.
-async fn send(delivery: Weak<DeliveryEngine>, day: u64, counts: Counts) {
+async fn send(delivery: Weak<DeliveryEngine>, day: u64, counts: DailyCounts) {
     let known = delivery.upgrade().map(|delivery| (delivery.setup(), delivery.node_id()));
     let Some((config, node)) = known else { return };
     let (organization, contact) = (&config.settings.hostname, &config.settings.postmaster);
