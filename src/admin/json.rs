@@ -75,8 +75,9 @@ pub(super) fn removal(removal: Removal) -> Value {
 pub(super) fn message(listed: ListedMessage) -> Value {
     let (message, envelope) = (&listed.message, &listed.message.envelope);
     let recipients = envelope.recipients.iter().zip(listed.recipients);
-    let recipients: Vec<Value> =
-        recipients.map(|(stored, details)| recipient(stored, details, listed.next_attempt_ms)).collect();
+    let recipients: Vec<Value> = recipients
+        .map(|(stored, details)| listed_recipient(stored, details, listed.next_attempt_ms))
+        .collect();
     json!({
         "id": message.id.to_string(), "sender": envelope.sender.to_string(), "size": message.size,
         "arrival_time": envelope.arrival_unix_s, "age_s": listed.age_ms / 1000,
@@ -84,7 +85,7 @@ pub(super) fn message(listed: ListedMessage) -> Value {
     })
 }
 
-fn recipient(stored: &Recipient, details: ListedRecipient, next_attempt_ms: Option<u64>) -> Value {
+fn listed_recipient(stored: &Recipient, details: ListedRecipient, next_attempt_ms: Option<u64>) -> Value {
     let state = match stored.state {
         RecipientState::Pending if stored.attempts > 0 => "deferred",
         RecipientState::Pending => "pending",

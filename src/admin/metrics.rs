@@ -24,7 +24,7 @@ pub struct Sample<'a> {
     pub totals: Totals,
     /// Age of the oldest message, ms.
     pub oldest_ms: u64,
-    /// Messages that are held, and how many of these count as deferred; only the leader counts them.
+    /// On the leader: the number of held messages, and of the deferred ones among them.
     pub held: Option<(usize, usize)>,
     /// Hosts of routes that cannot be reached, and why; only the leader knows.
     pub routes_down: BTreeMap<String, Arc<str>>,

@@ -107,7 +107,7 @@ impl Difference {
         }
     }
 
-    /// More than a fifth of a list rarely goes at once, and a file that was cut short looks like it. So does one that lacks the line for all others.
+    /// Losing over a fifth of a list, or its catch-all, suggests a truncated file.
     fn is_drastic(&self) -> bool {
         self.removed.len() * 5 > self.before || self.removed.iter().any(String::is_empty)
     }
@@ -133,7 +133,8 @@ impl Difference {
         }
     }
 
-    /// Stops what is drastic, and does the rest: first what is added, so that nobody is refused who is in either list. Last of all a whole list comes in force.
+    /// Applies the change unless it is drastic. Additions come first, so that no address in either
+    /// list is refused. A complete list is enforced last.
     fn apply(
         self,
         present: &CurrentList,

@@ -72,7 +72,8 @@ fn shown(config: &Config, next: Option<&Path>) -> anyhow::Result<Vec<PresentedCe
         let mut next = by_itself(25, "--next", file)?;
         let chain = next[0].chain.clone();
         let names = certificate::names(&chain[0]);
-        // Wherever one of its names is asked for, and where another is shown for want of a better one, whose place it takes: they have a name in common.
+        // The next certificate is shown for each of its names, and wherever it replaces a fallback
+        // certificate with which it shares a name.
         let is_next = |old: &&PresentedCertificate| {
             let succeeds = || certificate::names(&old.chain[0]).iter().any(|name| names.contains(name));
             is_for(&chain[0], &old.name) || !is_for(&old.chain[0], &old.name) && succeeds()
@@ -91,8 +92,8 @@ fn shown(config: &Config, next: Option<&Path>) -> anyhow::Result<Vec<PresentedCe
     Ok(all)
 }
 
-/// Prints the records, `3 1 1`: the key itself, whoever signed it and however long that counts. Tells of those that are missing where others are published;
-/// whether there are none, and all could be looked up.
+/// Prints the `3 1 1` records, which name the key regardless of issuer and expiry. Returns false,
+/// with a warning, if published records lack one or a look-up fails.
 ///
 /// # Errors
 /// If a certificate cannot be read.
@@ -131,7 +132,7 @@ mod tests {
 
     use super::*;
 
-    /// Each certificate has a record at the port and the name under which a client sees it, and the next one before it is used.
+    /// Each certificate, including the next, has a record for each port and name that shows it.
     #[test]
     fn each_certificate_has_a_record_where_clients_see_it() {
         let dir = tempfile::tempdir().unwrap();

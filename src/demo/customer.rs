@@ -26,7 +26,7 @@ pub struct Options {
 
 /// A copy that was taken.
 #[derive(Clone, Copy, Debug)]
-pub struct Copy {
+pub struct ReceivedCopy {
     /// How often.
     pub times: u64,
     /// Whether all its octets were right each time.

@@ -30,9 +30,9 @@ use serde_json::{Value, json};
 use crate::clock;
 use crate::sync::lock;
 use processes::{Customer, Nodes};
-use sender::{Outcome, Sent};
+use sender::{SendOutcome, SentMessage};
 
-/// How long and how much.
+/// The arguments of `demo`.
 #[derive(Args, Clone, Debug)]
 pub struct Options {
     /// Messages to send
@@ -54,7 +54,7 @@ pub struct Options {
 
 /// Clients of each node.
 const CLIENTS_PER_NODE: usize = 4;
-/// The first hand-off after which the customer must have everything.
+/// Time after the last message for the customer to have received everything.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(40);
 /// The erasure time of the demonstration's nodes.
 const ERASE_WITHIN: Duration = Duration::from_secs(5);
@@ -74,10 +74,10 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         bail!("--messages must be at least 30, --rate at least 1, --size 200 to 10485760");
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    runtime.block_on(story(options))
+    runtime.block_on(demonstrate(options))
 }
 
-async fn story(options: &Options) -> anyhow::Result<ExitCode> {
+async fn demonstrate(options: &Options) -> anyhow::Result<ExitCode> {
     let quiet = options.json;
     let temporary = std::env::temp_dir().join(format!("holdfast-demo-{}", std::process::id()));
     let dir = options.keep.clone().unwrap_or(temporary);
@@ -93,16 +93,59 @@ async fn story(options: &Options) -> anyhow::Result<ExitCode> {
     nodes.route("demo.example", &customer.address)?;
     say(quiet, &format!("  formed in {:.1} s; node {leader} leads", began.elapsed().as_secs_f64()));
 
+    let (history, victim, killed_at) = send_and_kill_leader(options, &mut nodes, &customer).await?;
+    say(quiet, "draining");
+    let accepted: BTreeSet<String> = history
+        .iter()
+        .filter(|s| s.outcome == SendOutcome::Accepted)
+        .flat_map(|s| s.copies.iter().cloned())
+        .collect();
+    let deadline = clock::after(DELIVERY_TIMEOUT);
+    while clock::now() < deadline && !accepted.iter().all(|copy| customer.has(copy)) {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    while clock::now() < deadline && nodes.queued()? > 0 {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    say(quiet, &format!("waiting for erasure (at most {} s)", ERASE_WITHIN.as_secs()));
+    let deadline = clock::after(ERASE_WITHIN + Duration::from_secs(3));
+    let mut readable = readable_bodies(&dir)?;
+    while readable > 0 && clock::now() < deadline {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        readable = readable_bodies(&dir)?;
+    }
+    let got = customer.stop().await?;
+    let result = summarize(&history, &accepted, &got, readable, victim, killed_at);
+    nodes.stop().await;
+    let good = result["lost"] == 0 && result["bodies_readable_after_erasure"] == 0 && result["altered"] == 0;
+    match options.json {
+        true => println!("{result}"),
+        false => print_table(&result, good, began.elapsed()),
+    }
+    if options.keep.is_none() {
+        if good {
+            std::fs::remove_dir_all(&dir).with_context(|| format!("removing {}", dir.display()))?;
+        } else {
+            say(quiet, &format!("files and logs are kept in {}", dir.display()));
+        }
+    }
+    Ok(ExitCode::from(u8::from(!good)))
+}
+
+/// Spreads the messages over the clients of all nodes, and starts the clients.
+fn start_clients(
+    options: &Options,
+    nodes: &Nodes,
+    history: &Arc<Mutex<Vec<SentMessage>>>,
+) -> Vec<tokio::task::JoinHandle<()>> {
     let plan = sender::plan(options.messages, options.size);
-    let history: Arc<Mutex<Vec<Sent>>> = Arc::default();
-    say(quiet, &format!("sending {} messages at {}/s to all three nodes", plan.len(), options.rate));
+    say(options.json, &format!("sending {} messages at {}/s to all three nodes", plan.len(), options.rate));
     let mut clients = Vec::new();
     let mut shares: Vec<Vec<sender::Mail>> = vec![Vec::new(); 3 * CLIENTS_PER_NODE];
     for (n, mail) in plan.into_iter().enumerate() {
         let count = shares.len();
         shares[n % count].push(mail);
     }
-    let start = clock::now();
     for (n, share) in shares.into_iter().enumerate() {
         let (address, history) = (nodes.smtp(1 + n as u64 % 3), history.clone());
         let node = 1 + n as u64 % 3;
@@ -114,10 +157,25 @@ async fn story(options: &Options) -> anyhow::Result<ExitCode> {
             sender::run(node, address, starttls, share, interval, history).await;
         }));
     }
-    let taken = || lock(&history).iter().filter(|s| s.outcome == Outcome::Accepted).count();
+    clients
+}
+
+/// Sends all messages, killing the leader half way and restarting it.
+///
+/// Returns the transactions, the killed node, and the time of the kill.
+async fn send_and_kill_leader(
+    options: &Options,
+    nodes: &mut Nodes,
+    customer: &Customer,
+) -> anyhow::Result<(Vec<SentMessage>, u64, Instant)> {
+    let quiet = options.json;
+    let history = Arc::default();
+    let clients = start_clients(options, nodes, &history);
+    let start = clock::now();
+    let taken = || lock(&history).iter().filter(|s| s.outcome == SendOutcome::Accepted).count();
     let mut killed: Option<(u64, Instant)> = None;
     let mut restarted = false;
-    let mut next_word = Duration::ZERO;
+    let mut next_report = Duration::ZERO;
     while clients.iter().any(|c| !c.is_finished()) {
         tokio::time::sleep(Duration::from_millis(50)).await;
         if killed.is_none() && lock(&history).len() * 2 >= options.messages {
@@ -134,8 +192,8 @@ async fn story(options: &Options) -> anyhow::Result<ExitCode> {
             restarted = true;
             say(quiet, &format!("  node {victim} restarted"));
         }
-        if start.elapsed() > next_word {
-            next_word += Duration::from_secs(2);
+        if start.elapsed() > next_report {
+            next_report += Duration::from_secs(2);
             say(
                 quiet,
                 &format!(
@@ -155,45 +213,10 @@ async fn story(options: &Options) -> anyhow::Result<ExitCode> {
         nodes.start(victim)?;
     }
     let history = std::mem::take(&mut *lock(&history));
-    say(quiet, "draining");
-    let accepted: BTreeSet<String> = history
-        .iter()
-        .filter(|s| s.outcome == Outcome::Accepted)
-        .flat_map(|s| s.copies.iter().cloned())
-        .collect();
-    let deadline = clock::after(DELIVERY_TIMEOUT);
-    while clock::now() < deadline && !accepted.iter().all(|copy| customer.has(copy)) {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    while clock::now() < deadline && nodes.queued()? > 0 {
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-    say(quiet, &format!("waiting for erasure (at most {} s)", ERASE_WITHIN.as_secs()));
-    let deadline = clock::after(ERASE_WITHIN + Duration::from_secs(3));
-    let mut readable = readable_bodies(&dir)?;
-    while readable > 0 && clock::now() < deadline {
-        tokio::time::sleep(Duration::from_millis(500)).await;
-        readable = readable_bodies(&dir)?;
-    }
-    let got = customer.stop().await?;
-    let result = judge(&history, &accepted, &got, readable, victim, killed_at);
-    nodes.stop().await;
-    let good = result["lost"] == 0 && result["bodies_readable_after_erasure"] == 0 && result["altered"] == 0;
-    match options.json {
-        true => println!("{result}"),
-        false => print_table(&result, good, began.elapsed()),
-    }
-    if options.keep.is_none() {
-        if good {
-            std::fs::remove_dir_all(&dir).with_context(|| format!("removing {}", dir.display()))?;
-        } else {
-            say(quiet, &format!("files and logs are kept in {}", dir.display()));
-        }
-    }
-    Ok(ExitCode::from(u8::from(!good)))
+    Ok((history, victim, killed_at))
 }
 
-/// Bodies of which an octet pattern is still readable in any data directory.
+/// Counts the bodies whose canary is still readable in any data directory.
 fn readable_bodies(dir: &Path) -> anyhow::Result<usize> {
     let mut found = BTreeSet::new();
     for node in 1..=3 {
@@ -217,10 +240,10 @@ fn percentile(sorted: &[u64], percent: usize) -> u64 {
     sorted.get((sorted.len() * percent / 100).min(sorted.len().saturating_sub(1))).copied().unwrap_or(0)
 }
 
-fn judge(
-    history: &[Sent],
+fn summarize(
+    history: &[SentMessage],
     accepted: &BTreeSet<String>,
-    got: &BTreeMap<String, customer::Copy>,
+    got: &BTreeMap<String, customer::ReceivedCopy>,
     readable: usize,
     victim: u64,
     killed_at: Instant,
@@ -229,11 +252,11 @@ fn judge(
     let duplicated: u64 = got.values().map(|c| c.times - 1).sum();
     let altered = got.values().filter(|c| !c.intact).count();
     let mut latency: Vec<u64> =
-        history.iter().filter(|s| s.outcome == Outcome::Accepted).map(|s| s.reply_us).collect();
+        history.iter().filter(|s| s.outcome == SendOutcome::Accepted).map(|s| s.reply_us).collect();
     latency.sort_unstable();
     let next_250 = history
         .iter()
-        .filter(|s| s.outcome == Outcome::Accepted && s.node != victim && s.begun > killed_at)
+        .filter(|s| s.outcome == SendOutcome::Accepted && s.node != victim && s.begun > killed_at)
         .map(|s| s.ended)
         .min()
         .map(|at| at.duration_since(killed_at).as_millis() as u64);
@@ -241,13 +264,13 @@ fn judge(
         .map(|node| {
             let count = |outcome| history.iter().filter(|s| s.node == node && s.outcome == outcome).count();
             json!({
-                "node": node, "accepted": count(Outcome::Accepted), "refused": count(Outcome::Refused),
-                "failed": count(Outcome::Failed), "killed": node == victim,
+                "node": node, "accepted": count(SendOutcome::Accepted), "refused": count(SendOutcome::Refused),
+                "failed": count(SendOutcome::Failed), "killed": node == victim,
             })
         })
         .collect();
     json!({
-        "sent": history.len(), "accepted": history.iter().filter(|s| s.outcome == Outcome::Accepted).count(),
+        "sent": history.len(), "accepted": history.iter().filter(|s| s.outcome == SendOutcome::Accepted).count(),
         "copies_accepted": accepted.len(), "copies_handed_off": got.len(), "lost": lost, "duplicated": duplicated,
         "altered": altered, "nodes": per_node, "killed": victim, "kill_to_next_250_ms": next_250,
         "reply_p50_us": percentile(&latency, 50), "reply_p99_us": percentile(&latency, 99),

@@ -12,7 +12,7 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
-use super::customer::Copy;
+use super::customer::ReceivedCopy;
 use crate::clock;
 use crate::sync::lock;
 
@@ -155,7 +155,7 @@ fn free_base_port() -> anyhow::Result<u16> {
 pub(super) struct Customer {
     pub(super) address: String,
     child: Child,
-    got: Arc<Mutex<BTreeMap<String, Copy>>>,
+    got: Arc<Mutex<BTreeMap<String, ReceivedCopy>>>,
     reader: tokio::task::JoinHandle<()>,
 }
 
@@ -175,13 +175,13 @@ impl Customer {
         let stdout = child.stdout.take().context("the customer has no output")?;
         let mut lines = BufReader::new(stdout).lines();
         let address = lines.next_line().await?.context("the customer's server did not start")?;
-        let got: Arc<Mutex<BTreeMap<String, Copy>>> = Arc::default();
+        let got: Arc<Mutex<BTreeMap<String, ReceivedCopy>>> = Arc::default();
         let into = got.clone();
         let reader = tokio::spawn(async move {
             while let Ok(Some(line)) = lines.next_line().await {
                 if let Some((copy, intact)) = line.split_once(' ') {
                     let mut got = lock(&into);
-                    let entry = got.entry(copy.into()).or_insert(Copy { times: 0, intact: true });
+                    let entry = got.entry(copy.into()).or_insert(ReceivedCopy { times: 0, intact: true });
                     entry.times += 1;
                     entry.intact &= intact == "intact";
                 }
@@ -199,7 +199,7 @@ impl Customer {
     }
 
     /// Ends the server and tells what it took.
-    pub(super) async fn stop(&mut self) -> anyhow::Result<BTreeMap<String, Copy>> {
+    pub(super) async fn stop(&mut self) -> anyhow::Result<BTreeMap<String, ReceivedCopy>> {
         self.child.start_kill()?;
         self.child.wait().await?;
         (&mut self.reader).await?;

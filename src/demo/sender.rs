@@ -30,7 +30,7 @@ pub(super) struct Mail {
 
 /// What the client was told.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Outcome {
+pub(super) enum SendOutcome {
     /// 250.
     Accepted,
     /// 4yz or 5yz.
@@ -40,9 +40,9 @@ pub(super) enum Outcome {
 }
 
 /// A message that was sent.
-pub(super) struct Sent {
+pub(super) struct SentMessage {
     pub(super) node: u64,
-    pub(super) outcome: Outcome,
+    pub(super) outcome: SendOutcome,
     /// One for each recipient, as the customer names them.
     pub(super) copies: Vec<String>,
     pub(super) begun: Instant,
@@ -152,7 +152,7 @@ pub(super) async fn run(
     starttls: bool,
     share: Vec<Mail>,
     interval: Duration,
-    history: Arc<Mutex<Vec<Sent>>>,
+    history: Arc<Mutex<Vec<SentMessage>>>,
 ) {
     let mut connection: Option<Connection> = None;
     let mut next = clock::now();
@@ -168,16 +168,22 @@ pub(super) async fn run(
         let Some(c) = &mut connection else { continue };
         let begun = clock::now();
         let (outcome, reply) = match send(c, &mail).await {
-            Ok((250, reply)) => (Outcome::Accepted, reply),
-            Ok((_, reply)) => (Outcome::Refused, reply),
+            Ok((250, reply)) => (SendOutcome::Accepted, reply),
+            Ok((_, reply)) => (SendOutcome::Refused, reply),
             Err(_) => {
                 connection = None;
-                (Outcome::Failed, Duration::ZERO)
+                (SendOutcome::Failed, Duration::ZERO)
             }
         };
         let copies = (0..mail.recipients).map(|n| format!("{}/r{n}", mail.name)).collect();
-        let sent =
-            Sent { node, outcome, copies, begun, ended: clock::now(), reply_us: reply.as_micros() as u64 };
+        let sent = SentMessage {
+            node,
+            outcome,
+            copies,
+            begun,
+            ended: clock::now(),
+            reply_us: reply.as_micros() as u64,
+        };
         lock(&history).push(sent);
     }
 }

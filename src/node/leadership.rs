@@ -1,4 +1,4 @@
-//! Hands leadership over when the leader is removed or unfit: ends its open transactions, transfers,
+//! Hands leadership over when the leader is removed or unfit: ends open transactions, transfers,
 //! and backs off after a failure. `operations/succession.rs` chooses the next leader.
 
 use std::sync::Arc;
@@ -14,8 +14,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for the next leader to take over.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for a removed leader's transactions: enough for a slow host, but other changes are waiting.
-const REMOVED_DRAIN_TIMEOUT: Duration = Duration::from_secs(120);
-/// Time for an unfit leader's transactions, during which no delivery begins. Each failure doubles it.
+const LEAVING_DRAIN_TIMEOUT: Duration = Duration::from_secs(120);
+/// Time for an unfit leader's transactions, while delivery is paused. Each failure doubles it.
 const UNFIT_DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 const DOUBLINGS_MAX: u32 = 3;
 /// Shortest pause between two attempts of an unfit leader to step down.
@@ -32,7 +32,7 @@ pub(super) async fn hand_over_when_removed(cluster: Cluster, delivery: Arc<Deliv
             "a change of the membership that leaves this node out is half done: handing leadership over"
         );
         // The next leader may repeat a transaction that does not end in time (P4).
-        if !delivery.drain(REMOVED_DRAIN_TIMEOUT).await {
+        if !delivery.drain(LEAVING_DRAIN_TIMEOUT).await {
             tracing::warn!("some transactions did not end in time");
         }
         if cluster.is_leaving()

@@ -1,4 +1,4 @@
-//! Tries a domain's hosts without sending mail: their addresses, their TLS, and whether they answer.
+//! Tries a domain's hosts and their TLS without sending mail.
 
 use std::sync::Arc;
 use std::time::Duration;

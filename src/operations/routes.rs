@@ -189,7 +189,7 @@ impl Operations {
 
     /// Removes a route.
     ///
-    /// The route is held first, so that delivery and intake stop and all waiting mail can be counted.
+    /// The route is held first, so that delivery and intake stop and all waiting mail is counted.
     /// Mail still being received for it is held once the route is gone, or takes a wider route.
     ///
     /// # Errors
@@ -283,7 +283,7 @@ impl Operations {
         fence: Fence,
     ) -> Result<bool, OperationError> {
         let too_low = OperationError::LevelTooLow("pinned keys, LMTP and greylisting");
-        // Checked here too, because an older leader would append a command it cannot read, and stop.
+        // Checked here too: an older leader would append a command it cannot read, and stop.
         if feature_level::of_change(&change) > lock(&self.queue).level() {
             return Err(too_low);
         }

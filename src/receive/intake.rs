@@ -205,7 +205,7 @@ impl Intake {
         matches!(reply, ProposalReply::Answer(Some(CommandResult::Done), _))
     }
 
-    /// Withdraws a message's pieces. The message is never accepted, because no other knows its id.
+    /// Withdraws a message's pieces. The message is never accepted: only its session knows the id.
     pub(crate) async fn abandon(&self, id: MessageId) {
         // If all attempts fail, the pieces expire after `ORPHAN_MS`.
         for _ in 0..ABANDON_TRIES {

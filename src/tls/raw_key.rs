@@ -21,7 +21,7 @@ const RSA_BITS_MIN: usize = 2048;
 pub(crate) struct RawKeyVerifier {
     /// Who knows the algorithms.
     pub(crate) provider: Arc<CryptoProvider>,
-    /// Whether a key that is too short to be checked is taken for the peer's own. Such a certificate vouches for nobody.
+    /// Accepts an RSA key that is too short to verify. Such a certificate authenticates nobody.
     pub(crate) accepts_short_rsa_keys: bool,
 }
 
