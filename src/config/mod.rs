@@ -19,6 +19,7 @@ mod sections;
 mod smtp;
 
 pub use load::ConfigError;
+pub use network::parse_networks;
 pub use node_file::Config;
 pub use quantity::{Size, Span};
 pub use sections::{
@@ -26,10 +27,3 @@ pub use sections::{
     Storage, name_server,
 };
 pub use smtp::{Listener, ListenerTls, OutboundTls, Smtp};
-
-use crate::receive::policy::recipient_policy::Network;
-
-/// Parses a list of networks that has passed validation.
-pub fn parse_networks(list: &[String]) -> Vec<Network> {
-    list.iter().filter_map(|text| Network::parse(text)).collect()
-}

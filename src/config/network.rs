@@ -45,6 +45,11 @@ impl Network {
     }
 }
 
+/// Parses a list of networks that has passed validation.
+pub fn parse_networks(list: &[String]) -> Vec<Network> {
+    list.iter().filter_map(|text| Network::parse(text)).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -40,6 +40,7 @@ const TRIPLET_MS: u64 = 24 * 3_600_000;
 const NETWORK_MS: u64 = 35 * 24 * 3_600_000;
 /// Shortest time between renewals of a network's row.
 const RENEW_MS: u64 = 24 * 3_600_000;
+
 /// The hash of a triplet or a network.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Encode, Decode)]
 pub struct GreylistKey(pub u64);
