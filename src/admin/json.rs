@@ -55,8 +55,8 @@ pub(super) fn route_check(asked_domain: &str, check: RouteCheck) -> Value {
     };
     let (verdict, why) = match verdict {
         Ok(()) => ("good", None),
-        Err(ResolveError::Failed(why)) => ("returned", Some(why)),
-        Err(ResolveError::Temporary(why)) => ("waits", Some(why)),
+        Err(ResolveError::Failed(why)) => ("returned", Some(why.text)),
+        Err(ResolveError::Temporary(why)) => ("waits", Some(why.text)),
     };
     json!({ "domain": domain, "route": route, "destination": destination, "verdict": verdict, "why": why })
 }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::client::connection::Connection;
 use super::context::DeliveryContext;
+use super::diagnostic::Diagnostic;
 use super::host::candidate::{Host, Hosts, ResolveError};
 use super::host::next_hop::NextHop;
 use super::host::selection::HostAttempts;
@@ -48,8 +49,8 @@ impl Connector {
             hosts.iter().filter(|h| failed_recently(h)).map(|h| h.address).collect();
         let (started, count) = (clock::now(), hosts.len());
         hosts.sort_by_cached_key(|host| (failed_recently(host), host.preference));
-        let log_skipped = |(host, why): &(String, String)| {
-            let line = format!("{host} is passed over: {}", sanitize(why));
+        let log_skipped = |(host, why): &(String, Diagnostic)| {
+            let line = format!("{host} is passed over: {}", sanitize(&why.text));
             self.context.log.line(session, service(Some(next_hop.protocol)), line);
         };
         let mut skipped = Vec::new();

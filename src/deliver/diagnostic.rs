@@ -5,7 +5,7 @@
 //! | a host's reply | `550 5.1.1 no such user` | `Reply(550)` |
 //! | this relay | `4.4.1 no host` | `Local(EnhancedStatus(4, 4, 1))` |
 //!
-//! The queue stores only the text. [`DiagnosticCode::parse`] alone recovers the code from it.
+//! The queue stores only the text. `DiagnosticCode::parse` alone recovers the code from it.
 
 use std::fmt;
 
@@ -16,10 +16,13 @@ use crate::smtp::reply::Received;
 pub(crate) struct EnhancedStatus(pub(crate) u16, pub(crate) u16, pub(crate) u16);
 
 impl EnhancedStatus {
+    pub(crate) const NO_DOMAIN_UNPROVEN: Self = Self(4, 1, 2);
     pub(crate) const SYSTEM_ERROR: Self = Self(4, 3, 0);
     pub(crate) const NOT_ACCEPTING: Self = Self(4, 3, 2);
     pub(crate) const NO_ANSWER: Self = Self(4, 4, 1);
     pub(crate) const BAD_CONNECTION: Self = Self(4, 4, 2);
+    pub(crate) const DNS_FAILURE: Self = Self(4, 4, 3);
+    pub(crate) const NO_ADDRESS: Self = Self(4, 4, 4);
     pub(crate) const ROUTING_LOOP: Self = Self(4, 4, 6);
     pub(crate) const TIME_EXPIRED: Self = Self(4, 4, 7);
     pub(crate) const PROTOCOL_ERROR: Self = Self(4, 5, 0);
@@ -27,7 +30,10 @@ impl EnhancedStatus {
     pub(crate) const TLS_FAILED: Self = Self(4, 7, 5);
     pub(crate) const LOGIN_FAILED: Self = Self(4, 7, 8);
     pub(crate) const UNDEFINED_FAILURE: Self = Self(5, 0, 0);
+    pub(crate) const NO_DOMAIN: Self = Self(5, 1, 2);
+    pub(crate) const NULL_MX: Self = Self(5, 1, 10);
     pub(crate) const UNROUTABLE: Self = Self(5, 4, 4);
+    pub(crate) const PERMANENT_LOOP: Self = Self(5, 4, 6);
     pub(crate) const TOO_MANY_RECIPIENTS: Self = Self(5, 5, 3);
     pub(crate) const ENCRYPTION_NEEDED: Self = Self(5, 7, 10);
     pub(crate) const REQUIRETLS_UNMET: Self = Self(5, 7, 30);
@@ -112,10 +118,10 @@ impl DiagnosticCode {
 
 /// A host's reply or this relay's own explanation.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Diagnostic {
+pub struct Diagnostic {
     pub(crate) code: DiagnosticCode,
     /// The text for the mail log, DSNs and the queue. Begins with the code.
-    pub(crate) text: String,
+    pub text: String,
 }
 
 impl Diagnostic {

@@ -34,7 +34,7 @@ pub mod client;
 pub mod config;
 mod connector;
 mod context;
-mod diagnostic;
+pub mod diagnostic;
 pub mod engine;
 pub mod host;
 mod in_flight;

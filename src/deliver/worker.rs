@@ -126,8 +126,8 @@ impl Worker<'_> {
         self.set_idle(false); // The scheduler counts a connecting worker as idle.
         match connected {
             Some(Ok(connection)) => self.serve(connection, clock::now().duration_since(started)).await,
-            Some(Err(ResolveError::Temporary(why))) => self.defer_probe(&Diagnostic::parse(why)).await,
-            Some(Err(ResolveError::Failed(why))) => self.fail_all_jobs(&Diagnostic::parse(why)).await,
+            Some(Err(ResolveError::Temporary(why))) => self.defer_probe(&why).await,
+            Some(Err(ResolveError::Failed(why))) => self.fail_all_jobs(&why).await,
             None => self.reroute_jobs(),
         }
     }

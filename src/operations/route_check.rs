@@ -103,7 +103,7 @@ impl Operations {
             found.unwrap_or_else(|why| Hosts { hosts: Vec::new(), refused: Vec::new(), last: Some(why) });
         let mut tried = HostAttempts::new(&refused, last);
         for RejectedHost { name, why, .. } in refused {
-            sink.send(HostCheck { name, problem: Some(why), probe: None }).await?;
+            sink.send(HostCheck { name, problem: Some(why.text), probe: None }).await?;
         }
         let mut is_good = false;
         for host in hosts {
@@ -113,7 +113,7 @@ impl Operations {
                 continue;
             }
             let (probe, error) = Box::pin(self.probe(host, target.tls_min)).await;
-            let mut problem = error.as_ref().map(|error| error.0.clone());
+            let mut problem = error.as_ref().map(|error| error.0.text.clone());
             match error {
                 None if tried.answers(&probe.host) => is_good = true,
                 None => problem = Some(WOULD_LOOP.into()),
@@ -131,9 +131,7 @@ impl Operations {
         // Ignore the hints, because an earlier failure may have been repaired.
         let dialer = Dialer { quirks: Arc::default(), ..self.delivery.setup().dialer.clone() };
         let opened = timeout(HOST_TIMEOUT, dialer.open(&host, oldest, Duration::MAX)).await;
-        let opened = opened.unwrap_or_else(|_| {
-            Err(ConnectionError(format!("4.4.2 no answer within {} s", HOST_TIMEOUT.as_secs())))
-        });
+        let opened = opened.unwrap_or_else(|_| Err(ConnectionError::no_answer(HOST_TIMEOUT)));
         let took = clock::now().duration_since(began);
         match opened {
             Ok(connection) => {

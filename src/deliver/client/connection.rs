@@ -18,7 +18,7 @@ use tokio_rustls::TlsConnector;
 use super::credentials::HostCredentials;
 use super::envelope::Capabilities;
 use crate::clock;
-use crate::deliver::diagnostic::{DiagnosticCode, EnhancedStatus};
+use crate::deliver::diagnostic::{Diagnostic, EnhancedStatus};
 use crate::deliver::host::candidate::Host;
 use crate::deliver::host::hints::HostHints;
 use crate::deliver::tls::client::{CertificateCheck, ClientTls};
@@ -110,26 +110,27 @@ const COMMAND_BYTES_MAX: usize = 510;
 /// Longest reason, characters.
 const REASON_CHARS_MAX: usize = 400;
 
-/// The reason that a connection failed. The text begins with an enhanced status code.
+/// The reason that a connection failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ConnectionError(pub String);
+pub struct ConnectionError(pub Diagnostic);
 
 impl ConnectionError {
-    pub(crate) fn code(&self) -> DiagnosticCode {
-        DiagnosticCode::parse(&self.0)
+    /// Returns the error for a host that was not ready within `waited`.
+    pub fn no_answer(waited: Duration) -> ConnectionError {
+        broken(EnhancedStatus::BAD_CONNECTION, format!("no answer within {} s", waited.as_secs()))
     }
 
     /// Appends `more` to the text.
     fn and(self, more: &str) -> ConnectionError {
         // A parenthesis would end the status in the mail log, and a long greeting must not inflate
         // it.
-        let text = (self.0 + more).replace('(', "[").replace(')', "]");
-        ConnectionError(text.chars().take(REASON_CHARS_MAX).collect())
+        let text = (self.0.text + more).replace('(', "[").replace(')', "]");
+        ConnectionError(Diagnostic { code: self.0.code, text }.shortened(REASON_CHARS_MAX))
     }
 }
 
 fn broken(status: EnhancedStatus, why: impl std::fmt::Display) -> ConnectionError {
-    ConnectionError(status.to_string()).and(&format!(" {why}"))
+    ConnectionError(Diagnostic::local(status, "")).and(&why.to_string())
 }
 
 impl Dialer {
@@ -226,12 +227,12 @@ impl Dialer {
                         Err(why) => why,
                     },
                 };
-                tracing::info!(host = host.name, why = why.0, "TLS failed; once more in the clear");
+                tracing::info!(host = host.name, why = why.0.text, "TLS failed; once more in the clear");
                 let connection = self.connect(host).await?.greet(self).await?;
                 self.quirks.note_failed_tls((&host.name, host.address), clock::now());
                 Ok(Connection {
                     plaintext_cause: Some(PlaintextCause::Failed),
-                    why_clear: Some(why.0),
+                    why_clear: Some(why.0.text),
                     ..connection
                 })
             }
@@ -655,6 +656,7 @@ impl Connection {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::deliver::diagnostic::DiagnosticCode;
 
     /// Forged DNS could give a name that matches a policy's wildcard but no certificate, and an
     /// address that has one.
@@ -665,7 +667,7 @@ mod tests {
         assert!(verified("mx.example.com").is_ok() && verified("192.0.2.1").is_ok());
         for name in ["a-.example.com", "*.example.com", "a b.example.com", ""] {
             assert!(
-                verified(name).unwrap_err().code() == DiagnosticCode::Local(EnhancedStatus::TLS_FAILED),
+                verified(name).unwrap_err().0.code == DiagnosticCode::Local(EnhancedStatus::TLS_FAILED),
                 "{name:?}"
             );
             assert!(

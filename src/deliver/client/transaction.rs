@@ -453,8 +453,8 @@ fn check_not_closing(stage: Stage, reply: &Received) -> Result<(), TransactionEr
 
 /// Describes a failure after the final dot, when the host may have the message.
 fn unanswered(error: ConnectionError) -> TransactionError {
-    let text = format!("{}; sent and not answered, it may be sent more than once", error.0);
-    TransactionError::Broken(Diagnostic { code: error.code(), text })
+    let text = format!("{}; sent and not answered, it may be sent more than once", error.0.text);
+    TransactionError::Broken(Diagnostic { code: error.0.code, text })
 }
 
 /// Sends the final dot or the last byte of the last chunk, which always takes a permit. For an

@@ -64,6 +64,6 @@ impl TransactionError {
 
 impl From<ConnectionError> for TransactionError {
     fn from(error: ConnectionError) -> TransactionError {
-        TransactionError::Broken(Diagnostic { code: error.code(), text: error.0 })
+        TransactionError::Broken(error.0)
     }
 }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::deliver::diagnostic::DiagnosticCode;
+use crate::deliver::diagnostic::Diagnostic;
 use crate::deliver::tls::report::{AppliedTlsPolicy, TlsFailure};
 use crate::deliver::tls::requirement::TlsRequirement;
 use crate::queue::command::Protocol;
@@ -35,21 +35,21 @@ pub struct Host {
     pub must_require_tls: bool,
 }
 
-/// The reason that no host is usable. The text begins with an enhanced status code.
+/// The reason that no host is usable.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ResolveError {
     /// A later attempt may succeed.
-    Temporary(String),
+    Temporary(Diagnostic),
     /// The failure is permanent, as when the domain does not exist or takes no mail.
-    Failed(String),
+    Failed(Diagnostic),
 }
 
 impl ResolveError {
     /// Combines `before` with one more host's failure. A temporary failure outranks a permanent
     /// one, and a TLS failure outranks other temporary ones.
-    pub(crate) fn after(before: Option<ResolveError>, why: String) -> ResolveError {
-        let is_of_tls = |why: &str| DiagnosticCode::parse(why).is_temporary_security_failure();
-        let is_permanent = DiagnosticCode::parse(&why).is_permanent();
+    pub(crate) fn after(before: Option<ResolveError>, why: Diagnostic) -> ResolveError {
+        let is_of_tls = |why: &Diagnostic| why.code.is_temporary_security_failure();
+        let is_permanent = why.code.is_permanent();
         match before {
             Some(ResolveError::Temporary(first)) if is_permanent || is_of_tls(&first) && !is_of_tls(&why) => {
                 ResolveError::Temporary(first)
@@ -67,16 +67,10 @@ pub struct RejectedHost {
     pub name: String,
     /// As [`Host::preference`].
     pub preference: u16,
-    /// The reason, beginning with an enhanced status code.
-    pub why: String,
+    /// The reason for the rejection.
+    pub why: Diagnostic,
     /// The entry for the domain's TLS report, if a TLS policy caused the rejection.
     pub tls_failure: Option<(Arc<AppliedTlsPolicy>, TlsFailure)>,
-}
-
-impl RejectedHost {
-    pub(crate) fn is_permanent(&self) -> bool {
-        DiagnosticCode::parse(&self.why).is_permanent()
-    }
 }
 
 /// The hosts of a destination.
@@ -103,11 +97,12 @@ mod tests {
 
     #[test]
     fn what_may_be_better_later_with_one_host_may_be_for_all() {
+        let parsed = |text: &str| Diagnostic::parse(text.into());
         let after = |whys: &[&str]| {
-            whys.iter().fold(None, |before, why| Some(ResolveError::after(before, why.to_string()))).unwrap()
+            whys.iter().fold(None, |before, why| Some(ResolveError::after(before, parsed(why)))).unwrap()
         };
-        assert_eq!(after(&["5.7.30 a", "5.7.10 b"]), ResolveError::Failed("5.7.10 b".into()));
-        assert_eq!(after(&["5.7.30 a", "4.4.1 b"]), ResolveError::Temporary("4.4.1 b".into()));
-        assert_eq!(after(&["4.4.1 a", "5.7.30 b"]), ResolveError::Temporary("4.4.1 a".into()));
+        assert_eq!(after(&["5.7.30 a", "5.7.10 b"]), ResolveError::Failed(parsed("5.7.10 b")));
+        assert_eq!(after(&["5.7.30 a", "4.4.1 b"]), ResolveError::Temporary(parsed("4.4.1 b")));
+        assert_eq!(after(&["4.4.1 a", "5.7.30 b"]), ResolveError::Temporary(parsed("4.4.1 a")));
     }
 }

@@ -15,6 +15,7 @@ pub use super::candidate::{Host, Hosts, RejectedHost, ResolveError}; // MOVED
 use super::next_hop::{HostSource, NextHop};
 use crate::clock;
 use crate::config;
+use crate::deliver::diagnostic::{Diagnostic, EnhancedStatus};
 use crate::deliver::tls::client::ClientTls;
 use crate::deliver::tls::dane::{self, DaneAnchors};
 use crate::deliver::tls::mta_sts::Mode;
@@ -69,7 +70,7 @@ enum AddressError {
     /// The name exists, but has neither A nor AAAA records.
     NoAddress,
     /// The lookup failed, or the name does not exist.
-    Failed(String),
+    Failed(Diagnostic),
 }
 
 /// The facts that all hosts of a next hop share.
@@ -105,6 +106,7 @@ impl DestinationFacts<'_> {
                     TlsPolicy::Dane => TlsFailure::DaneRequired,
                     _ => TlsFailure::ValidationFailure,
                 };
+                let why = Diagnostic::parse(why);
                 let tls_failure = applied.map(|applied| (applied, failure));
                 return hosts.reject(RejectedHost { name: name.clone(), preference, why, tls_failure });
             }
@@ -151,9 +153,14 @@ impl DestinationFacts<'_> {
             // A domain with neither MX nor address takes no mail (RFC 5321 §5.1). Under `dane` that
             // would need proof.
             AddressError::NoAddress if self.mx.is_domain && self.dns_policy != TlsPolicy::Dane => {
-                format!("5.4.4 host {name}: it has no address, and there is no MX")
+                Diagnostic::local(
+                    EnhancedStatus::UNROUTABLE,
+                    &format!("host {name}: it has no address, and there is no MX"),
+                )
             }
-            AddressError::NoAddress => format!("4.4.4 host {name}: it has no address"),
+            AddressError::NoAddress => {
+                Diagnostic::local(EnhancedStatus::NO_ADDRESS, &format!("host {name}: it has no address"))
+            }
             AddressError::Failed(why) => why,
         };
         RejectedHost { name: name.clone(), preference: *preference, why, tls_failure: None }
@@ -210,7 +217,10 @@ impl HostResolver {
         let look_up = async |(_, name, port): &ListedHost| {
             let found = timeout(LOOKUP_TIMEOUT, self.find(name, *port, names, tlsa_policy)).await;
             found.unwrap_or_else(|_| {
-                Err(AddressError::Failed(format!("4.4.3 host {name}: no answer in time")))
+                Err(AddressError::Failed(Diagnostic::local(
+                    EnhancedStatus::DNS_FAILURE,
+                    &format!("host {name}: no answer in time"),
+                )))
             })
         };
         // The lookups run concurrently, so unanswered ones do not add up.
@@ -300,14 +310,16 @@ impl HostResolver {
     }
 
     /// The addresses of the host of a route, which the machine's hosts file may name.
-    async fn addresses(&self, name: &str) -> Result<Vec<IpAddr>, String> {
+    async fn addresses(&self, name: &str) -> Result<Vec<IpAddr>, Diagnostic> {
         if name.trim_end_matches('.') == "localhost" {
             return Ok(vec![IpAddr::from([127, 0, 0, 1])]);
         }
-        self.dns
-            .addresses(name)
-            .await
-            .map_err(|why| format!("4.4.3 host {}: {why}", name.trim_end_matches('.')))
+        self.dns.addresses(name).await.map_err(|why| {
+            Diagnostic::local(
+                EnhancedStatus::DNS_FAILURE,
+                &format!("host {}: {why}", name.trim_end_matches('.')),
+            )
+        })
     }
 
     /// Looks up records with the DNSSEC validation that `policy` needs.
@@ -362,7 +374,10 @@ impl HostResolver {
         let addresses = interleave_families(families);
         if addresses.is_empty() {
             return Err(match failed {
-                Some(why) => AddressError::Failed(format!("4.4.3 host {name}: {why}")),
+                Some(why) => AddressError::Failed(Diagnostic::local(
+                    EnhancedStatus::DNS_FAILURE,
+                    &format!("host {name}: {why}"),
+                )),
                 None => AddressError::NoAddress,
             });
         }
@@ -419,10 +434,16 @@ impl HostResolver {
             // Under `dane` nothing is believed that is not proven, and hickory does not say whether
             // a denial was.
             Err(LookupFailure::NoName) if strict => {
-                return Err(ResolveError::Temporary(format!("4.1.2 domain {domain} does not exist")));
+                return Err(ResolveError::Temporary(Diagnostic::local(
+                    EnhancedStatus::NO_DOMAIN_UNPROVEN,
+                    &format!("domain {domain} does not exist"),
+                )));
             }
             Err(LookupFailure::NoName) => {
-                return Err(ResolveError::Failed(format!("5.1.2 domain {domain} does not exist")));
+                return Err(ResolveError::Failed(Diagnostic::local(
+                    EnhancedStatus::NO_DOMAIN,
+                    &format!("domain {domain} does not exist"),
+                )));
             }
             // The domain itself is the host that was asked for, however it is known that it has no
             // MX.
@@ -430,7 +451,10 @@ impl HostResolver {
                 return Ok(itself());
             }
             Err(LookupFailure::Failed(why)) => {
-                return Err(ResolveError::Temporary(format!("4.4.3 MX of {domain}: {why}")));
+                return Err(ResolveError::Temporary(Diagnostic::local(
+                    EnhancedStatus::DNS_FAILURE,
+                    &format!("MX of {domain}: {why}"),
+                )));
             }
         };
         let are_proven = found.secure;
@@ -443,11 +467,15 @@ impl HostResolver {
         // ignored.
         if !hosts.is_empty() && hosts.iter().all(|(_, name)| name.is_empty()) {
             if strict && !are_proven {
-                return Err(ResolveError::Temporary(format!(
-                    "4.7.5 the MX of {domain} is not secured by DNSSEC"
+                return Err(ResolveError::Temporary(Diagnostic::local(
+                    EnhancedStatus::TLS_FAILED,
+                    &format!("the MX of {domain} is not secured by DNSSEC"),
                 )));
             }
-            return Err(ResolveError::Failed(format!("5.1.10 domain {domain} takes no mail: null MX")));
+            return Err(ResolveError::Failed(Diagnostic::local(
+                EnhancedStatus::NULL_MX,
+                &format!("domain {domain} takes no mail: null MX"),
+            )));
         }
         hosts.retain(|(_, name)| !name.is_empty());
         if hosts.is_empty() {

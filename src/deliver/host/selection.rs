@@ -5,7 +5,7 @@
 use super::candidate::{Host, RejectedHost, ResolveError};
 use super::next_hop::{HostSource, NextHop, is_routed};
 use crate::deliver::client::connection::ConnectionError;
-use crate::deliver::diagnostic::{DiagnosticCode, EnhancedStatus};
+use crate::deliver::diagnostic::{Diagnostic, DiagnosticCode, EnhancedStatus};
 use crate::deliver::tls::requirement::TlsRequirement;
 use crate::queue::Queue;
 
@@ -26,7 +26,7 @@ pub(crate) struct HostAttempts {
     /// Hosts tried only at unreachable IPv6 addresses, with the errors. Many machines lack IPv6, so
     /// any other address overrides these. IPv4 failures always count, because two addresses may be
     /// different servers.
-    unreachable: Vec<((String, u16), String)>,
+    unreachable: Vec<((String, u16), Diagnostic)>,
 }
 
 fn name_of(host: &Host) -> (String, u16) {
@@ -36,7 +36,7 @@ fn name_of(host: &Host) -> (String, u16) {
 impl HostAttempts {
     /// Starts with the `rejected` hosts and their combined `error`.
     pub(crate) fn new(rejected: &[RejectedHost], error: Option<ResolveError>) -> HostAttempts {
-        let rejected = rejected.iter().map(|host| (host.preference, !host.is_permanent()));
+        let rejected = rejected.iter().map(|host| (host.preference, !host.why.code.is_permanent()));
         let (rejected, reachable, unreachable) = (rejected.collect(), Vec::new(), Vec::new());
         HostAttempts {
             own_preference: None,
@@ -70,7 +70,7 @@ impl HostAttempts {
 
     /// Records that `host` could not be used.
     pub(crate) fn fails(&mut self, host: &Host, why: ConnectionError) {
-        let code = why.code();
+        let code = why.0.code;
         if code == DiagnosticCode::Local(EnhancedStatus::NO_ANSWER) && host.address.is_ipv6() {
             if !self.reachable.contains(&name_of(host)) {
                 self.unreachable.push((name_of(host), why.0));
@@ -108,11 +108,12 @@ impl HostAttempts {
             && self.rejected.iter().all(|(preference, _)| *preference > own_preference)
             && !is_routed(queue, domain)
         {
-            return ResolveError::Failed(format!(
-                "5.4.6 mail for {domain} loops back: its best MX is this relay"
+            return ResolveError::Failed(Diagnostic::local(
+                EnhancedStatus::PERMANENT_LOOP,
+                &format!("mail for {domain} loops back: its best MX is this relay"),
             ));
         }
-        self.error.unwrap_or(ResolveError::Temporary("4.4.1 no host".into()))
+        self.error.unwrap_or(ResolveError::Temporary(Diagnostic::local(EnhancedStatus::NO_ANSWER, "no host")))
     }
 }
 
@@ -151,10 +152,10 @@ mod tests {
         let rejected = |preference, why: &str| RejectedHost {
             name: "old.example".into(),
             preference,
-            why: why.into(),
+            why: Diagnostic::parse(why.into()),
             tls_failure: None,
         };
-        let ourselves = || ConnectionError("4.4.6 it is this relay itself".into());
+        let ourselves = || ConnectionError(Diagnostic::parse("4.4.6 it is this relay itself".into()));
         let (unreachable, no_name) =
             (rejected(20, "4.4.3 no answer"), rejected(20, "4.4.3 it does not exist"));
         for (rejected, own_preference, need, others, comes_back) in [
@@ -196,8 +197,10 @@ mod tests {
         let recipient = Recipient::new(Mailbox::parse("r@d.example").unwrap(), true);
         let target =
             crate::deliver::host::next_hop::target(&Queue::default(), &recipient, TlsRequest::None).unwrap();
-        let (unreachable, lacks) =
-            (|| ConnectionError("4.4.1 timed out".into()), || ConnectionError("5.7.30 no REQUIRETLS".into()));
+        let (unreachable, lacks) = (
+            || ConnectionError(Diagnostic::parse("4.4.1 timed out".into())),
+            || ConnectionError(Diagnostic::parse("5.7.30 no REQUIRETLS".into())),
+        );
         let v4 = host(10, TlsRequirement::Clear);
         let v6 = Host { address: "[2001:db8::1]:25".parse().unwrap(), ..v4.clone() };
         for (dead, is_there) in [(&v6, true), (&v4, false)] {
@@ -224,7 +227,12 @@ mod tests {
     #[test]
     fn a_worse_host_that_is_away_is_no_matter() {
         let rejected = |preference, why: &str| {
-            let rejected = RejectedHost { name: "mx".into(), preference, why: why.into(), tls_failure: None };
+            let rejected = RejectedHost {
+                name: "mx".into(),
+                preference,
+                why: Diagnostic::parse(why.into()),
+                tls_failure: None,
+            };
             HostAttempts::new(&[rejected], None)
         };
         let best = host(10, TlsRequirement::Clear);
@@ -232,7 +240,10 @@ mod tests {
         assert!(!rejected(5, "5.7.30 no REQUIRETLS").has_missed_better(&best));
         assert!(rejected(5, "4.4.3 no answer").has_missed_better(&best));
         let mut attempts = HostAttempts::new(&[], None);
-        attempts.fails(&host(5, TlsRequirement::Clear), ConnectionError("4.4.1 refused".into()));
+        attempts.fails(
+            &host(5, TlsRequirement::Clear),
+            ConnectionError(Diagnostic::parse("4.4.1 refused".into())),
+        );
         assert!(attempts.answers(&best) && attempts.has_missed_better(&best));
     }
 }
