@@ -9,8 +9,8 @@ use crate::operations::members::NewMember;
 use crate::operations::queue::Selector;
 use crate::operations::route_update::{RouteLifetime, RouteUpdate};
 use crate::operations::routes::QueuedMail;
-use crate::queue::command::{Protocol, TlsMin, TlsPolicy};
 use crate::queue::tables::mailboxes::ListChange;
+use crate::queue::tables::routes::{Protocol, TlsMin, TlsPolicy};
 use crate::tls::certificate::parse_key_digest;
 
 /// Longest line.

@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
+use crate::deliver::host::candidate::ResolveError;
 use crate::deliver::host::next_hop::hex;
-use crate::deliver::host::resolve::ResolveError;
-use crate::deliver::results::notify::Removal;
+use crate::deliver::leader_actions::operator::Removal;
 use crate::operations::cluster_status::{ClusterStatus, MemberStatus};
 use crate::operations::mailboxes::ListSummary;
 use crate::operations::queue::{ListedMessage, ListedRecipient};

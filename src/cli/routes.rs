@@ -13,7 +13,7 @@ use crate::admin::api::{Request, RouteOptions};
 use crate::admin::client::RequestFailed;
 use crate::operations::route_update::RouteLifetime;
 use crate::operations::routes::QueuedMail;
-use crate::queue::command::Protocol;
+use crate::queue::tables::routes::Protocol;
 
 #[derive(Subcommand)]
 pub(super) enum RouteCommand {

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use super::diagnostic::Diagnostic;
 use crate::queue::MessageId;
-use crate::queue::command::{DeliveryStatus, Protocol, RecipientOutcome};
 use crate::queue::dsn::EXPIRED;
+use crate::queue::settlement::{DeliveryStatus, RecipientOutcome};
+use crate::queue::tables::routes::Protocol;
 
 /// The session number of mail log lines that belong to no connection.
 pub(crate) const NO_SESSION: u64 = 0;

@@ -7,8 +7,7 @@ use std::time::Duration;
 use holdfast_cluster::{Cluster, ProposeError};
 use tokio::sync::watch;
 
-pub use super::config::DeliveryConfig; // MOVED
-pub use super::config::Settings; // MOVED
+use super::config::DeliveryConfig;
 use super::context::DeliveryContext;
 use super::in_flight::InFlight;
 use super::job_board::JobBoard;
@@ -17,14 +16,13 @@ use super::leader_actions::wait_reason;
 use super::leader_loop::LeaderLoop;
 use super::leadership::{Leadership, wait_for_permit};
 use super::results::dsn_tracker::DsnTracker;
-use super::results::notify::Notifier;
+use super::results::notify::{IdSource, Notifier};
 use super::results::record::Results;
 use super::results::settle::Settler;
 use super::worker::Workers;
 use crate::clock;
 use crate::maillog::MailLog;
 use crate::queue::{Message, MessageId, Queue};
-use crate::receive::intake::Intake;
 use crate::reloadable::Reloadable;
 use crate::sync::lock;
 
@@ -43,19 +41,19 @@ pub struct DeliveryEngine {
 }
 
 impl DeliveryEngine {
-    /// Builds the engine; call it within the runtime that will run it. `intake` only numbers DSNs.
+    /// Builds the engine; call it within the runtime that will run it. `new_id` numbers DSNs.
     pub fn new(
         cluster: Cluster,
         queue: Arc<Mutex<Queue>>,
         log: Arc<MailLog>,
-        intake: Arc<Intake>,
+        new_id: IdSource,
         config: DeliveryConfig,
     ) -> DeliveryEngine {
         let settler = Settler::new(cluster.clone(), queue.clone());
         let config = Reloadable::new(config);
         let context = Arc::new(DeliveryContext { cluster, queue, log, config, started: clock::now() });
         let dsns = Arc::new(DsnTracker::default());
-        let notifier = Notifier::new(context.clone(), dsns.clone(), Box::new(move || intake.new_id()));
+        let notifier = Notifier::new(context.clone(), dsns.clone(), new_id);
         let jobs = Arc::new(JobBoard::new(context.clone(), settler.clone(), dsns.clone()));
         let results = Arc::new(Results::new(context.clone(), settler, notifier, dsns));
         let in_flight = Arc::new(InFlight::default());

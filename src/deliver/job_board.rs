@@ -25,7 +25,7 @@ use super::results::dsn_tracker::DsnTracker;
 use super::results::settle::Settler;
 use crate::clock;
 use crate::maillog::Service;
-use crate::queue::command::Protocol;
+use crate::queue::tables::routes::Protocol;
 use crate::queue::{Change, Message, MessageId, Queue};
 use crate::schedule::{DestinationId, Job, Scheduler};
 use crate::sync::lock;

@@ -27,7 +27,7 @@ use super::results::record::Results;
 use super::tls::requirement::TlsRequirement;
 use crate::clock;
 use crate::queue::Message;
-use crate::queue::command::DeliveryStatus;
+use crate::queue::settlement::DeliveryStatus;
 use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId, Job};
 use crate::sync::lock;
 

@@ -9,7 +9,7 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-use crate::queue::command::TlsMin;
+use crate::queue::tables::routes::TlsMin;
 use crate::receive::tls::acceptor;
 use crate::smtp::data::Decoder;
 

@@ -13,7 +13,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::clock;
 use crate::deliver::tls::client::{CertificateCheck, ClientTls};
-use crate::queue::command::TlsMin;
+use crate::queue::tables::routes::TlsMin;
 use crate::smtp::data::Encoder;
 use crate::sync::lock;
 

@@ -108,10 +108,9 @@ fn run(name: &str, reader: Reader, corpus: &str) {
                 std::fs::write(file, text).expect("the corpus is ours");
             }
         }
-        Err(input) => panic!(
-            "again: HOLDFAST_FUZZ_INPUT='{}' cargo nextest run --no-capture -p holdfast -E 'test(fuzz::{name})'",
-            escaped(&input)
-        ),
+        Err(input) => {
+            panic!("again: HOLDFAST_FUZZ_INPUT='{}' cargo suite --no-capture fuzz::{name}", escaped(&input))
+        }
     }
 }
 

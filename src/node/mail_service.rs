@@ -19,10 +19,11 @@ use crate::maillog::MailLog;
 use crate::operations::node_file_facts::NodeFileFacts;
 use crate::operations::succession::successor;
 use crate::queue::Queue;
-use crate::receive::connection::ListenerContext;
+use crate::receive::context::ListenerContext;
 use crate::receive::intake::Intake;
 use crate::receive::limits::admission::Admission;
-use crate::receive::listener::{self, SessionLimits};
+use crate::receive::limits::sessions::SessionLimits;
+use crate::receive::listener::{self};
 use crate::receive::not_accepting::Readiness;
 use crate::reloadable::Reloadable;
 
@@ -61,8 +62,9 @@ impl MailService {
         ));
         let policies = Arc::new(StsCache::new(cluster.clone(), queue.clone()));
         let setup = delivery_config(config, policies, Arc::default())?;
-        let delivery =
-            DeliveryEngine::new(cluster.clone(), queue.clone(), log.clone(), intake.clone(), setup);
+        let ids = intake.clone();
+        let new_id = Box::new(move || ids.new_id());
+        let delivery = DeliveryEngine::new(cluster.clone(), queue.clone(), log.clone(), new_id, setup);
         let delivery = Arc::new(delivery);
         tokio::spawn(delivery.clone().run());
         publish_status(&cluster, &delivery, &intake, admission.clone(), facts);

@@ -47,9 +47,8 @@ use crate::node::signals::Signals;
 use crate::operations::Operations;
 use crate::operations::node_file_facts::NodeFileFacts;
 use crate::queue::Queue;
-use crate::receive::health;
-use crate::receive::listener;
 use crate::receive::not_accepting::Readiness;
+use crate::receive::{health, listener};
 use crate::reloadable::Reloadable;
 use crate::tls::certificate;
 

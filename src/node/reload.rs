@@ -21,7 +21,7 @@ use crate::config::Config;
 use crate::maillog::MailLog;
 use crate::operations::Operations;
 use crate::operations::node_file_facts::NodeFileFacts;
-use crate::receive::connection::ListenerContext;
+use crate::receive::context::ListenerContext;
 use crate::reloadable::Reloadable;
 
 /// Prefixes of the settings that a reload applies. All others wait for the next start.

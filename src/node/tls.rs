@@ -130,7 +130,7 @@ pub fn delivery_authorities(config: &Config) -> anyhow::Result<Vec<CertificateDe
 #[expect(clippy::disallowed_methods, reason = "files of the test's own")]
 mod tests {
     use super::*;
-    use crate::queue::command::TlsMin;
+    use crate::queue::tables::routes::TlsMin;
     use crate::tls::cluster_ca::{Authority, write_new};
 
     /// Returns the warnings of node 1 with a certificate that is valid for `days`.

@@ -4,7 +4,8 @@ use holdfast_cluster::{Fence, LogIndex};
 
 use super::context::{Operations, postmaster_of};
 use super::error::OperationError;
-use crate::queue::command::{Command, CommandResult};
+use crate::queue::answer::CommandResult;
+use crate::queue::command::Command;
 use crate::queue::feature_level;
 use crate::queue::tables::mailboxes::{ListChange, MAILBOXES_MAX, MailboxList};
 use crate::sync::lock;

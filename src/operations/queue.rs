@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::context::{Operations, Sink};
 use super::error::OperationError;
 use crate::deliver::host::next_hop::{is_held, lifetime_ms, target_of};
-use crate::deliver::results::notify::Removal;
+use crate::deliver::leader_actions::operator::Removal;
 use crate::queue::{Message, MessageId, Queue, Totals};
 use crate::schedule::DestinationId;
 use crate::sync::lock;

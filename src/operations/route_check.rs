@@ -10,12 +10,12 @@ use super::context::{Operations, Sink, postmaster_of};
 use super::error::OperationError;
 use crate::clock;
 use crate::deliver::client::connection::{ConnectionError, Dialer};
+use crate::deliver::host::candidate::{Host, Hosts, RejectedHost, ResolveError};
 use crate::deliver::host::next_hop::target;
-use crate::deliver::host::resolve::{Host, Hosts, RejectedHost, ResolveError};
 use crate::deliver::host::selection::HostAttempts;
 use crate::deliver::tls::requirement::trust_word;
-use crate::queue::command::TlsMin;
 use crate::queue::message::{Recipient, TlsRequest};
+use crate::queue::tables::routes::TlsMin;
 use crate::schedule::DestinationId;
 use crate::sync::lock;
 

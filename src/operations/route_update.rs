@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::config::check::LIFETIME_MAX_MS;
-use crate::queue::command::{Protocol, Route, TlsMin, TlsPolicy};
+use crate::queue::tables::routes::{Protocol, Route, TlsMin, TlsPolicy};
 
 /// Pinned keys of one route: the current and the next key of several hosts.
 const PINS_MAX: usize = 16;

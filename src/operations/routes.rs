@@ -12,8 +12,10 @@ use super::queue::QueuePages;
 use super::route_update::RouteUpdate;
 use crate::clock;
 use crate::deliver::host::next_hop::pending_under;
-use crate::queue::command::{Command, CommandResult, Route, RouteChange, TlsMin, TlsPolicy};
-use crate::queue::{MessageId, feature_level};
+use crate::queue::answer::CommandResult;
+use crate::queue::command::Command;
+use crate::queue::tables::routes::{of_change, Route, RouteChange, TlsMin, TlsPolicy};
+use crate::queue::{MessageId};
 use crate::smtp::address::is_domain;
 use crate::sync::lock;
 
@@ -284,7 +286,7 @@ impl Operations {
     ) -> Result<bool, OperationError> {
         let too_low = OperationError::LevelTooLow("pinned keys, LMTP and greylisting");
         // Checked here too: an older leader would append a command it cannot read, and stop.
-        if feature_level::of_change(&change) > lock(&self.queue).level() {
+        if of_change(&change) > lock(&self.queue).level() {
             return Err(too_low);
         }
         let command = Command::Route { domain: domain.into(), change, only_if };

@@ -12,16 +12,9 @@ use super::tables::mailboxes::ListChange;
 use super::tables::routes;
 use super::tables::sts_policies::FetchedPolicy;
 
-pub use crate::queue::answer::CommandResult; // MOVED
-pub use crate::queue::pieces::PieceRef; // MOVED
-pub use crate::queue::settlement::DeliveryStatus; // MOVED
-pub use crate::queue::settlement::Dsn; // MOVED
-pub use crate::queue::settlement::RecipientOutcome; // MOVED
-pub use crate::queue::tables::routes::Protocol; // MOVED
-pub use crate::queue::tables::routes::Route; // MOVED
-pub use crate::queue::tables::routes::RouteChange; // MOVED
-pub use crate::queue::tables::routes::TlsMin; // MOVED
-pub use crate::queue::tables::routes::TlsPolicy; // MOVED
+use crate::queue::pieces::PieceRef;
+use crate::queue::settlement::{DeliveryStatus, Dsn, RecipientOutcome};
+use crate::queue::tables::routes::{RouteChange};
 
 /// Most recipients of one message (RFC 5321 §4.5.3.1.8 asks for at least 100).
 pub const RECIPIENTS_MAX: usize = 1000;

@@ -17,8 +17,6 @@
 //! | 7 | mail that must be sent with TLS because of its listener |
 //! | 8 | replicated MTA-STS policies, in their own rows |
 
-pub use crate::queue::tables::routes::of_change; // MOVED
-
 /// The oldest level that is read, and the level of a cluster that was never raised.
 pub const OLDEST: u8 = 2;
 /// The newest level that this version knows.

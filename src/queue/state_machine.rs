@@ -22,7 +22,7 @@ use super::tables::routes::{self, RouteChange};
 use super::tables::small_tables::SmallTables;
 use super::{feature_level, trace_ids};
 
-pub use crate::queue::pieces::PIECE_BYTES_MAX; // MOVED
+use crate::queue::pieces::PIECE_BYTES_MAX;
 
 /// Cluster time for which settled and withdrawn ids are remembered. It outlasts repeated proposals,
 /// which end after twice `accept_timeout`; see [`ACCEPT_TIMEOUT_MAX_MS`].

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::client::{Client, SessionResult};
-pub use super::context::ListenerContext; // MOVED
+use super::context::ListenerContext;
 use super::limits::admission::AdmissionState;
 use super::limits::pace::{DRAIN_MESSAGE_MAX, POLL_INTERVAL, TIMEOUTS_PER_MESSAGE, drain_time_left};
 use super::limits::rate_limiter::Throttle;

@@ -13,7 +13,6 @@ use tracing::Instrument;
 use super::connection::serve;
 use super::context::ListenerContext;
 use super::limits::admission::AdmissionState;
-pub use super::limits::sessions::SessionLimits; // MOVED
 use super::proxy;
 use crate::maillog::{Service, sanitize};
 use crate::reloadable::Reloadable;

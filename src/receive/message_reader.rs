@@ -29,8 +29,8 @@ use super::transaction::{AcceptedRecipient, Transaction};
 use crate::clock;
 use crate::config::OutboundTls;
 use crate::maillog::{Service, address_for_log, sanitize};
-use crate::queue::command::PieceRef;
 use crate::queue::message::{Envelope, Extensions, MessageId, Recipient, TlsRequest};
+use crate::queue::pieces::PieceRef;
 use crate::smtp::reply::Reply;
 use crate::smtp::{chunk, data};
 

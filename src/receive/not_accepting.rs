@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::intake::Intake;
 use super::limits::admission::{Admission, AdmissionState};
-use super::listener::SessionLimits;
+use crate::receive::limits::sessions::SessionLimits;
 use crate::reloadable::Reloadable;
 use crate::smtp::reply::Reply;
 

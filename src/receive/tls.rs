@@ -16,7 +16,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use tokio_rustls::TlsAcceptor;
 
-use crate::queue::command::TlsMin;
+use crate::queue::tables::routes::TlsMin;
 use crate::tls::certificate;
 use crate::tls::raw_key::RawKeyVerifier;
 

@@ -17,11 +17,12 @@ use crate::cli::init;
 use crate::clock;
 use crate::config::{Config, LogFormat, LogOutput, Size, Span};
 use crate::maillog::MailLog;
+use crate::node::tls::peer_tls;
 use crate::node::{MailService, NodeStorage, cluster_settings};
 use crate::queue::Queue;
-use crate::queue::command::{Command, Route, RouteChange, TlsPolicy};
+use crate::queue::command::Command;
+use crate::queue::tables::routes::{Route, RouteChange, TlsPolicy};
 use crate::sync::lock;
-use crate::tls::certificate;
 
 /// Nodes of the cluster.
 pub(super) const NODES: u64 = 3;
@@ -91,7 +92,7 @@ impl Files {
         .unwrap();
         let configs = (1..=NODES).map(|id| {
             let mut config = Config::load(&dir.path().join(format!("cluster/node-{id}.toml"))).unwrap();
-            let (tls, _) = certificate::peer_tls(&config, &[]).unwrap();
+            let (tls, _) = peer_tls(&config, &[]).unwrap();
             config.smtp.relay_networks = vec!["10.0.0.0/16".into()];
             config.delivery.bind = vec![address(id)];
             config.delivery.retry_min = Span(Duration::from_secs(1));

@@ -10,10 +10,7 @@ use serde::{Deserialize, Serialize};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 use crate::clock;
-use crate::queue::command::TlsMin;
-
-#[cfg(test)]
-pub(crate) use crate::node::tls::peer_tls; // MOVED
+use crate::queue::tables::routes::TlsMin;
 
 /// The name that the certificate of an operator carries.
 pub const OPERATOR_NAME: &str = "operator.holdfast.internal";

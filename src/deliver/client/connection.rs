@@ -26,7 +26,7 @@ use crate::deliver::tls::report::TlsFailure;
 use crate::deliver::tls::report_counts::TlsReportCounts;
 use crate::deliver::tls::requirement::{TlsRequirement, trust_word};
 use crate::maillog::sanitize;
-use crate::queue::command::{Protocol, TlsMin};
+use crate::queue::tables::routes::{Protocol, TlsMin};
 use crate::smtp::auth::Credentials;
 use crate::smtp::reply::{REPLY_LINE_BYTES_MAX, Received};
 use crate::tls::certificate;

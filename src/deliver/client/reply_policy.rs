@@ -12,7 +12,7 @@
 //! destination's other hosts are then tried first.
 
 use crate::deliver::diagnostic::EnhancedStatus;
-use crate::queue::command::DeliveryStatus;
+use crate::queue::settlement::DeliveryStatus;
 use crate::smtp::reply::Received;
 
 /// The command that a reply answers.

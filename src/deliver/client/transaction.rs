@@ -23,7 +23,8 @@ use crate::deliver::diagnostic::{Diagnostic, EnhancedStatus};
 use crate::deliver::in_flight::{FinalDotGuard, InFlight};
 use crate::deliver::leadership::final_dot_permit;
 use crate::queue::Message;
-use crate::queue::command::{DeliveryStatus, Protocol};
+use crate::queue::settlement::DeliveryStatus;
+use crate::queue::tables::routes::Protocol;
 use crate::smtp::reply::Received;
 
 /// Wait for a reply sent before the host disconnected. It has either arrived or never will.

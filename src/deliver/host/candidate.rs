@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::deliver::diagnostic::Diagnostic;
 use crate::deliver::tls::report::{AppliedTlsPolicy, TlsFailure};
 use crate::deliver::tls::requirement::TlsRequirement;
-use crate::queue::command::Protocol;
+use crate::queue::tables::routes::Protocol;
 
 /// A host to try, by its name and one address.
 #[derive(Clone, PartialEq, Eq, Debug)]

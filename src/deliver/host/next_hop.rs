@@ -6,9 +6,9 @@
 //! | removed with `--hold` | held | held |
 //! | nothing | goes to the MX | held: its route is gone |
 
-use crate::queue::command::{Protocol, Route, TlsMin, TlsPolicy};
 use crate::queue::message::{ClusterTime, Envelope, Recipient, TlsRequest};
 use crate::queue::retry::is_expired;
+use crate::queue::tables::routes::{Protocol, Route, TlsMin, TlsPolicy};
 use crate::queue::{Message, Queue};
 use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId};
 
@@ -38,7 +38,7 @@ pub struct NextHop {
     pub tls: TlsPolicy,
     /// The oldest TLS version that is used.
     pub tls_min: TlsMin,
-    /// Keys of which its hosts must have one; see [`crate::queue::command::Route`].
+    /// Keys of which its hosts must have one; see [`crate::queue::tables::routes::Route`].
     pub pins: Vec<[u8; 32]>,
     /// What its hosts speak.
     pub protocol: Protocol,
@@ -184,8 +184,8 @@ mod tests {
     use super::*;
     use crate::queue::Command;
     use crate::queue::MessageId;
-    use crate::queue::command::{Route, RouteChange};
     use crate::queue::message::Extensions;
+    use crate::queue::tables::routes::{Route, RouteChange};
     use crate::smtp::address::{Mailbox, ReversePath};
     use crate::smtp::dsn_options::{DsnRecipientOptions, Notify};
 

@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use hickory_resolver::proto::rr::{RData, RecordType};
 use tokio::time::timeout;
 
-pub use super::candidate::{Host, Hosts, RejectedHost, ResolveError}; // MOVED
+use super::candidate::{Host, Hosts, RejectedHost, ResolveError};
 use super::next_hop::{HostSource, NextHop};
 use crate::clock;
 use crate::config;
@@ -24,8 +24,8 @@ use crate::deliver::tls::requirement::{HostTlsFacts, TlsaLookup, reason, tls_req
 use crate::deliver::tls::sts_cache::{StsCache, StsLookup};
 use crate::dns::Dns;
 use crate::dns::answer::{LookupFailure, Records, address, interleave_families, text};
-use crate::queue::command::TlsPolicy;
 use crate::queue::message::TlsRequest;
+use crate::queue::tables::routes::TlsPolicy;
 
 /// Most hosts tried for one connection.
 const HOSTS_MAX: usize = 10;

@@ -122,8 +122,8 @@ mod tests {
     use std::net::SocketAddr;
 
     use super::*;
-    use crate::queue::command::Protocol;
     use crate::queue::message::{Recipient, TlsRequest};
+    use crate::queue::tables::routes::Protocol;
     use crate::smtp::address::Mailbox;
 
     fn host(preference: u16, need: TlsRequirement) -> Host {

@@ -8,8 +8,8 @@ use crate::deliver::diagnostic::Diagnostic;
 use crate::deliver::job_board::JobBoard;
 use crate::deliver::leadership::{Leadership, down_text, may_deliver};
 use crate::deliver::results::record::Results;
-use crate::queue::command::DeliveryStatus;
 use crate::queue::message::ClusterTime;
+use crate::queue::settlement::DeliveryStatus;
 use crate::queue::{Message, Queue};
 use crate::sync::lock;
 

@@ -11,9 +11,9 @@ use crate::deliver::job_board::JobBoard;
 use crate::deliver::leadership::{Leadership, may_deliver};
 use crate::deliver::results::record::Results;
 use crate::maillog::{Service, address_for_log};
-use crate::queue::command::DeliveryStatus;
 use crate::queue::message::ClusterTime;
 use crate::queue::retry::is_expired;
+use crate::queue::settlement::DeliveryStatus;
 use crate::queue::{Message, MessageId, Queue};
 use crate::sync::lock;
 

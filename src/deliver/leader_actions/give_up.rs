@@ -8,7 +8,7 @@ use crate::deliver::diagnostic::Diagnostic;
 use crate::deliver::job_board::JobBoard;
 use crate::deliver::results::record::Results;
 use crate::queue::Message;
-use crate::queue::command::DeliveryStatus;
+use crate::queue::settlement::DeliveryStatus;
 use crate::schedule::Job;
 use crate::sync::lock;
 

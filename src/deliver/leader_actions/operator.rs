@@ -18,7 +18,8 @@ use crate::deliver::host::next_hop::pending_under;
 use crate::deliver::job_board::JobBoard;
 use crate::deliver::leadership::may_deliver;
 use crate::deliver::results::record::Results;
-use crate::queue::command::{Command, DeliveryStatus, RecipientOutcome};
+use crate::queue::command::Command;
+use crate::queue::settlement::{DeliveryStatus, RecipientOutcome};
 use crate::queue::{Message, MessageId};
 use crate::sync::lock;
 

@@ -4,7 +4,8 @@ use crate::clock;
 use crate::deliver::attempt::{AttemptResult, AttemptSource};
 use crate::maillog::{MailLog, Service, address_for_log, sanitize};
 use crate::queue::Message;
-use crate::queue::command::{DeliveryStatus, Protocol};
+use crate::queue::settlement::DeliveryStatus;
+use crate::queue::tables::routes::Protocol;
 
 /// Returns the service under which deliveries by `protocol` are logged.
 pub(crate) fn service(protocol: Option<Protocol>) -> Service {

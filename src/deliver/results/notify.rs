@@ -9,11 +9,10 @@ use crate::clock;
 use crate::deliver::attempt::{AttemptResult, AttemptSource, NO_SESSION};
 use crate::deliver::context::DeliveryContext;
 use crate::deliver::host::next_hop::{is_routed, lifetime_ms, route_may_require_tls};
-pub(crate) use crate::deliver::leader_actions::operator::Removal; // MOVED
 use crate::maillog::Service;
-use crate::queue::command::{DeliveryStatus, Dsn};
 use crate::queue::dsn::{self, Action, DsnContext, DsnRecipient, notice};
 use crate::queue::message::{Envelope, Extensions, Recipient, RecipientState, TlsRequest};
+use crate::queue::settlement::{DeliveryStatus, Dsn};
 use crate::queue::{Message, MessageId, feature_level};
 use crate::smtp::address::Mailbox;
 use crate::smtp::dsn_options::{DsnRecipientOptions, Notify};

@@ -13,8 +13,9 @@ use super::settle::{Settlement, Settler};
 use crate::deliver::attempt::{AttemptResult, AttemptSource};
 use crate::deliver::context::DeliveryContext;
 use crate::deliver::host::next_hop::is_backscatter;
-use crate::queue::command::{DeliveryStatus, Protocol};
 use crate::queue::dsn::{Action, RECIPIENTS_NAMED_MAX};
+use crate::queue::settlement::DeliveryStatus;
+use crate::queue::tables::routes::Protocol;
 use crate::queue::{Message, MessageId};
 use crate::sync::lock;
 

@@ -13,9 +13,8 @@ use holdfast_cluster::{COMMAND_BYTES_MAX, Cluster, Fence, ProposeError};
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::clock;
-use crate::queue::command::{
-    Command, DeliveryStatus, Dsn, RECIPIENT_BYTES_MAX, RECIPIENTS_MAX, RecipientOutcome,
-};
+use crate::queue::command::{Command, RECIPIENT_BYTES_MAX, RECIPIENTS_MAX};
+use crate::queue::settlement::{DeliveryStatus, Dsn, RecipientOutcome};
 use crate::queue::{MessageId, Queue};
 use crate::sync::lock;
 

@@ -12,7 +12,7 @@ use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme
 
 use super::dane::{DaneAnchors, Verifier};
 use crate::clock;
-use crate::queue::command::TlsMin;
+use crate::queue::tables::routes::TlsMin;
 use crate::tls::certificate::versions;
 use crate::tls::raw_key::RawKeyVerifier;
 

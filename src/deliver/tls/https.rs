@@ -17,7 +17,7 @@ use tokio_rustls::TlsConnector;
 
 use super::client::{CertificateCheck, ClientTls};
 use crate::dns::Dns;
-use crate::queue::command::TlsMin;
+use crate::queue::tables::routes::TlsMin;
 
 /// For one address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -13,7 +13,6 @@ use tokio::time::timeout;
 
 use super::https;
 use super::report::{DailyCounts, ReportHeader, collectors};
-pub use super::report_counts::TlsReportCounts; // MOVED
 use crate::clock;
 use crate::deliver::config::DeliveryConfig;
 use crate::deliver::engine::DeliveryEngine;

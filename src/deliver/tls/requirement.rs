@@ -33,8 +33,8 @@ use std::sync::Arc;
 use super::client::CertificateCheck;
 use super::dane::DaneAnchors;
 use super::mta_sts::{Mode, Policy};
-use crate::queue::command::TlsPolicy;
 use crate::queue::message::TlsRequest;
+use crate::queue::tables::routes::TlsPolicy;
 
 /// What is known of a host's TLSA records.
 #[derive(Clone, PartialEq, Eq, Debug)]

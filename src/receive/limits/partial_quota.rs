@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
 use super::rate_limiter::{NetworkScope, network, scopes};
-use crate::queue::state_machine::PIECE_BYTES_MAX;
+use crate::queue::pieces::PIECE_BYTES_MAX;
 use crate::sync::lock;
 
 /// What all strangers may have at one node: who may relay finds room beside those of several nodes.

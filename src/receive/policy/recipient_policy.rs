@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-pub use crate::config::network::Network; // MOVED
 use crate::queue::tables::mailboxes::MailboxLookup;
 
 /// The ground on which a recipient is accepted.

@@ -1,8 +1,9 @@
-//! Who may send a final dot, by exhaustion (stateright): three nodes with logs, clocks and promises. At any moment of a transaction its leader is
-//! paused, dies or hands over; voters restart and have forgotten what they promised; a new leader has results in its log that it has not applied.
+//! Exhaustive check (stateright) that only one of three nodes may send a final dot. The leader
+//! pauses, dies or hands over at any moment; voters restart and forget their promises; a new leader
+//! has unapplied results.
 //!
-//! Whether a node may deliver and from when it may vote is decided by the product's own functions. What is modelled is what they stand on: consensus,
-//! of which a majority of two is enough, and time, which all clocks tell alike.
+//! The product's own functions decide when a node may deliver and vote. Consensus and time are
+//! modelled; all clocks agree.
 
 #![expect(clippy::disallowed_methods, reason = "time is made up")]
 

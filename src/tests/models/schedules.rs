@@ -1,15 +1,16 @@
-//! Every schedule of one message between a sender, two or three leaders in turn and a customer, by exhaustion (stateright): acknowledgement, withdrawal and
-//! delivery, with leaders that die, are paused, or hand over at any moment. What nodes know of who leads, and voters that restart: see `fencing`.
+//! Exhaustive check (stateright) of one message's acknowledgement, withdrawal and delivery, under
+//! two or three leaders that die, pause or hand over. `fencing` covers elections.
 //!
-//! What is decided is decided by the product's own code: the queue's `apply`, `admit` and `open`, the rule of placement, the lease. What is
-//! modelled is what they stand on: a log of which a prefix is committed, proposals that may be late, and time.
+//! The product's own queue, placement rule and lease decide. The log, late proposals and time are
+//! modelled.
 
 #![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test may panic, and time is made up")]
 
 use std::time::{Duration, Instant};
 
-use holdfast::queue::command::{CommandResult, DeliveryStatus, Dsn, RecipientOutcome};
+use holdfast::queue::answer::CommandResult;
 use holdfast::queue::message::{ClusterTime, Envelope, Recipient};
+use holdfast::queue::settlement::{DeliveryStatus, Dsn, RecipientOutcome};
 use holdfast::queue::{Command, MessageId, Queue};
 use holdfast::smtp::address::{Mailbox, ReversePath};
 use holdfast_cluster::lease::Lease;

@@ -1,6 +1,6 @@
-//! getrandom(2) by a seed, on threads that ask for it; on all others it is the system's. A process that links this crate has it in the
-//! place of the C library's, which allows that; so hash tables, election timeouts and all else that draws its chance from the system
-//! follow the seed, without a word of it in the product.
+//! Seeded getrandom(2), on threads that ask for it. Linking this crate replaces the C library's
+//! function, so hash tables and election timeouts follow the seed without any change to the
+//! product.
 
 use std::cell::Cell;
 
