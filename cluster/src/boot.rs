@@ -17,13 +17,13 @@ use futures_util::future::BoxFuture;
 use holdfast_storage::{Identity, Log, LogIndex, OpenError, Recovered, Rows};
 use openraft::{Config, SnapshotPolicy};
 
-use crate::cluster::{Cluster, Inner};
+use crate::cluster::{Cluster, ClusterShared};
 use crate::limits::APPEND_ENTRIES_MAX;
 use crate::machine::StateMachine;
 use crate::net::Listener;
 use crate::peer::client::{LocalNode, Peer};
 use crate::peer::frame::{FormationState, KnownMembers};
-use crate::peer::network::Network;
+use crate::peer::network::RaftTransport;
 use crate::peer::server::serve;
 use crate::placement::Member;
 use crate::placement::wait::PlacementWaiter;
@@ -33,7 +33,7 @@ use crate::raft::state_machine_adapter::{Raft, StartupBodies, StateMachineAdapte
 use crate::raft::types::position;
 use crate::recovery::recovery_peers::RecoveryPeers;
 use crate::recovery::{affected_messages, repair};
-use crate::settings::{Settings, StartError};
+use crate::settings::{ClusterSettings, StartError};
 use crate::snapshot::fetch;
 use crate::sync::lock;
 use crate::{clock, formation, housekeeping, lease, membership, read_index_task};
@@ -45,7 +45,10 @@ const REPLAY_TIMEOUT: Duration = Duration::from_secs(600);
 ///
 /// # Errors
 /// [`StartError`], before anything was promised to a peer.
-pub fn start(settings: Settings, machine: Arc<Mutex<dyn StateMachine>>) -> Result<Cluster, StartError> {
+pub fn start(
+    settings: ClusterSettings,
+    machine: Arc<Mutex<dyn StateMachine>>,
+) -> Result<Cluster, StartError> {
     let (tell, told) = std::sync::mpsc::channel();
     let failed = |e: std::io::Error| StartError::State(format!("starting the consensus thread: {e}"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
@@ -61,7 +64,7 @@ pub fn start(settings: Settings, machine: Arc<Mutex<dyn StateMachine>>) -> Resul
 /// Runs consensus on the caller's runtime until Raft stops. Calls `started` once, when the node may
 /// serve or has failed to start.
 pub fn run(
-    settings: Settings,
+    settings: ClusterSettings,
     machine: Arc<Mutex<dyn StateMachine>>,
     started: impl FnOnce(Result<Cluster, StartError>) + Send + 'static,
 ) -> BoxFuture<'static, ()> {
@@ -72,7 +75,7 @@ type OnStarted = Box<dyn FnOnce(Result<Cluster, StartError>) + Send>;
 
 #[inline(never)]
 fn run_boxed(
-    mut settings: Settings,
+    mut settings: ClusterSettings,
     machine: Arc<Mutex<dyn StateMachine>>,
     started: OnStarted,
 ) -> BoxFuture<'static, ()> {
@@ -89,7 +92,10 @@ fn run_boxed(
     })
 }
 
-async fn boot(settings: Settings, machine: Arc<Mutex<dyn StateMachine>>) -> Result<Cluster, StartError> {
+async fn boot(
+    settings: ClusterSettings,
+    machine: Arc<Mutex<dyn StateMachine>>,
+) -> Result<Cluster, StartError> {
     let began = clock::now();
     let listener = Listener::bind(&settings.listen)
         .await
@@ -136,7 +142,7 @@ async fn boot(settings: Settings, machine: Arc<Mutex<dyn StateMachine>>) -> Resu
 
 /// A node whose state is not restored yet. It can ask its peers but does not answer them.
 struct StartingNode {
-    settings: Settings,
+    settings: ClusterSettings,
     machine: Arc<Mutex<dyn StateMachine>>,
     began: Instant,
     local: Arc<LocalNode>,
@@ -145,7 +151,7 @@ struct StartingNode {
 }
 
 impl StartingNode {
-    fn new(settings: Settings, machine: Arc<Mutex<dyn StateMachine>>, began: Instant) -> StartingNode {
+    fn new(settings: ClusterSettings, machine: Arc<Mutex<dyn StateMachine>>, began: Instant) -> StartingNode {
         let local = Arc::new(LocalNode {
             cluster: settings.cluster.clone(),
             id: settings.id,
@@ -182,7 +188,7 @@ impl StartingNode {
         recovered: Recovered,
     ) -> Result<(Cluster, BTreeMap<u64, String>), StartError> {
         let StartingNode { settings, machine, began, local, mut peers } = self;
-        let Settings { id, members: configured, index, reserve_bytes, election_ms, .. } = settings;
+        let ClusterSettings { id, members: configured, index, reserve_bytes, election_ms, .. } = settings;
         let rows = Arc::new(Rows::new(log.clone(), Some(index), reserve_bytes));
         let (state_machine, applied) =
             StateMachineAdapter::restore(machine.clone(), log.clone(), rows.clone(), recovered.checkpoint)
@@ -196,7 +202,7 @@ impl StartingNode {
         }
         addresses.remove(&id);
         let lease_duration = Duration::from_millis(election_ms.1);
-        let inner = Inner {
+        let inner = ClusterShared {
             id,
             log,
             rows,
@@ -254,7 +260,7 @@ async fn members_of_log(
     (KnownMembers::of(found.effective()), members)
 }
 
-fn raft_config(settings: &Settings) -> Config {
+fn raft_config(settings: &ClusterSettings) -> Config {
     Config {
         cluster_name: settings.cluster.clone(),
         election_timeout_min: settings.election_ms.0,
@@ -282,7 +288,7 @@ async fn start_raft(
 ) -> Result<(), StartError> {
     let inner = &cluster.inner;
     let config = config.validate().map_err(|e| StartError::State(format!("consensus settings: {e}")))?;
-    let network = Network { local: inner.local.clone() };
+    let network = RaftTransport { local: inner.local.clone() };
     let store = LogStore { log: inner.log.clone() };
     let raft = Raft::new(inner.id, Arc::new(config), network, store, inner.state_machine.clone())
         .await

@@ -27,7 +27,7 @@ use crate::snapshot::transfer::{IncomingSnapshot, OutgoingSnapshots};
 use crate::sync::lock;
 
 /// State shared by all [`Cluster`] handles and the tasks of this crate.
-pub(crate) struct Inner {
+pub(crate) struct ClusterShared {
     pub(crate) id: u64,
     pub(crate) log: Arc<Log>,
     pub(crate) rows: Arc<Rows>,
@@ -71,7 +71,7 @@ pub(crate) struct Inner {
     pub(crate) backpressure: Arc<ProposalBackpressure>,
 }
 
-impl Inner {
+impl ClusterShared {
     /// True if the disk has room for `more` bytes of new mail and `draining` bytes of other bodies,
     /// such as DSNs. New mail leaves half the reserve free; both leave one segment for the node's
     /// own writes.
@@ -104,7 +104,7 @@ impl PlacementWatch {
 /// A handle to this node's part in the cluster. Clones share it.
 #[derive(Clone)]
 pub struct Cluster {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<ClusterShared>,
 }
 
 impl Cluster {
@@ -258,7 +258,7 @@ impl Cluster {
 
     /// Returns the active at-rest key, and the bytes of segments with data not encrypted by it.
     pub fn at_rest(&self) -> (Option<KeyId>, u64) {
-        (self.inner.log.sealing(), self.inner.log.space().other_key_bytes)
+        (self.inner.log.active_key(), self.inner.log.space().other_key_bytes)
     }
 
     /// Returns the scrubber's progress and the number of bodies awaiting repair.

@@ -28,7 +28,7 @@ impl StateMachine for Counter {
         false
     }
 
-    fn attach(&mut self, _rows: Arc<dyn crate::machine::Rows>) {}
+    fn attach(&mut self, _rows: Arc<dyn crate::machine::RowSource>) {}
 
     fn apply(
         &mut self,
@@ -70,7 +70,7 @@ impl StateMachine for Counter {
 
     fn snapshot(&self) -> StateSnapshot {
         let tables = self.count.to_le_bytes().to_vec();
-        StateSnapshot { tables, steps: Box::new(std::iter::empty()) }
+        StateSnapshot { tables, chunks: Box::new(std::iter::empty()) }
     }
 
     fn loader(&self) -> StateLoader {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::cluster::Cluster;
 use crate::limits::REQUEST_TIMEOUT;
 use crate::peer::client::Peer;
-use crate::peer::frame::{Answer, FormationState, Request};
+use crate::peer::frame::{FormationState, PeerRequest, PeerResponse};
 use crate::settings::StartError;
 use crate::sync::lock;
 
@@ -24,27 +24,31 @@ pub(crate) async fn negotiate(cluster: &Cluster) -> Result<bool, StartError> {
             peers.iter().map(|(id, peer)| (*id, peer.clone())).collect()
         };
         let asks = others.iter().map(|(id, peer)| async move {
-            (*id, peer.ask(Request::Past, Vec::new(), Duration::from_secs(1)).await)
+            (*id, peer.ask(PeerRequest::Past, Vec::new(), Duration::from_secs(1)).await)
         });
         let (mut empty, mut formed_peer) = (1, None);
         for (id, answer) in futures_util::future::join_all(asks).await {
             match answer {
-                Ok((Answer::Past(FormationState::Pristine | FormationState::Prepared), _)) => empty += 1,
-                Ok((Answer::Past(FormationState::Formed(members)), _)) if members.contains(&inner.id) => {
+                Ok((PeerResponse::Past(FormationState::Pristine | FormationState::Prepared), _)) => {
+                    empty += 1
+                }
+                Ok((PeerResponse::Past(FormationState::Formed(members)), _))
+                    if members.contains(&inner.id) =>
+                {
                     if !was_prepared() {
                         return Err(StartError::KnownElsewhere { by: id });
                     }
                     return Ok(false); // The agreed formation has happened.
                 }
-                Ok((Answer::Past(FormationState::Formed(_)), _)) => formed_peer = Some(id),
+                Ok((PeerResponse::Past(FormationState::Formed(_)), _)) => formed_peer = Some(id),
                 _ => {}
             }
         }
         if inner.id == lowest && empty == inner.configured.len() {
             let agree =
-                others.iter().map(|(_, peer)| peer.ask(Request::Prepare, Vec::new(), REQUEST_TIMEOUT));
+                others.iter().map(|(_, peer)| peer.ask(PeerRequest::Prepare, Vec::new(), REQUEST_TIMEOUT));
             let agreed = futures_util::future::join_all(agree).await;
-            if agreed.iter().all(|a| matches!(a, Ok((Answer::Done, _)))) {
+            if agreed.iter().all(|a| matches!(a, Ok((PeerResponse::Done, _)))) {
                 prepare(cluster).await.map_err(StartError::State)?;
                 return Ok(true);
             }

@@ -61,7 +61,7 @@ pub use holdfast_storage::{Bytes, LogIndex, LogPosition, ReadError, SpaceReport,
 pub use lease::FinalDotPermit;
 pub use limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX};
 pub use machine::{
-    AdmissionRefused, ApplyError, ApplyResult, Delta, LoadedState, Rows, SnapshotChunk, SnapshotChunks,
+    AdmissionRefused, ApplyError, ApplyResult, Delta, LoadedState, RowSource, SnapshotChunk, SnapshotChunks,
     StateLoader, StateMachine, StateSnapshot,
 };
 pub use membership::ChangeError;
@@ -70,5 +70,5 @@ pub use peer::tls::{PeerTls, TlsFault, node_name};
 pub use placement::receipt::Receipt;
 pub use placement::{Member, Placement};
 pub use proposal::{Fence, ProposeError, Proposed};
-pub use settings::{Settings, StartError};
-pub use status::{FOLLOWER, NodeReport, RECOVERING, Report};
+pub use settings::{ClusterSettings, StartError};
+pub use status::{ClusterReport, FOLLOWER, NodeReport, RECOVERING};

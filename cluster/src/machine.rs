@@ -7,7 +7,7 @@ use std::sync::Arc;
 use holdfast_storage::{Bytes, LogIndex, LogPosition, ReadError};
 
 /// Rows of the newest complete checkpoint, for a machine that does not keep all of them in memory.
-pub trait Rows: Send + Sync {
+pub trait RowSource: Send + Sync {
     /// Whether there is a row. Never blocks.
     fn contains(&self, key: u128) -> bool;
 
@@ -20,14 +20,14 @@ pub trait Rows: Send + Sync {
     /// The rows of keys in rising order, as far as they still exist. May block for long: never called with the machine locked.
     ///
     /// # Errors
-    /// As [`Rows::get`].
+    /// As [`RowSource::get`].
     fn read(&self, keys: &[u128]) -> Result<Vec<(u128, Bytes)>, ReadError>;
 
     /// Up to `max` keys of rows above `after`, in rising order. Never blocks.
     fn keys(&self, after: Option<u128>, max: usize) -> Vec<u128>;
 }
 
-impl Rows for holdfast_storage::Rows {
+impl RowSource for holdfast_storage::Rows {
     fn contains(&self, key: u128) -> bool {
         holdfast_storage::Rows::contains(self, key)
     }
@@ -82,7 +82,7 @@ pub struct StateSnapshot {
     /// The small tables.
     pub tables: Vec<u8>,
     /// Everything else.
-    pub steps: SnapshotChunks,
+    pub chunks: SnapshotChunks,
 }
 
 /// A state that was read and is not yet a machine's.
@@ -120,7 +120,7 @@ pub trait StateMachine: Send + 'static {
     fn frees_space(&self, command: &[u8]) -> bool;
 
     /// Called once, before anything else: where the rows of the newest complete checkpoint are read.
-    fn attach(&mut self, rows: Arc<dyn Rows>);
+    fn attach(&mut self, rows: Arc<dyn RowSource>);
 
     /// Applies a committed command. Must depend on nothing but the state, `at` and the command: every node must come to
     /// the same state. `body_bytes` is the length of the entry's body, 0 if it was erased before it came here.
@@ -141,7 +141,7 @@ pub trait StateMachine: Send + 'static {
     /// Rows and tables that changed since the last call, and begins to count anew.
     fn delta(&mut self) -> Delta;
 
-    /// The checkpoint of the last [`StateMachine::delta`] is complete: its rows are where [`Rows`] finds them. Returns the keys of rows that the machine let go of: they outlived the young horizon.
+    /// The checkpoint of the last [`StateMachine::delta`] is complete: its rows are where [`RowSource`] finds them. Returns the keys of rows that the machine let go of: they outlived the young horizon.
     fn checkpointed(&mut self) -> Vec<u128>;
 
     /// Names for people of what a body belongs to; `command` is that of its entry, if the log still has it. May read all of the

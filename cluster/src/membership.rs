@@ -17,7 +17,7 @@ use crate::clock;
 use crate::cluster::Cluster;
 use crate::limits::REQUEST_TIMEOUT;
 use crate::peer::client::Peer;
-use crate::peer::frame::{Answer, FormationState, Request};
+use crate::peer::frame::{FormationState, PeerRequest, PeerResponse};
 use crate::placement::{Member, is_placed, placed_index};
 use crate::raft::state_machine_adapter::Raft;
 use crate::raft::types::{LogId, TypeConfig, position};
@@ -48,7 +48,7 @@ pub enum ChangeError {
     #[error(
         "node {id} has caught up to entry {at} of {of} and is still a learner: repeat the command, and it goes on from there"
     )]
-    NotYet {
+    NotCaughtUp {
         /// The new member.
         id: u64,
         /// How far it is.
@@ -61,7 +61,7 @@ pub enum ChangeError {
         "node {id} is no member any more, but the others do not yet hold all mail under two power and two network labels: keep its disk \
          until `status` shows that they have caught up"
     )]
-    KeepIt {
+    KeepDisk {
         /// The node.
         id: u64,
     },
@@ -246,17 +246,17 @@ impl Cluster {
             let reach = |why: String| {
                 format!("node {id} at {}: {why}; start it with an empty data directory first", member.address)
             };
-            match peer.ask(Request::Past, Vec::new(), REQUEST_TIMEOUT).await {
-                Ok((Answer::Past(FormationState::Pristine | FormationState::Prepared), _)) => {}
-                Ok((Answer::Past(FormationState::Formed(_)), _)) => {
+            match peer.ask(PeerRequest::Past, Vec::new(), REQUEST_TIMEOUT).await {
+                Ok((PeerResponse::Past(FormationState::Pristine | FormationState::Prepared), _)) => {}
+                Ok((PeerResponse::Past(FormationState::Formed(_)), _)) => {
                     return refused(reach("it has data".into()));
                 }
                 Ok((answer, _)) => return refused(reach(format!("{answer:?}"))),
                 Err(e) => return refused(reach(e.to_string())),
             }
             // From here on it knows that it is wanted, also after a crash.
-            match peer.ask(Request::Prepare, Vec::new(), REQUEST_TIMEOUT).await {
-                Ok((Answer::Done, _)) => {}
+            match peer.ask(PeerRequest::Prepare, Vec::new(), REQUEST_TIMEOUT).await {
+                Ok((PeerResponse::Done, _)) => {}
                 Ok((answer, _)) => return refused(reach(format!("{answer:?}"))),
                 Err(e) => return refused(reach(e.to_string())),
             }
@@ -271,7 +271,7 @@ impl Cluster {
                 break;
             }
             if !is_wanted || clock::now() > deadline || self.leading().is_none() {
-                return Err(ChangeError::NotYet { id, at, of });
+                return Err(ChangeError::NotCaughtUp { id, at, of });
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -343,7 +343,7 @@ impl Cluster {
         // And what was acknowledged until then.
         match self.wait_placed_without(&staying).await {
             true => Ok(()),
-            false => Err(ChangeError::KeepIt { id }),
+            false => Err(ChangeError::KeepDisk { id }),
         }
     }
 
@@ -385,8 +385,8 @@ fn under_way() -> ChangeError {
 
 /// How far a node has applied the log; 0 if it does not answer.
 async fn applied(peer: &Peer) -> u64 {
-    match peer.ask(Request::Status, Vec::new(), REQUEST_TIMEOUT).await {
-        Ok((Answer::Status, raw)) => {
+    match peer.ask(PeerRequest::Status, Vec::new(), REQUEST_TIMEOUT).await {
+        Ok((PeerResponse::Status, raw)) => {
             let report = holdfast_storage::codec::decode::<NodeReport>("report", &raw);
             report.ok().and_then(|report| report.applied_index).unwrap_or(0)
         }

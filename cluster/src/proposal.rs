@@ -17,7 +17,7 @@ use crate::clock;
 use crate::cluster::Cluster;
 use crate::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX, DISK_FULL_PAUSE, RETRY_PAUSE};
 use crate::peer::client::PeerError;
-use crate::peer::frame::{Answer, Request};
+use crate::peer::frame::{PeerRequest, PeerResponse};
 use crate::placement::receipt::Receipt;
 use crate::placement::wait::LeadershipLost;
 use crate::raft::types::{Proposal, position};
@@ -150,15 +150,15 @@ impl Cluster {
             Fence::Term(term) => Some(term),
         };
         let left_ms = left.as_millis() as u64;
-        let request = Request::Propose { command: proposal.command.len() as u32, term, placed, left_ms };
+        let request = PeerRequest::Propose { command: proposal.command.len() as u32, term, placed, left_ms };
         match peer.ask(request, vec![proposal.command.clone(), proposal.body.clone()], left).await {
-            Ok((Answer::Proposed { at, nodes }, outcome)) => {
+            Ok((PeerResponse::Proposed { at, nodes }, outcome)) => {
                 let nodes = self.members_of(&nodes);
                 let receipt = placed.then(|| Receipt::new(at.index, nodes));
                 ProposalAttempt::Done(Proposed { at, outcome: outcome.to_vec(), receipt })
             }
-            Ok((Answer::Refused, outcome)) => ProposalAttempt::Refused(outcome.to_vec()),
-            Ok((Answer::NotLeader(_), _)) | Err(PeerError::NotSent(_)) => ProposalAttempt::NotTaken,
+            Ok((PeerResponse::Refused, outcome)) => ProposalAttempt::Refused(outcome.to_vec()),
+            Ok((PeerResponse::NotLeader(_), _)) | Err(PeerError::NotSent(_)) => ProposalAttempt::NotTaken,
             Ok(_) | Err(PeerError::NoAnswer(_)) => ProposalAttempt::Unknown,
         }
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crate::clock;
 use crate::cluster::Cluster;
 use crate::peer::client::Peer;
-use crate::peer::frame::{Answer, Request};
+use crate::peer::frame::{PeerRequest, PeerResponse};
 use crate::read_index::ReadIndex;
 use crate::sync::lock;
 
@@ -68,8 +68,8 @@ async fn ask(cluster: &Cluster, connected: &mut Option<(u64, Peer)>) -> Option<u
         *connected = Some((leader, Peer::new(cluster.inner.local.clone(), leader, address)));
     }
     let (_, peer) = connected.as_ref()?;
-    match peer.ask(Request::ReadIndex, Vec::new(), READ_INDEX_TIMEOUT).await {
-        Ok((Answer::Applied(entries), _)) => entries,
+    match peer.ask(PeerRequest::ReadIndex, Vec::new(), READ_INDEX_TIMEOUT).await {
+        Ok((PeerResponse::Applied(entries), _)) => entries,
         _ => {
             *connected = None;
             None

@@ -11,7 +11,7 @@ use crate::peer::tls::PeerTls;
 use crate::placement::Member;
 
 /// A node's consensus settings.
-pub struct Settings {
+pub struct ClusterSettings {
     /// The cluster's id, written by `init`.
     pub cluster: String,
     /// This node's id.

@@ -12,7 +12,7 @@ use openraft::async_runtime::WatchReceiver;
 
 use crate::cluster::Cluster;
 use crate::peer::client::Peer;
-use crate::peer::frame::{Answer, Request};
+use crate::peer::frame::{PeerRequest, PeerResponse};
 use crate::placement::Member;
 use crate::raft::types::position;
 
@@ -52,13 +52,13 @@ pub struct NodeReport {
     pub erase_backlog: u64,
     /// State of the on-disk index: `folding`, `ready` or `aside`.
     pub index: String,
-    /// Opaque status of the layers above; see [`Cluster::tell_about`].
+    /// Opaque status of the layers above; see [`Cluster::set_status_extension`].
     pub status_extension: Vec<u8>,
 }
 
 /// The cluster's status, as one node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Report {
+pub struct ClusterReport {
     /// The leader, if one is known.
     pub leader: Option<u64>,
     /// The term.
@@ -75,15 +75,15 @@ pub struct Report {
 
 /// Requests a peer's status, waiting at most one second.
 pub(crate) async fn report_of(peer: &Peer) -> Option<NodeReport> {
-    match peer.ask(Request::Status, Vec::new(), Duration::from_secs(1)).await {
-        Ok((Answer::Status, raw)) => holdfast_storage::codec::decode::<NodeReport>("report", &raw).ok(),
+    match peer.ask(PeerRequest::Status, Vec::new(), Duration::from_secs(1)).await {
+        Ok((PeerResponse::Status, raw)) => holdfast_storage::codec::decode::<NodeReport>("report", &raw).ok(),
         _ => None,
     }
 }
 
 impl Cluster {
     /// Sets the source of [`NodeReport::status_extension`]. Only the first call has an effect.
-    pub fn tell_about(&self, extension: impl Fn(&Cluster) -> Vec<u8> + Send + Sync + 'static) {
+    pub fn set_status_extension(&self, extension: impl Fn(&Cluster) -> Vec<u8> + Send + Sync + 'static) {
         drop(self.inner.status_extension.set(Box::new(extension)));
     }
 
@@ -116,8 +116,8 @@ impl Cluster {
             sealed_bytes: space.sealed_bytes,
             sealed_live_bytes: space.sealed_live_bytes,
             erase_backlog: self.inner.log.erase_backlog() as u64,
-            index: match self.inner.rows.standing() {
-                IndexState::Folding => "folding",
+            index: match self.inner.rows.index_state() {
+                IndexState::Rebuilding => "folding",
                 IndexState::Ready => "ready",
                 IndexState::Aside => "aside",
             }
@@ -128,11 +128,11 @@ impl Cluster {
 
     /// Returns the cluster's status. Asks all peers concurrently, waiting at most one second.
     #[inline(never)]
-    pub fn report(&self) -> BoxFuture<'_, Report> {
+    pub fn report(&self) -> BoxFuture<'_, ClusterReport> {
         Box::pin(self.collect_reports())
     }
 
-    async fn collect_reports(&self) -> Report {
+    async fn collect_reports(&self) -> ClusterReport {
         let own = self.own_report();
         let mut nodes = BTreeMap::new();
         let mut asks = Vec::new();
@@ -152,6 +152,6 @@ impl Cluster {
         });
         let stale = self.quorum_age() > Duration::from_secs(2);
         let voters = self.voters();
-        Report { leader: own.leader.filter(|_| !stale), term: own.term, stale, nodes, matched, voters }
+        ClusterReport { leader: own.leader.filter(|_| !stale), term: own.term, stale, nodes, matched, voters }
     }
 }

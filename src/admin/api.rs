@@ -149,7 +149,7 @@ impl RouteOptions {
 /// A line of an answer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Line {
+pub enum ResponseLine {
     /// A result or a progress report.
     Item(serde_json::Value),
     /// Nothing follows.

@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::api::{LINE_BYTES_MAX, Line, Request, RequestError};
+use super::api::{LINE_BYTES_MAX, Request, RequestError, ResponseLine};
 use crate::config::Config;
 use crate::tls::certificate::Certificate;
 
@@ -28,18 +28,18 @@ use crate::tls::certificate::Certificate;
 pub struct RequestFailed(pub RequestError);
 
 /// Asks nodes of one cluster.
-pub struct Client {
+pub struct AdminClient {
     tls: TlsConnector,
     /// Admin addresses with node ids, the configured node first.
     nodes: Vec<(u64, String)>,
 }
 
-impl Client {
+impl AdminClient {
     /// A client with an operator's identity: a file with certificate and key.
     ///
     /// # Errors
     /// If the files cannot be read.
-    pub fn new(config: &Config, identity: &Path) -> anyhow::Result<Client> {
+    pub fn new(config: &Config, identity: &Path) -> anyhow::Result<AdminClient> {
         let context = || format!("operator's identity {} (see --identity)", identity.display());
         let pem = std::fs::read(identity).with_context(context)?;
         let chain: Vec<CertificateDer> =
@@ -67,7 +67,7 @@ impl Client {
         let mut nodes: Vec<(u64, String)> =
             config.cluster.peers.iter().map(|p| (p.id, p.admin.clone())).collect();
         nodes.sort_by_key(|(id, _)| (*id != config.node.id, *id));
-        Ok(Client { tls: TlsConnector::from(Arc::new(tls)), nodes })
+        Ok(AdminClient { tls: TlsConnector::from(Arc::new(tls)), nodes })
     }
 
     /// Asks the first node that answers; `each` gets the items as they come.
@@ -88,7 +88,7 @@ impl Client {
     /// Asks the leader; any node if there is none.
     ///
     /// # Errors
-    /// As [`Client::ask`].
+    /// As [`AdminClient::ask`].
     pub async fn ask_leader(&self, request: &Request, each: &mut dyn FnMut(Value)) -> anyhow::Result<()> {
         let mut status = Value::Null;
         self.ask(&Request::Status, &mut |item| status = item).await?;
@@ -115,7 +115,7 @@ impl Client {
     /// Asks a member itself.
     ///
     /// # Errors
-    /// As [`Client::ask`]; also if there is no such member.
+    /// As [`AdminClient::ask`]; also if there is no such member.
     pub async fn ask_member(
         &self,
         id: u64,
@@ -190,9 +190,9 @@ async fn read_answer(
             bail!("{} broke off", context());
         };
         match serde_json::from_str(&line).with_context(context)? {
-            Line::Item(item) => each(item),
-            Line::End { error: None } => return Ok(()),
-            Line::End { error: Some(failure) } => return Err(RequestFailed(failure).into()),
+            ResponseLine::Item(item) => each(item),
+            ResponseLine::End { error: None } => return Ok(()),
+            ResponseLine::End { error: Some(failure) } => return Err(RequestFailed(failure).into()),
         }
     }
 }

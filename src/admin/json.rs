@@ -33,8 +33,8 @@ pub(super) fn host_check(check: HostCheck) -> Value {
     let mut item = json!({ "host": check.name });
     if let Some(HostProbe { host, took, session }) = check.probe {
         item["address"] = host.address.to_string().into();
-        item["wants"] = host.need.to_string().into();
-        item["grounds"] = host.grounds.to_string().into();
+        item["wants"] = host.tls_requirement.to_string().into();
+        item["grounds"] = host.tls_reason.to_string().into();
         item["took_ms"] = (took.as_millis() as u64).into();
         if let Some(session) = session {
             item["tls"] = session.tls.into();

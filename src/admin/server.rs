@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::api::{LINE_BYTES_MAX, Line, Request};
+use super::api::{LINE_BYTES_MAX, Request, ResponseLine};
 use super::{dispatch, metrics};
 use crate::operations::Operations;
 use crate::operations::error::OperationError;
@@ -94,7 +94,7 @@ async fn serve(stream: TlsStream<TcpStream>, operations: Arc<Operations>) -> any
     let write = async {
         let all = async {
             while let Some(item) = items.recv().await {
-                let mut line = serde_json::to_vec(&Line::Item(item))?;
+                let mut line = serde_json::to_vec(&ResponseLine::Item(item))?;
                 line.push(b'\n');
                 writer.write_all(&line).await?;
             }
@@ -107,7 +107,7 @@ async fn serve(stream: TlsStream<TcpStream>, operations: Arc<Operations>) -> any
     };
     let (result, written) = tokio::join!(answer, write);
     written?;
-    let mut end = serde_json::to_vec(&Line::End { error: result.err().map(Into::into) })?;
+    let mut end = serde_json::to_vec(&ResponseLine::End { error: result.err().map(Into::into) })?;
     end.push(b'\n');
     writer.write_all(&end).await?;
     writer.shutdown().await?;

@@ -7,7 +7,7 @@ use futures_util::future::LocalBoxFuture;
 use serde_json::Value;
 
 use crate::admin::api::Request;
-use crate::admin::client::Client;
+use crate::admin::client::AdminClient;
 use crate::config::Config;
 
 /// The options of every command that talks to a running cluster.
@@ -24,10 +24,10 @@ pub(super) struct Access {
     pub(super) json: bool,
 }
 
-fn client(access: &Access) -> anyhow::Result<Client> {
+fn client(access: &Access) -> anyhow::Result<AdminClient> {
     let config = Config::load(&access.config)?;
     let beside = || access.config.parent().map(|dir| dir.join("pki/operator.pem")).unwrap_or_default();
-    Client::new(&config, &access.identity.clone().unwrap_or_else(beside))
+    AdminClient::new(&config, &access.identity.clone().unwrap_or_else(beside))
 }
 
 /// Sends a request to any node, or to the leader, and collects the items.

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use holdfast_storage::log::dump::Line;
+use holdfast_storage::log::dump::DumpLine;
 use serde_json::{Value, json};
 
 /// Set once the reader of standard output has closed it.
@@ -263,9 +263,9 @@ pub(super) fn leader(answer: &[Value], json: bool) {
     }
 }
 
-pub(super) fn record(out: &mut impl Write, line: &Line, as_json: bool) -> std::io::Result<()> {
+pub(super) fn record(out: &mut impl Write, line: &DumpLine, as_json: bool) -> std::io::Result<()> {
     match line {
-        Line::Record { segment: (segment, file), offset, kind, at, bytes: (head, body_bytes), body } => {
+        DumpLine::Record { segment: (segment, file), offset, kind, at, bytes: (head, body_bytes), body } => {
             let (kind, body) = (format!("{kind:?}"), format!("{body:?}").to_lowercase());
             match as_json {
                 true => writeln!(
@@ -283,7 +283,7 @@ pub(super) fn record(out: &mut impl Write, line: &Line, as_json: bool) -> std::i
                 ),
             }
         }
-        Line::Hole { segment: (segment, file), from, to, why } => match as_json {
+        DumpLine::Hole { segment: (segment, file), from, to, why } => match as_json {
             true => writeln!(
                 out,
                 "{}",

@@ -7,8 +7,11 @@ use holdfast_cluster::Placement;
 
 use super::network::Network;
 use super::node_file::Config;
-use super::sections::{Cluster, Delivery, Dns, Dnssec, Node, Queue, Storage, name_server};
-use super::smtp::{ListenerTls, Smtp};
+use super::sections::{
+    ClusterSection, DeliverySection, DnsSection, Dnssec, NodeSection, QueueSection, StorageSection,
+    name_server,
+};
+use super::smtp::{ListenerTls, SmtpSection};
 use crate::queue::state_machine::ACCEPT_TIMEOUT_MAX_MS;
 use crate::queue::tables::greylist::DELAY_MAX_MS as GREYLIST_DELAY_MAX_MS;
 use crate::smtp::address::{Mailbox, is_domain};
@@ -39,7 +42,7 @@ fn invalid(key: &'static str, remedy: &str) -> Result<(), InvalidSetting> {
     Err((key, remedy.to_string()))
 }
 
-fn check_node(node: &Node) -> Result<(), InvalidSetting> {
+fn check_node(node: &NodeSection) -> Result<(), InvalidSetting> {
     if !(1..=255).contains(&node.id) {
         return invalid("node.id", "must be 1 to 255");
     }
@@ -49,7 +52,7 @@ fn check_node(node: &Node) -> Result<(), InvalidSetting> {
     Ok(())
 }
 
-fn check_cluster(cluster: &Cluster, node: &Node) -> Result<(), InvalidSetting> {
+fn check_cluster(cluster: &ClusterSection, node: &NodeSection) -> Result<(), InvalidSetting> {
     let mut ids = BTreeMap::new();
     for peer in &cluster.peers {
         if ids.insert(peer.id, peer).is_some() {
@@ -81,7 +84,7 @@ fn check_cluster(cluster: &Cluster, node: &Node) -> Result<(), InvalidSetting> {
     Ok(())
 }
 
-fn check_names(smtp: &Smtp, delivery: &Delivery) -> Result<(), InvalidSetting> {
+fn check_names(smtp: &SmtpSection, delivery: &DeliverySection) -> Result<(), InvalidSetting> {
     if !is_domain(&smtp.hostname) {
         return invalid("smtp.hostname", "must be a host name");
     }
@@ -94,7 +97,7 @@ fn check_names(smtp: &Smtp, delivery: &Delivery) -> Result<(), InvalidSetting> {
     Ok(())
 }
 
-fn check_smtp(smtp: &Smtp) -> Result<(), InvalidSetting> {
+fn check_smtp(smtp: &SmtpSection) -> Result<(), InvalidSetting> {
     if smtp.listen.is_empty() && smtp.listener.is_empty() {
         return invalid("smtp.listen", "at least one listener is needed");
     }
@@ -125,7 +128,7 @@ fn check_smtp(smtp: &Smtp) -> Result<(), InvalidSetting> {
     Ok(())
 }
 
-fn check_listeners(smtp: &Smtp) -> Result<(), InvalidSetting> {
+fn check_listeners(smtp: &SmtpSection) -> Result<(), InvalidSetting> {
     for listener in &smtp.listener {
         check_networks("listener.relay_networks", &listener.relay_networks)?;
         check_networks("listener.proxy_from", &listener.proxy_from)?;
@@ -151,7 +154,11 @@ fn check_listeners(smtp: &Smtp) -> Result<(), InvalidSetting> {
     Ok(())
 }
 
-fn check_limits(queue: &Queue, smtp: &Smtp, delivery: &Delivery) -> Result<(), InvalidSetting> {
+fn check_limits(
+    queue: &QueueSection,
+    smtp: &SmtpSection,
+    delivery: &DeliverySection,
+) -> Result<(), InvalidSetting> {
     if !(1000..=ACCEPT_TIMEOUT_MAX_MS).contains(&queue.accept_timeout.ms()) {
         return invalid("queue.accept_timeout", "must be 1s to 1m");
     }
@@ -189,7 +196,7 @@ fn check_limits(queue: &Queue, smtp: &Smtp, delivery: &Delivery) -> Result<(), I
     Ok(())
 }
 
-fn check_name_servers(dns: &Dns) -> Result<(), InvalidSetting> {
+fn check_name_servers(dns: &DnsSection) -> Result<(), InvalidSetting> {
     if let Some(text) = dns.servers.iter().find(|text| name_server(text).is_none()) {
         return invalid("dns.servers", &format!("`{text}` is not ADDRESS or ADDRESS:PORT"));
     }
@@ -201,7 +208,7 @@ fn check_name_servers(dns: &Dns) -> Result<(), InvalidSetting> {
     Ok(())
 }
 
-fn check_delays(smtp: &Smtp) -> Result<(), InvalidSetting> {
+fn check_delays(smtp: &SmtpSection) -> Result<(), InvalidSetting> {
     if smtp.greet_pause.ms() > 20_000 {
         return invalid("smtp.greet_pause", "must be at most 20s");
     }
@@ -217,7 +224,7 @@ fn check_delays(smtp: &Smtp) -> Result<(), InvalidSetting> {
     Ok(())
 }
 
-fn check_zones(smtp: &Smtp, dns: &Dns) -> Result<(), InvalidSetting> {
+fn check_zones(smtp: &SmtpSection, dns: &DnsSection) -> Result<(), InvalidSetting> {
     let is_zone = |zone: &String| is_domain(zone.trim_end_matches('.'));
     if let Some(zone) = smtp.block_lists.iter().find(|zone| !is_zone(zone)) {
         return invalid("smtp.block_lists", &format!("`{zone}` is not a domain"));
@@ -228,7 +235,7 @@ fn check_zones(smtp: &Smtp, dns: &Dns) -> Result<(), InvalidSetting> {
     Ok(())
 }
 
-fn check_storage(storage: &Storage) -> Result<(), InvalidSetting> {
+fn check_storage(storage: &StorageSection) -> Result<(), InvalidSetting> {
     if !(4 << 20..=1 << 30).contains(&storage.segment_bytes.0) {
         return invalid("storage.segment_bytes", "must be 4MiB to 1GiB");
     }

@@ -13,14 +13,14 @@ use super::node_file::Config;
 #[error("{file}{line}: {what}")]
 pub struct ConfigError {
     file: String,
-    line: Line,
+    line: SettingLine,
     what: String,
 }
 
 #[derive(Debug)]
-struct Line(Option<usize>);
+struct SettingLine(Option<usize>);
 
-impl fmt::Display for Line {
+impl fmt::Display for SettingLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.map_or(Ok(()), |line| write!(f, ":{line}"))
     }
@@ -35,7 +35,7 @@ impl Config {
         let name = file.display().to_string();
         let text = std::fs::read_to_string(file).map_err(|e| ConfigError {
             file: name.clone(),
-            line: Line(None),
+            line: SettingLine(None),
             what: e.to_string(),
         })?;
         let base = file.parent().unwrap_or(Path::new("."));
@@ -43,8 +43,11 @@ impl Config {
     }
 
     fn parse(name: &str, text: &str, base: &Path) -> Result<Config, ConfigError> {
-        let error =
-            |line: Option<usize>, what: String| ConfigError { file: name.into(), line: Line(line), what };
+        let error = |line: Option<usize>, what: String| ConfigError {
+            file: name.into(),
+            line: SettingLine(line),
+            what,
+        };
         let line_at = |offset: usize| text[..offset.min(text.len())].matches('\n').count() + 1;
         let mut config: Config = toml::from_str(text)
             .map_err(|e| error(e.span().map(|s| line_at(s.start)), e.message().to_string()))?;

@@ -23,7 +23,7 @@ pub use network::parse_networks;
 pub use node_file::Config;
 pub use quantity::{Size, Span};
 pub use sections::{
-    Admin, Cluster, Delivery, Dns, Dnssec, EightBit, Log, LogFormat, LogOutput, Node, Peer, Place, Queue,
-    Storage, name_server,
+    AdminSection, ClusterSection, DeliverySection, DnsSection, Dnssec, EightBit, LogFormat, LogOutput,
+    LogSection, NodeSection, PeerSection, PlacementLabels, QueueSection, StorageSection, name_server,
 };
-pub use smtp::{Listener, ListenerTls, OutboundTls, Smtp};
+pub use smtp::{ListenerSection, ListenerTls, OutboundTls, SmtpSection};

@@ -6,36 +6,39 @@ use std::path::PathBuf;
 use holdfast_cluster::Member;
 use serde::{Deserialize, Serialize};
 
-use super::sections::{Admin, Cluster, Delivery, Dns, Log, LogOutput, Node, Peer, Queue, Storage};
-use super::smtp::Smtp;
+use super::sections::{
+    AdminSection, ClusterSection, DeliverySection, DnsSection, LogOutput, LogSection, NodeSection,
+    PeerSection, QueueSection, StorageSection,
+};
+use super::smtp::SmtpSection;
 
 /// The node file as it is written.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
     /// This node.
-    pub node: Node,
+    pub node: NodeSection,
     /// The cluster and its peers.
-    pub cluster: Cluster,
+    pub cluster: ClusterSection,
     /// Receiving mail.
-    pub smtp: Smtp,
+    pub smtp: SmtpSection,
     /// Operators' access.
-    pub admin: Admin,
+    pub admin: AdminSection,
     /// The queue.
     #[serde(default)]
-    pub queue: Queue,
+    pub queue: QueueSection,
     /// Delivery.
     #[serde(default)]
-    pub delivery: Delivery,
+    pub delivery: DeliverySection,
     /// Name resolution.
     #[serde(default)]
-    pub dns: Dns,
+    pub dns: DnsSection,
     /// The data directory's files.
     #[serde(default)]
-    pub storage: Storage,
+    pub storage: StorageSection,
     /// The mail log.
     #[serde(default)]
-    pub log: Log,
+    pub log: LogSection,
 }
 
 impl Config {
@@ -86,7 +89,7 @@ impl Config {
 
     /// The members as the cluster layer wants them.
     pub fn members(&self) -> BTreeMap<u64, Member> {
-        let member = |p: &Peer| Member {
+        let member = |p: &PeerSection| Member {
             address: p.address.clone(),
             admin: p.admin.clone(),
             placement: p.placement.clone().into(),
@@ -111,7 +114,7 @@ impl Config {
     /// A hash of the settings that all nodes should share.
     pub fn hash(&self) -> String {
         let c = &self.cluster;
-        let mut peers: Vec<&Peer> = c.peers.iter().collect();
+        let mut peers: Vec<&PeerSection> = c.peers.iter().collect();
         peers.sort_by_key(|peer| peer.id);
         let shared = (&c.id, &self.queue, peers, c.heartbeat, c.election_min, c.election_max);
         let text = serde_json::to_string(&shared).expect("settings have a form in JSON");

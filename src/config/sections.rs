@@ -12,7 +12,7 @@ use super::quantity::{Size, Span};
 /// `[node]`
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Node {
+pub struct NodeSection {
     /// The node's id, 1 to 255; never used again once removed.
     pub id: u64,
     /// Name in the mail log.
@@ -20,13 +20,13 @@ pub struct Node {
     /// The data directory.
     pub data_dir: PathBuf,
     /// The node's failure domains.
-    pub placement: Place,
+    pub placement: PlacementLabels,
 }
 
 /// Labels of a placement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Place {
+pub struct PlacementLabels {
     /// Datacenter.
     pub datacenter: String,
     /// Power feed.
@@ -38,13 +38,13 @@ pub struct Place {
 /// `[cluster]`
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Cluster {
+pub struct ClusterSection {
     /// The cluster's id, written by `init`.
     pub id: String,
     /// Listening address for peers.
     pub listen: SocketAddr,
     /// All initial members, this node included.
-    pub peers: Vec<Peer>,
+    pub peers: Vec<PeerSection>,
     /// The cluster's authority.
     pub ca: PathBuf,
     /// This node's certificate.
@@ -65,7 +65,7 @@ pub struct Cluster {
 /// A peer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Peer {
+pub struct PeerSection {
     /// The peer's node id.
     pub id: u64,
     /// Address for peers.
@@ -73,13 +73,13 @@ pub struct Peer {
     /// Address for operators.
     pub admin: String,
     /// The peer's failure domains.
-    pub placement: Place,
+    pub placement: PlacementLabels,
 }
 
 /// `[admin]`
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Admin {
+pub struct AdminSection {
     /// Listening address for operators.
     pub listen: SocketAddr,
     /// The authority of operators.
@@ -93,7 +93,7 @@ pub struct Admin {
 /// `[queue]`
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Queue {
+pub struct QueueSection {
     /// Longest wait of a message, in cluster time.
     pub lifetime: Span,
     /// Queue length at which new mail is refused.
@@ -113,7 +113,7 @@ pub struct Queue {
 /// `[delivery]`
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Delivery {
+pub struct DeliverySection {
     /// Source addresses, one for each family at the most; empty lets the system choose.
     pub bind: Vec<std::net::IpAddr>,
     /// Our name in EHLO; `[smtp] hostname` if empty.
@@ -160,7 +160,7 @@ pub enum EightBit {
 /// `[dns]`
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Dns {
+pub struct DnsSection {
     /// Name servers, `ADDRESS` or `ADDRESS:PORT`; empty for those of the machine.
     pub servers: Vec<String>,
     /// File of DNSKEY trust anchors; empty for the built-in root keys.
@@ -189,7 +189,7 @@ pub enum Dnssec {
 /// `[storage]`
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Storage {
+pub struct StorageSection {
     /// Size of a segment file; counts when the data directory is created.
     pub segment_bytes: Size,
     /// New mail is refused while less than this is free; the rest is kept for draining.
@@ -209,7 +209,7 @@ pub struct Storage {
 /// `[log]`
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Log {
+pub struct LogSection {
     /// `postfix` or `json`.
     pub format: LogFormat,
     /// The name in each line.
@@ -259,9 +259,9 @@ const fn seconds(n: u64) -> Span {
     Span(Duration::from_secs(n))
 }
 
-impl Default for Queue {
-    fn default() -> Queue {
-        Queue {
+impl Default for QueueSection {
+    fn default() -> QueueSection {
+        QueueSection {
             lifetime: seconds(15 * 86_400),
             messages_max: 10_000_000,
             notice_lifetime: seconds(2 * 86_400),
@@ -273,9 +273,9 @@ impl Default for Queue {
     }
 }
 
-impl Default for Delivery {
-    fn default() -> Delivery {
-        Delivery {
+impl Default for DeliverySection {
+    fn default() -> DeliverySection {
+        DeliverySection {
             bind: Vec::new(),
             helo: String::new(),
             retry_min: seconds(60),
@@ -295,9 +295,9 @@ impl Default for Delivery {
     }
 }
 
-impl Default for Storage {
-    fn default() -> Storage {
-        Storage {
+impl Default for StorageSection {
+    fn default() -> StorageSection {
+        StorageSection {
             segment_bytes: Size(64 << 20),
             reserve_bytes: Size(512 << 20),
             keep_entries: 500_000,
@@ -309,14 +309,14 @@ impl Default for Storage {
     }
 }
 
-impl Default for Log {
-    fn default() -> Log {
-        Log { format: LogFormat::Postfix, name: "holdfast".into(), output: "stderr".into() }
+impl Default for LogSection {
+    fn default() -> LogSection {
+        LogSection { format: LogFormat::Postfix, name: "holdfast".into(), output: "stderr".into() }
     }
 }
 
-impl From<Place> for Placement {
-    fn from(place: Place) -> Placement {
+impl From<PlacementLabels> for Placement {
+    fn from(place: PlacementLabels) -> Placement {
         Placement { datacenter: place.datacenter, power: place.power, network: place.network }
     }
 }

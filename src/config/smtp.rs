@@ -12,7 +12,7 @@ use crate::queue::tables::routes::TlsMin;
 /// `[smtp]`
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Smtp {
+pub struct SmtpSection {
     /// The public listeners.
     pub listen: Vec<SocketAddr>,
     /// Our name in greetings and headers.
@@ -78,7 +78,7 @@ pub struct Smtp {
     pub health: Option<SocketAddr>,
     /// Further listeners.
     #[serde(default)]
-    pub listener: Vec<Listener>,
+    pub listener: Vec<ListenerSection>,
 }
 
 /// `[[smtp.certificate]]`
@@ -94,7 +94,7 @@ pub struct CertificateFiles {
 /// `[[smtp.listener]]`
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Listener {
+pub struct ListenerSection {
     /// Its name in messages.
     pub name: String,
     /// Where it listens.
@@ -131,10 +131,10 @@ pub struct Listener {
     pub tls_key: Option<PathBuf>,
 }
 
-impl Listener {
+impl ListenerSection {
     /// One for everybody.
-    pub fn public(address: SocketAddr, relay_networks: &[String]) -> Listener {
-        Listener {
+    pub fn public(address: SocketAddr, relay_networks: &[String]) -> ListenerSection {
+        ListenerSection {
             name: address.to_string(),
             address,
             tls: ListenerTls::Opportunistic,

@@ -48,7 +48,7 @@ impl AttemptResult {
     }
 
     pub(crate) fn into_outcome(self, id: MessageId) -> RecipientOutcome {
-        RecipientOutcome { id, recipient: self.recipient, fate: self.status, reply: self.diagnostic.text }
+        RecipientOutcome { id, recipient: self.recipient, status: self.status, reply: self.diagnostic.text }
     }
 }
 

@@ -14,14 +14,14 @@ pub struct DeliveryConfig {
     /// Opens connections.
     pub dialer: Dialer,
     /// Finds hosts.
-    pub resolve: HostResolver,
+    pub resolver: HostResolver,
     /// Names, times and limits.
-    pub settings: Settings,
+    pub settings: DeliverySettings,
 }
 
 /// Names, times and limits of delivery.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct DeliverySettings {
     /// This relay's name in DSNs and TLS reports.
     pub hostname: String,
     /// The postmaster's address, also the contact in TLS reports.

@@ -41,10 +41,10 @@ impl Connector {
     pub(crate) async fn connect(&self, next_hop: &NextHop, session: u64) -> Result<Connection, ResolveError> {
         let config = self.context.config.get();
         let dialer = &config.dialer;
-        let Hosts { mut hosts, refused: rejected, last } = config.resolve.hosts(next_hop).await?;
+        let Hosts { mut hosts, rejected, error: last } = config.resolver.hosts(next_hop).await?;
         // A host that greets and then disconnects goes last for a while, or it would block the
         // others.
-        let failed_recently = |host: &Host| dialer.quirks.failed_recently(host.address, clock::now());
+        let failed_recently = |host: &Host| dialer.hints.failed_recently(host.address, clock::now());
         let failing: Vec<SocketAddr> =
             hosts.iter().filter(|h| failed_recently(h)).map(|h| h.address).collect();
         let (started, count) = (clock::now(), hosts.len());
@@ -97,7 +97,7 @@ fn host_timeout(next_hop: &NextHop, started: Instant, is_last: bool) -> Duration
     let time_left = ALL_HOSTS_TIMEOUT.saturating_sub(clock::now().duration_since(started));
     match is_last {
         false => (time_left / 2).max(HOST_TIMEOUT_MIN),
-        true if next_hop.key.ends_with(BACKSCATTER_SUFFIX) => BACKSCATTER_HOST_TIMEOUT,
+        true if next_hop.destination.ends_with(BACKSCATTER_SUFFIX) => BACKSCATTER_HOST_TIMEOUT,
         true => Duration::MAX,
     }
 }

@@ -9,7 +9,7 @@
 
 use std::fmt;
 
-use crate::smtp::reply::Received;
+use crate::smtp::reply::ReceivedReply;
 
 /// An enhanced status code: class, subject and detail (RFC 3463 §2).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -39,7 +39,7 @@ impl EnhancedStatus {
     pub(crate) const REQUIRETLS_UNMET: Self = Self(5, 7, 30);
 
     /// Returns the status in `reply`, or `X.0.0` if it has none.
-    pub(crate) fn of_reply(reply: &Received) -> Self {
+    pub(crate) fn of_reply(reply: &ReceivedReply) -> Self {
         Self::parse(&reply.enhanced()).unwrap_or(Self(reply.code / 100, 0, 0))
     }
 
@@ -125,7 +125,7 @@ pub struct Diagnostic {
 }
 
 impl Diagnostic {
-    pub(crate) fn of_reply(reply: &Received) -> Self {
+    pub(crate) fn of_reply(reply: &ReceivedReply) -> Self {
         Self { code: DiagnosticCode::Reply(reply.code), text: reply.one_line() }
     }
 
@@ -148,7 +148,7 @@ impl Diagnostic {
         match self.code {
             DiagnosticCode::Reply(code) => {
                 let word = self.text.split(' ').nth(1).unwrap_or_default();
-                Received { code, lines: vec![word.into()] }.enhanced()
+                ReceivedReply { code, lines: vec![word.into()] }.enhanced()
             }
             DiagnosticCode::Local(status) => status.to_string(),
             DiagnosticCode::Absent => "4.0.0".into(),
@@ -162,7 +162,8 @@ mod tests {
 
     #[test]
     fn stored_text_restores_the_diagnostic() {
-        let reply = |code, text: &str| Diagnostic::of_reply(&Received { code, lines: vec![text.into()] });
+        let reply =
+            |code, text: &str| Diagnostic::of_reply(&ReceivedReply { code, lines: vec![text.into()] });
         for (diagnostic, status) in [
             (reply(550, "5.1.1 no such user"), "5.1.1"),
             (reply(550, "no"), "5.0.0"),

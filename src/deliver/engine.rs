@@ -85,19 +85,19 @@ impl DeliveryEngine {
             let leader_loop = LeaderLoop::new(context, &self.jobs, &self.results, &self.workers, &leadership);
             leader_loop.run(&self.retry_requests).await;
             tracing::info!(term = term.0, "delivering no more");
-            lock(&context.queue).end_journal();
+            lock(&context.queue).end_change_feed();
             *lock(&self.leadership) = None;
             self.jobs.term_ended();
         }
     }
 
     /// Returns the current configuration.
-    pub fn setup(&self) -> Arc<DeliveryConfig> {
+    pub fn config(&self) -> Arc<DeliveryConfig> {
         self.context.config.get()
     }
 
     /// Replaces the configuration. Work in progress continues with the old one.
-    pub fn set_up(&self, config: DeliveryConfig) {
+    pub fn set_config(&self, config: DeliveryConfig) {
         self.context.config.set(config);
     }
 

@@ -19,7 +19,7 @@ use holdfast_cluster::LogIndex;
 use super::attempt::NO_SESSION;
 use super::context::DeliveryContext;
 use super::diagnostic::DiagnosticCode;
-use super::host::next_hop::{NextHop, is_backscatter, target_of};
+use super::host::next_hop::{NextHop, is_backscatter, next_hop_of};
 use super::leadership::Leadership;
 use super::results::dsn_tracker::DsnTracker;
 use super::results::settle::Settler;
@@ -194,7 +194,7 @@ impl JobBoard {
         }
         let (page, claimed) = {
             let mut queue = lock(&self.context.queue);
-            let Some(page) = queue.survey(SCAN_PAGE) else {
+            let Some(page) = queue.next_scan_page(SCAN_PAGE) else {
                 leadership.scan_finished();
                 return queue.has_changes();
             };
@@ -225,7 +225,7 @@ impl JobBoard {
         let mut removed = Vec::new();
         {
             let mut queue = lock(&self.context.queue);
-            let changes = queue.take_journal();
+            let changes = queue.take_changes();
             if changes.is_empty() {
                 return;
             }
@@ -239,7 +239,7 @@ impl JobBoard {
                 lock(&self.held).clear();
                 self.dsns.backscatter().clear();
                 unplaced.clear();
-                queue.begin_survey();
+                queue.restart_scan();
             }
             for change in changes {
                 match change {
@@ -327,7 +327,7 @@ impl JobBoard {
         // Recipients that were deferred together get the same retry time.
         let (now_ms, random) = (self.context.now_ms(), clock::random());
         for number in message.pending().filter(is_wanted).filter(is_free) {
-            let Some(next_hop) = target_of(queue, message, number) else {
+            let Some(next_hop) = next_hop_of(queue, message, number) else {
                 lock(&self.held).insert(id, message.is_deferred());
                 continue;
             };
@@ -337,14 +337,14 @@ impl JobBoard {
                 self.dsns.backscatter().note(id, domain);
             }
             if leadership.is_first_scan() && recipient.attempts > 0 {
-                self.estimate_wait(scheduler, &next_hop.key, message, number, now_ms, random);
+                self.estimate_wait(scheduler, &next_hop.destination, message, number, now_ms, random);
             }
             // Mail under a changed route is tried at once.
             if queue.route(domain).is_some_and(|(_, route)| leadership.is_new_route(route.since)) {
                 scheduler.forget_wait(id, number);
             }
             by_destination
-                .entry(next_hop.key.clone())
+                .entry(next_hop.destination.clone())
                 .or_insert_with(|| (next_hop, Vec::new()))
                 .1
                 .push(number);
@@ -405,8 +405,9 @@ impl JobBoard {
         destination: &DestinationId,
         job: &mut Job,
     ) {
-        let stays =
-            |n: &u16| target_of(queue, message, *n).is_some_and(|next_hop| next_hop.key == *destination);
+        let stays = |n: &u16| {
+            next_hop_of(queue, message, *n).is_some_and(|next_hop| next_hop.destination == *destination)
+        };
         let (staying, moved): (Vec<u16>, Vec<u16>) = job.recipients.iter().partition(|n| stays(n));
         if !moved.is_empty() {
             job.recipients = staying;

@@ -58,7 +58,7 @@ impl<'a> LeaderLoop<'a> {
     /// Runs until this node no longer leads in the term.
     pub(crate) async fn run(mut self, retry_requests: &watch::Sender<BTreeSet<MessageId>>) {
         let (cluster, leadership) = (&self.context.cluster, self.leadership);
-        lock(&self.context.queue).begin_journal();
+        lock(&self.context.queue).begin_change_feed();
         let mut applied = cluster.applied();
         let mut ticks = tokio::time::interval(TICK_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

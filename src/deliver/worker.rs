@@ -437,7 +437,7 @@ fn responding_host(connection: &Connection) -> RespondingHost {
         address: connection.host.address,
         protocol: connection.host.protocol,
         offers_dsn: connection.offered.dsn,
-        requires_tls: matches!(connection.host.need, TlsRequirement::Always(_)),
+        requires_tls: matches!(connection.host.tls_requirement, TlsRequirement::Always(_)),
         retry_with_tls: connection.retry_with_tls,
         reports_system_failure: connection.reports_system_failure,
     }

@@ -34,7 +34,7 @@ use self::resolvers::{
     CACHED_ANSWERS_MAX, CachingResolver, NameServers, PlainResolver, ValidatingResolver, fully_qualified,
 };
 use crate::clock;
-use crate::config::{Dns as Settings, Dnssec};
+use crate::config::{DnsSection as Settings, Dnssec};
 use crate::sync::lock;
 
 /// Labels of a name that are looked at for the zone that it is in.

@@ -17,7 +17,7 @@ use hickory_resolver::system_conf::read_system_conf;
 use hickory_resolver::{NameServerPool, PoolContext, TlsConfig, TokioResolver};
 
 use super::answer::RECORDS_MAX;
-use crate::config::{Dns as Settings, name_server};
+use crate::config::{DnsSection as Settings, name_server};
 
 /// Asks name servers, and remembers nothing.
 pub(super) type PlainResolver = RetryDnsHandle<NameServerPool<TokioRuntimeProvider>>;

@@ -19,13 +19,13 @@ use crate::queue::message::{Envelope, Extensions, Recipient};
 use crate::queue::{Message, MessageId};
 use crate::receive::proxy;
 use crate::receive::session::tests::{Open, Proxy};
-use crate::receive::session::{Action, Session, SessionPolicy, Settings};
+use crate::receive::session::{Session, SessionAction, SessionPolicy, SessionSettings};
 use crate::receive::trace::MessageHeader;
 use crate::smtp::address::{Mailbox, ReversePath, split_path};
-use crate::smtp::command::{Command, LINE_BYTES_MAX, parse};
+use crate::smtp::command::{LINE_BYTES_MAX, SmtpCommand, parse};
 use crate::smtp::dsn_options::{DsnOptions, Ret};
 use crate::smtp::line::{self, Line};
-use crate::smtp::reply::{Received, Reply};
+use crate::smtp::reply::{ReceivedReply, Reply};
 use crate::smtp::{chunk, data};
 
 /// What came of an input, in a number.
@@ -72,12 +72,12 @@ pub(super) fn lines(input: &[u8]) -> u64 {
 /// Lines of a client: each has one reply of printable ASCII whose enhanced status code is of its class, and a message goes on only for recipients
 /// that were taken.
 pub(super) fn session(input: &[u8]) -> u64 {
-    static SETTINGS: OnceLock<[Arc<Settings>; 4]> = OnceLock::new();
+    static SETTINGS: OnceLock<[Arc<SessionSettings>; 4]> = OnceLock::new();
     let settings = SETTINGS.get_or_init(|| {
         [(false, false), (true, false), (false, true), (true, true)].map(|(logins, require_tls)| {
-            Arc::new(Settings {
+            Arc::new(SessionSettings {
                 hostname: "mx.test".into(),
-                mark: "Holdfast".into(),
+                cluster_marker: "Holdfast".into(),
                 postmaster: Mailbox::parse("postmaster@mx.test").unwrap(),
                 message_bytes_max: 1000,
                 starttls: true,
@@ -127,26 +127,26 @@ pub(super) fn session(input: &[u8]) -> u64 {
         assert!(is_coded || matches!(reply.code(), 220 | 250 | 334 | 354) || is_to_greeting, "{said:?}");
         assert!(!is_coded || status.get(..1) == said.get(..1), "{said:?}");
         let transaction = match &action {
-            Action::Data(of) | Action::Chunk { transaction: Some(of), .. } => Some(of),
+            SessionAction::Data(of) | SessionAction::Chunk { transaction: Some(of), .. } => Some(of),
             _ => None,
         };
         if let Some(of) = transaction {
             assert!((1..=RECIPIENTS_MAX).contains(&of.recipients.len()));
             for taken in &of.recipients {
                 assert!(of.user.is_some() || matches!(taken.mailbox.domain(), "routed.example" | "mx.test"));
-                assert!(of.with.utf8 || taken.mailbox.is_ascii());
+                assert!(of.parameters.utf8 || taken.mailbox.is_ascii());
             }
         }
         (reply.code(), std::mem::discriminant(&action)).hash(&mut came);
         match action {
-            Action::Close => break,
-            Action::StartTls => session = session.encrypted(),
-            Action::LogIn(who) => session.log_in(who.name),
-            Action::Chunk { octets, .. } | Action::Discard(octets) => {
+            SessionAction::Close => break,
+            SessionAction::StartTls => session = session.encrypted(),
+            SessionAction::LogIn(who) => session.log_in(who.name),
+            SessionAction::Chunk { octets, .. } | SessionAction::Discard(octets) => {
                 let skipped = usize::try_from(octets).map_or(rest.len(), |octets| octets.min(rest.len()));
                 drop(rest.split_to(skipped));
             }
-            Action::Continue | Action::Data(_) | Action::ApplyXclient(_) => {}
+            SessionAction::Continue | SessionAction::Data(_) | SessionAction::ApplyXclient(_) => {}
         }
     }
     came.finish()
@@ -213,12 +213,12 @@ pub(super) fn chunks(input: &[u8]) -> u64 {
 
 /// A destination's replies: what is said of them is printable, and there is no reply before all of it is here.
 pub(super) fn replies(input: &[u8]) -> u64 {
-    let taken = Received::take(input);
+    let taken = ReceivedReply::take(input);
     if let Ok(Some((reply, used))) = &taken {
         assert!(is_printable(&reply.one_line()) && *used <= input.len());
         assert_eq!(reply.enhanced().split('.').count(), 3);
         for cut in [used / 2, used - 1] {
-            assert_eq!(Received::take(&input[..cut]), Ok(None), "{cut} of {used}");
+            assert_eq!(ReceivedReply::take(&input[..cut]), Ok(None), "{cut} of {used}");
         }
         let offered = Capabilities::in_reply(reply);
         return kind((reply.code, size(reply.lines.len()), format!("{offered:?}")));
@@ -252,21 +252,21 @@ pub(super) fn parameters(input: &[u8]) -> u64 {
     let mail = parse(&[b"MAIL FROM:<a@b.example> ", input].concat());
     let rcpt = parse(&[b"RCPT TO:<a@b.example> ", input].concat());
     let mut came = DefaultHasher::new();
-    if let Ok(Command::Mail(_, with)) = &mail {
+    if let Ok(SmtpCommand::Mail(_, with)) = &mail {
         let written = with.dsn.to_string();
         assert!(is_printable(&written));
         assert!(with.dsn.envelope_id().is_none_or(|id| is_printable(&id)));
         let again = parse(format!("MAIL FROM:<>{written}").as_bytes());
-        assert!(matches!(again, Ok(Command::Mail(_, again)) if again.dsn == with.dsn), "{written:?}");
+        assert!(matches!(again, Ok(SmtpCommand::Mail(_, again)) if again.dsn == with.dsn), "{written:?}");
         (with.utf8, with.require_tls, with.size.is_some(), with.dsn.ret.is_some(), size(written.len()))
             .hash(&mut came);
     }
-    if let Ok(Command::Rcpt(_, dsn)) = &rcpt {
+    if let Ok(SmtpCommand::Rcpt(_, dsn)) = &rcpt {
         let written = dsn.to_string();
         assert!(is_printable(&written));
         assert!(dsn.original_recipient().is_none_or(|original| is_printable(&original)));
         let again = parse(format!("RCPT TO:<a@b.example>{written}").as_bytes());
-        assert!(matches!(again, Ok(Command::Rcpt(_, again)) if again == *dsn), "{written:?}");
+        assert!(matches!(again, Ok(SmtpCommand::Rcpt(_, again)) if again == *dsn), "{written:?}");
         (dsn.notify.map(|notify| notify.to_string()), size(written.len())).hash(&mut came);
     }
     (mail.is_ok(), rcpt.is_ok(), mail.err().map(|e| format!("{e:?}").len())).hash(&mut came);
@@ -366,9 +366,9 @@ pub(super) fn notices(input: &[u8]) -> u64 {
         confidential: false,
     };
     let notice = |original: &[u8]| {
-        let octets = dsn::notice(
+        let octets = dsn::compose(
             &setting,
-            dsn::Action::Failed,
+            dsn::DsnAction::Failed,
             &message,
             "s@o.example",
             std::slice::from_ref(&told),

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use chrono::{DateTime, SecondsFormat, Utc};
 
-use self::sink::Sink;
+use self::sink::LogSink;
 use crate::clock;
 use crate::config::{LogFormat, LogOutput};
 use crate::sync::lock;
@@ -56,7 +56,7 @@ impl Service {
 /// The log of a node.
 pub struct MailLog {
     node: String,
-    sink: Mutex<Sink>,
+    sink: Mutex<LogSink>,
     failed: AtomicBool,
 }
 
@@ -66,7 +66,7 @@ impl MailLog {
     /// # Errors
     /// If its file cannot be opened for appending.
     pub fn open(node: &str, name: &str, format: LogFormat, output: &LogOutput) -> std::io::Result<MailLog> {
-        let sink = Mutex::new(Sink::open(name, format, output)?);
+        let sink = Mutex::new(LogSink::open(name, format, output)?);
         Ok(MailLog { node: node.into(), sink, failed: AtomicBool::new(false) })
     }
 
@@ -75,7 +75,7 @@ impl MailLog {
     /// # Errors
     /// If the new output cannot be opened; the old one stays in use.
     pub fn reopen(&self, name: &str, format: LogFormat, output: &LogOutput) -> std::io::Result<()> {
-        let sink = Sink::open(name, format, output)?;
+        let sink = LogSink::open(name, format, output)?;
         *lock(&self.sink) = sink;
         self.failed.store(false, Ordering::Relaxed);
         Ok(())
@@ -91,7 +91,7 @@ impl MailLog {
         let time = time.to_rfc3339_opts(SecondsFormat::Millis, false);
         let mut text = String::with_capacity(lines.len() * 120);
         let mut sink = lock(&self.sink);
-        let Sink { name, format, to_syslog, out } = &mut *sink;
+        let LogSink { name, format, to_syslog, out } = &mut *sink;
         for (service, line) in lines {
             let service = service.word();
             let written = match format {
@@ -287,7 +287,7 @@ mod tests {
         let mut daemon = UnixDatagram::bind(&path).unwrap();
         let log = MailLog {
             node: "n".into(),
-            sink: Mutex::new(Sink {
+            sink: Mutex::new(LogSink {
                 name: "holdfast".into(),
                 format: LogFormat::Postfix,
                 to_syslog: true,

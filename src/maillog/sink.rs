@@ -12,21 +12,21 @@ use crate::config::{LogFormat, LogOutput};
 const FILE_MODE: u32 = 0o640;
 
 /// An open output and the settings for its lines.
-pub(super) struct Sink {
+pub(super) struct LogSink {
     pub(super) name: String,
     pub(super) format: LogFormat,
     pub(super) to_syslog: bool,
     pub(super) out: Box<dyn std::io::Write + Send>,
 }
 
-impl Sink {
-    pub(super) fn open(name: &str, format: LogFormat, output: &LogOutput) -> std::io::Result<Sink> {
+impl LogSink {
+    pub(super) fn open(name: &str, format: LogFormat, output: &LogOutput) -> std::io::Result<LogSink> {
         let out: Box<dyn std::io::Write + Send> = match output {
             LogOutput::Stderr => Box::new(std::io::stderr()),
             LogOutput::Syslog => Box::new(Syslog::open(Path::new("/dev/log"))?),
             LogOutput::File(path) => Box::new(open_file(path)?),
         };
-        Ok(Sink { name: name.into(), format, to_syslog: *output == LogOutput::Syslog, out })
+        Ok(LogSink { name: name.into(), format, to_syslog: *output == LogOutput::Syslog, out })
     }
 }
 

@@ -102,7 +102,7 @@ pub(super) async fn run(
         let voters = succession::voters(&report, cluster.id(), is_behind.then_some(probe.index));
         let CapacityDecision { takes_mail, hand_over_to } = decide(cluster.id(), &voters, reserve);
         // Each waiting message takes memory on every node.
-        let messages_max = delivery.setup().settings.messages_max;
+        let messages_max = delivery.config().settings.messages_max;
         let is_full = lock(&queue).totals().messages >= messages_max;
         lock(&queue).set_takes_mail(takes_mail && !is_full);
         if let Some(to) = step_down.due(hand_over_to, clock::now()) {

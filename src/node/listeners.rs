@@ -8,7 +8,7 @@ use anyhow::{Context, bail};
 use tokio::sync::watch;
 
 use super::settings::cluster_marker;
-use crate::config::{Config, Listener, ListenerTls, parse_networks};
+use crate::config::{Config, ListenerSection, ListenerTls, parse_networks};
 use crate::maillog::MailLog;
 use crate::receive::context::ListenerContext;
 use crate::receive::intake::Intake;
@@ -17,9 +17,9 @@ use crate::receive::limits::client_rates::{ClientRates, PerMinute};
 use crate::receive::limits::sessions::SessionLimits;
 use crate::receive::not_accepting::Readiness;
 use crate::receive::policy::dnsbl::Dnsbl;
-use crate::receive::policy::greylist::Greylist;
+use crate::receive::policy::greylist::GreylistPolicy;
 use crate::receive::policy::users::Users;
-use crate::receive::session::Settings as SessionSettings;
+use crate::receive::session::SessionSettings;
 use crate::receive::tls;
 use crate::smtp::address::Mailbox;
 use crate::tls::certificate;
@@ -32,14 +32,14 @@ pub(super) struct ListenerFactory {
     sessions: Arc<SessionLimits>,
     admission: watch::Receiver<AdmissionState>,
     rates: ClientRates,
-    greylist: Arc<Greylist>,
+    greylist: Arc<GreylistPolicy>,
 }
 
 impl ListenerFactory {
     /// Creates the shared state and starts the task that commits greylist rows.
     pub(super) fn start(log: Arc<MailLog>, readiness: &Readiness) -> ListenerFactory {
         let Readiness { admission, intake, sessions, .. } = readiness.clone();
-        let greylist = Arc::new(Greylist::new(intake.clone()));
+        let greylist = Arc::new(GreylistPolicy::new(intake.clone()));
         tokio::spawn(greylist.clone().run());
         ListenerFactory {
             log,
@@ -58,7 +58,8 @@ impl ListenerFactory {
     pub(super) fn contexts(&self, config: &Config) -> anyhow::Result<Vec<(SocketAddr, ListenerContext)>> {
         let smtp = &config.smtp;
         let block_lists = Dnsbl::new(&smtp.block_lists, &config.dns).context("[dns]")?.map(Arc::new);
-        let public = smtp.listen.iter().map(|address| Listener::public(*address, &smtp.relay_networks));
+        let public =
+            smtp.listen.iter().map(|address| ListenerSection::public(*address, &smtp.relay_networks));
         let all = public.chain(smtp.listener.iter().cloned());
         all.map(|listener| {
             Ok((
@@ -73,7 +74,7 @@ impl ListenerFactory {
     fn listener_context(
         &self,
         config: &Config,
-        listener: &Listener,
+        listener: &ListenerSection,
         block_lists: &Option<Arc<Dnsbl>>,
     ) -> anyhow::Result<ListenerContext> {
         let smtp = &config.smtp;
@@ -93,7 +94,7 @@ impl ListenerFactory {
             .map(|text| certificate::parse_key_digest(text).map_err(anyhow::Error::msg));
         let settings = SessionSettings {
             hostname: smtp.hostname.clone(),
-            mark: cluster_marker(config),
+            cluster_marker: cluster_marker(config),
             postmaster,
             message_bytes_max: smtp.max_message_bytes.0,
             starttls: tls.is_some() && listener.tls != ListenerTls::Implicit,
@@ -101,7 +102,7 @@ impl ListenerFactory {
             logins: users.is_some(),
         };
         Ok(ListenerContext {
-            strict: Arc::new(SessionSettings { require_tls: true, ..settings.clone() }),
+            tls_required_settings: Arc::new(SessionSettings { require_tls: true, ..settings.clone() }),
             settings: Arc::new(settings),
             relay_networks: parse_networks(&listener.relay_networks),
             proxy_from: parse_networks(&listener.proxy_from),
@@ -113,20 +114,20 @@ impl ListenerFactory {
             outbound_tls: listener.outbound_tls,
             intake: self.intake.clone(),
             log: self.log.clone(),
-            limits: self.sessions.clone(),
+            sessions: self.sessions.clone(),
             idle_timeout: smtp.idle_timeout.0,
             greet_pause: smtp.greet_pause.0,
-            paces: self.rates.with(PerMinute {
+            rates: self.rates.with(PerMinute {
                 connections: smtp.connections_per_minute,
                 commands: smtp.commands_per_minute,
                 refusals: smtp.refusals_per_minute,
             }),
-            strangers_messages_max: config.queue.messages_max - config.queue.messages_max / 8,
+            untrusted_messages_max: config.queue.messages_max - config.queue.messages_max / 8,
             block_lists: block_lists.clone(),
             greylist: (self.greylist.clone(), smtp.greylist_delay.0),
             exempt_networks: parse_networks(&smtp.exempt_networks),
             tls_networks: parse_networks(&smtp.tls_networks),
-            entry: self.admission.clone(),
+            admission: self.admission.clone(),
         })
     }
 }

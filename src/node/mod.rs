@@ -103,7 +103,7 @@ fn open_storage(config: &Config) -> anyhow::Result<NodeStorage> {
     let disk = OsDisk::open(&config.node.data_dir, config.storage.sync_delay.0)?;
     let keys = at_rest_keys::keyring(&config.storage.key_file)?;
     let shelf = SledDirectory::within(&config.node.data_dir, keys.active_key());
-    let index = EncryptedIndexStore { shelf, keys: keys.clone() };
+    let index = EncryptedIndexStore { store: shelf, keys: keys.clone() };
     let name = config.node.name.clone();
     // After a failed fsync no write can be trusted, so the process exits at once (ATC'20).
     let end = move |why: &str| {

@@ -129,8 +129,8 @@ impl Reload {
         let (peer_tls, certificates) = tls::peer_tls(new, &self.operations.facts.get().certificates)?;
         let admin_tls = tls::admin_tls(new)?;
         let contexts = self.factory.contexts(new)?;
-        let old = self.operations.delivery.setup();
-        let setup = delivery_config(new, old.resolve.policies(), old.dialer.reports.clone())?;
+        let old = self.operations.delivery.config();
+        let setup = delivery_config(new, old.resolver.policies(), old.dialer.reports.clone())?;
         self.log
             .reopen(&new.log.name, new.log.format, &new.log_output())
             .with_context(|| format!("[log] output = {}", new.log.output))?;
@@ -148,13 +148,13 @@ impl Reload {
             members: new.members(),
             certificates,
         });
-        let lost_name_servers = old.resolve.has_name_servers() && !setup.resolve.has_name_servers();
+        let lost_name_servers = old.resolver.has_name_servers() && !setup.resolver.has_name_servers();
         if lost_name_servers {
             tracing::warn!(
                 "the machine names no name server any more: [delivery], [dns], [queue] and block_lists stay as they were"
             );
         } else {
-            self.operations.delivery.set_up(setup);
+            self.operations.delivery.set_config(setup);
         }
         let mut waiting = waiting(&self.config, new);
         let mut contexts: BTreeMap<SocketAddr, ListenerContext> = contexts.into_iter().collect();

@@ -12,7 +12,7 @@ use super::tls::delivery_authorities;
 use crate::config::Config;
 use crate::deliver::client::connection::Dialer;
 use crate::deliver::client::credentials::HostCredentials;
-use crate::deliver::config::{DeliveryConfig, Settings as DeliverySettings};
+use crate::deliver::config::{DeliveryConfig, DeliverySettings};
 use crate::deliver::host::next_hop::Lifetimes;
 use crate::deliver::host::resolve::HostResolver;
 use crate::deliver::tls::client::ClientTls;
@@ -42,11 +42,11 @@ pub(crate) fn cluster_settings(
     storage: NodeStorage,
     log: &Arc<MailLog>,
     queue: &Arc<Mutex<Queue>>,
-) -> holdfast_cluster::Settings {
+) -> holdfast_cluster::ClusterSettings {
     let NodeStorage { disk, index, keys, end } = storage;
     let erasures = ErasureLog { log: log.clone(), queue: queue.clone(), within: config.queue.erase_within.0 };
     let failed = end.clone();
-    holdfast_cluster::Settings {
+    holdfast_cluster::ClusterSettings {
         cluster: config.cluster.id.clone(),
         id: config.node.id,
         members: config.members(),
@@ -91,13 +91,13 @@ pub(crate) fn delivery_config(
     let dialer = Dialer {
         bind: d.bind.clone(),
         helo,
-        mark: cluster_marker(config),
+        cluster_marker: cluster_marker(config),
         connect_timeout: d.connect_timeout.0,
         reply_timeout: d.reply_timeout.0,
         tls: tls.clone(),
         reports,
-        keychain: HostCredentials::read(&d.credentials)?,
-        quirks: Arc::default(),
+        credentials: HostCredentials::read(&d.credentials)?,
+        hints: Arc::default(),
     };
     let pace = schedule::ConcurrencyPolicy {
         connections_initial: 5,
@@ -115,8 +115,8 @@ pub(crate) fn delivery_config(
         notices_max: config.queue.notices_max,
         delay_notice_ms: config.queue.delay_notice.ms(),
         retry: Backoff { min_ms: d.retry_min.ms(), max_ms: d.retry_max.ms() },
-        limits: schedule::ConnectionLimits { connections_max: d.max_connections, pace },
+        limits: schedule::ConnectionLimits { connections_max: d.max_connections, per_destination: pace },
     };
     let resolve = HostResolver::new(&config.dns, tls, policies).context("[dns]")?;
-    Ok(DeliveryConfig { dialer, resolve, settings })
+    Ok(DeliveryConfig { dialer, resolver: resolve, settings })
 }

@@ -22,11 +22,11 @@ pub(super) fn publish_status(
 ) {
     // Weak references avoid a cycle, because both hold the cluster.
     let (delivery, intake) = (Arc::downgrade(delivery), Arc::downgrade(intake));
-    cluster.tell_about(move |cluster| {
+    cluster.set_status_extension(move |cluster| {
         let (Some(delivery), Some(intake)) = (delivery.upgrade(), intake.upgrade()) else {
             return Vec::new();
         };
-        let egress = delivery.setup().dialer.egress();
+        let egress = delivery.config().dialer.egress();
         let why_not = intake.not_accepting().map(|(why, _)| why);
         let scrub = Some(scrub(&cluster.scrubbed()));
         let (key, other_key_bytes) = cluster.at_rest();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_cluster::{Member, NodeReport, RECOVERING, Report};
+use holdfast_cluster::{ClusterReport, Member, NodeReport, RECOVERING};
 use tokio::time::timeout;
 
 use super::context::Operations;
@@ -70,7 +70,7 @@ pub struct MemberStatus {
 }
 
 impl MemberStatus {
-    fn new(cluster: &Report, id: u64, (member, report): (Member, Option<NodeReport>)) -> MemberStatus {
+    fn new(cluster: &ClusterReport, id: u64, (member, report): (Member, Option<NodeReport>)) -> MemberStatus {
         let is_recovering = report.as_ref().is_some_and(|report| report.role == RECOVERING);
         let is_healthy = report.as_ref().is_some_and(|report| report.leader.is_some()) && !is_recovering;
         let status = report.as_ref().and_then(NodeStatus::of);

@@ -37,7 +37,11 @@ impl ListSummary {
 impl Operations {
     /// Returns a summary of each list.
     pub fn mailbox_lists(&self) -> Vec<ListSummary> {
-        lock(&self.queue).lists().iter().map(|(domain, list)| ListSummary::new(domain, Some(list))).collect()
+        lock(&self.queue)
+            .mailbox_lists()
+            .iter()
+            .map(|(domain, list)| ListSummary::new(domain, Some(list)))
+            .collect()
     }
 
     /// Returns a domain's summary, and its list if it has one.
@@ -46,7 +50,7 @@ impl Operations {
     /// If `domain` is malformed.
     pub fn mailbox_list(&self, domain: &str) -> Result<(ListSummary, Option<MailboxList>), OperationError> {
         let postmaster = postmaster_of(domain)?;
-        let list = lock(&self.queue).lists().get(postmaster.domain()).cloned();
+        let list = lock(&self.queue).mailbox_lists().get(postmaster.domain()).cloned();
         Ok((ListSummary::new(postmaster.domain(), list.as_ref()), list))
     }
 

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use holdfast_cluster::{NodeReport, Report};
+use holdfast_cluster::{ClusterReport, NodeReport};
 use serde::{Deserialize, Serialize};
 
 use crate::receive::not_accepting::NotAccepting;
@@ -45,12 +45,12 @@ impl NodeStatus {
     }
 
     /// Decodes the status of member `id`, if it answered.
-    pub fn of_member(report: &Report, id: u64) -> Option<NodeStatus> {
+    pub fn of_member(report: &ClusterReport, id: u64) -> Option<NodeStatus> {
         NodeStatus::of(report.nodes.get(&id)?.1.as_ref()?)
     }
 
     /// Returns true if member `id` reports that it is drained or stopping.
-    pub fn is_drained(report: &Report, id: u64) -> bool {
+    pub fn is_drained(report: &ClusterReport, id: u64) -> bool {
         NodeStatus::of_member(report, id).is_some_and(|status| status.drained)
     }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::context::{Operations, Sink};
 use super::error::OperationError;
-use crate::deliver::host::next_hop::{is_held, lifetime_ms, target_of};
+use crate::deliver::host::next_hop::{is_held, lifetime_ms, next_hop_of};
 use crate::deliver::leader_actions::operator::Removal;
 use crate::queue::{Message, MessageId, Queue, Totals};
 use crate::schedule::DestinationId;
@@ -235,11 +235,11 @@ impl Operations {
     fn describe(&self, queue: &Queue, message: Arc<Message>, next_attempt_ms: Option<u64>) -> ListedMessage {
         let age_ms = age_ms(queue, message.id);
         let recipient = |(_, number)| ListedRecipient {
-            destination: target_of(queue, &message, number).map(|next_hop| next_hop.key),
+            destination: next_hop_of(queue, &message, number).map(|next_hop| next_hop.destination),
             last_reply: self.delivery.why_it_waits(queue, &message, number),
         };
         let recipients = message.envelope.recipients.iter().zip(0..).map(recipient).collect();
-        let defaults = self.delivery.setup().settings.lifetimes;
+        let defaults = self.delivery.config().settings.lifetimes;
         let lifetime = message.pending().map(|n| lifetime_ms(queue, &message.envelope, n, defaults)).min();
         let expires_in_ms = lifetime.unwrap_or(defaults.mail).saturating_sub(age_ms);
         let state = MessageState::of(queue, &message);
@@ -270,7 +270,7 @@ impl Operations {
 
 /// Returns true if a pending recipient has a next hop.
 fn can_be_tried(queue: &Queue, m: &Message) -> bool {
-    m.pending().any(|n| target_of(queue, m, n).is_some())
+    m.pending().any(|n| next_hop_of(queue, m, n).is_some())
 }
 
 fn age_ms(queue: &Queue, id: MessageId) -> u64 {

@@ -11,7 +11,7 @@ use super::error::OperationError;
 use crate::clock;
 use crate::deliver::client::connection::{ConnectionError, Dialer};
 use crate::deliver::host::candidate::{Host, Hosts, RejectedHost, ResolveError};
-use crate::deliver::host::next_hop::target;
+use crate::deliver::host::next_hop::next_hop_for;
 use crate::deliver::host::selection::HostAttempts;
 use crate::deliver::tls::requirement::trust_word;
 use crate::queue::message::{Recipient, TlsRequest};
@@ -91,16 +91,16 @@ impl Operations {
         let found = {
             let queue = lock(&self.queue);
             let route = queue.route(mailbox.domain()).map(|(name, _)| name.to_string());
-            target(&queue, &Recipient::new(mailbox.clone(), true), TlsRequest::None)
+            next_hop_for(&queue, &Recipient::new(mailbox.clone(), true), TlsRequest::None)
                 .map(|target| (route, target))
         };
         let Some((route, target)) = found else {
             return Ok(RouteCheck::Held);
         };
-        let setup = self.delivery.setup();
-        let found = setup.resolve.hosts(&target).await;
-        let Hosts { hosts, refused, last } =
-            found.unwrap_or_else(|why| Hosts { hosts: Vec::new(), refused: Vec::new(), last: Some(why) });
+        let setup = self.delivery.config();
+        let found = setup.resolver.hosts(&target).await;
+        let Hosts { hosts, rejected: refused, error: last } =
+            found.unwrap_or_else(|why| Hosts { hosts: Vec::new(), rejected: Vec::new(), error: Some(why) });
         let mut tried = HostAttempts::new(&refused, last);
         for RejectedHost { name, why, .. } in refused {
             sink.send(HostCheck { name, problem: Some(why.text), probe: None }).await?;
@@ -122,14 +122,19 @@ impl Operations {
             sink.send(HostCheck { name, problem, probe: Some(probe) }).await?;
         }
         let verdict = if is_good { Ok(()) } else { Err(tried.verdict(&target, &lock(&self.queue))) };
-        Ok(RouteCheck::Tried { domain: mailbox.domain().into(), route, destination: target.key, verdict })
+        Ok(RouteCheck::Tried {
+            domain: mailbox.domain().into(),
+            route,
+            destination: target.destination,
+            verdict,
+        })
     }
 
     /// Connects, greets and encrypts as a delivery would, then quits.
     async fn probe(&self, host: Host, oldest: TlsMin) -> (HostProbe, Option<ConnectionError>) {
         let began = clock::now();
         // Ignore the hints, because an earlier failure may have been repaired.
-        let dialer = Dialer { quirks: Arc::default(), ..self.delivery.setup().dialer.clone() };
+        let dialer = Dialer { hints: Arc::default(), ..self.delivery.config().dialer.clone() };
         let opened = timeout(HOST_TIMEOUT, dialer.open(&host, oldest, Duration::MAX)).await;
         let opened = opened.unwrap_or_else(|_| Err(ConnectionError::no_answer(HOST_TIMEOUT)));
         let took = clock::now().duration_since(began);
@@ -137,7 +142,7 @@ impl Operations {
             Ok(connection) => {
                 let session = ProbedSession {
                     tls: connection.tls.clone(),
-                    trust: connection.tls.as_ref().map(|_| trust_word(&host.need, host.is_proven)),
+                    trust: connection.tls.as_ref().map(|_| trust_word(&host.tls_requirement, host.is_proven)),
                     why_clear: connection.why_clear.clone(),
                 };
                 connection.quit().await;

@@ -12,10 +12,10 @@ use super::queue::QueuePages;
 use super::route_update::RouteUpdate;
 use crate::clock;
 use crate::deliver::host::next_hop::pending_under;
+use crate::queue::MessageId;
 use crate::queue::answer::CommandResult;
 use crate::queue::command::Command;
-use crate::queue::tables::routes::{of_change, Route, RouteChange, TlsMin, TlsPolicy};
-use crate::queue::{MessageId};
+use crate::queue::tables::routes::{Route, RouteChange, TlsMin, TlsPolicy, required_level};
 use crate::smtp::address::is_domain;
 use crate::sync::lock;
 
@@ -170,9 +170,9 @@ impl Operations {
     }
 
     fn route_notes(&self, was: Option<&DomainRoute>, now: &Route, update: &RouteUpdate) -> Vec<RouteNote> {
-        let setup = self.delivery.setup();
+        let setup = self.delivery.config();
         let has_login = |route: &Route| {
-            route.hosts.iter().any(|(host, port)| setup.dialer.keychain.of(host, *port).is_some())
+            route.hosts.iter().any(|(host, port)| setup.dialer.credentials.of(host, *port).is_some())
         };
         let old = was.and_then(|was| was.route.as_ref());
         let keeps_pins = update.pins.is_none() && !now.pins.is_empty();
@@ -286,7 +286,7 @@ impl Operations {
     ) -> Result<bool, OperationError> {
         let too_low = OperationError::LevelTooLow("pinned keys, LMTP and greylisting");
         // Checked here too: an older leader would append a command it cannot read, and stop.
-        if of_change(&change) > lock(&self.queue).level() {
+        if required_level(&change) > lock(&self.queue).level() {
             return Err(too_low);
         }
         let command = Command::Route { domain: domain.into(), change, only_if };

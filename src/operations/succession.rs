@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_cluster::{FOLLOWER, LogIndex, Placement, Report};
+use holdfast_cluster::{ClusterReport, FOLLOWER, LogIndex, Placement};
 
 use super::error::OperationError;
 use super::node_status::NodeStatus;
@@ -35,31 +35,31 @@ impl Voter {
     }
 }
 
-fn matched(report: &Report, id: u64) -> u64 {
+fn matched(report: &ClusterReport, id: u64) -> u64 {
     report.matched.get(&id).copied().unwrap_or(0)
 }
 
-fn last_matched(report: &Report) -> u64 {
+fn last_matched(report: &ClusterReport) -> u64 {
     report.matched.values().max().copied().unwrap_or(0)
 }
 
-fn has_caught_up(report: &Report, id: u64) -> bool {
+fn has_caught_up(report: &ClusterReport, id: u64) -> bool {
     matched(report, id) + SUCCESSOR_LAG_ENTRIES_MAX >= last_matched(report)
 }
 
-fn is_eligible(report: &Report, id: u64) -> bool {
+fn is_eligible(report: &ClusterReport, id: u64) -> bool {
     matches!(report.nodes.get(&id), Some((_, Some(node))) if node.role == FOLLOWER)
         && has_caught_up(report, id)
 }
 
 /// Returns the best next leader when this leader leaves.
-pub(crate) fn successor(report: &Report) -> Option<u64> {
+pub(crate) fn successor(report: &ClusterReport) -> Option<u64> {
     let is_able = |id: &u64| is_eligible(report, *id) && !NodeStatus::is_drained(report, *id);
     report.voters.iter().copied().filter(is_able).max_by_key(|id| matched(report, *id))
 }
 
 /// Checks that the node an operator has named can lead.
-pub(crate) fn check_successor(report: &Report, id: u64) -> Result<(), OperationError> {
+pub(crate) fn check_successor(report: &ClusterReport, id: u64) -> Result<(), OperationError> {
     let why = match report.nodes.get(&id) {
         None => return Err(OperationError::NotFound(format!("node {id} is not a member"))),
         Some((_, None)) => "does not answer".into(),
@@ -74,7 +74,7 @@ pub(crate) fn check_successor(report: &Report, id: u64) -> Result<(), OperationE
 }
 
 /// Assesses the voters. `overdue` is an entry that the leader's disk should have written long ago.
-pub(crate) fn voters(report: &Report, leader: u64, overdue: Option<LogIndex>) -> BTreeMap<u64, Voter> {
+pub(crate) fn voters(report: &ClusterReport, leader: u64, overdue: Option<LogIndex>) -> BTreeMap<u64, Voter> {
     let mut voters = BTreeMap::new();
     for (&id, (member, node)) in report.nodes.iter().filter(|(id, _)| report.voters.contains(id)) {
         // A follower that also lacks the overdue entry has no faster disk.

@@ -14,7 +14,7 @@ use super::tables::sts_policies::FetchedPolicy;
 
 use crate::queue::pieces::PieceRef;
 use crate::queue::settlement::{DeliveryStatus, Dsn, RecipientOutcome};
-use crate::queue::tables::routes::{RouteChange};
+use crate::queue::tables::routes::RouteChange;
 
 /// Most recipients of one message (RFC 5321 §4.5.3.1.8 asks for at least 100).
 pub const RECIPIENTS_MAX: usize = 1000;
@@ -55,7 +55,7 @@ pub enum Command {
         /// One for each recipient.
         outcomes: Vec<RecipientOutcome>,
         /// The DSN for these outcomes; its content is this entry's body.
-        notice: Option<Dsn>,
+        dsn: Option<Dsn>,
     },
     /// Advances cluster time.
     Tick {
@@ -102,7 +102,7 @@ pub enum Command {
 impl Command {
     /// Returns the lowest feature level that can express the command.
     pub fn required_level(&self) -> u8 {
-        let is_delayed = |outcome: &RecipientOutcome| outcome.fate == DeliveryStatus::Delayed;
+        let is_delayed = |outcome: &RecipientOutcome| outcome.status == DeliveryStatus::Delayed;
         let own = match self {
             Command::Settle { outcomes, .. } if outcomes.iter().any(is_delayed) => feature_level::EXTENSIONS,
             Command::Accept { .. }
@@ -110,7 +110,7 @@ impl Command {
             | Command::Withdraw { .. }
             | Command::Settle { .. }
             | Command::Tick { .. } => feature_level::OLDEST,
-            Command::Route { change, .. } => routes::of_change(change),
+            Command::Route { change, .. } => routes::required_level(change),
             Command::Level { level } => *level,
             Command::Mailboxes { .. } => feature_level::MAILBOXES,
             Command::Greylist { .. } => feature_level::GREYLIST,
@@ -122,7 +122,7 @@ impl Command {
     /// Returns the envelope of the message or DSN that the command adds.
     pub fn envelope(&self) -> Option<&Envelope> {
         match self {
-            Command::Accept { envelope, .. } | Command::Settle { notice: Some(Dsn { envelope, .. }), .. } => {
+            Command::Accept { envelope, .. } | Command::Settle { dsn: Some(Dsn { envelope, .. }), .. } => {
                 Some(envelope)
             }
             _ => None,
@@ -131,7 +131,7 @@ impl Command {
 
     fn envelope_mut(&mut self) -> Option<&mut Envelope> {
         match self {
-            Command::Accept { envelope, .. } | Command::Settle { notice: Some(Dsn { envelope, .. }), .. } => {
+            Command::Accept { envelope, .. } | Command::Settle { dsn: Some(Dsn { envelope, .. }), .. } => {
                 Some(envelope)
             }
             _ => None,

@@ -27,7 +27,7 @@ pub const EXPIRED: &str = "5.4.7";
 
 /// What a notice tells of (RFC 3464 §2.3.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Action {
+pub enum DsnAction {
     /// They are given up.
     Failed,
     /// They were handed to a host that does not tell senders what becomes of mail (RFC 3461 §5.2.2).
@@ -73,9 +73,9 @@ pub struct DsnContext<'a> {
 }
 
 /// The octets of the notice to `to`, with the first octets of the message as `original`.
-pub fn notice(
+pub fn compose(
     setting: &DsnContext<'_>,
-    action: Action,
+    action: DsnAction,
     message: &Message,
     to: &str,
     recipients: &[DsnRecipient],
@@ -85,7 +85,7 @@ pub fn notice(
     let boundary = format!("{id}.{}", message.id);
     let asks_for_all = message.envelope.extensions.dsn.ret == Some(Ret::Full);
     let is_whole = asks_for_all
-        && action == Action::Failed
+        && action == DsnAction::Failed
         && !confidential
         && original.len() as u64 == message.size
         && original.len() <= WHOLE_BYTES_MAX;
@@ -160,40 +160,40 @@ pub fn notice(
     out
 }
 
-impl Action {
+impl DsnAction {
     fn word(self) -> &'static str {
         match self {
-            Action::Failed => "failed",
-            Action::Relayed => "relayed",
-            Action::Delivered => "delivered",
-            Action::Delayed => "delayed",
+            DsnAction::Failed => "failed",
+            DsnAction::Relayed => "relayed",
+            DsnAction::Delivered => "delivered",
+            DsnAction::Delayed => "delayed",
         }
     }
 
     fn subject(self) -> &'static str {
         match self {
-            Action::Failed => "Undelivered Mail Returned to Sender",
-            Action::Relayed | Action::Delivered => "Successful Mail Delivery Report",
-            Action::Delayed => "Delayed Mail (still being tried)",
+            DsnAction::Failed => "Undelivered Mail Returned to Sender",
+            DsnAction::Relayed | DsnAction::Delivered => "Successful Mail Delivery Report",
+            DsnAction::Delayed => "Delayed Mail (still being tried)",
         }
     }
 
     fn words(self) -> &'static str {
         match self {
-            Action::Failed => {
+            DsnAction::Failed => {
                 "Your message could not be delivered to one or more recipients. What is\r\n\
                  returned of it is attached below."
             }
-            Action::Relayed => {
+            DsnAction::Relayed => {
                 "Your message was handed to the mail servers of these recipients, as you\r\n\
                  asked to be told. These servers do not say what becomes of it, so you may\r\n\
                  still hear of a failure, but not of the delivery."
             }
-            Action::Delivered => {
+            DsnAction::Delivered => {
                 "Your message was delivered to the mailboxes of these recipients, as you\r\n\
                  asked to be told."
             }
-            Action::Delayed => {
+            DsnAction::Delayed => {
                 "Your message could not be delivered yet. You need not send it again: it\r\n\
                  waits here, and is delivered as soon as that is possible."
             }
@@ -281,7 +281,7 @@ mod tests {
         assert_eq!(known, format!("SUBJECT: {}\r\n more\r\nFrom: a\r\n", "s".repeat(191)));
     }
 
-    fn told(ret: Option<Ret>, confidential: bool, action: Action, original: &[u8]) -> String {
+    fn told(ret: Option<Ret>, confidential: bool, action: DsnAction, original: &[u8]) -> String {
         let dsn = DsnOptions { ret, envid: Some("Q+2B1".into()) };
         let utf8_header = !header_of(original).is_ascii();
         let envelope = Envelope {
@@ -308,7 +308,7 @@ mod tests {
             until: None,
         };
         let setting = DsnContext { id, hostname: "mx.example", date: "now", arrival: "then", confidential };
-        let octets = notice(&setting, action, &message, "s@o.example", &[told], original);
+        let octets = compose(&setting, action, &message, "s@o.example", &[told], original);
         String::from_utf8(octets).unwrap()
     }
 
@@ -317,11 +317,11 @@ mod tests {
     fn what_is_returned_of_a_message() {
         let mail = b"Subject: x\r\n\r\nsecret\r\n";
         for (ret, confidential, action, is_whole) in [
-            (None, false, Action::Failed, false),
-            (Some(Ret::Headers), false, Action::Failed, false),
-            (Some(Ret::Full), false, Action::Failed, true),
-            (Some(Ret::Full), true, Action::Failed, false),
-            (Some(Ret::Full), false, Action::Relayed, false),
+            (None, false, DsnAction::Failed, false),
+            (Some(Ret::Headers), false, DsnAction::Failed, false),
+            (Some(Ret::Full), false, DsnAction::Failed, true),
+            (Some(Ret::Full), true, DsnAction::Failed, false),
+            (Some(Ret::Full), false, DsnAction::Relayed, false),
         ] {
             let text = told(ret, confidential, action, mail);
             assert_eq!(text.contains("secret"), is_whole, "{ret:?} {confidential} {action:?}");
@@ -329,12 +329,12 @@ mod tests {
             assert!(text.contains("Subject: x\r\n"));
         }
         let long = [&mail[..], &[b'x'; WHOLE_BYTES_MAX]].concat();
-        assert!(!told(Some(Ret::Full), false, Action::Failed, &long).contains("secret"), "too long");
+        assert!(!told(Some(Ret::Full), false, DsnAction::Failed, &long).contains("secret"), "too long");
     }
 
     #[test]
     fn a_report_names_what_the_sender_knows_its_message_by() {
-        let text = told(None, false, Action::Relayed, b"Subject: \xc3\xbc\r\n\r\n");
+        let text = told(None, false, DsnAction::Relayed, b"Subject: \xc3\xbc\r\n\r\n");
         for line in [
             "Original-Envelope-Id: Q+1",
             "Original-Recipient: rfc822; old@d.example",

@@ -78,7 +78,7 @@ fn extended() -> Envelope {
         dsn: DsnOptions { ret: Some(Ret::Headers), envid: Some("Q+2B".into()) },
         recipients: [(1, asked)].into(),
         tls: TlsRequest::Required,
-        late: [1].into(),
+        delay_reported: [1].into(),
     };
     Envelope { extensions, ..message().envelope }
 }
@@ -103,13 +103,17 @@ fn golden_commands() {
     let outcomes = (0..).zip(fates).map(|(recipient, fate)| RecipientOutcome {
         id,
         recipient,
-        fate,
+        status: fate,
         reply: "250 ok".into(),
     });
     let notice =
         Dsn { id: MessageId(id.0 + 1), envelope: Envelope { sender: ReversePath(None), ..envelope.clone() } };
-    let late =
-        vec![RecipientOutcome { id, recipient: 1, fate: DeliveryStatus::Delayed, reply: "451 later".into() }];
+    let late = vec![RecipientOutcome {
+        id,
+        recipient: 1,
+        status: DeliveryStatus::Delayed,
+        reply: "451 later".into(),
+    }];
     let change =
         |change| Command::Route { domain: "example.com".into(), change, only_if: Some(LogIndex(300)) };
     let mailboxes =
@@ -119,7 +123,7 @@ fn golden_commands() {
         ("accept-of-pieces", Command::Accept { id, envelope, size, pieces: vec![piece, piece] }),
         ("piece", Command::Piece { id, seq: 300, piece }),
         ("withdraw", Command::Withdraw { id }),
-        ("settle", Command::Settle { outcomes: outcomes.collect(), notice: Some(notice) }),
+        ("settle", Command::Settle { outcomes: outcomes.collect(), dsn: Some(notice) }),
         ("tick", Command::Tick { now: ClusterTime(1 << 40) }),
         ("route-set", change(RouteChange::Set(route(vec![])))),
         ("route-pinned", change(RouteChange::Set(route(vec![[7; 32]])))),
@@ -130,7 +134,7 @@ fn golden_commands() {
         ("level", Command::Level { level: 3 }),
         ("accept-4", Command::Accept { id, envelope: extended(), size, pieces: vec![] }),
         ("accept-7", Command::Accept { id, envelope: encrypted(), size, pieces: vec![] }),
-        ("settle-4", Command::Settle { outcomes: late, notice: None }),
+        ("settle-4", Command::Settle { outcomes: late, dsn: None }),
         ("mailboxes-add", mailboxes(ListChange::Add(vec!["ann".into(), String::new()]))),
         ("mailboxes-remove", mailboxes(ListChange::Remove(vec!["ann".into()]))),
         ("mailboxes-enforce", mailboxes(ListChange::Enforce)),

@@ -49,7 +49,7 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use holdfast_cluster::{
-        Bytes, LogIndex, LogPosition, ReadError, Rows, SnapshotChunk, StateMachine, Term,
+        Bytes, LogIndex, LogPosition, ReadError, RowSource, SnapshotChunk, StateMachine, Term,
     };
     use proptest::prelude::*;
 
@@ -96,7 +96,7 @@ mod tests {
         }
     }
 
-    impl Rows for Checkpointed {
+    impl RowSource for Checkpointed {
         fn contains(&self, key: u128) -> bool {
             self.0.lock().unwrap().contains_key(&key)
         }
@@ -158,7 +158,7 @@ mod tests {
             let applied = self.queue.apply(at, &command.encode(), body_bytes).unwrap();
             self.bodies.retain(|index| !applied.erase.contains(index));
             self.queue.check();
-            assert_eq!(self.bodies, read(self.queue.snapshot().steps).1, "every body is live or erased");
+            assert_eq!(self.bodies, read(self.queue.snapshot().chunks).1, "every body is live or erased");
             CommandResult::decode(&applied.outcome).unwrap()
         }
 
@@ -175,10 +175,10 @@ mod tests {
             fate: DeliveryStatus,
             notice: Option<u16>,
         ) -> CommandResult {
-            let outcome = RecipientOutcome { id: id(n), recipient, fate, reply: "x".into() };
+            let outcome = RecipientOutcome { id: id(n), recipient, status: fate, reply: "x".into() };
             let notice = notice.map(|n| Dsn { id: id(n), envelope: envelope(1) });
             let body = if notice.is_some() { 5 } else { 0 };
-            self.apply(Command::Settle { outcomes: vec![outcome], notice }, body)
+            self.apply(Command::Settle { outcomes: vec![outcome], dsn: notice }, body)
         }
     }
 
@@ -220,7 +220,7 @@ mod tests {
     #[test]
     fn p7_what_is_being_withdrawn_is_not_opened_and_what_is_opened_not_withdrawn() {
         let mut w = World::new();
-        w.queue.begin_journal();
+        w.queue.begin_change_feed();
         w.accept(1, 1);
         w.accept(2, 1);
         assert!(w.queue.mark_opened(id(1)).is_some());
@@ -245,7 +245,10 @@ mod tests {
         let mut w = World::new();
         w.accept(1, 1);
         w.settle(1, 0, DeliveryStatus::Delivered, None);
-        w.apply(Command::Tick { now: ClusterTime(1_000_001 + crate::queue::state_machine::WINDOW_MS) }, 0);
+        w.apply(
+            Command::Tick { now: ClusterTime(1_000_001 + crate::queue::state_machine::RECENT_IDS_MS) },
+            0,
+        );
         assert_eq!(w.apply(Command::Withdraw { id: id(1) }, 0), CommandResult::TooOld);
     }
 
@@ -326,7 +329,10 @@ mod tests {
     #[test]
     fn an_id_older_than_the_window_is_refused() {
         let mut w = World::new();
-        w.apply(Command::Tick { now: ClusterTime(1_000_001 + crate::queue::state_machine::WINDOW_MS) }, 0);
+        w.apply(
+            Command::Tick { now: ClusterTime(1_000_001 + crate::queue::state_machine::RECENT_IDS_MS) },
+            0,
+        );
         assert_eq!(w.accept(1, 1), CommandResult::TooOld);
     }
 
@@ -335,7 +341,7 @@ mod tests {
         let mut w = World::new();
         let piece = PieceRef { bytes: 10, digest: 1 };
         let tick = |windows: u64| Command::Tick {
-            now: ClusterTime(1_000_001 + windows * crate::queue::state_machine::WINDOW_MS),
+            now: ClusterTime(1_000_001 + windows * crate::queue::state_machine::RECENT_IDS_MS),
         };
         w.apply(tick(0), 0);
         w.apply(Command::Piece { id: id(1), seq: 0, piece }, 10);
@@ -436,16 +442,16 @@ mod tests {
         for n in 0..10 {
             w.accept(n, 1);
         }
-        w.queue.begin_journal();
+        w.queue.begin_change_feed();
         let (mut seen, mut told) = (std::collections::BTreeSet::new(), 0);
         for n in 0..30 {
             let domain = format!("d{n}.example");
             w.apply(Command::Route { domain, change: RouteChange::Hold, only_if: None }, 0);
-            if w.queue.take_journal().iter().any(|change| matches!(change, Change::Routes(_))) {
+            if w.queue.take_changes().iter().any(|change| matches!(change, Change::Routes(_))) {
                 told += 1;
-                w.queue.begin_survey();
+                w.queue.restart_scan();
             }
-            let page = w.queue.survey(2).map(|page| page.read()).unwrap_or_default();
+            let page = w.queue.next_scan_page(2).map(|page| page.read()).unwrap_or_default();
             seen.extend(page.iter().map(|message| message.id));
         }
         assert!(
@@ -462,7 +468,7 @@ mod tests {
         for n in 0..30 {
             w.accept(n, 1);
         }
-        let steps = w.queue.snapshot().steps.map(|step| step.unwrap().rows.len());
+        let steps = w.queue.snapshot().chunks.map(|step| step.unwrap().rows.len());
         assert_eq!(steps.filter(|rows| *rows > 0).collect::<Vec<_>>(), [1; 30]);
     }
 
@@ -475,7 +481,7 @@ mod tests {
             for n in 0..10 {
                 w.accept(n * 4, 1);
             }
-            w.queue.begin_journal();
+            w.queue.begin_change_feed();
             let mut told: BTreeMap<MessageId, usize> = BTreeMap::new();
             let mut let_go: BTreeMap<MessageId, usize> = BTreeMap::new();
             let tell = |told: &mut BTreeMap<MessageId, usize>, id| *told.entry(id).or_default() += 1;
@@ -489,12 +495,12 @@ mod tests {
                         *let_go.entry(id(n)).or_default() += 1;
                     }
                     2 => {
-                        let page = w.queue.survey(3).map(|page| page.read()).unwrap_or_default();
+                        let page = w.queue.next_scan_page(3).map(|page| page.read()).unwrap_or_default();
                         page.iter().for_each(|message| tell(&mut told, message.id));
                     }
                     _ => {}
                 }
-                for change in w.queue.take_journal() {
+                for change in w.queue.take_changes() {
                     if let Change::Added(id) | Change::Released(id, _) = change {
                         tell(&mut told, id);
                     }
@@ -522,8 +528,8 @@ mod tests {
             let mut since: Vec<(Command, u32)> = Vec::new();
             for (n, what) in steps {
                 let command = |what: u8| {
-                    let outcome = |recipient, fate| RecipientOutcome { id: id(n), recipient, fate, reply: "x".into() };
-                    let settle = |o, notice| Command::Settle { outcomes: vec![o], notice };
+                    let outcome = |recipient, fate| RecipientOutcome { id: id(n), recipient, status: fate, reply: "x".into() };
+                    let settle = |o, notice| Command::Settle { outcomes: vec![o], dsn: notice };
                     Some(match what {
                         0..=2 => {
                             let envelope = envelope(1 + n as usize % 3);
@@ -544,7 +550,7 @@ mod tests {
                                 _ if n < 4 => ListChange::Drop,
                                 _ => ListChange::Enforce,
                             };
-                            let changed_by = plain.queue.lists().get(&domain).map(|list| list.changed_by);
+                            let changed_by = plain.queue.mailbox_lists().get(&domain).map(|list| list.changed_by);
                             (Command::Mailboxes { domain, change, only_if: changed_by.unwrap_or(LogIndex(0)) }, 0)
                         }
                         15 => {
@@ -597,7 +603,7 @@ mod tests {
                     (None, _) => {
                         under_way = None;
                         let whole = w.queue.snapshot();
-                        let (found, _) = read(whole.steps);
+                        let (found, _) = read(whole.chunks);
                         let own = Checkpointed::default();
                         own.write(vec![(id(n).0, vec![1]), (id(500).0, vec![2])], vec![]);
                         w.queue = Queue::default();
@@ -615,7 +621,7 @@ mod tests {
                 let page: Vec<MessageId> = w.queue.page(None, 100).read().iter().map(|m| m.id).collect();
                 prop_assert_eq!(page, plain.queue.ids(None, 100));
                 prop_assert_eq!(&w.queue.tables, &plain.queue.tables);
-                prop_assert_eq!(w.queue.lists(), plain.queue.lists());
+                prop_assert_eq!(w.queue.mailbox_lists(), plain.queue.mailbox_lists());
                 prop_assert_eq!(w.queue.row_tables.greylist.all(), plain.queue.row_tables.greylist.all());
                 prop_assert_eq!(w.queue.row_tables.policies.all(), plain.queue.row_tables.policies.all());
                 let step: Vec<MessageId> = plain.queue.ids(Some(id(3)), 4);

@@ -158,7 +158,7 @@ pub struct Extensions {
     /// The TLS requirement.
     pub tls: TlsRequest,
     /// Recipients already reported in a delay DSN.
-    pub late: BTreeSet<u16>,
+    pub delay_reported: BTreeSet<u16>,
 }
 
 /// A message's envelope.
@@ -215,13 +215,13 @@ impl Envelope {
     }
 
     /// True for a null sender with `NOTIFY=NEVER`, as local DSNs have.
-    pub fn is_notice(&self, recipient: u16) -> bool {
+    pub fn is_dsn(&self, recipient: u16) -> bool {
         let asked = self.extensions.recipients.get(&recipient).and_then(|asked| asked.notify);
         self.sender.0.is_none() && asked == Some(dsn_options::Notify::default())
     }
 
     /// Returns the effective TLS requirement. A DSN does not insist on REQUIRETLS (RFC 8689 §5).
-    pub fn tls_wish(&self) -> TlsRequest {
+    pub fn tls_request(&self) -> TlsRequest {
         match self.extensions.tls {
             TlsRequest::Required if self.sender.0.is_none() => TlsRequest::None,
             TlsRequest::Strict if self.sender.0.is_none() => TlsRequest::Encrypted,
@@ -261,7 +261,7 @@ impl Message {
             has_sender
                 && extensions.recipients.get(n).is_some_and(dsn_options::DsnRecipientOptions::wants_delay)
         };
-        self.pending().filter(move |n| wants(n) && !extensions.late.contains(n))
+        self.pending().filter(move |n| wants(n) && !extensions.delay_reported.contains(n))
     }
 
     /// True if a pending recipient has been tried, as in Postfix's deferred queue.
@@ -299,7 +299,7 @@ mod tests {
             let sender = ReversePath(sender.map(|text| Mailbox::parse(text).unwrap()));
             let extensions = Extensions { tls, ..Extensions::default() };
             let (recipients, eight_bit, arrival_unix_s, confidential) = (vec![], false, 0, false);
-            Envelope { sender, recipients, eight_bit, arrival_unix_s, confidential, extensions }.tls_wish()
+            Envelope { sender, recipients, eight_bit, arrival_unix_s, confidential, extensions }.tls_request()
         };
         for (tls, of_mail, of_notice) in [
             (TlsRequest::Required, TlsRequest::Required, TlsRequest::None),

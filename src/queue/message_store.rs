@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use holdfast_cluster::{Bytes, ReadError, Rows};
+use holdfast_cluster::{Bytes, ReadError, RowSource};
 
 use super::message::{Message, MessageId};
 use super::tables::table::TABLE_ROWS_FROM;
@@ -45,7 +45,7 @@ struct CachedMessage {
 pub(crate) struct MessageStore {
     young: BTreeMap<MessageId, CachedMessage>,
     /// Where rows are read. Without it everything stays in memory.
-    rows: Option<Arc<dyn Rows>>,
+    rows: Option<Arc<dyn RowSource>>,
     totals: Totals,
     /// In memory and newer than any row.
     dirty: BTreeSet<MessageId>,
@@ -59,7 +59,7 @@ pub(crate) struct MessageStore {
 
 impl MessageStore {
     /// No messages, and where their rows will be.
-    pub(crate) fn with_rows(rows: Arc<dyn Rows>) -> MessageStore {
+    pub(crate) fn with_rows(rows: Arc<dyn RowSource>) -> MessageStore {
         MessageStore { rows: Some(rows), ..MessageStore::default() }
     }
 
@@ -67,7 +67,7 @@ impl MessageStore {
         self.totals
     }
 
-    fn row_of(&self, id: MessageId) -> Option<&Arc<dyn Rows>> {
+    fn row_of(&self, id: MessageId) -> Option<&Arc<dyn RowSource>> {
         let masked = self.left.contains(&id) || self.leaving.contains(&id);
         self.rows.as_ref().filter(|rows| !masked && rows.contains(id.0))
     }
@@ -187,7 +187,7 @@ impl MessageStore {
     }
 
     /// The messages of the newest checkpoint.
-    pub(crate) fn load(rows: Option<Arc<dyn Rows>>) -> Result<MessageStore, String> {
+    pub(crate) fn load(rows: Option<Arc<dyn RowSource>>) -> Result<MessageStore, String> {
         let mut messages = MessageStore { rows, ..MessageStore::default() };
         let mut after = None;
         while let Some(rows) = messages.rows.clone() {
@@ -202,7 +202,7 @@ impl MessageStore {
     }
 
     /// Where rows are read.
-    pub(crate) fn rows(&self) -> Option<Arc<dyn Rows>> {
+    pub(crate) fn rows(&self) -> Option<Arc<dyn RowSource>> {
         self.rows.clone()
     }
 
@@ -247,7 +247,7 @@ pub struct Page {
     pub last: Option<MessageId>,
     young: Vec<Arc<Message>>,
     spilled: Vec<u128>,
-    rows: Option<Arc<dyn Rows>>,
+    rows: Option<Arc<dyn RowSource>>,
 }
 
 impl Page {
@@ -278,7 +278,7 @@ pub(crate) struct AllMessages {
     young: BTreeMap<MessageId, Arc<Message>>,
     void: BTreeSet<MessageId>,
     /// None once all rows were read.
-    rows: Option<Arc<dyn Rows>>,
+    rows: Option<Arc<dyn RowSource>>,
     after: Option<u128>,
 }
 
@@ -320,9 +320,9 @@ impl Iterator for AllMessages {
 }
 
 /// A view of the checkpoint that lists only the keys of messages.
-pub(crate) struct MessageRows(pub(crate) Arc<dyn Rows>);
+pub(crate) struct MessageRows(pub(crate) Arc<dyn RowSource>);
 
-impl Rows for MessageRows {
+impl RowSource for MessageRows {
     fn contains(&self, key: u128) -> bool {
         self.0.contains(key)
     }

@@ -29,7 +29,7 @@ pub struct RecipientOutcome {
     /// Index of the recipient in the envelope.
     pub recipient: u16,
     /// The result.
-    pub fate: DeliveryStatus,
+    pub status: DeliveryStatus,
     /// The destination's reply, or a local reason.
     pub reply: String,
 }
@@ -48,10 +48,10 @@ impl RecipientOutcome {
     /// True if the sender wants a DSN for this outcome. `envelope` is the state before it applies.
     pub(super) fn is_reported(&self, envelope: &Envelope) -> bool {
         let dsn = envelope.dsn(self.recipient);
-        match self.fate {
+        match self.status {
             DeliveryStatus::Failed | DeliveryStatus::Expired => dsn.wants_failure(),
             DeliveryStatus::Delivered => dsn.wants_success(),
-            DeliveryStatus::Delayed => !envelope.extensions.late.contains(&self.recipient),
+            DeliveryStatus::Delayed => !envelope.extensions.delay_reported.contains(&self.recipient),
             DeliveryStatus::Deferred | DeliveryStatus::Removed => false,
         }
     }
@@ -59,14 +59,14 @@ impl RecipientOutcome {
     /// Records the outcome for its recipient, which must be pending in `envelope`.
     pub(super) fn apply_to(self, envelope: &mut Envelope) {
         let recipient = &mut envelope.recipients[self.recipient as usize];
-        match self.fate {
+        match self.status {
             DeliveryStatus::Delivered => recipient.state = RecipientState::Delivered,
             DeliveryStatus::Failed => recipient.state = RecipientState::Failed,
             DeliveryStatus::Expired => recipient.state = RecipientState::Expired,
             DeliveryStatus::Removed => recipient.state = RecipientState::Removed,
             DeliveryStatus::Deferred => recipient.attempts += 1,
             DeliveryStatus::Delayed => {
-                envelope.extensions.late.insert(self.recipient);
+                envelope.extensions.delay_reported.insert(self.recipient);
                 return;
             }
         }

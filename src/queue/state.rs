@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use holdfast_cluster::{LogIndex, Rows};
+use holdfast_cluster::{LogIndex, RowSource};
 
 use super::changes::{Change, ChangeFeed};
 use super::feature_level;
@@ -25,7 +25,7 @@ pub struct Queue {
     pub(crate) tables: SmallTables,
     pub(super) row_tables: RowTables,
     /// The rows of the newest complete checkpoint.
-    pub(super) rows: Option<Arc<dyn Rows>>,
+    pub(super) rows: Option<Arc<dyn RowSource>>,
     /// Total bytes of `tables.pieces`.
     pub(crate) piece_bytes: u64,
     /// Set while this node leads.
@@ -95,12 +95,12 @@ impl Queue {
     }
 
     /// The lists of mailboxes, by domain.
-    pub fn lists(&self) -> &BTreeMap<String, MailboxList> {
+    pub fn mailbox_lists(&self) -> &BTreeMap<String, MailboxList> {
         self.row_tables.mailboxes.lists()
     }
 
     /// Looks a mailbox up in its domain's list.
-    pub fn listing(&self, mailbox: &Mailbox) -> MailboxLookup {
+    pub fn lookup_mailbox(&self, mailbox: &Mailbox) -> MailboxLookup {
         self.row_tables.mailboxes.lookup(mailbox)
     }
 
@@ -113,12 +113,12 @@ impl Queue {
     }
 
     /// Returns a domain's MTA-STS policy, unless it has expired.
-    pub fn policy(&self, domain: &str) -> Option<&FetchedPolicy> {
+    pub fn sts_policy(&self, domain: &str) -> Option<&FetchedPolicy> {
         self.row_tables.policies.get(domain, self.tables.now)
     }
 
     /// Starts the change feed when this node becomes leader.
-    pub fn begin_journal(&mut self) {
+    pub fn begin_change_feed(&mut self) {
         self.feed = Some(ChangeFeed::new());
         self.opened.clear();
         self.withdrawing.clear();
@@ -135,7 +135,7 @@ impl Queue {
     }
 
     /// Ends the change feed when this node stops leading.
-    pub fn end_journal(&mut self) {
+    pub fn end_change_feed(&mut self) {
         self.no_room = false;
         self.feed = None;
         self.opened.clear();
@@ -165,7 +165,7 @@ impl Queue {
     }
 
     /// Takes the changes since the last call.
-    pub fn take_journal(&mut self) -> Vec<Change> {
+    pub fn take_changes(&mut self) -> Vec<Change> {
         self.feed.as_mut().map(ChangeFeed::take).unwrap_or_default()
     }
 
@@ -175,12 +175,12 @@ impl Queue {
     }
 
     /// Restarts the scan of the whole queue.
-    pub fn begin_survey(&mut self) {
+    pub fn restart_scan(&mut self) {
         self.feed.iter_mut().for_each(ChangeFeed::restart_scan);
     }
 
     /// Returns the scan's next page of up to `max` messages; `None` once the scan is complete.
-    pub fn survey(&mut self, max: usize) -> Option<Page> {
+    pub fn next_scan_page(&mut self, max: usize) -> Option<Page> {
         self.feed.as_mut()?.next_page(&self.messages, max)
     }
 

@@ -5,8 +5,8 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use holdfast_cluster::{
-    AdmissionRefused, ApplyError, ApplyResult, Delta, LoadedState, LogIndex, LogPosition, ReadError, Rows,
-    SnapshotChunk, StateLoader, StateMachine, StateSnapshot,
+    AdmissionRefused, ApplyError, ApplyResult, Delta, LoadedState, LogIndex, LogPosition, ReadError,
+    RowSource, SnapshotChunk, StateLoader, StateMachine, StateSnapshot,
 };
 
 use super::answer::CommandResult;
@@ -26,13 +26,13 @@ use crate::queue::pieces::PIECE_BYTES_MAX;
 
 /// Cluster time for which settled and withdrawn ids are remembered. It outlasts repeated proposals,
 /// which end after twice `accept_timeout`; see [`ACCEPT_TIMEOUT_MAX_MS`].
-pub const WINDOW_MS: u64 = 4 * 60 * 1000;
+pub const RECENT_IDS_MS: u64 = 4 * 60 * 1000;
 
 /// Longest `accept_timeout`.
 pub const ACCEPT_TIMEOUT_MAX_MS: u64 = 60 * 1000;
 
 // Twice the timeout, and as much again for clocks of nodes that run ahead of the committed tick.
-const _: () = assert!(WINDOW_MS >= 4 * ACCEPT_TIMEOUT_MAX_MS);
+const _: () = assert!(RECENT_IDS_MS >= 4 * ACCEPT_TIMEOUT_MAX_MS);
 
 /// Most messages that wait for their erasure to be logged.
 const ERASING_MAX: usize = 1 << 18;
@@ -72,7 +72,7 @@ impl Queue {
             _ if self.tables.pieces.contains_key(&id) => None,
             Some(true) => Some(CommandResult::Withdrawn),
             Some(false) => Some(CommandResult::Accepted),
-            None if id.created_at().0 + WINDOW_MS < self.tables.now.0 => Some(CommandResult::TooOld),
+            None if id.created_at().0 + RECENT_IDS_MS < self.tables.now.0 => Some(CommandResult::TooOld),
             None => None,
         }
     }
@@ -226,7 +226,7 @@ impl Queue {
         expected: Option<LogIndex>,
     ) -> CommandResult {
         // `admit` checks this too, but may have seen an outdated state.
-        if routes::of_change(&change) > self.level() {
+        if routes::required_level(&change) > self.level() {
             return CommandResult::LevelTooLow;
         }
         let current = self.tables.routes.get(&domain).map(|entry| entry.made_by);
@@ -241,7 +241,7 @@ impl Queue {
 
     fn tick(&mut self, now: ClusterTime, erase: &mut Vec<LogIndex>) {
         self.tables.now = self.tables.now.max(now);
-        let horizon = self.tables.now.0.saturating_sub(WINDOW_MS);
+        let horizon = self.tables.now.0.saturating_sub(RECENT_IDS_MS);
         let oldest = MessageId::new(ClusterTime(horizon), 0, 0, 0);
         self.tables.recent_ids = self.tables.recent_ids.split_off(&oldest);
         let orphaned: Vec<MessageId> = self
@@ -260,7 +260,7 @@ impl Queue {
 }
 
 impl StateMachine for Queue {
-    fn attach(&mut self, rows: Arc<dyn Rows>) {
+    fn attach(&mut self, rows: Arc<dyn RowSource>) {
         self.messages = MessageStore::with_rows(Arc::new(MessageRows(rows.clone())));
         self.row_tables = RowTables::default();
         self.rows = Some(rows);
@@ -282,7 +282,7 @@ impl StateMachine for Queue {
             }
             Ok(Command::Piece { id, seq, piece }) => self.piece(at, id, seq, piece, &mut erase),
             Ok(Command::Withdraw { id }) => self.withdraw(at, id, &mut erase)?,
-            Ok(Command::Settle { outcomes, notice }) => {
+            Ok(Command::Settle { outcomes, dsn: notice }) => {
                 self.settle(at, outcomes, notice, body_bytes, &mut erase)?
             }
             Ok(Command::Tick { now }) => {
@@ -365,7 +365,7 @@ impl StateMachine for Queue {
             Some(Ok(Command::Accept { id, .. } | Command::Piece { id, .. })) => {
                 return vec![format!("message {id}")];
             }
-            Some(Ok(Command::Settle { notice: Some(notice), .. })) => {
+            Some(Ok(Command::Settle { dsn: Some(notice), .. })) => {
                 return vec![format!("message {}", notice.id)];
             }
             _ => {}
@@ -411,7 +411,7 @@ impl StateMachine for Queue {
             messages.into_iter().map(chunk).chain(failed)
         });
         let steps = std::iter::once(pieces).chain(self.row_tables.snapshot()).map(Ok).chain(messages);
-        StateSnapshot { tables: self.tables.encode(), steps: Box::new(steps) }
+        StateSnapshot { tables: self.tables.encode(), chunks: Box::new(steps) }
     }
 
     fn loader(&self) -> StateLoader {
@@ -430,6 +430,6 @@ impl StateMachine for Queue {
         self.messages = messages;
         self.piece_bytes = tables.pieces.values().map(Pieces::bytes).sum();
         self.tables = tables;
-        self.end_journal();
+        self.end_change_feed();
     }
 }

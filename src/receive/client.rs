@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::context::ListenerContext;
 use super::limits::pace::{IDLE_MAX_UNDER_LOAD, IdleLimit, POLL_INTERVAL, drain_time_left, is_too_slow};
-use super::session::Settings;
+use super::session::SessionSettings;
 use crate::clock;
 use crate::maillog::{Service, address_for_log, sanitize};
 use crate::smtp::reply::Reply;
@@ -26,14 +26,14 @@ const LINGER_MAX: Duration = Duration::from_secs(5);
 /// The result of a step of a session. An error says why the connection ended, for the debug log.
 pub(crate) type SessionResult<T = ()> = Result<T, String>;
 
-trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
+trait ClientStream: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> ClientStream for T {}
 
 /// A connection and what is known of its client.
 pub(crate) struct Client {
     /// Session settings, chosen at connect. XCLIENT does not change them.
-    pub(crate) settings: Arc<Settings>,
-    stream: Box<dyn Stream>,
+    pub(crate) settings: Arc<SessionSettings>,
+    stream: Box<dyn ClientStream>,
     /// Input that was read and is not yet consumed.
     pub(crate) buffer: BytesMut,
     pub(crate) peer: SocketAddr,
@@ -121,7 +121,7 @@ impl Client {
 
     /// Reads more message data. Returns false when the idle limit or the drain time runs out.
     pub(crate) async fn read_more(&mut self, context: &ListenerContext) -> SessionResult<bool> {
-        let (began, mut admission) = (clock::now(), context.entry.clone());
+        let (began, mut admission) = (clock::now(), context.admission.clone());
         loop {
             let (now, state) = (clock::now(), *admission.borrow_and_update());
             let since = |then: Instant| now.saturating_duration_since(then);
@@ -189,7 +189,7 @@ impl Client {
         }
         let reply = Reply::new(554, "5.5.1", "Error: wait for the greeting");
         self.log_refusal(context, "CONNECT", Some(&reply), "");
-        context.paces.on_refusal(self.rate_limit_key(context));
+        context.rates.on_refusal(self.rate_limit_key(context));
         self.lingering_close(&[reply, context.shutting_down_reply()]).await?;
         Ok(true)
     }
@@ -219,7 +219,7 @@ impl Client {
 
     /// Closes with 421 because the client took too long. Returns why the session ended.
     pub(crate) async fn time_out(&mut self, context: &ListenerContext, why: &str) -> String {
-        if !context.entry.borrow().admits_clients() {
+        if !context.admission.borrow().admits_clients() {
             drop(self.lingering_close(&[context.shutting_down_reply()]).await);
             return "nobody is let in any more".into();
         }

@@ -22,7 +22,7 @@ use super::limits::rate_limiter::Throttle;
 use super::limits::sessions::SessionSlot;
 use super::message_reader::{ChunkOutcome, IncomingMessage};
 use super::policy::client_policy::ClientPolicy;
-use super::session::{Action, ERRORS_MAX, Session};
+use super::session::{ERRORS_MAX, Session, SessionAction};
 use super::transaction::Transaction;
 use crate::clock;
 use crate::maillog::{Service, sanitize};
@@ -102,7 +102,7 @@ impl<'a> SessionLoop<'a> {
             message: None,
             client,
             session,
-            admission: context.entry.clone(),
+            admission: context.admission.clone(),
             replies: vec![greeting],
             errors_charged: 0,
             logged_recipient_limit: false,
@@ -143,17 +143,17 @@ impl<'a> SessionLoop<'a> {
             self.client.prepare_first_rcpt(self.context, line).await;
         }
         let (reply, action) = self.decide(line);
-        let (closes, is_auth) = (action == Action::Close, matches!(action, Action::LogIn(_)));
+        let (closes, is_auth) = (action == SessionAction::Close, matches!(action, SessionAction::LogIn(_)));
         let flow = match action {
-            Action::Continue | Action::Close => self.queue_reply(reply),
-            Action::Data(transaction) => self.data(transaction, reply).await?,
-            Action::Chunk { transaction, octets, last } => {
+            SessionAction::Continue | SessionAction::Close => self.queue_reply(reply),
+            SessionAction::Data(transaction) => self.data(transaction, reply).await?,
+            SessionAction::Chunk { transaction, octets, last } => {
                 self.bdat(transaction, octets, last, reply).await?
             }
-            Action::Discard(bytes) => self.discard_chunk(bytes, reply).await?,
-            Action::LogIn(credentials) => self.auth(credentials, reply).await?,
-            Action::ApplyXclient(attributes) => self.xclient(attributes, reply).await?,
-            Action::StartTls => return self.starttls(reply).await,
+            SessionAction::Discard(bytes) => self.discard_chunk(bytes, reply).await?,
+            SessionAction::LogIn(credentials) => self.auth(credentials, reply).await?,
+            SessionAction::ApplyXclient(attributes) => self.xclient(attributes, reply).await?,
+            SessionAction::StartTls => return self.starttls(reply).await,
         };
         if flow == Flow::End || self.throttle_errors(is_auth, closes).await? == Flow::End {
             return Ok(Flow::End);
@@ -162,7 +162,7 @@ impl<'a> SessionLoop<'a> {
     }
 
     /// Passes `line` to the protocol state machine, and logs a refusal.
-    fn decide(&mut self, line: &Line) -> (Reply, Action) {
+    fn decide(&mut self, line: &Line) -> (Reply, SessionAction) {
         let (reply, action) = match line {
             Line::Whole(line) => {
                 let policy = ClientPolicy { context: self.context, client: &self.client };
@@ -179,7 +179,7 @@ impl<'a> SessionLoop<'a> {
             Line::BareLf => self.session.bare_line(),
         };
         self.logged_recipient_limit &= self.session.is_within_message();
-        if !self.session.expects_chunks() && !matches!(action, Action::Chunk { .. }) {
+        if !self.session.expects_chunks() && !matches!(action, SessionAction::Chunk { .. }) {
             self.message = None; // Withdraws the pieces of an abandoned message.
         }
         (reply, action)
@@ -192,7 +192,7 @@ impl<'a> SessionLoop<'a> {
             // DATA must be the last command of a pipelined group (RFC 2920 §3.1).
             let refusal = Reply::new(554, "5.5.1", "Error: wait for 354");
             self.log_refused_command(b"DATA", &refusal);
-            context.paces.on_refusal(self.client.rate_limit_key(context));
+            context.rates.on_refusal(self.client.rate_limit_key(context));
             self.replies.push(refusal);
             return Err(self.client.reject_and_close(&self.replies, context).await);
         }
@@ -256,7 +256,7 @@ impl<'a> SessionLoop<'a> {
         let context = self.context;
         let try_later = || Reply::new(454, "4.7.0", "Temporary authentication failure");
         // Without this check, each of many open connections could still try a password.
-        if context.paces.refusals_exhausted(self.client.rate_limit_key(context)) {
+        if context.rates.refusals_exhausted(self.client.rate_limit_key(context)) {
             return Ok(self.queue_reply(try_later()));
         }
         self.flush().await?;
@@ -396,7 +396,7 @@ impl<'a> SessionLoop<'a> {
 
     /// Charges a command to the client's rate limit, and pauses or closes if that is exceeded.
     async fn throttle_command(&mut self) -> SessionResult<Flow> {
-        match self.context.paces.on_command(self.client.rate_limit_key(self.context)) {
+        match self.context.rates.on_command(self.client.rate_limit_key(self.context)) {
             Throttle::Free => {}
             Throttle::Slow(pause) => {
                 self.flush().await?;
@@ -416,7 +416,7 @@ impl<'a> SessionLoop<'a> {
         // Large senders, whose customers share a network, can be exempt, but not for failed logins.
         let is_charged = is_auth || self.client.has_untrusted_address(self.context);
         let key = self.client.rate_limit_key(self.context).filter(|_| is_charged);
-        match self.context.paces.on_refusal(key) {
+        match self.context.rates.on_refusal(key) {
             Throttle::Free => {}
             Throttle::Slow(pause) => {
                 let delayed = self.replies.pop();

@@ -16,9 +16,9 @@ use super::limits::client_rates::ClientRates;
 use super::limits::rate_limiter::Throttle;
 use super::limits::sessions::{ClientClass, SessionLimits, SessionSlot};
 use super::policy::dnsbl::Dnsbl;
-use super::policy::greylist::Greylist;
+use super::policy::greylist::GreylistPolicy;
 use super::policy::users::Users;
-use super::session::Settings;
+use super::session::SessionSettings;
 use crate::config::OutboundTls;
 use crate::config::network::Network;
 use crate::maillog::MailLog;
@@ -28,9 +28,9 @@ use crate::smtp::reply::Reply;
 /// A listener's settings, and its handles to the rest of the node.
 pub struct ListenerContext {
     /// Settings of the SMTP session.
-    pub settings: Arc<Settings>,
+    pub settings: Arc<SessionSettings>,
     /// The same settings with TLS required, for clients in `tls_networks`.
-    pub strict: Arc<Settings>,
+    pub tls_required_settings: Arc<SessionSettings>,
     /// Networks that must use TLS.
     pub tls_networks: Vec<Network>,
     /// Networks that may relay.
@@ -52,7 +52,7 @@ pub struct ListenerContext {
     /// The way into the replicated queue.
     pub intake: Arc<Intake>,
     /// Session limits, shared by all listeners of the node.
-    pub limits: Arc<SessionLimits>,
+    pub sessions: Arc<SessionLimits>,
     /// The mail log.
     pub log: Arc<MailLog>,
     /// Longest time without input from a client.
@@ -60,25 +60,25 @@ pub struct ListenerContext {
     /// Delay of the greeting for untrusted clients.
     pub greet_pause: Duration,
     /// Rate limits per client network.
-    pub paces: ClientRates,
+    pub rates: ClientRates,
     /// Queue length from which clients that may not relay are deferred. One of them could otherwise
     /// fill the queue with mail for an unreachable destination.
-    pub strangers_messages_max: usize,
+    pub untrusted_messages_max: usize,
     /// DNS block lists for untrusted clients, if any are set.
     pub block_lists: Option<Arc<Dnsbl>>,
     /// The greylist and its delay.
-    pub greylist: (Arc<Greylist>, Duration),
+    pub greylist: (Arc<GreylistPolicy>, Duration),
     /// Networks exempt from block lists, greylisting and the greet pause.
     pub exempt_networks: Vec<Network>,
     /// The node's admission state: open, draining or stopping.
-    pub entry: watch::Receiver<AdmissionState>,
+    pub admission: watch::Receiver<AdmissionState>,
 }
 
 impl ListenerContext {
     /// Returns the session settings for `client`.
-    pub(crate) fn settings_for(&self, client: IpAddr, address_counts: bool) -> &Arc<Settings> {
+    pub(crate) fn settings_for(&self, client: IpAddr, address_counts: bool) -> &Arc<SessionSettings> {
         let is_strict = self.tls_networks.iter().any(|network| network.contains(client));
-        if is_strict && address_counts { &self.strict } else { &self.settings }
+        if is_strict && address_counts { &self.tls_required_settings } else { &self.settings }
     }
 
     /// Returns the address to charge for rate limits; `None` for relay networks and proxies.
@@ -108,12 +108,12 @@ impl ListenerContext {
         } else {
             ClientClass::Trusted
         };
-        self.limits.acquire_slot(client, class)
+        self.sessions.acquire_slot(client, class)
     }
 
     /// Delays a client whose network connects too often. Returns false if it must be rejected.
     pub(crate) async fn pass_connect_rate(&self, client: IpAddr, address_counts: bool) -> bool {
-        match self.paces.on_connect(self.rate_limit_key(client, address_counts)) {
+        match self.rates.on_connect(self.rate_limit_key(client, address_counts)) {
             Throttle::Free => true,
             Throttle::Slow(pause) => {
                 tokio::time::sleep(pause).await;
@@ -125,8 +125,8 @@ impl ListenerContext {
 
     /// True if sessions, memory or the quota for unfinished messages are running short.
     pub(crate) fn is_under_load(&self) -> bool {
-        let is_short = self.intake.memory().is_short() || self.intake.unfinished().is_crowded();
-        self.limits.is_crowded() || is_short
+        let is_short = self.intake.memory().is_short() || self.intake.partial_quota().is_crowded();
+        self.sessions.is_crowded() || is_short
     }
 
     /// Returns how many bytes of a refused message are read so that the client sees the reply. A

@@ -62,7 +62,7 @@ pub struct Intake {
     accept_timeout: Duration,
     reserve_bytes: u64,
     memory: ReceiveMemory,
-    unfinished: Arc<PartialQuota>,
+    partial_quota: Arc<PartialQuota>,
 }
 
 impl Intake {
@@ -79,7 +79,16 @@ impl Intake {
         let memory = ReceiveMemory::new(memory_bytes);
         let (ids, unfinished) = (Mutex::new(ids), Arc::default());
         let behind_since = Mutex::default();
-        Intake { cluster, queue, ids, behind_since, accept_timeout, reserve_bytes, memory, unfinished }
+        Intake {
+            cluster,
+            queue,
+            ids,
+            behind_since,
+            accept_timeout,
+            reserve_bytes,
+            memory,
+            partial_quota: unfinished,
+        }
     }
 
     /// Returns a fresh message id.
@@ -95,8 +104,8 @@ impl Intake {
     }
 
     /// Returns the quota for replicated pieces of unfinished messages.
-    pub(crate) fn unfinished(&self) -> &Arc<PartialQuota> {
-        &self.unfinished
+    pub(crate) fn partial_quota(&self) -> &Arc<PartialQuota> {
+        &self.partial_quota
     }
 
     /// Locks the queue.
@@ -180,7 +189,7 @@ impl Intake {
     ///
     /// # Errors
     /// The message's outcome, if the piece was not taken.
-    pub(crate) async fn piece(
+    pub(crate) async fn replicate_piece(
         &self,
         id: MessageId,
         seq: u32,
@@ -232,7 +241,7 @@ impl Intake {
         let deadline = clock::after(self.accept_timeout);
         match self.propose(&accept, body.clone(), true, deadline).await {
             ProposalReply::NotTaken => AcceptOutcome::NotAccepted,
-            ProposalReply::Answer(result, receipt) => verdict(result, receipt),
+            ProposalReply::Answer(result, receipt) => accept_outcome(result, receipt),
             // Boxed, so that this rare path does not enlarge every session's future.
             ProposalReply::Unknown => Box::pin(self.resolve_unknown(id, &accept, body)).await,
         }
@@ -250,7 +259,7 @@ impl Intake {
         match self.propose(accept, body, true, deadline).await {
             // A leader that has not applied the message yet may refuse it, although it stays.
             ProposalReply::Answer(Some(CommandResult::NoRoom), _) => AcceptOutcome::Unknown,
-            ProposalReply::Answer(result, receipt) => verdict(result, receipt),
+            ProposalReply::Answer(result, receipt) => accept_outcome(result, receipt),
             ProposalReply::NotTaken | ProposalReply::Unknown => AcceptOutcome::Unknown,
         }
     }
@@ -267,7 +276,7 @@ enum ProposalReply {
 }
 
 /// Maps the queue's result for an accept to its outcome: 250 needs a receipt, 4xx needs certainty.
-fn verdict(result: Option<CommandResult>, receipt: Option<Receipt>) -> AcceptOutcome {
+fn accept_outcome(result: Option<CommandResult>, receipt: Option<Receipt>) -> AcceptOutcome {
     match (result, receipt) {
         (Some(CommandResult::Accepted), Some(receipt)) => AcceptOutcome::Accepted(receipt),
         (Some(CommandResult::Withdrawn | CommandResult::PiecesMissing | CommandResult::LevelTooLow), _) => {
@@ -305,9 +314,13 @@ mod tests {
             Some(CommandResult::Malformed),
             None,
         ] {
-            assert_eq!(verdict(result.clone(), None), AcceptOutcome::Unknown, "{result:?} without a receipt");
+            assert_eq!(
+                accept_outcome(result.clone(), None),
+                AcceptOutcome::Unknown,
+                "{result:?} without a receipt"
+            );
         }
-        assert_eq!(verdict(Some(CommandResult::Withdrawn), None), AcceptOutcome::NotAccepted);
+        assert_eq!(accept_outcome(Some(CommandResult::Withdrawn), None), AcceptOutcome::NotAccepted);
         assert!(reply(&AcceptOutcome::Unknown, MessageId(0)).is_none());
     }
 }

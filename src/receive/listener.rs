@@ -34,7 +34,7 @@ pub async fn bind(address: SocketAddr) -> Result<Listener, String> {
 
 /// Serves clients until the node goes down.
 pub async fn run(listener: Listener, context: Arc<Reloadable<ListenerContext>>) {
-    let mut admission = context.get().entry.clone();
+    let mut admission = context.get().admission.clone();
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -49,7 +49,7 @@ pub async fn run(listener: Listener, context: Arc<Reloadable<ListenerContext>>) 
             }
         };
         let context = context.get();
-        let (number, permit) = (context.limits.next_number(), context.limits.acquire_permit());
+        let (number, permit) = (context.sessions.next_number(), context.sessions.acquire_permit());
         tokio::spawn(admit(context, stream, peer, number, permit));
     }
 }
@@ -80,7 +80,7 @@ async fn admit(
     let slot = permit.as_ref().and_then(|_| context.acquire_slot(client.ip(), address_counts));
     let refusal = if slot.is_none() {
         context.too_many_reply("connections")
-    } else if !context.entry.borrow().admits_clients() {
+    } else if !context.admission.borrow().admits_clients() {
         context.shutting_down_reply()
     } else if !context.pass_connect_rate(client.ip(), address_counts).await {
         context.too_many_reply("connections")

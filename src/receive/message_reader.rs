@@ -184,7 +184,7 @@ impl IncomingMessage {
         let (settings, tls, address) = (context.settings.clone(), client.tls.clone(), client.peer.ip());
         let counted = client.is_untrusted(context).then_some(address);
         let (helo, utf8, authenticated) =
-            (transaction.helo.clone(), transaction.with.utf8, transaction.user.is_some());
+            (transaction.helo.clone(), transaction.parameters.utf8, transaction.user.is_some());
         let trace_header = move |id| {
             trace::received(&Trace {
                 helo: &helo.0,
@@ -199,7 +199,7 @@ impl IncomingMessage {
                 date: &clock::rfc5322(clock::unix_s()),
             })
         };
-        let declared = transaction.with.size.unwrap_or(0).min(PIECE_BYTES as u64) as usize;
+        let declared = transaction.parameters.size.unwrap_or(0).min(PIECE_BYTES as u64) as usize;
         IncomingMessage {
             intake: context.intake.clone(),
             transaction,
@@ -217,7 +217,7 @@ impl IncomingMessage {
             refused: None,
             held: HeldMemory::default(),
             is_untrusted: counted.is_some(),
-            quota: context.intake.unfinished().begin(counted),
+            quota: context.intake.partial_quota().begin(counted),
             header: None,
         }
     }
@@ -398,7 +398,7 @@ impl IncomingMessage {
         let (id, seq, held) = (self.ensure_id(context), self.seq, self.held.split_off(bytes.len()));
         self.seq += 1;
         let intake = self.intake.clone();
-        tokio::spawn(async move { (intake.piece(id, seq, bytes.into()).await, held) })
+        tokio::spawn(async move { (intake.replicate_piece(id, seq, bytes.into()).await, held) })
     }
 
     /// Returns the quota and withdraws the pieces proposed so far.
@@ -530,7 +530,7 @@ fn envelope(
     let with_dsn = accepted.iter().enumerate().filter(|(_, accepted)| !accepted.dsn.is_empty());
     let listener_requires_tls = context.outbound_tls == OutboundTls::Require;
     // REQUIRETLS overrides a `TLS-Required: No` header (RFC 8689 §3).
-    let tls = match transaction.with.require_tls {
+    let tls = match transaction.parameters.require_tls {
         true if listener_requires_tls => TlsRequest::Strict,
         true => TlsRequest::Required,
         false if listener_requires_tls => TlsRequest::Encrypted,
@@ -539,9 +539,9 @@ fn envelope(
     };
     let extensions = Extensions {
         tls,
-        late: Default::default(),
-        utf8_header: transaction.with.utf8 && header.is_international,
-        dsn: transaction.with.dsn.clone(),
+        delay_reported: Default::default(),
+        utf8_header: transaction.parameters.utf8 && header.is_international,
+        dsn: transaction.parameters.dsn.clone(),
         recipients: with_dsn.map(|(n, accepted)| (n as u16, accepted.dsn.clone())).collect(),
     };
     let recipient = |accepted: &AcceptedRecipient| {
@@ -554,7 +554,7 @@ fn envelope(
         arrival_unix_s: clock::unix_s(),
         confidential: client.settings.require_tls
             || context.implicit_tls
-            || transaction.with.require_tls
+            || transaction.parameters.require_tls
             || listener_requires_tls,
         extensions,
     }

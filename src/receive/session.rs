@@ -23,8 +23,8 @@ use super::reject_replies::{
 use super::transaction::{AcceptedRecipient, Transaction};
 use crate::queue::command::{RECIPIENT_BYTES_MAX, RECIPIENTS_MAX};
 use crate::smtp::address::{BadAddress, Mailbox, ReversePath};
-use crate::smtp::auth::{Credentials, Exchange, Step};
-use crate::smtp::command::{self, BadCommand, Command, MailParameters, Recipient, is_http};
+use crate::smtp::auth::{AuthStep, Credentials, Exchange};
+use crate::smtp::command::{self, BadCommand, ForwardPath, MailParameters, SmtpCommand, is_http};
 use crate::smtp::dsn_options;
 use crate::smtp::reply::Reply;
 use crate::smtp::xclient::{self, XclientAttributes};
@@ -48,11 +48,11 @@ const RECIPIENT_OVERHEAD_BYTES: usize = 128;
 
 /// Settings that are fixed for a session.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct SessionSettings {
     /// Our name.
     pub hostname: String,
     /// End of the greeting. All nodes of a cluster share it, to detect delivery to themselves.
-    pub mark: String,
+    pub cluster_marker: String,
     /// The mailbox for `<Postmaster>`.
     pub postmaster: Mailbox,
     /// Largest message, in bytes.
@@ -88,7 +88,7 @@ pub trait SessionPolicy {
 
 /// The I/O that the connection performs for a command: after the reply, unless stated otherwise.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Action {
+pub enum SessionAction {
     /// Nothing more.
     Continue,
     /// Read message data until its end, then ask the intake.
@@ -139,7 +139,7 @@ enum SessionState {
 /// The protocol state of one SMTP session.
 #[derive(Clone, Debug)]
 pub struct Session {
-    settings: std::sync::Arc<Settings>,
+    settings: std::sync::Arc<SessionSettings>,
     state: SessionState,
     tls: bool,
     /// The user who has logged in.
@@ -162,7 +162,7 @@ pub struct Session {
 
 impl Session {
     /// A session at its beginning, and the greeting.
-    pub fn new(settings: std::sync::Arc<Settings>, tls: bool) -> (Session, Reply) {
+    pub fn new(settings: std::sync::Arc<SessionSettings>, tls: bool) -> (Session, Reply) {
         let session = Session {
             settings,
             state: SessionState::Connected,
@@ -182,7 +182,7 @@ impl Session {
     }
 
     fn greeting(&self) -> Reply {
-        Reply::plain(220, vec![format!("{} ESMTP {}", self.settings.hostname, self.settings.mark)])
+        Reply::plain(220, vec![format!("{} ESMTP {}", self.settings.hostname, self.settings.cluster_marker)])
     }
 
     /// Forgets everything the client said before the TLS handshake (RFC 3207 §4.2).
@@ -291,7 +291,7 @@ impl Session {
     }
 
     /// Answers a command line without its CR LF.
-    pub fn line(&mut self, line: &[u8], policy: &dyn SessionPolicy) -> (Reply, Action) {
+    pub fn line(&mut self, line: &[u8], policy: &dyn SessionPolicy) -> (Reply, SessionAction) {
         self.hit_recipient_limit = false;
         if let Some(exchange) = self.exchange.take() {
             let (reply, action) = self.auth_response(exchange, line);
@@ -299,51 +299,55 @@ impl Session {
         }
         let parsed = command::parse(line);
         let is_about_recipients = match &parsed {
-            Ok(Command::Rcpt(..)) => true,
+            Ok(SmtpCommand::Rcpt(..)) => true,
             // DATA was pipelined behind the rejected recipients.
-            Ok(Command::Data) => matches!(&self.state, SessionState::Mail { refused: Some(_), .. }),
+            Ok(SmtpCommand::Data) => matches!(&self.state, SessionState::Mail { refused: Some(_), .. }),
             _ => false,
         };
         let is_free = is_about_recipients && self.may_relay(policy);
         let (reply, action) = match parsed {
             Err(bad) if may_begin_a_chunk(line) || is_http(line) => {
-                (if self.must_encrypt() { tls_required() } else { refusal(bad) }, Action::Close)
+                (if self.must_encrypt() { tls_required() } else { refusal(bad) }, SessionAction::Close)
             }
             parsed if self.must_encrypt() && !may_be_in_the_clear(line) => match parsed {
-                Ok(Command::Bdat { octets, .. }) => (tls_required(), Action::Discard(octets)),
-                _ => (tls_required(), Action::Continue),
+                Ok(SmtpCommand::Bdat { octets, .. }) => (tls_required(), SessionAction::Discard(octets)),
+                _ => (tls_required(), SessionAction::Continue),
             },
             // Without SMTPUTF8, domains and parameters must be ASCII too (RFC 6531 §3.4).
-            Ok(Command::Rcpt(..)) if !line.is_ascii() && self.is_without_utf8() => {
-                (refusal(BadCommand::Address(BadAddress::NotAscii)), Action::Continue)
+            Ok(SmtpCommand::Rcpt(..)) if !line.is_ascii() && self.is_without_utf8() => {
+                (refusal(BadCommand::Address(BadAddress::NotAscii)), SessionAction::Continue)
             }
             Ok(command) => self.command(command, policy),
-            Err(_) if is_helo(line) => (bad_helo(), Action::Continue),
-            Err(bad) => (refusal(bad), Action::Continue),
+            Err(_) if is_helo(line) => (bad_helo(), SessionAction::Continue),
+            Err(bad) => (refusal(bad), SessionAction::Continue),
         };
         self.count_error(reply, action, is_free)
     }
 
     /// Answers an overlong line. Closes if it may be BDAT, because the chunk's end is then unknown.
-    pub fn long_line(&mut self, line: &[u8]) -> (Reply, Action) {
+    pub fn long_line(&mut self, line: &[u8]) -> (Reply, SessionAction) {
         self.exchange = None;
-        let action = if may_begin_a_chunk(line) { Action::Close } else { Action::Continue };
+        let action = if may_begin_a_chunk(line) { SessionAction::Close } else { SessionAction::Continue };
         let reply = Reply::new(500, "5.5.2", "Error: line too long");
         self.count_error(if self.must_encrypt() { tls_required() } else { reply }, action, false)
     }
 
     /// Answers a line that ends in a bare LF. Closes, because the previous hop may have taken the
     /// following input for data (RFC 5321 §2.3.8).
-    pub fn bare_line(&mut self) -> (Reply, Action) {
+    pub fn bare_line(&mut self) -> (Reply, SessionAction) {
         let reply = Reply::new(500, "5.5.2", "Error: a line must end with CR LF");
-        self.count_error(if self.must_encrypt() { tls_required() } else { reply }, Action::Close, false)
+        self.count_error(
+            if self.must_encrypt() { tls_required() } else { reply },
+            SessionAction::Close,
+            false,
+        )
     }
 
     /// Counts a 5xx as an error unless `is_free`, as for a trusted list server's stale recipients.
-    fn count_error(&mut self, reply: Reply, action: Action, is_free: bool) -> (Reply, Action) {
+    fn count_error(&mut self, reply: Reply, action: SessionAction, is_free: bool) -> (Reply, SessionAction) {
         // Chunks that were on their way when one was refused are no new errors.
         let was_in_flight = match action {
-            Action::Discard(octets) => {
+            SessionAction::Discard(octets) => {
                 let before = self.chunks_in_flight;
                 self.chunks_in_flight = before.saturating_sub(1 + octets / CHUNK_UNIT_BYTES);
                 Some(before > 0)
@@ -353,18 +357,18 @@ impl Session {
         if was_in_flight.map_or(reply.code() >= 500 && !is_free, |was_in_flight| !was_in_flight) {
             self.errors += 1;
         }
-        if self.errors > ERRORS_MAX && action != Action::Close {
+        if self.errors > ERRORS_MAX && action != SessionAction::Close {
             self.hit_recipient_limit = false;
             let text = format!("{} Error: too many errors", self.settings.hostname);
-            return (Reply::new(421, "4.7.0", &text), Action::Close);
+            return (Reply::new(421, "4.7.0", &text), SessionAction::Close);
         }
         (reply, action)
     }
 
-    fn command(&mut self, command: Command, policy: &dyn SessionPolicy) -> (Reply, Action) {
+    fn command(&mut self, command: SmtpCommand, policy: &dyn SessionPolicy) -> (Reply, SessionAction) {
         let brings_mail = match command {
-            Command::Bdat { octets, .. } => octets > 0,
-            Command::Mail(..) | Command::Rcpt(..) | Command::Data => true,
+            SmtpCommand::Bdat { octets, .. } => octets > 0,
+            SmtpCommand::Mail(..) | SmtpCommand::Rcpt(..) | SmtpCommand::Data => true,
             _ => false,
         };
         if !brings_mail {
@@ -372,22 +376,25 @@ impl Session {
             self.errors += u32::from(self.idle_commands > IDLE_COMMANDS_MAX);
         }
         let deferral = self.deferral.clone();
-        if !matches!(command, Command::Rcpt(..) | Command::Data | Command::Bdat { .. } | Command::Noop) {
+        if !matches!(
+            command,
+            SmtpCommand::Rcpt(..) | SmtpCommand::Data | SmtpCommand::Bdat { .. } | SmtpCommand::Noop
+        ) {
             (self.deferral, self.chunks_in_flight) = (None, 0);
         }
         match command {
-            Command::Ehlo(name) => {
+            SmtpCommand::Ehlo(name) => {
                 self.forwarded_for = None;
                 self.state = SessionState::Greeted { helo: (name, true) };
-                (Reply::plain(250, self.extensions(policy)), Action::Continue)
+                (Reply::plain(250, self.extensions(policy)), SessionAction::Continue)
             }
-            Command::Helo(name) => {
+            SmtpCommand::Helo(name) => {
                 self.forwarded_for = None;
                 self.state = SessionState::Greeted { helo: (name, false) };
-                (Reply::plain(250, vec![self.settings.hostname.clone()]), Action::Continue)
+                (Reply::plain(250, vec![self.settings.hostname.clone()]), SessionAction::Continue)
             }
-            Command::Mail(from, with) => self.mail(from, with, policy),
-            Command::Rcpt(recipient, dsn) => {
+            SmtpCommand::Mail(from, with) => self.mail(from, with, policy),
+            SmtpCommand::Rcpt(recipient, dsn) => {
                 let before = self.recipients();
                 let reply = self.rcpt(recipient, dsn, policy);
                 // A list's server may name a thousand more than there is room for.
@@ -396,67 +403,67 @@ impl Session {
                 self.errors += u32::from(self.rejected_recipients > 10 * RECIPIENTS_MAX);
                 reply
             }
-            Command::Data => self.data(),
-            Command::Bdat { octets, last } => self.bdat(octets, last),
-            Command::Rset => {
+            SmtpCommand::Data => self.data(),
+            SmtpCommand::Bdat { octets, last } => self.bdat(octets, last),
+            SmtpCommand::Rset => {
                 self.forwarded_for = None;
                 if let SessionState::Mail { helo, .. } | SessionState::Chunks { helo, .. } = &self.state {
                     self.state = SessionState::Greeted { helo: helo.clone() };
                 }
                 simple(250, "2.0.0", "Ok")
             }
-            Command::Noop => simple(250, "2.0.0", "Ok"),
-            Command::Xclient(_) | Command::Xforward(_) if !policy.may_use_xclient() => {
+            SmtpCommand::Noop => simple(250, "2.0.0", "Ok"),
+            SmtpCommand::Xclient(_) | SmtpCommand::Xforward(_) if !policy.may_use_xclient() => {
                 simple(550, "5.7.0", "Error: insufficient authorization")
             }
-            Command::Xclient(_) | Command::Xforward(_) if self.is_within_message() => {
-                (self.out_of_order(), Action::Continue)
+            SmtpCommand::Xclient(_) | SmtpCommand::Xforward(_) if self.is_within_message() => {
+                (self.out_of_order(), SessionAction::Continue)
             }
-            Command::Xclient(attributes) => {
+            SmtpCommand::Xclient(attributes) => {
                 (self.state, self.user, self.forwarded_for) =
                     (SessionState::Connected, attributes.login.clone(), None);
-                (self.greeting(), Action::ApplyXclient(attributes))
+                (self.greeting(), SessionAction::ApplyXclient(attributes))
             }
-            Command::Xforward(attributes) => {
+            SmtpCommand::Xforward(attributes) => {
                 // It may come in several commands.
                 self.forwarded_for = attributes.address.unwrap_or(self.forwarded_for);
                 simple(250, "2.0.0", "Ok")
             }
-            Command::Auth(mechanism, response) => self.auth(&mechanism, response, deferral),
-            Command::Help => simple(214, "2.0.0", "See RFC 5321"),
-            Command::Vrfy => simple(252, "2.0.0", "Send some mail, and it will be tried"),
-            Command::Expn => simple(502, "5.5.1", "Error: command not implemented"),
-            Command::Quit => (Reply::new(221, "2.0.0", "Bye"), Action::Close),
-            Command::StartTls => self.starttls(),
+            SmtpCommand::Auth(mechanism, response) => self.auth(&mechanism, response, deferral),
+            SmtpCommand::Help => simple(214, "2.0.0", "See RFC 5321"),
+            SmtpCommand::Vrfy => simple(252, "2.0.0", "Send some mail, and it will be tried"),
+            SmtpCommand::Expn => simple(502, "5.5.1", "Error: command not implemented"),
+            SmtpCommand::Quit => (Reply::new(221, "2.0.0", "Bye"), SessionAction::Close),
+            SmtpCommand::StartTls => self.starttls(),
         }
     }
 
-    fn data(&mut self) -> (Reply, Action) {
+    fn data(&mut self) -> (Reply, SessionAction) {
         match std::mem::replace(&mut self.state, SessionState::Connected) {
             SessionState::Mail { helo, sender, recipients, with, .. } if !recipients.is_empty() => {
                 self.state = SessionState::Greeted { helo: helo.clone() };
                 let go = Reply::plain(354, vec!["End data with <CR><LF>.<CR><LF>".into()]);
-                (go, Action::Data(self.transaction(helo, sender, recipients, with)))
+                (go, SessionAction::Data(self.transaction(helo, sender, recipients, with)))
             }
             SessionState::Mail { refused: Some(why), helo, .. } => {
                 self.state = SessionState::Greeted { helo };
-                (no_valid_recipients(&why), Action::Continue)
+                (no_valid_recipients(&why), SessionAction::Continue)
             }
             state => {
                 self.state = state;
-                (self.out_of_order(), Action::Continue)
+                (self.out_of_order(), SessionAction::Continue)
             }
         }
     }
 
-    fn starttls(&self) -> (Reply, Action) {
+    fn starttls(&self) -> (Reply, SessionAction) {
         match &self.state {
             SessionState::Greeted { .. } if self.tls => simple(503, "5.5.1", "Error: TLS already active"),
             SessionState::Greeted { .. } if self.settings.starttls => {
-                (Reply::new(220, "2.0.0", "Ready to start TLS"), Action::StartTls)
+                (Reply::new(220, "2.0.0", "Ready to start TLS"), SessionAction::StartTls)
             }
             SessionState::Greeted { .. } => simple(454, "4.7.0", "TLS not available"),
-            _ => (self.out_of_order(), Action::Continue),
+            _ => (self.out_of_order(), SessionAction::Continue),
         }
     }
 
@@ -469,10 +476,15 @@ impl Session {
     ) -> Transaction {
         (self.idle_commands, self.rejected_recipients) = (0, 0);
         let (user, forwarded_for) = (self.user.clone(), self.forwarded_for.take());
-        Transaction { helo, sender, recipients, with, user, forwarded_for }
+        Transaction { helo, sender, recipients, parameters: with, user, forwarded_for }
     }
 
-    fn auth(&mut self, mechanism: &str, initial: Option<String>, deferral: Option<Reply>) -> (Reply, Action) {
+    fn auth(
+        &mut self,
+        mechanism: &str,
+        initial: Option<String>,
+        deferral: Option<Reply>,
+    ) -> (Reply, SessionAction) {
         match (&self.state, Exchange::of(mechanism)) {
             _ if !self.settings.logins => simple(503, "5.5.1", "Error: authentication not enabled"),
             _ if !self.tls => simple(538, "5.7.11", "Encryption required"),
@@ -481,27 +493,27 @@ impl Session {
                 None => self.challenge(exchange),
             },
             (SessionState::Greeted { .. }, None) => simple(504, "5.5.4", "Error: mechanism not known"),
-            _ => (deferral.unwrap_or_else(bad_sequence), Action::Continue),
+            _ => (deferral.unwrap_or_else(bad_sequence), SessionAction::Continue),
         }
     }
 
-    fn challenge(&mut self, exchange: Exchange) -> (Reply, Action) {
+    fn challenge(&mut self, exchange: Exchange) -> (Reply, SessionAction) {
         let challenge = exchange.challenge();
         self.exchange = Some(exchange);
-        (Reply::plain(334, vec![challenge]), Action::Continue)
+        (Reply::plain(334, vec![challenge]), SessionAction::Continue)
     }
 
-    fn auth_response(&mut self, exchange: Exchange, line: &[u8]) -> (Reply, Action) {
+    fn auth_response(&mut self, exchange: Exchange, line: &[u8]) -> (Reply, SessionAction) {
         match exchange.answer(line) {
-            Step::Ask(next) => self.challenge(next),
-            Step::Done(credentials) => {
-                (Reply::new(235, "2.7.0", "Authentication successful"), Action::LogIn(credentials))
+            AuthStep::Ask(next) => self.challenge(next),
+            AuthStep::Done(credentials) => {
+                (Reply::new(235, "2.7.0", "Authentication successful"), SessionAction::LogIn(credentials))
             }
-            Step::Bad(why) => simple(501, "5.5.2", why),
+            AuthStep::Bad(why) => simple(501, "5.5.2", why),
         }
     }
 
-    fn bdat(&mut self, octets: u64, last: bool) -> (Reply, Action) {
+    fn bdat(&mut self, octets: u64, last: bool) -> (Reply, SessionAction) {
         let (helo, sender, transaction) = match std::mem::replace(&mut self.state, SessionState::Connected) {
             SessionState::Mail { helo, sender, recipients, with, .. } if !recipients.is_empty() => {
                 let (to, from) = (helo.clone(), sender.clone());
@@ -512,17 +524,17 @@ impl Session {
                 let reply = no_valid_recipients(&why);
                 self.state = SessionState::Greeted { helo };
                 self.remember_rejection(Some(&reply));
-                return (reply, Action::Discard(octets));
+                return (reply, SessionAction::Discard(octets));
             }
             state => {
                 self.state = state;
-                return (self.out_of_order(), Action::Discard(octets));
+                return (self.out_of_order(), SessionAction::Discard(octets));
             }
         };
         self.state =
             if last { SessionState::Greeted { helo } } else { SessionState::Chunks { helo, sender } };
         let reply = Reply::new(250, "2.0.0", &format!("Ok: {octets} octets"));
-        (reply, Action::Chunk { transaction, octets, last })
+        (reply, SessionAction::Chunk { transaction, octets, last })
     }
 
     fn extensions(&self, policy: &dyn SessionPolicy) -> Vec<String> {
@@ -555,28 +567,28 @@ impl Session {
         sender: ReversePath,
         with: MailParameters,
         policy: &dyn SessionPolicy,
-    ) -> (Reply, Action) {
+    ) -> (Reply, SessionAction) {
         let SessionState::Greeted { helo } = &self.state else {
-            return (bad_sequence(), Action::Continue);
+            return (bad_sequence(), SessionAction::Continue);
         };
         if self.settings.logins && !self.may_relay(policy) {
             return simple(530, "5.7.0", "Authentication required");
         }
         if with.auth && !self.settings.logins {
-            return (not_offered("AUTH"), Action::Continue);
+            return (not_offered("AUTH"), SessionAction::Continue);
         }
         if (with.utf8 || !with.dsn.is_empty()) && !policy.keeps_extensions() {
-            return (not_offered("SMTPUTF8, RET and ENVID"), Action::Continue);
+            return (not_offered("SMTPUTF8, RET and ENVID"), SessionAction::Continue);
         }
         if with.require_tls && !(self.is_encrypted() && policy.keeps_extensions()) {
-            return (not_offered("REQUIRETLS"), Action::Continue);
+            return (not_offered("REQUIRETLS"), SessionAction::Continue);
         }
         if with.size.is_some_and(|size| size > self.settings.message_bytes_max) {
             return simple(552, "5.3.4", "Error: message too big");
         }
         if let Some(reply) = policy.not_accepting() {
             self.remember_rejection(Some(&reply));
-            return (reply, Action::Continue);
+            return (reply, SessionAction::Continue);
         }
         self.state = SessionState::Mail {
             helo: helo.clone(),
@@ -591,17 +603,17 @@ impl Session {
 
     fn rcpt(
         &mut self,
-        recipient: Recipient,
+        recipient: ForwardPath,
         dsn: dsn_options::DsnRecipientOptions,
         policy: &dyn SessionPolicy,
-    ) -> (Reply, Action) {
+    ) -> (Reply, SessionAction) {
         let may_relay = self.may_relay(policy);
         let SessionState::Mail { sender, recipients, recipient_bytes, refused, .. } = &mut self.state else {
             let reply = Reply::new(503, "5.5.1", "Error: need MAIL command");
-            return (self.deferral.clone().unwrap_or(reply), Action::Continue);
+            return (self.deferral.clone().unwrap_or(reply), SessionAction::Continue);
         };
         if !dsn.is_empty() && !policy.keeps_extensions() {
-            return (not_offered("NOTIFY and ORCPT"), Action::Continue);
+            return (not_offered("NOTIFY and ORCPT"), SessionAction::Continue);
         }
         let taken = *recipient_bytes + recipients.len() * RECIPIENT_OVERHEAD_BYTES;
         let most = if recipients.len() < 100 { FEW_RECIPIENTS_BYTES_MAX } else { MANY_RECIPIENTS_BYTES_MAX };
@@ -611,7 +623,7 @@ impl Session {
             return simple(452, "4.5.3", "Error: too many recipients");
         }
         let (mailbox, right) = match recipient {
-            Recipient::Postmaster => {
+            ForwardPath::Postmaster => {
                 let mailbox = self.settings.postmaster.clone();
                 // Without a route, mail for our own name would loop and bounce to a sender that may
                 // be forged.
@@ -623,14 +635,14 @@ impl Session {
                 }
                 (mailbox, RelayRight::Anywhere)
             }
-            Recipient::Mailbox(mailbox) => match policy.recipient(sender, &mailbox, may_relay) {
+            ForwardPath::Mailbox(mailbox) => match policy.recipient(sender, &mailbox, may_relay) {
                 Ok(right) => (mailbox, right),
                 Err(why) => {
                     // One deferred recipient is enough to make the reply to DATA temporary.
                     if !refused.as_ref().is_some_and(RejectReason::is_temporary) {
                         *refused = Some(why.clone());
                     }
-                    return (to_recipient(why, &mailbox), Action::Continue);
+                    return (to_recipient(why, &mailbox), SessionAction::Continue);
                 }
             },
         };
@@ -645,8 +657,8 @@ impl Session {
 }
 
 /// Builds a reply that needs no action.
-fn simple(code: u16, enhanced: &str, text: &str) -> (Reply, Action) {
-    (Reply::new(code, enhanced, text), Action::Continue)
+fn simple(code: u16, enhanced: &str, text: &str) -> (Reply, SessionAction) {
+    (Reply::new(code, enhanced, text), SessionAction::Continue)
 }
 
 /// True if chunk data may follow `line`.

@@ -28,7 +28,7 @@ pub struct Transaction {
     /// The accepted recipients, without duplicates.
     pub recipients: Vec<AcceptedRecipient>,
     /// The parameters of MAIL.
-    pub with: MailParameters,
+    pub parameters: MailParameters,
     /// The user, if the client has logged in.
     pub user: Option<String>,
     /// The original client's address, from XFORWARD.

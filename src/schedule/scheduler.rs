@@ -31,7 +31,7 @@ pub struct ConnectionLimits {
     /// Most connections in all.
     pub connections_max: usize,
     /// The limits of each destination.
-    pub pace: ConcurrencyPolicy,
+    pub per_destination: ConcurrencyPolicy,
 }
 
 /// All jobs and destinations of one term.
@@ -83,7 +83,7 @@ impl Scheduler {
     }
 
     fn destination(&mut self, key: &DestinationId) -> &mut Destination {
-        let policy = self.limits.pace;
+        let policy = self.limits.per_destination;
         self.destinations.entry(key.clone()).or_insert_with(|| Destination::new(key, policy))
     }
 
@@ -273,7 +273,7 @@ impl Scheduler {
 
     /// Records that the destination accepted or rejected a message, which grows its concurrency.
     pub fn reached(&mut self, key: &DestinationId) {
-        let policy = self.limits.pace;
+        let policy = self.limits.per_destination;
         let destination = self.destination(key);
         destination.reached(policy);
         if destination.class() != DestinationClass::Unresponsive {
@@ -285,7 +285,7 @@ impl Scheduler {
 
     /// Records a failed connection. Returns true if it counts as a new failure.
     pub fn not_reached(&mut self, key: &DestinationId, why: &str, now_ms: u64, random: u32) -> bool {
-        let policy = self.limits.pace;
+        let policy = self.limits.per_destination;
         let is_news = self.destination(key).not_reached(why, now_ms, random, policy);
         self.enqueue(key);
         is_news
@@ -294,7 +294,7 @@ impl Scheduler {
     /// Records an accepted MAIL, and returns true if the destination was down. The destination is
     /// up again unless it failed within a transaction.
     pub fn sender_accepted(&mut self, key: &DestinationId, now_ms: u64, random: u32) -> bool {
-        let policy = self.limits.pace;
+        let policy = self.limits.per_destination;
         let Some(destination) = self.destinations.get_mut(key).filter(|d| d.is_down()) else { return false };
         if destination.fails_mid_transaction {
             destination.probe_again(now_ms, random, policy);
@@ -323,7 +323,7 @@ impl Scheduler {
         now_ms: u64,
         random: u32,
     ) {
-        let policy = self.limits.pace;
+        let policy = self.limits.per_destination;
         self.destination(key).failed_mid_transaction(why, failures_max, now_ms, random, policy);
         self.enqueue(key);
     }
@@ -339,7 +339,7 @@ impl Scheduler {
         now_ms: u64,
         random: u32,
     ) {
-        let policy = self.limits.pace;
+        let policy = self.limits.per_destination;
         self.destination(key).closed_before_sender(sender, failures_max, why, now_ms, random, policy);
         self.enqueue(key);
     }

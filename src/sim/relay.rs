@@ -9,7 +9,7 @@ use std::time::Duration;
 use holdfast_cluster::{Bytes, Cluster, Fence, PeerTls};
 use holdfast_storage::Keyring;
 use holdfast_storage::disk::sim::SimDisk;
-use holdfast_storage::index::sim::SimShelf;
+use holdfast_storage::index::sim::SimIndexStore;
 use tokio::sync::mpsc;
 
 use super::sites;
@@ -113,7 +113,7 @@ impl Files {
         &self,
         id: u64,
         disk: SimDisk,
-        shelf: SimShelf,
+        shelf: SimIndexStore,
         shown: Shown,
     ) -> impl Future<Output = ()> + Send + 'static {
         let (config, tls) = self.configs[&id].clone();

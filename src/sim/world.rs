@@ -8,7 +8,7 @@ use std::time::Duration;
 use holdfast_cluster::net::sim::{Link, Net};
 use holdfast_storage::Keyring;
 use holdfast_storage::disk::sim::SimDisk;
-use holdfast_storage::index::sim::SimShelf;
+use holdfast_storage::index::sim::SimIndexStore;
 
 use super::chance::Chance;
 use super::host::Host;
@@ -43,7 +43,7 @@ pub(super) struct World {
     pub(super) nodes: BTreeMap<u64, Host>,
     /// Clients and customers.
     pub(super) others: BTreeMap<IpAddr, Host>,
-    pub(super) shelves: BTreeMap<u64, SimShelf>,
+    pub(super) shelves: BTreeMap<u64, SimIndexStore>,
     pub(super) shown: BTreeMap<u64, Shown>,
     pub(super) ledger: Arc<Mutex<Ledger>>,
     pub(super) chance: Chance,
@@ -82,7 +82,7 @@ impl World {
             net,
             nodes,
             others,
-            shelves: (1..=NODES).map(|id| (id, SimShelf::default())).collect(),
+            shelves: (1..=NODES).map(|id| (id, SimIndexStore::default())).collect(),
             shown: BTreeMap::new(),
             ledger: Arc::new(Mutex::new(Ledger::new(disks))),
             rotten: 1 + chance.below(NODES),

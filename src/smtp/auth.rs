@@ -43,7 +43,7 @@ pub enum Exchange {
 
 /// What came of a client's words.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Step {
+pub enum AuthStep {
     /// This is to be asked (334).
     Ask(Exchange),
     /// It has said all.
@@ -72,28 +72,28 @@ impl Exchange {
     }
 
     /// Takes the client's answer. `=` is an empty one where it stands behind AUTH (RFC 4954 §4).
-    pub fn answer(self, line: &[u8]) -> Step {
+    pub fn answer(self, line: &[u8]) -> AuthStep {
         if line == b"*" {
-            return Step::Bad("Authentication aborted");
+            return AuthStep::Bad("Authentication aborted");
         }
         let decoded = if line == b"=" { Ok(Vec::new()) } else { BASE64.decode(line) };
         let text = decoded.ok().and_then(|octets| String::from_utf8(octets).ok());
-        let Some(text) = text else { return Step::Bad("Error: not Base64 of UTF-8") };
+        let Some(text) = text else { return AuthStep::Bad("Error: not Base64 of UTF-8") };
         let (name, password) = match self {
-            Exchange::Name if is_part(&text) => return Step::Ask(Exchange::Password { name: text }),
+            Exchange::Name if is_part(&text) => return AuthStep::Ask(Exchange::Password { name: text }),
             Exchange::Password { name } => (name, text),
             Exchange::Plain => match text.split('\0').collect::<Vec<_>>()[..] {
                 // Nobody acts for somebody else.
                 [for_whom, name, password] if for_whom.is_empty() || for_whom == name => {
                     (name.into(), password.into())
                 }
-                _ => return Step::Bad("Error: not of the form of PLAIN"),
+                _ => return AuthStep::Bad("Error: not of the form of PLAIN"),
             },
-            Exchange::Name => return Step::Bad("Error: not a name"),
+            Exchange::Name => return AuthStep::Bad("Error: not a name"),
         };
         match is_part(&name) && is_part(&password) {
-            true => Step::Done(Credentials { name, password }),
-            false => Step::Bad("Error: not a name and a password"),
+            true => AuthStep::Done(Credentials { name, password }),
+            false => AuthStep::Bad("Error: not a name and a password"),
         }
     }
 }
@@ -121,11 +121,11 @@ mod tests {
     #[test]
     fn both_sides_understand_each_other() {
         let own = Credentials { name: "ann".into(), password: "pass w\u{f6}rd".into() };
-        assert_eq!(Exchange::Plain.answer(own.plain().as_bytes()), Step::Done(own.clone()));
+        assert_eq!(Exchange::Plain.answer(own.plain().as_bytes()), AuthStep::Done(own.clone()));
         let [name, password] = own.login();
-        let Step::Ask(next) = Exchange::Name.answer(name.as_bytes()) else { panic!("no question") };
+        let AuthStep::Ask(next) = Exchange::Name.answer(name.as_bytes()) else { panic!("no question") };
         assert_eq!(next.challenge(), "UGFzc3dvcmQ6");
-        assert_eq!(next.answer(password.as_bytes()), Step::Done(own.clone()));
+        assert_eq!(next.answer(password.as_bytes()), AuthStep::Done(own.clone()));
         assert!(!format!("{own:?}").contains("pass w"));
     }
 
@@ -133,12 +133,12 @@ mod tests {
     fn what_is_malformed_is_refused() {
         let plain = |text: &str| Exchange::Plain.answer(BASE64.encode(text.as_bytes()).as_bytes());
         for bad in ["", "ann", "\0ann", "\0ann\0", "\0\0x", "bob\0ann\0x", "\0ann\0x\0y"] {
-            assert!(matches!(plain(bad), Step::Bad(_)), "{bad:?}");
+            assert!(matches!(plain(bad), AuthStep::Bad(_)), "{bad:?}");
         }
-        assert!(matches!(plain("ann\0ann\0x"), Step::Done(_)));
-        assert!(matches!(plain(&format!("\0ann\0{}", "x".repeat(256))), Step::Bad(_)));
+        assert!(matches!(plain("ann\0ann\0x"), AuthStep::Done(_)));
+        assert!(matches!(plain(&format!("\0ann\0{}", "x".repeat(256))), AuthStep::Bad(_)));
         for bad in [&b"*"[..], b"=", b"%%", b"YW5u\0", b"YW5uYQ"] {
-            assert!(matches!(Exchange::Name.answer(bad), Step::Bad(_)), "{bad:?}");
+            assert!(matches!(Exchange::Name.answer(bad), AuthStep::Bad(_)), "{bad:?}");
         }
     }
 }

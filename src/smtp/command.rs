@@ -10,7 +10,7 @@ pub const LINE_BYTES_MAX: usize = 2048;
 
 /// A command.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Command {
+pub enum SmtpCommand {
     /// `EHLO name`
     Ehlo(String),
     /// `HELO name`
@@ -18,7 +18,7 @@ pub enum Command {
     /// `MAIL FROM:<path> ...`
     Mail(ReversePath, MailParameters),
     /// `RCPT TO:<path> ...`
-    Rcpt(Recipient, dsn_options::DsnRecipientOptions),
+    Rcpt(ForwardPath, dsn_options::DsnRecipientOptions),
     /// `DATA`
     Data,
     /// `BDAT octets [LAST]` (RFC 3030 §2); the octets follow the line.
@@ -67,7 +67,7 @@ pub struct MailParameters {
 
 /// Whom a message is for.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Recipient {
+pub enum ForwardPath {
     /// A mailbox.
     Mailbox(Mailbox),
     /// `<Postmaster>` without a domain, always accepted (RFC 5321 §4.5.1).
@@ -95,7 +95,7 @@ pub enum BadCommand {
 ///
 /// # Errors
 /// [`BadCommand`].
-pub fn parse(line: &[u8]) -> Result<Command, BadCommand> {
+pub fn parse(line: &[u8]) -> Result<SmtpCommand, BadCommand> {
     if line.iter().any(|b| *b == 0 || *b == b'\r' || *b == b'\n') {
         return Err(BadCommand::Syntax("a NUL, a bare CR or a bare LF in a command"));
     }
@@ -111,26 +111,26 @@ pub fn parse(line: &[u8]) -> Result<Command, BadCommand> {
         false => Err(BadCommand::Syntax("this command takes no argument")),
     };
     match verb.to_ascii_uppercase().as_str() {
-        "EHLO" => name(argument).map(Command::Ehlo),
-        "HELO" => name(argument).map(Command::Helo),
+        "EHLO" => name(argument).map(SmtpCommand::Ehlo),
+        "HELO" => name(argument).map(SmtpCommand::Helo),
         "MAIL" => mail(argument),
         "RCPT" => rcpt(argument),
-        "DATA" => bare(Command::Data),
+        "DATA" => bare(SmtpCommand::Data),
         "BDAT" => bdat(argument),
-        "RSET" => bare(Command::Rset),
-        "QUIT" => bare(Command::Quit),
-        "STARTTLS" => bare(Command::StartTls),
+        "RSET" => bare(SmtpCommand::Rset),
+        "QUIT" => bare(SmtpCommand::Quit),
+        "STARTTLS" => bare(SmtpCommand::StartTls),
         "AUTH" => match argument.split_once(' ') {
             None if argument.is_empty() => Err(BadCommand::Syntax("AUTH takes a mechanism")),
-            None => Ok(Command::Auth(argument.into(), None)),
-            Some((mechanism, answer)) => Ok(Command::Auth(mechanism.into(), Some(answer.trim().into()))),
+            None => Ok(SmtpCommand::Auth(argument.into(), None)),
+            Some((mechanism, answer)) => Ok(SmtpCommand::Auth(mechanism.into(), Some(answer.trim().into()))),
         },
-        "XCLIENT" => original(xclient::XCLIENT, argument).map(Command::Xclient),
-        "XFORWARD" => original(xclient::XFORWARD, argument).map(Command::Xforward),
-        "NOOP" => Ok(Command::Noop),
-        "VRFY" => Ok(Command::Vrfy),
-        "EXPN" => Ok(Command::Expn),
-        "HELP" => Ok(Command::Help),
+        "XCLIENT" => original(xclient::XCLIENT, argument).map(SmtpCommand::Xclient),
+        "XFORWARD" => original(xclient::XFORWARD, argument).map(SmtpCommand::Xforward),
+        "NOOP" => Ok(SmtpCommand::Noop),
+        "VRFY" => Ok(SmtpCommand::Vrfy),
+        "EXPN" => Ok(SmtpCommand::Expn),
+        "HELP" => Ok(SmtpCommand::Help),
         _ => Err(BadCommand::Unknown),
     }
 }
@@ -186,7 +186,7 @@ fn value<T>(parsed: Option<T>, form: &'static str) -> Result<Option<T>, BadComma
     parsed.map(Some).ok_or(BadCommand::Syntax(form))
 }
 
-fn mail(argument: &str) -> Result<Command, BadCommand> {
+fn mail(argument: &str) -> Result<SmtpCommand, BadCommand> {
     let (path, rest) = split_path(after_keyword(argument, "FROM:")?).map_err(BadCommand::Sender)?;
     let mut with = MailParameters::default();
     for (key, given) in parameters(rest)? {
@@ -221,10 +221,10 @@ fn mail(argument: &str) -> Result<Command, BadCommand> {
         _ if with.utf8 => ReversePath(Some(Mailbox::parse_international(path).map_err(BadCommand::Sender)?)),
         _ => ReversePath(Some(Mailbox::parse(path).map_err(BadCommand::Sender)?)),
     };
-    Ok(Command::Mail(from, with))
+    Ok(SmtpCommand::Mail(from, with))
 }
 
-fn bdat(argument: &str) -> Result<Command, BadCommand> {
+fn bdat(argument: &str) -> Result<SmtpCommand, BadCommand> {
     let (octets, last) = match argument.split_once(' ') {
         Some((octets, word)) if word.trim().eq_ignore_ascii_case("LAST") => (octets, true),
         Some(_) => return Err(BadCommand::Chunk),
@@ -232,11 +232,11 @@ fn bdat(argument: &str) -> Result<Command, BadCommand> {
     };
     let is_number = !octets.is_empty() && octets.bytes().all(|b| b.is_ascii_digit());
     let octets = octets.parse().ok().filter(|_| is_number).ok_or(BadCommand::Chunk)?;
-    Ok(Command::Bdat { octets, last })
+    Ok(SmtpCommand::Bdat { octets, last })
 }
 
 /// Whether the address may be beyond ASCII MAIL has said: the session looks at it.
-fn rcpt(argument: &str) -> Result<Command, BadCommand> {
+fn rcpt(argument: &str) -> Result<SmtpCommand, BadCommand> {
     let (path, rest) = split_path(after_keyword(argument, "TO:")?).map_err(BadCommand::Address)?;
     let mut with = dsn_options::DsnRecipientOptions::default();
     for (key, given) in parameters(rest)? {
@@ -254,10 +254,10 @@ fn rcpt(argument: &str) -> Result<Command, BadCommand> {
         }
     }
     if path.eq_ignore_ascii_case("postmaster") {
-        return Ok(Command::Rcpt(Recipient::Postmaster, with));
+        return Ok(SmtpCommand::Rcpt(ForwardPath::Postmaster, with));
     }
     let mailbox = Mailbox::parse_international(path).map_err(BadCommand::Address)?;
-    Ok(Command::Rcpt(Recipient::Mailbox(mailbox), with))
+    Ok(SmtpCommand::Rcpt(ForwardPath::Mailbox(mailbox), with))
 }
 
 #[cfg(test)]
@@ -267,7 +267,7 @@ mod tests {
     #[test]
     fn size_is_one_to_twenty_digits() {
         let size = |text: &str| match parse(format!("MAIL FROM:<> SIZE={text}").as_bytes()) {
-            Ok(Command::Mail(_, with)) => Ok(with.size.unwrap()),
+            Ok(SmtpCommand::Mail(_, with)) => Ok(with.size.unwrap()),
             Ok(_) => unreachable!(),
             Err(e) => Err(e),
         };
@@ -283,7 +283,7 @@ mod tests {
         for (line, octets, last) in
             [("BDAT 0", 0, false), ("bdat 86 last", 86, true), ("BDAT 007  LAST ", 7, true)]
         {
-            assert_eq!(parse(line.as_bytes()), Ok(Command::Bdat { octets, last }), "{line}");
+            assert_eq!(parse(line.as_bytes()), Ok(SmtpCommand::Bdat { octets, last }), "{line}");
         }
         for line in [
             "BDAT",
@@ -306,13 +306,13 @@ mod tests {
         assert!(matches!(parse(b"EHLO a\0b"), Err(BadCommand::Syntax(_))));
         assert!(matches!(parse(b"MAIL FROM:<a@b> XYZ=1"), Err(BadCommand::UnknownParameter(_))));
         assert!(matches!(parse(b"DATA now"), Err(BadCommand::Syntax(_))));
-        assert!(matches!(parse(b"rcpt to: <postmaster>"), Ok(Command::Rcpt(Recipient::Postmaster, _))));
+        assert!(matches!(parse(b"rcpt to: <postmaster>"), Ok(SmtpCommand::Rcpt(ForwardPath::Postmaster, _))));
     }
 
     #[test]
     fn parameters_of_mail_and_rcpt() {
         let mail = |text: &str| match parse(format!("MAIL FROM:<a@b> {text}").as_bytes()) {
-            Ok(Command::Mail(_, with)) => Ok(with),
+            Ok(SmtpCommand::Mail(_, with)) => Ok(with),
             Ok(_) => unreachable!(),
             Err(e) => Err(e),
         };
@@ -332,7 +332,7 @@ mod tests {
             assert!(matches!(mail(bad), Err(BadCommand::Syntax(_))), "{bad}");
         }
         let rcpt = |text: &str| match parse(format!("RCPT TO:<a@b> {text}").as_bytes()) {
-            Ok(Command::Rcpt(_, with)) => Ok(with),
+            Ok(SmtpCommand::Rcpt(_, with)) => Ok(with),
             Ok(_) => unreachable!(),
             Err(e) => Err(e),
         };

@@ -55,7 +55,7 @@ impl Reply {
 
 /// A destination's reply.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Received {
+pub struct ReceivedReply {
     /// The reply code, 200 to 599.
     pub code: u16,
     /// Its lines without code, made printable.
@@ -67,12 +67,12 @@ pub struct Received {
 #[error("not an SMTP reply")]
 pub struct BadReply;
 
-impl Received {
+impl ReceivedReply {
     /// Takes a whole reply off the front of `bytes`: how many octets it took, or `None` if more are needed.
     ///
     /// # Errors
     /// [`BadReply`] if it is none or exceeds the bounds.
-    pub fn take(bytes: &[u8]) -> Result<Option<(Received, usize)>, BadReply> {
+    pub fn take(bytes: &[u8]) -> Result<Option<(ReceivedReply, usize)>, BadReply> {
         let (mut at, mut lines, mut code) = (0, Vec::new(), None);
         loop {
             let rest = &bytes[at..];
@@ -95,14 +95,14 @@ impl Received {
             lines.push(text.iter().map(|b| if matches!(b, 32..=126) { *b as char } else { '?' }).collect());
             match line.get(3) {
                 Some(b'-') => {}
-                Some(b' ') | None => return Ok(Some((Received { code: this, lines }, at))),
+                Some(b' ') | None => return Ok(Some((ReceivedReply { code: this, lines }, at))),
                 Some(_) => return Err(BadReply),
             }
         }
     }
 
     /// Its first lines, as far as anybody reads them: a transaction keeps a hundred replies until it is over, which its host may draw out.
-    pub fn shortened(self) -> Received {
+    pub fn shortened(self) -> ReceivedReply {
         let mut left = KEPT_CHARS_MAX;
         let cut = |line: String| {
             let kept: String = line.chars().take(left).collect();
@@ -110,7 +110,7 @@ impl Received {
             kept
         };
         let lines = self.lines.into_iter().map(cut).filter(|line| !line.is_empty()).collect();
-        Received { lines, ..self }
+        ReceivedReply { lines, ..self }
     }
 
     /// The enhanced status code, or the one that stands for the class (RFC 3463).
@@ -137,19 +137,19 @@ mod tests {
 
     #[test]
     fn replies_of_destinations() {
-        let (reply, used) = Received::take(b"250-a\r\n250-SIZE 10\r\n250 b\r\nrest").unwrap().unwrap();
+        let (reply, used) = ReceivedReply::take(b"250-a\r\n250-SIZE 10\r\n250 b\r\nrest").unwrap().unwrap();
         assert_eq!((reply.code, reply.lines.len(), used), (250, 3, 27));
-        assert_eq!(Received::take(b"250-a\r\n25"), Ok(None));
+        assert_eq!(ReceivedReply::take(b"250-a\r\n25"), Ok(None));
         for bad in [&b"xyz hello\r\n"[..], b"250-a\r\n550 b\r\n", b"99 x\r\n", b"2\r\n", b"250_a\r\n"] {
-            assert_eq!(Received::take(bad), Err(BadReply), "{bad:?}");
+            assert_eq!(ReceivedReply::take(bad), Err(BadReply), "{bad:?}");
         }
-        assert!(Received::take(&vec![b'2'; REPLY_LINE_BYTES_MAX + 2]).is_err());
-        let (reply, _) = Received::take(b"451 4.7.1 later\x1b[31m)\r\n").unwrap().unwrap();
+        assert!(ReceivedReply::take(&vec![b'2'; REPLY_LINE_BYTES_MAX + 2]).is_err());
+        let (reply, _) = ReceivedReply::take(b"451 4.7.1 later\x1b[31m)\r\n").unwrap().unwrap();
         assert_eq!(
             (reply.enhanced().as_str(), reply.one_line().as_str()),
             ("4.7.1", "451 4.7.1 later?[31m)")
         );
-        let (reply, _) = Received::take(b"550 5.x no\r\n").unwrap().unwrap();
+        let (reply, _) = ReceivedReply::take(b"550 5.x no\r\n").unwrap().unwrap();
         assert_eq!(reply.enhanced(), "5.0.0");
     }
 
@@ -159,9 +159,9 @@ mod tests {
         let long = |lines: usize| {
             format!("250-\r\n{}250 end\r\n", format!("250-{}\r\n", "x".repeat(900)).repeat(lines))
         };
-        let (reply, _) = Received::take(long(30).as_bytes()).unwrap().unwrap();
+        let (reply, _) = ReceivedReply::take(long(30).as_bytes()).unwrap().unwrap();
         let kept = reply.shortened();
         assert_eq!(kept.lines.iter().map(String::len).collect::<Vec<_>>(), [900, 100]);
-        assert_eq!(Received::take(long(40).as_bytes()), Err(BadReply));
+        assert_eq!(ReceivedReply::take(long(40).as_bytes()), Err(BadReply));
     }
 }

@@ -76,7 +76,7 @@ fn main() {
     let opened = began.elapsed();
     let rows = Rows::new(log.clone(), Some(Box::new(SledDirectory(scratch.path().join("index")))), 0);
     let (mut appended, mut slowest) = (0, Duration::ZERO);
-    while rows.standing() != IndexState::Ready {
+    while rows.index_state() != IndexState::Ready {
         // Mail is accepted meanwhile.
         let one = Instant::now();
         let index = count + appended;

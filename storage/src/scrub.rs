@@ -24,8 +24,8 @@ use crate::error::ReadError;
 use crate::limits::SCRUB_WINDOW_BYTES;
 use crate::log::record_io::read;
 use crate::log::recovery;
-use crate::log::request::{Request, WriteEffect};
-use crate::log::shared::Inner;
+use crate::log::request::{WriteEffect, WriteRequest};
+use crate::log::shared::LogShared;
 use crate::position::{Location, LogIndex, SegmentId};
 use crate::record::{Kind, Record};
 use crate::threading::mpsc::SyncSender;
@@ -37,8 +37,8 @@ const IDLE_PAUSE: Duration = Duration::from_secs(1);
 struct LogClosed;
 
 pub(crate) struct Scrubber {
-    pub(crate) inner: Arc<Inner>,
-    pub(crate) requests: SyncSender<Request>,
+    pub(crate) inner: Arc<LogShared>,
+    pub(crate) requests: SyncSender<WriteRequest>,
 }
 
 impl Scrubber {
@@ -155,7 +155,7 @@ impl Scrubber {
             let record = Record { kind: Kind::Body, at, head: Bytes::new(), body };
             let note = WriteEffect::MovedBody(ticket, location);
             // If the log has closed nobody reads it any more.
-            drop(self.requests.send(Request { records: vec![(record, note)], done: None }));
+            drop(self.requests.send(WriteRequest { records: vec![(record, note)], done: None }));
         }
     }
 

@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use super::frame::{Answer, Request};
+use super::frame::{PeerRequest, PeerResponse};
 
 /// Time for which a node trusts its membership after its state was last known to be complete.
 /// A lagging node therefore refuses a new member's Raft messages for at most this long.
@@ -43,30 +43,31 @@ impl PeerAccess {
     }
 
     /// True if `request` is to be served.
-    pub(crate) fn allows(self, request: &Request) -> bool {
+    pub(crate) fn allows(self, request: &PeerRequest) -> bool {
         match request {
-            Request::Propose { .. } | Request::Body(_) | Request::Digest(_) | Request::ReadIndex => {
-                self == PeerAccess::Member
-            }
-            Request::PreVote(_)
-            | Request::Vote(_)
-            | Request::SnapshotPart { .. }
-            | Request::Snapshot { .. }
-            | Request::TransferLeader { .. }
-            | Request::Prepare => self.may_lead(),
-            Request::Past | Request::Members | Request::Seen | Request::Status => true,
+            PeerRequest::Propose { .. }
+            | PeerRequest::Body(_)
+            | PeerRequest::Digest(_)
+            | PeerRequest::ReadIndex => self == PeerAccess::Member,
+            PeerRequest::PreVote(_)
+            | PeerRequest::Vote(_)
+            | PeerRequest::SnapshotPart { .. }
+            | PeerRequest::Snapshot { .. }
+            | PeerRequest::TransferLeader { .. }
+            | PeerRequest::Prepare => self.may_lead(),
+            PeerRequest::Past | PeerRequest::Members | PeerRequest::Seen | PeerRequest::Status => true,
         }
     }
 }
 
 /// Returns the answer to a request that node `from` may not make.
-pub(crate) fn refusal(request: &Request, from: u64) -> Answer {
+pub(crate) fn refusal(request: &PeerRequest, from: u64) -> PeerResponse {
     match request {
         // Speaks of this attempt only: the proposer remembers earlier attempts of unknown outcome.
-        Request::Propose { .. } => Answer::NotLeader(None),
-        Request::ReadIndex => Answer::Applied(None),
+        PeerRequest::Propose { .. } => PeerResponse::NotLeader(None),
+        PeerRequest::ReadIndex => PeerResponse::Applied(None),
         // Never `BodyGone` or `BodyDamaged`, on which a recovering node would give the body up.
-        _ => Answer::Failed(not_a_member(from)),
+        _ => PeerResponse::Failed(not_a_member(from)),
     }
 }
 
@@ -84,7 +85,7 @@ mod tests {
     use super::*;
     use crate::peer::frame::VoteRequest;
 
-    const PROPOSE: Request = Request::Propose { command: 1, term: None, placed: true, left_ms: 1 };
+    const PROPOSE: PeerRequest = PeerRequest::Propose { command: 1, term: None, placed: true, left_ms: 1 };
 
     #[test]
     fn membership_decides_each_kind_of_request() {
@@ -94,19 +95,19 @@ mod tests {
         let candidacy = VoteRequest { vote, last: None, transfer: false };
         for (request, expected) in [
             (PROPOSE, members),
-            (Request::Body(LogIndex(7)), members),
-            (Request::Digest(LogIndex(7)), members),
-            (Request::ReadIndex, members),
-            (Request::PreVote(candidacy.clone()), leaders),
-            (Request::Vote(candidacy), leaders),
-            (Request::SnapshotPart { last: None, number: 0 }, leaders),
-            (Request::Snapshot { vote, last: None, parts: 1 }, leaders),
-            (Request::TransferLeader { from: vote, to: 2, last: None }, leaders),
-            (Request::Prepare, leaders),
-            (Request::Past, all),
-            (Request::Members, all),
-            (Request::Seen, all),
-            (Request::Status, all),
+            (PeerRequest::Body(LogIndex(7)), members),
+            (PeerRequest::Digest(LogIndex(7)), members),
+            (PeerRequest::ReadIndex, members),
+            (PeerRequest::PreVote(candidacy.clone()), leaders),
+            (PeerRequest::Vote(candidacy), leaders),
+            (PeerRequest::SnapshotPart { last: None, number: 0 }, leaders),
+            (PeerRequest::Snapshot { vote, last: None, parts: 1 }, leaders),
+            (PeerRequest::TransferLeader { from: vote, to: 2, last: None }, leaders),
+            (PeerRequest::Prepare, leaders),
+            (PeerRequest::Past, all),
+            (PeerRequest::Members, all),
+            (PeerRequest::Seen, all),
+            (PeerRequest::Status, all),
         ] {
             assert_eq!(peers.map(|peer| peer.allows(&request)), expected, "{request:?}");
         }
@@ -122,9 +123,9 @@ mod tests {
 
     #[test]
     fn a_refusal_says_nothing_about_a_body_or_an_earlier_proposal() {
-        assert_eq!(refusal(&PROPOSE, 4), Answer::NotLeader(None));
-        for request in [Request::Body(LogIndex(7)), Request::Digest(LogIndex(7))] {
-            assert_eq!(refusal(&request, 4), Answer::Failed("node 4 is not a member".into()));
+        assert_eq!(refusal(&PROPOSE, 4), PeerResponse::NotLeader(None));
+        for request in [PeerRequest::Body(LogIndex(7)), PeerRequest::Digest(LogIndex(7))] {
+            assert_eq!(refusal(&request, 4), PeerResponse::Failed("node 4 is not a member".into()));
         }
     }
 }

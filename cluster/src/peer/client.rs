@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::frame::{self, Answer, Frame, Hello, PROTOCOL, Purpose, Request};
+use super::frame::{self, Frame, Hello, PROTOCOL, PeerRequest, PeerResponse, Purpose};
 use super::tls::{PeerTls, node_name};
 use crate::limits::{CONNECT_TIMEOUT, REQUESTS_IN_FLIGHT_MAX, TCP_USER_TIMEOUT};
 use crate::net::{self, Stream};
@@ -105,9 +105,9 @@ pub(crate) async fn connect(
 }
 
 struct PendingAnswer {
-    request: Request,
+    request: PeerRequest,
     raw: Vec<Bytes>,
-    answer: oneshot::Sender<Result<(Answer, Bytes), PeerError>>,
+    answer: oneshot::Sender<Result<(PeerResponse, Bytes), PeerError>>,
 }
 
 /// A peer that can be asked. Clones share the connection.
@@ -128,10 +128,10 @@ impl Peer {
     /// Asks and waits for the answer and the raw octets behind it.
     pub(crate) async fn ask(
         &self,
-        request: Request,
+        request: PeerRequest,
         raw: Vec<Bytes>,
         time_limit: Duration,
-    ) -> Result<(Answer, Bytes), PeerError> {
+    ) -> Result<(PeerResponse, Bytes), PeerError> {
         let (answer, answered) = oneshot::channel();
         let wait = async {
             if self.asked.send(PendingAnswer { request, raw, answer }).await.is_err() {
@@ -200,7 +200,7 @@ async fn run_connection(
             biased;
             frame = reader.next() => match frame {
                 Ok(frame) => {
-                    let answer = frame.head::<Answer>("answer");
+                    let answer = frame.head::<PeerResponse>("answer");
                     if let Some(tell) = waiting.remove(&frame.id) {
                         let answer = answer.map(|a| (a, frame.raw)).map_err(|e| PeerError::NoAnswer(e.to_string()));
                         drop(tell.send(answer));

@@ -72,7 +72,7 @@ pub(crate) enum FormationState {
 
 /// A request. Octets of a body follow raw where noted.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
-pub(crate) enum Request {
+pub(crate) enum PeerRequest {
     PreVote(VoteRequest),
     Vote(VoteRequest),
     TransferLeader {
@@ -142,7 +142,7 @@ pub(crate) struct VoteRequest {
 
 /// An answer.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
-pub(crate) enum Answer {
+pub(crate) enum PeerResponse {
     Vote {
         vote: Vote,
         granted: bool,

@@ -11,7 +11,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
 
 use super::access::{self, PeerAccess};
-use super::frame::{self, Answer, FormationState, KnownMembers, Request};
+use super::frame::{self, FormationState, KnownMembers, PeerRequest, PeerResponse};
 use crate::blocking::blocking;
 use crate::cluster::Cluster;
 use crate::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX, PROPOSAL_TIMEOUT_MAX};
@@ -24,42 +24,44 @@ use crate::snapshot::parts::SnapshotPart;
 use crate::{clock, formation};
 
 /// An answer and the raw bytes that follow it.
-type Response = (Answer, Bytes);
+type Response = (PeerResponse, Bytes);
 
-fn plain(answer: Answer) -> Response {
+fn plain(answer: PeerResponse) -> Response {
     (answer, Bytes::new())
 }
 
 fn failed(why: &dyn Display) -> Response {
-    plain(Answer::Failed(why.to_string()))
+    plain(PeerResponse::Failed(why.to_string()))
 }
 
 /// Answers one request of node `from`.
-pub(super) async fn respond(cluster: &Cluster, request: Request, raw: Bytes, from: u64) -> Response {
+pub(super) async fn respond(cluster: &Cluster, request: PeerRequest, raw: Bytes, from: u64) -> Response {
     if !access_of(cluster, from).allows(&request) {
         tracing::debug!(from, ?request, "refused a request of a node that is not a member");
         return plain(access::refusal(&request, from));
     }
     match (request, cluster.inner.raft.get()) {
-        (Request::Past, _) => plain(Answer::Past(formation::state(cluster))),
+        (PeerRequest::Past, _) => plain(PeerResponse::Past(formation::state(cluster))),
         // Served before Raft runs, because two starting nodes may each need the other's bodies.
-        (Request::Body(index), _) => body(cluster, index, from),
-        (Request::Members, _) => plain(Answer::Members(newest_members(cluster).unwrap_or_default())),
-        (Request::Prepare, _) => match formation::prepare(cluster).await {
-            Ok(()) => plain(Answer::Done),
+        (PeerRequest::Body(index), _) => body(cluster, index, from),
+        (PeerRequest::Members, _) => {
+            plain(PeerResponse::Members(newest_members(cluster).unwrap_or_default()))
+        }
+        (PeerRequest::Prepare, _) => match formation::prepare(cluster).await {
+            Ok(()) => plain(PeerResponse::Done),
             Err(why) => failed(&why),
         },
-        (Request::Seen, None) if matches!(formation::state(cluster), FormationState::Formed(_)) => {
-            plain(Answer::Seen(repair::peer_view_before_raft(cluster)))
+        (PeerRequest::Seen, None) if matches!(formation::state(cluster), FormationState::Formed(_)) => {
+            plain(PeerResponse::Seen(repair::peer_view_before_raft(cluster)))
         }
         (_, None) => failed(&"this node is not part of the cluster yet"),
-        (Request::PreVote(request), Some(raft)) => vote(cluster, raft, request, true).await,
-        (Request::Vote(request), Some(raft)) => vote(cluster, raft, request, false).await,
-        (Request::TransferLeader { from, to, last }, Some(raft)) => {
+        (PeerRequest::PreVote(request), Some(raft)) => vote(cluster, raft, request, true).await,
+        (PeerRequest::Vote(request), Some(raft)) => vote(cluster, raft, request, false).await,
+        (PeerRequest::TransferLeader { from, to, last }, Some(raft)) => {
             let request = TransferLeaderRequest::new(raft_vote(&from), to, last.map(log_id));
             transfer_leader(cluster, raft, request).await
         }
-        (Request::Propose { command, term, placed, left_ms }, Some(_)) => {
+        (PeerRequest::Propose { command, term, placed, left_ms }, Some(_)) => {
             let Some(proposal) = parse_proposal(raw, command as usize) else {
                 return failed(&"a proposal out of bounds");
             };
@@ -67,16 +69,16 @@ pub(super) async fn respond(cluster: &Cluster, request: Request, raw: Bytes, fro
             let left = Duration::from_millis(left_ms).min(PROPOSAL_TIMEOUT_MAX);
             proposal_response(cluster.propose_locally(proposal, fence, placed, left).await)
         }
-        (Request::Digest(index), Some(_)) => digest(cluster, index, from),
-        (Request::SnapshotPart { last, number }, Some(_)) => {
+        (PeerRequest::Digest(index), Some(_)) => digest(cluster, index, from),
+        (PeerRequest::SnapshotPart { last, number }, Some(_)) => {
             snapshot_part(cluster, last, number, raw, from).await
         }
-        (Request::Snapshot { vote, last, parts }, Some(raft)) => {
+        (PeerRequest::Snapshot { vote, last, parts }, Some(raft)) => {
             install_snapshot(cluster, raft, vote, last, parts, from).await
         }
-        (Request::Status, Some(_)) => (Answer::Status, encode(&cluster.own_report()).into()),
-        (Request::Seen, Some(raft)) => plain(Answer::Seen(repair::peer_view(cluster, raft, from))),
-        (Request::ReadIndex, Some(_)) => plain(Answer::Applied(cluster.applied_as_leader())),
+        (PeerRequest::Status, Some(_)) => (PeerResponse::Status, encode(&cluster.own_report()).into()),
+        (PeerRequest::Seen, Some(raft)) => plain(PeerResponse::Seen(repair::peer_view(cluster, raft, from))),
+        (PeerRequest::ReadIndex, Some(_)) => plain(PeerResponse::Applied(cluster.applied_as_leader())),
     }
 }
 
@@ -118,11 +120,11 @@ fn proposal_response(result: LocalProposal) -> Response {
     match result {
         LocalProposal::Done(proposed) => {
             let nodes = proposed.receipt.iter().flat_map(|r| r.nodes()).map(|(id, _)| *id).collect();
-            (Answer::Proposed { at: proposed.at, nodes }, proposed.outcome.into())
+            (PeerResponse::Proposed { at: proposed.at, nodes }, proposed.outcome.into())
         }
-        LocalProposal::Refused(outcome) => (Answer::Refused, outcome.into()),
-        LocalProposal::NotLeader(leader) => plain(Answer::NotLeader(leader)),
-        LocalProposal::Unknown => plain(Answer::Unknown),
+        LocalProposal::Refused(outcome) => (PeerResponse::Refused, outcome.into()),
+        LocalProposal::NotLeader(leader) => plain(PeerResponse::NotLeader(leader)),
+        LocalProposal::Unknown => plain(PeerResponse::Unknown),
     }
 }
 
@@ -135,7 +137,7 @@ async fn transfer_leader(
         return failed(&"it lacks entries that it may have acknowledged");
     }
     match raft.handle_transfer_leader(request).await {
-        Ok(Ok(())) => plain(Answer::Done),
+        Ok(Ok(())) => plain(PeerResponse::Done),
         Ok(Err(e)) => failed(&e),
         Err(e) => failed(&e),
     }
@@ -150,7 +152,7 @@ async fn snapshot_part(
 ) -> Response {
     let inner = &cluster.inner;
     if inner.installing.try_lock().is_err() {
-        return plain(Answer::Installing);
+        return plain(PeerResponse::Installing);
     }
     if !inner.has_room_for(raw.len() as u64, 0) {
         return failed(&"no room for the rows of a snapshot");
@@ -162,7 +164,7 @@ async fn snapshot_part(
     };
     let mut snapshot = inner.incoming_snapshot.lock().await;
     match snapshot.add_part(&inner.state_machine, (from, last), number, part).await {
-        Ok(()) => plain(Answer::Done),
+        Ok(()) => plain(PeerResponse::Done),
         Err(why) => failed(&why),
     }
 }
@@ -177,10 +179,10 @@ async fn install_snapshot(
 ) -> Response {
     match fetch::receive(cluster, raft, last, parts, from).await {
         Ok((snapshot, _guard)) => match raft.install_full_snapshot(raft_vote(&vote), snapshot).await {
-            Ok(response) => plain(Answer::Snapshot(stored_vote(&response.vote))),
+            Ok(response) => plain(PeerResponse::Snapshot(stored_vote(&response.vote))),
             Err(e) => failed(&e),
         },
-        Err(InstallError::Busy) => plain(Answer::Installing),
+        Err(InstallError::Busy) => plain(PeerResponse::Installing),
         Err(InstallError::Failed(why)) => failed(&why),
     }
 }
@@ -188,9 +190,9 @@ async fn install_snapshot(
 fn body(cluster: &Cluster, index: LogIndex, from: u64) -> Response {
     cluster.inner.outgoing_snapshots.still_fetching(from);
     match cluster.body(index) {
-        Ok(body) => (Answer::Body, body),
-        Err(ReadError::Absent(_)) => plain(Answer::BodyGone),
-        Err(ReadError::Damaged { .. }) => plain(Answer::BodyDamaged),
+        Ok(body) => (PeerResponse::Body, body),
+        Err(ReadError::Absent(_)) => plain(PeerResponse::BodyGone),
+        Err(ReadError::Damaged { .. }) => plain(PeerResponse::BodyDamaged),
         Err(e) => failed(&e),
     }
 }
@@ -199,8 +201,8 @@ fn digest(cluster: &Cluster, index: LogIndex, from: u64) -> Response {
     cluster.inner.outgoing_snapshots.still_fetching(from);
     match cluster.inner.log.digest(index) {
         _ if !has_applied(cluster, index) => failed(&"it is not here yet"),
-        Ok((bytes, crc)) => plain(Answer::Digest(bytes, crc)),
-        Err(ReadError::Absent(_)) => plain(Answer::BodyGone),
+        Ok((bytes, crc)) => plain(PeerResponse::Digest(bytes, crc)),
+        Err(ReadError::Absent(_)) => plain(PeerResponse::BodyGone),
         Err(e) => failed(&e),
     }
 }
@@ -212,25 +214,28 @@ fn has_applied(cluster: &Cluster, index: LogIndex) -> bool {
 
 async fn vote(cluster: &Cluster, raft: &Raft, r: frame::VoteRequest, pre: bool) -> Response {
     if clock::now() < cluster.inner.votes_from {
-        return (Answer::Failed("just started: it has forgotten what it promised".into()), Bytes::new());
+        return (
+            PeerResponse::Failed("just started: it has forgotten what it promised".into()),
+            Bytes::new(),
+        );
     }
     if let Some(doubt) = cluster.inner.log.doubt()
         && r.last < Some(doubt)
     {
         // The entries to compare with are lost; `doubt` stands in for the end of the log.
         let why = format!("it may have acknowledged entries up to {doubt}, and the candidate has fewer");
-        return (Answer::Failed(why), Bytes::new());
+        return (PeerResponse::Failed(why), Bytes::new());
     }
     let mut request = VoteRequest::new(raft_vote(&r.vote), r.last.map(log_id));
     request.leadership_transfer = r.transfer;
     let response = if pre { raft.pre_vote(request).await } else { raft.vote(request).await };
     let answer = match response {
-        Ok(v) => Answer::Vote {
+        Ok(v) => PeerResponse::Vote {
             vote: stored_vote(&v.vote),
             granted: v.vote_granted,
             last: v.last_log_id.as_ref().map(position),
         },
-        Err(e) => Answer::Failed(e.to_string()),
+        Err(e) => PeerResponse::Failed(e.to_string()),
     };
     (answer, Bytes::new())
 }

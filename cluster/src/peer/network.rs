@@ -26,7 +26,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
 
 use super::client::{Connection, LocalNode, Peer, PeerError, Reader, Writer, connect};
-use super::frame::{self, Answer, AppendAnswer, Purpose, Request};
+use super::frame::{self, AppendAnswer, PeerRequest, PeerResponse, Purpose};
 use crate::clock;
 use crate::limits::{APPEND_TIMEOUT, APPENDS_IN_FLIGHT_MAX, REQUEST_TIMEOUT, SNAPSHOT_PART_TIMEOUT};
 use crate::placement::Member;
@@ -36,7 +36,7 @@ use crate::raft::types::{TypeConfig, Vote, log_id, position, raft_vote, stored_v
 
 /// Makes connections to peers.
 #[derive(Clone)]
-pub(crate) struct Network {
+pub(crate) struct RaftTransport {
     pub(crate) local: Arc<LocalNode>,
 }
 
@@ -50,7 +50,7 @@ pub(crate) struct Link {
     spare: Option<Connection>,
 }
 
-impl RaftNetworkFactory<TypeConfig> for Network {
+impl RaftNetworkFactory<TypeConfig> for RaftTransport {
     type Network = Link;
 
     async fn new_client(&mut self, target: u64, node: &Member) -> Link {
@@ -185,9 +185,14 @@ fn put(out: &mut BytesMut, request: AppendEntriesRequest<TypeConfig>) {
 }
 
 impl Link {
-    async fn ask(&self, request: Request, raw: Vec<Bytes>, time_limit: Duration) -> Result<Answer, RpcError> {
+    async fn ask(
+        &self,
+        request: PeerRequest,
+        raw: Vec<Bytes>,
+        time_limit: Duration,
+    ) -> Result<PeerResponse, RpcError> {
         match self.peer.ask(request, raw, time_limit).await {
-            Ok((Answer::Failed(why), _)) => Err(unreachable(why)),
+            Ok((PeerResponse::Failed(why), _)) => Err(unreachable(why)),
             Ok((answer, _)) => Ok(answer),
             Err(PeerError::NotSent(why)) => Err(unreachable(why)),
             Err(PeerError::NoAnswer(why)) => Err(broken(why)),
@@ -196,11 +201,11 @@ impl Link {
 
     async fn ask_vote(
         &self,
-        request: Request,
+        request: PeerRequest,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         match self.ask(request, Vec::new(), option.soft_ttl()).await? {
-            Answer::Vote { vote, granted, last } => {
+            PeerResponse::Vote { vote, granted, last } => {
                 if granted {
                     self.local.contact().followed(self.target, clock::now());
                 }
@@ -271,7 +276,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.ask_vote(Request::Vote(vote_request(&rpc)), option).await
+        self.ask_vote(PeerRequest::Vote(vote_request(&rpc)), option).await
     }
 
     async fn pre_vote(
@@ -279,7 +284,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.ask_vote(Request::PreVote(vote_request(&rpc)), option).await
+        self.ask_vote(PeerRequest::PreVote(vote_request(&rpc)), option).await
     }
 
     async fn full_snapshot(
@@ -295,7 +300,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         };
         let ask = async {
             // The state is read only for a node that is there.
-            self.ask(Request::Status, Vec::new(), REQUEST_TIMEOUT).await?;
+            self.ask(PeerRequest::Status, Vec::new(), REQUEST_TIMEOUT).await?;
             // Purging does not overtake what is being read and sent.
             let outgoing_snapshots = &self.local.outgoing_snapshots;
             outgoing_snapshots.begin(self.target, state_machine.position());
@@ -305,19 +310,19 @@ impl RaftNetworkV2<TypeConfig> for Link {
             while let Some(part) = sending.next().await.map_err(unreachable)? {
                 let raw = vec![encode(&part).into()];
                 match self
-                    .ask(Request::SnapshotPart { last, number: parts }, raw, SNAPSHOT_PART_TIMEOUT)
+                    .ask(PeerRequest::SnapshotPart { last, number: parts }, raw, SNAPSHOT_PART_TIMEOUT)
                     .await?
                 {
-                    Answer::Done => outgoing_snapshots.still_fetching(self.target),
+                    PeerResponse::Done => outgoing_snapshots.still_fetching(self.target),
                     other => return Ok(other),
                 }
                 parts += 1;
             }
             // The bodies may take their time: checkpoints go on.
             drop(sending);
-            let request = Request::Snapshot { vote: stored_vote(&vote), last, parts };
+            let request = PeerRequest::Snapshot { vote: stored_vote(&vote), last, parts };
             match self.peer.ask(request, Vec::new(), option.hard_ttl()).await {
-                Ok((Answer::Failed(why), _)) => {
+                Ok((PeerResponse::Failed(why), _)) => {
                     outgoing_snapshots.end(self.target);
                     Err(unreachable(why))
                 }
@@ -332,7 +337,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
             answer = ask => match answer {
-                Ok(Answer::Snapshot(vote)) => Ok(SnapshotResponse::new(raft_vote(&vote))),
+                Ok(PeerResponse::Snapshot(vote)) => Ok(SnapshotResponse::new(raft_vote(&vote))),
                 Ok(_) => Err(StreamingError::Network(NetworkError::from_string("not an answer to a snapshot"))),
                 Err(e) => Err(StreamingError::Unreachable(Unreachable::from_string(e.to_string()))),
             }
@@ -344,13 +349,13 @@ impl RaftNetworkV2<TypeConfig> for Link {
         req: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
-        let request = Request::TransferLeader {
+        let request = PeerRequest::TransferLeader {
             from: stored_vote(req.from_leader()),
             to: *req.to_node_id(),
             last: req.last_log_id().map(position),
         };
         match self.ask(request, Vec::new(), option.soft_ttl()).await? {
-            Answer::Done => Ok(Ok(())),
+            PeerResponse::Done => Ok(Ok(())),
             _ => Err(broken("the hand-over was refused")),
         }
     }

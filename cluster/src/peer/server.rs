@@ -14,12 +14,14 @@ use tokio_rustls::server::TlsStream;
 
 use super::access;
 use super::client::{FrameReader, LocalNode};
-use super::frame::{self, Answer, AppendAnswer, AppendHead, Frame, Hello, PROTOCOL, Purpose, Request};
+use super::frame::{
+    self, AppendAnswer, AppendHead, Frame, Hello, PROTOCOL, PeerRequest, PeerResponse, Purpose,
+};
 use super::handlers::{access_of, respond};
 use super::pending_handshakes::{HandshakeSlot, PendingHandshakes};
 use super::tls::is_node;
 use crate::clock;
-use crate::cluster::{Cluster, Inner};
+use crate::cluster::{Cluster, ClusterShared};
 use crate::limits::{
     APPENDS_IN_FLIGHT_MAX, CONNECT_TIMEOUT, REQUEST_TIMEOUT, REQUESTS_IN_FLIGHT_MAX, TCP_USER_TIMEOUT,
 };
@@ -126,7 +128,7 @@ fn parse_append(frame: Frame) -> Result<AppendEntriesRequest<TypeConfig>, String
 }
 
 /// True if the disk has room for an append. Entries that are already in the log need none.
-fn has_room(inner: &Inner, request: &AppendEntriesRequest<TypeConfig>) -> bool {
+fn has_room(inner: &ClusterShared, request: &AppendEntriesRequest<TypeConfig>) -> bool {
     let (mut more, mut draining) = (0, 0);
     for entry in &request.entries {
         let at = position(&entry.log_id);
@@ -198,18 +200,18 @@ async fn serve_requests(
     cluster: Cluster,
     from: u64,
 ) -> Result<(), String> {
-    let (responses, mut answers) = mpsc::channel::<(u64, Answer, Bytes)>(REQUESTS_IN_FLIGHT_MAX);
+    let (responses, mut answers) = mpsc::channel::<(u64, PeerResponse, Bytes)>(REQUESTS_IN_FLIGHT_MAX);
     let slots = Arc::new(Semaphore::new(REQUESTS_IN_FLIGHT_MAX));
     let read = async {
         loop {
             let frame = reader.next().await?;
             let permit = slots.clone().acquire_owned().await.map_err(|e| e.to_string())?;
             let (cluster, responses) = (cluster.clone(), responses.clone());
-            let request: Request = match frame.head("request") {
+            let request: PeerRequest = match frame.head("request") {
                 Ok(request) => request,
                 // A newer version may send requests unknown to this one.
                 Err(e) => {
-                    drop(responses.send((frame.id, Answer::Failed(e.to_string()), Bytes::new())).await);
+                    drop(responses.send((frame.id, PeerResponse::Failed(e.to_string()), Bytes::new())).await);
                     continue;
                 }
             };

@@ -140,7 +140,7 @@ impl StateMachineAdapter {
     /// If the state cannot be read.
     pub(crate) async fn started(&self) -> Result<StartupBodies, io::Error> {
         let (_guard, progress, snapshot) = self.read_state().await;
-        let needed = blocking(move || needed(snapshot.steps)).await?.map_err(io::Error::other)?;
+        let needed = blocking(move || needed(snapshot.chunks)).await?.map_err(io::Error::other)?;
         *lock(&self.starting) = None;
         let Some(applied) = progress.applied.as_ref().map(position) else {
             return Ok(StartupBodies::default());
@@ -193,7 +193,7 @@ impl StateMachineAdapter {
 
     /// A snapshot of now, and its position.
     pub(crate) async fn snapshot(&self) -> (Option<LogPosition>, OutgoingSnapshot) {
-        let (guard, progress, StateSnapshot { tables, steps }) = self.read_state().await;
+        let (guard, progress, StateSnapshot { tables, chunks: steps }) = self.read_state().await;
         let tables = CheckpointTables::new(&progress.membership, tables);
         let parts = Some(SnapshotReader::new(&tables, steps));
         (progress.applied.as_ref().map(position), OutgoingSnapshot { parts, _guard: guard })
@@ -227,7 +227,7 @@ impl StateMachineAdapter {
             return Ok(settled);
         }
         let rest = blocking(move || {
-            for chunk in snapshot.steps {
+            for chunk in snapshot.chunks {
                 for needed in chunk?.bodies {
                     settled.remove(&needed);
                 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_storage::disk::Disk;
-use holdfast_storage::log::forensics::{SurvivingItem, remains};
+use holdfast_storage::log::forensics::{SurvivingItem, surviving_items};
 use holdfast_storage::{Damage, Keyring, LogIndex};
 
 use crate::machine::StateMachine;
@@ -16,14 +16,14 @@ pub fn name(damage: &mut Damage, disk: &dyn Disk, keys: &Keyring, machine: &dyn 
     let mut owners = BTreeSet::new();
     // By key: the newest checkpoint that has something to say of it, and what.
     let mut rows: BTreeMap<u128, (u64, Option<String>)> = BTreeMap::new();
-    let looked = remains(disk, keys, &mut |item| match item {
+    let looked = surviving_items(disk, keys, &mut |item| match item {
         SurvivingItem::Body(index) => drop(bodies.insert(index)),
         SurvivingItem::Void(upto) => drop(bodies.split_off(&LogIndex(upto.0 + 1))),
         SurvivingItem::Hole(octets) => owners.extend(machine.owners_in(octets)),
         SurvivingItem::Row { .. } | SurvivingItem::Gone { .. } => {}
     });
     let looked = looked.and_then(|()| {
-        remains(disk, keys, &mut |item| {
+        surviving_items(disk, keys, &mut |item| {
             let (key, checkpoint, owner) = match item {
                 SurvivingItem::Gone { checkpoint: 0, key } => (key, u64::MAX, None),
                 SurvivingItem::Gone { checkpoint, key } => (key, checkpoint, None),

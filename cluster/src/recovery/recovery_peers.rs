@@ -7,7 +7,7 @@ use std::time::Duration;
 use holdfast_storage::LogPosition;
 
 use crate::peer::client::{LocalNode, Peer};
-use crate::peer::frame::{Answer, KnownMembers, PeerView, Request};
+use crate::peer::frame::{KnownMembers, PeerRequest, PeerResponse, PeerView};
 
 /// How long one question to a peer may take.
 pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -85,8 +85,8 @@ fn newer<'k>(at: Option<LogPosition>, told: impl Iterator<Item = &'k KnownMember
 /// Asks all peers at once which membership they know.
 async fn memberships(peers: &BTreeMap<u64, Peer>) -> BTreeMap<u64, KnownMembers> {
     let asks = peers.iter().map(|(id, peer)| async move {
-        match peer.ask(Request::Members, Vec::new(), QUERY_TIMEOUT).await {
-            Ok((Answer::Members(known), _)) => Some((*id, known)),
+        match peer.ask(PeerRequest::Members, Vec::new(), QUERY_TIMEOUT).await {
+            Ok((PeerResponse::Members(known), _)) => Some((*id, known)),
             _ => None,
         }
     });
@@ -96,8 +96,8 @@ async fn memberships(peers: &BTreeMap<u64, Peer>) -> BTreeMap<u64, KnownMembers>
 /// Asks all peers at once.
 pub(crate) async fn ask(peers: &BTreeMap<u64, Peer>) -> BTreeMap<u64, PeerView> {
     let asks = peers.iter().map(|(id, peer)| async move {
-        match peer.ask(Request::Seen, Vec::new(), QUERY_TIMEOUT).await {
-            Ok((Answer::Seen(seen), _)) => Some((*id, seen)),
+        match peer.ask(PeerRequest::Seen, Vec::new(), QUERY_TIMEOUT).await {
+            Ok((PeerResponse::Seen(seen), _)) => Some((*id, seen)),
             _ => None, // also one that has nothing, since it was wiped
         }
     });

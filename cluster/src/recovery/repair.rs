@@ -30,7 +30,7 @@ use crate::clock;
 use crate::cluster::Cluster;
 use crate::limits::REQUEST_TIMEOUT;
 use crate::peer::client::Peer;
-use crate::peer::frame::{Answer, PeerView, Request};
+use crate::peer::frame::{PeerRequest, PeerResponse, PeerView};
 use crate::raft::codec::entry_from_stored;
 use crate::raft::state_machine_adapter::Raft;
 use crate::raft::types::{position, stored_vote};
@@ -46,7 +46,7 @@ const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What this node tells a peer that asks.
 pub(crate) fn peer_view(cluster: &Cluster, raft: &Raft, asker: u64) -> PeerView {
-    let (has, lost) = cluster.inner.log.has();
+    let (has, lost) = cluster.inner.log.last_durable_and_lost();
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
     let leads = cluster.leading().is_some();
@@ -69,7 +69,7 @@ pub(crate) fn peer_view(cluster: &Cluster, raft: &Raft, asker: u64) -> PeerView 
 pub(crate) fn peer_view_before_raft(cluster: &Cluster) -> PeerView {
     let log = &cluster.inner.log;
     let last = log.last().max(cluster.inner.state_machine.position());
-    let (has, lost) = log.has();
+    let (has, lost) = log.last_durable_and_lost();
     PeerView {
         vote: log.vote(),
         committed: log.committed(),
@@ -405,18 +405,20 @@ async fn fetch(cluster: &Cluster, holders: &Holders, lost: LostBody) -> Result<F
     let mut heard = BTreeSet::new();
     for (id, peer) in &holders.peers {
         // Answered only by one that has applied the entry: another one may have another leader's under this index.
-        let digest = match peer.ask(Request::Digest(index), Vec::new(), QUERY_TIMEOUT).await {
-            Ok((answer @ (Answer::Digest(..) | Answer::BodyGone), _)) => Some(answer),
+        let digest = match peer.ask(PeerRequest::Digest(index), Vec::new(), QUERY_TIMEOUT).await {
+            Ok((answer @ (PeerResponse::Digest(..) | PeerResponse::BodyGone), _)) => Some(answer),
             _ => None,
         };
         let told = match digest {
-            Some(Answer::Digest(bytes, crc)) => Some((bytes, crc)),
+            Some(PeerResponse::Digest(bytes, crc)) => Some((bytes, crc)),
             _ => None,
         };
         // Only the very octets count: those of this node's own header, or else of the committed entry.
         let expected = crc.map(|crc| (bytes, crc)).or(told);
-        match peer.ask(Request::Body(index), Vec::new(), REQUEST_TIMEOUT).await {
-            Ok((Answer::Body, body)) if Some((body.len() as u32, crc32fast::hash(&body))) == expected => {
+        match peer.ask(PeerRequest::Body(index), Vec::new(), REQUEST_TIMEOUT).await {
+            Ok((PeerResponse::Body, body))
+                if Some((body.len() as u32, crc32fast::hash(&body))) == expected =>
+            {
                 let (tell, told) = oneshot::channel();
                 let body = Bytes::copy_from_slice(&body);
                 log.mend_body(index, body, Box::new(move |result| drop(tell.send(result))));
@@ -425,11 +427,11 @@ async fn fetch(cluster: &Cluster, holders: &Holders, lost: LostBody) -> Result<F
                 return Ok(Fetched::Done);
             }
             // Whose octets nobody can vouch for yet may be the right ones.
-            Ok((Answer::Body, _)) if expected.is_none() => {}
-            Ok((Answer::Body | Answer::BodyDamaged, _)) => drop(heard.insert(*id)),
-            Ok((Answer::BodyGone, _)) => match digest {
+            Ok((PeerResponse::Body, _)) if expected.is_none() => {}
+            Ok((PeerResponse::Body | PeerResponse::BodyDamaged, _)) => drop(heard.insert(*id)),
+            Ok((PeerResponse::BodyGone, _)) => match digest {
                 // It has applied what the entry's story ended with; so will this node.
-                Some(Answer::BodyGone) if is_committed => {
+                Some(PeerResponse::BodyGone) if is_committed => {
                     log.erase(index);
                     return Ok(Fetched::Done);
                 }

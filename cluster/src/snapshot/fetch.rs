@@ -12,7 +12,7 @@ use crate::clock;
 use crate::cluster::Cluster;
 use crate::limits::{BODIES_IN_FLIGHT_MAX, SNAPSHOT_PART_TIMEOUT};
 use crate::peer::client::Peer;
-use crate::peer::frame::{Answer, Request};
+use crate::peer::frame::{PeerRequest, PeerResponse};
 use crate::raft::state_machine_adapter::{Raft, ReceivedSnapshot, Snapshot, SnapshotSource};
 use crate::raft::types::{SnapshotMeta, log_id};
 
@@ -121,16 +121,16 @@ async fn fetch_body(cluster: &Cluster, peer: &Peer, at: LogPosition, may_reuse: 
     if let Ok((bytes, crc)) = inner.log.digest(at.index)
         && may_reuse
     {
-        match peer.ask(Request::Digest(at.index), Vec::new(), SNAPSHOT_PART_TIMEOUT).await {
-            Ok((answer, _)) if answer == Answer::Digest(bytes, crc) => return Ok(0),
-            Ok((Answer::Digest(..) | Answer::BodyGone, _)) => {}
+        match peer.ask(PeerRequest::Digest(at.index), Vec::new(), SNAPSHOT_PART_TIMEOUT).await {
+            Ok((answer, _)) if answer == PeerResponse::Digest(bytes, crc) => return Ok(0),
+            Ok((PeerResponse::Digest(..) | PeerResponse::BodyGone, _)) => {}
             // An inconclusive answer never replaces the local copy.
             Ok((answer, _)) => return Err(format!("comparing body {}: {answer:?}", at.index)),
             Err(e) => return Err(format!("comparing body {}: {e}", at.index)),
         }
     }
-    match peer.ask(Request::Body(at.index), Vec::new(), SNAPSHOT_PART_TIMEOUT).await {
-        Ok((Answer::Body, body)) => {
+    match peer.ask(PeerRequest::Body(at.index), Vec::new(), SNAPSHOT_PART_TIMEOUT).await {
+        Ok((PeerResponse::Body, body)) => {
             if !inner.has_room_for(body.len() as u64, 0) {
                 return Err("no room for the bodies of the snapshot".into());
             }
@@ -142,7 +142,7 @@ async fn fetch_body(cluster: &Cluster, peer: &Peer, at: LogPosition, may_reuse: 
             Ok(bytes)
         }
         // Settled since the snapshot was taken: a later entry says so.
-        Ok((Answer::BodyGone, _)) => Ok(0),
+        Ok((PeerResponse::BodyGone, _)) => Ok(0),
         Ok((answer, _)) => Err(format!("fetching body {}: {answer:?}", at.index)),
         Err(e) => Err(format!("fetching body {}: {e}", at.index)),
     }

@@ -13,7 +13,7 @@ use super::transaction_end::TransactionError;
 use crate::deliver::diagnostic::{Diagnostic, EnhancedStatus};
 use crate::queue::Message;
 use crate::smtp::data::Encoder;
-use crate::smtp::reply::Received;
+use crate::smtp::reply::ReceivedReply;
 
 /// Bytes gathered for one write.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -23,7 +23,7 @@ pub(super) enum BodySent {
     /// Only these bytes are unsent. Without them the host keeps nothing.
     AllButTheEnd(Vec<u8>),
     /// The host refused DATA or a chunk.
-    Refused(Stage, Received),
+    Refused(Stage, ReceivedReply),
     /// Sending failed. The host may have sent a reason first.
     Lost(Diagnostic),
 }

@@ -28,7 +28,7 @@ use crate::deliver::tls::requirement::{TlsRequirement, trust_word};
 use crate::maillog::sanitize;
 use crate::queue::tables::routes::{Protocol, TlsMin};
 use crate::smtp::auth::Credentials;
-use crate::smtp::reply::{REPLY_LINE_BYTES_MAX, Received};
+use crate::smtp::reply::{REPLY_LINE_BYTES_MAX, ReceivedReply};
 use crate::tls::certificate;
 
 /// The settings and shared state for opening connections.
@@ -39,7 +39,7 @@ pub struct Dialer {
     /// Our name in EHLO.
     pub helo: String,
     /// The marker at the end of this cluster's own greetings, for loop detection.
-    pub mark: String,
+    pub cluster_marker: String,
     /// Timeout for the TCP connection, and for a TLS handshake.
     pub connect_timeout: Duration,
     /// Timeout for the reply to the final dot. Other replies get half of it.
@@ -49,17 +49,17 @@ pub struct Dialer {
     /// Counts TLS results for reports.
     pub reports: Arc<TlsReportCounts>,
     /// Names and passwords for hosts that want them.
-    pub keychain: HostCredentials,
+    pub credentials: HostCredentials,
     /// Remembered behaviour of hosts.
-    pub quirks: Arc<HostHints>,
+    pub hints: Arc<HostHints>,
 }
 
-trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
+trait HostStream: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> HostStream for T {}
 
 /// A connection to a destination.
 pub struct Connection {
-    stream: Box<dyn Stream>,
+    stream: Box<dyn HostStream>,
     /// Our address.
     from: Option<IpAddr>,
     buffer: BytesMut,
@@ -89,7 +89,7 @@ pub struct Connection {
     pub accepted_sender: bool,
     /// True once the host can no longer reject the TLS handshake.
     is_tls_confirmed: bool,
-    quirks: Arc<HostHints>,
+    hints: Arc<HostHints>,
     /// Protocol and cipher, if encrypted.
     pub tls: Option<String>,
 }
@@ -171,17 +171,17 @@ impl Dialer {
         let opened = timeout(self.reply_timeout.min(time_limit), self.open_and_log_in(host, tls_min)).await;
         opened.unwrap_or_else(|_| {
             // The host goes last next time, where it gets the full timeout.
-            self.quirks.record_failure(host.address, clock::now());
+            self.hints.record_failure(host.address, clock::now());
             Err(broken(EnhancedStatus::BAD_CONNECTION, format!("{} takes too long to begin", host.name)))
         })
     }
 
     async fn open_and_log_in(&self, host: &Host, tls_min: TlsMin) -> Result<Connection, ConnectionError> {
         // An MX gets no password, because any domain could name such a host and impersonate it.
-        let credentials = self.keychain.of(&host.name, host.address.port()).filter(|_| host.is_of_route);
+        let credentials = self.credentials.of(&host.name, host.address.port()).filter(|_| host.is_of_route);
         let Some(credentials) = credentials else { return self.encrypted(host, tls_min).await };
         if !matches!(
-            host.need,
+            host.tls_requirement,
             TlsRequirement::Always(CertificateCheck::WebPki(_) | CertificateCheck::Anchors(_))
         ) {
             let why = format!("{} gets no password without a certificate for it: --tls verify", host.name);
@@ -196,23 +196,26 @@ impl Dialer {
 
     async fn encrypted(&self, host: &Host, tls_min: TlsMin) -> Result<Connection, ConnectionError> {
         let connection = self.connect(host).await?;
-        if host.address.port() == SUBMISSIONS_PORT && host.need != TlsRequirement::Clear {
-            let check =
-                if let TlsRequirement::Always(check) = &host.need { check } else { &CertificateCheck::Any };
-            let wanted = format!("; {} needs {} [{}]", host.name, host.need, host.grounds);
+        if host.address.port() == SUBMISSIONS_PORT && host.tls_requirement != TlsRequirement::Clear {
+            let check = if let TlsRequirement::Always(check) = &host.tls_requirement {
+                check
+            } else {
+                &CertificateCheck::Any
+            };
+            let wanted = format!("; {} needs {} [{}]", host.name, host.tls_requirement, host.tls_reason);
             let encrypted =
                 connection.handshake(check, tls_min, self).await.map_err(|why| why.and(&wanted))?;
             return encrypted.greet(self).await?.check_requiretls().await;
         }
         let connection = connection.greet(self).await?;
-        if !connection.offered.starttls && host.need != TlsRequirement::Clear {
+        if !connection.offered.starttls && host.tls_requirement != TlsRequirement::Clear {
             self.reports.note(host, connection.from, Err(TlsFailure::StarttlsNotSupported));
         }
-        match &host.need {
+        match &host.tls_requirement {
             TlsRequirement::Clear => Ok(connection),
             TlsRequirement::Opportunistic if !connection.offered.starttls => Ok(connection),
             TlsRequirement::Opportunistic
-                if self.quirks.fails_tls((&host.name, host.address), clock::now()) =>
+                if self.hints.fails_tls((&host.name, host.address), clock::now()) =>
             {
                 Ok(Connection { plaintext_cause: Some(PlaintextCause::Remembered), ..connection })
             }
@@ -229,7 +232,7 @@ impl Dialer {
                 };
                 tracing::info!(host = host.name, why = why.0.text, "TLS failed; once more in the clear");
                 let connection = self.connect(host).await?.greet(self).await?;
-                self.quirks.note_failed_tls((&host.name, host.address), clock::now());
+                self.hints.note_failed_tls((&host.name, host.address), clock::now());
                 Ok(Connection {
                     plaintext_cause: Some(PlaintextCause::Failed),
                     why_clear: Some(why.0.text),
@@ -242,11 +245,12 @@ impl Dialer {
                 } else {
                     EnhancedStatus::TLS_NOT_OFFERED
                 };
-                let why = format!("TLS is required, but {} does not offer it [{}]", host.name, host.grounds);
+                let why =
+                    format!("TLS is required, but {} does not offer it [{}]", host.name, host.tls_reason);
                 Err(connection.quit_and_fail(broken(status, why)).await)
             }
             TlsRequirement::Always(check) => {
-                let wanted = format!("; {} needs {} [{}]", host.name, host.need, host.grounds);
+                let wanted = format!("; {} needs {} [{}]", host.name, host.tls_requirement, host.tls_reason);
                 let encrypted = connection.encrypt(check, tls_min, self).await;
                 let mut connection = encrypted.map_err(|why| why.and(&wanted))?;
                 match connection.ehlo(self).await {
@@ -286,7 +290,7 @@ impl Dialer {
             reports_system_failure: false,
             accepted_sender: false,
             is_tls_confirmed: false,
-            quirks: self.quirks.clone(),
+            hints: self.hints.clone(),
             tls: None,
         })
     }
@@ -343,7 +347,7 @@ impl Connection {
                 EnhancedStatus::BAD_CONNECTION,
                 format!("{} greeted with {}", self.host.name, greeting.one_line()),
             ))
-        } else if greeting.lines.first().is_some_and(|line| line.ends_with(&dialer.mark)) {
+        } else if greeting.lines.first().is_some_and(|line| line.ends_with(&dialer.cluster_marker)) {
             Err(broken(EnhancedStatus::ROUTING_LOOP, format!("{} is this relay itself", self.host.name)))
         } else {
             self.ehlo(dialer).await
@@ -437,17 +441,17 @@ impl Connection {
 
     /// Returns whether BDAT works with this host, if known.
     pub fn takes_chunks(&self) -> Option<bool> {
-        self.quirks.takes_chunks(self.host.address, clock::now())
+        self.hints.takes_chunks(self.host.address, clock::now())
     }
 
     /// Remembers whether BDAT works with this host.
     pub fn note_chunks(&self, takes_them: bool) {
-        self.quirks.note_chunks(self.host.address, takes_them, clock::now());
+        self.hints.note_chunks(self.host.address, takes_them, clock::now());
     }
 
     /// Remembers a lost transaction or system failure, so other hosts go first.
     pub fn record_failure(&self) {
-        self.quirks.record_failure(self.host.address, clock::now());
+        self.hints.record_failure(self.host.address, clock::now());
     }
 
     /// True if TLS was skipped because of an earlier failure.
@@ -467,7 +471,7 @@ impl Connection {
 
     /// Retires this connection and makes the next ones try TLS.
     pub fn insist_on_tls(&mut self) {
-        self.quirks.insist_on_tls((&self.host.name, self.host.address), clock::now());
+        self.hints.insist_on_tls((&self.host.name, self.host.address), clock::now());
         (self.needs_new_connection, self.retry_with_tls) = (true, self.skipped_tls());
     }
 
@@ -479,7 +483,7 @@ impl Connection {
     ) -> Result<Connection, ConnectionError> {
         self.send(b"STARTTLS\r\n").await?;
         // Opportunistic TLS waits only briefly, to leave time for a plaintext connection.
-        let is_needed = matches!(self.host.need, TlsRequirement::Always(_));
+        let is_needed = matches!(self.host.tls_requirement, TlsRequirement::Always(_));
         let time_limit = if is_needed { dialer.reply_timeout / 2 } else { dialer.connect_timeout };
         let reply = self.reply(time_limit).await.inspect_err(|_| {
             dialer.reports.note(&self.host, self.from, Err(TlsFailure::StarttlsNotSupported));
@@ -557,7 +561,7 @@ impl Connection {
     }
 
     /// Waits for a reply.
-    pub async fn reply(&mut self, time_limit: Duration) -> Result<Received, ConnectionError> {
+    pub async fn reply(&mut self, time_limit: Duration) -> Result<ReceivedReply, ConnectionError> {
         let read = async {
             // Offsets of the first unscanned byte and of the last line's start.
             let (mut scanned, mut line) = (0, 0);
@@ -566,7 +570,7 @@ impl Connection {
                 (scanned, line) = (self.buffer.len(), end.unwrap_or(line));
                 // Parse only at line ends, so a reply sent byte by byte costs no more than others.
                 if end.is_some() || scanned - line > REPLY_LINE_BYTES_MAX {
-                    match Received::take(&self.buffer) {
+                    match ReceivedReply::take(&self.buffer) {
                         Ok(Some((reply, used))) => {
                             self.buffer.advance(used);
                             (self.is_tls_confirmed, self.awaits_command) = (true, true);
@@ -606,7 +610,7 @@ impl Connection {
 
     /// Returns the mail log line about this session's TLS.
     pub fn tls_log_line(&self) -> String {
-        let Host { name, address, need, grounds, is_proven, .. } = &self.host;
+        let Host { name, address, tls_requirement: need, tls_reason: grounds, is_proven, .. } = &self.host;
         let to = format!("{name}[{}]:{}", address.ip(), address.port());
         if let Some(tls) = &self.tls {
             let trust = trust_word(need, *is_proven);

@@ -6,7 +6,7 @@
 
 use crate::config::EightBit;
 use crate::queue::Message;
-use crate::smtp::reply::Received;
+use crate::smtp::reply::ReceivedReply;
 
 /// What a host offers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub struct Capabilities {
 
 impl Capabilities {
     /// Reads the answer to EHLO; its first line is a greeting.
-    pub fn in_reply(reply: &Received) -> Capabilities {
+    pub fn in_reply(reply: &ReceivedReply) -> Capabilities {
         let mut offered = Capabilities::default();
         for line in reply.lines.iter().skip(1) {
             let line = line.to_ascii_uppercase();
@@ -163,7 +163,7 @@ mod tests {
 
     fn offered(words: &[&str]) -> Capabilities {
         let lines = std::iter::once("mx.example").chain(words.iter().copied());
-        Capabilities::in_reply(&Received { code: 250, lines: lines.map(String::from).collect() })
+        Capabilities::in_reply(&ReceivedReply { code: 250, lines: lines.map(String::from).collect() })
     }
 
     #[test]

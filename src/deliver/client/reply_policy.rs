@@ -13,7 +13,7 @@
 
 use crate::deliver::diagnostic::EnhancedStatus;
 use crate::queue::settlement::DeliveryStatus;
-use crate::smtp::reply::Received;
+use crate::smtp::reply::ReceivedReply;
 
 /// The command that a reply answers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -66,7 +66,7 @@ pub fn delivery_status(stage: Stage, class: ReplyClass) -> Option<DeliveryStatus
 
 /// True if a 552 to RCPT means "too many recipients", as with old servers (RFC 5321 §4.5.3.1.10),
 /// and not a full mailbox.
-pub fn is_too_many(reply: &Received) -> bool {
+pub fn is_too_many(reply: &ReceivedReply) -> bool {
     reply.code == 552
         && matches!(
             EnhancedStatus::of_reply(reply),
@@ -100,7 +100,7 @@ mod tests {
         ] {
             assert_eq!(delivery_status(stage, classify_reply(stage, code)), expected, "{stage:?} {code}");
         }
-        let too_many = |text: &str| is_too_many(&Received { code: 552, lines: vec![text.into()] });
+        let too_many = |text: &str| is_too_many(&ReceivedReply { code: 552, lines: vec![text.into()] });
         assert!(
             too_many("too many recipients") && too_many("5.5.3 too many") && !too_many("5.2.2 mailbox full")
         );

@@ -25,7 +25,7 @@ use crate::deliver::leadership::final_dot_permit;
 use crate::queue::Message;
 use crate::queue::settlement::DeliveryStatus;
 use crate::queue::tables::routes::Protocol;
-use crate::smtp::reply::Received;
+use crate::smtp::reply::ReceivedReply;
 
 /// Wait for a reply sent before the host disconnected. It has either arrived or never will.
 const LAST_REPLY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -53,7 +53,8 @@ pub(crate) async fn run(
     message: &Message,
     recipients: &[u16],
 ) -> (TransactionEnd, Option<FinalDotGuard>) {
-    let mut transaction = Transaction { context, connection, message, results: Vec::new(), final_dot: None };
+    let mut transaction =
+        OutboundTransaction { context, connection, message, results: Vec::new(), final_dot: None };
     let exchanged = transaction.exchange(recipients).await;
     let final_dot = transaction.final_dot.take();
     (transaction.finish(recipients, exchanged), final_dot)
@@ -73,22 +74,22 @@ pub(crate) fn is_host_at_fault(connection: &Connection, results: &[AttemptResult
 struct EnvelopeReplies {
     /// The recipients, in the order of their RCPT commands.
     recipients: Vec<u16>,
-    replies: Vec<Received>,
+    replies: Vec<ReceivedReply>,
     /// The error that cut the replies short. The earlier replies still count.
     lost: Option<ConnectionError>,
 }
 
 impl EnvelopeReplies {
-    fn at_rcpt(&self) -> impl Iterator<Item = (&u16, &Received)> {
+    fn at_rcpt(&self) -> impl Iterator<Item = (&u16, &ReceivedReply)> {
         self.recipients.iter().zip(self.replies.iter().skip(1))
     }
 
-    fn at_data(&self) -> Option<&Received> {
+    fn at_data(&self) -> Option<&ReceivedReply> {
         self.replies.get(1 + self.recipients.len())
     }
 }
 
-struct Transaction<'a> {
+struct OutboundTransaction<'a> {
     context: &'a TransactionContext<'a>,
     connection: &'a mut Connection,
     message: &'a Message,
@@ -96,7 +97,7 @@ struct Transaction<'a> {
     final_dot: Option<FinalDotGuard>,
 }
 
-impl Transaction<'_> {
+impl OutboundTransaction<'_> {
     /// Runs the dialogue. On `Ok` each recipient has a result and the connection is usable.
     async fn exchange(&mut self, recipients: &[u16]) -> Result<(), TransactionError> {
         self.check_in_step().await?;
@@ -209,7 +210,7 @@ impl Transaction<'_> {
     async fn send_pipelined(
         &mut self,
         commands: &[String],
-        replies: &mut Vec<Received>,
+        replies: &mut Vec<ReceivedReply>,
     ) -> Result<(), ConnectionError> {
         let batch: String = commands.iter().flat_map(|line| [line.as_str(), "\r\n"]).collect();
         self.connection.send(batch.as_bytes()).await?;
@@ -223,7 +224,7 @@ impl Transaction<'_> {
     async fn send_one_by_one(
         &mut self,
         commands: &[String],
-        replies: &mut Vec<Received>,
+        replies: &mut Vec<ReceivedReply>,
     ) -> Result<(), ConnectionError> {
         for (n, line) in commands.iter().enumerate() {
             let is_data = n + 1 == commands.len() && !self.connection.offered.chunking;
@@ -296,7 +297,7 @@ impl Transaction<'_> {
     }
 
     /// Sends the message except for its end.
-    async fn send_body(&mut self, data_reply: Option<&Received>) -> Result<BodySent, TransactionError> {
+    async fn send_body(&mut self, data_reply: Option<&ReceivedReply>) -> Result<BodySent, TransactionError> {
         let TransactionContext { cluster, data_timeout, .. } = *self.context;
         let sent = match (self.connection.offered.chunking, data_reply) {
             (true, _) => send_chunks(cluster, self.connection, self.message, data_timeout).await,
@@ -318,7 +319,7 @@ impl Transaction<'_> {
     async fn on_body_refused(
         &mut self,
         stage: Stage,
-        reply: &Received,
+        reply: &ReceivedReply,
         accepted: &[u16],
     ) -> Result<(), TransactionError> {
         if stage == Stage::End && self.detect_unknown_bdat(reply) {
@@ -333,7 +334,7 @@ impl Transaction<'_> {
     ///
     /// A refusal counts and a success does not. The end stays unsent, because its reply could not
     /// be identified.
-    fn on_early_reply(&mut self, reply: &Received, accepted: &[u16]) -> TransactionError {
+    fn on_early_reply(&mut self, reply: &ReceivedReply, accepted: &[u16]) -> TransactionError {
         if !self.detect_unknown_bdat(reply) && !is_good(Stage::End, reply) {
             self.record_reply(Stage::End, reply, &accepted[..self.recipients_per_reply(accepted)]);
         }
@@ -372,13 +373,13 @@ impl Transaction<'_> {
         }
     }
 
-    async fn read_reply(&mut self) -> Result<Received, ConnectionError> {
+    async fn read_reply(&mut self) -> Result<ReceivedReply, ConnectionError> {
         self.connection.reply(self.context.command_timeout).await
     }
 
     /// Records the result that `reply` gives to `recipients`. Returns false if they proceed
     /// instead.
-    fn record_reply(&mut self, stage: Stage, reply: &Received, recipients: &[u16]) -> bool {
+    fn record_reply(&mut self, stage: Stage, reply: &ReceivedReply, recipients: &[u16]) -> bool {
         let status = match delivery_status(stage, classify_reply(stage, reply.code)) {
             None => return false,
             Some(DeliveryStatus::Failed) if self.excuse_rejection(stage, reply) => DeliveryStatus::Deferred,
@@ -389,7 +390,7 @@ impl Transaction<'_> {
     }
 
     /// Decides whether a 5xx reply only defers, because it is no verdict on the mail.
-    fn excuse_rejection(&mut self, stage: Stage, reply: &Received) -> bool {
+    fn excuse_rejection(&mut self, stage: Stage, reply: &ReceivedReply) -> bool {
         if stage == Stage::Rcpt && is_too_many(reply) {
             return true;
         }
@@ -413,7 +414,7 @@ impl Transaction<'_> {
     ///
     /// Its reply is no verdict on the message. It reads the chunk as commands, so the connection
     /// must end; the next one uses DATA.
-    fn detect_unknown_bdat(&self, reply: &Received) -> bool {
+    fn detect_unknown_bdat(&self, reply: &ReceivedReply) -> bool {
         let is_unknown = self.connection.offered.chunking && matches!(reply.code, 500..=504);
         if is_unknown {
             tracing::warn!(
@@ -441,11 +442,11 @@ impl Transaction<'_> {
     }
 }
 
-fn is_good(stage: Stage, reply: &Received) -> bool {
+fn is_good(stage: Stage, reply: &ReceivedReply) -> bool {
     classify_reply(stage, reply.code) == ReplyClass::Good
 }
 
-fn check_not_closing(stage: Stage, reply: &Received) -> Result<(), TransactionError> {
+fn check_not_closing(stage: Stage, reply: &ReceivedReply) -> Result<(), TransactionError> {
     match classify_reply(stage, reply.code) {
         ReplyClass::Closing => Err(TransactionError::closing(reply)),
         ReplyClass::Good | ReplyClass::Later | ReplyClass::Failed => Ok(()),

@@ -5,7 +5,7 @@ use std::fmt;
 use super::connection::ConnectionError;
 use crate::deliver::attempt::AttemptResult;
 use crate::deliver::diagnostic::{Diagnostic, EnhancedStatus};
-use crate::smtp::reply::Received;
+use crate::smtp::reply::ReceivedReply;
 
 /// The end of a transaction, as its worker sees it.
 pub(crate) enum TransactionEnd {
@@ -53,7 +53,7 @@ pub(super) enum TransactionError {
 }
 
 impl TransactionError {
-    pub(super) fn closing(reply: &Received) -> TransactionError {
+    pub(super) fn closing(reply: &ReceivedReply) -> TransactionError {
         TransactionError::Closing(Diagnostic::of_reply(reply))
     }
 

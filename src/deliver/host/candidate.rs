@@ -18,9 +18,9 @@ pub struct Host {
     /// SMTP or LMTP.
     pub protocol: Protocol,
     /// The TLS that the host must provide.
-    pub need: TlsRequirement,
+    pub tls_requirement: TlsRequirement,
     /// The reason for the TLS requirement, for logs and operators.
-    pub grounds: Arc<str>,
+    pub tls_reason: Arc<str>,
     /// True if DNSSEC proves that the mail belongs here, or a route names the host.
     pub is_proven: bool,
     /// True if a route names the host, false if the domain does.
@@ -79,15 +79,15 @@ pub struct Hosts {
     /// The hosts to try, in order.
     pub hosts: Vec<Host>,
     /// The hosts that may not be tried.
-    pub refused: Vec<RejectedHost>,
+    pub rejected: Vec<RejectedHost>,
     /// The combined error of the rejected hosts, if there are any.
-    pub last: Option<ResolveError>,
+    pub error: Option<ResolveError>,
 }
 
 impl Hosts {
     pub(crate) fn reject(&mut self, host: RejectedHost) {
-        self.last = Some(ResolveError::after(self.last.take(), host.why.clone()));
-        self.refused.push(host);
+        self.error = Some(ResolveError::after(self.error.take(), host.why.clone()));
+        self.rejected.push(host);
     }
 }
 

@@ -31,7 +31,7 @@ pub struct Lifetimes {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NextHop {
     /// What it is called in the scheduler.
-    pub key: DestinationId,
+    pub destination: DestinationId,
     /// Hosts of a route, or the domain whose MX is asked for.
     pub source: HostSource,
     /// How TLS is used.
@@ -62,7 +62,7 @@ pub fn hex(octets: &[u8]) -> String {
 }
 
 /// A recipient's destination, for a message that wishes so; `None` while it is held.
-pub fn target(queue: &Queue, recipient: &Recipient, tls_request: TlsRequest) -> Option<NextHop> {
+pub fn next_hop_for(queue: &Queue, recipient: &Recipient, tls_request: TlsRequest) -> Option<NextHop> {
     let domain = recipient.address.domain();
     let route = match queue.route(domain) {
         Some((_, entry)) => Some(entry.route.as_ref()?),
@@ -92,7 +92,7 @@ pub fn target(queue: &Queue, recipient: &Recipient, tls_request: TlsRequest) -> 
     let protocol = route.map_or_else(Protocol::default, |route| route.protocol);
     let spoken = if protocol == Protocol::Lmtp { "/lmtp" } else { "" };
     let key = format!("{hosts}/{}{floor}{pinned}{spoken}{requested}", tls.word());
-    Some(NextHop { key, source, tls, tls_min, pins, protocol, tls_request })
+    Some(NextHop { destination: key, source, tls, tls_min, pins, protocol, tls_request })
 }
 
 /// Whether an operator has said where a domain's mail goes, by its own name or that of a parent.
@@ -104,28 +104,28 @@ pub fn is_routed(queue: &Queue, domain: &str) -> bool {
 /// addressed.
 pub fn is_backscatter(queue: &Queue, envelope: &Envelope, number: u16) -> bool {
     let is_unknown = |to: &Recipient| !is_routed(queue, to.address.domain());
-    envelope.is_notice(number) && envelope.recipients.get(number as usize).is_some_and(is_unknown)
+    envelope.is_dsn(number) && envelope.recipients.get(number as usize).is_some_and(is_unknown)
 }
 
 /// The destination of a message's recipient; `None` while it is held, or if there is none of this
 /// number. Mail without a sender to domains that no operator has said anything of has destinations
 /// of its own: strangers can have much of it made, and say where it goes.
-pub fn target_of(queue: &Queue, message: &Message, number: u16) -> Option<NextHop> {
+pub fn next_hop_of(queue: &Queue, message: &Message, number: u16) -> Option<NextHop> {
     let envelope = &message.envelope;
     let recipient = envelope.recipients.get(number as usize)?;
-    let mut target = target(queue, recipient, envelope.tls_wish())?;
+    let mut target = next_hop_for(queue, recipient, envelope.tls_request())?;
     if envelope.sender.0.is_none()
         && matches!(target.source, HostSource::Mx(_))
         && !is_routed(queue, recipient.address.domain())
     {
-        target.key += BACKSCATTER_SUFFIX;
+        target.destination += BACKSCATTER_SUFFIX;
     }
     Some(target)
 }
 
 /// Whether some of its pending recipients are held.
 pub fn is_held(queue: &Queue, message: &Message) -> bool {
-    message.pending().any(|n| target_of(queue, message, n).is_none())
+    message.pending().any(|n| next_hop_of(queue, message, n).is_none())
 }
 
 /// True if any recipient's route forbids plaintext, or is on hold and so unknown.
@@ -173,7 +173,7 @@ pub fn is_too_old(
     let lifetime = lifetime_ms(queue, &message.envelope, number, lifetimes);
     let since = queue.route(recipient.address.domain()).map(|(_, entry)| entry.since);
     is_expired(message.id.created_at(), lifetime, now)
-        && target(queue, recipient, TlsRequest::None).is_some()
+        && next_hop_for(queue, recipient, TlsRequest::None).is_some()
         && since.is_none_or(|since| is_expired(since, lifetime.min(AFTER_CHANGE_MS), now))
 }
 
@@ -231,7 +231,8 @@ mod tests {
     #[test]
     fn the_table() {
         let key = |changes: &[_], anywhere| {
-            target(&changed(changes), &recipient(anywhere), TlsRequest::None).map(|target| target.key)
+            next_hop_for(&changed(changes), &recipient(anywhere), TlsRequest::None)
+                .map(|target| target.destination)
         };
         let (own, wide) = (("a.example", to("own")), ("*", to("wide")));
         let hold = ("a.example", RouteChange::Hold);

@@ -117,8 +117,8 @@ impl DestinationFacts<'_> {
             name: name.clone(),
             address: SocketAddr::new(address, port),
             protocol: next_hop.protocol,
-            need: requirement.clone(),
-            grounds: reason.clone(),
+            tls_requirement: requirement.clone(),
+            tls_reason: reason.clone(),
             is_proven: self.mx.are_proven,
             is_of_route: matches!(next_hop.source, HostSource::Hosts(_)),
             preference,
@@ -174,7 +174,7 @@ impl HostResolver {
     /// # Errors
     /// If the trust anchor cannot be read.
     pub fn new(
-        settings: &config::Dns,
+        settings: &config::DnsSection,
         tls: ClientTls,
         policies: Arc<StsCache>,
     ) -> anyhow::Result<HostResolver> {
@@ -503,7 +503,7 @@ fn tlsa(data: RData) -> Option<dane::Tlsa> {
 ///
 /// # Errors
 /// Why they cannot be looked up.
-pub(crate) async fn published(settings: &config::Dns, name: &str) -> anyhow::Result<Vec<dane::Tlsa>> {
+pub(crate) async fn published(settings: &config::DnsSection, name: &str) -> anyhow::Result<Vec<dane::Tlsa>> {
     match Dns::new(settings)?.lookup_plain(name, RecordType::TLSA).await {
         Ok(found) => Ok(found.records.into_iter().filter_map(tlsa).collect()),
         Err(LookupFailure::NoName | LookupFailure::NoRecords) => Ok(Vec::new()),

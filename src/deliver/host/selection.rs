@@ -83,7 +83,8 @@ impl HostAttempts {
             self.own_preference = Some(host.preference);
         }
         // An unauthenticated greeting is no reason to bounce mail that requires TLS.
-        self.is_loop &= is_self && host.is_best_mx && !matches!(host.need, TlsRequirement::Always(_));
+        self.is_loop &=
+            is_self && host.is_best_mx && !matches!(host.tls_requirement, TlsRequirement::Always(_));
         self.has_temporary_failure |= !code.is_permanent();
         self.error = Some(ResolveError::after(self.error.take(), why.0));
     }
@@ -131,8 +132,8 @@ mod tests {
             name: format!("mx{preference}.example"),
             address: SocketAddr::from(([192, 0, 2, 1], 25)),
             protocol: Protocol::Smtp,
-            need,
-            grounds: "".into(),
+            tls_requirement: need,
+            tls_reason: "".into(),
             is_proven: false,
             is_of_route: false,
             preference,
@@ -148,7 +149,8 @@ mod tests {
     fn mail_whose_best_host_is_this_relay_comes_back() {
         let queue = Queue::default();
         let recipient = Recipient::new(Mailbox::parse("r@d.example").unwrap(), true);
-        let target = crate::deliver::host::next_hop::target(&queue, &recipient, TlsRequest::None).unwrap();
+        let target =
+            crate::deliver::host::next_hop::next_hop_for(&queue, &recipient, TlsRequest::None).unwrap();
         let rejected = |preference, why: &str| RejectedHost {
             name: "old.example".into(),
             preference,
@@ -196,7 +198,8 @@ mod tests {
     fn a_host_is_there_if_one_of_its_addresses_is() {
         let recipient = Recipient::new(Mailbox::parse("r@d.example").unwrap(), true);
         let target =
-            crate::deliver::host::next_hop::target(&Queue::default(), &recipient, TlsRequest::None).unwrap();
+            crate::deliver::host::next_hop::next_hop_for(&Queue::default(), &recipient, TlsRequest::None)
+                .unwrap();
         let (unreachable, lacks) = (
             || ConnectionError(Diagnostic::parse("4.4.1 timed out".into())),
             || ConnectionError(Diagnostic::parse("5.7.30 no REQUIRETLS".into())),

@@ -83,7 +83,7 @@ impl OperatorActions {
                 return Ok(removal);
             }
             let claimed: Vec<(MessageId, u16)> = outcomes.iter().map(|o| (o.id, o.recipient)).collect();
-            let command = Command::Settle { outcomes, notice: None }.encode().into();
+            let command = Command::Settle { outcomes, dsn: None }.encode().into();
             let (fence, deadline) = (Fence::Term(term), clock::after(COMMIT_TIMEOUT));
             let proposed = self.context.cluster.propose(command, Bytes::new(), fence, false, deadline).await;
             let mut queue = lock(&self.context.queue);
@@ -117,7 +117,7 @@ impl OperatorActions {
             claims.claim(id, &free);
             outcomes.extend(free.into_iter().map(|recipient| {
                 let reply = "removed by an operator".into();
-                RecipientOutcome { id, recipient, fate: DeliveryStatus::Removed, reply }
+                RecipientOutcome { id, recipient, status: DeliveryStatus::Removed, reply }
             }));
         }
         outcomes

@@ -1,7 +1,7 @@
 //! Explains to operators and senders why a recipient is still queued.
 
 use crate::deliver::diagnostic::{Diagnostic, EnhancedStatus};
-use crate::deliver::host::next_hop::target_of;
+use crate::deliver::host::next_hop::next_hop_of;
 use crate::deliver::leadership::{Leadership, down_text};
 use crate::queue::message::{Recipient, RecipientState};
 use crate::queue::{Message, Queue};
@@ -16,8 +16,8 @@ pub(crate) fn for_operator(
     recipient: u16,
 ) -> Option<String> {
     let Recipient { state, last_reply: last, .. } = &message.envelope.recipients[recipient as usize];
-    let next_hop = target_of(queue, message, recipient).filter(|_| *state == RecipientState::Pending);
-    let down = next_hop.and_then(|next_hop| lock(&leadership?.scheduler).why_down(&next_hop.key));
+    let next_hop = next_hop_of(queue, message, recipient).filter(|_| *state == RecipientState::Pending);
+    let down = next_hop.and_then(|next_hop| lock(&leadership?.scheduler).why_down(&next_hop.destination));
     match down {
         _ if last.is_empty() => down.map(|reason| down_text(reason).to_string()),
         Some(DownReason::Failure(why)) if *why != **last => Some(format!("{why}; before that: {last}")),

@@ -6,14 +6,14 @@ use std::sync::{Mutex, MutexGuard};
 use super::backscatter::Backscatter;
 use super::delay_notices::DelayNotices;
 use crate::queue::MessageId;
-use crate::queue::dsn::Action;
+use crate::queue::dsn::DsnAction;
 use crate::sync::lock;
 
 /// DSN state by message. No other lock is taken while one of these is held.
 #[derive(Default)]
 pub(crate) struct DsnTracker {
     /// The first recipient of the one DSN per message and action that returns content.
-    full_returns: Mutex<BTreeMap<MessageId, BTreeMap<Action, u16>>>,
+    full_returns: Mutex<BTreeMap<MessageId, BTreeMap<DsnAction, u16>>>,
     delay_notices: Mutex<DelayNotices>,
     backscatter: Mutex<Backscatter>,
 }
@@ -29,7 +29,7 @@ impl DsnTracker {
 
     /// Reserves the return of content for the DSN beginning with `recipient`; false if another has
     /// it.
-    pub(crate) fn reserve_full_return(&self, id: MessageId, action: Action, recipient: u16) -> bool {
+    pub(crate) fn reserve_full_return(&self, id: MessageId, action: DsnAction, recipient: u16) -> bool {
         *lock(&self.full_returns).entry(id).or_default().entry(action).or_insert(recipient) == recipient
     }
 

@@ -10,7 +10,7 @@ use crate::deliver::attempt::{AttemptResult, AttemptSource, NO_SESSION};
 use crate::deliver::context::DeliveryContext;
 use crate::deliver::host::next_hop::{is_routed, lifetime_ms, route_may_require_tls};
 use crate::maillog::Service;
-use crate::queue::dsn::{self, Action, DsnContext, DsnRecipient, notice};
+use crate::queue::dsn::{self, DsnAction, DsnContext, DsnRecipient, compose};
 use crate::queue::message::{Envelope, Extensions, Recipient, RecipientState, TlsRequest};
 use crate::queue::settlement::{DeliveryStatus, Dsn};
 use crate::queue::{Message, MessageId, feature_level};
@@ -36,7 +36,7 @@ impl Notifier {
     /// Returns the DSN about `results` with its body; `None` if the sender is not notified.
     pub(crate) fn make_dsn(
         &self,
-        action: Action,
+        action: DsnAction,
         message: &Message,
         results: &[AttemptResult],
         source: &AttemptSource,
@@ -45,14 +45,14 @@ impl Notifier {
         let log = |line: String| self.context.log.line(source.session, Service::Bounce, line);
         // A DSN is never answered with a DSN (RFC 5321 §4.5.5, §6.1).
         let Some(sender) = &envelope.sender.0 else {
-            if action == Action::Failed {
+            if action == DsnAction::Failed {
                 log(format!("{id}: undeliverable notice discarded"));
             }
             return None;
         };
         let recipients: Vec<DsnRecipient> = results
             .iter()
-            .filter(|result| action != Action::Failed || envelope.dsn(result.recipient).wants_failure())
+            .filter(|result| action != DsnAction::Failed || envelope.dsn(result.recipient).wants_failure())
             .map(|result| self.recipient_fields(action, envelope, result, source))
             .collect();
         if recipients.is_empty() {
@@ -68,9 +68,9 @@ impl Notifier {
         let required_tls = source.host.as_ref().map_or(has_expired, |host| host.requires_tls);
         let (dsn, body) = self.compose(action, &recipients, message, sender, returns_content, required_tls);
         let kind = match action {
-            Action::Failed => "non-delivery",
-            Action::Relayed | Action::Delivered => "delivery status",
-            Action::Delayed => "delay",
+            DsnAction::Failed => "non-delivery",
+            DsnAction::Relayed | DsnAction::Delivered => "delivery status",
+            DsnAction::Delayed => "delay",
         };
         log(format!("{id}: sender {kind} notification: {}", dsn.id));
         Some((dsn, body))
@@ -78,7 +78,7 @@ impl Notifier {
 
     fn recipient_fields(
         &self,
-        action: Action,
+        action: DsnAction,
         envelope: &Envelope,
         result: &AttemptResult,
         source: &AttemptSource,
@@ -93,7 +93,7 @@ impl Notifier {
             remote: remote.map(|host| host.name.clone()),
             reply: result.diagnostic.text.clone(),
             is_hosts_word: is_reply,
-            until: (action == Action::Delayed).then(|| self.retry_until(envelope, result.recipient)),
+            until: (action == DsnAction::Delayed).then(|| self.retry_until(envelope, result.recipient)),
         }
     }
 
@@ -107,7 +107,7 @@ impl Notifier {
     /// True if an untrusted client may have caused the DSN, and the backscatter limit applies.
     fn may_be_backscatter(
         &self,
-        action: Action,
+        action: DsnAction,
         envelope: &Envelope,
         results: &[AttemptResult],
         source: &AttemptSource,
@@ -117,7 +117,7 @@ impl Notifier {
         let is_public =
             |to: &Recipient| !to.relay_allowed || to.address.to_string().eq_ignore_ascii_case(postmaster);
         // Expiry and an operator's bounce are exempt, because their DSN replaces the message.
-        (source.session != NO_SESSION || action == Action::Delayed)
+        (source.session != NO_SESSION || action == DsnAction::Delayed)
             && results.iter().all(|result| is_public(&envelope.recipients[result.recipient as usize]))
     }
 
@@ -132,14 +132,14 @@ impl Notifier {
     ///
     /// Only the first DSN per action does, and only while the queue has room. Otherwise a message
     /// with many failing recipients would fill the log with copies.
-    fn may_return_content(&self, action: Action, message: &Message, results: &[AttemptResult]) -> bool {
+    fn may_return_content(&self, action: DsnAction, message: &Message, results: &[AttemptResult]) -> bool {
         // The stored recipient states show the DSNs of earlier leaders.
         let was_reported = |(n, recipient): (u16, &Recipient)| match recipient.state {
             RecipientState::Failed | RecipientState::Expired => {
-                action == Action::Failed && message.envelope.dsn(n).wants_failure()
+                action == DsnAction::Failed && message.envelope.dsn(n).wants_failure()
             }
             RecipientState::Delivered => {
-                matches!(action, Action::Relayed | Action::Delivered)
+                matches!(action, DsnAction::Relayed | DsnAction::Delivered)
                     && message.envelope.dsn(n).wants_success()
             }
             RecipientState::Pending | RecipientState::Removed => false,
@@ -152,7 +152,7 @@ impl Notifier {
 
     fn compose(
         &self,
-        action: Action,
+        action: DsnAction,
         recipients: &[DsnRecipient],
         message: &Message,
         sender: &Mailbox,
@@ -174,9 +174,9 @@ impl Notifier {
         let hostname = &config.settings.hostname;
         let context = DsnContext { id, hostname, date: &date, arrival: &arrival, confidential };
         let to = sender.to_string();
-        let mut body = notice(&context, action, message, &to, recipients, &original);
+        let mut body = compose(&context, action, message, &to, recipients, &original);
         if body.len() > BODY_BYTES_MAX {
-            body = notice(&context, action, message, &to, recipients, &dsn::identifying_headers(&original));
+            body = compose(&context, action, message, &to, recipients, &dsn::identifying_headers(&original));
         }
         let envelope = Envelope {
             sender: Default::default(),

@@ -13,7 +13,7 @@ use super::settle::{Settlement, Settler};
 use crate::deliver::attempt::{AttemptResult, AttemptSource};
 use crate::deliver::context::DeliveryContext;
 use crate::deliver::host::next_hop::is_backscatter;
-use crate::queue::dsn::{Action, RECIPIENTS_NAMED_MAX};
+use crate::queue::dsn::{DsnAction, RECIPIENTS_NAMED_MAX};
 use crate::queue::settlement::DeliveryStatus;
 use crate::queue::tables::routes::Protocol;
 use crate::queue::{Message, MessageId};
@@ -69,14 +69,14 @@ impl Results {
         source: &AttemptSource,
         term: Term,
     ) {
-        let mut by_action: BTreeMap<Option<Action>, Vec<AttemptResult>> = BTreeMap::new();
+        let mut by_action: BTreeMap<Option<DsnAction>, Vec<AttemptResult>> = BTreeMap::new();
         for result in results {
             by_action.entry(dsn_action(message, &result, source)).or_default().push(result);
         }
         for (action, mut results) in by_action {
             let fence = match action {
-                None | Some(Action::Relayed | Action::Delivered) => Fence::Any,
-                Some(Action::Failed | Action::Delayed) => Fence::Term(term),
+                None | Some(DsnAction::Relayed | DsnAction::Delivered) => Fence::Any,
+                Some(DsnAction::Failed | DsnAction::Delayed) => Fence::Term(term),
             };
             // Every recipient is named in a DSN, so many recipients need several.
             let per_entry = if action.is_some() { RECIPIENTS_NAMED_MAX } else { usize::MAX };
@@ -117,18 +117,18 @@ impl Results {
 }
 
 /// Returns the kind of DSN that `result` calls for. [`Notifier::make_dsn`] may still suppress it.
-fn dsn_action(message: &Message, result: &AttemptResult, source: &AttemptSource) -> Option<Action> {
+fn dsn_action(message: &Message, result: &AttemptResult, source: &AttemptSource) -> Option<DsnAction> {
     let host = source.host.as_ref();
     let host_notifies = host.is_some_and(|host| host.offers_dsn);
     match result.status {
-        DeliveryStatus::Failed | DeliveryStatus::Expired => Some(Action::Failed),
-        DeliveryStatus::Delayed => Some(Action::Delayed),
+        DeliveryStatus::Failed | DeliveryStatus::Expired => Some(DsnAction::Failed),
+        DeliveryStatus::Delayed => Some(DsnAction::Delayed),
         DeliveryStatus::Delivered
             if !host_notifies && message.envelope.dsn(result.recipient).wants_success() =>
         {
             // Only a mail store makes the final delivery.
             let is_store = host.is_some_and(|host| host.protocol == Protocol::Lmtp);
-            Some(if is_store { Action::Delivered } else { Action::Relayed })
+            Some(if is_store { DsnAction::Delivered } else { DsnAction::Relayed })
         }
         DeliveryStatus::Delivered | DeliveryStatus::Deferred | DeliveryStatus::Removed => None,
     }

@@ -94,7 +94,7 @@ fn cut(reply: &mut String) {
 fn finished_recipients(outcomes: &[RecipientOutcome]) -> impl Iterator<Item = (MessageId, u16)> + '_ {
     outcomes
         .iter()
-        .filter(|o| !matches!(o.fate, DeliveryStatus::Deferred | DeliveryStatus::Delayed))
+        .filter(|o| !matches!(o.status, DeliveryStatus::Deferred | DeliveryStatus::Delayed))
         .map(|o| (o.id, o.recipient))
 }
 
@@ -141,7 +141,7 @@ async fn gather(
             tokio::spawn(async move {
                 let mut names: Vec<(MessageId, u16)> = finished_recipients(&outcomes).collect();
                 names.sort_unstable();
-                let command: Bytes = Command::Settle { outcomes, notice: dsn }.encode().into();
+                let command: Bytes = Command::Settle { outcomes, dsn }.encode().into();
                 loop {
                     let deadline = clock::after(PROPOSE_TIMEOUT);
                     let proposed =

@@ -30,7 +30,7 @@ const RETRY_PAUSES_S: [u64; 4] = [600, 3600, 5 * 3600, 17 * 3600];
 pub async fn run(delivery: Weak<DeliveryEngine>) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let Some(config) = delivery.upgrade().map(|delivery| delivery.setup()) else { return };
+        let Some(config) = delivery.upgrade().map(|delivery| delivery.config()) else { return };
         for (day, counts) in config.dialer.reports.due(clock::unix_s()) {
             if config.settings.tls_reports {
                 tokio::spawn(send(delivery.clone(), day, counts));
@@ -48,7 +48,7 @@ struct PendingReport {
 
 /// Sends one day's reports, unless the engine is dropped.
 async fn send(delivery: Weak<DeliveryEngine>, day: u64, counts: DailyCounts) {
-    let known = delivery.upgrade().map(|delivery| (delivery.setup(), delivery.node_id()));
+    let known = delivery.upgrade().map(|delivery| (delivery.config(), delivery.node_id()));
     let Some((config, node)) = known else { return };
     let (organization, contact) = (&config.settings.hostname, &config.settings.postmaster);
     let reports = counts.reports(&ReportHeader { organization, contact, day, node }).into_iter();
@@ -56,7 +56,7 @@ async fn send(delivery: Weak<DeliveryEngine>, day: u64, counts: DailyCounts) {
         reports.map(|(domain, report)| PendingReport { domain, uri: None, report: report.to_string() });
     drop(config);
     let send_one = |pending| {
-        let config = delivery.upgrade().map(|delivery| delivery.setup());
+        let config = delivery.upgrade().map(|delivery| delivery.config());
         async move {
             match config {
                 Some(config) => send_to_collectors(&config, pending).await,
@@ -84,7 +84,7 @@ async fn send_to_collectors(config: &DeliveryConfig, pending: PendingReport) -> 
     let PendingReport { domain, uri, report } = &pending;
     let uris = match uri {
         Some(uri) => vec![uri.clone()],
-        None => match config.resolve.texts(&format!("_smtp._tls.{domain}")).await {
+        None => match config.resolver.texts(&format!("_smtp._tls.{domain}")).await {
             Ok(records) => collectors(&records),
             Err(why) => {
                 tracing::warn!(domain, why, "it is not known who wants a report on TLS");
@@ -113,7 +113,7 @@ async fn post(config: &DeliveryConfig, uri: &str, report: String) -> anyhow::Res
     let request = Request::post(path)
         .header(CONTENT_TYPE, "application/tlsrpt+json")
         .body(Full::new(Bytes::from(report)))?;
-    let (dns, tls) = config.resolve.dns_and_tls();
+    let (dns, tls) = config.resolver.dns_and_tls();
     let answer = https::ask((host, uri.port_u16().unwrap_or(443)), request, 0, dns, tls).await?;
     ensure!(answer.status().is_success(), "HTTP status {}", answer.status());
     Ok(())

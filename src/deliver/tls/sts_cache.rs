@@ -97,7 +97,7 @@ impl StsCache {
 
     /// What all nodes know of a domain's policy.
     fn shared(&self, domain: &str) -> Option<CachedPolicy> {
-        let FetchedPolicy { id, text, at, .. } = lock(&self.queue).policy(domain)?.clone();
+        let FetchedPolicy { id, text, at, .. } = lock(&self.queue).sts_policy(domain)?.clone();
         let (policy, fetched) = (Policy::parse(&text).ok()?, Duration::from_millis(at.0));
         Some(CachedPolicy { id, policy: Some(policy), fetched, not_before: fetched })
     }

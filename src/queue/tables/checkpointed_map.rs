@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use std::ops::Range;
 
 use bincode::{Decode, Encode};
-use holdfast_cluster::{Rows, SnapshotChunk};
+use holdfast_cluster::{RowSource, SnapshotChunk};
 
 use super::row_codec::{decode_row, encode_row};
 use super::table::{RowChanges, read_rows};
@@ -62,7 +62,7 @@ fn row<E: CheckpointedRow>((key, entry): (&E::Key, &E)) -> (u128, Vec<u8>) {
 
 impl<E: CheckpointedRow> CheckpointedMap<E> {
     /// Loads the map from the newest checkpoint.
-    pub(crate) fn load(rows: Option<&dyn Rows>) -> Result<CheckpointedMap<E>, String> {
+    pub(crate) fn load(rows: Option<&dyn RowSource>) -> Result<CheckpointedMap<E>, String> {
         let mut found = CheckpointedMap::default();
         read_rows(rows, E::KEYS, E::BATCH, |key, row| {
             let (key, entry): (_, E) = (E::key(key), decode_row(E::WHAT, row)?);

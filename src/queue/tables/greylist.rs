@@ -13,7 +13,7 @@ use std::ops::Range;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use bincode::{Decode, Encode};
-use holdfast_cluster::{LogIndex, Rows, SnapshotChunk};
+use holdfast_cluster::{LogIndex, RowSource, SnapshotChunk};
 
 use super::checkpointed_map::{CheckpointedMap, CheckpointedRow};
 use super::table::{RowChanges, Table};
@@ -31,7 +31,7 @@ const TRIPLETS_MAX: usize = ROWS_MAX / 4 * 3;
 /// Longest greylisting delay.
 pub const DELAY_MAX_MS: u64 = 4 * 3_600_000;
 /// Most keys in one command.
-pub const NOTED_MAX: usize = 2000;
+pub const KEYS_PER_COMMAND_MAX: usize = 2000;
 const _: () = assert!(DELAY_MAX_MS < TRIPLET_MS / 2);
 
 /// Lifetime of a triplet (RFC 6647 §5).
@@ -207,7 +207,7 @@ impl Table for Greylist {
         self.rows.snapshot()
     }
 
-    fn load(rows: Option<&dyn Rows>) -> Result<Greylist, String> {
+    fn load(rows: Option<&dyn RowSource>) -> Result<Greylist, String> {
         let rows: CheckpointedMap<GreylistRow> = CheckpointedMap::load(rows)?;
         let triplets = rows.entries().values().filter(|row| !row.is_network).count();
         Ok(Greylist { rows, triplets })

@@ -17,7 +17,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
-use holdfast_cluster::{COMMAND_BYTES_MAX, LogIndex, Rows, SnapshotChunk};
+use holdfast_cluster::{COMMAND_BYTES_MAX, LogIndex, RowSource, SnapshotChunk};
 use serde::{Deserialize, Serialize};
 
 use super::row_codec::{decode_row, encode_row};
@@ -322,7 +322,7 @@ impl Table for Mailboxes {
         })
     }
 
-    fn load(rows: Option<&dyn Rows>) -> Result<Mailboxes, String> {
+    fn load(rows: Option<&dyn RowSource>) -> Result<Mailboxes, String> {
         let mut found = Mailboxes::default();
         read_rows(rows, Self::KEYS, READ_BATCH, |key, row| {
             found.put(key, decode_row("row of mailboxes", row)?)

@@ -21,7 +21,7 @@ pub(super) mod small_tables;
 pub mod sts_policies;
 pub(super) mod table;
 
-use holdfast_cluster::{Delta, LogIndex, Rows, SnapshotChunk};
+use holdfast_cluster::{Delta, LogIndex, RowSource, SnapshotChunk};
 
 use self::table::{TABLE_ROWS_FROM, Table};
 use super::answer::CommandResult;
@@ -85,7 +85,7 @@ macro_rules! row_tables {
                 std::iter::empty()$(.chain(self.$name.snapshot()))+
             }
 
-            pub(crate) fn load(rows: Option<&dyn Rows>) -> Result<RowTables, String> {
+            pub(crate) fn load(rows: Option<&dyn RowSource>) -> Result<RowTables, String> {
                 Ok(RowTables { $($name: <$table>::load(rows)?,)+ })
             }
 

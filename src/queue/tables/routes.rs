@@ -242,7 +242,7 @@ impl<Context> Decode<Context> for RouteChange {
 bincode::impl_borrow_decode!(RouteChange);
 
 /// Returns the feature level that a route change needs.
-pub fn of_change(change: &RouteChange) -> u8 {
+pub fn required_level(change: &RouteChange) -> u8 {
     match change {
         RouteChange::Set(route) if route.greylist => feature_level::GREYLIST,
         RouteChange::Set(route) if route.protocol == Protocol::Lmtp => feature_level::LMTP,

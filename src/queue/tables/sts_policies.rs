@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use bincode::{Decode, Encode};
-use holdfast_cluster::{LogIndex, Rows, SnapshotChunk};
+use holdfast_cluster::{LogIndex, RowSource, SnapshotChunk};
 
 use super::checkpointed_map::{CheckpointedMap, CheckpointedRow};
 use super::table::{RowChanges, Table};
@@ -148,7 +148,7 @@ impl Table for SharedStsPolicies {
         self.known.snapshot()
     }
 
-    fn load(rows: Option<&dyn Rows>) -> Result<SharedStsPolicies, String> {
+    fn load(rows: Option<&dyn RowSource>) -> Result<SharedStsPolicies, String> {
         let known: CheckpointedMap<FetchedPolicy> = CheckpointedMap::load(rows)?;
         let bytes = known.entries().values().map(FetchedPolicy::bytes).sum();
         Ok(SharedStsPolicies { known, bytes })

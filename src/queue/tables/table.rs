@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use holdfast_cluster::{LogIndex, Rows, SnapshotChunk};
+use holdfast_cluster::{LogIndex, RowSource, SnapshotChunk};
 
 use crate::queue::answer::CommandResult;
 use crate::queue::message::ClusterTime;
@@ -38,7 +38,7 @@ pub(crate) trait Table: Default + Send {
     fn snapshot(&self) -> impl Iterator<Item = SnapshotChunk> + Send + use<Self>;
 
     /// Loads the table from the newest checkpoint.
-    fn load(rows: Option<&dyn Rows>) -> Result<Self, String>;
+    fn load(rows: Option<&dyn RowSource>) -> Result<Self, String>;
 
     /// Describes a row for a damage report; `None` if the row is not of this table.
     fn describe_row(row: &[u8]) -> Option<String>;
@@ -46,7 +46,7 @@ pub(crate) trait Table: Default + Send {
 
 /// Calls `each` for every row within `range`, reading `batch` rows at a time.
 pub(super) fn read_rows(
-    rows: Option<&dyn Rows>,
+    rows: Option<&dyn RowSource>,
     range: Range<u128>,
     batch: usize,
     mut each: impl FnMut(u128, &[u8]) -> Result<(), String>,

@@ -84,13 +84,13 @@ impl SessionPolicy for ClientPolicy<'_> {
             let queue = self.context.intake.queue();
             let route = queue.route(mailbox.domain()).filter(|(name, _)| *name != "*");
             let route = route.and_then(|(_, entry)| entry.route.as_ref());
-            (route.is_some(), route.is_some_and(|route| route.greylist), queue.listing(mailbox))
+            (route.is_some(), route.is_some_and(|route| route.greylist), queue.lookup_mailbox(mailbox))
         };
         let facts = DomainFacts { is_routed, listing, is_complete: Intake::is_recent(complete) };
         let right = recipient_policy::recipient(may_relay, facts)?;
         if !may_relay {
             self.check_untrusted(sender, mailbox, wants_greylist)?;
-            if self.context.intake.queue().totals().messages >= self.context.strangers_messages_max {
+            if self.context.intake.queue().totals().messages >= self.context.untrusted_messages_max {
                 return Err(RejectReason::Full);
             }
         }

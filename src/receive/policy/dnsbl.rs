@@ -106,7 +106,7 @@ impl Dnsbl {
     ///
     /// # Errors
     /// If the settings of DNS name a file that cannot be read.
-    pub fn new(zones: &[String], dns: &config::Dns) -> anyhow::Result<Option<Dnsbl>> {
+    pub fn new(zones: &[String], dns: &config::DnsSection) -> anyhow::Result<Option<Dnsbl>> {
         if zones.is_empty() {
             return Ok(None);
         }

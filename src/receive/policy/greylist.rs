@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 use crate::clock;
-use crate::queue::tables::greylist::{GreylistDecision, GreylistKey, GreylistKeys, NOTED_MAX};
+use crate::queue::tables::greylist::{GreylistDecision, GreylistKey, GreylistKeys, KEYS_PER_COMMAND_MAX};
 use crate::receive::intake::Intake;
 use crate::receive::limits::rate_limiter::RateLimiter;
 use crate::smtp::address::{Mailbox, ReversePath};
@@ -38,17 +38,17 @@ struct PendingGreylist {
 }
 
 /// Puts strangers off.
-pub struct Greylist {
+pub struct GreylistPolicy {
     intake: Arc<Intake>,
     pending: Mutex<PendingGreylist>,
     wake: Notify,
     began: Instant,
 }
 
-impl Greylist {
+impl GreylistPolicy {
     /// Nobody was met yet on this node.
-    pub fn new(intake: Arc<Intake>) -> Greylist {
-        Greylist { intake, pending: Mutex::default(), wake: Notify::new(), began: clock::now() }
+    pub fn new(intake: Arc<Intake>) -> GreylistPolicy {
+        GreylistPolicy { intake, pending: Mutex::default(), wake: Notify::new(), began: clock::now() }
     }
 
     fn pending(&self) -> MutexGuard<'_, PendingGreylist> {
@@ -68,7 +68,7 @@ impl Greylist {
         let is_deferred = match decision {
             GreylistDecision::Pass => false,
             GreylistDecision::PassAndLearn => {
-                if pending.networks.len() < NOTED_MAX {
+                if pending.networks.len() < KEYS_PER_COMMAND_MAX {
                     pending.networks.insert(keys.network);
                 }
                 false
@@ -76,7 +76,7 @@ impl Greylist {
             GreylistDecision::Defer => true,
             GreylistDecision::DeferAndLearn if pending.triplets.contains(&keys.triplet) => true,
             // Who cannot be remembered is not put off.
-            GreylistDecision::DeferAndLearn if pending.triplets.len() >= NOTED_MAX => false,
+            GreylistDecision::DeferAndLearn if pending.triplets.len() >= KEYS_PER_COMMAND_MAX => false,
             GreylistDecision::DeferAndLearn => {
                 let now = clock::now().saturating_duration_since(self.began) / WINDOW_MINUTES;
                 if pending.rates.try_charge(client, NEW_TRIPLETS_MAX, now) {

@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::config::secret_file;
-use crate::smtp::auth::{Credentials, Exchange, Step};
+use crate::smtp::auth::{AuthStep, Credentials, Exchange};
 
 /// Passwords that are verified concurrently.
 const VERIFICATIONS_MAX: usize = 2;
@@ -75,7 +75,7 @@ pub fn line(name: &str, password: &str) -> anyhow::Result<String> {
     let credentials = Credentials { name: name.into(), password: password.into() };
     if name.contains(':')
         || name.starts_with('#')
-        || Exchange::Plain.answer(credentials.plain().as_bytes()) != Step::Done(credentials)
+        || Exchange::Plain.answer(credentials.plain().as_bytes()) != AuthStep::Done(credentials)
     {
         bail!("a name and a password have 1 to 255 octets each, and a name no colon");
     }

@@ -58,9 +58,9 @@ impl SessionPolicy for Open {
 fn transcripts() {
     let text = include_str!("../testdata/sessions.txt");
     for case in text.split("\n\n") {
-        let settings = Settings {
+        let settings = SessionSettings {
             hostname: "mx.test".into(),
-            mark: "Holdfast".into(),
+            cluster_marker: "Holdfast".into(),
             postmaster: Mailbox::parse("postmaster@routed.example").unwrap(),
             message_bytes_max: 1000,
             starttls: !case.contains("# without certificates"),
@@ -78,8 +78,8 @@ fn transcripts() {
                 let mut out = String::new();
                 reply.write(&mut out);
                 match action {
-                    Action::StartTls => session = session.encrypted(),
-                    Action::LogIn(who) if who.password == "good" => session.log_in(who.name),
+                    SessionAction::StartTls => session = session.encrypted(),
+                    SessionAction::LogIn(who) if who.password == "good" => session.log_in(who.name),
                     _ => {}
                 }
                 said = Some(out);
@@ -133,9 +133,9 @@ impl SessionPolicy for Proxy {
 }
 
 fn greeted() -> Session {
-    let settings = Settings {
+    let settings = SessionSettings {
         hostname: "mx.test".into(),
-        mark: "Holdfast".into(),
+        cluster_marker: "Holdfast".into(),
         postmaster: Mailbox::parse("postmaster@mx.test").unwrap(),
         message_bytes_max: 1000,
         starttls: false,
@@ -188,9 +188,9 @@ fn who_speaks_http_is_let_go() {
         ["GET / HTTP/1.1", "post /mail HTTP/1.0", "CONNECT mx.test:25 HTTP/1.1", "Host: mx.test", "X-Y: z"]
     {
         let (reply, action) = greeted().line(line.as_bytes(), &Open(true));
-        assert_eq!((reply.code(), action), (500, Action::Close), "{line}");
+        assert_eq!((reply.code(), action), (500, SessionAction::Close), "{line}");
     }
-    assert_eq!(greeted().line(b"HOST mx.test", &Open(true)).1, Action::Continue);
+    assert_eq!(greeted().line(b"HOST mx.test", &Open(true)).1, SessionAction::Continue);
 }
 
 /// P7: octets of a chunk are read whatever is said to it, so that none of them is a command.
@@ -198,22 +198,24 @@ fn who_speaks_http_is_let_go() {
 fn p7_a_chunk_is_read_before_anything_is_said() {
     let mut session = greeted();
     let mut action = |line: &str| session.line(line.as_bytes(), &Open(true)).1;
-    assert_eq!(action("BDAT 7"), Action::Discard(7));
+    assert_eq!(action("BDAT 7"), SessionAction::Discard(7));
     action("MAIL FROM:<a@b.example>");
-    assert_eq!(action("BDAT 7 LAST"), Action::Discard(7));
+    assert_eq!(action("BDAT 7 LAST"), SessionAction::Discard(7));
     action("RCPT TO:<u@elsewhere.example>");
-    assert_eq!(action("BDAT 7 LAST"), Action::Discard(7));
+    assert_eq!(action("BDAT 7 LAST"), SessionAction::Discard(7));
     action("MAIL FROM:<a@b.example>");
     action("RCPT TO:<u@routed.example>");
-    let Action::Chunk { transaction: Some(of), octets: 7, last: false } = action("BDAT 7") else { panic!() };
+    let SessionAction::Chunk { transaction: Some(of), octets: 7, last: false } = action("BDAT 7") else {
+        panic!()
+    };
     assert_eq!(of.recipients.len(), 1);
-    assert_eq!(action("BDAT 8"), Action::Chunk { transaction: None, octets: 8, last: false });
-    assert_eq!(action("BDAT 9 LAST"), Action::Chunk { transaction: None, octets: 9, last: true });
+    assert_eq!(action("BDAT 8"), SessionAction::Chunk { transaction: None, octets: 8, last: false });
+    assert_eq!(action("BDAT 9 LAST"), SessionAction::Chunk { transaction: None, octets: 9, last: true });
     for line in ["BDAT seven", "BDAT\t7", "BDAT 7\0 LAST", "BDAT 7\r LAST", "bdat", "BDATA 7"] {
-        assert_eq!(action(line), Action::Close, "{line:?}");
+        assert_eq!(action(line), SessionAction::Close, "{line:?}");
     }
-    assert_eq!(session.long_line(b"bdat 7").1, Action::Close);
-    assert_eq!(session.bare_line().1, Action::Close);
+    assert_eq!(session.long_line(b"bdat 7").1, SessionAction::Close);
+    assert_eq!(session.bare_line().1, SessionAction::Close);
 }
 
 #[test]
@@ -226,7 +228,7 @@ fn chunks_on_their_way_when_one_was_refused_are_no_errors() {
     session.chunk_refused(None);
     for _ in 0..=2 * ERRORS_MAX {
         let (reply, action) = session.line(b"BDAT 5", &Open(true));
-        assert_eq!((reply.code(), action), (503, Action::Discard(5)));
+        assert_eq!((reply.code(), action), (503, SessionAction::Discard(5)));
     }
     assert_eq!(session.errors(), 0);
     assert_eq!(session.line(b"MAIL FROM:<a@b.example>", &Open(true)).0.code(), 250);
@@ -237,7 +239,7 @@ fn chunks_on_their_way_when_one_was_refused_are_no_errors() {
     }
     assert_eq!(
         session.line(b"BDAT 0", &Open(true)),
-        (Reply::new(421, "4.7.0", "mx.test Error: too many errors"), Action::Close)
+        (Reply::new(421, "4.7.0", "mx.test Error: too many errors"), SessionAction::Close)
     );
 }
 
@@ -302,7 +304,7 @@ fn what_was_forwarded_for_somebody_else_is_over_with_its_message() {
         between.iter().for_each(|line| drop(say(line)));
         say("MAIL FROM:<a@b.example>");
         say("RCPT TO:<u@routed.example>");
-        let (_, Action::Data(of)) = say("DATA") else { panic!() };
+        let (_, SessionAction::Data(of)) = say("DATA") else { panic!() };
         assert_eq!(of.forwarded_for.is_some(), is_known, "{between:?}");
     }
 }
@@ -310,7 +312,7 @@ fn what_was_forwarded_for_somebody_else_is_over_with_its_message() {
 /// A login within a message is none (RFC 4954 §4).
 #[test]
 fn nobody_logs_in_within_a_message() {
-    let settings = Settings { logins: true, ..(*greeted().settings).clone() };
+    let settings = SessionSettings { logins: true, ..(*greeted().settings).clone() };
     let (mut session, known) =
         (Session::new(settings.into(), true).0, Proxy { may_relay: true, ..Proxy::default() });
     let mut code = |line: &str| session.line(line.as_bytes(), &known).0.code();
@@ -324,7 +326,7 @@ fn a_postmaster_who_cannot_be_reached_has_no_mail_taken() {
     let ways = [("postmaster@mx.test", 451), ("who@elsewhere.example", 250), ("who@routed.example", 250)];
     for (postmaster, code) in ways {
         let postmaster = Mailbox::parse(postmaster).unwrap();
-        let settings = Settings { postmaster, ..(*greeted().settings).clone() };
+        let settings = SessionSettings { postmaster, ..(*greeted().settings).clone() };
         let mut session = Session::new(settings.into(), false).0;
         for line in ["EHLO c.example", "MAIL FROM:<a@b.example>"] {
             session.line(line.as_bytes(), &Open(true));
@@ -376,10 +378,10 @@ fn chunks_that_bring_nothing_have_an_end() {
 fn too_many_errors_end_the_session() {
     let mut session = greeted();
     for _ in 0..ERRORS_MAX {
-        assert_eq!(session.line(b"XYZZY", &Open(true)).1, Action::Continue);
+        assert_eq!(session.line(b"XYZZY", &Open(true)).1, SessionAction::Continue);
     }
     let (reply, action) = session.line(b"XYZZY", &Open(true));
-    assert_eq!((reply.code(), action), (421, Action::Close));
+    assert_eq!((reply.code(), action), (421, SessionAction::Close));
 }
 
 /// RFC 3207 §4.2: whoever stands between could have said it.
@@ -429,9 +431,9 @@ fn the_table_of_transitions() {
         SessionState::Mail { .. } => "recipients",
         SessionState::Chunks { .. } => "chunks",
     };
-    let settings = |require_tls, logins| Settings {
+    let settings = |require_tls, logins| SessionSettings {
         hostname: "mx.test".into(),
-        mark: "Holdfast".into(),
+        cluster_marker: "Holdfast".into(),
         postmaster: Mailbox::parse("postmaster@mx.test").unwrap(),
         message_bytes_max: 1000,
         starttls: true,

@@ -7,7 +7,7 @@ use crate::queue::retry::Backoff;
 fn scheduler() -> Scheduler {
     let probe = Backoff { min_ms: 1000, max_ms: 8000 };
     let pace = ConcurrencyPolicy { connections_initial: 2, connections_max: 4, probe };
-    Scheduler::new(ConnectionLimits { connections_max: 10, pace })
+    Scheduler::new(ConnectionLimits { connections_max: 10, per_destination: pace })
 }
 
 fn job(n: u16) -> Job {

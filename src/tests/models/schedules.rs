@@ -151,7 +151,7 @@ fn command(recipients: u8, term: u8, entry: Entry) -> Option<Command> {
         extensions: Default::default(),
     };
     let outcome = |recipient: u8, fate| {
-        vec![RecipientOutcome { id: id(), recipient: recipient.into(), fate, reply: "so".into() }]
+        vec![RecipientOutcome { id: id(), recipient: recipient.into(), status: fate, reply: "so".into() }]
     };
     match entry {
         Entry::First => None,
@@ -162,13 +162,13 @@ fn command(recipients: u8, term: u8, entry: Entry) -> Option<Command> {
         }
         Entry::Withdraw => Some(Command::Withdraw { id: id() }),
         Entry::Delivered(n) => {
-            Some(Command::Settle { outcomes: outcome(n, DeliveryStatus::Delivered), notice: None })
+            Some(Command::Settle { outcomes: outcome(n, DeliveryStatus::Delivered), dsn: None })
         }
         Entry::Failed(n) => {
             // Each leader gives its notice an id of its own.
             let id = MessageId::new(ClusterTime(1_000_001), u64::from(term), 1, n.into());
             let notice = Some(Dsn { id, envelope: envelope(None, &["s@o.example".into()]) });
-            Some(Command::Settle { outcomes: outcome(n, DeliveryStatus::Failed), notice })
+            Some(Command::Settle { outcomes: outcome(n, DeliveryStatus::Failed), dsn: notice })
         }
     }
 }
@@ -215,7 +215,7 @@ impl State {
     /// The queue as the leader has it, with what it alone knows.
     fn leaders_queue(&self) -> Queue {
         let (mut queue, _) = self.fold();
-        queue.begin_journal();
+        queue.begin_change_feed();
         if self.leader.has_opened {
             queue.mark_opened(id());
         }

@@ -18,7 +18,7 @@ use crate::limits::{BODY_BYTES_MAX, MOVE_ROUND_BYTES, SCRUB_WINDOW_BYTES};
 use crate::log::record_io::{body_crc_at, header_at, read};
 use crate::log::recovery::{self, FoundRecord};
 use crate::log::request::WriteEffect;
-use crate::log::shared::Inner;
+use crate::log::shared::LogShared;
 use crate::log::state::LogState;
 use crate::position::{Location, LogIndex, SegmentId};
 use crate::record::{Kind, Record};
@@ -59,7 +59,10 @@ fn known(state: &LogState, id: SegmentId) -> VecDeque<LiveRecord> {
 
 impl Compaction {
     /// Begins with the sparsest segment that was not `tried` lately, if there is one that is worth it and there is room for what is live in it.
-    pub(super) fn begin(inner: &Inner, tried: &BTreeSet<SegmentId>) -> std::io::Result<Option<Compaction>> {
+    pub(super) fn begin(
+        inner: &LogShared,
+        tried: &BTreeSet<SegmentId>,
+    ) -> std::io::Result<Option<Compaction>> {
         let percent = inner.options.move_below_percent;
         let room = inner.room_to_move();
         let (segment, file, end) = {
@@ -100,7 +103,7 @@ impl Compaction {
     ///
     /// # Errors
     /// If what is live cannot be read.
-    pub(super) fn next(&mut self, inner: &Inner) -> Result<Vec<(Record, WriteEffect)>, ReadError> {
+    pub(super) fn next(&mut self, inner: &LogShared) -> Result<Vec<(Record, WriteEffect)>, ReadError> {
         let mut copies = Vec::new();
         let mut bytes = 0;
         while bytes < MOVE_ROUND_BYTES
@@ -118,11 +121,11 @@ impl Compaction {
 
     fn body(
         &self,
-        inner: &Inner,
+        inner: &LogShared,
         index: LogIndex,
         location: Location,
     ) -> Result<Option<(Record, WriteEffect)>, ReadError> {
-        let live = |inner: &Inner| match inner.state().bodies.get(&index) {
+        let live = |inner: &LogShared| match inner.state().bodies.get(&index) {
             Some((ticket, place)) if *place == Some(location) => Some(*ticket),
             _ => None,
         };
@@ -152,12 +155,12 @@ impl Compaction {
 
     fn row(
         &self,
-        inner: &Inner,
+        inner: &LogShared,
         key: u128,
         location: Location,
     ) -> Result<Option<(Record, WriteEffect)>, ReadError> {
         let live =
-            |inner: &Inner| inner.state().rows.get(&key).is_some_and(|place| place.location == location);
+            |inner: &LogShared| inner.state().rows.get(&key).is_some_and(|place| place.location == location);
         if !live(inner) {
             return Ok(None);
         }

@@ -20,8 +20,8 @@ use std::time::{Duration, Instant};
 use crate::clock;
 use crate::codec::{self, DeletedKeys, Intent, SalvageReset};
 use crate::limits::ERASE_ROUND_BYTES_MAX;
-use crate::log::request::{Request, WriteEffect};
-use crate::log::shared::Inner;
+use crate::log::request::{WriteEffect, WriteRequest};
+use crate::log::shared::LogShared;
 use crate::position::{LogIndex, LogPosition, SegmentId};
 use crate::record::{Kind, Record};
 use crate::threading::mpsc::{SyncSender, channel};
@@ -50,8 +50,8 @@ struct CompactionProgress {
 const INTENT_RANGES_MAX: usize = 50_000;
 
 pub(crate) struct Eraser {
-    pub(crate) inner: Arc<Inner>,
-    pub(crate) requests: SyncSender<Request>,
+    pub(crate) inner: Arc<LogShared>,
+    pub(crate) requests: SyncSender<WriteRequest>,
 }
 
 impl Eraser {
@@ -78,7 +78,7 @@ impl Eraser {
         let active = self.inner.state().segments.last_key_value().map(|(id, _)| *id);
         if active.is_some_and(|id| self.inner.must_roll_for_key(id)) {
             // If the log has closed nobody reads it any more.
-            drop(self.requests.send(Request { records: Vec::new(), done: None }));
+            drop(self.requests.send(WriteRequest { records: Vec::new(), done: None }));
         }
     }
 
@@ -86,7 +86,7 @@ impl Eraser {
     fn write(&self, records: Vec<(Record, WriteEffect)>) -> Result<(), String> {
         let (sender, receiver) = channel();
         let done = Box::new(move |result| drop(sender.send(result)));
-        self.requests.send(Request { records, done: Some(done) }).map_err(|_| "the log has closed")?;
+        self.requests.send(WriteRequest { records, done: Some(done) }).map_err(|_| "the log has closed")?;
         match receiver.recv() {
             Ok(Ok(())) => Ok(()),
             Ok(Err(e)) => Err(e.to_string()),
@@ -188,7 +188,7 @@ impl Eraser {
     fn record_round_synced(&self) {
         let records = vec![(Record::of(Kind::Intent, codec::encode(&Intent::none())), WriteEffect::None)];
         // If the log has closed nobody reads it any more.
-        drop(self.requests.send(Request { records, done: None }));
+        drop(self.requests.send(WriteRequest { records, done: None }));
     }
 
     /// Moves the next records out of a mostly dead segment.

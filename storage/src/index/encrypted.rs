@@ -11,14 +11,14 @@ use crate::encryption::Keyring;
 /// An index store that encrypts its rows. Rows of another key count as stale and are rewritten.
 pub struct EncryptedIndexStore<S> {
     /// The place.
-    pub shelf: S,
+    pub store: S,
     /// At-rest keys. Without an active key, rows are stored unencrypted.
     pub keys: Keyring,
 }
 
 impl<S: IndexStore> IndexStore for EncryptedIndexStore<S> {
     fn open(&self) -> Result<Arc<dyn Index>, IndexFailed> {
-        let index = self.shelf.open()?;
+        let index = self.store.open()?;
         Ok(match self.keys.active_key() {
             Some(_) => Arc::new(EncryptedIndex { index, keys: self.keys.clone() }),
             None => index,
@@ -26,11 +26,11 @@ impl<S: IndexStore> IndexStore for EncryptedIndexStore<S> {
     }
 
     fn set_aside(&self) -> std::io::Result<()> {
-        self.shelf.set_aside()
+        self.store.set_aside()
     }
 
     fn discard(&self) -> std::io::Result<()> {
-        self.shelf.discard()
+        self.store.discard()
     }
 }
 

@@ -69,7 +69,7 @@ pub trait IndexStore: Send + 'static {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IndexState {
     /// Being opened, or being compared with the log.
-    Folding,
+    Rebuilding,
     /// It agrees with the log as far as it was told.
     Ready,
     /// It failed and was set aside, or there is no room for it; a new one is folded soon.
@@ -123,7 +123,7 @@ impl Rows {
         let shared = Arc::new(SharedIndex {
             log,
             index: Mutex::new(None),
-            state: Mutex::new(if store.is_some() { IndexState::Folding } else { IndexState::Aside }),
+            state: Mutex::new(if store.is_some() { IndexState::Rebuilding } else { IndexState::Aside }),
             failed: Mutex::new(None),
             behind: AtomicBool::new(false),
         });
@@ -149,7 +149,7 @@ impl Rows {
     }
 
     /// How the index is doing.
-    pub fn standing(&self) -> IndexState {
+    pub fn index_state(&self) -> IndexState {
         *lock(&self.shared.state)
     }
 
@@ -264,7 +264,7 @@ impl IndexMaintainer {
     fn run(self, events: Receiver<IndexEvent>) {
         let mut failed_at = None;
         loop {
-            *lock(&self.shared.state) = IndexState::Folding;
+            *lock(&self.shared.state) = IndexState::Rebuilding;
             let served = self.open_and_serve(&events);
             drop(lock(&self.shared.index).take());
             let Err(why) = served else { return };

@@ -37,18 +37,18 @@ struct IndexContents {
 
 /// A place for a lying index. Clones share it; it outlives a node as a directory would.
 #[derive(Clone)]
-pub struct SimShelf {
+pub struct SimIndexStore {
     state: Arc<Mutex<IndexContents>>,
     lie: Arc<Mutex<Lie>>,
 }
 
-impl Default for SimShelf {
-    fn default() -> SimShelf {
-        SimShelf { state: Arc::default(), lie: Arc::new(Mutex::new(Lie::None)) }
+impl Default for SimIndexStore {
+    fn default() -> SimIndexStore {
+        SimIndexStore { state: Arc::default(), lie: Arc::new(Mutex::new(Lie::None)) }
     }
 }
 
-impl SimShelf {
+impl SimIndexStore {
     fn state(&self) -> MutexGuard<'_, IndexContents> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -84,7 +84,7 @@ impl SimShelf {
     }
 }
 
-impl IndexStore for SimShelf {
+impl IndexStore for SimIndexStore {
     fn open(&self) -> Result<Arc<dyn Index>, IndexFailed> {
         let lie = *self.lie.lock().unwrap_or_else(PoisonError::into_inner);
         if lie == Lie::Shut {
@@ -106,7 +106,7 @@ impl IndexStore for SimShelf {
     }
 }
 
-impl Index for SimShelf {
+impl Index for SimIndexStore {
     fn get(&self, key: u128) -> Result<Option<Bytes>, IndexFailed> {
         let lie = self.check()?;
         let mut state = self.state();

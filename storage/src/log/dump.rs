@@ -29,7 +29,7 @@ pub enum BodyState {
 
 /// A line of a dump.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Line {
+pub enum DumpLine {
     /// A record.
     Record {
         /// Its segment, and the file of that.
@@ -62,7 +62,7 @@ pub enum Line {
 ///
 /// # Errors
 /// If the superblock is unreadable, or a record is encrypted with a missing key.
-pub fn dump(disk: &dyn Disk, keys: &Keyring, each: &mut dyn FnMut(Line)) -> Result<(), OpenError> {
+pub fn dump(disk: &dyn Disk, keys: &Keyring, each: &mut dyn FnMut(DumpLine)) -> Result<(), OpenError> {
     let Some(superblock) = Superblock::load(disk)? else {
         return Err(OpenError::Damaged {
             at: disk.name(),
@@ -90,10 +90,10 @@ pub fn dump(disk: &dyn Disk, keys: &Keyring, each: &mut dyn FnMut(Line)) -> Resu
         let erased = erased.get(id).unwrap_or(&none);
         let segment = (*id, file_name(*slot));
         let mut holes = scanned.holes.iter().peekable();
-        let mut tell_holes = |before: u32, each: &mut dyn FnMut(Line)| {
+        let mut tell_holes = |before: u32, each: &mut dyn FnMut(DumpLine)| {
             while let Some(hole) = holes.next_if(|hole| hole.from < before) {
                 let (from, to, why) = (hole.from, hole.to, hole.why.to_string());
-                each(Line::Hole { segment: segment.clone(), from, to, why });
+                each(DumpLine::Hole { segment: segment.clone(), from, to, why });
             }
         };
         for found in &scanned.records {
@@ -106,7 +106,7 @@ pub fn dump(disk: &dyn Disk, keys: &Keyring, each: &mut dyn FnMut(Line)) -> Resu
                 _ => BodyState::Damaged,
             };
             let bytes = (l.head_bytes, l.body_bytes);
-            each(Line::Record {
+            each(DumpLine::Record {
                 segment: segment.clone(),
                 offset: l.offset,
                 kind: found.kind,

@@ -44,7 +44,7 @@ pub enum SurvivingItem<'a> {
 ///
 /// # Errors
 /// If both copies of the superblock are damaged. Without one there is nothing to tell.
-pub fn remains(
+pub fn surviving_items(
     disk: &dyn Disk,
     keys: &Keyring,
     each: &mut dyn FnMut(SurvivingItem<'_>),

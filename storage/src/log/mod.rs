@@ -53,8 +53,8 @@ use crate::scrub::Scrubber;
 use crate::threading::mpsc::{SyncSender, channel, sync_channel};
 use crate::threading::thread;
 use opened::{Hole, OpenedLog};
-use request::{Request, WriteEffect};
-use shared::Inner;
+use request::{WriteEffect, WriteRequest};
+use shared::LogShared;
 use writer::Writer;
 
 pub use checkpoint::{Checkpoint, Replacement};
@@ -78,8 +78,8 @@ pub struct LostBody {
 
 /// A node's log. Dropping it completes queued requests and stops its threads.
 pub struct Log {
-    inner: Arc<Inner>,
-    requests: Option<SyncSender<Request>>,
+    inner: Arc<LogShared>,
+    requests: Option<SyncSender<WriteRequest>>,
     threads: Vec<thread::JoinHandle<()>>,
 }
 
@@ -122,8 +122,14 @@ impl Log {
         mut opened: OpenedLog,
     ) -> Result<(Log, Recovered), OpenError> {
         opened.state.synced = opened.synced;
-        let inner =
-            Arc::new(Inner::new(disk, identity, options, opened.state, opened.superblock, opened.next_slot));
+        let inner = Arc::new(LogShared::new(
+            disk,
+            identity,
+            options,
+            opened.state,
+            opened.superblock,
+            opened.next_slot,
+        ));
         let (requests, receiver) = sync_channel(WRITER_QUEUE_MAX);
         let reset = opened.salvage.as_ref().map(|(reset, _)| *reset);
         let writer = Writer::new(inner.clone(), opened.heads, opened.synced, reset);
@@ -165,7 +171,7 @@ impl Log {
         eraser.end_salvage(unreadable)
     }
 
-    fn send(&self, request: Request) {
+    fn send(&self, request: WriteRequest) {
         let Some(requests) = &self.requests else { return };
         if let Err(refused) = requests.send(request) {
             let why = self.inner.state().failed.clone().unwrap_or_else(|| "closed".into());
@@ -187,7 +193,7 @@ impl Log {
                 records.push((Record { kind: Kind::Entry, at, head, body }, WriteEffect::Entry(ticket)));
             }
         }
-        self.send(Request { records, done: Some(done) });
+        self.send(WriteRequest { records, done: Some(done) });
     }
 
     /// Records a vote. `done` runs once the vote is durable.
@@ -200,7 +206,7 @@ impl Log {
             done(result);
         });
         let record = Record::of(Kind::Vote, codec::encode(&vote));
-        self.send(Request { records: vec![(record, WriteEffect::None)], done: Some(done) });
+        self.send(WriteRequest { records: vec![(record, WriteEffect::None)], done: Some(done) });
     }
 
     /// Records this node's possible losses and its new vote. `done` runs once both are durable.
@@ -215,7 +221,7 @@ impl Log {
             done(result);
         });
         let record = Record::of(Kind::Reset, codec::encode(&reset));
-        self.send(Request { records: vec![(record, WriteEffect::None)], done: Some(done) });
+        self.send(WriteRequest { records: vec![(record, WriteEffect::None)], done: Some(done) });
     }
 
     /// Clears [`Recovered::ambiguous_tail`] for later opens. Call it after recording the entries
@@ -238,14 +244,14 @@ impl Log {
         // first.
         let at = LogPosition { index: from, ..LogPosition::default() };
         let record = Record { at, ..Record::of(Kind::Truncate, Vec::new()) };
-        self.send(Request { records: vec![(record, WriteEffect::None)], done: None });
+        self.send(WriteRequest { records: vec![(record, WriteEffect::None)], done: None });
         self.inner.state().truncate_from(from);
     }
 
     /// Purges the entries up to `floor`. Their live bodies stay.
     pub fn purge(&self, floor: LogPosition) {
         let record = Record { at: floor, ..Record::of(Kind::Floor, Vec::new()) };
-        self.send(Request { records: vec![(record, WriteEffect::None)], done: None });
+        self.send(WriteRequest { records: vec![(record, WriteEffect::None)], done: None });
         self.inner.state().purge(floor);
     }
 
@@ -260,7 +266,7 @@ impl Log {
             ticket
         };
         let record = Record { kind: Kind::Body, at, head: Bytes::new(), body };
-        self.send(Request { records: vec![(record, WriteEffect::Body(ticket))], done: Some(done) });
+        self.send(WriteRequest { records: vec![(record, WriteEffect::Body(ticket))], done: Some(done) });
     }
 
     /// Stores a replacement for a lost or missing body. The caller has verified its bytes.
@@ -281,7 +287,7 @@ impl Log {
             (LogPosition { term, index }, ticket, mend)
         };
         let record = Record { kind: Kind::Body, at, head: Bytes::new(), body };
-        self.send(Request {
+        self.send(WriteRequest {
             records: vec![(record, WriteEffect::MendedBody(ticket, mend))],
             done: Some(done),
         });
@@ -384,7 +390,7 @@ impl Log {
     }
 
     /// The at-rest key that encrypts new records.
-    pub fn sealing(&self) -> Option<KeyId> {
+    pub fn active_key(&self) -> Option<KeyId> {
         self.inner.options.keys.active_key()
     }
 

@@ -138,7 +138,7 @@ impl Log {
     }
 
     /// Returns the last durable position and the highest index with a lost body.
-    pub fn has(&self) -> (Option<LogPosition>, Option<LogIndex>) {
+    pub fn last_durable_and_lost(&self) -> (Option<LogPosition>, Option<LogIndex>) {
         let state = self.inner.state();
         let written = state.slots.iter().rposition(|slot| slot.location.is_some());
         let last = written.map(|n| {

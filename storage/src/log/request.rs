@@ -37,7 +37,7 @@ pub(crate) enum WriteEffect {
 }
 
 /// Records to write in order, and the completion to run once all are durable.
-pub(crate) struct Request {
+pub(crate) struct WriteRequest {
     pub(crate) records: Vec<(Record, WriteEffect)>,
     pub(crate) done: Option<Completion>,
 }

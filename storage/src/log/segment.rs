@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::shared::Inner;
+use super::shared::LogShared;
 use super::state::Segment;
 use crate::codec::SalvageReset;
 use crate::disk::{Disk, DiskFile};
@@ -67,7 +67,7 @@ pub(super) fn create(disk: &dyn Disk, slot: u32, bytes: u64) -> std::io::Result<
     Ok(file)
 }
 
-impl Inner {
+impl LogShared {
     /// A zeroed file for a new segment: from the pool, or made now if the pool is empty.
     pub(super) fn take_segment_file(&self) -> std::io::Result<(u32, Arc<dyn DiskFile>)> {
         if let Some(spare) = lock(&self.pool).pop() {

@@ -56,7 +56,7 @@ pub struct ScrubReport {
 }
 
 /// State shared by the log handle and the writer, eraser and scrub threads.
-pub(crate) struct Inner {
+pub(crate) struct LogShared {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) identity: Identity,
     pub(crate) segment_bytes: u64,
@@ -73,7 +73,7 @@ pub(crate) struct Inner {
     pub(crate) wake: Condvar,
 }
 
-impl Inner {
+impl LogShared {
     pub(super) fn new(
         disk: Arc<dyn Disk>,
         identity: Identity,
@@ -81,8 +81,8 @@ impl Inner {
         state: LogState,
         superblock: Superblock,
         next_slot: u32,
-    ) -> Inner {
-        Inner {
+    ) -> LogShared {
+        LogShared {
             segment_bytes: superblock.contents.segment_bytes,
             disk,
             identity,
@@ -135,7 +135,7 @@ impl Inner {
         *wait(&self.wake, &self.stop, stop, how_long)
     }
 
-    /// Ends every current and future [`Inner::pause`].
+    /// Ends every current and future [`LogShared::pause`].
     pub(super) fn close(&self) {
         *lock(&self.stop) = true;
         self.wake.notify_all();

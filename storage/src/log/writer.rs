@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use super::batch::{self, Batch, Placed};
 use super::heads::LogHeads;
-use super::request::{Completion, Request, WriteEffect};
+use super::request::{Completion, WriteEffect, WriteRequest};
 use super::segment::is_disk_full;
-use super::shared::Inner;
+use super::shared::LogShared;
 use super::state::{LogState, RowPlace, Segment};
 use crate::codec::{self, SalvageReset, SegmentHead};
 use crate::disk::DiskFile;
@@ -45,7 +45,7 @@ struct OpenCheckpoint {
 type OpenCheckpoints = BTreeMap<u64, OpenCheckpoint>;
 
 pub(super) struct Writer {
-    inner: Arc<Inner>,
+    inner: Arc<LogShared>,
     active: SegmentId,
     /// Keys of the active segment.
     keys: SegmentKeys,
@@ -66,7 +66,7 @@ pub(super) struct Writer {
 impl Writer {
     /// Creates a writer that continues the log at `synced`.
     pub(super) fn new(
-        inner: Arc<Inner>,
+        inner: Arc<LogShared>,
         heads: LogHeads,
         synced: (SegmentId, u32),
         salvage_reset: Option<SalvageReset>,
@@ -87,7 +87,7 @@ impl Writer {
     }
 
     /// Runs until all senders are gone or the disk fails.
-    pub(super) fn run(mut self, requests: Receiver<Request>) {
+    pub(super) fn run(mut self, requests: Receiver<WriteRequest>) {
         let mut marked = true;
         loop {
             if self.waiting.is_empty() {
@@ -111,7 +111,7 @@ impl Writer {
     }
 
     /// Takes requests without blocking, until a full batch waits.
-    fn fill_batch(&mut self, requests: &Receiver<Request>) {
+    fn fill_batch(&mut self, requests: &Receiver<WriteRequest>) {
         let mut queued: usize = self.waiting.iter().map(|(r, _)| r.stored_bytes(&self.keys)).sum();
         while queued < BATCH_BYTES_MAX {
             let Ok(request) = requests.try_recv() else { break };
@@ -121,7 +121,7 @@ impl Writer {
     }
 
     /// Stops the log and fails every waiting and future request.
-    fn fail(&mut self, why: &str, requests: &Receiver<Request>) {
+    fn fail(&mut self, why: &str, requests: &Receiver<WriteRequest>) {
         self.inner.fail(why);
         let waiting = self.waiting.drain(..).filter_map(|(_, queued)| queued.done);
         for done in waiting.chain(requests.iter().filter_map(|request| request.done)) {
@@ -233,7 +233,7 @@ impl Writer {
 
     /// Queues a request, without its copies of bodies that are no longer live. Replay would
     /// attribute such a copy to a newer entry at the same index.
-    fn enqueue(&mut self, mut request: Request) {
+    fn enqueue(&mut self, mut request: WriteRequest) {
         if request.records.iter().any(|(_, effect)| matches!(effect, WriteEffect::MovedBody(..))) {
             let state = self.inner.state();
             request.records.retain(|(record, effect)| match effect {
@@ -363,7 +363,7 @@ fn apply_effect(
 }
 
 /// Queues the records of `request` and attaches its completion to the last one.
-fn push_request(waiting: &mut VecDeque<(Record, QueuedRecord)>, request: Request) {
+fn push_request(waiting: &mut VecDeque<(Record, QueuedRecord)>, request: WriteRequest) {
     let count = request.records.len();
     let mut done = request.done;
     for (n, (record, effect)) in request.records.into_iter().enumerate() {
@@ -415,7 +415,7 @@ mod tests {
         let Entry { at, body, .. } = entry(1, b"of the first leader");
         let copy = Record { kind: Kind::Body, at, head: Default::default(), body };
         let (tell, told) = channel();
-        log.send(Request {
+        log.send(WriteRequest {
             records: vec![(copy, WriteEffect::MovedBody(ticket, place.expect("it is on disk")))],
             done: Some(Box::new(move |result| drop(tell.send(result)))),
         });

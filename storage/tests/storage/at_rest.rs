@@ -16,7 +16,7 @@ use holdfast_storage::disk::sim::SimDisk;
 use holdfast_storage::encryption::KEY_BYTES;
 use holdfast_storage::index::sled::SledDirectory;
 use holdfast_storage::index::{EncryptedIndexStore, IndexState};
-use holdfast_storage::log::dump::{BodyState, Line, dump};
+use holdfast_storage::log::dump::{BodyState, DumpLine, dump};
 use holdfast_storage::{Checkpoint, Entry, Keyring, Log, LogIndex, OpenError, Options, Rows, Term};
 
 const ENTRIES: u64 = 60;
@@ -38,9 +38,9 @@ fn try_open(dir: &Path, keys: &Keyring) -> Result<Log, OpenError> {
 fn open(dir: &Path, keys: &Keyring) -> (Arc<Log>, Rows) {
     let log = Arc::new(try_open(dir, keys).unwrap());
     let shelf =
-        EncryptedIndexStore { shelf: SledDirectory::within(dir, keys.active_key()), keys: keys.clone() };
+        EncryptedIndexStore { store: SledDirectory::within(dir, keys.active_key()), keys: keys.clone() };
     let rows = Rows::new(log.clone(), Some(Box::new(shelf)), 0);
-    until("the index is folded", || rows.standing() == IndexState::Ready);
+    until("the index is folded", || rows.index_state() == IndexState::Ready);
     (log, rows)
 }
 
@@ -244,7 +244,7 @@ fn p9_rot_under_a_key_is_told_as_without_one() {
     let mut place = None;
     let disk = OsDisk::open_to_read(dir.path()).unwrap();
     dump(&disk, &keys, &mut |line| match line {
-        Line::Record { segment, offset, at, bytes, body: BodyState::Whole, .. } if at.index.0 == 4 => {
+        DumpLine::Record { segment, offset, at, bytes, body: BodyState::Whole, .. } if at.index.0 == 4 => {
             place = Some((segment.1, offset as usize + 64 + bytes.0 as usize));
         }
         _ => {}

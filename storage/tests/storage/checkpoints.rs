@@ -9,7 +9,7 @@ use crate::common;
 use crate::common::entry;
 use holdfast_storage::disk::sim::SimDisk;
 use holdfast_storage::index::IndexState;
-use holdfast_storage::index::sim::{Lie, SimShelf};
+use holdfast_storage::index::sim::{Lie, SimIndexStore};
 use holdfast_storage::{Bytes, Checkpoint, Log, LogIndex, LogPosition, Options, Recovered, Rows, Term};
 
 fn open(disk: &SimDisk) -> (Log, Recovered) {
@@ -130,11 +130,11 @@ fn with_rows(disk: &SimDisk, count: u128) -> Arc<Log> {
 fn p9_a_strange_index_is_brought_up_to_the_log() {
     let disk = SimDisk::new(8);
     let log = with_rows(&disk, 2500);
-    let shelf = SimShelf::default();
+    let shelf = SimIndexStore::default();
     shelf.plant(7, Bytes::from_static(b"stale"));
     shelf.plant(5000, Bytes::from_static(b"another node's"));
     let rows = Rows::new(log, Some(Box::new(shelf.clone())), 0);
-    until("the index is folded", || rows.standing() == IndexState::Ready);
+    until("the index is folded", || rows.index_state() == IndexState::Ready);
     assert_eq!(shelf.keys(), (0..2500).collect::<Vec<u128>>());
     let before = shelf.counts().0;
     assert_eq!(rows.read(&[7, 5000]).unwrap(), [(7, Bytes::from_static(b"7"))]);
@@ -156,7 +156,7 @@ fn p9_an_index_that_fails_costs_no_row() {
     for (lie, at_start) in cases {
         let disk = SimDisk::new(9);
         let log = with_rows(&disk, 1500);
-        let shelf = SimShelf::default();
+        let shelf = SimIndexStore::default();
         // So that a walk over the index takes more than one step.
         (0..1500).for_each(|key: u128| shelf.plant(key, key.to_string().into()));
         if at_start {
@@ -164,7 +164,7 @@ fn p9_an_index_that_fails_costs_no_row() {
         }
         let rows = Rows::new(log, Some(Box::new(shelf.clone())), 0);
         if !at_start {
-            until("the index is folded", || rows.standing() == IndexState::Ready);
+            until("the index is folded", || rows.index_state() == IndexState::Ready);
             shelf.lie(lie);
         }
         let keys: Vec<u128> = (0..1500).collect();
@@ -172,7 +172,7 @@ fn p9_an_index_that_fails_costs_no_row() {
             let expected: Vec<(u128, Bytes)> = keys.iter().map(|k| (*k, k.to_string().into())).collect();
             assert_eq!(rows.read(&keys).unwrap(), expected, "{lie:?}");
         }
-        until("it is set aside", || rows.standing() == IndexState::Aside && shelf.counts().1 >= 1);
+        until("it is set aside", || rows.index_state() == IndexState::Aside && shelf.counts().1 >= 1);
     }
 }
 
@@ -181,10 +181,10 @@ fn p9_an_index_that_fails_costs_no_row() {
 fn p9_without_room_there_is_no_index() {
     let disk = SimDisk::new(10);
     let log = with_rows(&disk, 10);
-    let shelf = SimShelf::default();
+    let shelf = SimIndexStore::default();
     shelf.plant(1, Bytes::from_static(b"old"));
     let rows = Rows::new(log, Some(Box::new(shelf.clone())), u64::MAX);
-    until("it is discarded", || rows.standing() == IndexState::Aside && shelf.keys().is_empty());
+    until("it is discarded", || rows.index_state() == IndexState::Aside && shelf.keys().is_empty());
     assert_eq!(rows.read(&[1]).unwrap(), [(1, Bytes::from_static(b"1"))]);
 }
 

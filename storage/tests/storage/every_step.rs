@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use crate::common::{at, body, entry, open_with, options, outcome, rekeyed, segments, side_by_side};
 use holdfast_storage::codec::Vote;
 use holdfast_storage::disk::sim::SimDisk;
-use holdfast_storage::log::dump::{Line, dump};
+use holdfast_storage::log::dump::{DumpLine, dump};
 use holdfast_storage::record::{HEADER_BYTES, Kind};
 use holdfast_storage::{Checkpoint, Log, LogIndex, LogPosition, OpenError, Options};
 
@@ -208,7 +208,7 @@ fn not_zero(disk: &SimDisk, asked: impl Fn(u64, u64) -> bool, tell: impl Fn(Stri
         .collect();
     let keys = rekeyed(options()).keys;
     dump(disk, &keys, &mut |line| match line {
-        Line::Record {
+        DumpLine::Record {
             segment: (id, name),
             offset,
             kind: Kind::Entry | Kind::Body,

@@ -48,7 +48,7 @@ fn checkpoint(log: &Log, index: u64, rows: Vec<(u128, Vec<u8>)>, gone: Vec<u128>
 
 fn until_ready(rows: &Rows, what: &str) {
     for n in 0.. {
-        if rows.standing() == IndexState::Ready {
+        if rows.index_state() == IndexState::Ready {
             return;
         }
         assert!(n < 1000, "{what}: the index is not folded again");

@@ -19,7 +19,7 @@ use holdfast_storage::disk::Disk;
 use holdfast_storage::disk::sim::{SimDisk, WriteLie};
 use holdfast_storage::encryption::{KEY_BYTES, Keyring};
 use holdfast_storage::index::EncryptedIndexStore;
-use holdfast_storage::index::sim::{Lie, SimShelf};
+use holdfast_storage::index::sim::{Lie, SimIndexStore};
 use holdfast_storage::limits::{BODY_BYTES_MAX, SEGMENT_BYTES_MIN};
 use holdfast_storage::log::dump;
 use holdfast_storage::{
@@ -137,7 +137,7 @@ impl Model {
 struct Run {
     disk: SimDisk,
     log: Option<Arc<Log>>,
-    shelf: SimShelf,
+    shelf: SimIndexStore,
     rows: Option<Rows>,
     /// The state after each operation since the last restart.
     states: Vec<Model>,
@@ -184,7 +184,7 @@ impl Run {
         let (log, recovered) = open(&disk, &keys, &failed).expect("an empty directory opens");
         let log = Arc::new(log);
         assert!(recovered.pristine);
-        let shelf = SimShelf::default();
+        let shelf = SimIndexStore::default();
         Run {
             disk,
             rows: Some(Rows::new(log.clone(), Some(Box::new(shelf.clone())), 0)),
@@ -405,7 +405,7 @@ impl Run {
             let body = body.unwrap_or_else(|| panic!("nobody ever had {lost:?}")).clone();
             drop(common::outcome(|done| log.mend_body(lost.index, body, done)));
         }
-        let shelf = EncryptedIndexStore { shelf: self.shelf.clone(), keys: self.keys.clone() };
+        let shelf = EncryptedIndexStore { store: self.shelf.clone(), keys: self.keys.clone() };
         let rows = Rows::new(log.clone(), Some(Box::new(shelf)), 0);
         log.check();
         assert!(lied || !recovered.ambiguous_tail, "a crash is never ambiguous");
