@@ -90,6 +90,14 @@ mod tests {
     }
 
     #[test]
+    fn type_errors_ask_for_a_table() {
+        for text in ["node = 1", "queue = 1", "[cluster]\npeers = [1]", "[smtp]\nlistener = [1]"] {
+            let error = toml::from_str::<Config>(text).unwrap_err().to_string();
+            assert!(error.contains("expected a table"), "{text}: {error}");
+        }
+    }
+
+    #[test]
     fn the_reference_names_every_setting_with_its_default() {
         let reference = parse(REFERENCE).unwrap();
         let (mut written, mut known) = (Default::default(), Default::default());

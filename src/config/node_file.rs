@@ -14,7 +14,7 @@ use super::smtp::SmtpSection;
 
 /// The node file as it is written.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "a table")]
 pub struct Config {
     /// This node.
     pub node: NodeSection,

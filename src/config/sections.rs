@@ -11,7 +11,7 @@ use super::quantity::{Size, Span};
 
 /// `[node]`
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "a table")]
 pub struct NodeSection {
     /// The node's id, 1 to 255; never used again once removed.
     pub id: u64,
@@ -25,7 +25,7 @@ pub struct NodeSection {
 
 /// Labels of a placement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "a table")]
 pub struct PlacementLabels {
     /// Datacenter.
     pub datacenter: String,
@@ -37,7 +37,7 @@ pub struct PlacementLabels {
 
 /// `[cluster]`
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "a table")]
 pub struct ClusterSection {
     /// The cluster's id, written by `init`.
     pub id: String,
@@ -64,7 +64,7 @@ pub struct ClusterSection {
 
 /// A peer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "a table")]
 pub struct PeerSection {
     /// The peer's node id.
     pub id: u64,
@@ -78,7 +78,7 @@ pub struct PeerSection {
 
 /// `[admin]`
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "a table")]
 pub struct AdminSection {
     /// Listening address for operators.
     pub listen: SocketAddr,
@@ -92,7 +92,7 @@ pub struct AdminSection {
 
 /// `[queue]`
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(deny_unknown_fields, default, expecting = "a table")]
 pub struct QueueSection {
     /// Longest wait of a message, in cluster time.
     pub lifetime: Span,
@@ -112,7 +112,7 @@ pub struct QueueSection {
 
 /// `[delivery]`
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(deny_unknown_fields, default, expecting = "a table")]
 pub struct DeliverySection {
     /// Source addresses, one for each family at the most; empty lets the system choose.
     pub bind: Vec<std::net::IpAddr>,
@@ -159,7 +159,7 @@ pub enum EightBit {
 
 /// `[dns]`
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(deny_unknown_fields, default, expecting = "a table")]
 pub struct DnsSection {
     /// Name servers, `ADDRESS` or `ADDRESS:PORT`; empty for those of the machine.
     pub servers: Vec<String>,
@@ -188,7 +188,7 @@ pub enum Dnssec {
 
 /// `[storage]`
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(deny_unknown_fields, default, expecting = "a table")]
 pub struct StorageSection {
     /// Size of a segment file; counts when the data directory is created.
     pub segment_bytes: Size,
@@ -208,7 +208,7 @@ pub struct StorageSection {
 
 /// `[log]`
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(deny_unknown_fields, default, expecting = "a table")]
 pub struct LogSection {
     /// `postfix` or `json`.
     pub format: LogFormat,

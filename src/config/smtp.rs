@@ -11,7 +11,7 @@ use crate::queue::tables::routes::TlsMin;
 
 /// `[smtp]`
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "a table")]
 pub struct SmtpSection {
     /// The public listeners.
     pub listen: Vec<SocketAddr>,
@@ -83,7 +83,7 @@ pub struct SmtpSection {
 
 /// `[[smtp.certificate]]`
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "a table")]
 pub struct CertificateFiles {
     /// The chain.
     pub cert: PathBuf,
@@ -93,7 +93,7 @@ pub struct CertificateFiles {
 
 /// `[[smtp.listener]]`
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "a table")]
 pub struct ListenerSection {
     /// Its name in messages.
     pub name: String,
