@@ -78,14 +78,16 @@ fn files_are_created_private_and_loose_modes_are_tightened_at_start() {
     // Loosen node 1, including files that a salvage and a failed index set aside.
     assert_eq!(nodes.stop(1), Some(0));
     let (data, outside) = (nodes.data(1), nodes.dir().join("outside"));
-    for dir in [&data.join("index.aside"), &outside] {
+    let (foreign_dir, foreign_file) = (data.join("backup"), data.join("index.html"));
+    fs::write(&foreign_file, "page").unwrap();
+    for dir in [&data.join("index.aside"), &foreign_dir, &outside] {
         fs::create_dir_all(dir).unwrap();
         fs::write(dir.join("db"), "rows").unwrap();
     }
     fs::copy(data.join("superblock"), data.join("superblock.damaged")).unwrap();
-    symlink(&outside, data.join("link-to-directory")).unwrap();
-    symlink(outside.join("db"), data.join("link-to-file")).unwrap();
-    symlink(outside.join("missing"), data.join("dangling-link")).unwrap();
+    symlink(&outside, data.join("index.aside/link-to-directory")).unwrap();
+    symlink(outside.join("db"), data.join("index.aside/link-to-file")).unwrap();
+    symlink(outside.join("missing"), data.join("index.aside/dangling-link")).unwrap();
     for (path, (is_dir, _)) in tree(&data).into_iter().chain(tree(&outside)) {
         set_mode(&path, if is_dir { 0o755 } else { 0o644 });
     }
@@ -101,6 +103,10 @@ fn files_are_created_private_and_loose_modes_are_tightened_at_start() {
     nodes.start(1);
     nodes.wait_accepting();
     wait_for_indexes(&nodes);
+    let foreign = [mode(&foreign_dir), mode(&foreign_dir.join("db")), mode(&foreign_file)];
+    assert_eq!(foreign, [0o755, 0o644, 0o644], "a foreign entry was restricted");
+    fs::remove_dir_all(foreign_dir).unwrap();
+    fs::remove_file(foreign_file).unwrap();
     assert_private(&nodes, 1);
     assert_eq!((mode(&outside), mode(&outside.join("db"))), (0o755, 0o644), "a link was followed");
 

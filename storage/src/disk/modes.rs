@@ -1,7 +1,7 @@
 //! File modes that keep waiting mail from other local users.
 //!
-//! Restricting a mode never stops a start: some file systems have no modes, and entries such as
-//! `lost+found` belong to another user.
+//! Restricting a mode never stops a start: some file systems have no modes, and an entry may
+//! belong to another user.
 
 use std::fs::{self, Metadata, Permissions};
 use std::io;
@@ -16,10 +16,24 @@ pub(super) const FILE_MODE: u32 = 0o600;
 const OWNER_BITS: u32 = 0o700;
 const GROUP_AND_OTHER_BITS: u32 = 0o077;
 
-/// Restricts a data directory and its contents to their owner. Only `dir` itself is followed if it
-/// is a symbolic link.
+/// Restricts a data directory and the store's entries in it to their owner. Only `dir` itself is
+/// followed if it is a symbolic link.
 pub(super) fn restrict_data_directory(dir: &Path) {
-    restrict_tree(&dir.canonicalize().unwrap_or_else(|_| dir.to_owned()));
+    if let Ok(metadata) = fs::metadata(dir) {
+        restrict(dir, &metadata);
+    }
+    let Ok(entries) = fs::read_dir(dir) else { return };
+    entries
+        .map_while(Result::ok)
+        .filter(|entry| entry.file_name().to_str().is_some_and(is_store_entry))
+        .for_each(|entry| restrict_tree(&entry.path()));
+}
+
+/// Returns true for the names that the log and the index create in a data directory.
+fn is_store_entry(name: &str) -> bool {
+    matches!(name, "LOCK" | "superblock" | "superblock.new" | "superblock.damaged" | "index" | "index.aside")
+        || name.starts_with("index-key-")
+        || name.strip_prefix("segment-").is_some_and(|slot| slot.parse::<u32>().is_ok())
 }
 
 /// Restricts `path` and everything below it to their owner. Skips symbolic links, special files

@@ -22,7 +22,7 @@ pub struct OsDisk {
 }
 
 impl OsDisk {
-    /// Opens or creates `dir`, locks it, and restricts it and its contents to their owner.
+    /// Opens or creates `dir`, locks it, and restricts it and the store's entries to their owner.
     ///
     /// # Errors
     /// If another process holds it, or the system refuses.
