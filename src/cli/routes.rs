@@ -1,19 +1,27 @@
 //! `holdfast route`: where a domain's mail goes.
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
-use super::access::{Access, ask, ask_each};
+use super::access::{Access, ask, ask_each, ask_member};
 use super::parse::{host_and_port, span_ms};
 use super::print;
-use crate::admin::api::{Request, RouteOptions};
+use crate::admin::api::{Request, RequestError, RouteOptions};
 use crate::admin::client::RequestFailed;
+use crate::admin::route_fallback;
+use crate::clock;
+use crate::operations::error::OperationError;
 use crate::operations::route_update::RouteLifetime;
 use crate::operations::routes::QueuedMail;
 use crate::queue::tables::routes::Protocol;
+
+/// Time after which `route set` starts no further attempt.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Subcommand)]
 pub(super) enum RouteCommand {
@@ -75,13 +83,13 @@ pub(super) struct SetOptions {
     tls_min: Option<String>,
     /// With --tls verify, trust only these keys: SHA-256 of the public key in hexadecimal, as in a
     /// TLSA record 3 1 1. Separate several by commas
-    #[arg(long, value_delimiter = ',', conflicts_with = "no_pin")]
+    #[arg(long, value_delimiter = ',', conflicts_with_all = ["no_pin", "mx"])]
     pin: Option<Vec<String>>,
     /// Drop the pinned keys
     #[arg(long)]
     no_pin: bool,
     /// Deliver by LMTP, as to a mail store; the default port is 24
-    #[arg(long, conflicts_with = "no_lmtp")]
+    #[arg(long, conflicts_with_all = ["no_lmtp", "mx"])]
     lmtp: bool,
     /// Deliver by SMTP again; the default port is 25
     #[arg(long)]
@@ -127,7 +135,7 @@ impl SetOptions {
 /// Runs a `route` subcommand.
 pub(super) fn run(command: RouteCommand) -> anyhow::Result<ExitCode> {
     match command {
-        RouteCommand::Set { domain, options, access } => set(domain, options.parse()?, &access)?,
+        RouteCommand::Set { domain, options, access } => set(&domain, &options.parse()?, &access)?,
         RouteCommand::List { access } => {
             ask_each(&access, &Request::RouteList, false, &mut |item| print::route(&item, access.json))?;
         }
@@ -154,15 +162,44 @@ pub(super) fn run(command: RouteCommand) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn set(domain: String, options: RouteOptions, access: &Access) -> anyhow::Result<()> {
-    let request = Request::RouteUpdate { domain, options };
-    let answer = match ask(access, &request, true) {
-        // During an election the request goes to any node, which answers once there is a leader.
-        Err(e) if e.downcast_ref::<RequestFailed>().is_some_and(|failed| failed.0.not_leader) => {
-            ask(access, &request, true)?
+/// Sets a route, retrying across leader changes. The update is idempotent.
+fn set(domain: &str, options: &RouteOptions, access: &Access) -> anyhow::Result<()> {
+    let deadline = clock::after(RETRY_TIMEOUT);
+    let mut result = try_set(domain, options, access);
+    while let Some(&RequestError { unknown, not_leader, .. }) = request_error(&result)
+        && (unknown || not_leader)
+        && clock::now() < deadline
+    {
+        std::thread::sleep(RETRY_PAUSE);
+        let retried = try_set(domain, options, access);
+        // Only a success resolves an unknown outcome.
+        if retried.is_ok() || !unknown {
+            result = retried;
         }
-        answer => answer?,
-    };
-    answer.iter().for_each(|set| print::route_set(set, access.json));
+    }
+    result?.iter().for_each(|set| print::route_set(set, access.json));
     Ok(())
+}
+
+fn try_set(domain: &str, options: &RouteOptions, access: &Access) -> anyhow::Result<Vec<Value>> {
+    let result = ask(access, &Request::RouteUpdate { domain: domain.into(), options: options.clone() }, true);
+    if !request_error(&result).is_some_and(route_fallback::is_needed) {
+        return result;
+    }
+    let (request, item) = route_fallback::merge(domain, options.clone(), &leader_routes(access)?)?;
+    ask(access, &request, true)?;
+    Ok(vec![item])
+}
+
+/// Lists the leader's routes. Fails during an election, because a follower's table may be stale.
+fn leader_routes(access: &Access) -> anyhow::Result<Vec<Value>> {
+    let leader = ask(access, &Request::Status, false)?.first().and_then(|status| status["leader"].as_u64());
+    let leader = leader.ok_or_else(|| RequestFailed(OperationError::NotLeader.into()))?;
+    let mut rows = Vec::new();
+    ask_member(access, leader, &Request::RouteList, &mut |row| rows.push(row))?;
+    Ok(rows)
+}
+
+fn request_error(result: &anyhow::Result<Vec<Value>>) -> Option<&RequestError> {
+    result.as_ref().err()?.downcast_ref::<RequestFailed>().map(|failed| &failed.0)
 }

@@ -45,6 +45,32 @@ pub struct RouteSet {
     pub notes: Vec<RouteNote>,
 }
 
+impl RouteSet {
+    /// Describes the change from `was` to `now`. `has_login` tells if a route has a login.
+    pub(crate) fn new(
+        domain: &str,
+        was: Option<DomainRoute>,
+        now: &Route,
+        update: &RouteUpdate,
+        has_login: &dyn Fn(&Route) -> bool,
+    ) -> RouteSet {
+        let old = was.as_ref().and_then(|was| was.route.as_ref());
+        let keeps_pins = update.pins.is_none() && !now.pins.is_empty();
+        let verifies = matches!(now.tls, TlsPolicy::Verify | TlsPolicy::Dane);
+        let wants_13 = now.tls_min == TlsMin::Tls13;
+        let notes = [
+            (RouteNote::WasHeld, was.is_some() && old.is_none() && !update.replace),
+            (RouteNote::PinsKept, keeps_pins && old.is_some_and(|old| old.hosts != now.hosts)),
+            (RouteNote::LoginLost, old.is_some_and(has_login) && !has_login(now)),
+            (RouteNote::LoginUnverified, has_login(now) && !verifies),
+            (RouteNote::TlsMinOpportunistic, wants_13 && now.tls == TlsPolicy::Opportunistic),
+            (RouteNote::TlsMinWithoutTls, wants_13 && now.tls == TlsPolicy::None),
+        ];
+        let notes = notes.into_iter().filter_map(|(note, applies)| applies.then_some(note)).collect();
+        RouteSet { was, now: DomainRoute { domain: domain.into(), route: Some(now.clone()) }, notes }
+    }
+}
+
 /// A remark on a valid route that may not do what the operator expects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RouteNote {
@@ -129,26 +155,53 @@ impl Operations {
         }
         let deadline = clock::after(READ_TIMEOUT);
         let _turn = self.route_set_lock.lock().await;
+        let (mut proposed, mut unknown) = (None, None);
         loop {
-            let leader_fence = self.read_barrier(deadline).await?;
-            let entry = lock(&self.queue).routes().get(&domain).cloned();
-            let current = entry.as_ref().and_then(|entry| entry.route.as_ref());
-            let route = update.apply(current).map_err(|why| OperationError::Invalid(why.to_string()))?;
-            let (only_if, fence) = match &entry {
-                Some(entry) => (Some(entry.made_by), Fence::Any),
-                // A replacement does not depend on what was read.
-                None if update.replace => (None, Fence::Any),
-                None => (None, leader_fence.ok_or(OperationError::NotLeader)?),
+            let error = match self.try_set_route(&domain, update, deadline, &mut proposed).await {
+                Ok(set) => return Ok(set),
+                Err(error @ OperationError::OutcomeUnknown(_)) => unknown.insert(error).clone(),
+                Err(error @ (OperationError::Conflict(_) | OperationError::Unavailable(_))) => error,
+                Err(error) => return Err(unknown.unwrap_or(error)),
             };
-            if self.change_route(&domain, RouteChange::Set(route.clone()), only_if, fence).await? {
-                let was = entry.map(|entry| DomainRoute { domain: domain.clone(), route: entry.route });
-                let notes = self.route_notes(was.as_ref(), &route, update);
-                return Ok(RouteSet { was, now: DomainRoute { domain, route: Some(route) }, notes });
-            }
+            tokio::time::sleep(POLL_INTERVAL).await;
             if clock::now() >= deadline {
-                return Err(changed_meanwhile(&domain));
+                return Err(unknown.unwrap_or(error));
             }
         }
+    }
+
+    /// Reads, merges and proposes once. `proposed` carries the last proposal between attempts.
+    async fn try_set_route(
+        &self,
+        domain: &str,
+        update: &RouteUpdate,
+        deadline: Instant,
+        proposed: &mut Option<RouteSet>,
+    ) -> Result<RouteSet, OperationError> {
+        let leader_fence = self.read_barrier(deadline).await?;
+        let entry = lock(&self.queue).routes().get(domain).cloned();
+        let current = entry.as_ref().and_then(|entry| entry.route.as_ref());
+        // A committed proposal seems to fail if its answer is lost or its resend conflicts with it.
+        if let Some(set) = proposed.take_if(|set| set.now.route.as_ref() == current) {
+            return Ok(set);
+        }
+        let route = update.apply(current).map_err(|why| OperationError::Invalid(why.to_string()))?;
+        let (only_if, fence) = match &entry {
+            Some(entry) => (Some(entry.made_by), Fence::Any),
+            // A replacement does not depend on what was read.
+            None if update.replace => (None, Fence::Any),
+            None => (None, leader_fence.ok_or(OperationError::NotLeader)?),
+        };
+        let was = entry.map(|entry| DomainRoute { domain: domain.into(), route: entry.route });
+        let set = RouteSet::new(domain, was, &route, update, &|route| self.has_login(route));
+        *proposed = Some(set.clone());
+        let is_committed = self.change_route(domain, RouteChange::Set(route), only_if, fence).await?;
+        if is_committed { Ok(set) } else { Err(changed_meanwhile(domain)) }
+    }
+
+    fn has_login(&self, route: &Route) -> bool {
+        let config = self.delivery.config();
+        route.hosts.iter().any(|(host, port)| config.dialer.credentials.of(host, *port).is_some())
     }
 
     /// Waits until this node has applied all that was committed before the call.
@@ -167,26 +220,6 @@ impl Operations {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         Err(ProposeError::NotTaken.into())
-    }
-
-    fn route_notes(&self, was: Option<&DomainRoute>, now: &Route, update: &RouteUpdate) -> Vec<RouteNote> {
-        let setup = self.delivery.config();
-        let has_login = |route: &Route| {
-            route.hosts.iter().any(|(host, port)| setup.dialer.credentials.of(host, *port).is_some())
-        };
-        let old = was.and_then(|was| was.route.as_ref());
-        let keeps_pins = update.pins.is_none() && !now.pins.is_empty();
-        let verifies = matches!(now.tls, TlsPolicy::Verify | TlsPolicy::Dane);
-        let wants_13 = now.tls_min == TlsMin::Tls13;
-        let notes = [
-            (RouteNote::WasHeld, was.is_some() && old.is_none() && !update.replace),
-            (RouteNote::PinsKept, keeps_pins && old.is_some_and(|old| old.hosts != now.hosts)),
-            (RouteNote::LoginLost, old.is_some_and(has_login) && !has_login(now)),
-            (RouteNote::LoginUnverified, has_login(now) && !verifies),
-            (RouteNote::TlsMinOpportunistic, wants_13 && now.tls == TlsPolicy::Opportunistic),
-            (RouteNote::TlsMinWithoutTls, wants_13 && now.tls == TlsPolicy::None),
-        ];
-        notes.into_iter().filter_map(|(note, applies)| applies.then_some(note)).collect()
     }
 
     /// Removes a route.

@@ -2,10 +2,12 @@
 
 use std::os::unix::fs::PermissionsExt;
 use std::process::Output;
+use std::time::Duration;
 
 use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::run::nodes::{Nodes, holdfast};
 use jepsen_style_tests::run::sender::{Client, message};
+use jepsen_style_tests::tools::wait_for;
 use serde_json::{Value, json};
 
 const PIN: &str = "abababababababababababababababababababababababababababababababab";
@@ -57,6 +59,37 @@ fn route_set_changes_only_what_is_named() {
     contradictions_change_nothing(&nodes);
     concurrent_changes_all_count(&nodes);
     logins_and_held_routes_get_a_note(&nodes);
+}
+
+#[test]
+fn route_set_survives_leader_changes() {
+    let nodes = Nodes::start_all("127.0.0.1:1");
+    let config = nodes.config(1);
+    let transfers = std::thread::spawn(move || {
+        let transfer = || {
+            std::thread::sleep(Duration::from_millis(400));
+            holdfast(&["cluster", "transfer", "--config", &config]).status.success()
+        };
+        (0..12).filter(|_| transfer()).count()
+    });
+    let mut routes = Vec::new();
+    while !transfers.is_finished() {
+        let domain = format!("d{}.example", routes.len());
+        let mut route = Value::Null;
+        for option in ["--mx", "--tls=require"] {
+            // `Nodes::insist` would hide a failure by repeating the command.
+            let output = nodes.ask(&["route", "set", &domain, option, "--json"]);
+            assert!(output.status.success(), "{domain} {option}: {output:?}");
+            let answer: Value = serde_json::from_slice(&output.stdout).unwrap();
+            assert_eq!(answer["was"], route, "{domain} {option}");
+            route = answer["now"].clone();
+        }
+        routes.push((domain, route));
+    }
+    assert!(transfers.join().unwrap() >= 3, "too few leader changes");
+    for (domain, route) in routes {
+        wait_for("the route to be listed", Duration::from_secs(10), || listed(&nodes, &domain) == route);
+    }
 }
 
 fn each_option_is_kept_changed_and_reset(nodes: &Nodes) {
@@ -124,7 +157,13 @@ fn contradictions_change_nothing(nodes: &Nodes) {
     ] {
         assert_refused(nodes, &format!("c.example {options}"), remedy);
     }
-    for line in ["c.example", "c.example --greylist --no-greylist", "c.example --mx --to new.example"] {
+    for line in [
+        "c.example",
+        "c.example --greylist --no-greylist",
+        "c.example --mx --to new.example",
+        "c.example --mx --lmtp",
+        &format!("c.example --mx --pin {PIN}"),
+    ] {
         assert_eq!(run(nodes, line).status.code(), Some(2), "{line}");
     }
     assert_eq!(listed(nodes, "c.example"), created["now"]);
