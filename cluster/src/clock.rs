@@ -1,4 +1,4 @@
-//! The `Clock` edge of this crate: monotonic time for leases, timers and deadlines.
+//! The clock edge of this crate: monotonic time for leases, timers and deadlines.
 #![expect(clippy::disallowed_methods, reason = "this is the Clock edge")]
 
 use std::time::Instant;

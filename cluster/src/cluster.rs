@@ -86,7 +86,7 @@ impl ClusterShared {
     }
 }
 
-/// See [`Cluster::tell_about`].
+/// See [`Cluster::set_status_extension`].
 pub(crate) type StatusExtension = Box<dyn Fn(&Cluster) -> Vec<u8> + Send + Sync>;
 
 /// See [`Cluster::placement_watch`].

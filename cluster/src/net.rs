@@ -1,4 +1,4 @@
-//! The `Net` edge: TCP for peers, clients and destinations. With the feature `sim`, a simulated
+//! The net edge: TCP for peers, clients and destinations. With the feature `sim`, a simulated
 //! host uses `net::sim` instead.
 #![expect(clippy::disallowed_methods, reason = "this is the Net edge")]
 

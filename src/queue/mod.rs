@@ -1,6 +1,8 @@
 //! Pure. The replicated queue: messages, commands, and the state that every node computes from the
 //! commands alone. It uses no socket and no wall clock; commands carry cluster time.
 //!
+//! A message is erased when its last recipient is settled: see `settle` in `state_machine.rs`.
+//!
 //! | file | content |
 //! | --- | --- |
 //! | `state`, `state_machine` | `Queue` and its queries; the effect of each command |

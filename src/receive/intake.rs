@@ -36,7 +36,7 @@ const ABANDON_TRIES: usize = 8;
 const ROUTES_FRESH_MAX: Duration = Duration::from_secs(2);
 
 /// Age of the state beyond which a node issues no ids, because they would look too old for the
-/// queue's `WINDOW_MS`.
+/// queue's `RECENT_IDS_MS`.
 const STATE_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// The outcome of a message, which determines the reply to its data.

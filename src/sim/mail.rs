@@ -2,6 +2,7 @@
 //! the message. Messages derive from their number, so their bytes need not be kept.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write;
 use std::time::Duration;
 
 use holdfast_storage::disk::sim::SimDisk;
@@ -233,8 +234,7 @@ pub(super) fn number_of(octets: &[u8]) -> Option<u64> {
 
 /// 16 hexadecimal digits.
 fn push_digits(text: &mut String, number: u64) {
-    let digit = |n: u64| char::from(b"0123456789abcdef"[(n & 15) as usize]);
-    text.extend((0..16).rev().map(|n| digit(number >> (4 * n))));
+    write!(text, "{number:016x}").expect("a string grows");
 }
 
 fn lines_of(chance: &mut Chance) -> u64 {

@@ -1,4 +1,4 @@
-//! The `Peers` edge: the protocol between nodes, over mutual TLS.
+//! The peer edge: the protocol between nodes, over mutual TLS.
 //!
 //! The first frame states a connection's purpose: appends or requests. Appends have their own
 //! connection, so a large batch never delays a vote. Each side checks the other's node id against

@@ -1,4 +1,4 @@
-//! One SMTP or LMTP transaction over a greeted connection. `Transaction::exchange` lists the steps.
+//! One SMTP or LMTP transaction over a greeted connection. `exchange` lists the steps.
 //!
 //! Commands are pipelined if the host offers it (RFC 2920). The final dot, or the last byte of the
 //! last chunk, needs a fresh permit. Without one the connection is dropped and the host keeps

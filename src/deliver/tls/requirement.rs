@@ -424,14 +424,14 @@ mod tests {
             Err(why) => why.chars().take(6).collect(),
         };
         for (tlsa, is_proven, sts, required, waived) in [
-            (&usable, true, None, "anchors", "IfOffered"),
-            (&usable, false, None, "5.7.30", "IfOffered"),
-            (&usable, false, Some(&listed), "anchors", "IfOffered"),
-            (&unknown, true, None, "4.7.5 ", "IfOffered"),
-            (&none, true, None, "mx.example", "IfOffered"),
-            (&none, false, None, "5.7.30", "IfOffered"),
-            (&none, false, Some(&listed), "mx.example", "IfOffered"),
-            (&none, true, Some(&other), "4.7.5 ", "IfOffered"),
+            (&usable, true, None, "anchors", "Opportunistic"),
+            (&usable, false, None, "5.7.30", "Opportunistic"),
+            (&usable, false, Some(&listed), "anchors", "Opportunistic"),
+            (&unknown, true, None, "4.7.5 ", "Opportunistic"),
+            (&none, true, None, "mx.example", "Opportunistic"),
+            (&none, false, None, "5.7.30", "Opportunistic"),
+            (&none, false, Some(&listed), "mx.example", "Opportunistic"),
+            (&none, true, Some(&other), "4.7.5 ", "Opportunistic"),
         ] {
             let with = |policy, request| word(tls_requirement(policy, request, host(tlsa, is_proven, sts)));
             for policy in [TlsPolicy::None, TlsPolicy::Opportunistic, TlsPolicy::Require, TlsPolicy::Verify] {
@@ -442,7 +442,7 @@ mod tests {
             for policy in [TlsPolicy::None, TlsPolicy::Opportunistic, TlsPolicy::Require, TlsPolicy::Verify] {
                 let (own, never_clear) =
                     (with(policy, TlsRequest::None), with(policy, TlsRequest::Encrypted));
-                let is_clear = ["Clear", "IfOffered"].contains(&&*own);
+                let is_clear = ["Clear", "Opportunistic"].contains(&&*own);
                 assert_eq!(never_clear, if is_clear { "Always(Any)".into() } else { own });
             }
             let stricter = [TlsPolicy::Require, TlsPolicy::Verify, TlsPolicy::Dane];

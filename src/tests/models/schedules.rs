@@ -8,14 +8,14 @@
 
 use std::time::{Duration, Instant};
 
-use holdfast::queue::answer::CommandResult;
-use holdfast::queue::message::{ClusterTime, Envelope, Recipient};
-use holdfast::queue::settlement::{DeliveryStatus, Dsn, RecipientOutcome};
-use holdfast::queue::{Command, MessageId, Queue};
-use holdfast::smtp::address::{Mailbox, ReversePath};
 use holdfast_cluster::lease::Lease;
 use holdfast_cluster::placement::{Placement, is_placed};
 use holdfast_cluster::{LogIndex, LogPosition, StateMachine, Term};
+use holdfast_models::queue::answer::CommandResult;
+use holdfast_models::queue::message::{ClusterTime, Envelope, Recipient};
+use holdfast_models::queue::settlement::{DeliveryStatus, Dsn, RecipientOutcome};
+use holdfast_models::queue::{Command, MessageId, Queue};
+use holdfast_models::smtp::address::{Mailbox, ReversePath};
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
 /// For so many ticks a follower keeps its promise to a leader it has heard.

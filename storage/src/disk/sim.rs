@@ -107,7 +107,7 @@ impl DiskState {
         }
         let part = &node.synced[from..to];
         let mut at = 0;
-        while let Some(next) = part[at..].iter().position(|octet| *octet == self.mark[0]) {
+        while let Some(next) = memchr::memchr(self.mark[0], &part[at..]) {
             at += next;
             if let Some(digits) = part[at..].strip_prefix(&self.mark[..]).and_then(|d| d.get(..MARK_DIGITS))
                 && let Some(number) =
