@@ -136,6 +136,21 @@ fn files_and_tests_that_rules_name_are_there() {
     assert!(tests > 50, "standards.md names only {tests} tests");
 }
 
+/// Each row of "Where is it decided?" names a file and functions in that file.
+#[test]
+fn decisions_are_where_the_architecture_page_says() {
+    let page = std::fs::read_to_string(root().join("src/docs/architecture.md")).unwrap();
+    let table = page.split("\n## ").find(|section| section.starts_with("Where is it decided?")).unwrap();
+    let rows: Vec<&str> = table.lines().filter(|line| line.contains('`')).collect();
+    assert!(rows.len() > 10, "{table}");
+    for row in rows {
+        let mut names = row.split('`').skip(1).step_by(2);
+        let code = std::fs::read_to_string(root().join(names.next().unwrap())).expect(row);
+        let defines = |name| ['(', '<'].iter().any(|open| code.contains(&format!("fn {name}{open}")));
+        assert!(names.all(defines), "{row}");
+    }
+}
+
 #[test]
 fn links_in_documents_lead_somewhere() {
     assert_none(&broken_links(&read_all("md")));
