@@ -166,7 +166,7 @@ fn p1_whatever_is_broken_no_mail_is_lost() {
         // New ones each day, so that time finds what today does not.
         let days = clock::unix_s() / 86_400;
         let first = days * 1_000_000;
-        let seeds = number("HOLDFAST_SEEDS").unwrap_or(12);
+        let seeds = number("HOLDFAST_SEEDS").unwrap_or(2);
         assert_eq!(run_seeds(first..first + seeds, faults), 0, "seeds that were not well: see above");
         return;
     };

@@ -89,7 +89,8 @@ fn run(options: &Options) -> Result<ExitCode, Box<dyn Error>> {
     let build_time = started.elapsed();
 
     let today = SystemTime::UNIX_EPOCH.elapsed()?.as_secs() / 86_400;
-    let turn = options.turn.unwrap_or(today % TURNS + 1);
+    // Turn 1 is Monday; the epoch began on a Thursday.
+    let turn = options.turn.unwrap_or((today + 3) % TURNS + 1);
     let mut postponed = 0;
     if !options.filters.is_empty() {
         jobs.retain(|job| options.filters.iter().any(|filter| job.name().contains(filter)));

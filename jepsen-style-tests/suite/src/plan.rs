@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::discover::Test;
 
 /// Days within which every long test runs once.
-pub const TURNS: u64 = 5;
+pub const TURNS: u64 = 7;
 
 /// How a test uses the machine, which decides what may run beside it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,7 +34,7 @@ pub struct Job {
     pub load: Load,
     /// `None` for a quick test, which is in every run.
     pub turn: Option<u64>,
-    /// An environment variable to set to 1.
+    /// An environment variable, as `NAME=VALUE`.
     pub variable: Option<String>,
 }
 
@@ -104,7 +104,7 @@ fn parse_rule(line: usize, text: &str) -> Result<Rule, String> {
     let (text, variable) =
         text.split_once(" +").map_or((text, None), |(text, name)| (text, Some(name.into())));
     let [turn, load, prefix] = text.split_whitespace().collect::<Vec<_>>()[..] else {
-        return Err("write TURN LOAD PREFIX [+VARIABLE]".into());
+        return Err("write TURN LOAD PREFIX [+VARIABLE=VALUE]".into());
     };
     let turn = (turn != "*").then(|| parse_turn(turn)).transpose()?;
     let load = match load {
@@ -128,11 +128,11 @@ mod tests {
 
     #[test]
     fn long_tests_run_in_their_turn_and_all_others_always() {
-        let jobs = jobs("2 alone t::a::long\n* idle t::a\n3 busy t::a::quick +KEY").unwrap();
+        let jobs = jobs("2 alone t::a::long\n* idle t::a\n3 busy t::a::quick +KEY=1").unwrap();
         let names = |turn| jobs.iter().filter(|job| job.runs_in(turn)).map(Job::name).collect::<Vec<_>>();
         assert_eq!(names(1), ["t::a::quick", "t::new"]);
         assert_eq!(names(2), ["t::a::long", "t::a::quick", "t::new"]);
-        assert_eq!(names(3), ["t::a::quick", "t::a::quick +KEY", "t::new"]);
+        assert_eq!(names(3), ["t::a::quick", "t::a::quick +KEY=1", "t::new"]);
     }
 
     #[test]

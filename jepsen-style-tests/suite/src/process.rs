@@ -50,9 +50,9 @@ impl Running {
         fs::remove_file(&path)?;
         let mut command = Command::new("nice");
         command.args(["-n", if job.load == Load::Background { "19" } else { "0" }]);
+        command.arg("env").args(&job.variable);
         command.arg(&job.test.program).args(["--exact", &job.test.function, "--nocapture"]);
         command.current_dir(&job.test.package_dir).env("HOLDFAST_LANE", lane.to_string());
-        command.envs(job.variable.iter().map(|name| (name, "1")));
         let child = command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer).spawn()?;
         Ok(Running {
             name: job.name(),

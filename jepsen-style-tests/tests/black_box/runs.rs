@@ -12,8 +12,9 @@ use jepsen_style_tests::tools::skip;
 
 /// The harness's command, told not to build the product again.
 pub fn harness() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_jepsen-style-tests"));
-    command.env_remove("CARGO");
+    let mut command = Command::new("env");
+    // A shell's background job ignores SIGINT, and its children would inherit that.
+    command.args(["--default-signal=INT", env!("CARGO_BIN_EXE_jepsen-style-tests")]).env_remove("CARGO");
     command
 }
 
