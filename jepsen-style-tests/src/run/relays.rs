@@ -249,12 +249,10 @@ fn caller(dir: &Path, port: u16, own: u16) -> Option<u64> {
 
 /// The socket that is bound to a port of loopback and connected to another one there (proc_net(5)).
 fn inode(table: &str, port: u16, to: u16) -> Option<&str> {
-    let (local, remote) = (format!("0100007F:{port:04X}"), format!("0100007F:{to:04X}"));
-    table.lines().find_map(|line| {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        let is_it = fields.get(1) == Some(&local.as_str()) && fields.get(2) == Some(&remote.as_str());
-        fields.get(9).copied().filter(|_| is_it)
-    })
+    // Searches instead of parsing each row: thousands of closed sockets would delay a call past `CALL`.
+    let ends = format!(" 0100007F:{port:04X} 0100007F:{to:04X} ");
+    let at = memchr::memmem::find(table.as_bytes(), ends.as_bytes())?;
+    table[at..].split_whitespace().nth(8)
 }
 
 fn has_open(process: &Path, socket: &Path) -> bool {

@@ -63,7 +63,10 @@ fn interrupt(nemesis: &str, signal: &str, more: &[&str]) {
     let mut child =
         command.args(more).process_group(0).stderr(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
     let mut lines = BufReader::new(child.stderr.take().unwrap()).lines().map_while(Result::ok);
-    let broken = lines.find(|line| line.contains(" ms  ") || lacking(line).is_some());
+    let broken = lines
+        .by_ref()
+        .inspect(|line| eprintln!("{line}"))
+        .find(|line| line.contains(" ms  ") || lacking(line).is_some());
     let Some(broken) = broken else { panic!("nothing was broken with {nemesis}") };
     if let Some(what) = lacking(&broken) {
         child.wait().unwrap();
