@@ -104,6 +104,8 @@ fn p6_without_room_new_mail_is_refused_and_draining_goes_on() {
     assert!(status["why_not"].as_str().unwrap().contains("no room"), "{status}");
     nodes.wait_open(2);
     let mut client = Client::connect(2, &nodes.smtp(2)).unwrap();
+    // The node itself refuses at MAIL; the leader's refusal would come only after the data.
+    assert_eq!(client.say("MAIL FROM:<early@client.test.example>\r\n").unwrap(), 452);
     let refused = client.transact("refused", &["r"], &message("refused", 1000));
     assert_eq!(refused.outcome, Outcome::Fail(452));
     customer.set_down(false);
