@@ -10,10 +10,13 @@
 //! sync        mutex locking
 //! clock       time and randomness
 //! reloadable  values that are replaced at run time
+//! report      the frame of HTML reports
 //! smtp        SMTP syntax: commands, replies, addresses, data
+//! import      mailbox lists as other programs export them
 //! queue       the replicated state machine
 //! tls         keys and certificates
 //! config      the node file
+//! trace       the journal of each message's way, and receipts
 //! maillog     the mail log
 //! dns         lookups and DNSSEC
 //! receive     the SMTP server
@@ -22,6 +25,8 @@
 //! operations  operator actions as typed functions
 //! admin       the operators' port
 //! node        start, reload and stop
+//! rescue      export and recovery from a surviving data directory
+//! drill       failover drills
 //! demo        a cluster on one machine
 //! cli         the command line
 //! sim         tests: simulation of a whole cluster
@@ -36,16 +41,21 @@ pub mod config;
 pub mod deliver;
 pub mod demo;
 mod dns;
+pub mod drill;
+pub mod import;
 pub mod maillog;
 pub mod node;
 pub mod operations;
 pub mod queue;
 pub mod receive;
 pub mod reloadable;
+pub mod report;
+pub mod rescue;
 pub mod schedule;
 pub mod smtp;
 mod sync;
 pub mod tls;
+pub mod trace;
 
 #[cfg(test)]
 mod fuzz;

@@ -4,6 +4,11 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::audit::AuditRequest;
+use super::drill::DrillRequest;
+use super::machines::MachinesRequest;
+use super::pki::PkiRequest;
+use super::trace::TraceRequest;
 use crate::operations::error::OperationError;
 use crate::operations::members::NewMember;
 use crate::operations::queue::Selector;
@@ -111,6 +116,16 @@ pub enum Request {
         /// The next leader; by default the node with the longest log.
         to: Option<u64>,
     },
+    /// A request for failover drills.
+    Drill(DrillRequest),
+    /// A request for message traces.
+    Trace(TraceRequest),
+    /// A request for operators and the audit log.
+    Audit(AuditRequest),
+    /// A request for the cluster's certificates.
+    Pki(PkiRequest),
+    /// A request for changes of machines.
+    Machines(MachinesRequest),
 }
 
 /// The wire form of a [`RouteUpdate`]. A missing option keeps its value.
@@ -162,15 +177,20 @@ pub enum ResponseLine {
 impl Request {
     /// Returns true if the request may change state, so that a lost answer leaves its outcome open.
     pub fn changes(&self) -> bool {
-        !matches!(
-            self,
+        match self {
             Request::Status
-                | Request::RouteList
-                | Request::RouteCheck { .. }
-                | Request::MailboxList { .. }
-                | Request::QueueList(_)
-                | Request::QueueRemove { dry_run: true, .. }
-        )
+            | Request::RouteList
+            | Request::RouteCheck { .. }
+            | Request::MailboxList { .. }
+            | Request::QueueList(_)
+            | Request::QueueRemove { dry_run: true, .. } => false,
+            Request::Drill(request) => request.changes(),
+            Request::Trace(request) => request.changes(),
+            Request::Audit(request) => request.changes(),
+            Request::Pki(request) => request.changes(),
+            Request::Machines(request) => request.changes(),
+            _ => true,
+        }
     }
 }
 

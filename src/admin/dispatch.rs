@@ -1,44 +1,21 @@
 //! Calls the operation that a request names, and sends its results as JSON items.
 
-use futures_util::future::BoxFuture;
 use holdfast_cluster::LogIndex;
-use serde_json::{Value, json};
-use tokio::sync::mpsc;
+use serde_json::json;
 
 use super::api::{Request, RouteOptions};
-use super::{json, metrics};
+use super::items::{Items, JsonSink, offer, send};
+use super::{audit, drill, json, machines, metrics, pki, trace};
+use crate::operations::Operations;
 use crate::operations::drain::DrainProgress;
 use crate::operations::error::OperationError;
 use crate::operations::node_status::NodeStatus;
 use crate::operations::route_update::RouteLifetime;
-use crate::operations::{Operations, Sink};
 use crate::queue::tables::mailboxes::MailboxList;
 use crate::receive::not_accepting::NotAccepting;
 
 /// Mailbox names in one item.
 const NAMES_PER_ITEM: usize = 1000;
-
-/// The channel to the task that writes items to the operator's connection.
-type Items = mpsc::Sender<Value>;
-
-fn send(items: &Items, item: Value) -> BoxFuture<'_, Result<(), OperationError>> {
-    Box::pin(async move { items.send(item).await.map_err(|_| OperationError::Cancelled) })
-}
-
-/// Sends a progress item, or drops it if the operator reads slowly. False if the operator has gone.
-fn offer(items: &Items, item: Value) -> bool {
-    drop(items.try_send(item));
-    !items.is_closed()
-}
-
-/// Converts an operation's items to JSON and sends them.
-struct JsonSink<'a, T>(&'a Items, fn(T) -> Value);
-
-impl<T> Sink<T> for JsonSink<'_, T> {
-    fn send(&self, item: T) -> BoxFuture<'_, Result<(), OperationError>> {
-        send(self.0, self.1(item))
-    }
-}
 
 /// Carries out one request.
 pub(super) async fn answer(
@@ -112,6 +89,11 @@ pub(super) async fn answer(
             operations.resume()?;
             json!({ "resumed": own_id })
         }
+        Request::Drill(request) => return Box::pin(drill::answer(operations, request, items)).await,
+        Request::Trace(request) => return Box::pin(trace::answer(operations, request, items)).await,
+        Request::Audit(request) => return Box::pin(audit::answer(operations, request, items)).await,
+        Request::Pki(request) => return Box::pin(pki::answer(operations, request, items)).await,
+        Request::Machines(request) => return Box::pin(machines::answer(operations, request, items)).await,
     };
     send(items, result).await
 }

@@ -5,14 +5,22 @@
 //! | `api` | the requests and answer lines on the wire |
 //! | `server`, `client` | the two ends of the connection |
 //! | `dispatch` | from a request to its operation |
+//! | `audit`, `drill`, `machines`, `pki`, `trace` | the requests of one topic, and their answers |
+//! | `items` | the channel from an operation to the connection |
 //! | `json` | from an operation's result to JSON |
 //! | `route_fallback` | `route set` under a leader of an older version |
 //! | `metrics` | the text for Prometheus |
 
 pub mod api;
+pub mod audit;
 pub mod client;
 mod dispatch;
+pub mod drill;
+mod items;
 mod json;
+pub mod machines;
 pub mod metrics;
+pub mod pki;
 pub mod route_fallback;
 pub mod server;
+pub mod trace;

@@ -15,16 +15,16 @@ use crate::config::Config;
 pub(super) struct Access {
     /// The node file of any member
     #[arg(long, env = "HOLDFAST_CONFIG")]
-    config: PathBuf,
+    pub(super) config: PathBuf,
     /// The operator's certificate and key [default: pki/operator.pem beside the node file]
     #[arg(long, env = "HOLDFAST_IDENTITY")]
-    identity: Option<PathBuf>,
+    pub(super) identity: Option<PathBuf>,
     /// Print JSON
     #[arg(long)]
     pub(super) json: bool,
 }
 
-fn client(access: &Access) -> anyhow::Result<AdminClient> {
+pub(super) fn client(access: &Access) -> anyhow::Result<AdminClient> {
     let config = Config::load(&access.config)?;
     let beside = || access.config.parent().map(|dir| dir.join("pki/operator.pem")).unwrap_or_default();
     AdminClient::new(&config, &access.identity.clone().unwrap_or_else(beside))
@@ -61,6 +61,6 @@ pub(super) fn ask_member(
     block_on(Box::pin(client(access)?.ask_member(id, request, each)))
 }
 
-fn block_on(request: LocalBoxFuture<'_, anyhow::Result<()>>) -> anyhow::Result<()> {
+pub(super) fn block_on(request: LocalBoxFuture<'_, anyhow::Result<()>>) -> anyhow::Result<()> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(request)
 }

@@ -5,6 +5,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | `routes`, `mailboxes`, `queue`, `members` | commands for a running cluster |
+//! | `drill`, `trace`, `audit`, `pki` | drills, proof, operators and certificates |
 //! | `init`, `store`, `tlsa` | commands that work on local files |
 //! | `access` | the connection to the admin port |
 //! | `parse`, `print` | argument values and output |
@@ -15,15 +16,19 @@ macro_rules! println {
 }
 
 mod access;
+mod audit;
+mod drill;
 pub(crate) mod init;
 mod mailboxes;
 mod members;
 mod parse;
+mod pki;
 mod print;
 mod queue;
 mod routes;
 mod store;
 mod tlsa;
+mod trace;
 
 use std::io::Read;
 use std::path::PathBuf;
@@ -37,7 +42,6 @@ use crate::admin::api::Request;
 use crate::admin::client::RequestFailed;
 use crate::config::Config;
 use crate::receive::policy::users;
-use crate::tls::cluster_ca::Authority;
 use crate::{demo, node};
 
 /// A mail relay whose queue is a replicated log: a message is acknowledged when two nodes hold it,
@@ -97,7 +101,13 @@ enum Command {
     },
     /// Issue certificates for nodes and operators
     #[command(subcommand)]
-    Pki(PkiCommand),
+    Pki(pki::PkiCommand),
+    #[command(flatten)]
+    Drill(drill::DrillCommand),
+    #[command(flatten)]
+    Trace(trace::TraceCommand),
+    #[command(flatten)]
+    Audit(audit::AuditCommand),
     /// Print DNS records for a node's SMTP certificates
     #[command(subcommand)]
     Tls(TlsCommand),
@@ -107,27 +117,6 @@ enum Command {
     /// A customer's server for the demonstration
     #[command(hide = true)]
     DemoCustomer(demo::customer::Options),
-}
-
-#[derive(Subcommand)]
-enum PkiCommand {
-    /// Write operator.pem, the operator's certificate and key, signed with ca.key
-    Operator {
-        /// The directory with ca.crt and ca.key
-        #[arg(long, default_value = "pki")]
-        dir: PathBuf,
-    },
-    /// Write node-ID.crt and node-ID.key for a new node, signed by ca.key
-    Node {
-        /// The node's id
-        id: u64,
-        /// The node's host name or address
-        #[arg(long)]
-        host: String,
-        /// The directory with ca.crt and ca.key
-        #[arg(long, default_value = "pki")]
-        dir: PathBuf,
-    },
 }
 
 #[derive(Subcommand)]
@@ -189,17 +178,10 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Queue(command) => queue::run(command)?,
         Command::Cluster(command) => members::run_cluster(command)?,
         Command::Node(command) => members::run_node(command)?,
-        Command::Pki(PkiCommand::Operator { dir }) => {
-            Authority::open(&dir)?.operator(&dir)?;
-            println!("wrote {}/operator.pem", dir.display());
-        }
-        Command::Pki(PkiCommand::Node { id, host, dir }) => {
-            if !(1..=255).contains(&id) {
-                anyhow::bail!("{id}: a node's id is 1 to 255");
-            }
-            Authority::open(&dir)?.node(&dir, id, &host)?;
-            println!("wrote {0}/node-{id}.crt and {0}/node-{id}.key", dir.display());
-        }
+        Command::Pki(command) => return pki::run(command),
+        Command::Drill(command) => return drill::run(command),
+        Command::Trace(command) => return trace::run(command),
+        Command::Audit(command) => return audit::run(command),
     }
     Ok(ExitCode::SUCCESS)
 }

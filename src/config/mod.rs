@@ -2,21 +2,24 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `node_file`, `sections`, `smtp` | `Config`, its sections and their defaults |
+//! | `node_file`, `sections`, `smtp`, `drill`, `pki`, `trace` | `Config`, its sections and their defaults |
 //! | `load` | reading the file |
 //! | `check`, `location` | validation; the line of an invalid setting |
 //! | `quantity`, `network` | durations, sizes and CIDR networks |
 //! | `secret_file` | reading keys and passwords |
 
 pub(crate) mod check;
+pub mod drill;
 mod load;
 mod location;
 pub mod network;
 mod node_file;
+pub mod pki;
 mod quantity;
 pub mod secret_file;
 mod sections;
 mod smtp;
+pub mod trace;
 
 pub use load::ConfigError;
 pub use network::parse_networks;

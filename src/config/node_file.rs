@@ -6,11 +6,14 @@ use std::path::PathBuf;
 use holdfast_cluster::Member;
 use serde::{Deserialize, Serialize};
 
+use super::drill::DrillSection;
+use super::pki::PkiSection;
 use super::sections::{
     AdminSection, ClusterSection, DeliverySection, DnsSection, LogOutput, LogSection, NodeSection,
     PeerSection, QueueSection, StorageSection,
 };
 use super::smtp::SmtpSection;
+use super::trace::TraceSection;
 
 /// The node file as it is written.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -39,6 +42,15 @@ pub struct Config {
     /// The mail log.
     #[serde(default)]
     pub log: LogSection,
+    /// Failover drills.
+    #[serde(default)]
+    pub drill: DrillSection,
+    /// Message traces.
+    #[serde(default)]
+    pub trace: TraceSection,
+    /// The cluster's certificates.
+    #[serde(default)]
+    pub pki: PkiSection,
 }
 
 impl Config {

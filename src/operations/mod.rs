@@ -11,19 +11,27 @@
 //! | `succession` | which node leads next |
 //! | `node_status`, `node_file_facts` | the status that each node publishes |
 //! | `cluster_status` | the status of the whole cluster |
+//! | `drill` | failover drills |
+//! | `trace` | message traces |
+//! | `audit` | operators and the audit log |
+//! | `pki` | the cluster's certificates |
 
+pub mod audit;
 pub mod cluster_status;
 mod context;
 pub mod drain;
+pub mod drill;
 pub mod error;
 pub mod mailboxes;
 pub mod members;
 pub mod node_file_facts;
 pub mod node_status;
+pub mod pki;
 pub mod queue;
 pub mod route_check;
 pub mod route_update;
 pub mod routes;
 pub(crate) mod succession;
+pub mod trace;
 
 pub use context::{Operations, Sink};

@@ -16,11 +16,12 @@
 //! | 6 | greylisting: the route option and the greylist's rows |
 //! | 7 | mail that must be sent with TLS because of its listener |
 //! | 8 | replicated MTA-STS policies, in their own rows |
+//! | 9 | limits of routes; the audit log and revoked operators |
 
 /// The oldest level that is read, and the level of a cluster that was never raised.
 pub const OLDEST: u8 = 2;
 /// The newest level that this version knows.
-pub const NEWEST: u8 = 8;
+pub const NEWEST: u8 = 9;
 /// The level that routes with pinned keys need.
 pub const PINS: u8 = 3;
 /// The level that envelope extensions and non-ASCII addresses need.
@@ -35,6 +36,10 @@ pub const GREYLIST: u8 = 6;
 pub const OUTBOUND_TLS: u8 = 7;
 /// The level that replicated MTA-STS policies need.
 pub const POLICIES: u8 = 8;
+/// The level that limits of routes need.
+pub const ROUTE_LIMITS: u8 = 9;
+/// The level that the audit log and revocations need.
+pub const AUDIT: u8 = 9;
 
 /// True if this version can read data of `level`.
 pub fn is_known(level: u8) -> bool {

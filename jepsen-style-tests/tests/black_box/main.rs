@@ -1,10 +1,18 @@
 //! Tests of real node processes, from outside. One program holds them all, to link only once.
 
+mod audit;
+mod certificates;
+mod client_names;
 mod drain;
+mod drills;
 mod file_modes;
+mod file_systems;
+mod front_door;
 mod hostile_clients;
 mod interrupted;
+mod leases;
 mod logins;
+mod machines;
 mod mailboxes;
 mod metrics;
 mod notices;
@@ -39,10 +47,15 @@ mod peer_membership;
 mod python_peers;
 mod quickstart;
 mod real_peers;
+mod recipient_replies;
 mod require_tls;
+mod rescue;
 mod route_set;
 mod routing;
 mod runs;
 mod strangers;
+mod throttling;
 mod tls_mx;
 mod tls_policies;
+mod trace;
+mod typing;

@@ -1,0 +1,1 @@
+//! File systems that keep overwritten data.

@@ -1,0 +1,8 @@
+//! Pure. The `[drill]` section of the node file.
+
+use serde::{Deserialize, Serialize};
+
+/// `[drill]`
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default, expecting = "a table")]
+pub struct DrillSection {}

@@ -1,0 +1,1 @@
+//! Mailbox lists as other programs export them.

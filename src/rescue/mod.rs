@@ -1,0 +1,1 @@
+//! Export and recovery from a surviving data directory.

@@ -1,0 +1,1 @@
+//! The journal of each message's way, and receipts.
