@@ -158,6 +158,7 @@ impl StartingNode {
             tls: settings.tls.clone(),
             outgoing_snapshots: Arc::default(),
             contact: Mutex::new(QuorumContact::new(began)),
+            isolation: Default::default(),
         });
         let peers = peers_of(&local, &settings.members);
         StartingNode { settings, machine, began, local, peers }

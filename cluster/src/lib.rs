@@ -18,6 +18,7 @@
 //! | `membership` | adding and removing nodes |
 //! | `housekeeping`, `retention`, `snapshot` | checkpoints, purging, catching up |
 //! | `recovery` | repair of a damaged log |
+//! | `drill` | faults on request |
 //! | `raft`, `peer` | openraft's storage and network |
 //! | `net`, `clock`, `blocking`, `sync`, `limits` | system access and constants |
 //!
@@ -29,6 +30,7 @@ mod blocking;
 mod boot;
 pub mod clock;
 mod cluster;
+mod drill;
 mod formation;
 mod hand_over;
 mod housekeeping;

@@ -131,7 +131,7 @@ impl AdminClient {
     }
 
     /// Asks one node. Boxed, because each caller would otherwise embed the TLS state.
-    fn ask_node<'a>(
+    pub(crate) fn ask_node<'a>(
         &'a self,
         id: u64,
         address: &'a str,

@@ -16,7 +16,7 @@
 //! | 6 | greylisting: the route option and the greylist's rows |
 //! | 7 | mail that must be sent with TLS because of its listener |
 //! | 8 | replicated MTA-STS policies, in their own rows |
-//! | 9 | limits of routes; the audit log and revoked operators |
+//! | 9 | limits of routes; the audit log and revoked operators; the ledger |
 
 /// The oldest level that is read, and the level of a cluster that was never raised.
 pub const OLDEST: u8 = 2;
@@ -40,6 +40,8 @@ pub const POLICIES: u8 = 8;
 pub const ROUTE_LIMITS: u8 = 9;
 /// The level that the audit log and revocations need.
 pub const AUDIT: u8 = 9;
+/// The level from which the ledger counts messages.
+pub const LEDGER: u8 = 9;
 
 /// True if this version can read data of `level`.
 pub fn is_known(level: u8) -> bool {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use holdfast_cluster::LogIndex;
 
 use super::command::Command;
+use super::ledger::Ledger;
 use super::message::{
     ClusterTime, Envelope, Extensions, Message, MessageId, Recipient, RecipientState, TlsRequest,
 };
@@ -180,6 +181,7 @@ fn golden_rows_and_tables() {
     let pieces = Pieces { parts: BTreeMap::from([(0, (LogIndex(300), piece))]), last: ClusterTime(9) };
     let level2 = SmallTables {
         raised_to: 0,
+        ledger: None,
         now: ClusterTime(1 << 40),
         recent_ids: BTreeMap::from([(message.id, true), (MessageId(9), false)]),
         routes: BTreeMap::from([("a.example".into(), entry(Some(route(vec![])))), ("*".into(), entry(None))]),
@@ -195,7 +197,15 @@ fn golden_rows_and_tables() {
     let mut level6 = level5.clone();
     level6.raised_to = 6;
     level6.routes.insert("d.example".into(), entry(Some(Route { greylist: true, ..route(vec![]) })));
-    let all = [("tables-2", level2), ("tables-3", level3), ("tables-5", level5), ("tables-6", level6)];
+    let ledger = Some(Ledger { accepted: 15, handed_off: 4, bounced: 3, removed: 2, withdrawn: 1 });
+    let level9 = SmallTables { raised_to: 9, ledger, ..SmallTables::default() };
+    let all = [
+        ("tables-2", level2),
+        ("tables-3", level3),
+        ("tables-5", level5),
+        ("tables-6", level6),
+        ("tables-9", level9),
+    ];
     for (name, tables) in all {
         assert_golden(name, &tables.encode());
         assert_eq!(SmallTables::decode(&tables.encode()).expect("what was encoded"), tables);

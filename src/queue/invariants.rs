@@ -3,6 +3,7 @@
 //! * P1: a queued message has a pending recipient; a settled message is not queued.
 //! * P3: each body belongs to one message or one set of pieces, so erasing it harms no other.
 //! * An id is queued or among the recent ids, never both.
+//! * The ledger accounts for every accepted message.
 
 use super::message::Message;
 use super::state::Queue;
@@ -11,6 +12,8 @@ impl Queue {
     /// The cheap part, after every command.
     pub(crate) fn check_touched(&self) {
         self.messages.newest().into_iter().for_each(|message| self.check_message(message));
+        let (ledger, waiting) = (self.ledger(), self.totals().messages as u64);
+        assert!(ledger.is_none_or(|ledger| ledger.balances(waiting)), "{waiting} wait: {ledger:?}");
     }
 
     fn check_message(&self, message: &Message) {
@@ -192,6 +195,25 @@ mod tests {
         assert!(w.queue.message(id(1)).is_none());
         assert_eq!(w.accept(1, 2), CommandResult::Accepted, "proposed again, it counts as taken");
         assert!(w.queue.message(id(1)).is_none(), "and is not queued a second time");
+    }
+
+    #[test]
+    fn the_ledger_counts_each_message_once_by_its_fate() {
+        use crate::queue::{feature_level, ledger::Ledger};
+        let mut w = World::new();
+        w.accept(1, 1);
+        assert_eq!(w.queue.ledger(), None);
+        for n in [2, 2, 3, 4] {
+            w.apply(Command::Level { level: feature_level::LEDGER }, 0);
+            w.accept(n, 1);
+        }
+        w.settle(1, 0, DeliveryStatus::Delivered, None);
+        w.settle(1, 0, DeliveryStatus::Delivered, None);
+        w.settle(2, 0, DeliveryStatus::Failed, Some(5));
+        w.settle(3, 0, DeliveryStatus::Removed, None);
+        w.apply(Command::Withdraw { id: id(4) }, 0);
+        let ledger = Ledger { accepted: 5, handed_off: 1, bounced: 1, removed: 1, withdrawn: 1 };
+        assert_eq!(w.queue.ledger(), Some(ledger));
     }
 
     #[test]

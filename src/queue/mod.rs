@@ -11,6 +11,7 @@
 //! | `pieces` | parts of large messages before acceptance |
 //! | `settlement`, `dsn`, `retry` | delivery results; the text of DSNs; backoff and expiry |
 //! | `tables` | routes, mailbox lists, greylist, MTA-STS policies |
+//! | `ledger`, `drill_domain` | counters of accepted and settled mail; the domains of drills |
 //! | `changes` | the feed for the leader's scheduler |
 //! | `ids`, `trace_ids` | new message ids; ids found in damaged data |
 //! | `feature_level` | compatibility between versions |
@@ -19,12 +20,14 @@
 pub mod answer;
 mod changes;
 pub mod command;
+pub mod drill_domain;
 pub mod dsn;
 pub mod feature_level;
 #[cfg(test)]
 mod golden;
 pub mod ids;
 mod invariants;
+pub mod ledger;
 pub mod message;
 mod message_store;
 pub mod pieces;

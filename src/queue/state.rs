@@ -7,7 +7,7 @@ use std::sync::Arc;
 use holdfast_cluster::{LogIndex, RowSource};
 
 use super::changes::{Change, ChangeFeed};
-use super::feature_level;
+use super::ledger::Ledger;
 use super::message::{ClusterTime, Message, MessageId};
 use super::message_store::{MessageStore, Page, Totals};
 use super::tables::RowTables;
@@ -16,6 +16,7 @@ use super::tables::mailboxes::{MailboxList, MailboxLookup};
 use super::tables::routes::{self, RouteEntry};
 use super::tables::small_tables::SmallTables;
 use super::tables::sts_policies::FetchedPolicy;
+use super::{drill_domain, feature_level};
 use crate::smtp::address::Mailbox;
 
 /// The replicated queue, and this node's unreplicated notes about it.
@@ -79,6 +80,11 @@ impl Queue {
         self.messages.totals()
     }
 
+    /// The counters of accepted and settled messages; `None` below [`feature_level::LEDGER`].
+    pub fn ledger(&self) -> Option<Ledger> {
+        self.tables.ledger
+    }
+
     /// Number of messages in this node's memory; the others are read on demand.
     pub fn young(&self) -> usize {
         self.messages.young()
@@ -91,7 +97,9 @@ impl Queue {
 
     /// Finds the route entry for `domain` and its name: exact, else nearest `.parent`, else `*`.
     pub fn route(&self, domain: &str) -> Option<(&str, &RouteEntry)> {
+        // A drill's mail must never follow a wider route to somebody's real server.
         routes::lookup(&self.tables.routes, domain)
+            .filter(|(name, _)| *name == domain || !drill_domain::is_reserved(domain))
     }
 
     /// The lists of mailboxes, by domain.

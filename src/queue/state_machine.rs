@@ -12,6 +12,7 @@ use holdfast_cluster::{
 use super::answer::CommandResult;
 use super::changes::Change;
 use super::command::Command;
+use super::ledger::Ledger;
 use super::message::{ClusterTime, Envelope, Message, MessageId, RecipientState};
 use super::message_store::{MessageRows, MessageStore};
 use super::pieces::{PieceRef, Pieces};
@@ -41,12 +42,18 @@ impl Queue {
     fn insert(&mut self, message: Message) {
         let id = message.id;
         self.messages.insert(message);
+        if let Some(ledger) = &mut self.tables.ledger {
+            ledger.accepted += 1;
+        }
         self.announce(Change::Added(id));
     }
 
     /// Removes a message and adds its bodies to `erase`.
     fn remove_finished(&mut self, message: &Message, erase: &mut Vec<LogIndex>) {
         self.messages.remove(message);
+        if let Some(ledger) = &mut self.tables.ledger {
+            ledger.count_finished(message);
+        }
         if let Some(first) = message.bodies.first() {
             self.erasing.insert(*first, message.id);
             // A node that was behind never had some of these bodies.
@@ -292,6 +299,10 @@ impl StateMachine for Queue {
             Ok(Command::Route { domain, change, only_if }) => self.change_route(at, domain, change, only_if),
             Ok(Command::Level { level }) => {
                 self.tables.raised_to = self.tables.raised_to.max(level);
+                if level >= feature_level::LEDGER {
+                    let accepted = self.totals().messages as u64;
+                    self.tables.ledger.get_or_insert(Ledger { accepted, ..Ledger::default() });
+                }
                 CommandResult::Done
             }
             Ok(command) if command.required_level() > self.level() => CommandResult::LevelTooLow,

@@ -32,14 +32,15 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
-use crate::encryption::{AAD_BYTES, ENCRYPTION_OVERHEAD, KeyId, SegmentKeys};
+use crate::encryption::{AAD_BYTES, ENCRYPTION_OVERHEAD, KeyId, Keyring, SegmentKeys};
 use crate::limits::{BODY_BYTES_MAX, HEAD_BYTES_MAX};
 pub use crate::position::HEADER_BYTES;
 use crate::position::{LogIndex, LogPosition, SegmentId, Term};
 
 /// The format version that this program writes, and the newest it reads.
 pub const VERSION: u8 = 1;
-const MAGIC: [u8; 4] = *b"HFR1";
+/// The first bytes of every record.
+pub const MAGIC: [u8; 4] = *b"HFR1";
 const ALIGN: usize = 8;
 /// The feature level of an encrypted record.
 const ENCRYPTED_LEVEL: u8 = 1;
@@ -271,6 +272,17 @@ pub fn read_header(bytes: &[u8], segment: SegmentId, offset: u32) -> Result<Head
         stored_body_crc: u32_at(header, 48),
         aad: *header.first_chunk().expect("a header is longer"),
     })
+}
+
+/// Decrypts the body of the record that begins `bytes`, wherever these bytes were found.
+pub(crate) fn decrypt_found(bytes: &[u8], keys: &Keyring) -> Option<Bytes> {
+    let (stored, rest) = bytes.split_first_chunk::<HEADER_BYTES>()?;
+    let segment = SegmentId(u64_at(stored, 32));
+    let header = read_header(bytes, segment, u32_at(stored, 40)).ok()?;
+    let (head, rest) = rest.split_at_checked(header.head_bytes as usize)?;
+    let body =
+        rest.get(..header.body_bytes as usize).filter(|body| header.key.is_some() && !body.is_empty())?;
+    header.decrypt_body(head, Bytes::copy_from_slice(body), &keys.of_segment(segment)).ok()
 }
 
 impl Header {

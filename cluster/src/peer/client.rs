@@ -13,9 +13,10 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::frame::{self, Frame, Hello, PROTOCOL, PeerRequest, PeerResponse, Purpose};
+use super::isolation::{Isolation, PeerStream};
 use super::tls::{PeerTls, node_name};
 use crate::limits::{CONNECT_TIMEOUT, REQUESTS_IN_FLIGHT_MAX, TCP_USER_TIMEOUT};
-use crate::net::{self, Stream};
+use crate::net;
 use crate::quorum_contact::QuorumContact;
 use crate::snapshot::transfer::OutgoingSnapshots;
 use crate::sync::lock;
@@ -29,6 +30,7 @@ pub(crate) struct LocalNode {
     pub(crate) outgoing_snapshots: Arc<OutgoingSnapshots>,
     /// What was heard of other members.
     pub(crate) contact: Mutex<QuorumContact>,
+    pub(crate) isolation: Isolation,
 }
 
 impl LocalNode {
@@ -75,8 +77,8 @@ impl<R: tokio::io::AsyncRead + Unpin> FrameReader<R> {
     }
 }
 
-pub(crate) type Reader = FrameReader<ReadHalf<TlsStream<Stream>>>;
-pub(crate) type Writer = WriteHalf<TlsStream<Stream>>;
+pub(crate) type Reader = FrameReader<ReadHalf<TlsStream<PeerStream>>>;
+pub(crate) type Writer = WriteHalf<TlsStream<PeerStream>>;
 pub(crate) type Connection = (Reader, Writer);
 
 /// Opens a connection to node `to` for a purpose.
@@ -92,6 +94,7 @@ pub(crate) async fn connect(
         stream.set_user_timeout(TCP_USER_TIMEOUT).map_err(|e| e.to_string())?;
         let name = ServerName::try_from(node_name(to)).map_err(|e| e.to_string())?;
         let connector = TlsConnector::from(local.tls.client());
+        let stream = local.isolation.wrap(stream);
         let stream = connector.connect(name, stream).await.map_err(|e| format!("{address}: TLS: {e}"))?;
         let (reader, mut writer) = tokio::io::split(stream);
         let hello = Hello { protocol: PROTOCOL, cluster: local.cluster.clone(), from: local.id, to, purpose };

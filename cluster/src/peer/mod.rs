@@ -12,11 +12,13 @@
 //! | `client`, `network` | outgoing requests, and openraft's network on top |
 //! | `server`, `pending_handshakes` | incoming connections |
 //! | `handlers` | the answer to each request |
+//! | `isolation` | the drill's switch that cuts this node off |
 
 mod access;
 pub(crate) mod client;
 pub(crate) mod frame;
 mod handlers;
+pub(crate) mod isolation;
 pub(crate) mod network;
 pub(crate) mod pending_handshakes;
 pub(crate) mod server;

@@ -18,6 +18,7 @@ use super::frame::{
     self, AppendAnswer, AppendHead, Frame, Hello, PROTOCOL, PeerRequest, PeerResponse, Purpose,
 };
 use super::handlers::{access_of, respond};
+use super::isolation::PeerStream;
 use super::pending_handshakes::{HandshakeSlot, PendingHandshakes};
 use super::tls::is_node;
 use crate::clock;
@@ -69,7 +70,7 @@ async fn serve_connection(
         stream.set_nodelay().map_err(|e| e.to_string())?;
         stream.set_user_timeout(TCP_USER_TIMEOUT).map_err(|e| e.to_string())?;
         let acceptor = TlsAcceptor::from(local.tls.server());
-        let stream = acceptor.accept(stream).await.map_err(|e| format!("TLS: {e}"))?;
+        let stream = acceptor.accept(local.isolation.wrap(stream)).await.map_err(|e| format!("TLS: {e}"))?;
         let certificates = stream.get_ref().1.peer_certificates().map(|c| c.to_vec());
         let (reader, writer) = tokio::io::split(stream);
         let mut reader = FrameReader::new(reader);
@@ -99,8 +100,8 @@ async fn serve_connection(
     }
 }
 
-type Reader = FrameReader<tokio::io::ReadHalf<TlsStream<Stream>>>;
-type Writer = tokio::io::WriteHalf<TlsStream<Stream>>;
+type Reader = FrameReader<tokio::io::ReadHalf<TlsStream<PeerStream>>>;
+type Writer = tokio::io::WriteHalf<TlsStream<PeerStream>>;
 
 async fn send(writer: &mut Writer, out: &mut BytesMut) -> Result<(), String> {
     let sent = async {

@@ -8,6 +8,7 @@ use holdfast_cluster::LogIndex;
 use super::routes::{self, Protocol, Route, RouteEntry, RouteV2};
 use super::row_codec::{decode_row, encode_row, row_level};
 use crate::queue::feature_level;
+use crate::queue::ledger::Ledger;
 use crate::queue::message::{ClusterTime, MessageId};
 use crate::queue::pieces::Pieces;
 
@@ -22,6 +23,8 @@ pub(crate) struct SmallTables {
     pub(crate) recent_ids: BTreeMap<MessageId, bool>,
     pub(crate) routes: BTreeMap<String, RouteEntry>,
     pub(crate) pieces: BTreeMap<MessageId, Pieces>,
+    /// Set from [`feature_level::LEDGER`] on.
+    pub(crate) ledger: Option<Ledger>,
 }
 
 /// The encoding of a [`RouteEntry`]. Options of later feature levels are stored separately.
@@ -45,6 +48,8 @@ type Level3 = (Level2, u8, BTreeMap<String, Vec<[u8; 32]>>);
 type Level5 = (Level3, BTreeSet<String>);
 /// Level 6: the same, then the domains that want greylisting.
 type Level6 = (Level5, BTreeSet<String>);
+/// Level 9: the same, then the ledger.
+type Level9 = (Level6, Option<Ledger>);
 
 impl SmallTables {
     /// The cluster's feature level. Commands that need a higher one are refused.
@@ -75,20 +80,29 @@ impl SmallTables {
             // Level 4 has the layout of level 3.
             level if level < feature_level::LMTP => encode_row(level, &(level2, level, pins)),
             level if level < feature_level::GREYLIST => encode_row(level, &((level2, level, pins), lmtp)),
-            level => encode_row(level, &(((level2, level, pins), lmtp), greylisted)),
+            level if level < feature_level::LEDGER => {
+                encode_row(level, &(((level2, level, pins), lmtp), greylisted))
+            }
+            level => encode_row(level, &((((level2, level, pins), lmtp), greylisted), self.ledger)),
         }
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<SmallTables, String> {
         const WHAT: &str = "queue tables";
         let none = BTreeSet::new;
+        let mut ledger = None;
         let ((level3, lmtp), greylisted): Level6 = match row_level(WHAT, bytes)? {
             feature_level::OLDEST => {
                 (((decode_row::<Level2>(WHAT, bytes)?, 0, BTreeMap::new()), none()), none())
             }
             level if level < feature_level::LMTP => ((decode_row(WHAT, bytes)?, none()), none()),
             level if level < feature_level::GREYLIST => (decode_row(WHAT, bytes)?, none()),
-            _ => decode_row(WHAT, bytes)?,
+            level if level < feature_level::LEDGER => decode_row(WHAT, bytes)?,
+            _ => {
+                let level6;
+                (level6, ledger) = decode_row::<Level9>(WHAT, bytes)?;
+                level6
+            }
         };
         let ((now, recent_ids, routes, pieces), raised_to, mut pins) = level3;
         let routes = routes.into_iter().map(|(domain, EncodedRouteEntry { route, since, made_by })| {
@@ -98,7 +112,7 @@ impl SmallTables {
             let route = route.map(|route| Route { pins, protocol, greylist, ..route.into() });
             (domain, RouteEntry { route, since, made_by })
         });
-        Ok(SmallTables { now, recent_ids, routes: routes.collect(), pieces, raised_to })
+        Ok(SmallTables { now, recent_ids, routes: routes.collect(), pieces, raised_to, ledger })
     }
 }
 

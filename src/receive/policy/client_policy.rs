@@ -11,7 +11,7 @@
 use super::recipient_policy::{self, DomainFacts, RejectReason, RelayRight};
 use crate::config::OutboundTls;
 use crate::config::network::Network;
-use crate::queue::feature_level;
+use crate::queue::{drill_domain, feature_level};
 use crate::receive::client::Client;
 use crate::receive::context::ListenerContext;
 use crate::receive::intake::Intake;
@@ -73,6 +73,9 @@ impl SessionPolicy for ClientPolicy<'_> {
         mailbox: &Mailbox,
         may_relay: bool,
     ) -> Result<RelayRight, RejectReason> {
+        if drill_domain::is_forbidden(mailbox) {
+            return Err(RejectReason::Relaying);
+        }
         // Read before the lookup and checked after it, because this process may be paused in
         // between while a route is added.
         let complete = self.context.intake.complete_as_of();

@@ -389,6 +389,16 @@ impl Log {
         self.inner.free_bytes()
     }
 
+    /// Starts or stops reporting no free space, for drills. Writes still succeed.
+    pub fn set_disk_full(&self, is_full: bool) {
+        self.inner.reports_full.store(is_full, std::sync::atomic::Ordering::Relaxed);
+    }
+
+    /// Returns the body of the encrypted record that begins `bytes`, if this log's keys open it.
+    pub fn decrypt_found(&self, bytes: &[u8]) -> Option<Bytes> {
+        crate::record::decrypt_found(bytes, &self.inner.options.keys)
+    }
+
     /// The at-rest key that encrypts new records.
     pub fn active_key(&self) -> Option<KeyId> {
         self.inner.options.keys.active_key()

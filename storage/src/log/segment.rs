@@ -229,6 +229,9 @@ impl LogShared {
     }
 
     pub(super) fn free_bytes(&self) -> u64 {
+        if self.reports_full.load(Ordering::Relaxed) {
+            return 0;
+        }
         let spare = lock(&self.pool).len() as u64 * self.segment_bytes;
         self.disk.free_bytes().unwrap_or(0) + spare
     }

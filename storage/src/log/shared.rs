@@ -67,6 +67,8 @@ pub(crate) struct LogShared {
     pub(super) next_slot: Mutex<u32>,
     /// Set while there is no space for a spare segment, to log the warning only once.
     pub(super) lacks_spare: AtomicBool,
+    /// Set while a drill makes the log report no free space.
+    pub(super) reports_full: AtomicBool,
     pub(crate) options: Options,
     scrub: Mutex<ScrubReport>,
     stop: Mutex<bool>,
@@ -89,6 +91,7 @@ impl LogShared {
             pool: Mutex::new(Vec::new()),
             next_slot: Mutex::new(next_slot),
             lacks_spare: AtomicBool::new(false),
+            reports_full: AtomicBool::new(false),
             state: Mutex::new(state),
             superblock: Mutex::new(superblock),
             options,

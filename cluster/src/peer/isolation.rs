@@ -1,0 +1,77 @@
+//! The drill's switch that cuts a node off from its peers.
+//!
+//! An isolated node discards all bytes in both directions, so its peers see silence and no reset.
+//! A connection that lost bytes fails when it is next used after the isolation.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::net::Stream;
+
+/// The switch, shared by all peer connections of a node.
+#[derive(Clone, Default)]
+pub(crate) struct Isolation(Arc<AtomicBool>);
+
+impl Isolation {
+    pub(crate) fn set(&self, is_isolated: bool) {
+        self.0.store(is_isolated, Ordering::Relaxed);
+    }
+
+    pub(crate) fn wrap(&self, stream: Stream) -> PeerStream {
+        PeerStream { stream, isolation: self.clone(), has_lost_bytes: false }
+    }
+}
+
+/// A connection to a peer, below TLS.
+pub(crate) struct PeerStream {
+    stream: Stream,
+    isolation: Isolation,
+    has_lost_bytes: bool,
+}
+
+impl PeerStream {
+    /// Returns true if the bytes at hand must be discarded.
+    fn discards(&mut self) -> io::Result<bool> {
+        let is_isolated = self.isolation.0.load(Ordering::Relaxed);
+        if self.has_lost_bytes && !is_isolated {
+            return Err(io::ErrorKind::ConnectionReset.into());
+        }
+        self.has_lost_bytes = is_isolated;
+        Ok(is_isolated)
+    }
+}
+
+impl AsyncRead for PeerStream {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let (this, before) = (self.get_mut(), buf.filled().len());
+        ready!(Pin::new(&mut this.stream).poll_read(cx, buf))?;
+        if buf.filled().len() > before && this.discards().inspect_err(|_| buf.set_filled(before))? {
+            buf.set_filled(before);
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for PeerStream {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        match self.discards()? {
+            true => Poll::Ready(Ok(buf.len())),
+            false => Pin::new(&mut self.stream).poll_write(cx, buf),
+        }
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}

@@ -1,0 +1,50 @@
+//! Pure. Replicated counters of the messages that entered and left the queue.
+//!
+//! Each counter rises at its own event. The message store counts the waiting messages separately,
+//! and recounts its rows at each start, so a lost row breaks the balance.
+
+use bincode::{Decode, Encode};
+use serde::{Deserialize, Serialize};
+
+use super::message::{Message, RecipientState};
+
+/// Message counts since the cluster reached [`super::feature_level::LEDGER`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+pub struct Ledger {
+    /// Messages that entered the queue, including DSNs and those that waited when counting began.
+    pub accepted: u64,
+    /// Messages delivered to all their recipients.
+    pub handed_off: u64,
+    /// Messages with a rejected or expired recipient, and no removed one.
+    pub bounced: u64,
+    /// Messages with a recipient that an operator removed.
+    pub removed: u64,
+    /// Messages withdrawn before their 250.
+    pub withdrawn: u64,
+}
+
+impl Ledger {
+    /// Counts a message that leaves the queue.
+    pub(super) fn count_finished(&mut self, message: &Message) {
+        let has = |state| message.envelope.recipients.iter().any(|recipient| recipient.state == state);
+        if has(RecipientState::Pending) {
+            self.withdrawn += 1;
+        } else if has(RecipientState::Removed) {
+            self.removed += 1;
+        } else if has(RecipientState::Failed) || has(RecipientState::Expired) {
+            self.bounced += 1;
+        } else {
+            self.handed_off += 1;
+        }
+    }
+
+    /// Messages that left the queue without a complete hand-off.
+    pub fn settled_otherwise(&self) -> u64 {
+        self.bounced + self.removed + self.withdrawn
+    }
+
+    /// True if every accepted message is accounted for, given that `waiting` are in the queue.
+    pub fn balances(&self, waiting: u64) -> bool {
+        self.accepted == self.handed_off + waiting + self.settled_otherwise()
+    }
+}
