@@ -32,6 +32,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(28);
 
 /// The mail-handling parts of a running node.
 pub(crate) struct MailService {
+    cluster: Cluster,
+    queue: Arc<Mutex<Queue>>,
     pub(super) readiness: Readiness,
     pub(super) delivery: Arc<DeliveryEngine>,
     pub(super) listeners: ListenerFactory,
@@ -70,16 +72,26 @@ impl MailService {
         publish_status(&cluster, &delivery, &intake, admission.clone(), facts);
         tokio::spawn(feature_level::run(cluster.clone(), queue.clone()));
         let reserve = config.storage.reserve_bytes.0;
-        let when_unfit = tokio::spawn(capacity::run(cluster.clone(), queue, delivery.clone(), reserve));
-        let when_removed = tokio::spawn(leadership::hand_over_when_removed(cluster, delivery.clone()));
+        let when_unfit =
+            tokio::spawn(capacity::run(cluster.clone(), queue.clone(), delivery.clone(), reserve));
+        let when_removed =
+            tokio::spawn(leadership::hand_over_when_removed(cluster.clone(), delivery.clone()));
         let sessions =
             Arc::new(SessionLimits::new(config.smtp.max_sessions, config.smtp.max_sessions_per_client));
         let readiness = Readiness { admission, intake, from_peers: Arc::default(), sessions };
         let listeners = ListenerFactory::start(log, &readiness);
-        Ok(MailService { readiness, delivery, listeners, leadership_tasks: [when_unfit, when_removed] })
+        Ok(MailService {
+            cluster,
+            queue,
+            readiness,
+            delivery,
+            listeners,
+            leadership_tasks: [when_unfit, when_removed],
+        })
     }
 
-    /// Opens the SMTP listeners.
+    /// Opens the SMTP listeners. In a new cluster, clients wait in the listen backlog until the
+    /// feature level is set.
     ///
     /// # Errors
     /// If a certificate cannot be read or an address is taken.
@@ -87,9 +99,14 @@ impl MailService {
         &self,
         config: &Config,
     ) -> anyhow::Result<BTreeMap<SocketAddr, Arc<Reloadable<ListenerContext>>>> {
-        let mut listeners = BTreeMap::new();
+        let mut bound = Vec::new();
         for (address, context) in self.listeners.contexts(config)? {
             let listener = listener::bind(address).await.map_err(anyhow::Error::msg)?;
+            bound.push((address, listener, context));
+        }
+        feature_level::wait_for_first(&self.cluster, &self.queue).await;
+        let mut listeners = BTreeMap::new();
+        for (address, listener, context) in bound {
             let context = Arc::new(Reloadable::new(context));
             tokio::spawn(listener::run(listener, context.clone()));
             listeners.insert(address, context);

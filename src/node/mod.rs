@@ -1,7 +1,7 @@
 //! A running node: the only module that sees every layer.
 //!
-//! [`run`] starts the parts in this order: settings and keys, log and cluster, delivery, the admin
-//! port, and last the SMTP listeners.
+//! [`run`] starts the parts in this order: settings and keys, log and cluster, delivery, the SMTP
+//! listeners, and last the admin port.
 //!
 //! | file | content |
 //! | --- | --- |
@@ -10,7 +10,7 @@
 //! | `signals`, `reload` | SIGTERM, SIGHUP and renewed certificates |
 //! | `capacity`, `leadership` | disk space of the cluster; handing leadership over |
 //! | `status`, `cluster_readiness` | what this node tells its peers, and learns from them |
-//! | `feature_level` | raising the feature level after an upgrade |
+//! | `feature_level` | raising the feature level of a new or upgraded cluster |
 //! | `erasure_log` | the mail log's `erased` lines |
 
 pub mod at_rest_keys;
@@ -145,9 +145,10 @@ impl JoinedNode<'_> {
         });
         let admin_listener = admin_server::bind(config.admin.listen).await.map_err(anyhow::Error::msg)?;
         let admin_tls = Arc::new(Reloadable::new(tls::admin_tls(&config)?));
+        // Comes first, so that operators also wait for a new cluster's feature level.
+        let listeners = mail.open(&config).await?;
         tokio::spawn(admin_server::run(admin_listener, admin_tls.clone(), operations.clone()));
         tokio::spawn(report_sender::run(Arc::downgrade(&mail.delivery)));
-        let listeners = mail.open(&config).await?;
         drop(readiness.set(mail.readiness.clone()));
         tracing::info!(node = config.node.id, "serving");
         let reload = Reload {
