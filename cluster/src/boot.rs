@@ -35,8 +35,9 @@ use crate::recovery::recovery_peers::RecoveryPeers;
 use crate::recovery::{affected_messages, repair};
 use crate::settings::{ClusterSettings, StartError};
 use crate::snapshot::fetch;
+use crate::supervision::{self, OnFatal};
 use crate::sync::lock;
-use crate::{clock, formation, housekeeping, lease, membership, read_index_task};
+use crate::{clock, formation, housekeeping, leadership, lease, membership, read_index_task};
 
 /// Time allowed for applying the committed entries after the checkpoint.
 const REPLAY_TIMEOUT: Duration = Duration::from_secs(600);
@@ -46,15 +47,19 @@ const REPLAY_TIMEOUT: Duration = Duration::from_secs(600);
 /// # Errors
 /// [`StartError`], before anything was promised to a peer.
 pub fn start(
-    settings: ClusterSettings,
+    mut settings: ClusterSettings,
     machine: Arc<Mutex<dyn StateMachine>>,
 ) -> Result<Cluster, StartError> {
     let (tell, told) = std::sync::mpsc::channel();
     let failed = |e: std::io::Error| StartError::State(format!("starting the consensus thread: {e}"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
+    let on_fatal = OnFatal::from(settings.on_fatal);
+    let on_panic = on_fatal.clone();
+    settings.on_fatal = Box::new(move |why| on_fatal(why));
     std::thread::Builder::new()
         .name("consensus".into())
         .spawn(move || {
+            supervision::report_panics(on_panic);
             runtime.block_on(run(settings, machine, move |started| drop(tell.send(started))));
         })
         .map_err(failed)?;
@@ -86,7 +91,11 @@ fn run_boxed(
         let keep = booted.as_ref().ok().cloned();
         started(booted);
         if let Some(cluster) = keep {
-            let why = housekeeping::run(cluster, keep_entries, checkpoint_after).await;
+            let why = tokio::select! {
+                biased;
+                why = supervision::core_stopped(cluster.raft()) => why,
+                why = housekeeping::run(cluster.clone(), keep_entries, checkpoint_after) => why,
+            };
             on_fatal(&why);
         }
     })
@@ -250,7 +259,7 @@ async fn members_of_log(
     log: &Arc<Log>,
     state_machine: &StateMachineAdapter,
 ) -> (Option<KnownMembers>, BTreeMap<u64, Member>) {
-    let (mut store, mut machine) = (LogStore { log: log.clone() }, state_machine.clone());
+    let (mut store, mut machine) = (LogStore::new(log.clone()), state_machine.clone());
     let found = openraft::storage::StorageHelper::new(&mut store, &mut machine).get_membership().await;
     let Ok(found) = found else { return (None, state_machine.members()) }; // Repaired later.
     let known = log.committed().map(|at| at.index);
@@ -290,7 +299,7 @@ async fn start_raft(
     let inner = &cluster.inner;
     let config = config.validate().map_err(|e| StartError::State(format!("consensus settings: {e}")))?;
     let network = RaftTransport { local: inner.local.clone() };
-    let store = LogStore { log: inner.log.clone() };
+    let store = LogStore::new(inner.log.clone());
     let raft = Raft::new(inner.id, Arc::new(config), network, store, inner.state_machine.clone())
         .await
         .map_err(|e| StartError::State(format!("starting consensus: {e}")))?;
@@ -298,6 +307,7 @@ async fn start_raft(
     drop(inner.raft.set(raft.clone()));
     tokio::spawn(membership::track_peers(cluster.clone(), raft, addresses));
     tokio::spawn(membership::finish_joint_changes(cluster.clone()));
+    tokio::spawn(leadership::log_isolation(cluster.clone()));
     Ok(())
 }
 

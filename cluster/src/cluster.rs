@@ -1,8 +1,8 @@
 //! The [`Cluster`] handle: shared state and simple queries. Its other methods are in `proposal`,
-//! `membership`, `hand_over`, `status` and `read_index_task`.
+//! `membership`, `leadership`, `hand_over`, `status` and `read_index_task`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -13,8 +13,6 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 
 use crate::backpressure::ProposalBackpressure;
-use crate::clock;
-use crate::lease::{FinalDotPermit, Lease};
 use crate::machine::{AdmissionRefused, StateMachine};
 use crate::peer::client::{LocalNode, Peer};
 use crate::peer::frame::KnownMembers;
@@ -192,36 +190,6 @@ impl Cluster {
     /// Returns a watch on leadership and the placed index.
     pub fn placement_watch(&self) -> PlacementWatch {
         PlacementWatch(self.placement_waiter().placed_index.clone())
-    }
-
-    /// Returns when this leader sent the last message that a quorum acknowledged.
-    fn quorum_heard(&self) -> Option<Instant> {
-        let data = self.raft().data_metrics();
-        let heard = data.borrow_watched().last_quorum_acked?;
-        // The clock is read first, so a delay between the two readings only shortens the lease.
-        let now = clock::now();
-        now.checked_sub(openraft::Instant::elapsed(&*heard))
-    }
-
-    /// Proof that this node may deliver now: see [`Lease`].
-    pub fn permit(&self) -> Option<FinalDotPermit> {
-        let lease = Lease {
-            leads: Some(self.leading()?),
-            applied: self.applied_term(),
-            handed_over: Term(self.inner.handed_over.load(Ordering::SeqCst)),
-            votes: self.voters().contains(&self.inner.id),
-            quorum_heard: self.quorum_heard(),
-            promise: self.inner.lease_duration,
-        };
-        lease.permit(clock::now())
-    }
-
-    /// Time since this node heard a leader or was followed by a majority. Start-up counts as
-    /// contact.
-    pub fn quorum_age(&self) -> Duration {
-        let voters = self.voters();
-        let at = self.inner.local.contact().quorum_known(self.inner.id, &voters);
-        clock::now().saturating_duration_since(at)
     }
 
     /// The term of the last entry that is applied here.

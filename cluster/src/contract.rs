@@ -1,11 +1,13 @@
 //! Runs openraft's storage test suite against our log store and state machine adapter.
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
-use futures_util::StreamExt;
+use futures_util::{FutureExt, StreamExt};
 use holdfast_storage::disk::sim::SimDisk;
+use holdfast_storage::limits::WRITER_QUEUE_MAX;
 use holdfast_storage::{Identity, Log, LogIndex, LogPosition, OpenError, Options, Recovered, Rows, Term};
-use openraft::storage::RaftStateMachine;
+use openraft::storage::{IOFlushed, RaftLogStorage, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{EntryPayload, RaftLogReader, RaftSnapshotBuilder, StorageError};
 
@@ -108,7 +110,7 @@ impl Builder {
         let machine = Arc::new(Mutex::new(Counter::default()));
         let (state_machine, _) =
             StateMachineAdapter::restore(machine, log.clone(), rows, recovered.checkpoint).unwrap();
-        (LogStore { log }, state_machine)
+        (LogStore::new(log), state_machine)
     }
 }
 
@@ -224,4 +226,27 @@ fn p3_a_late_snapshot_brings_nothing_back() {
         let done = state_machine.settled_bodies(&[1, 2, 3, 9].map(LogIndex), &incoming).await.unwrap();
         assert_eq!(done, [1, 2].map(LogIndex).into(), "the others may be wanted yet");
     });
+}
+
+/// P8: the consensus thread also serves peers and timers, so a stalled disk must not block it.
+#[test]
+fn p8_append_yields_while_the_disk_is_stalled() {
+    let (mut store, _state_machine) = Builder::starting(&SimDisk::new(1));
+    let (stall, stalled) = std::sync::mpsc::channel();
+    let (resume, resumed) = std::sync::mpsc::channel();
+    let stall_writer = move |_| {
+        stall.send(()).unwrap();
+        // The timeout frees a blocked test thread, which then fails.
+        resumed.recv_timeout(Duration::from_secs(30)).unwrap_or_default()
+    };
+    store.log.save_vote(Default::default(), Box::new(stall_writer));
+    stalled.recv().unwrap();
+    let entry = |index| [Entry { log_id: log_id(at(index)), payload: EntryPayload::Blank }];
+    let yields = |index: &u64| store.append(entry(*index), IOFlushed::noop()).now_or_never().is_none();
+    let next = (0..=WRITER_QUEUE_MAX as u64).find(yields).expect("an append yields");
+    store.log.purge(at(0));
+    resume.send(()).expect("nothing has waited for the writer");
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    runtime.block_on(store.append(entry(next), IOFlushed::noop())).unwrap();
+    assert_eq!(store.log.last(), Some(at(next)));
 }

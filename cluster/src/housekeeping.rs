@@ -16,7 +16,7 @@ const CHECKPOINT_BYTES: u64 = 16 << 20;
 /// Interval between checks of the log.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Checkpoints the state and raises the floor until Raft stops. Returns the reason for the stop.
+/// Checkpoints the state and raises the floor until Raft refuses a request. Returns the reason.
 pub(crate) async fn run(cluster: Cluster, keep_entries: u64, checkpoint_after: Duration) -> String {
     let raft = cluster.raft().clone();
     let retention = Retention { keep_entries, reserve_bytes: cluster.inner.reserve_bytes };
@@ -27,9 +27,6 @@ pub(crate) async fn run(cluster: Cluster, keep_entries: u64, checkpoint_after: D
         let (log, purged) = {
             let metrics = raft.metrics();
             let m = metrics.borrow_watched();
-            if let Err(fatal) = &m.running_state {
-                return format!("consensus has stopped: {fatal}");
-            }
             let next = |id: &Option<LogId>| id.as_ref().map_or(0, |id| id.index() + 1);
             let followers = m.replication.as_ref();
             let followers = followers.map(|all| all.iter().map(|(id, at)| (*id, next(at))).collect());

@@ -6,7 +6,11 @@
 //! A follower grants no vote for one election timeout, by its own clock, after hearing the leader.
 //! The leader counts from an earlier time: when it *sent* the message that a quorum acknowledged. A
 //! margin covers clock drift and the delay between the check and the final dot.
+//!
+//! Answers are matched with requests by their order on each connection. Log positions cannot match
+//! them, because an empty request ends at the same entry as the request before it.
 
+use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use holdfast_storage::Term;
@@ -50,10 +54,60 @@ impl Lease {
         let term = self.leads?;
         let has_all = self.applied == Some(term);
         let hands_over = self.handed_over >= term;
-        let usable = self.promise * (100 - Self::MARGIN_PERCENT) / 100;
-        let is_held = now < self.quorum_heard? + usable;
+        let is_held = now < self.quorum_heard? + length(self.promise);
         (has_all && !hands_over && self.votes && is_held).then_some(FinalDotPermit { term })
     }
+}
+
+/// Returns the length of a lease: `promise` without the margin.
+pub(crate) fn length(promise: Duration) -> Duration {
+    promise * (100 - Lease::MARGIN_PERCENT) / 100
+}
+
+/// An append or heartbeat that a leader sent. Ordered by term, then time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SentAppend {
+    /// The leader's term.
+    pub term: Term,
+    /// A time before its first byte was written.
+    pub at: Instant,
+}
+
+/// The requests on one connection that await an answer. The sender bounds their number.
+#[derive(Debug, Default)]
+pub struct UnansweredAppends(VecDeque<SentAppend>);
+
+impl UnansweredAppends {
+    /// Records a request that is about to be sent.
+    pub fn push(&mut self, sent: SentAppend) {
+        self.0.push_back(sent);
+    }
+
+    /// Removes and returns the one request that the next answer belongs to.
+    pub fn answer(&mut self) -> Option<SentAppend> {
+        self.0.pop_front()
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.0.len()
+    }
+}
+
+/// Returns the latest time reached by a majority of each set of voters in `configs`.
+///
+/// A membership change has two sets. Node `own` counts as `now` wherever it is a voter.
+pub(crate) fn quorum_time(
+    configs: &[BTreeSet<u64>],
+    own: u64,
+    now: Instant,
+    time_of_peer: impl Fn(u64) -> Option<Instant>,
+) -> Option<Instant> {
+    let of_majority = |voters: &BTreeSet<u64>| {
+        let times = || voters.iter().filter_map(|id| if *id == own { Some(now) } else { time_of_peer(*id) });
+        let majority = voters.len() / 2 + 1;
+        times().filter(|at| times().filter(|other| other >= at).count() >= majority).max()
+    };
+    configs.iter().map(of_majority).min().flatten()
 }
 
 /// When a node that started at `began` may vote: what it promised before it has forgotten, but not for how long promises hold.
@@ -84,6 +138,28 @@ mod tests {
         assert!(lease.permit(heard + Duration::from_millis(299)).is_some());
         assert!(lease.permit(heard + Duration::from_millis(300)).is_none(), "the margin is not used");
         assert!(lease.permit(heard + Duration::from_millis(401)).is_none());
+    }
+
+    #[test]
+    fn p4_a_lease_needs_a_majority_of_each_set_of_voters() {
+        let began = crate::clock::now();
+        let at = |second| began + Duration::from_secs(second);
+        // Node 1 leads at second 9. Nodes 2 to 5 answered at the second of their id.
+        let answered = |id| (id <= 5).then(|| at(id));
+        let cases: [(&[&[u64]], Option<u64>); 8] = [
+            (&[&[1, 2, 3]], Some(3)),
+            (&[&[1, 2, 3, 4]], Some(3)),
+            (&[&[1, 2, 3, 4, 5]], Some(4)),
+            (&[&[1, 2, 3], &[1, 4, 5]], Some(3)),
+            (&[&[1, 2, 3], &[2, 3]], Some(2)),
+            (&[&[1, 2, 3], &[1, 6, 7]], None),
+            (&[&[1]], Some(9)),
+            (&[], None),
+        ];
+        for (configs, second) in cases {
+            let sets: Vec<BTreeSet<u64>> = configs.iter().map(|ids| ids.iter().copied().collect()).collect();
+            assert_eq!(quorum_time(&sets, 1, at(9), answered), second.map(at), "{configs:?}");
+        }
     }
 
     #[test]

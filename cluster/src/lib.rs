@@ -12,8 +12,9 @@
 //! | --- | --- |
 //! | `machine`, `cluster`, `status` | the interface to the layers above |
 //! | `settings`, `boot`, `formation` | start-up |
+//! | `supervision` | exit when consensus fails |
 //! | `proposal`, `backpressure`, `placement` | from a command to its receipt |
-//! | `lease`, `hand_over` | the right to deliver, and its transfer |
+//! | `lease`, `leadership`, `hand_over` | the right to deliver, and its transfer |
 //! | `quorum_contact`, `read_index`, `read_index_task` | freshness of this node's view |
 //! | `membership` | adding and removing nodes |
 //! | `housekeeping`, `retention`, `snapshot` | checkpoints, purging, catching up |
@@ -34,6 +35,7 @@ mod drill;
 mod formation;
 mod hand_over;
 mod housekeeping;
+mod leadership;
 pub mod lease;
 mod limits;
 mod machine;
@@ -51,6 +53,7 @@ mod retention;
 mod settings;
 mod snapshot;
 mod status;
+mod supervision;
 mod sync;
 
 #[cfg(test)]

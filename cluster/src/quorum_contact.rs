@@ -1,8 +1,12 @@
-//! Pure. Tracks the last contact with a quorum, which decides whether a node accepts mail. Unlike
-//! the lease, it grants no right to deliver.
+//! Pure. Tracks contact with the other members. The arrival times of their messages decide whether
+//! a node accepts mail. The sending times of acknowledged appends support the [`lease`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
+
+use holdfast_storage::Term;
+
+use crate::lease::{self, SentAppend};
 
 /// What other members were heard to say.
 #[derive(Debug)]
@@ -11,12 +15,14 @@ pub(crate) struct QuorumContact {
     leader: Instant,
     /// When each member last followed this node: granted it a vote or took its entries.
     followed: BTreeMap<u64, Instant>,
+    /// The newest append that each member acknowledged.
+    acknowledged: BTreeMap<u64, SentAppend>,
 }
 
 impl QuorumContact {
     /// A node that starts gets the benefit of the doubt.
     pub(crate) fn new(began: Instant) -> QuorumContact {
-        QuorumContact { leader: began, followed: BTreeMap::new() }
+        QuorumContact { leader: began, followed: BTreeMap::new(), acknowledged: BTreeMap::new() }
     }
 
     /// A leader spoke.
@@ -29,14 +35,23 @@ impl QuorumContact {
         self.followed.insert(id, now);
     }
 
-    /// When this node, which is `own`, last knew of a quorum of `voters`: a leader spoke, or so many followed that with itself they are one. A
-    /// node that leads no more, or not yet in its own name, knows what it knew before.
-    pub(crate) fn quorum_known(&self, own: u64, voters: &BTreeSet<u64>) -> Instant {
-        let others = voters.iter().filter(|id| **id != own);
-        let mut times: Vec<Instant> = others.filter_map(|id| self.followed.get(id).copied()).collect();
-        times.sort_unstable_by(|a, b| b.cmp(a));
-        let needed = (voters.len() / 2 + 1).saturating_sub(usize::from(voters.contains(&own)));
-        let followed = needed.checked_sub(1).and_then(|last| times.get(last)).copied();
+    /// Records that member `id` accepted this node as leader in its answer to `sent`.
+    pub(crate) fn acknowledged(&mut self, id: u64, sent: SentAppend, now: Instant) {
+        self.followed(id, now);
+        // Heartbeats and entries use separate connections, so an older request may be answered later.
+        let newest = self.acknowledged.entry(id).or_insert(sent);
+        *newest = sent.max(*newest);
+    }
+
+    /// Returns the earliest possible start of member `id`'s latest promise to the leader of `term`.
+    pub(crate) fn promised(&self, id: u64, term: Term) -> Option<Instant> {
+        self.acknowledged.get(&id).filter(|sent| sent.term == term).map(|sent| sent.at)
+    }
+
+    /// Returns when node `own` last heard a leader or was followed by a quorum of `configs`. A change
+    /// of role keeps earlier contact.
+    pub(crate) fn quorum_known(&self, own: u64, configs: &[BTreeSet<u64>], now: Instant) -> Instant {
+        let followed = lease::quorum_time(configs, own, now, |id| self.followed.get(&id).copied());
         followed.map_or(self.leader, |at| at.max(self.leader))
     }
 }
@@ -51,43 +66,61 @@ mod tests {
     fn p5_a_quorum_stays_known_when_leadership_changes_hands() {
         let began = crate::clock::now();
         let at = |s| began + Duration::from_secs(s);
-        let three = BTreeSet::from([1, 2, 3]);
+        let three = [BTreeSet::from([1, 2, 3])];
         let mut contact = QuorumContact::new(began);
-        assert_eq!(contact.quorum_known(1, &three), began);
+        assert_eq!(contact.quorum_known(1, &three, at(10)), began);
         contact.heard_from_leader(at(5));
-        assert_eq!(contact.quorum_known(1, &three), at(5), "a leader spoke");
+        assert_eq!(contact.quorum_known(1, &three, at(10)), at(5), "a leader spoke");
         contact.followed(3, at(6));
-        assert_eq!(contact.quorum_known(1, &three), at(6), "one of two others makes a quorum of three");
+        assert_eq!(
+            contact.quorum_known(1, &three, at(10)),
+            at(6),
+            "one of two others makes a quorum of three"
+        );
         contact.followed(2, at(9));
-        assert_eq!(contact.quorum_known(1, &three), at(9));
+        assert_eq!(contact.quorum_known(1, &three, at(10)), at(9));
         contact.heard_from_leader(at(7));
         assert_eq!(
-            contact.quorum_known(1, &three),
+            contact.quorum_known(1, &three, at(10)),
             at(9),
             "what it knew as leader it still knows as follower"
         );
     }
 
     #[test]
+    fn p4_a_promise_counts_from_the_sending_time_and_only_in_its_term() {
+        let began = crate::clock::now();
+        let at = |s| began + Duration::from_secs(s);
+        let mut contact = QuorumContact::new(began);
+        contact.followed(2, at(1));
+        assert_eq!(contact.promised(2, Term(3)), None, "a vote is no promise");
+        for (term, sent) in [(3, 5), (3, 4), (2, 6)] {
+            contact.acknowledged(2, SentAppend { term: Term(term), at: at(sent) }, at(9));
+            assert_eq!(contact.promised(2, Term(3)), Some(at(5)));
+        }
+        assert_eq!(contact.promised(2, Term(4)), None);
+    }
+
+    #[test]
     fn p6_a_minority_is_no_quorum() {
         let began = crate::clock::now();
         let at = |s| began + Duration::from_secs(s);
-        let five = BTreeSet::from([1, 2, 3, 4, 5]);
+        let five = [BTreeSet::from([1, 2, 3, 4, 5])];
         let mut contact = QuorumContact::new(began);
         contact.followed(2, at(9));
-        assert_eq!(contact.quorum_known(1, &five), began, "two of five");
+        assert_eq!(contact.quorum_known(1, &five, at(10)), began, "two of five");
         contact.followed(7, at(9));
-        assert_eq!(contact.quorum_known(1, &five), began, "a learner has no say");
+        assert_eq!(contact.quorum_known(1, &five, at(10)), began, "a learner has no say");
         contact.followed(3, at(4));
         assert_eq!(
-            contact.quorum_known(1, &five),
+            contact.quorum_known(1, &five, at(10)),
             at(4),
             "a quorum is as old as the last of it that is needed"
         );
         contact.followed(4, at(8));
-        assert_eq!(contact.quorum_known(1, &five), at(8));
+        assert_eq!(contact.quorum_known(1, &five, at(10)), at(8));
         // A node that has no vote needs a whole quorum of others.
-        assert_eq!(contact.quorum_known(9, &BTreeSet::from([2, 3, 4])), at(8));
-        assert_eq!(contact.quorum_known(1, &BTreeSet::new()), began, "before there are members");
+        assert_eq!(contact.quorum_known(9, &[BTreeSet::from([2, 3, 4])], at(10)), at(8));
+        assert_eq!(contact.quorum_known(1, &[], at(10)), began, "before there are members");
     }
 }

@@ -16,7 +16,7 @@ use crate::peer::frame::{PeerRequest, PeerResponse};
 use crate::placement::Member;
 use crate::raft::types::position;
 
-/// Role of a recovered follower or candidate.
+/// Role of a recovered follower or candidate, and of a leader that is cut off.
 pub const FOLLOWER: &str = "follower";
 /// Role of a node that is still repairing or replaying its log. Other nodes must not rely on it.
 pub const RECOVERING: &str = "recovering";
@@ -92,9 +92,11 @@ impl Cluster {
         // Runs before the metrics are borrowed, because a nested borrow can deadlock with openraft.
         let extension =
             self.inner.status_extension.get().map(|extension| extension(self)).unwrap_or_default();
+        let is_cut_off = self.is_cut_off();
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
         let role = match metrics.state {
+            ServerState::Leader if is_cut_off => FOLLOWER,
             ServerState::Leader => "leader",
             _ if !self.inner.has_recovered.load(Ordering::Relaxed) => RECOVERING,
             ServerState::Follower | ServerState::Candidate => FOLLOWER,
@@ -106,7 +108,7 @@ impl Cluster {
             id: self.inner.id,
             role: role.into(),
             term: metrics.current_term,
-            leader: metrics.current_leader,
+            leader: metrics.current_leader.filter(|_| !is_cut_off),
             last_index: metrics.last_log_index,
             applied_index: metrics.last_applied.as_ref().map(|id| id.index()),
             floor_index: self.inner.log.floor().map(|at| at.index.0),
@@ -150,7 +152,7 @@ impl Cluster {
         let matched = data.borrow_watched().replication.as_ref().map_or_else(BTreeMap::new, |replication| {
             replication.iter().filter_map(|(id, at)| Some((*id, position(at.as_ref()?).index.0))).collect()
         });
-        let stale = self.quorum_age() > Duration::from_secs(2);
+        let stale = self.is_cut_off() || self.quorum_age() > Duration::from_secs(2);
         let voters = self.voters();
         ClusterReport { leader: own.leader.filter(|_| !stale), term: own.term, stale, nodes, matched, voters }
     }

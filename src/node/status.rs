@@ -27,7 +27,7 @@ pub(super) fn publish_status(
             return Vec::new();
         };
         let egress = delivery.config().dialer.egress();
-        let why_not = intake.not_accepting().map(|(why, _)| why);
+        let why_not = intake.why_not();
         let scrub = Some(scrub(&cluster.scrubbed()));
         let (key, other_key_bytes) = cluster.at_rest();
         let at_rest = Some(AtRest { key: key.map(|key| key.to_string()), other_key_bytes });

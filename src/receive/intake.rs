@@ -123,6 +123,11 @@ impl Intake {
         self.cluster.quorum_age()
     }
 
+    /// See [`Cluster::is_cut_off`].
+    pub(super) fn is_cut_off(&self) -> bool {
+        self.cluster.is_cut_off()
+    }
+
     /// Returns how long the state has been too old for ids, since the first call that saw it.
     pub(super) fn time_behind(&self) -> Duration {
         let is_behind = !self.is_current();

@@ -5,6 +5,7 @@
 //! | `Drained`, `Stopping` | [`Admission`] | 421, after `[smtp] stop_delay` |
 //! | `DiskFull`, `ClusterFull` | [`Intake::not_accepting`] | 452 to MAIL |
 //! | `NoQuorum`, `CatchingUp` | [`Intake::not_accepting`] | 451 to MAIL |
+//! | `NoQuorum`, on a cut-off leader | [`Intake::why_not`] | a delay, until the row above applies |
 //! | no room on the leader, `NoPlacement` | `node/cluster_readiness.rs` | no 250 after the data |
 //! | `TooManySessions` | [`SessionLimits`] | 421 |
 //!
@@ -136,7 +137,7 @@ impl Readiness {
             AdmissionState::Stopping | AdmissionState::Stopped => Some(NotAccepting::Stopping),
         };
         closed
-            .or_else(|| self.intake.not_accepting().map(|(reason, _)| reason))
+            .or_else(|| self.intake.why_not())
             .or_else(|| self.from_peers.get().as_ref().clone())
             .or_else(|| self.sessions.are_exhausted().then_some(NotAccepting::TooManySessions))
     }
@@ -146,12 +147,19 @@ impl Readiness {
     /// The leader's reason counts because every proposal goes there. This node's drain state and
     /// sessions do not count, because clients can use another node.
     pub fn why_not_cluster(&self, at_leader: Option<NotAccepting>) -> Option<NotAccepting> {
-        let here = self.intake.not_accepting().map(|(reason, _)| reason);
+        let here = self.intake.why_not();
         here.or(at_leader).or_else(|| self.from_peers.get().as_ref().clone())
     }
 }
 
 impl Intake {
+    /// Returns the first reason to report. A cut-off leader reports it before it refuses MAIL,
+    /// because a short cut must only delay its clients (P5).
+    pub fn why_not(&self) -> Option<NotAccepting> {
+        let refusal = self.not_accepting().map(|(reason, _)| reason);
+        refusal.or_else(|| self.is_cut_off().then_some(NotAccepting::NoQuorum))
+    }
+
     /// Returns the first reason to refuse MAIL, with the reply.
     pub fn not_accepting(&self) -> Option<(NotAccepting, Reply)> {
         let no_room = || Reply::new(452, "4.3.1", "Error: no room, try again later");

@@ -61,6 +61,43 @@ fn p4_who_hands_over_delivers_no_more() {
     });
 }
 
+/// Answers to earlier appends arrive after the leader's own requests have stopped getting through.
+/// They must not extend the lease, and one lease after the last of them the node reports no leader.
+#[test]
+fn p4_late_answers_do_not_extend_the_lease_of_a_cut_off_leader() {
+    const LEASE: Duration = Duration::from_millis(600);
+    const DELAY: Duration = Duration::from_millis(400);
+    /// Allowance for clock drift and for a follower's last sync.
+    const SLACK: Duration = Duration::from_millis(50);
+    schedule(3, |world| {
+        for _ in 0..5 {
+            world.wait_until(Duration::from_secs(30), "all of them", judge::is_ready)?;
+            world.go_on(Duration::from_secs(2))?;
+            let old = wait_leader(world)?;
+            let followers = || (1..=NODES).filter(|id| *id != old).map(relay::address);
+            let claims = |world: &World| {
+                let cluster = world.running().remove(&old)?.cluster;
+                let look = || (cluster.permit().is_some(), cluster.own_report().leader == Some(old));
+                world.nodes[&old].within(world.now(), look)
+            };
+            let late = Link { delay: (DELAY, DELAY), loses: 0 };
+            followers().for_each(|follower| world.net.slow(follower, relay::address(old), late));
+            world.go_on(DELAY - SLACK)?;
+            followers().for_each(|follower| world.net.cut(relay::address(old), follower));
+            world.go_on(LEASE + SLACK)?;
+            if !matches!(claims(world), Some((false, _))) {
+                return Err(format!("node {old} holds a lease by a request that nobody received"));
+            }
+            world.go_on(DELAY)?;
+            if claims(world) != Some((false, false)) {
+                return Err(format!("node {old} claims to lead a lease after the last answer"));
+            }
+            world.net.mend();
+        }
+        Ok(())
+    });
+}
+
 /// A leader has its lease still by what one follower promised, and that one has forgotten it: it was killed, and is back at once. The
 /// other has been cut off from the leader before, and stands for election again and again.
 #[test]

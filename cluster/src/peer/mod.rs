@@ -10,14 +10,17 @@
 //! | `tls` | authentication |
 //! | `access` | authorization by membership |
 //! | `client`, `network` | outgoing requests, and openraft's network on top |
+//! | `append_connection`, `heartbeat` | outgoing appends and heartbeats |
 //! | `server`, `pending_handshakes` | incoming connections |
 //! | `handlers` | the answer to each request |
 //! | `isolation` | the drill's switch that cuts this node off |
 
 mod access;
+mod append_connection;
 pub(crate) mod client;
 pub(crate) mod frame;
 mod handlers;
+mod heartbeat;
 pub(crate) mod isolation;
 pub(crate) mod network;
 pub(crate) mod pending_handshakes;

@@ -2,14 +2,13 @@
 //!
 //! The returned stream drives both reading and writing. It fails without progress, because a frozen
 //! follower with an open connection would otherwise block purging forever.
-#![expect(clippy::disallowed_methods, reason = "this is the Peers edge")]
 #![expect(clippy::result_large_err, reason = "the error type is openraft's")]
 
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use holdfast_storage::LogPosition;
 use holdfast_storage::codec::encode;
@@ -17,20 +16,19 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, VoteRequest,
+    VoteResponse,
 };
 use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse};
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
-use tokio::io::AsyncWriteExt;
-use tokio::time::Instant;
 
-use super::client::{Connection, LocalNode, Peer, PeerError, Reader, Writer, connect};
-use super::frame::{self, AppendAnswer, PeerRequest, PeerResponse, Purpose};
+use super::append_connection::AppendConnection;
+use super::client::{LocalNode, Peer, PeerError};
+use super::frame::{self, PeerRequest, PeerResponse};
+use super::heartbeat::HeartbeatSender;
 use crate::clock;
-use crate::limits::{APPEND_TIMEOUT, APPENDS_IN_FLIGHT_MAX, REQUEST_TIMEOUT, SNAPSHOT_PART_TIMEOUT};
+use crate::limits::{APPENDS_IN_FLIGHT_MAX, REQUEST_TIMEOUT, SNAPSHOT_PART_TIMEOUT};
 use crate::placement::Member;
-use crate::raft::codec::entry_to_stored;
 use crate::raft::state_machine_adapter::{Snapshot, SnapshotSource};
 use crate::raft::types::{TypeConfig, Vote, log_id, position, raft_vote, stored_vote};
 
@@ -47,7 +45,9 @@ pub(crate) struct Link {
     address: String,
     peer: Peer,
     /// Kept open between streams that ended well.
-    spare: Option<Connection>,
+    spare: Option<AppendConnection>,
+    /// Set if this link carries heartbeats.
+    heartbeats: Option<HeartbeatSender>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for RaftTransport {
@@ -60,7 +60,13 @@ impl RaftNetworkFactory<TypeConfig> for RaftTransport {
             address: node.address.clone(),
             peer: Peer::new(self.local.clone(), target, node.address.clone()),
             spare: None,
+            heartbeats: None,
         }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, node: &Member) -> Link {
+        let heartbeats = HeartbeatSender::spawn(self.local.clone(), target, node.address.clone());
+        Link { heartbeats: Some(heartbeats), ..self.new_client(target, node).await }
     }
 }
 
@@ -103,47 +109,27 @@ impl StalledStream {
 struct AppendStream<'s, S> {
     input: S,
     input_ended: bool,
-    reader: Reader,
-    writer: Writer,
-    in_flight: usize,
+    connection: AppendConnection,
     stall: StalledStream,
-    deadline: Instant,
-    out: BytesMut,
-    local: &'s LocalNode,
-    target: u64,
-    spare: &'s mut Option<Connection>,
+    spare: &'s mut Option<AppendConnection>,
 }
 
 impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> AppendStream<'_, S> {
     async fn next(mut self) -> Option<(Result<StreamAppendResult<TypeConfig>, RpcError>, Option<Self>)> {
         loop {
-            if self.input_ended && self.in_flight == 0 {
-                *self.spare = Some((self.reader, self.writer));
+            let in_flight = self.connection.in_flight();
+            if self.input_ended && in_flight == 0 {
+                *self.spare = Some(self.connection);
                 return None;
             }
-            let room = !self.input_ended && self.in_flight < APPENDS_IN_FLIGHT_MAX;
+            let room = !self.input_ended && in_flight < APPENDS_IN_FLIGHT_MAX;
             tokio::select! {
                 biased;
-                answer = self.reader.next(), if self.in_flight > 0 => {
-                    let answer = answer.map_err(broken).and_then(|f| {
-                        f.head::<AppendAnswer>("append answer").map_err(broken)
-                    });
-                    self.in_flight -= 1;
-                    self.deadline = Instant::now() + APPEND_TIMEOUT;
-                    return Some(match answer {
-                        Ok(AppendAnswer::Durable(at)) => {
-                            self.local.contact().followed(self.target, clock::now());
-                            (Ok(Ok(at.map(log_id))), Some(self))
-                        }
-                        // The other side ends its stream after these two.
-                        Ok(AppendAnswer::Conflict(at)) => {
-                            (Ok(Err(StreamAppendError::Conflict(log_id(at)))), None)
-                        }
-                        Ok(AppendAnswer::HigherVote(vote)) => {
-                            (Ok(Err(StreamAppendError::HigherVote(raft_vote(&vote)))), None)
-                        }
-                        Err(e) => (Err(e), None),
-                    });
+                received = self.connection.receive(), if in_flight > 0 => {
+                    let answer = received.map(|(answer, _)| answer).map_err(broken);
+                    // The follower ends its stream after a rejection.
+                    let goes_on = matches!(answer, Ok(Ok(_)));
+                    return Some((answer, goes_on.then_some(self)));
                 }
                 request = self.input.next(), if room => match request {
                     None => self.input_ended = true,
@@ -153,35 +139,14 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> AppendStream<'_
                         if self.stall.is_stalled(previous, commit, request.entries.is_empty()) {
                             return Some((Err(broken("what it reads was given up, or is being mended")), None));
                         }
-                        if self.in_flight == 0 {
-                            self.deadline = Instant::now() + APPEND_TIMEOUT;
-                        }
-                        self.in_flight += 1;
-                        put(&mut self.out, request);
-                        let sent = async {
-                            self.writer.write_all(&self.out).await?;
-                            self.writer.flush().await
-                        };
-                        match tokio::time::timeout(APPEND_TIMEOUT, sent).await {
-                            Ok(Ok(())) => self.out.clear(),
-                            Ok(Err(e)) => return Some((Err(broken(e)), None)),
-                            Err(_) => return Some((Err(broken("sending made no progress")), None)),
+                        if let Err(why) = self.connection.send(request).await {
+                            return Some((Err(broken(why)), None));
                         }
                     }
                 },
-                () = tokio::time::sleep_until(self.deadline), if self.in_flight > 0 => {
-                    return Some((Err(broken("no answer to an append")), None));
-                }
             }
         }
     }
-}
-
-fn put(out: &mut BytesMut, request: AppendEntriesRequest<TypeConfig>) {
-    let entries: Vec<_> = request.entries.into_iter().map(entry_to_stored).collect();
-    let previous = request.prev_log_id.as_ref().map(position);
-    let commit = request.leader_commit.as_ref().map(position);
-    frame::put_append(out, stored_vote(&request.vote), previous, commit, &entries);
 }
 
 impl Link {
@@ -239,31 +204,27 @@ impl RaftNetworkV2<TypeConfig> for Link {
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        _option: RPCOption,
+        option: RPCOption,
     ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            let (reader, writer) = match self.spare.take() {
+            if let Some(heartbeats) = &self.heartbeats {
+                let time_limit = option.hard_ttl();
+                let answers = input.then(move |request| heartbeats.send(request, time_limit));
+                let stream: BoxStream<'s, _> = Box::pin(answers.map(|answer| answer.map_err(unreachable)));
+                return Ok(stream);
+            }
+            let connection = match self.spare.take() {
                 Some(connection) => connection,
-                None => connect(&self.local, self.target, &self.address, Purpose::Append)
+                None => AppendConnection::open(&self.local, self.target, &self.address)
                     .await
                     .map_err(unreachable)?,
             };
-            let appends = AppendStream {
-                input,
-                input_ended: false,
-                reader,
-                writer,
-                in_flight: 0,
-                stall: StalledStream::default(),
-                deadline: Instant::now() + APPEND_TIMEOUT,
-                out: BytesMut::new(),
-                local: &self.local,
-                target: self.target,
-                spare: &mut self.spare,
-            };
+            let stall = StalledStream::default();
+            let appends =
+                AppendStream { input, input_ended: false, connection, stall, spare: &mut self.spare };
             let stream =
                 futures_util::stream::unfold(Some(appends), |state| async move { state?.next().await });
             let stream: BoxStream<'s, _> = Box::pin(stream);

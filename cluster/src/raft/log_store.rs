@@ -6,22 +6,32 @@ use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 
+use holdfast_storage::limits::WRITER_QUEUE_MAX;
 use holdfast_storage::{Log, LogIndex};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 use crate::limits::APPEND_BYTES_MAX;
 use crate::raft::codec::{entry_from_stored, entry_to_stored};
 use crate::raft::types::{Entry, LogId, TypeConfig, Vote, log_id, position, raft_vote, stored_vote};
 
+/// Appends that may wait for the disk. The next one yields, because a full writer queue would block
+/// the consensus thread. The rest of that queue is for votes, checkpoints, bodies and erasure.
+const PENDING_APPENDS_MAX: usize = WRITER_QUEUE_MAX * 3 / 4;
+
 /// A node's log as openraft wants it. Clones share it.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     pub(crate) log: Arc<Log>,
+    append_slots: Arc<Semaphore>,
 }
 
 impl LogStore {
+    pub(crate) fn new(log: Arc<Log>) -> LogStore {
+        LogStore { log, append_slots: Arc::new(Semaphore::new(PENDING_APPENDS_MAX)) }
+    }
+
     fn read(&self, start: u64, end: u64, bytes_max: usize) -> Result<Vec<Entry>, io::Error> {
         let entries = self.log.entries(start..end, bytes_max).map_err(io::Error::other)?;
         entries.into_iter().map(|entry| entry_from_stored(entry).map_err(io::Error::other)).collect()
@@ -57,6 +67,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
         // A follower waits for a body that is being mended; to fail would end this node.
+        // `raft/assumptions.rs` checks that openraft tolerates an empty result.
         let entries = self.log.intact_entries(start..end, APPEND_BYTES_MAX).map_err(io::Error::other)?;
         // Nobody needed them when they were given up, but a stream to a follower may not know yet that it has ended. What is left would
         // go out as what follows the entry before them.
@@ -142,8 +153,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
+        let slot = self.append_slots.clone().acquire_owned().await.map_err(io::Error::other)?;
         let entries = entries.into_iter().map(entry_to_stored).collect();
         let done = Box::new(move |result: Result<(), holdfast_storage::StoreFailed>| {
+            drop(slot);
             callback.io_completed(result.map_err(io::Error::other));
         });
         self.log.append(entries, done);

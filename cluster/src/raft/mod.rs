@@ -6,7 +6,10 @@
 //! | `codec` | encoding of entries and checkpoint tables |
 //! | `log_store` | the log |
 //! | `state_machine_adapter` | applying, checkpoints, snapshots |
+//! | `assumptions` | tests of openraft's undocumented behaviour |
 
+#[cfg(test)]
+mod assumptions;
 pub(crate) mod codec;
 pub(crate) mod log_store;
 pub(crate) mod state_machine_adapter;

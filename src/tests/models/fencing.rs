@@ -1,6 +1,6 @@
 //! Exhaustive check (stateright) that only one of three nodes may send a final dot. The leader
 //! pauses, dies or hands over at any moment; voters restart and forget their promises; a new leader
-//! has unapplied results.
+//! has unapplied results; an answer is delayed while a later request is lost.
 //!
 //! The product's own functions decide when a node may deliver and vote. Consensus and time are
 //! modelled; all clocks agree.
@@ -10,7 +10,7 @@
 use std::time::{Duration, Instant};
 
 use holdfast_cluster::Term;
-use holdfast_cluster::lease::{Lease, votes_from};
+use holdfast_cluster::lease::{Lease, SentAppend, UnansweredAppends, votes_from};
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
 /// Nodes.
@@ -23,7 +23,7 @@ const TICK: Duration = Duration::from_millis(100);
 const TERMS: u8 = 3;
 /// Copies after which it is not.
 const COPIES: u8 = 2;
-/// Crashes, pauses and transfers together.
+/// Crashes, pauses, transfers and delayed answers together.
 const TROUBLES: u8 = 2;
 
 /// What an entry says of the one message, which has waited since before the first term.
@@ -57,6 +57,41 @@ struct Reign {
     hands_to: Option<usize>,
     /// For each node: ticks since the newest message was sent that it answered, at most [`PROMISE`].
     silent: [u8; NODES],
+    delayed: Option<DelayedAnswer>,
+}
+
+/// An answer on its way to the leader. Ages are in ticks, at most [`PROMISE`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct DelayedAnswer {
+    follower: usize,
+    /// Age of the request that it answers.
+    age: u8,
+    /// Age of a later, empty request on the same connection that the follower never gets.
+    lost_age: Option<u8>,
+}
+
+/// How a leader finds the request that an answer belongs to.
+#[derive(Clone, Copy)]
+enum Matching {
+    /// The product's rule.
+    InOrder,
+    /// openraft's `drain_acked`: an answer covers every request that ends at the same entry.
+    ByLogId,
+}
+
+impl DelayedAnswer {
+    /// Returns the age of the request that the leader takes as answered.
+    fn credited_age(self, matching: Matching) -> Option<u8> {
+        let (now, mut unanswered) = (Instant::now(), UnansweredAppends::default());
+        for age in std::iter::once(self.age).chain(self.lost_age) {
+            unanswered.push(SentAppend { term: Term(1), at: now - TICK * u32::from(age) });
+        }
+        let sent = match matching {
+            Matching::InOrder => unanswered.answer(),
+            Matching::ByLogId => std::iter::from_fn(|| unanswered.answer()).last(),
+        };
+        Some(((now - sent?.at).as_millis() / TICK.as_millis()) as u8)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -144,6 +179,12 @@ enum Action {
     Tick,
     /// A follower hears its leader, and says so.
     Heartbeat(usize, usize),
+    /// A follower hears its leader, and the answer is delayed.
+    DelayAnswer(usize, usize),
+    /// The leader sends an empty request behind the one whose answer is delayed. It never arrives.
+    LoseRequest(usize),
+    /// The delayed answer reaches the leader.
+    ReceiveAnswer(usize),
     /// It gets all that its leader has, and says so.
     Append(usize, usize),
     /// A candidate, and who votes for it. Whoever is handed leadership is voted for whatever was promised.
@@ -188,14 +229,18 @@ impl State {
             self.nodes[n].term = term;
             self.nodes[n].reign = None;
         }
-        self.nodes[candidate].reign = Some(Reign { hands_to: None, silent: [PROMISE; NODES] });
+        self.nodes[candidate].reign = Some(Reign { hands_to: None, silent: [PROMISE; NODES], delayed: None });
         self.nodes[candidate].log.push((term, Said::Nothing));
     }
 
-    fn hear(&mut self, leader: usize, follower: usize) {
+    fn promise(&mut self, leader: usize, follower: usize) {
         let term = self.nodes[leader].term;
         let f = &mut self.nodes[follower];
         (f.term, f.reign, f.promised) = (term, None, PROMISE);
+    }
+
+    fn hear(&mut self, leader: usize, follower: usize) {
+        self.promise(leader, follower);
         if let Some(reign) = &mut self.nodes[leader].reign {
             reign.silent[follower] = 0;
         }
@@ -211,7 +256,9 @@ impl State {
     }
 }
 
-struct Fencing;
+const SOLE_PERMIT: &str = "P4: at most one node may deliver";
+
+struct Fencing(Matching);
 
 impl Model for Fencing {
     type State = State;
@@ -228,7 +275,7 @@ impl Model for Fencing {
             age: PROMISE,
             is_paused: false,
         };
-        let reign = Some(Reign { hands_to: None, silent: [PROMISE, 0, 0] });
+        let reign = Some(Reign { hands_to: None, silent: [PROMISE, 0, 0], delayed: None });
         let leader = Node { reign, promised: 0, ..follower.clone() };
         let nodes = [leader, follower.clone(), follower];
         vec![State { nodes, copies: 0, troubles: 0, crashed_past_dot: 0, wrong_dot: false }]
@@ -241,12 +288,20 @@ impl Model for Fencing {
             let node = &state.nodes[n];
             let is_awake = !node.is_paused;
             let has_trouble = state.troubles < TROUBLES;
+            let delayed = node.reign.and_then(|reign| reign.delayed);
+            // A request sent within the same tick has the same age, so it would add only states.
+            may(
+                is_awake && delayed.is_some_and(|answer| answer.age > 0 && answer.lost_age.is_none()),
+                Action::LoseRequest(n),
+            );
+            may(is_awake && delayed.is_some(), Action::ReceiveAnswer(n));
             for other in 0..NODES {
                 let takes =
                     other != n && !state.nodes[other].is_paused && state.nodes[other].term <= node.term;
                 let can_send = is_awake && node.reign.is_some() && takes;
                 may(can_send && state.nodes[other].log != node.log, Action::Append(n, other));
                 may(can_send, Action::Heartbeat(n, other));
+                may(can_send && has_trouble && delayed.is_none(), Action::DelayAnswer(n, other));
                 may(state.may_elect(n, other, false), Action::Elect(n, other, false));
                 may(state.may_elect(n, other, true), Action::Elect(n, other, true));
                 let can_hand = node.reign.is_some_and(|r| r.hands_to.is_none()) && other != n;
@@ -275,11 +330,29 @@ impl Model for Fencing {
                     node.promised = node.promised.saturating_sub(1);
                     node.age = (node.age + 1).min(PROMISE);
                     if let Some(reign) = &mut node.reign {
-                        reign.silent = reign.silent.map(|ticks| (ticks + 1).min(PROMISE));
+                        let older = |ticks: u8| (ticks + 1).min(PROMISE);
+                        reign.silent = reign.silent.map(older);
+                        if let Some(answer) = &mut reign.delayed {
+                            answer.age = older(answer.age);
+                            answer.lost_age = answer.lost_age.map(older).filter(|age| *age < PROMISE);
+                        }
                     }
                 }
             }
             Action::Heartbeat(leader, follower) => state.hear(leader, follower),
+            Action::DelayAnswer(leader, follower) => {
+                state.promise(leader, follower);
+                state.nodes[leader].reign.as_mut()?.delayed =
+                    Some(DelayedAnswer { follower, age: 0, lost_age: None });
+                state.troubles += 1;
+            }
+            Action::LoseRequest(n) => state.nodes[n].reign.as_mut()?.delayed.as_mut()?.lost_age = Some(0),
+            Action::ReceiveAnswer(n) => {
+                let reign = state.nodes[n].reign.as_mut()?;
+                let answer = reign.delayed.take()?;
+                let silent = &mut reign.silent[answer.follower];
+                *silent = answer.credited_age(self.0)?.min(*silent);
+            }
             Action::Append(leader, follower) => state.append(leader, follower),
             Action::Elect(candidate, voter, _) => state.elect(candidate, voter),
             Action::HandOver(n, to) => {
@@ -324,7 +397,7 @@ impl Model for Fencing {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always("P4: at most one node may deliver", |_, state: &State| {
+            Property::always(SOLE_PERMIT, |_, state: &State| {
                 state.nodes.iter().filter(|node| node.permit().is_some()).count() <= 1
             }),
             Property::always(
@@ -388,7 +461,22 @@ impl Model for Fencing {
 /// Goes through all of them; no promise is broken, and whatever is worth seeing was seen.
 #[test]
 fn p4_no_schedule_of_leaders_lets_two_deliver() {
-    let checker = Fencing.checker().threads(2).finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
+    let checker = Fencing(Matching::InOrder)
+        .checker()
+        .threads(2)
+        .finish_when(HasDiscoveries::AnyFailures)
+        .spawn_bfs()
+        .join();
     println!("{} states", checker.unique_state_count());
     checker.assert_properties();
+}
+
+/// Shows why the lease cannot rest on openraft's record of acknowledgements.
+#[test]
+fn p4_matching_answers_by_log_id_lets_two_deliver() {
+    let checker =
+        Fencing(Matching::ByLogId).checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
+    let schedule = checker.discovery(SOLE_PERMIT).expect("two nodes may deliver").into_actions();
+    println!("{schedule:?}");
+    assert!(schedule.iter().any(|action| matches!(action, Action::LoseRequest(_))));
 }

@@ -1,0 +1,91 @@
+//! Tells whether this leader holds its [`Lease`] and still reaches a quorum.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use holdfast_storage::Term;
+use openraft::async_runtime::WatchReceiver;
+
+use crate::clock;
+use crate::cluster::Cluster;
+use crate::lease::{self, FinalDotPermit, Lease};
+use crate::raft::types::StoredMembership;
+
+/// Interval at which a cut-off leader checks for the end of its isolation.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+impl Cluster {
+    /// Proof that this node may deliver now: see [`Lease`].
+    pub fn permit(&self) -> Option<FinalDotPermit> {
+        let (term, own) = (self.leading()?, self.inner.id);
+        let membership = self.newest_membership();
+        let configs = membership.membership().get_joint_config();
+        let own_promise = self.own_promise();
+        let quorum_heard = {
+            let contact = self.inner.local.contact();
+            lease::quorum_time(configs, own, clock::now(), |id| contact.promised(id, term).min(own_promise))
+        };
+        let lease = Lease {
+            leads: Some(term),
+            applied: self.applied_term(),
+            handed_over: Term(self.inner.handed_over.load(Ordering::SeqCst)),
+            votes: configs.iter().any(|voters| voters.contains(&own)),
+            quorum_heard,
+            promise: self.inner.lease_duration,
+        };
+        lease.permit(clock::now())
+    }
+
+    /// Returns the start of this leader's own promise not to vote, which caps the lease.
+    ///
+    /// This time proves nothing about followers: openraft also counts an unanswered request that
+    /// ends at the same entry as an answered one.
+    fn own_promise(&self) -> Option<Instant> {
+        let data = self.raft().data_metrics();
+        let since = data.borrow_watched().last_quorum_acked?;
+        // The clock is read first, so a delay between the two readings only shortens the lease.
+        let now = clock::now();
+        now.checked_sub(openraft::Instant::elapsed(&*since))
+    }
+
+    fn newest_membership(&self) -> Arc<StoredMembership> {
+        self.raft().server_metrics().borrow_watched().membership_config.clone()
+    }
+
+    /// Time since this node heard a leader or was followed by a majority. Start-up counts as
+    /// contact.
+    pub fn quorum_age(&self) -> Duration {
+        let (membership, now) = (self.newest_membership(), clock::now());
+        let configs = membership.membership().get_joint_config();
+        now.saturating_duration_since(self.inner.local.contact().quorum_known(self.inner.id, configs, now))
+    }
+
+    /// True if Raft has this node as leader, but no quorum has answered for the length of a lease.
+    /// Another node may lead by now, so reports must not call this one the leader.
+    pub fn is_cut_off(&self) -> bool {
+        self.leading().is_some() && self.quorum_age() >= lease::length(self.inner.lease_duration)
+    }
+}
+
+/// Logs when this node is cut off as leader, and how that ends.
+pub(crate) async fn log_isolation(cluster: Cluster) {
+    let length = lease::length(cluster.inner.lease_duration);
+    loop {
+        let left = cluster.leading().map_or(length, |_| length.saturating_sub(cluster.quorum_age()));
+        tokio::time::sleep(left).await;
+        let Some(term) = cluster.leading().filter(|_| cluster.is_cut_off()) else { continue };
+        tracing::warn!(
+            term = term.0,
+            lease_ms = length.as_millis(),
+            "no quorum answered within the lease: this node no longer leads, delivers or takes mail"
+        );
+        while cluster.is_cut_off() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        match cluster.leading() {
+            Some(term) => tracing::info!(term = term.0, "a quorum answers again: this node leads"),
+            None => tracing::info!("a peer reported a newer term: this node follows"),
+        }
+    }
+}

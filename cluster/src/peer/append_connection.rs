@@ -1,0 +1,98 @@
+//! A connection that carries appends or heartbeats, and matches each answer with its request.
+//!
+//! Only answers read here renew the [lease](crate::lease). Unanswered requests are forgotten with
+//! their connection.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::BytesMut;
+use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use tokio::io::AsyncWriteExt;
+use tokio::time::{timeout, timeout_at};
+
+use super::client::{LocalNode, Reader, Writer, connect};
+use super::frame::{self, AppendAnswer, Purpose};
+use crate::clock;
+use crate::lease::{SentAppend, UnansweredAppends};
+use crate::limits::APPEND_TIMEOUT;
+use crate::raft::codec::entry_to_stored;
+use crate::raft::types::{TypeConfig, log_id, position, raft_vote, stored_vote};
+
+/// A leader's connection to one follower. It is unusable after any error or rejection.
+pub(super) struct AppendConnection {
+    local: Arc<LocalNode>,
+    target: u64,
+    reader: Reader,
+    writer: Writer,
+    out: BytesMut,
+    unanswered: UnansweredAppends,
+    /// Start of the wait for the next answer.
+    waiting_since: Instant,
+}
+
+impl AppendConnection {
+    pub(super) async fn open(local: &Arc<LocalNode>, target: u64, address: &str) -> Result<Self, String> {
+        let (reader, writer) = connect(local, target, address, Purpose::Append).await?;
+        Ok(AppendConnection {
+            local: local.clone(),
+            target,
+            reader,
+            writer,
+            out: BytesMut::new(),
+            unanswered: UnansweredAppends::default(),
+            waiting_since: clock::now(),
+        })
+    }
+
+    /// Counts the requests that await an answer.
+    pub(super) fn in_flight(&self) -> usize {
+        self.unanswered.count()
+    }
+
+    /// Returns the time spent waiting for the next answer.
+    pub(super) fn waited(&self) -> Duration {
+        clock::now().saturating_duration_since(self.waiting_since)
+    }
+
+    /// Sends a request. Cancelling this call leaves the connection unusable.
+    pub(super) async fn send(&mut self, request: AppendEntriesRequest<TypeConfig>) -> Result<(), String> {
+        let (vote, now) = (stored_vote(&request.vote), clock::now());
+        if self.in_flight() == 0 {
+            self.waiting_since = now;
+        }
+        self.unanswered.push(SentAppend { term: vote.term, at: now });
+        let entries: Vec<_> = request.entries.into_iter().map(entry_to_stored).collect();
+        let previous = request.prev_log_id.as_ref().map(position);
+        let commit = request.leader_commit.as_ref().map(position);
+        self.out.clear();
+        frame::put_append(&mut self.out, vote, previous, commit, &entries);
+        let sent = async {
+            self.writer.write_all(&self.out).await?;
+            self.writer.flush().await
+        };
+        timeout(APPEND_TIMEOUT, sent)
+            .await
+            .map_err(|_| "sending made no progress")?
+            .map_err(|e| e.to_string())
+    }
+
+    /// Returns the answer to the oldest request, and its round-trip time. Safe to cancel.
+    pub(super) async fn receive(&mut self) -> Result<(StreamAppendResult<TypeConfig>, Duration), String> {
+        let deadline = self.waiting_since + APPEND_TIMEOUT;
+        let frame =
+            timeout_at(deadline.into(), self.reader.next()).await.map_err(|_| "no answer to an append")??;
+        let answer = match frame.head("append answer").map_err(|e| e.to_string())? {
+            AppendAnswer::Durable(at) => Ok(at.map(log_id)),
+            AppendAnswer::Conflict(at) => Err(StreamAppendError::Conflict(log_id(at))),
+            AppendAnswer::HigherVote(vote) => Err(StreamAppendError::HigherVote(raft_vote(&vote))),
+        };
+        let (sent, now) = (self.unanswered.answer().ok_or("an answer without a request")?, clock::now());
+        self.waiting_since = now;
+        // A conflict counts too, because the follower renews its promise before it compares logs.
+        if !matches!(answer, Err(StreamAppendError::HigherVote(_))) {
+            self.local.contact().acknowledged(self.target, sent, now);
+        }
+        Ok((answer, now.saturating_duration_since(sent.at)))
+    }
+}
