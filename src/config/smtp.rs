@@ -25,6 +25,12 @@ pub struct SmtpSection {
     /// Networks that may send anywhere.
     #[serde(default)]
     pub relay_networks: Vec<String>,
+    /// Treatment of bare CR and LF in messages from outside `relay_networks`.
+    #[serde(default)]
+    pub bare_line_ends: BareLineEnds,
+    /// True if the names of clients are looked up.
+    #[serde(default = "reverse_dns")]
+    pub reverse_dns: bool,
     /// Networks whose clients send mail within TLS or not at all.
     #[serde(default)]
     pub tls_networks: Vec<String>,
@@ -114,6 +120,9 @@ pub struct ListenerSection {
     /// Networks that may send anywhere through it.
     #[serde(default)]
     pub relay_networks: Vec<String>,
+    /// Overrides `[smtp] bare_line_ends`.
+    #[serde(default)]
+    pub bare_line_ends: Option<BareLineEnds>,
     /// Who may log in there; then nobody else may send through it but `relay_networks`.
     #[serde(default)]
     pub users: Option<PathBuf>,
@@ -142,6 +151,7 @@ impl ListenerSection {
             proxy_from: Vec::new(),
             xclient_from: Vec::new(),
             relay_networks: relay_networks.to_vec(),
+            bare_line_ends: None,
             users: None,
             client_keys: Vec::new(),
             outbound_tls: OutboundTls::ByRoute,
@@ -174,6 +184,28 @@ pub enum OutboundTls {
     ByRoute,
     /// As its route says, and never in the clear.
     Require,
+}
+
+/// Treatment of a message with a bare CR or LF.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum BareLineEnds {
+    /// The message gets 550.
+    #[default]
+    Reject,
+    /// Each becomes CR LF.
+    Normalize,
+}
+
+impl SmtpSection {
+    /// True if `listener` repairs bare CR and LF for all clients.
+    pub fn normalizes_line_ends(&self, listener: &ListenerSection) -> bool {
+        listener.bare_line_ends.unwrap_or(self.bare_line_ends) == BareLineEnds::Normalize
+    }
+}
+
+fn reverse_dns() -> bool {
+    true
 }
 
 fn max_message_bytes() -> Size {

@@ -8,10 +8,12 @@
 //! | --- | --- |
 //! | `resolvers` | the hickory resolvers and their caches |
 //! | `answer` | aliases, denials and the security status of an answer |
+//! | `reverse` | the names of SMTP clients |
 #![expect(clippy::disallowed_methods, reason = "the trust anchor is a file")]
 
 pub(crate) mod answer;
 mod resolvers;
+pub(crate) mod reverse;
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};

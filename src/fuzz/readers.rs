@@ -18,13 +18,16 @@ use crate::queue::dsn::{self, DsnContext, DsnRecipient};
 use crate::queue::message::{Envelope, Extensions, Recipient};
 use crate::queue::{Message, MessageId};
 use crate::receive::proxy;
+use crate::receive::refused_command::RefusedCommand;
 use crate::receive::session::tests::{Open, Proxy};
 use crate::receive::session::{Session, SessionAction, SessionPolicy, SessionSettings};
 use crate::receive::trace::MessageHeader;
 use crate::smtp::address::{Mailbox, ReversePath, split_path};
-use crate::smtp::command::{LINE_BYTES_MAX, SmtpCommand, parse};
+use crate::smtp::command::{self, LINE_BYTES_MAX, SmtpCommand};
 use crate::smtp::dsn_options::{DsnOptions, Ret};
+use crate::smtp::lenient::has_verb;
 use crate::smtp::line::{self, Line};
+use crate::smtp::line_ends::Normalizer;
 use crate::smtp::reply::{ReceivedReply, Reply};
 use crate::smtp::{chunk, data};
 
@@ -51,10 +54,7 @@ pub(super) fn lines(input: &[u8]) -> u64 {
         for part in parts {
             buffer.extend_from_slice(part);
             while let Some(line) = line::take(&mut buffer) {
-                lines.push(match line {
-                    Line::TooLong(line) => Line::TooLong(line.slice(..4)),
-                    line => line,
-                });
+                lines.push(line);
             }
             assert!(buffer.len() <= LINE_BYTES_MAX + 1);
         }
@@ -102,16 +102,15 @@ pub(super) fn session(input: &[u8]) -> u64 {
     let (mut session, _) = Session::new(settings[length % 4].clone(), length % 2 == 1);
     let (mut rest, mut came) = (BytesMut::from(input), DefaultHasher::new());
     while let Some(line) = line::take(&mut rest) {
-        let verb = if let Line::Whole(line) = &line {
-            line.get(..4).unwrap_or_default().to_ascii_uppercase()
-        } else {
-            Vec::new()
-        };
+        let is_to_greeting = has_verb(line.bytes(), &["EHLO", "HELO"]);
+        let logged = RefusedCommand::new(line.bytes(), 500, false).text.unwrap();
+        assert!(is_printable(&logged) && !logged.contains('"') && logged.len() < 110, "{logged}");
         let (reply, action) = match line {
             Line::Whole(line) => session.line(&line, world),
             Line::TooLong(line) => session.long_line(&line),
-            Line::BareLf => session.bare_line(),
+            Line::BareLf(_) => session.bare_line(),
         };
+        assert!(is_printable(session.helo()) && !session.helo().contains([' ', '>']));
         let mut said = String::new();
         reply.write(&mut said);
         for line in said.split_inclusive("\r\n") {
@@ -123,7 +122,6 @@ pub(super) fn session(input: &[u8]) -> u64 {
         // Each has an enhanced status code of its class, but for those that go on, and to a greeting (RFC 2034 §4).
         let is_coded =
             status.split('.').count() == 3 && status.bytes().all(|b| b.is_ascii_digit() || b == b'.');
-        let is_to_greeting = matches!(&*verb, b"EHLO" | b"HELO");
         assert!(is_coded || matches!(reply.code(), 220 | 250 | 334 | 354) || is_to_greeting, "{said:?}");
         assert!(!is_coded || status.get(..1) == said.get(..1), "{said:?}");
         let transaction = match &action {
@@ -172,15 +170,16 @@ pub(super) fn data(input: &[u8]) -> u64 {
     assert_eq!(read(&[a, b, c]), whole, "cut at {cut}");
     let framed = [b"\r\n", input].concat();
     let end = memchr::memmem::find(&framed, b"\r\n.\r\n").map(|at| at + 3);
-    let (is_over, used, out, has_bare, has_nul) = whole;
+    let (is_over, used, mut out, has_bare, has_nul) = whole;
     assert_eq!(is_over.then_some(used), end);
-    if is_over && !has_bare {
+    if is_over {
+        Normalizer::default().rewrite(&mut out, 0, has_bare);
         let (mut encoder, mut wire) = (data::Encoder::default(), Vec::new());
         encoder.write(&out, &mut wire);
         wire.extend_from_slice(encoder.end());
         wire.extend_from_slice(b".\r\n");
         let again = read(&[&wire]);
-        assert!(again.0 && again.1 == wire.len() && again.2 == out, "{wire:?}");
+        assert!(again.0 && again.1 == wire.len() && again.2 == out && !again.3, "{wire:?}");
     }
     kind((is_over, has_bare, has_nul, size(out.len()), out.first() == Some(&b'.')))
 }
@@ -231,7 +230,10 @@ pub(super) fn addresses(input: &[u8]) -> u64 {
     let text = String::from_utf8_lossy(input);
     let path = split_path(&text).map(|(path, rest)| (path.to_owned(), rest.len()));
     let parsed = Mailbox::parse_international(&text);
+    let rcpt = command::parse(format!("RCPT TO:<{text}>").as_bytes(), "mx.test");
     if let Ok(mailbox) = &parsed {
+        let strict = SmtpCommand::Rcpt(command::ForwardPath::Mailbox(mailbox.clone()), Default::default());
+        assert_eq!(rcpt, Ok(strict), "leniency changes no valid address");
         let written = mailbox.to_string();
         assert!(!written.chars().any(char::is_control), "{written:?}");
         assert!(mailbox.domain().is_ascii() && written.len() <= 256);
@@ -249,6 +251,7 @@ pub(super) fn addresses(input: &[u8]) -> u64 {
 
 /// Parameters of MAIL and RCPT: what is passed on is what was read, and ends no line.
 pub(super) fn parameters(input: &[u8]) -> u64 {
+    let parse = |line: &[u8]| command::parse(line, "mx.test");
     let mail = parse(&[b"MAIL FROM:<a@b.example> ", input].concat());
     let rcpt = parse(&[b"RCPT TO:<a@b.example> ", input].concat());
     let mut came = DefaultHasher::new();

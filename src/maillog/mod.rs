@@ -128,8 +128,9 @@ impl MailLog {
 }
 
 /// Keys of the log's lines.
-const KEYS: [&str; 20] = [
+const KEYS: [&str; 21] = [
     "client",
+    "command",
     "delay",
     "delays",
     "dsn",
@@ -194,6 +195,9 @@ fn fields(line: &str) -> serde_json::Map<String, serde_json::Value> {
             Some(inner) => {
                 let (value, after) = inner.split_at(address_end(inner));
                 (value, after.strip_prefix('>').unwrap_or(after))
+            }
+            None if key == "command" && rest.starts_with('"') => {
+                rest[1..].split_once('"').unwrap_or((rest, ""))
             }
             None => rest.split_at(rest.find([',', ' ', ';']).unwrap_or(rest.len())),
         };

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 
 use super::settings::cluster_marker;
 use crate::config::{Config, ListenerSection, ListenerTls, parse_networks};
+use crate::dns::reverse::ReverseDns;
 use crate::maillog::MailLog;
 use crate::receive::context::ListenerContext;
 use crate::receive::intake::Intake;
@@ -58,13 +59,15 @@ impl ListenerFactory {
     pub(super) fn contexts(&self, config: &Config) -> anyhow::Result<Vec<(SocketAddr, ListenerContext)>> {
         let smtp = &config.smtp;
         let block_lists = Dnsbl::new(&smtp.block_lists, &config.dns).context("[dns]")?.map(Arc::new);
+        let reverse_dns = smtp.reverse_dns.then(|| ReverseDns::new(&config.dns).map(Arc::new));
+        let reverse_dns = reverse_dns.transpose().context("[dns]")?;
         let public =
             smtp.listen.iter().map(|address| ListenerSection::public(*address, &smtp.relay_networks));
         let all = public.chain(smtp.listener.iter().cloned());
         all.map(|listener| {
             Ok((
                 listener.address,
-                self.listener_context(config, &listener, &block_lists)
+                self.listener_context(config, &listener, &block_lists, &reverse_dns)
                     .with_context(|| format!("listener {}", listener.name))?,
             ))
         })
@@ -76,6 +79,7 @@ impl ListenerFactory {
         config: &Config,
         listener: &ListenerSection,
         block_lists: &Option<Arc<Dnsbl>>,
+        reverse_dns: &Option<Arc<ReverseDns>>,
     ) -> anyhow::Result<ListenerContext> {
         let smtp = &config.smtp;
         let Ok(postmaster) = Mailbox::parse(&smtp.postmaster) else { bail!("smtp.postmaster was checked") };
@@ -105,6 +109,8 @@ impl ListenerFactory {
             tls_required_settings: Arc::new(SessionSettings { require_tls: true, ..settings.clone() }),
             settings: Arc::new(settings),
             relay_networks: parse_networks(&listener.relay_networks),
+            normalizes_line_ends: smtp.normalizes_line_ends(listener),
+            reverse_dns: reverse_dns.clone(),
             proxy_from: parse_networks(&listener.proxy_from),
             xclient_from: parse_networks(&listener.xclient_from),
             users,

@@ -25,7 +25,7 @@ use crate::receive::context::ListenerContext;
 use crate::reloadable::Reloadable;
 
 /// Prefixes of the settings that a reload applies. All others wait for the next start.
-const RELOADABLE: [&str; 31] = [
+const RELOADABLE: [&str; 33] = [
     "admin.ca",
     "admin.cert",
     "admin.key",
@@ -40,6 +40,7 @@ const RELOADABLE: [&str; 31] = [
     "queue.messages_max",
     "queue.notice_lifetime",
     "queue.notices_max",
+    "smtp.bare_line_ends",
     "smtp.block_lists",
     "smtp.certificate",
     "smtp.commands_per_minute",
@@ -54,6 +55,7 @@ const RELOADABLE: [&str; 31] = [
     "smtp.postmaster",
     "smtp.refusals_per_minute",
     "smtp.relay_networks",
+    "smtp.reverse_dns",
     "smtp.tls_cert",
     "smtp.tls_key",
     "smtp.tls_networks",
@@ -161,8 +163,10 @@ impl Reload {
         for (address, listener) in &self.listeners {
             match contexts.remove(address) {
                 Some(context) if lost_name_servers => {
-                    listener
-                        .set(ListenerContext { block_lists: listener.get().block_lists.clone(), ..context });
+                    let old = listener.get();
+                    let block_lists = old.block_lists.clone();
+                    let reverse_dns = context.reverse_dns.and(old.reverse_dns.clone());
+                    listener.set(ListenerContext { block_lists, reverse_dns, ..context });
                 }
                 Some(context) => listener.set(context),
                 None => waiting.push(format!("listener {address}, gone from the file")),

@@ -8,11 +8,14 @@ use bytes::BytesMut;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
+use super::client_name::ClientName;
 use super::context::ListenerContext;
 use super::limits::pace::{IDLE_MAX_UNDER_LOAD, IdleLimit, POLL_INTERVAL, drain_time_left, is_too_slow};
+use super::refused_command::RefusedCommand;
 use super::session::SessionSettings;
 use crate::clock;
 use crate::maillog::{Service, address_for_log, sanitize};
+use crate::smtp::lenient::has_verb;
 use crate::smtp::reply::Reply;
 use crate::tls::certificate;
 use crate::tls::raw_key::has_short_rsa_key;
@@ -37,6 +40,10 @@ pub(crate) struct Client {
     /// Input that was read and is not yet consumed.
     pub(crate) buffer: BytesMut,
     pub(crate) peer: SocketAddr,
+    /// The name of the host that connected, or that the PROXY header named.
+    pub(crate) connected_name: ClientName,
+    /// The name that replaces it after XCLIENT.
+    pub(crate) xclient_name: Option<ClientName>,
     /// True if `peer` may earn rights; false for a proxy that did not name its client.
     pub(crate) address_counts: bool,
     /// The session's number in the log.
@@ -60,7 +67,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Wraps a new connection.
+    /// Wraps and logs a new connection.
     pub(crate) fn new(
         context: &ListenerContext,
         stream: holdfast_cluster::net::Stream,
@@ -73,6 +80,8 @@ impl Client {
             stream: Box::new(stream),
             buffer: BytesMut::new(),
             peer,
+            connected_name: ClientName::at_connect(context, peer.ip(), number),
+            xclient_name: None,
             address_counts,
             number,
             tls: None,
@@ -84,6 +93,25 @@ impl Client {
             closed_since: None,
             dnsbl_reason: None,
         }
+    }
+
+    /// Returns the client's name. Waits if its lookup began less than two seconds ago and is open.
+    pub(crate) async fn wait_for_name(&mut self) -> &ClientName {
+        self.connected_name.wait().await; // `connect from` must be the session's first log line.
+        if let Some(name) = &mut self.xclient_name {
+            name.wait().await;
+        }
+        self.name()
+    }
+
+    /// Returns the client's name as far as it is known.
+    pub(crate) fn name(&self) -> &ClientName {
+        self.xclient_name.as_ref().unwrap_or(&self.connected_name)
+    }
+
+    /// True if the client's address is known and is in `relay_networks`.
+    pub(crate) fn is_in_relay_networks(&self, context: &ListenerContext) -> bool {
+        self.address_counts && context.relay_networks.iter().any(|network| network.contains(self.peer.ip()))
     }
 
     /// Reads once into `buffer`, without a timeout. Safe to cancel.
@@ -145,7 +173,7 @@ impl Client {
 
     /// Waits for current routes and queries the block lists, if `line` is the client's first RCPT.
     pub(crate) async fn prepare_first_rcpt(&mut self, context: &ListenerContext, line: &[u8]) {
-        let names_recipient = line.get(..4).is_some_and(|verb| verb.eq_ignore_ascii_case(b"RCPT"));
+        let names_recipient = has_verb(line, &["RCPT"]);
         if names_recipient && !std::mem::replace(&mut self.waited_for_routes, true) {
             context.intake.wait_until_current().await;
         }
@@ -188,43 +216,54 @@ impl Client {
             Ok(more) => more?,
         }
         let reply = Reply::new(554, "5.5.1", "Error: wait for the greeting");
-        self.log_refusal(context, "CONNECT", Some(&reply), "");
+        let sent = RefusedCommand::early_input(&self.buffer);
+        self.log_refusal(context, "CONNECT", Some(&reply), &format!("; command=\"{sent}\"")).await;
         context.rates.on_refusal(self.rate_limit_key(context));
-        self.lingering_close(&[reply, context.shutting_down_reply()]).await?;
+        let closing = self.log_closing(context, context.shutting_down_reply()).await;
+        self.lingering_close(&[reply, closing]).await?;
         Ok(true)
     }
 
-    /// Logs a refusal in Postfix's format; `reply` is `None` for a hang-up. `envelope_text` is from
-    /// [`Client::envelope_for_log`], or empty outside a transaction and for data not read to its
-    /// end.
-    pub(crate) fn log_refusal(
-        &self,
+    /// Logs a refusal in Postfix's format; `reply` is `None` for a hang-up. `fields` is empty or
+    /// begins with a semicolon, as the result of [`Client::envelope_for_log`] does.
+    pub(crate) async fn log_refusal(
+        &mut self,
         context: &ListenerContext,
         stage: &str,
         reply: Option<&Reply>,
-        envelope_text: &str,
+        fields: &str,
     ) {
         let why =
             reply.map_or("closed without a reply".into(), |r| format!("{} {}", r.code(), sanitize(r.text())));
-        let text = format!("NOQUEUE: reject: {stage} from unknown[{}]: {why}{envelope_text}", self.peer.ip());
+        let name = self.wait_for_name().await;
+        let text = format!("NOQUEUE: reject: {stage} from {name}: {why}{fields}");
         context.log.line(self.number, Service::Smtpd, text);
     }
 
+    /// Logs a 421 that answers no particular command, and returns it for sending.
+    pub(crate) async fn log_closing(&mut self, context: &ListenerContext, reply: Reply) -> Reply {
+        self.log_refusal(context, "CONNECT", Some(&reply), "").await;
+        reply
+    }
+
     /// Formats the envelope of refused mail for the log.
-    pub(crate) fn envelope_for_log(&self, from: &str, to: Option<&str>, helo: &str) -> String {
+    pub(crate) fn envelope_for_log(&self, from: Option<&str>, to: Option<&str>, helo: &str) -> String {
+        let from = from.map_or(String::new(), |from| format!(" from=<{}>", sanitize(&address_for_log(from))));
         let to = to.map_or(String::new(), |to| format!(" to=<{}>", sanitize(&address_for_log(to))));
         let proto = if self.tls.is_some() { "ESMTPS" } else { "ESMTP" };
-        format!("; from=<{}>{to} proto={proto} helo=<{}>", sanitize(&address_for_log(from)), sanitize(helo))
+        format!(";{from}{to} proto={proto} helo=<{}>", sanitize(helo))
     }
 
     /// Closes with 421 because the client took too long. Returns why the session ended.
     pub(crate) async fn time_out(&mut self, context: &ListenerContext, why: &str) -> String {
         if !context.admission.borrow().admits_clients() {
-            drop(self.lingering_close(&[context.shutting_down_reply()]).await);
+            let closing = self.log_closing(context, context.shutting_down_reply()).await;
+            drop(self.lingering_close(&[closing]).await);
             return "nobody is let in any more".into();
         }
         let text = format!("{} Error: timeout exceeded", context.settings.hostname);
-        drop(self.close(&[Reply::new(421, "4.4.2", &text)]).await);
+        let closing = self.log_closing(context, Reply::new(421, "4.4.2", &text)).await;
+        drop(self.close(&[closing]).await);
         why.into()
     }
 
@@ -250,7 +289,7 @@ impl Client {
     /// Sends `refusal` and 421, and closes. Returns why the session ended.
     pub(crate) async fn reject_and_close(&mut self, refusal: &[Reply], context: &ListenerContext) -> String {
         let text = format!("{} Error: closing connection", context.settings.hostname);
-        let closing = Reply::new(421, "4.7.0", &text);
+        let closing = self.log_closing(context, Reply::new(421, "4.7.0", &text)).await;
         drop(self.lingering_close(&[refusal, &[closing]].concat()).await);
         "it was let go".into()
     }
@@ -259,7 +298,7 @@ impl Client {
     pub(crate) async fn check_chunk_size(&mut self, bytes: u64, context: &ListenerContext) -> SessionResult {
         if bytes > context.refused_bytes_max() {
             let reply = Reply::new(552, "5.3.4", "Error: message too big");
-            self.log_refusal(context, "BDAT", Some(&reply), "");
+            self.log_refusal(context, "BDAT", Some(&reply), &format!("; command=\"BDAT {bytes}\"")).await;
             return Err(self.reject_and_close(&[reply], context).await);
         }
         Ok(())
@@ -291,6 +330,7 @@ impl Client {
         let time_max = IO_TIMEOUT.min(self.idle_limit(context).silence);
         let plaintext = std::mem::replace(&mut self.stream, Box::new(tokio::io::empty()));
         let handshake = timeout(time_max, acceptor.accept(plaintext)).await;
+        self.wait_for_name().await;
         let stream = match handshake
             .map_err(|_| "timed out".to_owned())
             .and_then(|done| done.map_err(|e| e.to_string()))
@@ -298,7 +338,7 @@ impl Client {
             Ok(stream) => stream,
             Err(why) => {
                 // Logged as in Postfix, because operators need to know why required TLS fails.
-                let text = format!("SSL_accept error from unknown[{}]: {}", self.peer.ip(), sanitize(&why));
+                let text = format!("SSL_accept error from {}: {}", self.name(), sanitize(&why));
                 context.log.line(self.number, Service::Smtpd, text);
                 return Err(format!("TLS: {why}"));
             }
@@ -314,7 +354,7 @@ impl Client {
             (false, Some(_)) => "Untrusted",
             (false, None) => "Anonymous",
         };
-        let text = format!("{trust} TLS connection established from unknown[{}]: {tls}", self.peer.ip());
+        let text = format!("{trust} TLS connection established from {}: {tls}", self.name());
         context.log.line(self.number, Service::Smtpd, text);
         // Input from before the handshake is discarded (RFC 3207 §4.2).
         self.buffer = BytesMut::new();

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::client::{Client, SessionResult};
+use super::client_name::ClientName;
 use super::context::ListenerContext;
 use super::limits::admission::AdmissionState;
 use super::limits::pace::{DRAIN_MESSAGE_MAX, POLL_INTERVAL, TIMEOUTS_PER_MESSAGE, drain_time_left};
@@ -22,11 +23,11 @@ use super::limits::rate_limiter::Throttle;
 use super::limits::sessions::SessionSlot;
 use super::message_reader::{ChunkOutcome, IncomingMessage};
 use super::policy::client_policy::ClientPolicy;
+use super::refused_command::{CredentialLines, RefusedCommand};
 use super::session::{ERRORS_MAX, Session, SessionAction};
 use super::transaction::Transaction;
 use crate::clock;
 use crate::maillog::{Service, sanitize};
-use crate::smtp::address::split_path;
 use crate::smtp::auth::Credentials;
 use crate::smtp::line::{self, Line};
 use crate::smtp::reply::Reply;
@@ -46,13 +47,15 @@ pub(crate) async fn serve(
     address_counts: bool,
     number: u64,
 ) {
-    let name = format!("unknown[{}]", peer.ip());
-    context.log.line(number, Service::Smtpd, format!("connect from {name}"));
     if let Err(e) = stream.set_nodelay() {
         tracing::debug!(error = %e, "TCP_NODELAY");
     }
     let client = Client::new(context, stream, peer, address_counts, number);
-    let result = SessionLoop::new(context, client).run().await;
+    let (result, mut name) = {
+        let mut session = SessionLoop::new(context, client);
+        (session.run().await, session.client.connected_name)
+    };
+    name.wait().await;
     if let Err(why) = result {
         tracing::debug!(%peer, why, "session ended");
         context.log.line(number, Service::Smtpd, format!("lost connection from {name}"));
@@ -82,8 +85,7 @@ struct SessionLoop<'a> {
     replies: Vec<Reply>,
     /// The session's error count when it was last checked against the rate limit.
     errors_charged: u32,
-    /// True once "too many recipients" was logged for this transaction.
-    logged_recipient_limit: bool,
+    credential_lines: CredentialLines,
     /// Time of the greeting or of the last message's end.
     last_message: Instant,
     /// Time of the greeting or of the last chunk's end.
@@ -105,7 +107,7 @@ impl<'a> SessionLoop<'a> {
             admission: context.admission.clone(),
             replies: vec![greeting],
             errors_charged: 0,
-            logged_recipient_limit: false,
+            credential_lines: CredentialLines::default(),
             last_message: now,
             last_chunk: now,
             closed_since: None,
@@ -143,6 +145,10 @@ impl<'a> SessionLoop<'a> {
             self.client.prepare_first_rcpt(self.context, line).await;
         }
         let (reply, action) = self.decide(line);
+        let has_credentials = self.credential_lines.note(line.bytes(), reply.code());
+        if reply.code() >= 400 {
+            self.log_refused_command(line.bytes(), has_credentials, &reply).await;
+        }
         let (closes, is_auth) = (action == SessionAction::Close, matches!(action, SessionAction::LogIn(_)));
         let flow = match action {
             SessionAction::Continue | SessionAction::Close => self.queue_reply(reply),
@@ -151,7 +157,13 @@ impl<'a> SessionLoop<'a> {
                 self.bdat(transaction, octets, last, reply).await?
             }
             SessionAction::Discard(bytes) => self.discard_chunk(bytes, reply).await?,
-            SessionAction::LogIn(credentials) => self.auth(credentials, reply).await?,
+            SessionAction::LogIn(credentials) => {
+                let reply = self.auth(credentials, reply).await?;
+                if reply.code() >= 400 {
+                    self.log_refused_command(line.bytes(), true, &reply).await;
+                }
+                self.queue_reply(reply)
+            }
             SessionAction::ApplyXclient(attributes) => self.xclient(attributes, reply).await?,
             SessionAction::StartTls => return self.starttls(reply).await,
         };
@@ -161,24 +173,16 @@ impl<'a> SessionLoop<'a> {
         if closes { self.close().await } else { Ok(Flow::Continue) }
     }
 
-    /// Passes `line` to the protocol state machine, and logs a refusal.
+    /// Passes `line` to the protocol state machine.
     fn decide(&mut self, line: &Line) -> (Reply, SessionAction) {
         let (reply, action) = match line {
             Line::Whole(line) => {
                 let policy = ClientPolicy { context: self.context, client: &self.client };
-                let (reply, action) = self.session.line(line, &policy);
-                // A client may name a thousand recipients too many: log only the first.
-                let is_repeat = self.session.hit_recipient_limit()
-                    && std::mem::replace(&mut self.logged_recipient_limit, true);
-                if reply.code() >= 400 && !is_repeat {
-                    self.log_refused_command(line, &reply);
-                }
-                (reply, action)
+                self.session.line(line, &policy)
             }
             Line::TooLong(line) => self.session.long_line(line),
-            Line::BareLf => self.session.bare_line(),
+            Line::BareLf(_) => self.session.bare_line(),
         };
-        self.logged_recipient_limit &= self.session.is_within_message();
         if !self.session.expects_chunks() && !matches!(action, SessionAction::Chunk { .. }) {
             self.message = None; // Withdraws the pieces of an abandoned message.
         }
@@ -191,7 +195,7 @@ impl<'a> SessionLoop<'a> {
         if self.client.enforces_greet_pause(context) && !self.client.buffer.is_empty() {
             // DATA must be the last command of a pipelined group (RFC 2920 §3.1).
             let refusal = Reply::new(554, "5.5.1", "Error: wait for 354");
-            self.log_refused_command(b"DATA", &refusal);
+            self.log_refused_command(b"DATA", false, &refusal).await;
             context.rates.on_refusal(self.client.rate_limit_key(context));
             self.replies.push(refusal);
             return Err(self.client.reject_and_close(&self.replies, context).await);
@@ -251,16 +255,16 @@ impl<'a> SessionLoop<'a> {
         self.queue_reply(reply)
     }
 
-    /// AUTH: verifies `credentials`, and replies with `success` if they are valid.
-    async fn auth(&mut self, credentials: Credentials, success: Reply) -> SessionResult<Flow> {
+    /// AUTH: verifies `credentials`, and returns `success` or the refusal.
+    async fn auth(&mut self, credentials: Credentials, success: Reply) -> SessionResult<Reply> {
         let context = self.context;
         let try_later = || Reply::new(454, "4.7.0", "Temporary authentication failure");
         // Without this check, each of many open connections could still try a password.
         if context.rates.refusals_exhausted(self.client.rate_limit_key(context)) {
-            return Ok(self.queue_reply(try_later()));
+            return Ok(try_later());
         }
         self.flush().await?;
-        let Some(users) = &context.users else { return Ok(self.queue_reply(try_later())) };
+        let Some(users) = &context.users else { return Ok(try_later()) };
         let name = credentials.name.clone();
         let reply = match users.verify(credentials).await {
             Some(true) => {
@@ -269,20 +273,26 @@ impl<'a> SessionLoop<'a> {
             }
             Some(false) => {
                 self.session.note_error();
-                let (address, name) = (self.client.peer.ip(), sanitize(&name));
-                let text =
-                    format!("warning: unknown[{address}]: authentication failed: sasl_username={name}");
+                let (client, name) = (self.client.wait_for_name().await, sanitize(&name));
+                let text = format!("warning: {client}: authentication failed: sasl_username={name}");
                 context.log.line(self.client.number, Service::Smtpd, text);
                 sleep(AUTH_FAILURE_PAUSE).await;
                 Reply::new(535, "5.7.8", "Error: authentication failed")
             }
             None => try_later(),
         };
-        Ok(self.queue_reply(reply))
+        Ok(reply)
     }
 
     /// XCLIENT: continues as if the named client had connected, under that client's limits.
     async fn xclient(&mut self, attributes: XclientAttributes, greeting: Reply) -> SessionResult<Flow> {
+        let named = attributes.address.flatten().unwrap_or(self.client.peer.ip());
+        self.client.xclient_name = match (attributes.name, attributes.address) {
+            (Some(host), _) => Some(ClientName::known(named, Some(host.into()))),
+            (None, Some(Some(_))) => Some(ClientName::look_up(self.context, named, |_| {})),
+            (None, Some(None)) => Some(ClientName::known(named, None)),
+            (None, None) => None,
+        };
         if let Some(address) = attributes.address {
             self.client.address_counts = address.is_some();
             self.client.peer = SocketAddr::new(address.unwrap_or(self.client.peer.ip()), attributes.port);
@@ -319,7 +329,8 @@ impl<'a> SessionLoop<'a> {
             _ => {
                 // A server announces that it closes the connection (RFC 5321 §3.8).
                 let text = format!("{} Error: closing connection", self.context.settings.hostname);
-                self.replies.push(Reply::new(421, "4.5.2", &text));
+                let closing = self.client.log_closing(self.context, Reply::new(421, "4.5.2", &text)).await;
+                self.replies.push(closing);
                 self.client.lingering_close(&self.replies).await?;
             }
         }
@@ -385,7 +396,7 @@ impl<'a> SessionLoop<'a> {
     }
 
     async fn close_for_shutdown(&mut self, now: Instant) -> SessionResult {
-        let replies = [self.context.shutting_down_reply()];
+        let replies = [self.client.log_closing(self.context, self.context.shutting_down_reply()).await];
         if now.saturating_duration_since(self.last_message.max(self.last_chunk)) < PIPELINE_GRACE {
             // Input behind that message would reset the connection and lose the message's reply.
             self.client.lingering_close(&replies).await
@@ -437,8 +448,7 @@ impl<'a> SessionLoop<'a> {
 
     /// Logs that the client exceeded the limit on `what`, and closes with 421.
     async fn close_for_too_many(&mut self, what: &str) -> SessionResult<Flow> {
-        let reply = self.context.too_many_reply(what);
-        self.client.log_refusal(self.context, "CONNECT", Some(&reply), "");
+        let reply = self.client.log_closing(self.context, self.context.too_many_reply(what)).await;
         self.replies.push(reply);
         self.client.lingering_close(&self.replies).await?;
         Ok(Flow::End)
@@ -458,24 +468,18 @@ impl<'a> SessionLoop<'a> {
         if self.client.buffer.len() as u64 >= bytes { Ok(()) } else { self.flush().await }
     }
 
-    /// Logs the refusal of a command, if the command is part of a mail transaction.
-    fn log_refused_command(&self, line: &[u8], reply: &Reply) {
-        let verb: String = line.iter().take_while(|b| b.is_ascii_alphabetic()).map(|b| *b as char).collect();
-        let verb = verb.to_ascii_uppercase();
-        let is_logged = match verb.as_str() {
-            "RCPT" | "MAIL" | "DATA" => true,
-            "BDAT" => !matches!(reply.code(), 503 | 530),
-            _ => false,
-        };
-        if !is_logged {
-            return;
-        }
-        let argument = String::from_utf8_lossy(line);
-        let path =
-            argument.find('<').and_then(|at| split_path(&argument[at..]).ok()).map_or("", |(path, _)| path);
+    /// Logs the refusal of a command line.
+    async fn log_refused_command(&mut self, line: &[u8], has_credentials: bool, reply: &Reply) {
+        let RefusedCommand { stage, address, text } =
+            RefusedCommand::new(line, reply.code(), has_credentials);
         let sender = self.session.sender().to_string();
-        let (from, to) = if verb == "MAIL" { (path, "") } else { (sender.as_str(), path) };
-        let envelope_text = self.client.envelope_for_log(from, Some(to), self.session.helo());
-        self.client.log_refusal(self.context, &verb, Some(reply), &envelope_text);
+        let (from, to) = match stage {
+            "MAIL" => (Some(&*address), Some("")),
+            "RCPT" | "DATA" | "BDAT" => (Some(&*sender), Some(&*address)),
+            _ => (self.session.is_within_message().then_some(&*sender), None),
+        };
+        let mut fields = self.client.envelope_for_log(from, to, self.session.helo());
+        fields.extend(text.map(|text| format!(" command=\"{text}\"")));
+        self.client.log_refusal(self.context, stage, Some(reply), &fields).await;
     }
 }

@@ -21,6 +21,7 @@ use super::policy::users::Users;
 use super::session::SessionSettings;
 use crate::config::OutboundTls;
 use crate::config::network::Network;
+use crate::dns::reverse::ReverseDns;
 use crate::maillog::MailLog;
 use crate::queue::feature_level;
 use crate::smtp::reply::Reply;
@@ -35,6 +36,10 @@ pub struct ListenerContext {
     pub tls_networks: Vec<Network>,
     /// Networks that may relay.
     pub relay_networks: Vec<Network>,
+    /// True if bare CR and LF are repaired for all clients, not only for `relay_networks`.
+    pub normalizes_line_ends: bool,
+    /// Lookup of client names, unless it is turned off.
+    pub(crate) reverse_dns: Option<Arc<ReverseDns>>,
     /// Load balancers, whose connections begin with a PROXY header.
     pub proxy_from: Vec<Network>,
     /// Filters and proxies that may use XCLIENT and XFORWARD.

@@ -10,6 +10,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::OwnedSemaphorePermit;
 use tracing::Instrument;
 
+use super::client_name::ClientName;
 use super::connection::serve;
 use super::context::ListenerContext;
 use super::limits::admission::AdmissionState;
@@ -70,7 +71,8 @@ async fn admit(
     let (client, address_counts) = match source {
         Ok(Some(client)) => (client, true),
         Err(why) if permit.is_some() => {
-            let line = format!("NOQUEUE: reject: CONNECT from unknown[{}]: {}", peer.ip(), sanitize(&why));
+            let name = ClientName::cached(&context, peer.ip());
+            let line = format!("NOQUEUE: reject: CONNECT from {name}: {}", sanitize(&why));
             context.log.line(number, Service::Smtpd, line);
             return;
         }
@@ -99,8 +101,8 @@ async fn reject_connection(
     number: u64,
     reply: &Reply,
 ) {
-    let line =
-        format!("NOQUEUE: reject: CONNECT from unknown[{}]: {} {}", client.ip(), reply.code(), reply.text());
+    let name = ClientName::cached(context, client.ip());
+    let line = format!("NOQUEUE: reject: CONNECT from {name}: {} {}", reply.code(), reply.text());
     context.log.line(number, Service::Smtpd, line);
     if context.implicit_tls {
         return; // A reply would need a TLS handshake, which costs too much here.

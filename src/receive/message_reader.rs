@@ -31,6 +31,7 @@ use crate::config::OutboundTls;
 use crate::maillog::{Service, address_for_log, sanitize};
 use crate::queue::message::{Envelope, Extensions, MessageId, Recipient, TlsRequest};
 use crate::queue::pieces::PieceRef;
+use crate::smtp::line_ends::Normalizer;
 use crate::smtp::reply::Reply;
 use crate::smtp::{chunk, data};
 
@@ -48,6 +49,9 @@ const CHUNKS_FREE: u64 = 1000;
 
 /// The task that replicates a piece. It keeps running, and holds its memory, if the client leaves.
 type PieceInFlight = JoinHandle<(Result<PieceRef, AcceptOutcome>, Vec<OwnedSemaphorePermit>)>;
+
+/// Builds the `Received` header from the message id and the host name of the client.
+type TraceHeader = Box<dyn Fn(MessageId, Option<&str>) -> String + Send>;
 
 /// Memory permits for a message's buffered bytes, one per [`STEP_BYTES`].
 #[derive(Default)]
@@ -127,12 +131,15 @@ pub(crate) struct IncomingMessage {
     transaction: Transaction,
     progress: ReceiveProgress,
     framing: Framing,
+    /// Repairs bare CR and LF; `None` if they are rejected for this client.
+    normalizer: Option<Normalizer>,
     /// Chunks received so far.
     chunks: u64,
     /// Assigned just before the first proposal, because the queue refuses old ids.
     id: Option<MessageId>,
-    /// Builds the `Received` header once the id is known.
-    trace_header: Box<dyn Fn(MessageId) -> String + Send>,
+    trace_header: TraceHeader,
+    /// The client's host name; set just before the id.
+    client_host: Option<Arc<str>>,
     /// Bytes that are not yet in a piece.
     buffer: Vec<u8>,
     /// Bytes of the message so far, including `trace_bytes`.
@@ -185,10 +192,11 @@ impl IncomingMessage {
         let counted = client.is_untrusted(context).then_some(address);
         let (helo, utf8, authenticated) =
             (transaction.helo.clone(), transaction.parameters.utf8, transaction.user.is_some());
-        let trace_header = move |id| {
+        let trace_header = move |id, client_host: Option<&str>| {
             trace::received(&Trace {
                 helo: &helo.0,
                 client: address,
+                client_host,
                 hostname: &settings.hostname,
                 extended: helo.1,
                 utf8,
@@ -199,15 +207,18 @@ impl IncomingMessage {
                 date: &clock::rfc5322(clock::unix_s()),
             })
         };
+        let normalizes = context.normalizes_line_ends || client.is_in_relay_networks(context);
         let declared = transaction.parameters.size.unwrap_or(0).min(PIECE_BYTES as u64) as usize;
         IncomingMessage {
             intake: context.intake.clone(),
             transaction,
             progress: ReceiveProgress::new(),
             framing,
+            normalizer: normalizes.then(Normalizer::default),
             chunks: 0,
             id: None,
             trace_header: Box::new(trace_header),
+            client_host: None,
             buffer: Vec::with_capacity(declared + 512),
             size: 0,
             trace_bytes: 0,
@@ -228,7 +239,10 @@ impl IncomingMessage {
             return id;
         }
         let id = context.intake.new_id();
-        let header = (self.trace_header)(id);
+        let mut header = (self.trace_header)(id, self.client_host.as_deref());
+        if trace::begins_with_body(&self.buffer) {
+            header.push_str("\r\n"); // An indented first line would otherwise continue our field.
+        }
         self.trace_bytes = header.len() as u64;
         self.size += self.trace_bytes;
         self.buffer.splice(0..0, header.bytes());
@@ -290,17 +304,24 @@ impl IncomingMessage {
             }
             if self.size > context.refused_bytes_max() {
                 let refusal = self.refused.take();
-                client.log_refusal(context, self.framing.command(), refusal.as_ref(), "");
+                self.log_refused(context, client, self.framing.command(), refusal.as_ref()).await;
                 return Err(client.reject_and_close(refusal.as_slice(), context).await);
             }
             let before = self.buffer.len();
             let is_over = self.framing.read(&mut client.buffer, &mut self.buffer);
+            if let Some(normalizer) = &mut self.normalizer {
+                normalizer.rewrite(&mut self.buffer, before, self.framing.has_bare_line_end());
+                if is_over && last {
+                    normalizer.finish(&mut self.buffer);
+                }
+            }
             self.size += (self.buffer.len() - before) as u64;
             self.eight_bit |= !self.buffer[before..].is_ascii();
             self.enforce_limits(context, &mut in_flight).await;
             if is_over && last || self.buffer.len() > PIECE_BYTES {
                 self.parse_header();
                 let since = clock::now();
+                self.client_host = client.wait_for_name().await.host();
                 if self.id.is_none() && !context.intake.wait_until_current().await {
                     self.refuse(451, "4.3.0", "Error: catching up, try again later");
                 }
@@ -342,7 +363,7 @@ impl IncomingMessage {
     /// Ends the transaction: submits the message unless it was refused, and logs the result.
     async fn finish(&mut self, context: &ListenerContext, client: &mut Client) -> Option<Reply> {
         if let Some(refusal) = self.refused.take() {
-            self.log_refused(context, client, Some(&refusal));
+            self.log_refused(context, client, "END-OF-MESSAGE", Some(&refusal)).await;
             return Some(refusal);
         }
         // The body outlives this session, and SIZE may have reserved far more than arrived.
@@ -363,7 +384,7 @@ impl IncomingMessage {
             self.log_accepted(context, client, id, &header, arrived_at);
             context.log.line(client.number, Service::Cluster, durable_line(id, receipt));
         } else {
-            self.log_refused(context, client, reply.as_ref());
+            self.log_refused(context, client, "END-OF-MESSAGE", reply.as_ref()).await;
         }
         reply
     }
@@ -473,7 +494,7 @@ impl IncomingMessage {
 
     fn check_content(&mut self) {
         let header = self.parse_header();
-        if self.framing.has_bare_line_end() {
+        if self.framing.has_bare_line_end() && self.normalizer.is_none() {
             self.refuse(550, "5.6.0", "Error: a bare CR or LF in the message");
         } else if self.framing.has_nul() {
             self.refuse(550, "5.6.0", "Error: a NUL in the message");
@@ -482,10 +503,16 @@ impl IncomingMessage {
         }
     }
 
-    fn log_refused(&self, context: &ListenerContext, client: &Client, reply: Option<&Reply>) {
+    async fn log_refused(
+        &mut self,
+        context: &ListenerContext,
+        client: &mut Client,
+        stage: &str,
+        reply: Option<&Reply>,
+    ) {
         let Transaction { sender, helo, .. } = &self.transaction;
-        let envelope_text = client.envelope_for_log(&sender.to_string(), None, &helo.0);
-        client.log_refusal(context, "END-OF-MESSAGE", reply, &envelope_text);
+        let envelope_text = client.envelope_for_log(Some(&sender.to_string()), None, &helo.0);
+        client.log_refusal(context, stage, reply, &envelope_text).await;
     }
 
     /// Logs the message under the time `arrived_at`. The leader may have delivered it by now, and
@@ -504,7 +531,7 @@ impl IncomingMessage {
         let origin = user.unwrap_or_default() + &original.unwrap_or_default();
         let (sender, size, count) = (address_for_log(sender), self.size, recipients.len());
         let lines = [
-            (Service::Smtpd, format!("{id}: client=unknown[{}]{origin}", client.peer.ip())),
+            (Service::Smtpd, format!("{id}: client={}{origin}", client.name())),
             (Service::Cleanup, format!("{id}: message-id={}", header.message_id)),
             (Service::Qmgr, format!("{id}: from=<{sender}>, size={size}, nrcpt={count} (queue active)")),
         ];

@@ -18,13 +18,15 @@
 //! | `session`, `transaction`, `reject_replies` | the protocol state machine and its output (pure) |
 //! | `message_reader`, `trace` | message data, its pieces, and the `Received` header |
 //! | `intake` | proposals to the cluster |
-//! | `client` | a connection's stream and its client's identity |
+//! | `client`, `client_name` | a connection's stream and its client's identity |
+//! | `refused_command` | the log text of a refused line |
 //! | `context` | settings and handles that a listener's sessions share |
 //! | `not_accepting`, `health` | reasons for taking no mail, and the check for load balancers |
 //! | `policy/` | which client may send to which recipient |
 //! | `limits/` | sessions, time, rates and memory |
 
 mod client;
+mod client_name;
 pub mod connection;
 pub mod context;
 pub mod health;
@@ -35,6 +37,7 @@ mod message_reader;
 pub mod not_accepting;
 pub mod policy;
 pub(crate) mod proxy;
+pub(crate) mod refused_command;
 mod reject_replies;
 pub mod session;
 pub mod tls;

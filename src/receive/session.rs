@@ -13,6 +13,8 @@
 //! AUTH is accepted once, in greeted; the following lines are its responses. RSET leads to greeted
 //! from any state but connected. A chunk is read before its reply, even a 503 (RFC 3030 §2). Each
 //! state owns its data, so there are no recipients without a reverse-path.
+//!
+//! A client that may relay by its address or key can omit HELO, as many scripts do.
 
 use std::net::IpAddr;
 
@@ -26,6 +28,7 @@ use crate::smtp::address::{BadAddress, Mailbox, ReversePath};
 use crate::smtp::auth::{AuthStep, Credentials, Exchange};
 use crate::smtp::command::{self, BadCommand, ForwardPath, MailParameters, SmtpCommand, is_http};
 use crate::smtp::dsn_options;
+use crate::smtp::lenient::has_verb;
 use crate::smtp::reply::Reply;
 use crate::smtp::xclient::{self, XclientAttributes};
 
@@ -157,7 +160,6 @@ pub struct Session {
     deferral: Option<Reply>,
     /// Chunks of a refused message that may still arrive without counting as errors.
     chunks_in_flight: u64,
-    hit_recipient_limit: bool,
 }
 
 impl Session {
@@ -175,7 +177,6 @@ impl Session {
             rejected_recipients: 0,
             deferral: None,
             chunks_in_flight: 0,
-            hit_recipient_limit: false,
         };
         let greeting = session.greeting();
         (session, greeting)
@@ -243,11 +244,6 @@ impl Session {
         self.errors
     }
 
-    /// True if the last call of [`Session::line`] answered "too many recipients".
-    pub(crate) fn hit_recipient_limit(&self) -> bool {
-        self.hit_recipient_limit
-    }
-
     /// Whether a message has begun, with MAIL.
     pub fn is_within_message(&self) -> bool {
         matches!(self.state, SessionState::Mail { .. } | SessionState::Chunks { .. })
@@ -292,12 +288,11 @@ impl Session {
 
     /// Answers a command line without its CR LF.
     pub fn line(&mut self, line: &[u8], policy: &dyn SessionPolicy) -> (Reply, SessionAction) {
-        self.hit_recipient_limit = false;
         if let Some(exchange) = self.exchange.take() {
             let (reply, action) = self.auth_response(exchange, line);
             return self.count_error(reply, action, false);
         }
-        let parsed = command::parse(line);
+        let parsed = command::parse(line, &self.settings.hostname);
         let is_about_recipients = match &parsed {
             Ok(SmtpCommand::Rcpt(..)) => true,
             // DATA was pipelined behind the rejected recipients.
@@ -318,7 +313,7 @@ impl Session {
                 (refusal(BadCommand::Address(BadAddress::NotAscii)), SessionAction::Continue)
             }
             Ok(command) => self.command(command, policy),
-            Err(_) if is_helo(line) => (bad_helo(), SessionAction::Continue),
+            Err(_) if has_verb(line, &["EHLO", "HELO"]) => (bad_helo(), SessionAction::Continue),
             Err(bad) => (refusal(bad), SessionAction::Continue),
         };
         self.count_error(reply, action, is_free)
@@ -358,7 +353,6 @@ impl Session {
             self.errors += 1;
         }
         if self.errors > ERRORS_MAX && action != SessionAction::Close {
-            self.hit_recipient_limit = false;
             let text = format!("{} Error: too many errors", self.settings.hostname);
             return (Reply::new(421, "4.7.0", &text), SessionAction::Close);
         }
@@ -568,6 +562,9 @@ impl Session {
         with: MailParameters,
         policy: &dyn SessionPolicy,
     ) -> (Reply, SessionAction) {
+        if self.state == SessionState::Connected && policy.may_relay() {
+            self.state = SessionState::Greeted { helo: (String::new(), false) };
+        }
         let SessionState::Greeted { helo } = &self.state else {
             return (bad_sequence(), SessionAction::Continue);
         };
@@ -619,7 +616,6 @@ impl Session {
         let most = if recipients.len() < 100 { FEW_RECIPIENTS_BYTES_MAX } else { MANY_RECIPIENTS_BYTES_MAX };
         let is_much = !may_relay && taken >= most;
         if recipients.len() >= RECIPIENTS_MAX || *recipient_bytes >= RECIPIENT_BYTES_MAX || is_much {
-            self.hit_recipient_limit = true;
             return simple(452, "4.5.3", "Error: too many recipients");
         }
         let (mailbox, right) = match recipient {
@@ -663,18 +659,12 @@ fn simple(code: u16, enhanced: &str, text: &str) -> (Reply, SessionAction) {
 
 /// True if chunk data may follow `line`.
 fn may_begin_a_chunk(line: &[u8]) -> bool {
-    line.get(..4).is_some_and(|verb| verb.eq_ignore_ascii_case(b"BDAT"))
-}
-
-fn is_helo(line: &[u8]) -> bool {
-    let verb = line.get(..4).unwrap_or_default();
-    ["EHLO", "HELO"].iter().any(|greeting| verb.eq_ignore_ascii_case(greeting.as_bytes()))
+    line.trim_ascii_start().get(..4).is_some_and(|verb| verb.eq_ignore_ascii_case(b"BDAT"))
 }
 
 /// True for the only commands that are allowed before required TLS has begun (RFC 3207 §4).
 fn may_be_in_the_clear(line: &[u8]) -> bool {
-    let verb = line.split(|octet| *octet == b' ').next().unwrap_or_default();
-    ["EHLO", "NOOP", "STARTTLS", "QUIT"].iter().any(|allowed| verb.eq_ignore_ascii_case(allowed.as_bytes()))
+    has_verb(line, &["EHLO", "NOOP", "STARTTLS", "QUIT"])
 }
 
 #[cfg(test)]

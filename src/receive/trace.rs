@@ -13,6 +13,8 @@ pub struct Trace<'a> {
     pub helo: &'a str,
     /// The client's address.
     pub client: IpAddr,
+    /// The client's confirmed host name.
+    pub client_host: Option<&'a str>,
     /// Our name.
     pub hostname: &'a str,
     /// Whether EHLO was used.
@@ -50,7 +52,9 @@ pub fn received(t: &Trace<'_>) -> String {
     // What a client calls itself is no comment, and ends none.
     let is_plain = |c: char| c.is_ascii_alphanumeric() || ".-_:[]".contains(c);
     let helo: String = t.helo.chars().map(|c| if is_plain(c) { c } else { '?' }).collect();
-    let mut header = format!("Received: from {helo} ({literal})\r\n");
+    let helo = if helo.is_empty() { &literal } else { &helo };
+    let (host, space) = t.client_host.map_or(("", ""), |host| (host, " "));
+    let mut header = format!("Received: from {helo} ({host}{space}{literal})\r\n");
     if let Some(tls) = t.tls {
         write!(header, "\t(using {tls})\r\n").expect("writing to a String does not fail");
     }
@@ -61,6 +65,14 @@ pub fn received(t: &Trace<'_>) -> String {
     }
     write!(header, "; {}\r\n", t.date).expect("writing to a String does not fail");
     header
+}
+
+/// True if `message` begins with neither a header field nor an empty line (RFC 5322 §2.2, §4.5).
+pub fn begins_with_body(message: &[u8]) -> bool {
+    let name_bytes = message.iter().take_while(|b| b.is_ascii_graphic() && **b != b':').count();
+    let after_name = message[name_bytes..].iter().find(|b| !matches!(b, b' ' | b'\t'));
+    let is_field = name_bytes > 0 && after_name == Some(&b':');
+    !(is_field || message.is_empty() || message.starts_with(b"\r\n"))
 }
 
 /// What is looked at in the header of a message that comes in.
@@ -81,6 +93,9 @@ impl MessageHeader {
     pub fn of(message: &[u8]) -> MessageHeader {
         let mut header =
             MessageHeader { hops: 0, message_id: "<>".into(), is_international: false, waives_tls: false };
+        if begins_with_body(message) {
+            return header;
+        }
         let mut is_named = false;
         let mut lines = message.split(|b| *b == b'\n').peekable();
         while let Some(line) = lines.next().filter(|line| !line.is_empty() && *line != b"\r") {
@@ -120,6 +135,7 @@ mod tests {
         let mut t = Trace {
             helo: "c.example",
             client: "192.0.2.1".parse().unwrap(),
+            client_host: None,
             hostname: "mx.example",
             extended: true,
             utf8: false,
@@ -149,6 +165,7 @@ mod tests {
         let waives =
             |value: &str| MessageHeader::of(format!("TLS-Required:{value}\r\n\r\n").as_bytes()).waives_tls;
         assert!(waives(" No") && waives("no ") && !waives(" Yes") && !waives(" None"));
+        assert!(!MessageHeader::of(b" body text\r\nTLS-Required: No\r\n").waives_tls);
         // Long ones stand on a line of their own.
         assert_eq!(MessageHeader::of(b"Message-ID:\r\n <x@y>\r\n\r\n").message_id, "<x@y>");
         assert!(waives("\r\n\tNo") && !waives("\r\nNo: No"));

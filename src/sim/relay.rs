@@ -94,6 +94,7 @@ impl Files {
             let mut config = Config::load(&dir.path().join(format!("cluster/node-{id}.toml"))).unwrap();
             let (tls, _) = peer_tls(&config, &[]).unwrap();
             config.smtp.relay_networks = vec!["10.0.0.0/16".into()];
+            config.smtp.reverse_dns = false; // DNS is not simulated.
             config.delivery.bind = vec![address(id)];
             config.delivery.retry_min = Span(Duration::from_secs(1));
             config.delivery.retry_max = Span(Duration::from_secs(8));

@@ -214,6 +214,11 @@ pub fn is_domain(text: &str) -> bool {
     })
 }
 
+/// True for a domain name that cannot be mistaken for an IP address.
+pub fn is_host_name(text: &str) -> bool {
+    is_domain(text) && !text.starts_with('[') && !text.bytes().all(|b| b.is_ascii_digit() || b == b'.')
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

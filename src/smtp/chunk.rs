@@ -1,7 +1,8 @@
 //! Pure. Message data in counted chunks (`BDAT`, RFC 3030 §2), without dot-stuffing.
 //!
 //! BINARYMIME is not offered, so the content must be lines, as with `DATA`. A bare CR, bare LF or
-//! NUL is recorded, and the message is rejected after its last chunk.
+//! NUL is recorded, and the message is rejected after its last chunk, unless `line_ends` repairs
+//! it.
 
 /// Reads chunks.
 #[derive(Clone, Debug, Default)]

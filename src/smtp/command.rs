@@ -1,7 +1,8 @@
 //! Pure. Command lines of a client, parsed once (RFC 5321 §4.1.1).
 
-use super::address::{BadAddress, Mailbox, ReversePath, split_path};
+use super::address::{BadAddress, DOMAIN_BYTES_MAX, Mailbox, ReversePath};
 use super::dsn_options::{self, Notify, Ret};
+use super::lenient::{self, BLANKS, has_verb, split_address, split_verb};
 use super::xclient::{self, XclientAttributes};
 
 /// Longest command line with CRLF, octets: 512 (RFC 5321 §4.5.3.1.4) and room for the parameters of our extensions, of which those of DSN are
@@ -91,36 +92,40 @@ pub enum BadCommand {
     UnknownParameter(String),
 }
 
-/// Parses a command line without its CRLF.
+/// Parses a command line without its CRLF. A sender without a domain gets `own_domain`.
 ///
 /// # Errors
 /// [`BadCommand`].
-pub fn parse(line: &[u8]) -> Result<SmtpCommand, BadCommand> {
+pub fn parse(line: &[u8], own_domain: &str) -> Result<SmtpCommand, BadCommand> {
     if line.iter().any(|b| *b == 0 || *b == b'\r' || *b == b'\n') {
         return Err(BadCommand::Syntax("a NUL, a bare CR or a bare LF in a command"));
     }
-    let Ok(text) = std::str::from_utf8(line) else {
+    let (verb, argument) = split_verb(line);
+    if verb.eq_ignore_ascii_case(b"EHLO") {
+        return name(argument).map(SmtpCommand::Ehlo);
+    }
+    if verb.eq_ignore_ascii_case(b"HELO") {
+        return name(argument).map(SmtpCommand::Helo);
+    }
+    let (Ok(verb), Ok(argument)) = (std::str::from_utf8(verb), std::str::from_utf8(argument).map(str::trim))
+    else {
         return Err(BadCommand::Syntax("octets in a command that are neither ASCII nor UTF-8"));
-    };
-    let (verb, argument) = match text.find(' ') {
-        Some(at) => (&text[..at], text[at + 1..].trim()),
-        None => (text.trim_end(), ""),
     };
     let bare = |command| match argument.is_empty() {
         true => Ok(command),
         false => Err(BadCommand::Syntax("this command takes no argument")),
     };
     match verb.to_ascii_uppercase().as_str() {
-        "EHLO" => name(argument).map(SmtpCommand::Ehlo),
-        "HELO" => name(argument).map(SmtpCommand::Helo),
-        "MAIL" => mail(argument),
+        "MAIL" => mail(argument, own_domain),
         "RCPT" => rcpt(argument),
         "DATA" => bare(SmtpCommand::Data),
+        // BDAT decides where commands resume, so its spelling stays strict.
+        "BDAT" if !line.starts_with(verb.as_bytes()) || line.get(4) != Some(&b' ') => Err(BadCommand::Chunk),
         "BDAT" => bdat(argument),
         "RSET" => bare(SmtpCommand::Rset),
         "QUIT" => bare(SmtpCommand::Quit),
         "STARTTLS" => bare(SmtpCommand::StartTls),
-        "AUTH" => match argument.split_once(' ') {
+        "AUTH" => match argument.split_once(BLANKS) {
             None if argument.is_empty() => Err(BadCommand::Syntax("AUTH takes a mechanism")),
             None => Ok(SmtpCommand::Auth(argument.into(), None)),
             Some((mechanism, answer)) => Ok(SmtpCommand::Auth(mechanism.into(), Some(answer.trim().into()))),
@@ -138,9 +143,8 @@ pub fn parse(line: &[u8]) -> Result<SmtpCommand, BadCommand> {
 /// Whether a line is of HTTP: a request, or a field of its header. A web application can be made to send one with commands behind it, from an address that
 /// has rights here.
 pub fn is_http(line: &[u8]) -> bool {
-    let word = line.split(|octet| *octet == b' ').next().unwrap_or_default();
     let methods = ["GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH"];
-    word.ends_with(b":") || methods.iter().any(|method| word.eq_ignore_ascii_case(method.as_bytes()))
+    split_verb(line).0.ends_with(b":") || has_verb(line, &methods)
 }
 
 fn original(offered: &str, argument: &str) -> Result<XclientAttributes, BadCommand> {
@@ -148,29 +152,26 @@ fn original(offered: &str, argument: &str) -> Result<XclientAttributes, BadComma
         .ok_or(BadCommand::Syntax("ATTRIBUTE=value is required, with attributes that are offered"))
 }
 
-fn name(argument: &str) -> Result<String, BadCommand> {
-    let printable = argument.bytes().all(|b| b.is_ascii_graphic() && b != b'<' && b != b'>');
-    match !argument.is_empty() && argument.len() <= 255 && printable {
-        true => Ok(argument.into()),
+/// Accepts any HELO name that is short enough, even an empty one: the name decides nothing.
+fn name(argument: &[u8]) -> Result<String, BadCommand> {
+    match argument.len() <= DOMAIN_BYTES_MAX {
+        true => Ok(lenient::helo_name(argument)),
         false => Err(BadCommand::Syntax("a host name is required")),
     }
 }
 
-/// Strips `FROM:` or `TO:` and allows the space after it that many clients send.
 fn after_keyword<'a>(argument: &'a str, keyword: &str) -> Result<&'a str, BadCommand> {
-    match argument.get(..keyword.len()) {
-        Some(found) if found.eq_ignore_ascii_case(keyword) => Ok(argument[keyword.len()..].trim_start()),
-        _ => Err(BadCommand::Syntax("MAIL FROM:<address> or RCPT TO:<address> is required")),
-    }
+    lenient::after_keyword(argument, keyword)
+        .ok_or(BadCommand::Syntax("MAIL FROM:<address> or RCPT TO:<address> is required"))
 }
 
 /// The parameters after an address, each with its value if it has one. None comes twice (RFC 3461 §4).
 fn parameters(text: &str) -> Result<Vec<(String, Option<&str>)>, BadCommand> {
-    if !text.is_empty() && !text.starts_with(' ') {
+    if !text.is_empty() && !text.starts_with(|c: char| BLANKS.contains(&c) || c.is_ascii_alphabetic()) {
         return Err(BadCommand::Syntax("a space is required after the address"));
     }
     let mut parameters: Vec<(String, Option<&str>)> = Vec::new();
-    for word in text.split(' ').filter(|word| !word.is_empty()) {
+    for word in text.split(BLANKS).filter(|word| !word.is_empty()) {
         let (key, value) = word.split_once('=').map_or((word, None), |(key, value)| (key, Some(value)));
         let key = key.to_ascii_uppercase();
         if parameters.iter().any(|(known, _)| *known == key) {
@@ -186,8 +187,8 @@ fn value<T>(parsed: Option<T>, form: &'static str) -> Result<Option<T>, BadComma
     parsed.map(Some).ok_or(BadCommand::Syntax(form))
 }
 
-fn mail(argument: &str) -> Result<SmtpCommand, BadCommand> {
-    let (path, rest) = split_path(after_keyword(argument, "FROM:")?).map_err(BadCommand::Sender)?;
+fn mail(argument: &str, own_domain: &str) -> Result<SmtpCommand, BadCommand> {
+    let (path, rest) = split_address(after_keyword(argument, "FROM")?).map_err(BadCommand::Sender)?;
     let mut with = MailParameters::default();
     for (key, given) in parameters(rest)? {
         let text = given.unwrap_or("");
@@ -216,10 +217,12 @@ fn mail(argument: &str) -> Result<SmtpCommand, BadCommand> {
             _ => return Err(BadCommand::UnknownParameter(key)),
         }
     }
+    let parse = if with.utf8 { Mailbox::parse_international } else { Mailbox::parse };
     let from = match path {
         "" => ReversePath(None),
-        _ if with.utf8 => ReversePath(Some(Mailbox::parse_international(path).map_err(BadCommand::Sender)?)),
-        _ => ReversePath(Some(Mailbox::parse(path).map_err(BadCommand::Sender)?)),
+        _ => {
+            ReversePath(Some(parse(&lenient::complete(path, Some(own_domain))).map_err(BadCommand::Sender)?))
+        }
     };
     Ok(SmtpCommand::Mail(from, with))
 }
@@ -237,7 +240,7 @@ fn bdat(argument: &str) -> Result<SmtpCommand, BadCommand> {
 
 /// Whether the address may be beyond ASCII MAIL has said: the session looks at it.
 fn rcpt(argument: &str) -> Result<SmtpCommand, BadCommand> {
-    let (path, rest) = split_path(after_keyword(argument, "TO:")?).map_err(BadCommand::Address)?;
+    let (path, rest) = split_address(after_keyword(argument, "TO")?).map_err(BadCommand::Address)?;
     let mut with = dsn_options::DsnRecipientOptions::default();
     for (key, given) in parameters(rest)? {
         let text = given.unwrap_or("");
@@ -256,13 +259,19 @@ fn rcpt(argument: &str) -> Result<SmtpCommand, BadCommand> {
     if path.eq_ignore_ascii_case("postmaster") {
         return Ok(SmtpCommand::Rcpt(ForwardPath::Postmaster, with));
     }
-    let mailbox = Mailbox::parse_international(path).map_err(BadCommand::Address)?;
+    // A recipient's domain decides about route and relaying, so none is filled in.
+    let mailbox =
+        Mailbox::parse_international(&lenient::complete(path, None)).map_err(BadCommand::Address)?;
     Ok(SmtpCommand::Rcpt(ForwardPath::Mailbox(mailbox), with))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn parse(line: &[u8]) -> Result<SmtpCommand, BadCommand> {
+        super::parse(line, "mx.test")
+    }
 
     #[test]
     fn size_is_one_to_twenty_digits() {
@@ -354,6 +363,6 @@ mod tests {
         assert_eq!(parse("MAIL FROM:<\u{fc}@b.example>"), Err(bad));
         assert!(parse("MAIL FROM:<\u{fc}@b.example> SMTPUTF8").is_ok());
         assert!(parse("RCPT TO:<\u{fc}@b.example>").is_ok(), "the session asks MAIL");
-        assert!(matches!(parse("EHLO \u{fc}.example"), Err(BadCommand::Syntax(_))));
+        assert_eq!(parse("EHLO \u{fc}.example"), Ok(SmtpCommand::Ehlo("?.example".into())));
     }
 }

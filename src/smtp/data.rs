@@ -1,7 +1,8 @@
 //! Pure. Decodes and encodes the data between `DATA` and the final dot (RFC 5321 §4.1.1.4, §4.5.2).
 //!
 //! Only CR LF dot CR LF ends the data. A bare CR or LF is recorded, and the message is rejected
-//! after its real end. Decoding removes exactly one leading dot; encoding adds one.
+//! after its real end, or repaired by `line_ends`. Decoding removes one dot after CR LF; encoding
+//! adds one.
 
 /// Where the reader stands; the input may be split anywhere.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -62,8 +63,10 @@ impl Decoder {
                     | LineState::DotCr,
                     _,
                 ) => {
-                    // What was held back belongs to the message after all. A dot that is followed by anything but
-                    // CR LF was a stuffed one and stays removed.
+                    // A leading dot is stuffing and stays removed, unless it is alone on its line.
+                    if self.at == LineState::Dot && b == b'\n' || self.at == LineState::DotCr {
+                        out.push(b'.');
+                    }
                     if self.at == LineState::Cr && b != b'\n' || self.at == LineState::DotCr {
                         self.bare = true;
                         out.push(b'\r');
@@ -90,7 +93,7 @@ impl Decoder {
         (false, n)
     }
 
-    /// Whether a bare CR or LF was met: the message is refused with 550 5.6.0.
+    /// Whether a bare CR or LF was met.
     pub fn has_bare_line_end(&self) -> bool {
         self.bare
     }
@@ -128,7 +131,7 @@ impl Encoder {
             for b in &now[now.len().saturating_sub(2)..] {
                 self.last = [self.last[1], *b];
             }
-            // Mail was refused if it held a bare LF, so each LF here ends a line.
+            // Queued mail holds no bare LF, so each LF here ends a line.
             self.line_start = self.last == *b"\r\n";
             rest = later;
         }

@@ -4,32 +4,43 @@ use bytes::{Bytes, BytesMut};
 
 use super::command::LINE_BYTES_MAX;
 
+/// Bytes kept from the start of an overlong line, for the log.
+pub const KEPT_BYTES: usize = 100;
+
 /// A line that has come to its end.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Line {
     /// Without its CR LF.
     Whole(Bytes),
-    /// One of more octets than a line may have (RFC 5321 §4.5.3.1.4), ended by CR LF. Of its octets only the first four are sure to be those that were sent.
+    /// The first [`KEPT_BYTES`] + 1 bytes of an overlong line (RFC 5321 §4.5.3.1.4).
     TooLong(Bytes),
-    /// One that LF alone ended.
-    BareLf,
+    /// A line that ends in a bare LF, with that LF, shortened in the same way.
+    BareLf(Bytes),
 }
 
-/// Takes a line off the buffer, if its end is there. Of one that is too long no more is kept than tells that it was, and its verb.
+impl Line {
+    /// Returns the bytes that were kept.
+    pub fn bytes(&self) -> &[u8] {
+        let (Line::Whole(bytes) | Line::TooLong(bytes) | Line::BareLf(bytes)) = self;
+        bytes
+    }
+}
+
+/// Takes a line off the buffer, if its end is there. Drops the middle of an overlong line.
 pub fn take(buffer: &mut BytesMut) -> Option<Line> {
     match memchr::memchr(b'\n', buffer) {
         Some(end) => {
             let line = buffer.split_to(end + 1).freeze();
             Some(match line.strip_suffix(b"\r\n") {
-                None => Line::BareLf,
-                Some(_) if line.len() > LINE_BYTES_MAX => Line::TooLong(line),
+                None => Line::BareLf(line.slice(..line.len().min(KEPT_BYTES + 1))),
+                Some(_) if line.len() > LINE_BYTES_MAX => Line::TooLong(line.slice(..=KEPT_BYTES)),
                 Some(text) => Line::Whole(line.slice_ref(text)),
             })
         }
         None if buffer.len() > LINE_BYTES_MAX => {
-            let (excess, verb) = (buffer.len() - LINE_BYTES_MAX, [0, 1, 2, 3].map(|n| buffer[n]));
-            drop(buffer.split_to(excess - 1));
-            buffer[..verb.len()].copy_from_slice(&verb);
+            // The last byte stays, because it may be the CR of the line end.
+            buffer[LINE_BYTES_MAX] = buffer[buffer.len() - 1];
+            buffer.truncate(LINE_BYTES_MAX + 1);
             None
         }
         None => None,

@@ -4,7 +4,9 @@
 //! | --- | --- |
 //! | `line`, `command`, `reply` | command lines, their parser, and replies |
 //! | `address` | mailboxes, paths and domains |
+//! | `lenient` | the spellings of old devices and scripts |
 //! | `data`, `chunk` | message content with DATA and BDAT |
+//! | `line_ends` | repair of bare CR and LF |
 //! | `auth`, `dsn_options`, `xclient` | AUTH, DSN parameters, XCLIENT and XFORWARD |
 
 pub mod address;
@@ -13,6 +15,8 @@ pub mod chunk;
 pub mod command;
 pub mod data;
 pub mod dsn_options;
+pub mod lenient;
 pub mod line;
+pub mod line_ends;
 pub mod reply;
 pub mod xclient;

@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 
+use super::address::is_host_name;
 use super::dsn_options::decoded;
 
 /// What is offered of XCLIENT.
@@ -10,11 +11,13 @@ pub const XCLIENT: &str = "XCLIENT NAME ADDR PORT PROTO HELO LOGIN DESTADDR DEST
 /// What is offered of XFORWARD.
 pub const XFORWARD: &str = "XFORWARD NAME ADDR PORT PROTO HELO IDENT SOURCE";
 
-/// For whom somebody speaks. Names and protocols are taken and count for nothing, as for any client.
+/// The original client. Other attributes are accepted and ignored.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct XclientAttributes {
     /// Its address; `Some(None)` if that is said to be unknown.
     pub address: Option<Option<IpAddr>>,
+    /// Its host name, which the proxy has verified.
+    pub name: Option<String>,
     /// Its port.
     pub port: u16,
     /// As whom it has logged in.
@@ -43,6 +46,9 @@ pub fn parse(offered: &str, argument: &str) -> Option<XclientAttributes> {
                 let tagged = text.get(..5).is_some_and(|tag| tag.eq_ignore_ascii_case("ipv6:"));
                 let address: IpAddr = if tagged { &text[5..] } else { text }.parse().ok()?;
                 original.address = Some(Some(address.to_canonical()));
+            }
+            ("NAME", Some(text)) if is_host_name(text) && text != "unknown" => {
+                original.name = Some(text.into())
             }
             ("PORT", Some(text)) => original.port = text.parse().ok()?,
             ("LOGIN", Some(text)) if !text.is_empty() => original.login = Some(text.into()),

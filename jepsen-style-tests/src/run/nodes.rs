@@ -133,7 +133,14 @@ impl Nodes {
                  retry_max = \"2s\"\nprobe_min = \"250ms\"\nprobe_max = \"500ms\"\n\n\
                  [storage]\nyoung_horizon = \"500ms\"\nsegment_bytes = \"8MiB\"\nreserve_bytes = \"16MiB\"\n\n[log]\noutput = \"node-{id}.maillog\"\n"
             );
-            std::fs::write(&file, edit(id, text)).expect("the file is ours");
+            let mut text = edit(id, text);
+            // Only name servers that a test started may be asked for the names of its clients.
+            let has_remote_clients =
+                base_port.is_none() || text.contains("proxy_from") || text.contains("xclient_from");
+            if has_remote_clients && !text.contains("[dns]") {
+                text = text.replace("[smtp]\n", "[smtp]\nreverse_dns = false\n");
+            }
+            std::fs::write(&file, text).expect("the file is ours");
         }
         let (running, opened, groups) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         Nodes { dir, base_port, running, opened, groups, faketime: None, end_with_us: false }

@@ -71,7 +71,7 @@ fn who_logs_in_may_send_anywhere() {
     assert!(!done && said.contains("530 5.7.0 Authentication required"), "{said}");
     wait_for("both copies", Duration::from_secs(20), || customer.count() == 2);
     assert!(String::from_utf8_lossy(&customer.taken()[0].octets).contains("with ESMTPSA id"));
-    assert!(far.maillog(1).contains("client=unknown[127.0.0.1], sasl_username=ann"));
+    assert!(far.maillog(1).contains("client=localhost[127.0.0.1], sasl_username=ann"));
 
     let strict = format!("127.0.0.1:{guessed}");
     // Who guesses is soon told to go, also if each guess has a connection of its own.

@@ -256,7 +256,7 @@ fn swaks_over_implicit_tls() {
     assert!(done && said.contains("TLSv1.3") && !said.contains("250-STARTTLS"), "{said}");
     let (done, said) = run(&["--tls-on-connect", "--tls-protocol", "tlsv1_2"]);
     assert!(!done, "{said}");
-    let why = "SSL_accept error from unknown[127.0.0.1]: ";
+    let why = "SSL_accept error from localhost[127.0.0.1]: ";
     // Who has to use TLS asks why it fails.
     wait_for("the reason", Duration::from_secs(10), || nodes.maillog(1).contains(why));
     assert!(!run(&["--timeout", "3s"]).0, "in the clear");

@@ -211,7 +211,7 @@ fn p7_a_chunk_is_read_before_anything_is_said() {
     assert_eq!(of.recipients.len(), 1);
     assert_eq!(action("BDAT 8"), SessionAction::Chunk { transaction: None, octets: 8, last: false });
     assert_eq!(action("BDAT 9 LAST"), SessionAction::Chunk { transaction: None, octets: 9, last: true });
-    for line in ["BDAT seven", "BDAT\t7", "BDAT 7\0 LAST", "BDAT 7\r LAST", "bdat", "BDATA 7"] {
+    for line in ["BDAT seven", " BDAT 7", "BDAT\t7", "BDAT 7\0 LAST", "BDAT 7\r LAST", "bdat", "BDATA 7"] {
         assert_eq!(action(line), SessionAction::Close, "{line:?}");
     }
     assert_eq!(session.long_line(b"bdat 7").1, SessionAction::Close);
