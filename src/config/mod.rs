@@ -6,10 +6,12 @@
 //! | `load` | reading the file |
 //! | `check`, `location` | validation; the line of an invalid setting |
 //! | `quantity`, `network` | durations, sizes and CIDR networks |
+//! | `installed` | renewed certificates that stand in for the named files |
 //! | `secret_file` | reading keys and passwords |
 
 pub(crate) mod check;
 pub mod drill;
+pub mod installed;
 mod load;
 mod location;
 pub mod network;

@@ -4,8 +4,11 @@
 //! | --- | --- |
 //! | `certificate` | reading certificates and keys |
 //! | `cluster_ca` | issuing the cluster's own certificates |
+//! | `x509`, `pem_file` | a parsed certificate; replacing its file atomically |
 //! | `raw_key` | verifying a handshake against a bare public key |
 
 pub mod certificate;
 pub mod cluster_ca;
+pub mod pem_file;
 pub(crate) mod raw_key;
+pub mod x509;
