@@ -12,8 +12,8 @@
 //! reloadable  values that are replaced at run time
 //! report      the frame of HTML reports
 //! smtp        SMTP syntax: commands, replies, addresses, data
-//! import      mailbox lists as other programs export them
 //! queue       the replicated state machine
+//! import      mailbox lists as other programs export them
 //! tls         keys and certificates
 //! config      the node file
 //! trace       the journal of each message's way, and receipts

@@ -2,6 +2,7 @@
 #![expect(clippy::disallowed_methods, reason = "it reads the operator's file")]
 
 use std::collections::BTreeSet;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
@@ -10,20 +11,27 @@ use serde_json::{Value, json};
 
 use super::access::{Access, ask};
 use crate::admin::api::Request;
-use crate::queue::tables::mailboxes::{CHANGE_MAX, ListChange, MAILBOXES_MAX, NAME_BYTES_MAX, address, name};
-use crate::smtp::address::Mailbox;
+use crate::import::address::{self as typed, ListEntry};
+use crate::import::mailbox_list::{self, FILE_BYTES_MAX, ImportOptions};
+use crate::queue::tables::mailboxes::{CHANGE_MAX, ListChange, MAILBOXES_MAX, address};
 
 /// Names that are shown of what is to change.
 const SHOWN: usize = 10;
 
 #[derive(Subcommand)]
 pub(super) enum MailboxCommand {
-    /// Replace a domain's list with a CSV file. Recipients outside the list get 550 5.1.1
+    /// Replace a domain's list with the addresses in a file. Recipients outside the list get 550 5.1.1
     Load {
         /// The domain
         domain: String,
-        /// CSV file with the addresses in its first column; @DOMAIN is a catch-all
+        /// A CSV export, plain list or Postfix table; - reads standard input. @DOMAIN is a catch-all
         file: PathBuf,
+        /// Read this column, by heading or by number from 1; repeat for several [default: detected]
+        #[arg(long = "column", value_name = "COLUMN")]
+        columns: Vec<String>,
+        /// Skip addresses of other domains instead of refusing the file
+        #[arg(long)]
+        skip_other_domains: bool,
         /// Only show what would change
         #[arg(long)]
         dry_run: bool,
@@ -169,59 +177,23 @@ impl Difference {
     }
 }
 
-/// The mailbox of an address, as its domain and its name in the list.
-fn listed(text: &str) -> anyhow::Result<(String, String)> {
-    // All others of a domain.
-    let (full, is_any) = match text.strip_prefix('@') {
-        Some(domain) => (format!("postmaster@{domain}"), true),
-        None => (text.into(), false),
+/// Reads the names in a file, or on standard input for `-`, and prints the notes about it.
+fn read_names(file: &Path, domain: &str, options: &ImportOptions) -> anyhow::Result<BTreeSet<String>> {
+    let (name, source): (String, Box<dyn Read>) = match file.display().to_string() {
+        name if name == "-" => ("standard input".into(), Box::new(std::io::stdin())),
+        name => (name.clone(), Box::new(std::fs::File::open(file).context(name)?)),
     };
-    let mailbox = Mailbox::parse_international(&full).with_context(|| format!("`{text}`"))?;
-    let name = if is_any { String::new() } else { name(mailbox.local()) };
-    if name.len() > NAME_BYTES_MAX {
-        bail!("`{text}`: a name in a list has {NAME_BYTES_MAX} octets at the most");
-    }
-    Ok((mailbox.domain().into(), name))
-}
-
-/// The names of a CSV file. A first line without an address is its heading.
-fn read_names(file: &Path, domain: &str) -> anyhow::Result<BTreeSet<String>> {
-    let text = std::fs::read(file).with_context(|| file.display().to_string())?;
-    names_of(&text, domain).with_context(|| file.display().to_string())
-}
-
-fn names_of(text: &[u8], domain: &str) -> anyhow::Result<BTreeSet<String>> {
-    let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text);
-    let mut reader = csv::ReaderBuilder::new().has_headers(false).flexible(true).from_reader(text);
-    let mut names = BTreeSet::new();
-    for (number, record) in reader.records().enumerate() {
-        let record = record?;
-        let line = record.position().map_or(0, csv::Position::line);
-        // A quote that is never closed has the rest of the file for one field.
-        if record.iter().any(|field| field.contains(['\r', '\n'])) {
-            bail!(
-                "line {line}: a field goes on over several lines; close its quote, or leave that column out"
-            );
-        }
-        let first = record.get(0).unwrap_or_default().trim();
-        if first.is_empty() || number == 0 && !first.contains('@') {
-            continue;
-        }
-        let (of, name) = listed(first).with_context(|| format!("line {line}"))?;
-        if of != domain {
-            bail!("line {line}: {first} is not of {domain}; load each domain from a file of its own");
-        }
-        names.insert(name);
-    }
-    if names.is_empty() {
-        bail!("it has no addresses: to have no list any more, say `holdfast mailbox drop {domain}`");
-    }
-    Ok(names)
+    let mut bytes = Vec::new();
+    source.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).context(name.clone())?;
+    let list = mailbox_list::read(&bytes, domain, options).context(name.clone())?;
+    list.notes.iter().for_each(|note| eprintln!("holdfast: {name}: {note}"));
+    Ok(list.names)
 }
 
 /// The list as the leader has it.
 fn present(access: &Access, domain: &str) -> anyhow::Result<CurrentList> {
-    let mut items = ask(access, &Request::MailboxList { domain: Some(domain.into()) }, true)?.into_iter();
+    let mut items =
+        ask(access, &Request::MailboxList { domain: Some(typed::domain(domain)?) }, true)?.into_iter();
     let list = items.next().context("no answer")?;
     let names = items.flat_map(|item| match item["names"].as_array() {
         Some(names) => names.iter().filter_map(Value::as_str).map(String::from).collect(),
@@ -243,10 +215,13 @@ fn change_list(access: &Access, domain: &str, change: ListChange, only_if: u64) 
 }
 
 /// Names of addresses that all are of one domain.
-fn of_one_domain(addresses: &[String]) -> anyhow::Result<(String, BTreeSet<String>)> {
+fn of_one_domain(
+    addresses: &[String],
+    parse: &dyn Fn(&str) -> anyhow::Result<ListEntry>,
+) -> anyhow::Result<(String, BTreeSet<String>)> {
     let (mut domain, mut names) = (None, BTreeSet::new());
     for text in addresses {
-        let (of, name) = listed(text)?;
+        let ListEntry { domain: of, name } = parse(text)?;
         if *domain.get_or_insert_with(|| of.clone()) != of {
             bail!("{text} is of another domain than the first address");
         }
@@ -257,9 +232,11 @@ fn of_one_domain(addresses: &[String]) -> anyhow::Result<(String, BTreeSet<Strin
 
 pub(super) fn run(command: MailboxCommand) -> anyhow::Result<()> {
     match command {
-        MailboxCommand::Load { domain, file, dry_run, force, access } => {
+        MailboxCommand::Load { domain, file, columns, skip_other_domains, dry_run, force, access } => {
+            let options = ImportOptions { columns, skip_other_domains };
+            let wanted = read_names(&file, &typed::domain(&domain)?, &options)?;
             let present = present(&access, &domain)?;
-            let difference = Difference::of(&present.names, &read_names(&file, &present.domain)?);
+            let difference = Difference::of(&present.names, &wanted);
             difference.show(&present.domain, access.json);
             if dry_run {
                 return Ok(());
@@ -267,7 +244,7 @@ pub(super) fn run(command: MailboxCommand) -> anyhow::Result<()> {
             difference.apply(&present, true, force, &access)
         }
         MailboxCommand::Add { addresses, access } => {
-            let (domain, names) = of_one_domain(&addresses)?;
+            let (domain, names) = of_one_domain(&addresses, &ListEntry::parse)?;
             let present = listed_domain(&access, &domain)?;
             present.check_whole()?;
             let wanted = present.names.union(&names).cloned().collect();
@@ -276,8 +253,13 @@ pub(super) fn run(command: MailboxCommand) -> anyhow::Result<()> {
             difference.apply(&present, false, false, &access)
         }
         MailboxCommand::Remove { addresses, force, access } => {
-            let (domain, names) = of_one_domain(&addresses)?;
+            let (domain, _) = of_one_domain(&addresses, &|text| ListEntry::literal(typed::bare(text)))?;
             let present = listed_domain(&access, &domain)?;
+            // A list from an older version may hold names with invisible characters.
+            let (_, names) = of_one_domain(&addresses, &|text| match ListEntry::literal(text) {
+                Ok(entry) if present.names.contains(&entry.name) => Ok(entry),
+                _ => ListEntry::parse(text),
+            })?;
             present.check_whole()?;
             if let Some(absent) = names.iter().find(|name| !present.names.contains(*name)) {
                 bail!("{} is not in the list; nothing was changed", address(absent, &domain));
@@ -339,26 +321,6 @@ mod tests {
     }
 
     #[test]
-    fn files_as_directories_export_them() {
-        let read = |text: &str| names_of(text.as_bytes(), "d.example");
-        let plain = "\u{feff}PrimarySmtpAddress,Name\r\nAnn@D.example,\"Ann, A.\"\r\n\r\n\"bob@d.example\",Bob\n@d.example\n";
-        assert_eq!(read(plain).unwrap(), names(&["", "ann", "bob"]));
-        assert_eq!(read("\"\"\"john doe\"\"@d.example\"").unwrap(), names(&["john doe"]));
-        for (bad, why) in [
-            ("a@d.example\nb@e.example\n", "line 2: b@e.example is not of d.example"),
-            ("a@d.example\nx\n", "line 2"),
-            ("a@d.example\na b@d.example\n", "line 2"),
-            ("a@d.example,\"A\nb@d.example,B\n", "line 1: a field goes on over several lines"),
-            ("a@d.example,\"\nb@d.example,B\n", "line 1: a field goes on over several lines"),
-            ("Address\n", "has no addresses"),
-            ("", "has no addresses"),
-        ] {
-            let said = format!("{:#}", read(bad).unwrap_err());
-            assert!(said.contains(why), "{bad:?}: {said}");
-        }
-    }
-
-    #[test]
     fn more_than_a_fifth_is_drastic() {
         let before: BTreeSet<String> = (0..10).map(|n| n.to_string()).collect();
         let less = |count: usize| Difference::of(&before, &before.iter().skip(count).cloned().collect());
@@ -373,8 +335,9 @@ mod tests {
 
     #[test]
     fn addresses_of_one_domain() {
-        let of =
-            |texts: &[&str]| of_one_domain(&texts.iter().map(|text| text.to_string()).collect::<Vec<_>>());
+        let of = |texts: &[&str]| {
+            of_one_domain(&texts.iter().map(|text| text.to_string()).collect::<Vec<_>>(), &ListEntry::parse)
+        };
         assert_eq!(of(&["A@d.example", "@D.EXAMPLE"]).unwrap(), ("d.example".into(), names(&["", "a"])));
         assert!(of(&["a@d.example", "a@e.example"]).is_err() && of(&["a"]).is_err());
     }

@@ -81,6 +81,7 @@ readers!(
     proxy_headers,
     dns_answers,
     policies,
+    mailbox_files,
     notices
 );
 

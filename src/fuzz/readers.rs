@@ -13,6 +13,7 @@ use crate::deliver::client::envelope::Capabilities;
 use crate::deliver::tls::dane::{DaneAnchors, Tlsa};
 use crate::deliver::tls::mta_sts::{Policy, record_id};
 use crate::dns::answer::{follow, is_expansion, is_of_zone_above};
+use crate::import::mailbox_list::{self, ImportOptions};
 use crate::queue::command::RECIPIENTS_MAX;
 use crate::queue::dsn::{self, DsnContext, DsnRecipient};
 use crate::queue::message::{Envelope, Extensions, Recipient};
@@ -391,4 +392,20 @@ pub(super) fn notices(input: &[u8]) -> u64 {
         header.waives_tls,
         size(input.len()),
     ))
+}
+
+/// Checks that a mailbox file yields only visible names, or an error of one line.
+pub(super) fn mailbox_files(input: &[u8]) -> u64 {
+    match mailbox_list::read(input, "d.example", &ImportOptions::default()) {
+        Ok(list) => {
+            let is_hidden = |c: char| c.is_control() || "\u{a0}\u{ad}\u{200b}\u{feff}".contains(c);
+            assert!(!list.names.is_empty() && !list.names.iter().any(|name| name.contains(is_hidden)));
+            kind((list.names.len().min(5), list.notes.len()))
+        }
+        Err(error) => {
+            let text = format!("{error:#}");
+            assert!(!text.contains(char::is_control), "{text:?}");
+            kind(text.get(..6))
+        }
+    }
 }

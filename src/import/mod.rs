@@ -1,1 +1,17 @@
-//! Mailbox lists as other programs export them.
+//! Reads addresses as people type them, and mailbox lists as other programs export them.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `address` | one typed address or domain; invisible characters |
+//! | `cell` | the addresses in one cell of a table |
+//! | `encoding` | from bytes to text |
+//! | `table` | from text to rows: separator, titles and header |
+//! | `mailbox_list` | from rows to mailboxes: the choice of columns |
+
+pub mod address;
+mod cell;
+mod encoding;
+pub mod mailbox_list;
+mod table;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,191 @@
+//! Pure. Reads one domain's mailboxes from an exported file.
+//!
+//! A mailbox that is missed here is refused for good, so every doubt becomes an error or a note.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context, bail, ensure};
+
+use super::address::shown;
+use super::cell::{entries, has_addresses, is_proxy_list};
+use super::encoding::decode;
+use super::table::{Table, heading_key};
+use crate::queue::tables::mailboxes::address;
+
+/// Largest file.
+pub const FILE_BYTES_MAX: usize = 1 << 30;
+/// Columns that a message names.
+const COLUMNS_SHOWN: usize = 8;
+/// Parts of the headings of alias columns.
+const ALIAS_HEADINGS: [&str; 4] = ["alias", "proxyaddress", "emailaddresses", "mailalternateaddress"];
+/// Parts of the headings of columns that hold somebody else's address.
+const CONTACT_HEADINGS: [&str; 3] = ["manager", "forward", "recovery"];
+
+/// The operator's choices for one file.
+#[derive(Clone, Debug, Default)]
+pub struct ImportOptions {
+    /// The columns to read, by heading or by number from 1. Empty: found by their addresses.
+    pub columns: Vec<String>,
+    /// Skips addresses of other domains instead of refusing the file.
+    pub skip_other_domains: bool,
+}
+
+/// The content of a file.
+#[derive(Debug, Default)]
+pub struct ImportedList {
+    /// Normalized local parts; the empty name is the catch-all.
+    pub names: BTreeSet<String>,
+    /// Remarks for the operator on what was left out.
+    pub notes: Vec<String>,
+}
+
+/// Reads the mailboxes of `domain`, which is in the queue's form.
+///
+/// # Errors
+/// If the file is ambiguous or has a bad address; the message names the line and the remedy.
+pub fn read(bytes: &[u8], domain: &str, options: &ImportOptions) -> anyhow::Result<ImportedList> {
+    ensure!(bytes.len() <= FILE_BYTES_MAX, "it is larger than 1 GiB; export only the address columns");
+    let table = Table::parse(&decode(bytes)?)?;
+    let mut list = ImportedList::default();
+    let columns = match options.columns.is_empty() {
+        true => find_columns(&table, domain, &mut list.notes)?,
+        false => options.columns.iter().map(|name| named_column(&table, name)).collect::<Result<_, _>>()?,
+    };
+    let aliases: BTreeSet<_> =
+        columns.iter().copied().filter(|at| is_headed(&table, *at, &ALIAS_HEADINGS)).collect();
+    let (mut skipped, mut example) = (0, None);
+    for row in &table.rows {
+        for column in columns.range(..row.cells.len()) {
+            let (line, cell) = (row.line, row.cell(*column));
+            // An unquoted X.400 address spreads over several columns.
+            if *column > 0
+                && table.heading(*column).is_empty()
+                && is_proxy_list(row.cell(0))
+                && !cell.contains('@')
+            {
+                continue;
+            }
+            for entry in entries(cell).with_context(|| format!("line {line}"))? {
+                if entry.domain == domain {
+                    list.names.insert(entry.name);
+                    continue;
+                }
+                let address = address(&entry.name, &entry.domain);
+                ensure!(
+                    options.skip_other_domains || aliases.contains(column) || is_proxy_list(cell),
+                    "line {line}: {address} is not of {domain}; correct it, or say --skip-other-domains"
+                );
+                skipped += 1;
+                example.get_or_insert_with(|| format!("{address} in line {line}"));
+            }
+        }
+    }
+    list.notes.extend(
+        example.map(|example| format!("addresses of other domains skipped: {skipped}, such as {example}")),
+    );
+    ensure!(
+        !list.names.is_empty(),
+        "it has no addresses of {domain}: to have no list any more, say `holdfast mailbox drop {domain}`"
+    );
+    Ok(list)
+}
+
+/// The addresses that one column holds.
+#[derive(Default)]
+struct Column {
+    /// Names in the wanted domain.
+    names: BTreeSet<String>,
+    has_proxy_lists: bool,
+}
+
+/// Returns the columns with addresses of `domain`, by position.
+fn address_columns(table: &Table, domain: &str) -> BTreeMap<usize, Column> {
+    let mut columns = BTreeMap::<usize, Column>::new();
+    let cells = table.rows.iter().flat_map(|row| row.cells.iter().enumerate());
+    for (at, cell) in cells.filter(|(_, cell)| cell.contains('@')) {
+        let names: Vec<String> = match entries(cell) {
+            Ok(found) => {
+                found.into_iter().filter(|entry| entry.domain == domain).map(|entry| entry.name).collect()
+            }
+            // Counting a flawed address gets its column read, and the flaw reported.
+            Err(_) if has_addresses(cell) || is_proxy_list(cell) => vec![cell.into()],
+            Err(_) => continue,
+        };
+        if !names.is_empty() {
+            let column = columns.entry(at).or_default();
+            column.names.extend(names);
+            column.has_proxy_lists |= is_proxy_list(cell);
+        }
+    }
+    columns
+}
+
+/// Chooses the alias columns and one main column.
+fn find_columns(table: &Table, domain: &str, notes: &mut Vec<String>) -> anyhow::Result<BTreeSet<usize>> {
+    let columns = address_columns(table, domain);
+    if columns.is_empty() {
+        // Reading the likeliest column yields the error with its line.
+        let first = table.rows.iter().find_map(|row| row.cells.iter().position(|cell| cell.contains('@')));
+        return Ok(first.into_iter().collect());
+    }
+    let is_one_line = table.header.is_none() && table.rows.len() == 1;
+    let own =
+        columns.keys().copied().filter(|at| columns.len() == 1 || !is_headed(table, *at, &CONTACT_HEADINGS));
+    let (mut chosen, plain): (BTreeSet<usize>, BTreeSet<usize>) = own
+        .partition(|at| is_one_line || columns[at].has_proxy_lists || is_headed(table, *at, &ALIAS_HEADINGS));
+    let unread = |chosen: &BTreeSet<usize>| -> BTreeSet<usize> {
+        let read: BTreeSet<&String> = chosen.iter().flat_map(|at| &columns[at].names).collect();
+        columns
+            .keys()
+            .copied()
+            .filter(|at| !columns[at].names.iter().all(|name| read.contains(name)))
+            .collect()
+    };
+    // Comma-separated with the addresses first is Holdfast's own format, whatever follows.
+    if table.separator == b',' && plain.contains(&0) {
+        chosen.insert(0);
+    } else {
+        chosen.extend(plain.iter().rev().max_by_key(|at| columns[at].names.len()));
+        if !unread(&chosen).is_disjoint(&plain) {
+            let count = if plain.len() == 2 { "two".into() } else { plain.len().to_string() };
+            bail!(
+                "{count} columns have addresses: name one with --column, or repeat it: {}",
+                labels(table, &plain)
+            );
+        }
+    }
+    let unread = unread(&chosen);
+    if !unread.is_empty() {
+        notes.push(format!(
+            "column {} has further addresses and was not read; --column chooses the columns",
+            labels(table, &unread)
+        ));
+    }
+    Ok(chosen)
+}
+
+fn named_column(table: &Table, name: &str) -> anyhow::Result<usize> {
+    let width = table.header.iter().chain(&table.rows).map(|row| row.cells.len()).max().unwrap_or(0);
+    let key = heading_key(name);
+    let by_heading = (0..width).find(|at| !key.is_empty() && heading_key(table.heading(*at)) == key);
+    let by_number =
+        name.parse::<usize>().ok().filter(|number| (1..=width).contains(number)).map(|number| number - 1);
+    by_heading.or(by_number).with_context(|| {
+        format!("it has no column {}; choose from {}", shown(name), labels(table, &(0..width).collect()))
+    })
+}
+
+fn is_headed(table: &Table, column: usize, parts: &[&str]) -> bool {
+    let key = heading_key(table.heading(column));
+    parts.iter().any(|part| key.contains(part))
+}
+
+/// Lists columns by number and heading.
+fn labels(table: &Table, columns: &BTreeSet<usize>) -> String {
+    let label = |at: &usize| match table.heading(*at) {
+        "" => (at + 1).to_string(),
+        heading => format!("{} {}", at + 1, shown(heading)),
+    };
+    let more = (columns.len() > COLUMNS_SHOWN).then(|| "...".to_string());
+    columns.iter().take(COLUMNS_SHOWN).map(label).chain(more).collect::<Vec<_>>().join(", ")
+}

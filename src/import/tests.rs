@@ -1,0 +1,131 @@
+//! Tests of mailbox files in the forms that other programs write.
+
+use super::mailbox_list::{ImportOptions, read};
+
+/// Returns the names and notes, or the error.
+fn with(options: &ImportOptions, file: impl AsRef<[u8]>) -> String {
+    match read(file.as_ref(), "d.example", options) {
+        Ok(list) => list.names.into_iter().chain(list.notes).collect::<Vec<_>>().join(" "),
+        Err(error) => format!("error: {error:#}"),
+    }
+}
+
+fn names(file: impl AsRef<[u8]>) -> String {
+    with(&ImportOptions::default(), file)
+}
+
+#[test]
+fn encoding_separator_title_and_column_order_change_nothing() {
+    let encodings: [fn(&str) -> Vec<u8>; 6] = [
+        |text| text.into(),
+        |text| format!("\u{feff}{text}").into(),
+        |text| encoding_rs::WINDOWS_1252.encode(text).0.into(),
+        |text| text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_be_bytes).collect(),
+    ];
+    let mut rows = [
+        ["Courriel", "Name", "Room"],
+        ["Büro@D.example", "\"Büro, Süd; 2\"", "1"],
+        ["it@d.example", "IT", ""],
+    ];
+    for _ in 0..3 {
+        rows.iter_mut().for_each(|row| row.rotate_left(1));
+        for separator in [",", ";", "\t", "|"] {
+            for title in
+                ["", "#TYPE Mailbox\n", "Made by root@d.example today\n\n", &format!("sep={separator}\n")]
+            {
+                for (encode, end) in
+                    encodings.iter().flat_map(|encode| ["\n", "\r\n", "\r"].map(|end| (encode, end)))
+                {
+                    let text = format!("{title}{}", rows.map(|row| row.join(separator)).join("\n"))
+                        .replace('\n', end);
+                    assert_eq!(names(encode(&text)), "büro it", "{text:?}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn files_as_directories_export_them() {
+    for file in [
+        "a@d.example\nb@d.example\nc@d.example\n\x1a",
+        "a@d.example, b@d.example, c@d.example",
+        "A, X <a@d.example>; B <b@d.example>; c@d.example",
+        "Email\nA X <a@d.example>\n\"X, B\" <b@d.example>\nMAILTO:c@d.example?subject=x\n",
+        "'a@d.example'\n<b@d.example>\n c@D.EXAMPLE. \n",
+        "# recipients\na@d.example OK\nb@d.example\tOK\n#old@d.example OK\nc@d.example    x\n",
+        "\nPrimarySmtpAddress\n------------------\na@d.example   \nb@d.example\nc@d.example\n\n",
+        "proxyAddresses\nSMTP:a@d.example;smtp:b@d.example;X500:/o=Org/ou=Group (F)/cn=a\nSMTP:c@d.example\n",
+        "SMTP:a@d.example;X400:C=US;A= ;P=Org;smtp:b@d.example\nSMTP:c@d.example;sip:x@d.example;smtp:c@d.example\n",
+        "Name,EmailAddresses\nA,SIP:x@d.example smtp:a@d.example SPO:SPO_1@SPO_2 SMTP:b@d.example\nC,\"{SMTP:c@d.example}\"",
+        "Name,Proxy addresses\nA,X500:/o=Org+SMTP:a@d.example+smtp:b@d.example+smtp:c@d.example\n",
+        "Name;Email;Aliases\nA;a@d.example;b@d.example, c@d.example\n",
+        "Email,Aliases,Note\na@d.example,\"b@d.example\nc@d.example\",\"two\nlines\"\n",
+        "Name,Email Address [Required],Recovery Email\nA,a@d.example,a@e.example\nB,b@d.example,\nC,c@d.example,\n",
+        "#;Login;Mail\n1;a@d.example;a@d.example\n2;;b@d.example\n#;Login;Mail\n3;c@d.example;c@d.example\n",
+    ] {
+        assert_eq!(names(file), "a b c", "{file:?}");
+    }
+    assert_eq!(
+        names("@d.example\n\"\"\"front desk\"\"@d.example\"\n#all@d.example\na|b@d.example"),
+        " #all a|b front desk"
+    );
+    assert_eq!(names(b"b\xc3\xbcro@d.example,B\xfcro\n"), "büro");
+}
+
+#[test]
+fn invisible_characters_are_trimmed_at_the_ends_and_named_within() {
+    for c in
+        "\u{200b}\u{feff}\u{2060}\u{ad}\u{200c}\u{200d}\u{a0}\u{202f}\u{200e}\u{3000}\u{3164}\u{fe0f}".chars()
+    {
+        assert_eq!(
+            names(format!("Email\n{c}a@d.example{c}\nB <{c}b@d.example>\nsmtp:{c}c@d.example")),
+            "a b c"
+        );
+        for address in [format!("b{c}b@d.example"), format!("b{c}@d.example"), format!("b@d.exa{c}mple")] {
+            for file in
+                [format!("Email\n\n{address}\na@d.example"), format!("A;a@d.example\r\n\r\nB;{address}")]
+            {
+                let (said, code) = (names(&file), format!("character U+{:04X} ", u32::from(c)));
+                assert!(said.starts_with("error: line 3: ") && said.contains(&code), "{file:?}: {said}");
+            }
+        }
+    }
+}
+
+#[test]
+fn doubt_is_an_error_or_a_note() {
+    for (file, start) in [
+        ("a@d.example\nb@e.example\n", "error: line 2: b@e.example is not of d.example"),
+        ("a@d.example\nx\n", "error: line 2"),
+        ("Email\na.d.example\nb@d.example\n", "error: line 2"),
+        ("a@d.example\na b@d.example\n", "error: line 2"),
+        ("a b@d.example\nc@d.example\n", "error: line 1"),
+        ("{SMTP:a@d.example, smtp:b@d.example...}", "error: line 1"),
+        ("a@d.example,\"A\nb@d.example,B\n", "error: line 1: a field goes on over several lines"),
+        ("a@d.example,\"\nb@d.example,B\n", "error: line 1: a field goes on over several lines"),
+        ("Address\n", "error: it has no addresses"),
+        ("", "error: it has no addresses"),
+        ("PK\x03\x04", "error: it is a workbook"),
+        ("Old;New\na@d.example;b@d.example\n", "error: two columns have addresses: name one with --column"),
+        ("Old,New\na@d.example,b@d.example\n", "a column 2 `New` has further addresses"),
+        ("Manager,Email\na@d.example,b@d.example\n", "b column 1 `Manager` has further addresses"),
+        ("Mail\nSMTP:a@d.example;smtp:a@e.example\n", "a addresses of other domains skipped: 1"),
+    ] {
+        assert!(names(file).starts_with(start), "{file:?}: {}", names(file));
+    }
+}
+
+#[test]
+fn options_settle_a_doubt() {
+    let read = |columns: &[&str]| {
+        let columns = columns.iter().map(|name| name.to_string()).collect();
+        let file = "Old;New Mail\na@d.example;b@d.example\nc@e.example;\n";
+        with(&ImportOptions { columns, skip_other_domains: true }, file)
+    };
+    assert_eq!([read(&["new mail"]), read(&["2"])], ["b", "b"]);
+    assert_eq!(read(&["1", "2"]), "a b addresses of other domains skipped: 1, such as c@e.example in line 3");
+    assert_eq!(read(&["3"]), "error: it has no column `3`; choose from 1 `Old`, 2 `New Mail`");
+}
