@@ -10,7 +10,6 @@ use super::parse::span_ms;
 use super::print;
 use crate::admin::api::Request;
 use crate::operations::queue::Selector;
-use crate::smtp::address::Mailbox;
 
 /// The options that select messages.
 #[derive(Args, Clone)]
@@ -21,7 +20,7 @@ pub(super) struct MessageSelection {
     /// Messages with a pending recipient in this domain; `remove` removes only those recipients
     #[arg(long)]
     to_domain: Option<String>,
-    /// Messages from this address
+    /// Messages from this address; '<>' selects notices
     #[arg(long)]
     from: Option<String>,
     /// Messages older than this, such as 2h
@@ -38,18 +37,16 @@ pub(super) struct MessageSelection {
 
 impl MessageSelection {
     fn selector(&self, id: Option<&String>) -> anyhow::Result<Selector> {
-        Ok(Selector {
+        let typed = Selector {
             id: id.or(self.named.as_ref()).cloned(),
-            to_domain: self.to_domain.as_ref().map(|domain| {
-                // As the queue has it, however it is written.
-                let mailbox = Mailbox::parse_international(&format!("postmaster@{domain}"));
-                mailbox.map_or(domain.clone(), |mailbox| mailbox.domain().into())
-            }),
+            to_domain: self.to_domain.clone(),
             from: self.from.clone(),
             older_than_ms: self.older_than.as_deref().map(span_ms).transpose()?,
             state: self.state.clone(),
             all: self.all,
-        })
+        };
+        // Nodes of older versions compare the text as it comes.
+        Ok(typed.normalized()?)
     }
 }
 

@@ -8,8 +8,10 @@ use super::context::{Operations, Sink};
 use super::error::OperationError;
 use crate::deliver::host::next_hop::{is_held, lifetime_ms, next_hop_of};
 use crate::deliver::leader_actions::operator::Removal;
+use crate::import::address;
 use crate::queue::{Message, MessageId, Queue, Totals};
 use crate::schedule::DestinationId;
+use crate::smtp::address::Mailbox;
 use crate::sync::lock;
 
 /// Messages in one page of a queue scan.
@@ -36,6 +38,23 @@ pub struct Selector {
 }
 
 impl Selector {
+    /// Rewrites each condition as the queue spells it.
+    ///
+    /// # Errors
+    /// If a condition is malformed, and so could match nothing.
+    pub fn normalized(&self) -> Result<Selector, OperationError> {
+        let each = |typed: &Option<String>, parse: fn(&str) -> Result<String, String>| {
+            typed.as_deref().map(parse).transpose().map_err(OperationError::Invalid)
+        };
+        Ok(Selector {
+            id: each(&self.id, parse_id)?,
+            to_domain: each(&self.to_domain, |text| address::domain(text).map_err(|why| why.to_string()))?,
+            from: each(&self.from, parse_sender)?,
+            state: each(&self.state, parse_state)?,
+            ..*self
+        })
+    }
+
     fn matches(&self, queue: &Queue, m: &Message) -> bool {
         let age_ms = age_ms(queue, m.id);
         // Recipients that are already settled do not count.
@@ -47,6 +66,26 @@ impl Selector {
             && self.older_than_ms.is_none_or(|ms| age_ms > ms)
             && self.state.as_ref().is_none_or(|state| MessageState::of(queue, m).word() == state)
     }
+}
+
+/// Parses a queue id, also with the colon that follows it in the mail log.
+fn parse_id(text: &str) -> Result<String, String> {
+    let id = MessageId::parse(address::trim(text).trim_end_matches(':')).map(|id| id.to_string());
+    id.ok_or_else(|| format!("{text}: no such message; an id has 16 letters and digits, as in `queue list`"))
+}
+
+fn parse_sender(text: &str) -> Result<String, String> {
+    if text.is_empty() || address::trim(text) == "<>" {
+        return Ok(String::new());
+    }
+    let sender = Mailbox::parse_international(address::bare(text)).map(|sender| sender.to_string());
+    sender.map_err(|_| format!("`{text}` is no sender; write it like name@example.org, or '<>' for notices"))
+}
+
+fn parse_state(text: &str) -> Result<String, String> {
+    let words = [MessageState::Active, MessageState::Deferred, MessageState::Held].map(MessageState::word);
+    let word = words.into_iter().find(|word| word.eq_ignore_ascii_case(address::trim(text)));
+    word.map(String::from).ok_or_else(|| format!("`{text}` is no state; say active, deferred or held"))
 }
 
 /// The state of a whole message, as operators see it.
@@ -140,12 +179,13 @@ impl Operations {
     /// Sends the selected messages to `sink`, oldest first.
     ///
     /// # Errors
-    /// If `sink` fails.
+    /// If the selector is malformed or `sink` fails.
     pub async fn list_messages(
         &self,
         selector: &Selector,
         sink: &dyn Sink<ListedMessage>,
     ) -> Result<(), OperationError> {
+        let selector = &selector.normalized()?;
         let waits = self.delivery.waits();
         let mut pages = QueuePages::of(&self.queue, selector);
         while let Some(messages) = pages.next().await {
@@ -193,6 +233,7 @@ impl Operations {
         selector: &Selector,
         progress: &dyn Sink<Removal>,
     ) -> Result<Removal, OperationError> {
+        let selector = &selector.normalized()?;
         let ids = self.select(selector, |_, _| true).await?;
         let mut total = Removal::default();
         for (number, ids) in ids.chunks(REMOVE_BATCH).enumerate() {
@@ -212,6 +253,7 @@ impl Operations {
         selector: &Selector,
         keep: fn(&Queue, &Message) -> bool,
     ) -> Result<Vec<MessageId>, OperationError> {
+        let selector = &selector.normalized()?;
         if *selector == Selector::default() {
             return Err(OperationError::Invalid(
                 "say which messages: an id, --to-domain, --from, --older-than, --state or --all".into(),
