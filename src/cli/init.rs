@@ -7,6 +7,8 @@ use anyhow::{Context, bail};
 use clap::Args;
 
 use crate::clock;
+use crate::import::address;
+use crate::smtp::address::Mailbox;
 use crate::tls::cluster_ca::{Authority, write_new};
 
 /// The arguments of `init`.
@@ -32,6 +34,9 @@ pub(crate) struct Options {
     /// The SMTP port of nodes given with --node
     #[arg(long, default_value_t = 25)]
     pub smtp_port: u16,
+    /// The address that receives mail to Postmaster
+    #[arg(long, value_name = "ADDRESS")]
+    pub postmaster: Option<String>,
 }
 
 /// A node to be.
@@ -92,12 +97,24 @@ fn plan(options: &Options) -> anyhow::Result<Vec<Planned>> {
         .collect()
 }
 
+fn parse_postmaster(text: &str) -> anyhow::Result<Mailbox> {
+    let mailbox = Mailbox::parse_international(address::bare(text)).ok().filter(Mailbox::is_ascii);
+    mailbox.with_context(|| format!("--postmaster {text}: write an ASCII address such as mail@example.org"))
+}
+
 fn with_port(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 /// The node file of one of `nodes`.
-fn node_file(cluster: &str, datacenter: &str, own: &Planned, nodes: &[Planned], shared_host: bool) -> String {
+fn node_file(
+    cluster: &str,
+    options: &Options,
+    own: &Planned,
+    nodes: &[Planned],
+    postmaster: Option<&Mailbox>,
+) -> String {
+    let (datacenter, shared_host) = (&options.datacenter, options.node.is_empty());
     let Planned { id, host, .. } = own;
     let placement = |n: &Planned| {
         format!("{{ datacenter = \"{datacenter}\", power = \"{}\", network = \"{}\" }}", n.power, n.network)
@@ -124,14 +141,16 @@ fn node_file(cluster: &str, datacenter: &str, own: &Planned, nodes: &[Planned], 
         Ok(_) => format!("node-{id}.holdfast.test"),
         Err(_) => host.clone(),
     };
+    let postmaster =
+        toml::Value::from(postmaster.map_or(format!("postmaster@{hostname}"), Mailbox::to_string));
     format!(
         "# Node {id} of cluster {cluster}. Every setting with its meaning: config/reference.toml.\n\n\
          [node]\nid = {id}\nname = \"node-{id}\"\ndata_dir = \"{data_dir}\"\nplacement = {}\n\n\
          [cluster]\nid = \"{cluster}\"\nlisten = \"{}\"\npeers = [\n{peers}]\n\
          ca = \"pki/ca.crt\"\ncert = \"pki/node-{id}.crt\"\nkey = \"pki/node-{id}.key\"\n\n\
          [smtp]\nlisten = [\"{}\"]\nhostname = \"{hostname}\"\n\
-         # Whoever reads mail to <Postmaster>: an address elsewhere, or give this domain a route. Until then it is put off.\n\
-         postmaster = \"postmaster@{hostname}\"\n\
+         # Mail to <Postmaster> goes here. An address at `hostname` needs a route.\n\
+         postmaster = {postmaster}\n\
          tls_cert = \"pki/node-{id}.crt\"\ntls_key = \"pki/node-{id}.key\"\n\n\
          [admin]\nlisten = \"{}\"\nca = \"pki/ca.crt\"\ncert = \"pki/node-{id}.crt\"\nkey = \"pki/node-{id}.key\"\n",
         placement(own),
@@ -147,6 +166,7 @@ fn node_file(cluster: &str, datacenter: &str, own: &Planned, nodes: &[Planned], 
 /// If something is in the way or the options contradict each other.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let nodes = plan(options)?;
+    let postmaster = options.postmaster.as_deref().map(parse_postmaster).transpose()?;
     let pki = options.dir.join("pki");
     if Path::new(&pki).exists() {
         bail!("{} exists: refusing to overwrite a cluster's certificates", pki.display());
@@ -165,7 +185,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     }
     authority.operator(&pki)?;
     for n in &nodes {
-        let text = node_file(&cluster, &options.datacenter, n, &nodes, options.node.is_empty());
+        let text = node_file(&cluster, options, n, &nodes, postmaster.as_ref());
         write_new(&options.dir.join(format!("node-{}.toml", n.id)), &text, 0o644)?;
     }
     println!("cluster {cluster}: wrote {} node files to {}", nodes.len(), options.dir.display());

@@ -88,6 +88,7 @@ impl Files {
             host: "127.0.0.1".into(),
             node: node.collect(),
             smtp_port: 25,
+            postmaster: None,
         })
         .unwrap();
         let configs = (1..=NODES).map(|id| {
