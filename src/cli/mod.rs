@@ -152,7 +152,7 @@ pub fn main() -> ExitCode {
 fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Run { config } => node::run(&config)?,
-        Command::Check { config } => println!("{}", Config::load(&config)?.effective().trim_end()),
+        Command::Check { config } => println!("{}", Config::load_strict(&config)?.effective().trim_end()),
         Command::Init(options) => init::run(&options)?,
         Command::Demo(options) => return demo::run(&options),
         Command::DemoCustomer(options) => demo::customer::run(&options)?,

@@ -196,6 +196,21 @@ fn check_limits(
     Ok(())
 }
 
+pub(super) fn check_pauses(delivery: &DeliverySection) -> Result<(), InvalidSetting> {
+    for (key, shortest, other, longest) in [
+        ("delivery.retry_min", delivery.retry_min, "retry_max", delivery.retry_max),
+        ("delivery.probe_min", delivery.probe_min, "probe_max", delivery.probe_max),
+    ] {
+        if shortest > longest {
+            return invalid(
+                key,
+                &format!("{shortest} is longer than {other} ({longest}); lower it, or raise {other}"),
+            );
+        }
+    }
+    Ok(())
+}
+
 fn check_name_servers(dns: &DnsSection) -> Result<(), InvalidSetting> {
     if let Some(text) = dns.servers.iter().find(|text| name_server(text).is_none()) {
         return invalid("dns.servers", &format!("`{text}` is not ADDRESS or ADDRESS:PORT"));

@@ -4,7 +4,7 @@
 use std::fmt;
 use std::path::Path;
 
-use super::check::check;
+use super::check::{check, check_pauses};
 use super::location::line_of;
 use super::node_file::Config;
 
@@ -40,6 +40,21 @@ impl Config {
         })?;
         let base = file.parent().unwrap_or(Path::new("."));
         Config::parse(&name, &text, base)
+    }
+
+    /// As [`Config::load`], but also refuses contradictions with which a node can still run.
+    ///
+    /// # Errors
+    /// [`ConfigError`] names file, line and remedy.
+    pub fn load_strict(file: &Path) -> Result<Config, ConfigError> {
+        let config = Config::load(file)?;
+        let Err((key, what)) = check_pauses(&config.delivery) else { return Ok(config) };
+        let line = std::fs::read_to_string(file).ok().and_then(|text| line_of(&text, key, &what));
+        Err(ConfigError {
+            file: file.display().to_string(),
+            line: SettingLine(line),
+            what: format!("{key}: {what}"),
+        })
     }
 
     fn parse(name: &str, text: &str, base: &Path) -> Result<Config, ConfigError> {

@@ -202,6 +202,8 @@ pub struct StorageSection {
     pub scrub_rate: Size,
     /// The file with the at-rest keys; none if empty.
     pub key_file: PathBuf,
+    /// Allows a file system that keeps overwritten data.
+    pub accept_copy_on_write: bool,
     /// Added to each sync, to measure what a slower disk would give.
     pub sync_delay: Span,
 }
@@ -304,6 +306,7 @@ impl Default for StorageSection {
             young_horizon: seconds(10),
             scrub_rate: Size(4 << 20),
             key_file: PathBuf::new(),
+            accept_copy_on_write: false,
             sync_delay: seconds(0),
         }
     }

@@ -43,7 +43,7 @@ impl Nodes {
             let mut text = std::fs::read_to_string(&file)?;
             text += &format!(
                 "\n[queue]\nerase_within = \"{}s\"\n\n[delivery]\nretry_min = \"1s\"\nprobe_max = \"2s\"\n\n\
-                 [storage]\nsegment_bytes = \"16MiB\"\nreserve_bytes = \"64MiB\"\n\n\
+                 [storage]\nsegment_bytes = \"16MiB\"\nreserve_bytes = \"64MiB\"\naccept_copy_on_write = true\n\n\
                  [log]\noutput = \"node-{id}.maillog\"\n",
                 erase_within.as_secs()
             );

@@ -6,6 +6,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | `settings`, `listeners`, `tls`, `at_rest_keys` | from the node file to each part's settings |
+//! | `file_system` | refusing a disk on which erasure cannot work |
 //! | `mail_service` | start and stop of intake and delivery |
 //! | `signals`, `reload` | SIGTERM, SIGHUP and renewed certificates |
 //! | `capacity`, `leadership` | disk space of the cluster; handing leadership over |
@@ -18,6 +19,7 @@ mod capacity;
 mod cluster_readiness;
 mod erasure_log;
 mod feature_level;
+mod file_system;
 mod leadership;
 mod listeners;
 mod mail_service;
@@ -68,7 +70,9 @@ const EXIT_DISK: i32 = 4;
 pub fn run(file: &Path) -> anyhow::Result<()> {
     // Keeps every new file private, including those that libraries create.
     umask(Mode::RWXG | Mode::RWXO);
-    let config = Config::load(file)?;
+    let config =
+        Config::load_strict(file).or_else(|why| Config::load(file).inspect(|_| tracing::warn!("{why}")))?;
+    file_system::check(&config)?;
     // Taken before the files are read, so that no later change is missed.
     let stamps = stamps(&config);
     let (peer_tls, certificates) = tls::peer_tls(&config, &[])?;

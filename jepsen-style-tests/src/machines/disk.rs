@@ -13,6 +13,7 @@ use crate::tools::wait_for;
 pub struct SmallDisk {
     image: tempfile::NamedTempFile,
     mount: PathBuf,
+    options: &'static str,
     /// The directory it is mounted at, if that is its own.
     _own: Option<tempfile::TempDir>,
 }
@@ -40,18 +41,23 @@ impl SmallDisk {
     /// # Panics
     /// If there is no room for its image.
     pub fn at(mib: u64, mount: &Path) -> Option<SmallDisk> {
+        SmallDisk::formatted(mib, mount, &["mkfs.ext4", "-q", "-F", "-m", "0"], "loop")
+    }
+
+    /// As [`SmallDisk::at`], with another `mkfs` command and other mount options.
+    pub fn formatted(mib: u64, mount: &Path, mkfs: &[&str], options: &'static str) -> Option<SmallDisk> {
         std::fs::create_dir_all(mount).expect("a directory");
         let image = image(mount);
         image.as_file().set_len(mib << 20).expect("a sparse file");
-        let disk = SmallDisk { image, mount: mount.into(), _own: None };
-        let is_made = run(Command::new("mkfs.ext4").args(["-q", "-F", "-m", "0"]).arg(disk.image.path()));
+        let disk = SmallDisk { image, mount: mount.into(), options, _own: None };
+        let is_made = run(Command::new(mkfs[0]).args(&mkfs[1..]).arg(disk.image.path()));
         (is_made && disk.mount()).then_some(())?;
         drop(std::fs::remove_dir(mount.join("lost+found")));
         Some(disk)
     }
 
     fn mount(&self) -> bool {
-        run(Command::new("mount").args(["-o", "loop"]).arg(self.image.path()).arg(&self.mount))
+        run(Command::new("mount").args(["-o", self.options]).arg(self.image.path()).arg(&self.mount))
     }
 
     /// Where it is mounted.
