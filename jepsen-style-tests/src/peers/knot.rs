@@ -28,7 +28,7 @@ impl Knot {
     /// # Panics
     /// If it does not start.
     pub fn start(records: &str) -> Option<Knot> {
-        Knot::start_as(records, true)
+        Knot::start_as(records, true, None)
     }
 
     /// As [`Knot::start`], like a name server that strips all signatures.
@@ -36,10 +36,18 @@ impl Knot {
     /// # Panics
     /// If it does not start.
     pub fn start_stripped(records: &str) -> Option<Knot> {
-        Knot::start_as(records, false)
+        Knot::start_as(records, false, None)
     }
 
-    fn start_as(records: &str, signs: bool) -> Option<Knot> {
+    /// As [`Knot::start_stripped`], and serves `reverse` as the zone `arpa`.
+    ///
+    /// # Panics
+    /// If it does not start.
+    pub fn start_with_reverse(records: &str, reverse: &str) -> Option<Knot> {
+        Knot::start_as(records, false, Some(reverse))
+    }
+
+    fn start_as(records: &str, signs: bool, reverse: Option<&str>) -> Option<Knot> {
         let (knotd, keymgr) = (program("knotd")?, program("keymgr")?);
         let dir = tempfile::Builder::new().prefix("holdfast-knot-").tempdir().expect("a directory");
         let port = free_port();
@@ -58,6 +66,11 @@ impl Knot {
                 "  - domain: {zone}\n    file: \"{root}/{zone}\"\n    zonefile-sync: -1\n    journal-content: none\n    \
                  dnssec-signing: {signing}\n    dnssec-policy: {policy}\n"
             );
+        }
+        if let Some(reverse) = reverse {
+            conf += &format!("  - domain: arpa\n    file: \"{root}/arpa\"\n");
+            let head = "$ORIGIN arpa.\n$TTL 60\n@ SOA ns.test. admin 1 3600 600 86400 60\n@ NS ns.test.\n";
+            std::fs::write(dir.path().join("arpa"), [head, reverse].concat()).expect("the directory is ours");
         }
         let file = dir.path().join("knot.conf");
         std::fs::write(&file, conf).expect("the directory is ours");
@@ -94,6 +107,7 @@ impl Knot {
         wait_for("Knot to serve", Duration::from_secs(20), || {
             let log = std::fs::read_to_string(knot.dir.path().join("log")).unwrap_or_default();
             let serves = log.contains("server started")
+                && (reverse.is_none() || log.contains("[arpa.] loaded"))
                 && ZONES.iter().all(|zone| log.contains(&format!("[{zone}.] loaded")));
             if !signs {
                 return serves;
