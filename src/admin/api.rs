@@ -12,7 +12,7 @@ use super::trace::TraceRequest;
 use crate::operations::error::OperationError;
 use crate::operations::members::NewMember;
 use crate::operations::queue::Selector;
-use crate::operations::route_update::{RouteLifetime, RouteUpdate};
+use crate::operations::route_update::{LimitsUpdate, RouteLifetime, RouteUpdate};
 use crate::operations::routes::QueuedMail;
 use crate::queue::tables::mailboxes::ListChange;
 use crate::queue::tables::routes::{Protocol, TlsMin, TlsPolicy};
@@ -148,16 +148,20 @@ pub struct RouteOptions {
     pub protocol: Option<Protocol>,
     /// Greylisting of untrusted clients.
     pub greylist: Option<bool>,
+    /// The limits on delivery. Left out if none is named, because older nodes refuse the field.
+    #[serde(skip_serializing_if = "LimitsUpdate::is_empty")]
+    pub limits: LimitsUpdate,
 }
 
 impl RouteOptions {
     pub(super) fn parse(self) -> Result<RouteUpdate, OperationError> {
-        let RouteOptions { replace, to: hosts, tls, tls_min, lifetime, pins, protocol, greylist } = self;
+        let RouteOptions { replace, to: hosts, tls, tls_min, lifetime, pins, protocol, greylist, limits } =
+            self;
         let tls = tls.map(|word| TlsPolicy::parse(&word).ok_or_else(|| format!("`{word}` is no TLS policy")));
         let tls = tls.transpose().map_err(OperationError::Invalid)?;
         let pins = pins.map(|pins| pins.iter().map(|pin| parse_key_digest(pin)).collect::<Result<_, _>>());
         let pins = pins.transpose().map_err(OperationError::Invalid)?;
-        Ok(RouteUpdate { replace, hosts, tls, tls_min, lifetime, pins, protocol, greylist })
+        Ok(RouteUpdate { replace, hosts, tls, tls_min, lifetime, pins, protocol, greylist, limits })
     }
 }
 

@@ -40,6 +40,7 @@ pub(super) async fn answer(
                 pins: Some(pins),
                 protocol: Some(protocol),
                 greylist: Some(greylist),
+                ..RouteOptions::default()
             };
             return operations.set_route(&domain, &options.parse()?).await.map(drop);
         }

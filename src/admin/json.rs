@@ -16,12 +16,20 @@ pub(super) fn route(DomainRoute { domain, route }: &DomainRoute) -> Value {
     let Some(route) = route else { return json!({ "domain": domain, "held": true }) };
     let to: Vec<String> = route.hosts.iter().map(|(host, port)| format!("{host}:{port}")).collect();
     let pins: Vec<String> = route.pins.iter().map(|pin| hex(pin)).collect();
-    json!({
+    let mut item = json!({
         "domain": domain, "held": false, "to": to, "mx": route.hosts.is_empty(),
         "tls": route.tls.word(), "tls_min": route.tls_min,
         "lifetime_s": route.lifetime_ms.map(|ms| ms / 1000),
         "pins": pins, "protocol": route.protocol, "greylist": route.greylist,
-    })
+    });
+    if !route.limits.is_empty() {
+        item["limits"] = json!({
+            "connections": route.limits.connections,
+            "messages_per_connection": route.limits.messages_per_connection,
+            "messages_per_hour": route.limits.messages_per_hour,
+        });
+    }
+    item
 }
 
 pub(super) fn route_set(set: &RouteSet) -> Value {

@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::api::{Request, RequestError, RouteOptions};
 use super::json;
 use crate::deliver::host::next_hop::hex;
-use crate::operations::routes::{DomainRoute, RouteSet};
+use crate::operations::routes::{DomainRoute, LIMITS_NEED_UPGRADE, RouteSet};
 use crate::queue::tables::routes::{Protocol, Route, TlsMin, TlsPolicy};
 use crate::tls::certificate::parse_key_digest;
 
@@ -33,6 +33,11 @@ pub fn is_needed(error: &RequestError) -> bool {
     error.text.starts_with("not a request: unknown variant `route_update`")
 }
 
+/// Returns true if `error` says that the node does not know the limits of routes.
+pub fn lacks_limits(error: &RequestError) -> bool {
+    error.text.starts_with("not a request: unknown field `limits`")
+}
+
 /// Merges `options` into the domain's row of `route_list`. Returns the request that stores the
 /// result, and the item to print once it succeeds.
 ///
@@ -48,7 +53,8 @@ pub fn merge(domain: &str, options: RouteOptions, rows: &[Value]) -> anyhow::Res
     let was = row.map(|_| DomainRoute { domain: domain.clone(), route: current });
     // Only nodes read the credentials, so there are no notes on logins.
     let item = json::route_set(&RouteSet::new(&domain, was, &route, &update, &|_| false));
-    let Route { hosts: to, tls, tls_min, lifetime_ms, pins, protocol, greylist } = route;
+    let Route { hosts: to, tls, tls_min, lifetime_ms, pins, protocol, greylist, limits } = route;
+    anyhow::ensure!(limits.is_empty(), LIMITS_NEED_UPGRADE);
     let (tls, pins) = (tls.word().into(), pins.iter().map(|pin| hex(pin)).collect());
     Ok((Request::RouteSet { domain, to, tls, tls_min, lifetime_ms, pins, protocol, greylist }, item))
 }
@@ -68,6 +74,7 @@ fn parse_row(row: &Value) -> Option<Route> {
         pins: listed.pins.iter().map(|pin| parse_key_digest(pin).ok()).collect::<Option<_>>()?,
         protocol: listed.protocol,
         greylist: listed.greylist,
+        ..Route::default()
     })
 }
 

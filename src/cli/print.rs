@@ -134,7 +134,22 @@ fn route_line(route: &Value) -> String {
     let protocol = if route["protocol"] == "lmtp" { " by LMTP" } else { "" };
     let greylist = if route["greylist"] == true { "  greylisted" } else { "" };
     let (domain, tls) = (text(&route["domain"]), text(&route["tls"]));
-    format!("{domain}  to {to}{protocol}  tls {tls}{floor}{pins}{lifetime}{greylist}")
+    let limits = route_limits(&route["limits"]);
+    format!("{domain}  to {to}{protocol}  tls {tls}{floor}{pins}{lifetime}{greylist}{limits}")
+}
+
+/// Returns a route's limits as `route set` takes them.
+fn route_limits(limits: &Value) -> String {
+    let parts = [
+        limits["connections"].as_u64().map(|n| format!("  max-connections {n}")),
+        limits["messages_per_connection"].as_u64().map(|n| format!("  max-messages-per-connection {n}")),
+        limits["messages_per_hour"].as_u64().map(|n| match n {
+            _ if n.is_multiple_of(3600) => format!("  max-rate {}/s", n / 3600),
+            _ if n.is_multiple_of(60) => format!("  max-rate {}/m", n / 60),
+            _ => format!("  max-rate {n}/h"),
+        }),
+    ];
+    parts.into_iter().flatten().collect()
 }
 
 /// A host that was tried, or the verdict.

@@ -8,15 +8,15 @@ use clap::{Args, Subcommand};
 use serde_json::Value;
 
 use super::access::{Access, ask, ask_each, ask_member};
-use super::parse::{host_and_port, span_ms};
+use super::parse::{count_limit, rate_limit, route_host, span_ms};
 use super::print;
 use crate::admin::api::{Request, RequestError, RouteOptions};
 use crate::admin::client::RequestFailed;
 use crate::admin::route_fallback;
 use crate::clock;
 use crate::operations::error::OperationError;
-use crate::operations::route_update::RouteLifetime;
-use crate::operations::routes::QueuedMail;
+use crate::operations::route_update::{Limit, LimitsUpdate, RouteLifetime};
+use crate::operations::routes::{LIMITS_NEED_UPGRADE, QueuedMail, route_name};
 use crate::queue::tables::routes::Protocol;
 
 /// Time after which `route set` starts no further attempt.
@@ -103,6 +103,15 @@ pub(super) struct SetOptions {
     /// Time that mail may wait, such as 15d, or `default` for the lifetime in the node file
     #[arg(long)]
     lifetime: Option<String>,
+    /// Most concurrent connections, or `default` for the limit in the node file
+    #[arg(long, value_name = "N", value_parser = count_limit)]
+    max_connections: Option<Limit>,
+    /// Most messages on one connection, or `default` for no limit
+    #[arg(long, value_name = "N", value_parser = count_limit)]
+    max_messages_per_connection: Option<Limit>,
+    /// Most messages a second, minute or hour, such as 10/s, 30/m or 500/h; `default` for no limit
+    #[arg(long, value_name = "RATE", value_parser = rate_limit)]
+    max_rate: Option<Limit>,
     /// Reset all options that are not named to their defaults; needs --to or --mx
     #[arg(long)]
     replace: bool,
@@ -110,7 +119,7 @@ pub(super) struct SetOptions {
 
 impl SetOptions {
     fn parse(self) -> anyhow::Result<RouteOptions> {
-        let to = self.to.map(|to| to.iter().map(|host| host_and_port(host)).collect::<Result<Vec<_>, _>>());
+        let to = self.to.map(|to| to.iter().map(|host| route_host(host)).collect::<Result<Vec<_>, _>>());
         let tls_min = self.tls_min.map(|version| {
             serde_json::from_value(Value::from(version.as_str()))
                 .with_context(|| format!("--tls-min {version}: must be 1.2 or 1.3"))
@@ -118,7 +127,7 @@ impl SetOptions {
         Ok(RouteOptions {
             replace: self.replace,
             to: to.transpose()?.or(self.mx.then(Vec::new)),
-            tls: self.tls,
+            tls: self.tls.map(|policy| policy.to_ascii_lowercase()),
             tls_min: tls_min.transpose()?,
             lifetime: match self.lifetime.as_deref() {
                 Some("default") => Some(RouteLifetime::Default),
@@ -128,18 +137,26 @@ impl SetOptions {
             pins: self.pin.or(self.no_pin.then(Vec::new)),
             protocol: self.lmtp.then_some(Protocol::Lmtp).or(self.no_lmtp.then_some(Protocol::Smtp)),
             greylist: (self.greylist || self.no_greylist).then_some(self.greylist),
+            limits: LimitsUpdate {
+                connections: self.max_connections,
+                messages_per_connection: self.max_messages_per_connection,
+                messages_per_hour: self.max_rate,
+            },
         })
     }
 }
 
-/// Runs a `route` subcommand.
+/// Runs a `route` subcommand. Names are normalized here too, because older nodes do not do that.
 pub(super) fn run(command: RouteCommand) -> anyhow::Result<ExitCode> {
     match command {
-        RouteCommand::Set { domain, options, access } => set(&domain, &options.parse()?, &access)?,
+        RouteCommand::Set { domain, options, access } => {
+            set(&route_name(&domain)?, &options.parse()?, &access)?
+        }
         RouteCommand::List { access } => {
             ask_each(&access, &Request::RouteList, false, &mut |item| print::route(&item, access.json))?;
         }
         RouteCommand::Check { domain, access } => {
+            let domain = route_name(&domain)?;
             let mut is_good = false;
             ask_each(&access, &Request::RouteCheck { domain }, true, &mut |item| {
                 is_good = item["verdict"] == "good";
@@ -148,6 +165,7 @@ pub(super) fn run(command: RouteCommand) -> anyhow::Result<ExitCode> {
             return Ok(ExitCode::from(u8::from(!is_good)));
         }
         RouteCommand::Remove { domain, hold, bounce, access } => {
+            let domain = route_name(&domain)?;
             let waiting = match (hold, bounce) {
                 (true, _) => QueuedMail::Hold,
                 (_, true) => QueuedMail::Bounce,
@@ -183,6 +201,9 @@ fn set(domain: &str, options: &RouteOptions, access: &Access) -> anyhow::Result<
 
 fn try_set(domain: &str, options: &RouteOptions, access: &Access) -> anyhow::Result<Vec<Value>> {
     let result = ask(access, &Request::RouteUpdate { domain: domain.into(), options: options.clone() }, true);
+    if request_error(&result).is_some_and(route_fallback::lacks_limits) {
+        return Err(LIMITS_NEED_UPGRADE.into());
+    }
     if !request_error(&result).is_some_and(route_fallback::is_needed) {
         return result;
     }

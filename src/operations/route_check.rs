@@ -8,6 +8,7 @@ use tokio::time::timeout;
 
 use super::context::{Operations, Sink, postmaster_of};
 use super::error::OperationError;
+use super::routes::route_name;
 use crate::clock;
 use crate::deliver::client::connection::{ConnectionError, Dialer};
 use crate::deliver::host::candidate::{Host, Hosts, RejectedHost, ResolveError};
@@ -87,7 +88,12 @@ impl Operations {
         if self.cluster.leading().is_none() {
             return Err(ProposeError::NotTaken.into());
         }
-        let mailbox = postmaster_of(domain)?;
+        let domain = route_name(domain)?;
+        if domain.starts_with(['.', '*']) {
+            let why = format!("`{domain}` is no domain: name one that this route covers");
+            return Err(OperationError::Invalid(why));
+        }
+        let mailbox = postmaster_of(&domain)?;
         let found = {
             let queue = lock(&self.queue);
             let route = queue.route(mailbox.domain()).map(|(name, _)| name.to_string());

@@ -1,9 +1,11 @@
 //! Pure. The options of `route set`, their merge into a route, and the checks on the result.
 
+use std::num::NonZeroU32;
+
 use serde::{Deserialize, Serialize};
 
 use crate::config::check::LIFETIME_MAX_MS;
-use crate::queue::tables::routes::{Protocol, Route, TlsMin, TlsPolicy};
+use crate::queue::tables::routes::{Protocol, Route, RouteLimits, TlsMin, TlsPolicy};
 
 /// Pinned keys of one route: the current and the next key of several hosts.
 const PINS_MAX: usize = 16;
@@ -29,6 +31,50 @@ pub struct RouteUpdate {
     pub protocol: Option<Protocol>,
     /// Greylisting of untrusted clients.
     pub greylist: Option<bool>,
+    /// The limits on delivery.
+    pub limits: LimitsUpdate,
+}
+
+/// The [`RouteLimits`] to change. `None` keeps a limit's current value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct LimitsUpdate {
+    /// Concurrent connections.
+    pub connections: Option<Limit>,
+    /// Messages on one connection.
+    pub messages_per_connection: Option<Limit>,
+    /// Messages in an hour.
+    pub messages_per_hour: Option<Limit>,
+}
+
+/// The new value of a limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Limit {
+    /// The route sets no limit.
+    Default,
+    /// The route's own limit.
+    Max(NonZeroU32),
+}
+
+impl LimitsUpdate {
+    /// True if no limit is named.
+    pub fn is_empty(&self) -> bool {
+        *self == LimitsUpdate::default()
+    }
+
+    fn apply(self, kept: RouteLimits) -> RouteLimits {
+        let merge = |named, kept| match named {
+            Some(Limit::Max(max)) => Some(max),
+            Some(Limit::Default) => None,
+            None => kept,
+        };
+        RouteLimits {
+            connections: merge(self.connections, kept.connections),
+            messages_per_connection: merge(self.messages_per_connection, kept.messages_per_connection),
+            messages_per_hour: merge(self.messages_per_hour, kept.messages_per_hour),
+        }
+    }
 }
 
 /// The time that a route's mail may wait.
@@ -105,6 +151,7 @@ impl RouteUpdate {
             pins: self.pins.clone().unwrap_or(kept.pins),
             protocol,
             greylist: self.greylist.unwrap_or(kept.greylist),
+            limits: self.limits.apply(kept.limits),
         };
         self.check(&route)?;
         Ok(route)

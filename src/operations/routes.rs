@@ -25,6 +25,9 @@ const READ_TIMEOUT: Duration = Duration::from_secs(15);
 const BOUNCE_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The refusal of route limits while a node runs a version without them.
+pub(crate) const LIMITS_NEED_UPGRADE: OperationError = OperationError::LevelTooLow("route limits");
+
 /// A row of the route table.
 #[derive(Clone, Debug)]
 pub struct DomainRoute {
@@ -149,10 +152,7 @@ impl Operations {
     /// # Errors
     /// If the route would be invalid, or the change cannot be committed from this node.
     pub async fn set_route(&self, domain: &str, update: &RouteUpdate) -> Result<RouteSet, OperationError> {
-        let domain = domain.to_ascii_lowercase();
-        if domain != "*" && !is_domain(domain.strip_prefix('.').unwrap_or(&domain)) {
-            return Err(OperationError::Invalid(format!("`{domain}` is no domain, `.domain` or `*`")));
-        }
+        let domain = route_name(domain)?;
         let deadline = clock::after(READ_TIMEOUT);
         let _turn = self.route_set_lock.lock().await;
         let (mut proposed, mut unknown) = (None, None);
@@ -235,7 +235,7 @@ impl Operations {
         queued: QueuedMail,
     ) -> Result<RouteRemoved, OperationError> {
         self.require_leader()?;
-        let domain = domain.to_ascii_lowercase();
+        let domain = route_name(domain)?;
         let entry = lock(&self.queue).routes().get(&domain).cloned();
         let entry =
             entry.ok_or_else(|| OperationError::NotFound(format!("there is no route for {domain}")))?;
@@ -317,7 +317,10 @@ impl Operations {
         only_if: Option<LogIndex>,
         fence: Fence,
     ) -> Result<bool, OperationError> {
-        let too_low = OperationError::LevelTooLow("pinned keys, LMTP and greylisting");
+        let too_low = match &change {
+            RouteChange::Set(route) if !route.limits.is_empty() => LIMITS_NEED_UPGRADE,
+            _ => OperationError::LevelTooLow("pinned keys, LMTP and greylisting"),
+        };
         // Checked here too: an older leader would append a command it cannot read, and stop.
         if required_level(&change) > lock(&self.queue).level() {
             return Err(too_low);
@@ -328,6 +331,27 @@ impl Operations {
             result => Ok(result != Some(CommandResult::Conflict)),
         }
     }
+}
+
+/// Returns the stored form of a route's name. `*.example.org` stands for `.example.org`.
+///
+/// # Errors
+/// If `typed` is no domain, `.domain` or `*`.
+pub fn route_name(typed: &str) -> Result<String, OperationError> {
+    let text = typed.trim();
+    let name = match text.strip_prefix("*.").or(text.strip_prefix('.')) {
+        Some(parent) => ascii_name(parent).map(|parent| format!(".{parent}")),
+        None if text == "*" => Some(text.into()),
+        None => ascii_name(text.strip_prefix('@').unwrap_or(text)),
+    };
+    name.ok_or_else(|| OperationError::Invalid(format!("`{typed}` is no domain, `.domain` or `*`")))
+}
+
+/// Returns a domain or host name in lower case, with A-labels and without a final dot.
+pub(crate) fn ascii_name(text: &str) -> Option<String> {
+    let name = if text.is_ascii() { text.to_ascii_lowercase() } else { idna::domain_to_ascii(text).ok()? };
+    let name = name.strip_suffix('.').unwrap_or(&name);
+    is_domain(name).then(|| name.into())
 }
 
 fn changed_meanwhile(domain: &str) -> OperationError {

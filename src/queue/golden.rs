@@ -1,6 +1,7 @@
 //! Tests that pin the bytes of commands, rows and tables, which every later version must read.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 
 use holdfast_cluster::LogIndex;
 
@@ -13,7 +14,7 @@ use super::pieces::{PieceRef, Pieces};
 use super::settlement::{DeliveryStatus, Dsn, RecipientOutcome};
 use super::tables::greylist::GreylistKey;
 use super::tables::mailboxes::ListChange;
-use super::tables::routes::{Protocol, Route, RouteChange, RouteEntry, TlsMin, TlsPolicy};
+use super::tables::routes::{Protocol, Route, RouteChange, RouteEntry, RouteLimits, TlsMin, TlsPolicy};
 use super::tables::small_tables::SmallTables;
 use super::tables::sts_policies::FetchedPolicy;
 use crate::smtp::address::{Mailbox, ReversePath};
@@ -38,7 +39,18 @@ fn route(pins: Vec<[u8; 32]>) -> Route {
         pins,
         protocol: Protocol::Smtp,
         greylist: false,
+        limits: RouteLimits::default(),
     }
+}
+
+/// A route that takes level 9.
+fn limited(pins: Vec<[u8; 32]>) -> Route {
+    let limits = RouteLimits {
+        connections: NonZeroU32::new(2),
+        messages_per_connection: None,
+        messages_per_hour: NonZeroU32::new(3600),
+    };
+    Route { greylist: true, limits, ..route(pins) }
 }
 
 fn message() -> Message {
@@ -130,6 +142,7 @@ fn golden_commands() {
         ("route-pinned", change(RouteChange::Set(route(vec![[7; 32]])))),
         ("route-lmtp", change(RouteChange::Set(Route { protocol: Protocol::Lmtp, ..route(vec![[7; 32]]) }))),
         ("route-greylisted", change(RouteChange::Set(Route { greylist: true, ..route(vec![[7; 32]]) }))),
+        ("route-limited", change(RouteChange::Set(limited(vec![[7; 32]])))),
         ("route-held", change(RouteChange::Hold)),
         ("route-removed", change(RouteChange::Remove)),
         ("level", Command::Level { level: 3 }),
@@ -198,7 +211,8 @@ fn golden_rows_and_tables() {
     level6.raised_to = 6;
     level6.routes.insert("d.example".into(), entry(Some(Route { greylist: true, ..route(vec![]) })));
     let ledger = Some(Ledger { accepted: 15, handed_off: 4, bounced: 3, removed: 2, withdrawn: 1 });
-    let level9 = SmallTables { raised_to: 9, ledger, ..SmallTables::default() };
+    let mut level9 = SmallTables { raised_to: 9, ledger, ..level6.clone() };
+    level9.routes.insert("d.example".into(), entry(Some(limited(vec![]))));
     let all = [
         ("tables-2", level2),
         ("tables-3", level3),

@@ -1,6 +1,7 @@
 //! Pure. The route table: routes, their lookup, their changes and the encoding of a change.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 
 use bincode::de::Decoder;
 use bincode::enc::Encoder;
@@ -41,6 +42,26 @@ pub struct Route {
     pub protocol: Protocol,
     /// Greylists untrusted clients (RFC 6647). Needs [`feature_level::GREYLIST`].
     pub greylist: bool,
+    /// Limits on delivery. Any of them needs [`feature_level::ROUTE_LIMITS`].
+    pub limits: RouteLimits,
+}
+
+/// A route's limits on delivery. The order of fields is part of the format.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode)]
+pub struct RouteLimits {
+    /// Most concurrent connections, overriding the node file.
+    pub connections: Option<NonZeroU32>,
+    /// Most transactions on one connection.
+    pub messages_per_connection: Option<NonZeroU32>,
+    /// Most transactions in an hour, evenly spaced.
+    pub messages_per_hour: Option<NonZeroU32>,
+}
+
+impl RouteLimits {
+    /// True if no limit is set.
+    pub fn is_empty(&self) -> bool {
+        *self == RouteLimits::default()
+    }
 }
 
 /// A delivery protocol.
@@ -195,11 +216,18 @@ enum EncodedRouteChange {
     SetLmtp(RouteV2, Vec<[u8; 32]>),
     /// The flag is true for LMTP.
     SetGreylisted(RouteV2, Vec<[u8; 32]>, bool),
+    SetLimited {
+        route: RouteV2,
+        pins: Vec<[u8; 32]>,
+        lmtp: bool,
+        greylist: bool,
+        limits: RouteLimits,
+    },
 }
 
 /// Splits a route into its level 2 fields and its pinned keys.
 pub(crate) fn split(route: &Route) -> (RouteV2, Vec<[u8; 32]>) {
-    let Route { hosts, tls, tls_min, lifetime_ms, pins, protocol: _, greylist: _ } = route.clone();
+    let Route { hosts, tls, tls_min, lifetime_ms, pins, protocol: _, greylist: _, limits: _ } = route.clone();
     (RouteV2 { hosts, tls, tls_min, lifetime_ms }, pins)
 }
 
@@ -207,6 +235,13 @@ impl Encode for RouteChange {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         let written = match self {
             RouteChange::Set(route) => match split(route) {
+                (to, pins) if !route.limits.is_empty() => EncodedRouteChange::SetLimited {
+                    route: to,
+                    pins,
+                    lmtp: route.protocol == Protocol::Lmtp,
+                    greylist: route.greylist,
+                    limits: route.limits,
+                },
                 (to, pins) if route.greylist => {
                     EncodedRouteChange::SetGreylisted(to, pins, route.protocol == Protocol::Lmtp)
                 }
@@ -235,6 +270,10 @@ impl<Context> Decode<Context> for RouteChange {
                 let protocol = if lmtp { Protocol::Lmtp } else { Protocol::Smtp };
                 RouteChange::Set(Route { pins, protocol, greylist: true, ..route.into() })
             }
+            EncodedRouteChange::SetLimited { route, pins, lmtp, greylist, limits } => {
+                let protocol = if lmtp { Protocol::Lmtp } else { Protocol::Smtp };
+                RouteChange::Set(Route { pins, protocol, greylist, limits, ..route.into() })
+            }
         })
     }
 }
@@ -244,6 +283,7 @@ bincode::impl_borrow_decode!(RouteChange);
 /// Returns the feature level that a route change needs.
 pub fn required_level(change: &RouteChange) -> u8 {
     match change {
+        RouteChange::Set(route) if !route.limits.is_empty() => feature_level::ROUTE_LIMITS,
         RouteChange::Set(route) if route.greylist => feature_level::GREYLIST,
         RouteChange::Set(route) if route.protocol == Protocol::Lmtp => feature_level::LMTP,
         RouteChange::Set(route) if !route.pins.is_empty() => feature_level::PINS,

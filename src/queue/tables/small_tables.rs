@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bincode::{Decode, Encode};
 use holdfast_cluster::LogIndex;
 
-use super::routes::{self, Protocol, Route, RouteEntry, RouteV2};
+use super::routes::{self, Protocol, Route, RouteEntry, RouteLimits, RouteV2};
 use super::row_codec::{decode_row, encode_row, row_level};
 use crate::queue::feature_level;
 use crate::queue::ledger::Ledger;
@@ -48,8 +48,8 @@ type Level3 = (Level2, u8, BTreeMap<String, Vec<[u8; 32]>>);
 type Level5 = (Level3, BTreeSet<String>);
 /// Level 6: the same, then the domains that want greylisting.
 type Level6 = (Level5, BTreeSet<String>);
-/// Level 9: the same, then the ledger.
-type Level9 = (Level6, Option<Ledger>);
+/// Level 9: the same, then the ledger and the limits by domain.
+type Level9 = (Level6, Option<Ledger>, BTreeMap<String, RouteLimits>);
 
 impl SmallTables {
     /// The cluster's feature level. Commands that need a higher one are refused.
@@ -58,7 +58,7 @@ impl SmallTables {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut routes = BTreeMap::new();
+        let (mut routes, mut limits) = (BTreeMap::new(), BTreeMap::new());
         let (mut pins, mut lmtp, mut greylisted) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
         for (domain, RouteEntry { route, since, made_by }) in &self.routes {
             if route.as_ref().is_some_and(|route| route.protocol == Protocol::Lmtp) {
@@ -66,6 +66,9 @@ impl SmallTables {
             }
             if route.as_ref().is_some_and(|route| route.greylist) {
                 greylisted.insert(domain);
+            }
+            if let Some(route) = route.as_ref().filter(|route| !route.limits.is_empty()) {
+                limits.insert(domain, route.limits);
             }
             let split = route.as_ref().map(routes::split);
             let (route, own) = split.map_or((None, Vec::new()), |(route, own)| (Some(route), own));
@@ -83,14 +86,14 @@ impl SmallTables {
             level if level < feature_level::LEDGER => {
                 encode_row(level, &(((level2, level, pins), lmtp), greylisted))
             }
-            level => encode_row(level, &((((level2, level, pins), lmtp), greylisted), self.ledger)),
+            level => encode_row(level, &((((level2, level, pins), lmtp), greylisted), self.ledger, limits)),
         }
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<SmallTables, String> {
         const WHAT: &str = "queue tables";
         let none = BTreeSet::new;
-        let mut ledger = None;
+        let (mut ledger, mut limits) = (None, BTreeMap::new());
         let ((level3, lmtp), greylisted): Level6 = match row_level(WHAT, bytes)? {
             feature_level::OLDEST => {
                 (((decode_row::<Level2>(WHAT, bytes)?, 0, BTreeMap::new()), none()), none())
@@ -100,7 +103,7 @@ impl SmallTables {
             level if level < feature_level::LEDGER => decode_row(WHAT, bytes)?,
             _ => {
                 let level6;
-                (level6, ledger) = decode_row::<Level9>(WHAT, bytes)?;
+                (level6, ledger, limits) = decode_row::<Level9>(WHAT, bytes)?;
                 level6
             }
         };
@@ -109,7 +112,8 @@ impl SmallTables {
             let pins = pins.remove(&domain).unwrap_or_default();
             let protocol = if lmtp.contains(&domain) { Protocol::Lmtp } else { Protocol::Smtp };
             let greylist = greylisted.contains(&domain);
-            let route = route.map(|route| Route { pins, protocol, greylist, ..route.into() });
+            let limits = limits.remove(&domain).unwrap_or_default();
+            let route = route.map(|route| Route { pins, protocol, greylist, limits, ..route.into() });
             (domain, RouteEntry { route, since, made_by })
         });
         Ok(SmallTables { now, recent_ids, routes: routes.collect(), pieces, raised_to, ledger })
