@@ -93,8 +93,8 @@ pub(crate) struct FollowUp {
     pub(crate) finished: Vec<u16>,
     /// The finished recipients that failed or expired.
     pub(crate) given_up: Vec<u16>,
-    /// Recipients above the host's limit per transaction, sent next (RFC 5321 §4.5.3.1.10).
-    pub(crate) retry_now: Vec<u16>,
+    /// Deferred recipients that are sent next, one transaction per part.
+    pub(crate) retry_now: Vec<Vec<u16>>,
     /// All other deferred recipients.
     pub(crate) retry_later: Vec<u16>,
     /// True if this attempt lengthens the retry pause of `retry_later`.
@@ -102,20 +102,21 @@ pub(crate) struct FollowUp {
 }
 
 impl FollowUp {
-    pub(crate) fn of(results: &[AttemptResult]) -> FollowUp {
-        let has_delivered = results.iter().any(|result| result.status == DeliveryStatus::Delivered);
+    /// Sorts `results`. Deferred recipients in `parts` are retried at once.
+    pub(crate) fn of(results: &[AttemptResult], parts: &[Vec<u16>]) -> FollowUp {
         // After permanent rejections a 421 says nothing about the remaining recipients.
         let counts_as_attempt = !results.iter().any(AttemptResult::is_rejected_by_host);
-        let mut next = FollowUp { counts_as_attempt, ..FollowUp::default() };
+        let mut next =
+            FollowUp { counts_as_attempt, retry_now: vec![Vec::new(); parts.len()], ..FollowUp::default() };
         for AttemptResult { recipient, status, diagnostic } in results {
             match status {
-                DeliveryStatus::Deferred if has_delivered && diagnostic.code.is_host_full() => {
-                    next.retry_now.push(*recipient);
-                }
-                DeliveryStatus::Deferred => {
-                    next.retry_later.push(*recipient);
-                    next.counts_as_attempt |= !diagnostic.code.is_host_closing();
-                }
+                DeliveryStatus::Deferred => match parts.iter().position(|part| part.contains(recipient)) {
+                    Some(part) => next.retry_now[part].push(*recipient),
+                    None => {
+                        next.retry_later.push(*recipient);
+                        next.counts_as_attempt |= !diagnostic.code.is_host_closing();
+                    }
+                },
                 DeliveryStatus::Failed | DeliveryStatus::Expired => {
                     next.finished.push(*recipient);
                     next.given_up.push(*recipient);

@@ -23,6 +23,7 @@ impl EnhancedStatus {
     pub(crate) const BAD_CONNECTION: Self = Self(4, 4, 2);
     pub(crate) const DNS_FAILURE: Self = Self(4, 4, 3);
     pub(crate) const NO_ADDRESS: Self = Self(4, 4, 4);
+    pub(crate) const CONGESTION: Self = Self(4, 4, 5);
     pub(crate) const ROUTING_LOOP: Self = Self(4, 4, 6);
     pub(crate) const TIME_EXPIRED: Self = Self(4, 4, 7);
     pub(crate) const PROTOCOL_ERROR: Self = Self(4, 5, 0);
@@ -34,7 +35,6 @@ impl EnhancedStatus {
     pub(crate) const NULL_MX: Self = Self(5, 1, 10);
     pub(crate) const UNROUTABLE: Self = Self(5, 4, 4);
     pub(crate) const PERMANENT_LOOP: Self = Self(5, 4, 6);
-    pub(crate) const TOO_MANY_RECIPIENTS: Self = Self(5, 5, 3);
     pub(crate) const ENCRYPTION_NEEDED: Self = Self(5, 7, 10);
     pub(crate) const REQUIRETLS_UNMET: Self = Self(5, 7, 30);
 

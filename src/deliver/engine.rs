@@ -150,9 +150,22 @@ impl DeliveryEngine {
         self.leadership().map(|leadership| leadership.waits(now_ms)).unwrap_or_default()
     }
 
-    /// Explains a recipient's wait: the reason its destination is down, and its last reply.
+    /// Explains a recipient's wait: the reason its destination is paused or down, and its last reply.
     pub fn why_it_waits(&self, queue: &Queue, message: &Message, recipient: u16) -> Option<String> {
-        wait_reason::for_operator(self.leadership().as_deref(), queue, message, recipient)
+        wait_reason::for_operator(
+            self.leadership().as_deref(),
+            queue,
+            message,
+            recipient,
+            self.context.now_ms(),
+        )
+    }
+
+    /// Returns the milliseconds until the first pause ends, if all pending recipients are paused.
+    pub fn pause_left_ms(&self, queue: &Queue, message: &Message) -> Option<u64> {
+        let leadership = self.leadership()?;
+        let until_ms = |n| wait_reason::pause_of(&leadership, queue, message, n).map(|pause| pause.until_ms);
+        Some(message.pending().map(until_ms).min()??.saturating_sub(self.context.now_ms()))
     }
 
     /// Returns the host lists of unreachable routes with the reasons; empty unless this node leads.

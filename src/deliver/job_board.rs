@@ -27,7 +27,7 @@ use crate::clock;
 use crate::maillog::Service;
 use crate::queue::tables::routes::Protocol;
 use crate::queue::{Change, Message, MessageId, Queue};
-use crate::schedule::{DestinationId, Job, Scheduler};
+use crate::schedule::{DestinationId, Job, NoJob, Scheduler};
 use crate::sync::lock;
 
 /// Recipients per transaction: the number that every server must take (RFC 5321 §4.5.3.1.8).
@@ -110,10 +110,31 @@ impl JobBoard {
         leadership: &Leadership,
         destination: &DestinationId,
     ) -> Option<(Arc<Message>, Job)> {
+        self.claim_next(leadership, destination, None).ok()
+    }
+
+    /// Claims a job for a transaction, within the destination's rate and concurrency.
+    pub(crate) fn claim_to_send(
+        &self,
+        leadership: &Leadership,
+        destination: &DestinationId,
+    ) -> Result<(Arc<Message>, Job), NoJob> {
+        self.claim_next(leadership, destination, Some(self.context.now_ms()))
+    }
+
+    fn claim_next(
+        &self,
+        leadership: &Leadership,
+        destination: &DestinationId,
+        send_at_ms: Option<u64>,
+    ) -> Result<(Arc<Message>, Job), NoJob> {
         loop {
             let mut queue = lock(&self.context.queue);
             let mut scheduler = lock(&leadership.scheduler);
-            let mut job = scheduler.take(destination)?;
+            if let Some(now_ms) = send_at_ms {
+                scheduler.may_send(destination, now_ms)?;
+            }
+            let mut job = scheduler.take(destination).ok_or(NoJob::Empty)?;
             let Some(message) = queue.mark_opened(job.id) else {
                 if queue.contains(job.id) {
                     // The message is being withdrawn, and must be delivered if that fails.
@@ -126,7 +147,10 @@ impl JobBoard {
             self.reroute(leadership, &mut scheduler, &queue, &message, destination, &mut job);
             self.lock_claims().claim_free(job.id, &mut job.recipients);
             if !job.recipients.is_empty() {
-                return Some((message, job));
+                if let Some(now_ms) = send_at_ms {
+                    scheduler.started(destination, now_ms);
+                }
+                return Ok((message, job));
             }
         }
     }
@@ -356,8 +380,7 @@ impl JobBoard {
             };
             lock(&leadership.next_hops).entry(destination.clone()).or_insert(next_hop);
             for recipients in recipients.chunks(per_job) {
-                scheduler
-                    .add_from_scan(&destination, Job { id, recipients: recipients.to_vec(), attempts: 0 });
+                scheduler.add_from_scan(&destination, Job::new(message, recipients.to_vec(), 0));
             }
             leadership.job_signal.notify(&destination);
         }
@@ -389,7 +412,7 @@ impl JobBoard {
             scheduler.assume_unreachable(destination, recipient.attempts, now_ms);
             (0, UNREACHABLE_WAIT_MS)
         };
-        let job = Job { id: message.id, recipients: vec![number], attempts };
+        let job = Job::new(message, vec![number], attempts);
         scheduler.remember_wait(destination, &job, now_ms + wait_ms);
     }
 

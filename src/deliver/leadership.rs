@@ -25,7 +25,7 @@ use super::job_signal::JobSignal;
 use crate::clock;
 use crate::queue::MessageId;
 use crate::queue::message::ClusterTime;
-use crate::schedule::{ConnectionLimits, DestinationId, DownReason, Scheduler};
+use crate::schedule::{ConnectionLimits, DestinationId, DownReason, Pause, Scheduler};
 use crate::sync::lock;
 
 /// Pause between checks for a permit on a node that does not deliver.
@@ -71,6 +71,12 @@ pub(crate) fn down_text(reason: DownReason) -> Arc<str> {
         // The earlier leader's diagnostic concerned one message, and is not shown for others.
         DownReason::UnreachableBefore => "4.4.1 it could not be reached a while ago".into(),
     }
+}
+
+/// Returns the text of `pause` for operators.
+pub(crate) fn pause_text(pause: &Pause, now_ms: u64) -> String {
+    let left_s = pause.until_ms.saturating_sub(now_ms).div_ceil(1000);
+    format!("{}: {} is paused for {left_s} s", pause.why, pause.subject())
 }
 
 /// One term of this node as leader.

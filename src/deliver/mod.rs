@@ -5,6 +5,7 @@
 //! | How does a node find out that it may deliver? | `wait_for_permit` in `leadership.rs` |
 //! | How does a destination's concurrency grow? | `reached` in `schedule/destination.rs` |
 //! | Which transactions count for or against that? | `Worker::update_destination` in `worker.rs` |
+//! | When is a destination paused? | `client/throttling.rs`, then `schedule/throttle.rs` |
 //! | Which host gets the mail? | `host/next_hop.rs`, then `Connector::connect` in `connector.rs` |
 //! | What does a reply mean for a recipient? | the table in `client/reply_policy.rs` |
 //! | When is a deferred recipient retried? | `Worker::retry_pause_ms` in `worker.rs` |

@@ -12,23 +12,25 @@ use tracing::Instrument;
 
 use super::attempt::{AttemptResult, AttemptSource, FollowUp, RespondingHost};
 use super::client::connection::Connection;
+use super::client::throttling::Throttling;
 use super::client::transaction::{self, TransactionContext, is_host_at_fault};
-use super::client::transaction_end::{DisconnectStage, TransactionEnd};
+use super::client::transaction_end::{DisconnectStage, Findings, TransactionEnd};
 use super::connector::Connector;
 use super::context::DeliveryContext;
-use super::diagnostic::Diagnostic;
+use super::diagnostic::{Diagnostic, EnhancedStatus};
 use super::host::candidate::ResolveError;
 use super::in_flight::{FinalDotGuard, InFlight};
 use super::job_board::{JobBoard, RECHECK_MS};
 use super::leader_actions::give_up::GiveUp;
-use super::leadership::{LEASE_POLL_INTERVAL, Leadership, may_deliver};
+use super::leadership::{LEASE_POLL_INTERVAL, Leadership, may_deliver, pause_text};
 use super::results::log::service;
 use super::results::record::Results;
 use super::tls::requirement::TlsRequirement;
 use crate::clock;
 use crate::queue::Message;
 use crate::queue::settlement::DeliveryStatus;
-use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId, Job};
+use crate::queue::tables::routes::RouteLimits;
+use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId, Job, NoJob, Refusal, limits_of};
 use crate::sync::lock;
 
 /// Time that an idle connection waits for the next job.
@@ -86,6 +88,7 @@ impl Workers {
             leadership: &leadership,
             destination: &destination,
             is_backscatter: destination.ends_with(BACKSCATTER_SUFFIX),
+            limits: limits_of(&destination),
             session: self.next_session.fetch_add(1, Ordering::Relaxed),
         };
         worker.run(&self.connector).await;
@@ -103,6 +106,7 @@ struct Worker<'a> {
     leadership: &'a Leadership,
     destination: &'a DestinationId,
     is_backscatter: bool,
+    limits: RouteLimits,
     /// The session's number in the mail log.
     session: u64,
 }
@@ -157,6 +161,10 @@ impl Worker<'_> {
                 tokio::time::sleep(LEASE_POLL_INTERVAL).await;
                 continue;
             }
+            if self.limits.messages_per_hour.is_some() {
+                self.leadership.wake.notify_one(); // The next job may need another connection.
+            }
+            let job = self.separate_domains(&connection, &message, job);
             // Only the first transaction logs the time spent connecting.
             if !self.deliver(&mut connection, &message, job, std::mem::take(&mut connect_time)).await {
                 return;
@@ -180,13 +188,26 @@ impl Worker<'_> {
             let job_added = self.leadership.job_signal.notified(self.destination);
             let age_max = self.context.config.get().settings.connection_age_max;
             let is_old = connection.transactions > 0 && clock::now().duration_since(opened) > age_max;
-            if is_old || connection.needs_new_connection || self.in_flight.is_paused() || *term_ended.borrow()
+            let is_used_up = self
+                .limits
+                .messages_per_connection
+                .is_some_and(|max| connection.transactions >= u64::from(max.get()));
+            if is_old
+                || is_used_up
+                || connection.needs_new_connection
+                || self.in_flight.is_paused()
+                || *term_ended.borrow()
             {
                 return IdleEnd::Quit;
             }
-            if let Some((message, job)) = self.claim() {
-                return IdleEnd::Claimed(message, job);
-            }
+            let until_allowed = match self.jobs.claim_to_send(self.leadership, self.destination) {
+                Ok((message, job)) => return IdleEnd::Claimed(message, job),
+                Err(NoJob::Surplus) => return IdleEnd::Quit,
+                Err(NoJob::Until(at_ms)) => {
+                    Duration::from_millis(at_ms.saturating_sub(self.context.now_ms()))
+                }
+                Err(NoJob::Empty) => Duration::MAX,
+            };
             // Other workers' jobs wake this one too, which does not extend its idle time.
             let idle_time = clock::now().duration_since(*idle_since.get_or_insert_with(clock::now));
             let time_left = keepalive.saturating_sub(idle_time);
@@ -198,13 +219,25 @@ impl Worker<'_> {
                 () = job_added => None,
                 () = connection.wait_for_input() => Some(IdleEnd::Disconnected),
                 _ = term_ended.changed() => Some(IdleEnd::Quit),
-                () = tokio::time::sleep(time_left) => Some(IdleEnd::Quit),
+                () = tokio::time::sleep(time_left.min(until_allowed)) => None,
             };
             self.set_idle(false);
             if let Some(end) = end {
                 return end;
             }
         }
+    }
+
+    /// Requeues the recipients outside the job's first domain, if the host wants that.
+    fn separate_domains(&self, connection: &Connection, message: &Message, job: Job) -> Job {
+        let domain = |n: u16| message.envelope.recipients[n as usize].address.domain();
+        let is_in_first = |n: &u16| domain(*n) == domain(job.recipients[0]);
+        if job.recipients.iter().all(is_in_first) || !connection.wants_single_domain() {
+            return job;
+        }
+        let (first, others) = job.recipients.iter().copied().partition(is_in_first);
+        self.requeue(Job::new(message, others, job.attempts), None);
+        Job::new(message, first, job.attempts)
     }
 
     /// Attempts one job and records its results. Returns true if the connection is still usable.
@@ -217,9 +250,9 @@ impl Worker<'_> {
     ) -> bool {
         let open = self.in_flight.open();
         let started = clock::now();
-        let (end, final_dot) = self.transact(connection, message, &job).await;
+        let (end, findings, final_dot) = self.transact(connection, message, &job).await;
         let transaction_time = clock::now().duration_since(started);
-        self.update_destination(connection, message, &job, &end);
+        self.update_destination(connection, message, &job, &end, &findings);
         let is_usable = matches!(end, TransactionEnd::Done(_));
         match end {
             // The host may still wait for data, so the connection is dropped.
@@ -231,7 +264,7 @@ impl Worker<'_> {
             TransactionEnd::Done(results) | TransactionEnd::Lost(results, _) => {
                 let host = Some(responding_host(connection));
                 let source = AttemptSource { session: self.session, host, connect_time, transaction_time };
-                self.record_results(message, job.attempts, results, &source).await;
+                self.record_results(message, job.attempts, results, &findings.parts, &source).await;
             }
         }
         // A leadership transfer waits until the settler has the results, but not for QUIT.
@@ -244,7 +277,7 @@ impl Worker<'_> {
         connection: &mut Connection,
         message: &Message,
         job: &Job,
-    ) -> (TransactionEnd, Option<FinalDotGuard>) {
+    ) -> (TransactionEnd, Findings, Option<FinalDotGuard>) {
         let leadership = self.leadership;
         let on_sender_accepted = || {
             if lock(&leadership.scheduler).sender_accepted(
@@ -260,6 +293,7 @@ impl Worker<'_> {
         let context = TransactionContext {
             cluster: &self.context.cluster,
             term: leadership.term,
+            attempts: job.attempts,
             data_timeout: config.dialer.reply_timeout,
             command_timeout: (config.dialer.reply_timeout / 2).min(timeout_max),
             eight_bit: config.settings.eight_bit,
@@ -279,8 +313,15 @@ impl Worker<'_> {
         message: &Message,
         job: &Job,
         end: &TransactionEnd,
+        findings: &Findings,
     ) {
         let (scheduler, destination) = (&self.leadership.scheduler, self.destination);
+        let (TransactionEnd::Done(results) | TransactionEnd::Lost(results, _)) = end else { return };
+        let has_delivered = results.iter().any(|result| result.status == DeliveryStatus::Delivered);
+        let report_up = || match has_delivered {
+            true => lock(scheduler).delivered(destination, job.parties, self.context.now_ms()),
+            false => lock(scheduler).answered(destination),
+        };
         match end {
             TransactionEnd::NotAttempted | TransactionEnd::Stale => {}
             TransactionEnd::Done(_) if connection.reports_system_failure => {
@@ -292,22 +333,57 @@ impl Worker<'_> {
                 lock(scheduler).failed_mid_transaction(destination, &why, failures_max, now_ms, random);
                 connection.needs_new_connection = true;
             }
-            TransactionEnd::Done(_) => lock(scheduler).reached(destination),
+            TransactionEnd::Done(_) => report_up(),
+            TransactionEnd::Lost(..) if findings.blames_recipient => report_up(),
             // The host answered for every recipient before it disconnected.
             TransactionEnd::Lost(results, DisconnectStage::Before | DisconnectStage::Within)
                 if !results.iter().any(AttemptResult::is_deferred) =>
             {
-                lock(scheduler).reached(destination);
+                report_up();
             }
             // Hosts close after too many rejections, which says nothing about their other mail.
             TransactionEnd::Lost(results, DisconnectStage::Closing)
-                if results.iter().any(AttemptResult::is_rejected_by_host) => {}
+                if results.iter().any(AttemptResult::is_rejected_by_host) =>
+            {
+                return;
+            }
             TransactionEnd::Lost(results, stage) => {
                 if is_host_at_fault(connection, results) {
                     connection.record_failure();
                 }
-                self.report_disconnect(connection, message, job, *stage);
+                match findings.throttling {
+                    Some((Throttling::Likely | Throttling::Stated, _)) if !self.is_backscatter => report_up(),
+                    _ => self.report_disconnect(connection, message, job, *stage),
+                }
             }
+        }
+        if !has_delivered {
+            self.report_throttling(connection, job, findings);
+        }
+    }
+
+    /// Counts a throttled transaction, and logs the pause if it starts one.
+    fn report_throttling(&self, connection: &Connection, job: &Job, findings: &Findings) {
+        let Some((evidence, reply)) = &findings.throttling else { return };
+        // Excess backscatter is dropped after a few deferrals, which a pause would put off.
+        if self.results.is_excess_backscatter(job.id) {
+            return;
+        }
+        let config = self.context.config.get();
+        let (backoff, habit) = match evidence {
+            // Short pauses, because mail must go soon after an outage.
+            Throttling::Closing => (config.settings.limits.per_destination.probe, "keeps closing"),
+            Throttling::Likely | Throttling::Stated => (config.settings.retry, "is throttling"),
+        };
+        // Senders of other mail may see this reason, so it has only the reply's codes.
+        let (host, status) = (&connection.host, EnhancedStatus::CONGESTION);
+        let why = format!("{status} {} {habit} with {} {}", host.name, reply.code, reply.enhanced()).into();
+        let (refusal, now_ms) = (Refusal { parties: job.parties, backoff, why }, self.context.now_ms());
+        let pause =
+            lock(&self.leadership.scheduler).throttled(self.destination, refusal, now_ms, clock::random());
+        if let Some(pause) = pause {
+            let line = format!("{}: {}", job.id, pause_text(&pause, now_ms));
+            self.context.log.line(self.session, service(Some(host.protocol)), line);
         }
     }
 
@@ -341,11 +417,12 @@ impl Worker<'_> {
         message: &Message,
         attempts: u32,
         mut results: Vec<AttemptResult>,
+        parts: &[Vec<u16>],
         source: &AttemptSource,
     ) {
         let id = message.id;
         self.results.expire_excess_backscatter(message, attempts, &mut results);
-        let next = FollowUp::of(&results);
+        let next = FollowUp::of(&results, parts);
         // Settle before releasing, so the recipients are never free for another claim.
         self.results.record(message, results, source, self.leadership.term).await;
         self.jobs.release(id, &next.finished);
@@ -354,13 +431,15 @@ impl Worker<'_> {
             lock(&self.context.queue).reschedule(id, next.given_up);
         }
         let now_ms = self.context.now_ms();
-        if !next.retry_now.is_empty() {
-            self.requeue(Job { id, recipients: next.retry_now, attempts }, Some(now_ms));
+        // Each part goes to the front, so the last is requeued first.
+        for part in next.retry_now.into_iter().rev() {
+            self.requeue(Job::new(message, part, attempts), None);
+            self.leadership.job_signal.notify(self.destination);
         }
         if !next.retry_later.is_empty() {
             let at_ms = now_ms + self.retry_pause_ms(attempts + 1, source);
             let attempts = attempts + u32::from(next.counts_as_attempt);
-            self.requeue(Job { id, recipients: next.retry_later, attempts }, Some(at_ms));
+            self.requeue(Job::new(message, next.retry_later, attempts), Some(at_ms));
         }
     }
 

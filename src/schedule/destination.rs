@@ -1,10 +1,13 @@
 //! Pure. One destination: its concurrency limit, and the probes while it is down.
 //!
-//! The limit starts at `connections_initial` and grows up to `connections_max`.
+//! The limit starts at `connections_initial` and grows up to the route's limit, or else
+//! `connections_max`.
 //!
 //! | event | concurrency limit | state |
 //! | --- | --- | --- |
-//! | a transaction ends (`reached`) | one more per `rises_after` successes, at first one | up |
+//! | mail is delivered (`reached`) | one more per `rises_after` successes, at first one | up |
+//! | nothing is delivered (`answered`) | unchanged | up |
+//! | a pause starts (`throttled`) | half; then one more per `RAMP_STEP` successes | unchanged |
 //! | one of several connections fails | the others; `rises_after` grows tenfold | briefly down |
 //! | any other failure (`not_reached`) | the others, at least one | down, with a growing pause |
 //!
@@ -15,7 +18,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::job::{BACKSCATTER_SUFFIX, DestinationId, Job};
+use super::job::{BACKSCATTER_SUFFIX, DestinationId, Job, Parties, limits_of};
+use super::rate::RateLimit;
+use super::throttle::{Pause, Refusal, Throttle};
 use crate::queue::retry::Backoff;
 
 /// The bounds on one destination's connections and probes.
@@ -34,6 +39,9 @@ const UNRESPONSIVE_AFTER: u32 = 3;
 
 /// Most successes needed before another connection is tried.
 const RISES_AFTER_MAX: u32 = 10_000;
+
+/// Fewest successes per further connection to a destination that was paused recently.
+const RAMP_STEP: u32 = 10;
 
 /// Longest probe pause of a backscatter destination, unless the policy's is longer.
 const BACKSCATTER_PROBE_MAX_MS: u64 = 3_600_000;
@@ -63,6 +71,17 @@ pub enum DownReason {
     UnreachableBefore,
 }
 
+/// The reason that an open connection gets no job.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum NoJob {
+    /// No job is ready.
+    Empty,
+    /// The route's rate allows the next job at this time.
+    Until(u64),
+    /// The connection must close, because throttling has lowered the limit.
+    Surplus,
+}
+
 /// A destination's jobs and its state.
 #[derive(Debug)]
 pub(super) struct Destination {
@@ -74,6 +93,11 @@ pub(super) struct Destination {
     /// Connections opened while the destination was unresponsive.
     pub(super) open_unresponsive: usize,
     limit: usize,
+    /// The route's own bound on `limit`.
+    route_connections_max: Option<usize>,
+    pub(super) rate: Option<RateLimit>,
+    /// Set from a refusal until it is forgotten.
+    pub(super) throttle: Option<Box<Throttle>>,
     /// True if the last attempt reached the host.
     is_reachable: bool,
     /// Successes since `limit` rose. The limit rises again at `rises_after`.
@@ -107,12 +131,19 @@ impl Destination {
             true => DestinationClass::Domain,
             false => DestinationClass::Route,
         };
+        let limits = limits_of(key);
+        let route_connections_max = limits.connections.map(|max| max.get() as usize);
         Destination {
             ready: VecDeque::new(),
             open: 0,
             idle: 0,
             open_unresponsive: 0,
-            limit: policy.connections_initial.clamp(1, policy.connections_max),
+            limit: policy
+                .connections_initial
+                .clamp(1, route_connections_max.unwrap_or(policy.connections_max)),
+            route_connections_max,
+            rate: limits.messages_per_hour.map(RateLimit::per_hour),
+            throttle: None,
             is_reachable: false,
             successes: 0,
             rises_after: 1,
@@ -136,30 +167,87 @@ impl Destination {
         }
     }
 
-    /// True if the destination is up and can use another connection.
+    fn connections_max(&self, policy: ConcurrencyPolicy) -> usize {
+        self.route_connections_max.unwrap_or(policy.connections_max)
+    }
+
+    /// Returns the list in which a job of `parties` waits for its turn.
+    pub(super) fn jobs_for(&mut self, parties: Parties) -> &mut VecDeque<Job> {
+        match &mut self.throttle {
+            Some(throttle) if throttle.pause_of(parties).is_some() => &mut throttle.parked,
+            _ => &mut self.ready,
+        }
+    }
+
+    /// True if the destination is up and can use another connection at any time.
     pub(super) fn wants_connection(&self) -> bool {
         // Idle connections, including those being opened, will each take a job.
-        self.probe_at_ms.is_none() && self.open < self.limit && self.ready.len() > self.idle
+        !self.is_down() && self.rate.is_none() && self.open < self.limit && self.ready.len() > self.idle
     }
 
-    /// Returns the next probe's time, if jobs wait and no probe is running.
+    /// Returns the time of the next probe, or of the next connection that the route's rate allows.
     pub(super) fn wakes_at_ms(&self) -> Option<u64> {
-        self.probe_at_ms.filter(|_| !self.ready.is_empty() && !self.is_probed)
+        if self.ready.is_empty() || self.route_connections_max.is_some_and(|max| self.open >= max) {
+            return None;
+        }
+        let allowed_at_ms = self.rate.as_ref().map(RateLimit::next_at_ms);
+        match self.is_down() {
+            true => self.probe_at_ms.max(allowed_at_ms).filter(|_| !self.is_probed),
+            false => allowed_at_ms.filter(|_| self.idle == 0 && self.open < self.limit),
+        }
     }
 
-    /// Marks the destination as up after it accepted or rejected a message, and grows its
-    /// concurrency.
-    pub(super) fn reached(&mut self, policy: ConcurrencyPolicy) {
+    /// Checks that an open connection may start a transaction.
+    pub(super) fn may_send(&self, now_ms: u64) -> Result<(), NoJob> {
+        // Probes are opened regardless of the limit.
+        if self.has_paused() && !self.is_down() && self.open > self.limit {
+            return Err(NoJob::Surplus);
+        }
+        match self.rate.as_ref().map(RateLimit::next_at_ms) {
+            Some(at_ms) if at_ms > now_ms => Err(NoJob::Until(at_ms)),
+            _ => Ok(()),
+        }
+    }
+
+    fn has_paused(&self) -> bool {
+        self.throttle.as_ref().is_some_and(|throttle| throttle.has_paused)
+    }
+
+    /// Counts a refusal. If that starts a pause, halves the concurrency and returns the pause.
+    pub(super) fn throttled(&mut self, refusal: Refusal, now_ms: u64, random: u32) -> Option<Pause> {
+        self.throttle.take_if(|throttle| throttle.is_forgotten(now_ms));
+        let pause =
+            self.throttle.get_or_insert_default().refused(refusal, &mut self.ready, now_ms, random)?;
+        (self.limit, self.successes) = ((self.limit.min(self.open) / 2).max(1), 0);
+        Some(pause)
+    }
+
+    /// Records a delivery, which ends a streak of refusals and grows the concurrency.
+    pub(super) fn delivered(&mut self, parties: Parties, now_ms: u64, policy: ConcurrencyPolicy) {
+        self.throttle.take_if(|throttle| throttle.is_forgotten(now_ms));
+        if let Some(throttle) = &mut self.throttle {
+            throttle.delivered(parties);
+        }
+        self.reached(policy);
+    }
+
+    /// Marks the destination as up, and keeps its concurrency.
+    pub(super) fn answered(&mut self) {
         (self.failures, self.is_reachable, self.fails_mid_transaction) = (0, true, false);
         (self.probe_at_ms, self.why, self.is_probed, self.last_closed_on) = (None, None, false, None);
+    }
+
+    /// Marks the destination as up after a delivery or an outage, and grows its concurrency.
+    pub(super) fn reached(&mut self, policy: ConcurrencyPolicy) {
+        self.answered();
         self.successes += 1;
-        if self.successes >= self.rises_after {
+        if self.successes >= self.rises_after && (self.successes >= RAMP_STEP || !self.has_paused()) {
             (self.successes, self.limit) = (0, self.limit + 1);
             if !std::mem::take(&mut self.has_refused) {
                 self.rises_after = (self.rises_after / 10).max(1);
             }
         }
-        self.limit = self.limit.min(policy.connections_max);
+        self.limit = self.limit.min(self.connections_max(policy));
     }
 
     /// Marks the destination as down and lowers its concurrency. Returns true if this counts as a
@@ -248,7 +336,7 @@ impl Destination {
 
     /// Schedules another probe beside the running one, which may take long.
     pub(super) fn probe_again(&mut self, now_ms: u64, random: u32, policy: ConcurrencyPolicy) {
-        if self.open < policy.connections_initial.min(policy.connections_max) {
+        if self.open < policy.connections_initial.min(self.connections_max(policy)) {
             (self.is_probed, self.probe_at_ms) = (false, Some(now_ms + policy.probe.pause_ms(1, random)));
         }
     }
@@ -274,6 +362,8 @@ impl Destination {
             && !self.is_in_ready_ring
             && self.open == 0
             && self.probe_at_ms.is_none_or(|at| at <= now_ms)
+            && self.rate.as_ref().is_none_or(|rate| rate.next_at_ms() <= now_ms)
+            && self.throttle.as_ref().is_none_or(|throttle| throttle.is_forgotten(now_ms))
     }
 }
 

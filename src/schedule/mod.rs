@@ -7,14 +7,19 @@
 //! | --- | --- |
 //! | `destination.rs` | a destination's concurrency: `reached` raises it, `not_reached` lowers it |
 //! | `scheduler.rs` | fair turns among destinations (`open_next`); overall limits (`has_room`) |
+//! | `throttle.rs` | pauses of a destination that throttles |
+//! | `rate.rs` | a route's limit on messages per second |
 //! | `deferred.rs` | jobs that wait for their retry time |
 //! | `job.rs` | jobs and destination names |
 
 mod deferred;
 mod destination;
 mod job;
+mod rate;
 mod scheduler;
+mod throttle;
 
-pub use destination::{ConcurrencyPolicy, DownReason};
-pub use job::{BACKSCATTER_SUFFIX, DestinationId, Job};
+pub use destination::{ConcurrencyPolicy, DownReason, NoJob};
+pub use job::{BACKSCATTER_SUFFIX, DestinationId, Job, Parties, append_limits, limits_of};
 pub use scheduler::{ConnectionLimits, Scheduler};
+pub use throttle::{Pause, Refusal};

@@ -16,8 +16,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::deferred::{DeferredJobs, ReadyAt};
-use super::destination::{CLASSES, ConcurrencyPolicy, Destination, DestinationClass, DownReason};
-use super::job::{DestinationId, Job};
+use super::destination::{CLASSES, ConcurrencyPolicy, Destination, DestinationClass, DownReason, NoJob};
+use super::job::{DestinationId, Job, Parties};
+use super::throttle::{Pause, Refusal};
 use crate::queue::MessageId;
 
 /// Fewest known destinations at which the idle ones are dropped.
@@ -41,13 +42,15 @@ pub struct Scheduler {
     destinations: BTreeMap<DestinationId, Destination>,
     /// By class: destinations that are up and can use another connection, in turn order.
     ready_ring: [VecDeque<DestinationId>; CLASSES],
-    /// By class: destinations that are down and have jobs, by probe time.
+    /// By class: destinations with jobs that wait for a probe or for their rate, by that time.
     probes: [BTreeSet<(u64, DestinationId)>; CLASSES],
     /// The class of the last connection opened.
     last_class: usize,
     /// By class: true if its last connection was a probe.
     last_was_probe: [bool; CLASSES],
     deferred: DeferredJobs,
+    /// The ends of pauses. An entry may outlast its pause.
+    pauses: BTreeSet<(u64, DestinationId)>,
     /// Open connections. `open_unresponsive + open_backscatter <= open_mx <= open`.
     open: usize,
     open_mx: usize,
@@ -68,6 +71,7 @@ impl Scheduler {
             last_class: 0,
             last_was_probe: Default::default(),
             deferred: DeferredJobs::default(),
+            pauses: BTreeSet::new(),
             open: 0,
             open_mx: 0,
             open_unresponsive: 0,
@@ -105,7 +109,7 @@ impl Scheduler {
 
     /// Adds a job that is ready.
     pub fn add(&mut self, key: &DestinationId, job: Job) {
-        self.destination(key).ready.push_back(job);
+        self.destination(key).jobs_for(job.parties).push_back(job);
         self.enqueue(key);
     }
 
@@ -118,7 +122,7 @@ impl Scheduler {
         }
         for (wait, recipients) in by_wait {
             match wait {
-                Some((at, attempts)) => self.add_later(key, Job { id: job.id, recipients, attempts }, at),
+                Some((at, attempts)) => self.add_later(key, Job { recipients, attempts, ..job }, at),
                 None => self.add(key, Job { recipients, ..job }),
             }
         }
@@ -147,6 +151,17 @@ impl Scheduler {
     /// Makes the due jobs ready. Returns true if there were any.
     pub fn advance(&mut self, now_ms: u64) -> bool {
         let mut any = false;
+        while self.pauses.first().is_some_and(|(until_ms, _)| *until_ms <= now_ms)
+            && let Some((_, key)) = self.pauses.pop_first()
+        {
+            if let Some(Destination { throttle: Some(throttle), ready, .. }) = self.destinations.get_mut(&key)
+                && throttle.running().is_some_and(|pause| pause.until_ms <= now_ms)
+            {
+                throttle.resume(ready);
+                self.enqueue(&key);
+                any = true;
+            }
+        }
         while let Some((key, job)) = self.deferred.next_ready(now_ms) {
             self.add(&key, job);
             any = true;
@@ -161,6 +176,9 @@ impl Scheduler {
         (self.ready_ring, self.probes) = Default::default();
         for destination in self.destinations.values_mut() {
             destination.ready.clear();
+            if let Some(throttle) = &mut destination.throttle {
+                throttle.parked.clear();
+            }
             (destination.is_in_ready_ring, destination.due) = (false, None);
         }
     }
@@ -255,6 +273,22 @@ impl Scheduler {
         key
     }
 
+    /// Checks that an open connection may start a transaction.
+    ///
+    /// # Errors
+    /// If the connection must wait or close.
+    pub fn may_send(&self, key: &DestinationId, now_ms: u64) -> Result<(), NoJob> {
+        self.destinations.get(key).ok_or(NoJob::Empty)?.may_send(now_ms)
+    }
+
+    /// Counts a transaction against the route's rate.
+    pub fn started(&mut self, key: &DestinationId, now_ms: u64) {
+        if let Some(Destination { rate: Some(rate), .. }) = self.destinations.get_mut(key) {
+            rate.started(now_ms);
+            self.enqueue(key);
+        }
+    }
+
     /// The next job for an open connection.
     pub fn take(&mut self, key: &DestinationId) -> Option<Job> {
         let destination = self.destinations.get_mut(key)?;
@@ -267,15 +301,50 @@ impl Scheduler {
 
     /// Puts a job that was not attempted back at the front.
     pub fn return_job(&mut self, key: &DestinationId, job: Job) {
-        self.destination(key).ready.push_front(job);
+        self.destination(key).jobs_for(job.parties).push_front(job);
         self.enqueue(key);
     }
 
-    /// Records that the destination accepted or rejected a message, which grows its concurrency.
-    pub fn reached(&mut self, key: &DestinationId) {
+    /// Records a transaction that delivered mail, which grows the destination's concurrency.
+    pub fn delivered(&mut self, key: &DestinationId, parties: Parties, now_ms: u64) {
         let policy = self.limits.per_destination;
-        let destination = self.destination(key);
-        destination.reached(policy);
+        self.destination(key).delivered(parties, now_ms, policy);
+        self.enqueue_as_up(key);
+    }
+
+    /// Records a transaction that delivered nothing, with a host that is up.
+    pub fn answered(&mut self, key: &DestinationId) {
+        self.destination(key).answered();
+        self.enqueue_as_up(key);
+    }
+
+    /// Counts a refusal, and returns the pause if it starts one.
+    pub fn throttled(
+        &mut self,
+        key: &DestinationId,
+        refusal: Refusal,
+        now_ms: u64,
+        random: u32,
+    ) -> Option<Pause> {
+        let pause = self.destination(key).throttled(refusal, now_ms, random)?;
+        self.pauses.insert((pause.until_ms, key.clone()));
+        self.enqueue(key);
+        Some(pause)
+    }
+
+    /// Returns the pause for which a job of `parties` waits.
+    pub fn pause_of(&self, key: &DestinationId, parties: Parties) -> Option<Pause> {
+        self.destinations.get(key)?.throttle.as_ref()?.pause_of(parties).cloned()
+    }
+
+    fn reached(&mut self, key: &DestinationId) {
+        let policy = self.limits.per_destination;
+        self.destination(key).reached(policy);
+        self.enqueue_as_up(key);
+    }
+
+    fn enqueue_as_up(&mut self, key: &DestinationId) {
+        let Some(destination) = self.destinations.get_mut(key) else { return };
         if destination.class() != DestinationClass::Unresponsive {
             let open_unresponsive = std::mem::take(&mut destination.open_unresponsive);
             self.open_unresponsive -= open_unresponsive;
@@ -405,14 +474,19 @@ impl Scheduler {
         next.last().map(|(at, _)| *at)
     }
 
-    /// Moves the ready jobs of `ids` to the front, and probes their destinations at once if those
-    /// are down.
+    /// Moves the ready jobs of `ids` to the front, ends their pauses, and probes their destinations
+    /// at once if those are down.
     pub fn prioritize(&mut self, ids: &BTreeSet<MessageId>, now_ms: u64) {
         let wanted = |job: &Job| ids.contains(&job.id);
         while self.index_cleared_waits() {}
         self.deferred.forget(ids);
         let mut sooner = Vec::new();
         for (key, destination) in &mut self.destinations {
+            if let Some(throttle) = &mut destination.throttle
+                && throttle.parked.iter().any(wanted)
+            {
+                throttle.resume(&mut destination.ready);
+            }
             if !destination.ready.iter().any(wanted) {
                 continue;
             }
@@ -426,7 +500,7 @@ impl Scheduler {
         sooner.iter().for_each(|key| self.enqueue(key));
     }
 
-    /// Returns the next retry or probe time, once all work due at `now_ms` has started.
+    /// Returns the next retry, probe or end of a pause, once all work due at `now_ms` has started.
     pub fn wakes_at_ms(&self, now_ms: u64) -> Option<u64> {
         // An overdue probe waits for a connection to close, not for a time.
         let probes = self
@@ -434,7 +508,8 @@ impl Scheduler {
             .iter()
             .filter_map(|probes| probes.first().map(|(at, _)| *at))
             .filter(|at| *at > now_ms);
-        self.deferred.first_at_ms().into_iter().chain(probes).min()
+        let pause_end = self.pauses.first().map(|(until_ms, _)| *until_ms);
+        self.deferred.first_at_ms().into_iter().chain(probes).chain(pause_end).min()
     }
 
     /// Returns the retry times in the page of deferred jobs after `cursor`, and the next cursor.
@@ -446,3 +521,5 @@ impl Scheduler {
 
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod throttle_tests;

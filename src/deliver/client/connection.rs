@@ -454,6 +454,21 @@ impl Connection {
         self.hints.record_failure(self.host.address, clock::now());
     }
 
+    /// True for some minutes after [`Connection::record_failure`].
+    pub fn failed_recently(&self) -> bool {
+        self.hints.failed_recently(self.host.address, clock::now())
+    }
+
+    /// Remembers that this host takes one recipient domain per transaction.
+    pub fn note_single_domain(&self) {
+        self.hints.note_single_domain((&self.host.name, self.host.address), clock::now());
+    }
+
+    /// True if this host is known to take one recipient domain per transaction.
+    pub fn wants_single_domain(&self) -> bool {
+        self.hints.wants_single_domain((&self.host.name, self.host.address), clock::now())
+    }
+
     /// True if TLS was skipped because of an earlier failure.
     pub fn skipped_tls(&self) -> bool {
         self.plaintext_cause == Some(PlaintextCause::Remembered)

@@ -8,6 +8,8 @@
 //! | `envelope.rs` | EHLO capabilities; the MAIL and RCPT commands |
 //! | `body.rs` | the content, after DATA or in BDAT chunks |
 //! | `reply_policy.rs` | the meaning of a reply for a recipient |
+//! | `split.rs` | recipients that are sent again in smaller transactions |
+//! | `throttling.rs` | the replies that ask for less mail |
 //! | `transaction_end.rs` | the ways in which a transaction ends |
 
 mod body;
@@ -15,5 +17,7 @@ pub mod connection;
 pub mod credentials;
 pub(crate) mod envelope;
 pub mod reply_policy;
+mod split;
+pub(crate) mod throttling;
 pub(crate) mod transaction;
 pub(crate) mod transaction_end;

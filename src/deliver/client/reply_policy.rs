@@ -9,9 +9,9 @@
 //! | final dot | delivered | later | later | failed | later, may be sent twice |
 //!
 //! "later" defers the recipient. "lost" also reports a disconnect to the scheduler, and the
-//! destination's other hosts are then tried first.
+//! destination's other hosts are then tried first. `split.rs` has the exceptions for
+//! transactions with several recipients.
 
-use crate::deliver::diagnostic::EnhancedStatus;
 use crate::queue::settlement::DeliveryStatus;
 use crate::smtp::reply::ReceivedReply;
 
@@ -64,14 +64,18 @@ pub fn delivery_status(stage: Stage, class: ReplyClass) -> Option<DeliveryStatus
     }
 }
 
-/// True if a 552 to RCPT means "too many recipients", as with old servers (RFC 5321 §4.5.3.1.10),
-/// and not a full mailbox.
-pub fn is_too_many(reply: &ReceivedReply) -> bool {
-    reply.code == 552
-        && matches!(
-            EnhancedStatus::of_reply(reply),
-            EnhancedStatus::UNDEFINED_FAILURE | EnhancedStatus::TOO_MANY_RECIPIENTS
-        )
+/// True if the reply has one of the lower-case `phrases`. Punctuation counts as a space. Addresses
+/// are skipped, because senders choose them.
+pub(super) fn mentions(reply: &ReceivedReply, phrases: &[&str]) -> bool {
+    let tokens = reply.lines.iter().flat_map(|line| line.split(' ')).filter(|token| !token.contains('@'));
+    let mut text = String::from(" ");
+    for word in tokens.flat_map(|token| token.split(|c: char| !c.is_ascii_alphabetic())) {
+        if !word.is_empty() {
+            text.extend([word, " "]);
+        }
+    }
+    text.make_ascii_lowercase();
+    phrases.iter().any(|phrase| text.contains(phrase))
 }
 
 #[cfg(test)]
@@ -100,9 +104,5 @@ mod tests {
         ] {
             assert_eq!(delivery_status(stage, classify_reply(stage, code)), expected, "{stage:?} {code}");
         }
-        let too_many = |text: &str| is_too_many(&ReceivedReply { code: 552, lines: vec![text.into()] });
-        assert!(
-            too_many("too many recipients") && too_many("5.5.3 too many") && !too_many("5.2.2 mailbox full")
-        );
     }
 }

@@ -15,8 +15,10 @@ use holdfast_cluster::{Cluster, FinalDotPermit, Term};
 use super::body::{BodySent, send_chunks, send_data};
 use super::connection::{Connection, ConnectionError};
 use super::envelope::{EnvelopeCommands, MissingExtension, envelope_commands};
-use super::reply_policy::{ReplyClass, Stage, classify_reply, delivery_status, is_too_many};
-use super::transaction_end::{DisconnectStage, TransactionEnd, TransactionError};
+use super::reply_policy::{ReplyClass, Stage, classify_reply, delivery_status};
+use super::split::{Split, refuses_several_domains};
+use super::throttling::Throttling;
+use super::transaction_end::{DisconnectStage, Findings, TransactionEnd, TransactionError};
 use crate::config::EightBit;
 use crate::deliver::attempt::AttemptResult;
 use crate::deliver::diagnostic::{Diagnostic, EnhancedStatus};
@@ -36,6 +38,8 @@ const DIAGNOSTIC_CHARS_MAX: usize = 500;
 pub(crate) struct TransactionContext<'a> {
     pub(crate) cluster: &'a Cluster,
     pub(crate) term: Term,
+    /// The job's deferrals so far.
+    pub(crate) attempts: u32,
     /// Timeout for the reply to the final dot or to a chunk.
     pub(crate) data_timeout: Duration,
     /// Timeout for all other replies.
@@ -52,12 +56,21 @@ pub(crate) async fn run(
     connection: &mut Connection,
     message: &Message,
     recipients: &[u16],
-) -> (TransactionEnd, Option<FinalDotGuard>) {
-    let mut transaction =
-        OutboundTransaction { context, connection, message, results: Vec::new(), final_dot: None };
+) -> (TransactionEnd, Findings, Option<FinalDotGuard>) {
+    let mut transaction = OutboundTransaction {
+        context,
+        connection,
+        message,
+        results: Vec::new(),
+        split: Split::default(),
+        findings: Findings::default(),
+        final_dot: None,
+    };
     let exchanged = transaction.exchange(recipients).await;
     let final_dot = transaction.final_dot.take();
-    (transaction.finish(recipients, exchanged), final_dot)
+    let parts = std::mem::take(&mut transaction.split).into_parts();
+    let findings = Findings { parts, ..std::mem::take(&mut transaction.findings) };
+    (transaction.finish(recipients, exchanged), findings, final_dot)
 }
 
 /// True if the host caused a lost connection, so other hosts should be tried first.
@@ -94,6 +107,8 @@ struct OutboundTransaction<'a> {
     connection: &'a mut Connection,
     message: &'a Message,
     results: Vec<AttemptResult>,
+    split: Split,
+    findings: Findings,
     final_dot: Option<FinalDotGuard>,
 }
 
@@ -106,6 +121,7 @@ impl OutboundTransaction<'_> {
         if rcpt.is_empty() {
             return Ok(());
         }
+        self.split = Split::new(rcpt.len());
         let envelope = self.send_envelope(mail, rcpt).await;
         let is_sender_accepted = self.on_mail_reply(&envelope)?;
         let accepted = if is_sender_accepted { self.on_rcpt_replies(&envelope)? } else { Vec::new() };
@@ -200,7 +216,9 @@ impl OutboundTransaction<'_> {
             commands.push("DATA".into());
         }
         let mut replies = Vec::with_capacity(commands.len());
-        let sent = match self.connection.offered.pipelining {
+        // A disconnect can swallow pipelined replies, which hides the recipient that caused it.
+        let seeks_culprit = recipients.len() > 1 && self.connection.failed_recently();
+        let sent = match self.connection.offered.pipelining && !seeks_culprit {
             true => self.send_pipelined(&commands, &mut replies).await,
             false => self.send_one_by_one(&commands, &mut replies).await,
         };
@@ -220,7 +238,7 @@ impl OutboundTransaction<'_> {
         Ok(())
     }
 
-    /// Stops after a refused MAIL, and before DATA if no recipient was accepted.
+    /// Stops after a refused MAIL or a 421, and before DATA if no recipient was accepted.
     async fn send_one_by_one(
         &mut self,
         commands: &[String],
@@ -233,7 +251,7 @@ impl OutboundTransaction<'_> {
             }
             self.connection.send(format!("{line}\r\n").as_bytes()).await?;
             replies.push(self.read_reply().await?.shortened());
-            if n == 0 && !is_good(Stage::Mail, &replies[0]) {
+            if replies[n].code == 421 || !is_good(Stage::Mail, &replies[0]) {
                 break;
             }
         }
@@ -271,13 +289,31 @@ impl OutboundTransaction<'_> {
     /// Records the refused recipients and returns the accepted ones.
     fn on_rcpt_replies(&mut self, envelope: &EnvelopeReplies) -> Result<Vec<u16>, TransactionError> {
         let mut accepted = Vec::new();
-        for (&recipient, reply) in envelope.at_rcpt() {
+        for (n, &recipient) in envelope.recipients.iter().enumerate() {
+            let unasked = &envelope.recipients[n + 1..];
+            let Some(reply) = envelope.replies.get(1 + n) else {
+                self.on_break(&accepted, unasked);
+                break;
+            };
             if !self.record_reply(Stage::Rcpt, reply, &[recipient]) {
                 accepted.push(recipient);
             }
-            check_not_closing(Stage::Rcpt, reply)?;
+            check_not_closing(Stage::Rcpt, reply).inspect_err(|_| self.on_break(&accepted, unasked))?;
         }
         Ok(accepted)
+    }
+
+    /// Separates the other recipients from the one at which the connection ended.
+    fn on_break(&mut self, accepted: &[u16], unasked: &[u16]) {
+        self.split.on_break(accepted, unasked);
+        self.findings.blames_recipient = !accepted.is_empty();
+        // The other recipients' transactions will show whether the host throttles.
+        match &mut self.findings.throttling {
+            None | Some((Throttling::Stated, _)) => {}
+            throttling if !accepted.is_empty() => *throttling = None,
+            Some((evidence, _)) if !unasked.is_empty() => *evidence = Throttling::Closing,
+            Some(_) => {}
+        }
     }
 
     /// Ends a transaction whose sender or recipients were all refused.
@@ -380,20 +416,35 @@ impl OutboundTransaction<'_> {
     /// Records the result that `reply` gives to `recipients`. Returns false if they proceed
     /// instead.
     fn record_reply(&mut self, stage: Stage, reply: &ReceivedReply, recipients: &[u16]) -> bool {
+        let is_split = self.split.on_reply(stage, reply, recipients);
         let status = match delivery_status(stage, classify_reply(stage, reply.code)) {
             None => return false,
-            Some(DeliveryStatus::Failed) if self.excuse_rejection(stage, reply) => DeliveryStatus::Deferred,
+            Some(DeliveryStatus::Failed) if is_split || self.excuse_rejection(reply) => {
+                DeliveryStatus::Deferred
+            }
             Some(status) => status,
         };
+        if status == DeliveryStatus::Deferred {
+            if refuses_several_domains(reply) {
+                self.connection.note_single_domain();
+            } else if !is_split {
+                self.note_throttling(stage, reply);
+            }
+        }
         self.record(recipients, status, &Diagnostic::of_reply(reply));
         true
     }
 
-    /// Decides whether a 5xx reply only defers, because it is no verdict on the mail.
-    fn excuse_rejection(&mut self, stage: Stage, reply: &ReceivedReply) -> bool {
-        if stage == Stage::Rcpt && is_too_many(reply) {
-            return true;
+    fn note_throttling(&mut self, stage: Stage, reply: &ReceivedReply) {
+        if let Some(evidence) = Throttling::of(stage, reply, self.context.attempts)
+            && self.findings.throttling.as_ref().is_none_or(|(strongest, _)| evidence > *strongest)
+        {
+            self.findings.throttling = Some((evidence, reply.clone().shortened()));
         }
+    }
+
+    /// Decides whether a 5xx reply only defers, because it is no verdict on the mail.
+    fn excuse_rejection(&mut self, reply: &ReceivedReply) -> bool {
         if self.connection.may_be_due_to_plaintext(reply.code) {
             self.connection.insist_on_tls();
             return true;

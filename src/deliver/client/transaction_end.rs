@@ -3,6 +3,7 @@
 use std::fmt;
 
 use super::connection::ConnectionError;
+use super::throttling::Throttling;
 use crate::deliver::attempt::AttemptResult;
 use crate::deliver::diagnostic::{Diagnostic, EnhancedStatus};
 use crate::smtp::reply::ReceivedReply;
@@ -17,6 +18,17 @@ pub(crate) enum TransactionEnd {
     NotAttempted,
     /// A reused connection had ended before this transaction, which counts as no attempt.
     Stale,
+}
+
+/// The lessons of a transaction, beyond the results of its recipients.
+#[derive(Default)]
+pub(crate) struct Findings {
+    /// Deferred recipients to send again at once, one transaction per part.
+    pub(crate) parts: Vec<Vec<u16>>,
+    /// The reply that suggests throttling most strongly.
+    pub(crate) throttling: Option<(Throttling, ReceivedReply)>,
+    /// True if the host accepted a recipient and then broke off at another.
+    pub(crate) blames_recipient: bool,
 }
 
 /// The stage at which a connection was lost.

@@ -1,4 +1,4 @@
-//! Remembers how hosts behaved: BDAT support, failed TLS, lost connections.
+//! Remembers how hosts behaved: BDAT support, failed TLS, lost connections, one domain at a time.
 //!
 //! Hints are only an optimization. They are bounded, expire, and are lost at a restart or reload.
 
@@ -30,13 +30,19 @@ pub struct HostHints {
     chunks: HintTable,
     tls: HintTable,
     failures: HintTable,
+    single_domain: HintTable,
 }
 
 impl Default for HostHints {
     fn default() -> HostHints {
         let table =
             |minutes: u64| HintTable { lasts: Duration::from_secs(60 * minutes), hosts: Mutex::default() };
-        HostHints { chunks: table(24 * 60), tls: table(15), failures: table(10) }
+        HostHints {
+            chunks: table(24 * 60),
+            tls: table(15),
+            failures: table(10),
+            single_domain: table(24 * 60),
+        }
     }
 }
 
@@ -96,6 +102,20 @@ impl HostHints {
     pub fn failed_recently(&self, host: SocketAddr, now: Instant) -> bool {
         self.failures.get(("", host), now).is_some()
     }
+
+    /// Remembers that the host takes one recipient domain per transaction, at all its addresses.
+    pub fn note_single_domain(&self, host: (&str, SocketAddr), now: Instant) {
+        self.single_domain.note(any_address(host), true, now);
+    }
+
+    /// True if the host is known to take one recipient domain per transaction.
+    pub fn wants_single_domain(&self, host: (&str, SocketAddr), now: Instant) -> bool {
+        self.single_domain.get(any_address(host), now).is_some()
+    }
+}
+
+fn any_address((name, address): (&str, SocketAddr)) -> (&str, SocketAddr) {
+    (name, SocketAddr::from(([0; 4], address.port())))
 }
 
 #[cfg(test)]

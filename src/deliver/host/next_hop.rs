@@ -10,7 +10,7 @@ use crate::queue::message::{ClusterTime, Envelope, Recipient, TlsRequest};
 use crate::queue::retry::is_expired;
 use crate::queue::tables::routes::{Protocol, Route, TlsMin, TlsPolicy};
 use crate::queue::{Message, Queue};
-use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId};
+use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId, append_limits};
 
 /// After a route was set, mail has at least this long to go there, however old it is, ms: it may
 /// have been held for longer than its lifetime, or its route been wrong. An attempt is made at
@@ -91,7 +91,8 @@ pub fn next_hop_for(queue: &Queue, recipient: &Recipient, tls_request: TlsReques
     };
     let protocol = route.map_or_else(Protocol::default, |route| route.protocol);
     let spoken = if protocol == Protocol::Lmtp { "/lmtp" } else { "" };
-    let key = format!("{hosts}/{}{floor}{pinned}{spoken}{requested}", tls.word());
+    let mut key = format!("{hosts}/{}{floor}{pinned}{spoken}{requested}", tls.word());
+    append_limits(&mut key, route.map(|route| route.limits).unwrap_or_default());
     Some(NextHop { destination: key, source, tls, tls_min, pins, protocol, tls_request })
 }
 

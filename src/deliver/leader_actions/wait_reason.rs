@@ -2,14 +2,42 @@
 
 use crate::deliver::diagnostic::{Diagnostic, EnhancedStatus};
 use crate::deliver::host::next_hop::next_hop_of;
-use crate::deliver::leadership::{Leadership, down_text};
+use crate::deliver::leadership::{Leadership, down_text, pause_text};
 use crate::queue::message::{Recipient, RecipientState};
 use crate::queue::{Message, Queue};
-use crate::schedule::DownReason;
+use crate::schedule::{DownReason, Parties, Pause};
 use crate::sync::lock;
 
-/// Returns the reason that the recipient's destination is down, and its last reply, where known.
+/// Returns the pause for which a pending recipient waits.
+pub(crate) fn pause_of(
+    leadership: &Leadership,
+    queue: &Queue,
+    message: &Message,
+    recipient: u16,
+) -> Option<Pause> {
+    let is_pending = message.envelope.recipients[recipient as usize].state == RecipientState::Pending;
+    let next_hop = next_hop_of(queue, message, recipient).filter(|_| is_pending)?;
+    lock(&leadership.scheduler).pause_of(&next_hop.destination, Parties::of(message, &[recipient]))
+}
+
+/// Returns the recipient's pause or outage, and its last reply, where known.
 pub(crate) fn for_operator(
+    leadership: Option<&Leadership>,
+    queue: &Queue,
+    message: &Message,
+    recipient: u16,
+    now_ms: u64,
+) -> Option<String> {
+    let last = &message.envelope.recipients[recipient as usize].last_reply;
+    match leadership.and_then(|leadership| pause_of(leadership, queue, message, recipient)) {
+        Some(pause) if last.is_empty() => Some(pause_text(&pause, now_ms)),
+        Some(pause) => Some(format!("{}; before that: {last}", pause_text(&pause, now_ms))),
+        None => outage_and_reply(leadership, queue, message, recipient),
+    }
+}
+
+/// Returns the reason that the recipient's destination is down, and its last reply, where known.
+fn outage_and_reply(
     leadership: Option<&Leadership>,
     queue: &Queue,
     message: &Message,
@@ -37,7 +65,8 @@ pub(crate) fn for_sender(
     if last.code.is_reply() {
         return last;
     }
-    match for_operator(Some(leadership), queue, message, recipient) {
+    let paused = pause_of(leadership, queue, message, recipient).map(|pause| pause.why.to_string());
+    match paused.or_else(|| outage_and_reply(Some(leadership), queue, message, recipient)) {
         Some(text) => Diagnostic::parse(text),
         None => Diagnostic::local(EnhancedStatus::TIME_EXPIRED, fallback),
     }

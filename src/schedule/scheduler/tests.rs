@@ -11,7 +11,12 @@ fn scheduler() -> Scheduler {
 }
 
 fn job(n: u16) -> Job {
-    Job { id: MessageId::new(ClusterTime(1), 1, 1, n), recipients: vec![0], attempts: 0 }
+    Job {
+        id: MessageId::new(ClusterTime(1), 1, 1, n),
+        recipients: vec![0],
+        attempts: 0,
+        parties: Parties::default(),
+    }
 }
 
 #[test]
