@@ -14,13 +14,14 @@
 //! | `open`, `salvage` | start from an intact or a damaged directory |
 //! | `recovery`, `scan` | first step of a start: parse one segment, classify the faults of all |
 //! | `replay`, `opened` | last steps of a start: rebuild the state, update the superblock |
-//! | `dump`, `forensics` | read-only inspection |
+//! | `dump`, `forensics`, `offline` | read-only inspection |
 
 mod batch;
 mod checkpoint;
 pub mod dump;
 pub mod forensics;
 mod heads;
+pub mod offline;
 mod open;
 mod opened;
 mod reader;

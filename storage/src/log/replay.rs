@@ -9,7 +9,7 @@ use super::recovery::{FoundRecord, decode};
 use super::state::{EntrySlot, LogState, RowPlace};
 use crate::codec::{CheckpointEnd, DeletedKeys, Intent, SalvageReset, TablePart, Vote};
 use crate::erase::plan;
-use crate::error::OpenError;
+use crate::error::{Damage, OpenError};
 use crate::position::{Location, LogIndex, LogPosition, SegmentId, Term};
 use crate::record::Kind;
 
@@ -54,6 +54,55 @@ pub(super) fn replay(
         replay.apply(&found, state)?;
     }
     replay.restore(state)
+}
+
+/// The result of [`replay_remains`].
+pub(super) struct Remains {
+    /// Entries that were not truncated, also below the floor.
+    pub(super) entries: BTreeMap<LogIndex, (LogPosition, Location)>,
+    pub(super) recovered: Recovered,
+}
+
+/// Replays for reading only: tolerates missing entries and table parts, and notes them in `damage`.
+/// `state` receives the bodies and rows.
+pub(super) fn replay_remains(
+    records: Vec<FoundRecord>,
+    state: &mut LogState,
+    damage: &mut Damage,
+) -> Result<Remains, OpenError> {
+    let mut replay = Replay::default();
+    for found in records {
+        replay.apply(&found, state)?;
+    }
+    replay.restore_bodies(state);
+    let Replay { heads, mut checkpoints, committed, entries, kept, .. } = replay;
+    if let Some((number, (end, _))) = checkpoints.ends.iter_mut().next_back()
+        && checkpoints.tables.get(number).map_or(0, BTreeMap::len) != end.parts as usize
+    {
+        damage.note(format!("checkpoint {number}"), "its tables are incomplete");
+        checkpoints.tables.remove(number);
+        end.parts = 0;
+    }
+    let checkpoint = checkpoints.restore(state)?;
+    let applied = checkpoint.as_ref().map(|checkpoint| checkpoint.applied);
+    let mut next = applied.map_or(0, |at| at.index.0 + 1);
+    for (index, _) in entries.range(LogIndex(next)..) {
+        if index.0 > next {
+            damage.note(format!("entries {next} to {}", index.0 - 1), "missing");
+        }
+        next = index.0 + 1;
+    }
+    let is_here = |at: &LogPosition| entries.get(&at.index).is_some_and(|(found, _)| found == at);
+    let recovered = Recovered {
+        vote: heads.vote,
+        committed: committed.into_iter().rev().find(is_here).max(applied),
+        doubt: state.may_have_acknowledged,
+        kept: kept.filter(|_| entries.is_empty() && checkpoint.is_none()),
+        checkpoint,
+        ..Recovered::default()
+    };
+    let entries = entries.into_iter().map(|(index, (at, place))| (index, (at, place.location))).collect();
+    Ok(Remains { entries, recovered })
 }
 
 /// Location and original CRC-32 of a body.
