@@ -1,7 +1,7 @@
 //! Starts a node, in this order:
 //!
 //! 1. Open the log, salvaging it if damaged, and restore the last checkpoint.
-//! 2. Answer peers, and ask them whether this node has lost writes.
+//! 2. Answer peers, and ask them whether this node was removed or has lost writes.
 //! 3. Negotiate the first formation, if the node is empty.
 //! 4. Start Raft and apply the entries known to be committed.
 //! 5. Fetch missing bodies and erase settled ones.
@@ -13,8 +13,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use futures_util::future::BoxFuture;
-use holdfast_storage::{Identity, Log, LogIndex, OpenError, Recovered, Rows};
+use futures_util::TryFutureExt;
+use futures_util::future::{BoxFuture, try_join};
+use holdfast_storage::{Identity, Log, LogIndex, LogPosition, OpenError, Recovered, Rows};
 use openraft::{Config, SnapshotPolicy};
 
 use crate::cluster::{Cluster, ClusterShared};
@@ -31,13 +32,14 @@ use crate::quorum_contact::QuorumContact;
 use crate::raft::log_store::LogStore;
 use crate::raft::state_machine_adapter::{Raft, StartupBodies, StateMachineAdapter};
 use crate::raft::types::position;
+use crate::recovery::fencing::{RecoveryFence, is_marked_removed};
 use crate::recovery::recovery_peers::RecoveryPeers;
 use crate::recovery::{affected_messages, repair};
-use crate::settings::{ClusterSettings, StartError};
+use crate::settings::{ClusterSettings, Removal, StartError};
 use crate::snapshot::fetch;
 use crate::supervision::{self, OnFatal};
 use crate::sync::lock;
-use crate::{clock, formation, housekeeping, leadership, lease, membership, read_index_task};
+use crate::{clock, formation, housekeeping, leadership, lease, membership, read_index_task, removal};
 
 /// Time allowed for applying the committed entries after the checkpoint.
 const REPLAY_TIMEOUT: Duration = Duration::from_secs(600);
@@ -110,43 +112,73 @@ async fn boot(
         .await
         .map_err(|error| StartError::Listen { address: settings.listen.clone(), error })?;
     let config = raft_config(&settings);
-    let mut node = StartingNode::new(settings, machine, began);
+    let mut node = StartingNode::new(settings, machine, began)?;
     let (log, recovered) = node.open_log().await?;
     let Recovered { pristine, ambiguous_tail, .. } = recovered;
-    let was_salvaged = recovered.kept.is_some();
-    let committed = log.committed();
+    let found = FoundLog {
+        pristine,
+        ambiguous_tail,
+        was_salvaged: recovered.kept.is_some(),
+        committed: log.committed(),
+    };
     let (cluster, addresses) = node.restore(Arc::new(log), recovered).await?;
-    let inner = &cluster.inner;
-
-    tokio::spawn(serve(listener, inner.local.clone(), cluster.clone()));
+    tokio::spawn(serve(listener, cluster.inner.local.clone(), cluster.clone()));
     tokio::spawn(fetch::expire_stalled_snapshots(cluster.clone()));
     // Must follow `serve`, or two nodes that lost entries would wait for each other.
+    tokio::select! {
+        biased;
+        joined = join(&cluster, config, addresses, found) => joined?,
+        removal = cluster.removed() => return Err(removal.into()),
+    }
+    Ok(cluster)
+}
+
+/// The state of the log when it was opened.
+struct FoundLog {
+    pristine: bool,
+    ambiguous_tail: bool,
+    was_salvaged: bool,
+    committed: Option<LogPosition>,
+}
+
+/// Runs the steps that depend on peers. A removed node could wait in them without end.
+async fn join(
+    cluster: &Cluster,
+    config: Config,
+    addresses: BTreeMap<u64, String>,
+    found: FoundLog,
+) -> Result<(), StartError> {
+    let FoundLog { pristine, ambiguous_tail, was_salvaged, committed } = found;
+    let inner = &cluster.inner;
     if !pristine {
         let peers = RecoveryPeers::new(inner.local.clone(), inner.startup_members.clone(), cluster.peers());
-        repair::detect_lost_writes(&cluster, peers, ambiguous_tail).await.map_err(StartError::State)?;
+        // Before Raft starts, or two dropped nodes would form a quorum of their own.
+        let membership = cluster.check_membership().map_err(StartError::Removed);
+        let writes = repair::detect_lost_writes(cluster, peers, ambiguous_tail).map_err(StartError::State);
+        try_join(membership, writes).await?;
     }
-    let forms_cluster = match formation::state(&cluster) {
+    let forms_cluster = match formation::state(cluster) {
         FormationState::Formed(_) => false,
-        FormationState::Pristine | FormationState::Prepared => formation::negotiate(&cluster).await?,
+        FormationState::Pristine | FormationState::Prepared => formation::negotiate(cluster).await?,
     };
-    repair::repair_entry_bodies(&cluster).await.map_err(StartError::State)?;
+    repair::repair_entry_bodies(cluster).await.map_err(StartError::State)?;
     let lost_entries = was_salvaged || inner.log.doubt().is_some();
 
-    start_raft(&cluster, config, addresses).await?;
+    start_raft(cluster, config, addresses).await?;
     if forms_cluster {
         let formed = cluster.raft().initialize(inner.configured.clone()).await;
         formed.map_err(|e| StartError::State(format!("first formation: {e}")))?;
     }
     // Nothing may read the state before it has reached the last known commit.
     if let Some(committed) = committed {
-        wait_until_applied(&cluster, committed.index).await?;
+        wait_until_applied(cluster, committed.index).await?;
     }
     if lost_entries {
-        repair::catch_up(&cluster).await;
+        repair::catch_up(cluster).await;
     }
-    finish_recovery(&cluster).await?;
-    schedule_elections(&cluster);
-    Ok(cluster)
+    finish_recovery(cluster).await?;
+    schedule_elections(cluster);
+    Ok(())
 }
 
 /// A node whose state is not restored yet. It can ask its peers but does not answer them.
@@ -155,12 +187,26 @@ struct StartingNode {
     machine: Arc<Mutex<dyn StateMachine>>,
     began: Instant,
     local: Arc<LocalNode>,
+    fence: RecoveryFence,
     /// The other members in the node file.
     peers: BTreeMap<u64, Peer>,
 }
 
 impl StartingNode {
-    fn new(settings: ClusterSettings, machine: Arc<Mutex<dyn StateMachine>>, began: Instant) -> StartingNode {
+    fn new(
+        mut settings: ClusterSettings,
+        machine: Arc<Mutex<dyn StateMachine>>,
+        began: Instant,
+    ) -> Result<StartingNode, StartError> {
+        if is_marked_removed(&*settings.disk)? {
+            return Err(Removal::Recorded.into());
+        }
+        let fence = RecoveryFence::load(&*settings.disk)?;
+        if fence.is_unfinished {
+            return Err(StartError::UnfinishedRecovery);
+        }
+        // The node file may still list them, and no repair may rely on their logs.
+        settings.members.retain(|id, _| !fence.dropped.contains(id));
         let local = Arc::new(LocalNode {
             cluster: settings.cluster.clone(),
             id: settings.id,
@@ -170,25 +216,32 @@ impl StartingNode {
             isolation: Default::default(),
         });
         let peers = peers_of(&local, &settings.members);
-        StartingNode { settings, machine, began, local, peers }
+        Ok(StartingNode { settings, machine, began, local, fence, peers })
     }
 
     /// Opens the log. A damaged log is salvaged once the peers' answers show that this is safe.
-    async fn open_log(&mut self) -> Result<(Log, Recovered), OpenError> {
+    async fn open_log(&mut self) -> Result<(Log, Recovered), StartError> {
         let (disk, options) = (self.settings.disk.clone(), self.settings.log.clone());
         let identity = Identity { cluster: self.local.cluster.clone(), node: self.local.id };
         let mut damage = match Log::open(disk.clone(), identity.clone(), options.clone()) {
             Err(OpenError::Lost(damage)) => damage,
-            opened => return opened,
+            opened => return Ok(opened?),
         };
         affected_messages::name(&mut damage, &*disk, &options.keys, &*lock(&self.machine));
         if self.peers.is_empty() {
-            return Err(OpenError::Lost(damage));
+            return Err(OpenError::Lost(damage).into());
         }
         tracing::error!(%damage, "the log is damaged; this node asks the others before it takes part");
         let peers = RecoveryPeers::new(self.local.clone(), None, self.peers.clone());
-        let reset = repair::reset(peers, &damage).await;
-        Log::salvage(disk, identity, options, reset)
+        let last = damage.last.map(|at| at.term);
+        let reset = tokio::select! {
+            biased;
+            reset = repair::reset(peers, &damage) => reset,
+            removal = removal::watch(&self.local, &*disk, &self.peers, last) => return Err(removal.into()),
+        };
+        // A removed node keeps its log for an export, because it would never get a snapshot.
+        removal::check(&self.local, &*disk, &self.peers, last).await?;
+        Ok(Log::salvage(disk, identity, options, reset)?)
     }
 
     /// Restores the last checkpoint. Returns a handle without Raft, and the addresses of its peers.
@@ -197,8 +250,9 @@ impl StartingNode {
         log: Arc<Log>,
         recovered: Recovered,
     ) -> Result<(Cluster, BTreeMap<u64, String>), StartError> {
-        let StartingNode { settings, machine, began, local, mut peers } = self;
-        let ClusterSettings { id, members: configured, index, reserve_bytes, election_ms, .. } = settings;
+        let StartingNode { settings, machine, began, local, fence, mut peers } = self;
+        let ClusterSettings { id, members: configured, disk, index, reserve_bytes, election_ms, .. } =
+            settings;
         let rows = Arc::new(Rows::new(log.clone(), Some(index), reserve_bytes));
         let (state_machine, applied) =
             StateMachineAdapter::restore(machine.clone(), log.clone(), rows.clone(), recovered.checkpoint)
@@ -215,6 +269,9 @@ impl StartingNode {
         let inner = ClusterShared {
             id,
             log,
+            disk,
+            fence,
+            has_one_voter: AtomicBool::new(false),
             rows,
             machine,
             state_machine,

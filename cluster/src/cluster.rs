@@ -1,11 +1,12 @@
 //! The [`Cluster`] handle: shared state and simple queries. Its other methods are in `proposal`,
-//! `membership`, `leadership`, `hand_over`, `status` and `read_index_task`.
+//! `membership`, `removal`, `leadership`, `hand_over`, `status` and `read_index_task`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+use holdfast_storage::disk::Disk;
 use holdfast_storage::encryption::KeyId;
 use holdfast_storage::{Bytes, Log, LogIndex, ReadError, Rows, ScrubReport, SpaceReport, Term};
 use openraft::ServerState;
@@ -21,6 +22,7 @@ use crate::placement::{Member, is_placed};
 use crate::raft::state_machine_adapter::{Raft, StateMachineAdapter};
 use crate::raft::types::position;
 use crate::read_index::ReadIndex;
+use crate::recovery::fencing::RecoveryFence;
 use crate::snapshot::transfer::{IncomingSnapshot, OutgoingSnapshots};
 use crate::sync::lock;
 
@@ -28,6 +30,11 @@ use crate::sync::lock;
 pub(crate) struct ClusterShared {
     pub(crate) id: u64,
     pub(crate) log: Arc<Log>,
+    pub(crate) disk: Arc<dyn Disk>,
+    /// The nodes and terms that a forced recovery on this node left behind.
+    pub(crate) fence: RecoveryFence,
+    /// See [`Cluster::has_one_voter`].
+    pub(crate) has_one_voter: AtomicBool,
     pub(crate) rows: Arc<Rows>,
     pub(crate) machine: Arc<Mutex<dyn StateMachine>>,
     /// The snapshot being received.
@@ -179,7 +186,13 @@ impl Cluster {
     /// scheduled.
     pub fn placed(&self) -> Option<(Term, Option<LogIndex>)> {
         let PlacedIndex { term, index } = *self.placement_waiter().placed_index.borrow();
-        Some((term?, index))
+        // A sole voter places nothing and takes no mail, but must send its own DSNs.
+        Some((term?, if self.has_one_voter() { Some(LogIndex(u64::MAX)) } else { index }))
+    }
+
+    /// True if the cluster has a single voter, as after a forced recovery.
+    pub fn has_one_voter(&self) -> bool {
+        self.inner.has_one_voter.load(Ordering::Relaxed)
     }
 
     /// Members that vote.

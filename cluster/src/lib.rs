@@ -16,9 +16,9 @@
 //! | `proposal`, `backpressure`, `placement` | from a command to its receipt |
 //! | `lease`, `leadership`, `hand_over` | the right to deliver, and its transfer |
 //! | `quorum_contact`, `read_index`, `read_index_task` | freshness of this node's view |
-//! | `membership` | adding and removing nodes |
+//! | `membership`, `removal` | adding and removing nodes; how a removed node finds out |
 //! | `housekeeping`, `retention`, `snapshot` | checkpoints, purging, catching up |
-//! | `recovery` | repair of a damaged log |
+//! | `recovery` | repair of a damaged log; forced recovery |
 //! | `drill` | faults on request |
 //! | `raft`, `peer` | openraft's storage and network |
 //! | `net`, `clock`, `blocking`, `sync`, `limits` | system access and constants |
@@ -49,6 +49,7 @@ mod raft;
 mod read_index;
 mod read_index_task;
 pub mod recovery;
+mod removal;
 mod retention;
 mod settings;
 mod snapshot;
@@ -75,5 +76,5 @@ pub use peer::tls::{PeerTls, TlsFault, node_name};
 pub use placement::receipt::Receipt;
 pub use placement::{Member, Placement};
 pub use proposal::{Fence, ProposeError, Proposed};
-pub use settings::{ClusterSettings, StartError};
+pub use settings::{ClusterSettings, Removal, StartError};
 pub use status::{ClusterReport, FOLLOWER, NodeReport, RECOVERING};

@@ -4,6 +4,7 @@
 //! Unless forced, a change must leave a quorum and a placement among the reachable nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -141,7 +142,11 @@ impl Cluster {
     /// A node that is new must not be needed from its first moment on: if it dies then, nobody could take it out again.
     async fn answering_but(&self, new: u64) -> BTreeSet<u64> {
         let mut answering = self.answering().await;
-        answering.remove(&new);
+        // A sole voter can only grow by a node that it needs at once.
+        match self.has_one_voter() {
+            true => answering.insert(new),
+            false => answering.remove(&new),
+        };
         answering
     }
 
@@ -231,8 +236,19 @@ impl Cluster {
         if let Err(why) = can_join(id, &member, &members, &voters) {
             return refused(why);
         }
+        if let Some(highest) = self.inner.fence.dropped.last().filter(|highest| id <= **highest) {
+            return refused(format!(
+                "ids are never used again, and `cluster recover` dropped node {highest}: take {} or higher",
+                highest + 1
+            ));
+        }
         let mut after = self.voting(&voters);
         after.insert(id, member.clone());
+        if self.has_one_voter() && !force && !is_placed(after.values().map(|member| &member.placement)) {
+            return refused(format!(
+                "node {id} shares power or network with the only voter: add a node that differs in both, or --force"
+            ));
+        }
         if let Err(why) = keeps_quorum_and_placement(&after, &self.answering_but(id).await)
             && !force
         {
@@ -435,7 +451,7 @@ async fn committed(
     }
 }
 
-/// Keeps the connections to peers those of the membership. Ends with the node.
+/// Keeps the peer connections and `has_one_voter` in step with the membership. Ends with the node.
 pub(crate) async fn track_peers(cluster: Cluster, raft: Raft, mut addresses: BTreeMap<u64, String>) {
     let mut metrics = raft.server_metrics();
     loop {
@@ -446,6 +462,7 @@ pub(crate) async fn track_peers(cluster: Cluster, raft: Raft, mut addresses: BTr
             .filter(|(id, _)| **id != cluster.inner.id)
             .map(|(id, member)| (*id, member.address.clone()))
             .collect();
+        cluster.inner.has_one_voter.store(raft.voter_ids().count() == 1, Ordering::Relaxed);
         // A node that has no membership yet goes by its file.
         if !wanted.is_empty() && wanted != addresses {
             let mut peers = lock(&cluster.inner.peers);

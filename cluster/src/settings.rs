@@ -42,6 +42,26 @@ pub struct ClusterSettings {
     pub checkpoint_after: Duration,
 }
 
+/// The evidence that a node is no longer a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Removal {
+    /// `cluster remove` took it out.
+    #[error("this node was removed from the cluster, as its leader, node {by}, confirms")]
+    Removed {
+        /// The leader that said so.
+        by: u64,
+    },
+    /// `cluster recover` dropped it.
+    #[error("this node was removed from the cluster by `cluster recover` on node {by}")]
+    Dropped {
+        /// The survivor.
+        by: u64,
+    },
+    /// An earlier run learned one of the above.
+    #[error("this node was removed from the cluster, as the file REMOVED in its data directory records")]
+    Recorded,
+}
+
 /// Reason why a node cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -65,6 +85,12 @@ pub enum StartError {
         /// The peer that lists this node as a member.
         by: u64,
     },
+    /// The node is no longer a member.
+    #[error(transparent)]
+    Removed(#[from] Removal),
+    /// A forced recovery has not finished.
+    #[error("`holdfast cluster recover` was interrupted on this node; run it again")]
+    UnfinishedRecovery,
     /// The state on disk does not decode, or Raft did not start.
     #[error("{0}")]
     State(String),

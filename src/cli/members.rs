@@ -4,7 +4,7 @@ use clap::Subcommand;
 
 use super::access::{Access, ask, ask_each, ask_member};
 use super::parse::host_and_port;
-use super::print;
+use super::{print, recover};
 use crate::admin::api::Request;
 use crate::operations::members::NewMember;
 
@@ -45,6 +45,9 @@ pub(super) enum ClusterCommand {
         #[command(flatten)]
         access: Access,
     },
+    /// Make a stopped node the only member, after the majority is lost for good. Mail that only
+    /// the other nodes stored is not recovered
+    Recover(recover::RecoverOptions),
     /// Transfer leadership to another node
     Transfer {
         /// Id of the next leader [default: the node with the longest log]
@@ -94,6 +97,7 @@ pub(super) fn run_cluster(command: ClusterCommand) -> anyhow::Result<()> {
             print::left(&answer, access.json);
             Ok(())
         }
+        ClusterCommand::Recover(options) => recover::run(&options),
         ClusterCommand::Transfer { to, access } => {
             let answer = ask(&access, &Request::ClusterTransfer { to }, true)?;
             print::leader(&answer, access.json);

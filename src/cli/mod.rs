@@ -1,4 +1,4 @@
-//! The command line. Exit status: 0 done, 1 failed, 2 usage, 3 outcome unknown.
+//! The command line. Exit status: 0 done, 1 failed, 2 usage, 3 outcome unknown, 5 node removed.
 //!
 //! The doc comments of commands and arguments are the `--help` text and `src/docs/commands.md`.
 //!
@@ -7,6 +7,7 @@
 //! | `routes`, `mailboxes`, `queue`, `members` | commands for a running cluster |
 //! | `drill`, `trace`, `audit`, `pki` | drills, proof, operators and certificates |
 //! | `init`, `store`, `tlsa` | commands that work on local files |
+//! | `export`, `recover`, `rescue_text` | rescue from a surviving data directory |
 //! | `access` | the connection to the admin port |
 //! | `parse`, `print` | argument values and output |
 
@@ -18,6 +19,7 @@ macro_rules! println {
 mod access;
 mod audit;
 mod drill;
+mod export;
 pub(crate) mod init;
 mod mailboxes;
 mod members;
@@ -25,6 +27,8 @@ mod parse;
 mod pki;
 mod print;
 mod queue;
+mod recover;
+mod rescue_text;
 mod routes;
 mod store;
 mod tlsa;
@@ -88,7 +92,7 @@ enum Command {
     /// List, retry and remove queued messages, like mailq, postqueue and postsuper
     #[command(subcommand)]
     Queue(queue::QueueCommand),
-    /// Add and remove nodes, and transfer leadership
+    /// Add and remove nodes, transfer leadership, and recover from a lost majority
     #[command(subcommand)]
     Cluster(members::ClusterCommand),
     /// Take a node out of service for maintenance, and back into service
@@ -111,7 +115,7 @@ enum Command {
     /// Print DNS records for a node's SMTP certificates
     #[command(subcommand)]
     Tls(TlsCommand),
-    /// Inspect a data directory without changing it
+    /// Inspect a data directory or export its mail, without changing it
     #[command(subcommand)]
     Store(store::StoreCommand),
     /// A customer's server for the demonstration
@@ -143,6 +147,9 @@ pub fn main() -> ExitCode {
         Ok(code) => code,
         Err(e) => {
             eprintln!("holdfast: {e:#}");
+            if e.is::<node::RemovedNode>() {
+                return ExitCode::from(node::RemovedNode::EXIT_STATUS);
+            }
             let unknown = e.downcast_ref::<RequestFailed>().is_some_and(|refused| refused.0.unknown);
             ExitCode::from(if unknown { 3 } else { 1 })
         }

@@ -1,4 +1,4 @@
-//! `holdfast store`: inspects a data directory without changing it.
+//! `holdfast store`: inspects or exports a data directory without changing it.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use clap::Subcommand;
 use holdfast_cluster::recovery::affected_messages;
 use holdfast_storage::OpenError;
 
-use super::print;
+use super::{export, print};
 use crate::node::at_rest_keys;
 use crate::queue::Queue;
 
@@ -35,10 +35,14 @@ pub(super) enum StoreCommand {
         #[arg(long)]
         json: bool,
     },
+    /// Save a stopped node's undelivered mail as files, or hand it to a relay. Exit with 1 if
+    /// anything is damaged or not taken
+    Export(export::ExportOptions),
 }
 
 pub(super) fn run(command: StoreCommand) -> anyhow::Result<()> {
     match command {
+        StoreCommand::Export(options) => export::run(&options),
         StoreCommand::Check { dir, key_file, json } => check(&dir, &key_file.unwrap_or_default(), json),
         StoreCommand::Dump { dir, key_file, json } => dump(&dir, &key_file.unwrap_or_default(), json),
     }

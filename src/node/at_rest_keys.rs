@@ -12,11 +12,16 @@ use crate::config::secret_file;
 /// # Errors
 /// If it cannot be read, anybody may read it, or it is no keyring.
 pub fn keyring(file: &Path) -> anyhow::Result<Keyring> {
+    named_keyring("[storage] key_file", file)
+}
+
+/// As [`keyring`]; errors name `setting` as the origin of `file`.
+pub(crate) fn named_keyring(setting: &str, file: &Path) -> anyhow::Result<Keyring> {
     if file.as_os_str().is_empty() {
         return Ok(Keyring::default());
     }
-    let text = secret_file::read("[storage] key_file", file)?;
-    Keyring::parse(&text).with_context(|| format!("[storage] key_file = {}", file.display()))
+    let text = secret_file::read(setting, file)?;
+    Keyring::parse(&text).with_context(|| format!("{setting} = {}", file.display()))
 }
 
 #[cfg(test)]

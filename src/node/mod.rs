@@ -12,6 +12,7 @@
 //! | `capacity`, `leadership` | disk space of the cluster; handing leadership over |
 //! | `status`, `cluster_readiness` | what this node tells its peers, and learns from them |
 //! | `feature_level` | raising the feature level of a new or upgraded cluster |
+//! | `removal` | the exit of a node that is no longer a member |
 //! | `erasure_log` | the mail log's `erased` lines |
 
 pub mod at_rest_keys;
@@ -24,6 +25,7 @@ mod leadership;
 mod listeners;
 mod mail_service;
 mod reload;
+mod removal;
 mod settings;
 mod signals;
 mod status;
@@ -33,7 +35,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use anyhow::Context;
-use holdfast_cluster::{Cluster, PeerTls};
+use holdfast_cluster::{Cluster, PeerTls, StartError};
 use holdfast_storage::disk::os::OsDisk;
 use holdfast_storage::index::EncryptedIndexStore;
 use holdfast_storage::index::sled::SledDirectory;
@@ -55,6 +57,7 @@ use crate::reloadable::Reloadable;
 use crate::tls::certificate;
 
 pub(crate) use mail_service::MailService;
+pub(crate) use removal::RemovedNode;
 pub(crate) use settings::{NodeStorage, cluster_settings};
 
 /// Open files besides the SMTP connections: log segments, the index, peers and DNS queries.
@@ -97,7 +100,10 @@ pub fn run(file: &Path) -> anyhow::Result<()> {
         let listener = runtime.block_on(listener::bind(address)).map_err(anyhow::Error::msg)?;
         runtime.spawn(health::run(listener, readiness.clone()));
     }
-    let cluster = holdfast_cluster::start(settings, queue.clone())?;
+    let cluster = match holdfast_cluster::start(settings, queue.clone()) {
+        Err(StartError::Removed(why)) => return Err(RemovedNode::new(&config, why).into()),
+        started => started?,
+    };
     stopping.abort();
     let node = JoinedNode { file, config, stamps, peer_tls, certificates, log, queue, cluster };
     runtime.block_on(node.serve(signals, &readiness))
@@ -158,7 +164,7 @@ impl JoinedNode<'_> {
         let reload = Reload {
             file: file.into(),
             newest: (config.clone(), stamps),
-            config,
+            config: config.clone(),
             peer_tls,
             admin_tls,
             operations,
@@ -166,10 +172,13 @@ impl JoinedNode<'_> {
             factory: mail.listeners.clone(),
             listeners,
         };
-        reload::until_stop(signals, reload).await;
+        let removed = tokio::select! {
+            () = reload::until_stop(signals, reload) => None,
+            why = cluster.removed() => Some(why),
+        };
         tracing::info!("stopping");
         mail.stop(&cluster).await;
-        Ok(())
+        removed.map_or(Ok(()), |why| Err(RemovedNode::new(&config, why).into()))
     }
 }
 

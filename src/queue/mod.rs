@@ -29,7 +29,7 @@ pub mod ids;
 mod invariants;
 pub mod ledger;
 pub mod message;
-mod message_store;
+pub(crate) mod message_store;
 pub mod pieces;
 pub mod retry;
 pub mod settlement;

@@ -118,6 +118,11 @@ impl Intake {
         self.cluster.space().free_bytes < self.reserve_bytes
     }
 
+    /// True if the cluster has no second voter to store a copy.
+    pub(super) fn has_one_voter(&self) -> bool {
+        self.cluster.has_one_voter()
+    }
+
     /// Returns the time since the last sign of a quorum.
     pub(super) fn quorum_age(&self) -> Duration {
         self.cluster.quorum_age()

@@ -4,7 +4,7 @@
 //! | --- | --- | --- |
 //! | `Drained`, `Stopping` | [`Admission`] | 421, after `[smtp] stop_delay` |
 //! | `DiskFull`, `ClusterFull` | [`Intake::not_accepting`] | 452 to MAIL |
-//! | `NoQuorum`, `CatchingUp` | [`Intake::not_accepting`] | 451 to MAIL |
+//! | `NoQuorum`, `NoPlacement` with one voter, `CatchingUp` | [`Intake::not_accepting`] | 451 to MAIL |
 //! | `NoQuorum`, on a cut-off leader | [`Intake::why_not`] | a delay, until the row above applies |
 //! | no room on the leader, `NoPlacement` | `node/cluster_readiness.rs` | no 250 after the data |
 //! | `TooManySessions` | [`SessionLimits`] | 421 |
@@ -70,7 +70,8 @@ pub enum NotAccepting {
 
 impl NotAccepting {
     /// The reasons that a node publishes to its peers: those of [`Intake::not_accepting`].
-    const PUBLISHED: [Self; 4] = [Self::DiskFull, Self::ClusterFull, Self::NoQuorum, Self::CatchingUp];
+    const PUBLISHED: [Self; 5] =
+        [Self::DiskFull, Self::ClusterFull, Self::NoQuorum, Self::NoPlacement, Self::CatchingUp];
 
     /// Returns true if disk space or queue space is lacking.
     pub fn is_no_room(&self) -> bool {
@@ -172,6 +173,10 @@ impl Intake {
         if self.quorum_age() > QUORUM_LOST_AFTER {
             let reply = Reply::new(451, "4.3.0", "Error: no quorum, try again later");
             return Some((NotAccepting::NoQuorum, reply));
+        }
+        if self.has_one_voter() {
+            let reply = Reply::new(451, "4.3.0", "Error: no second node, try again later");
+            return Some((NotAccepting::NoPlacement, reply));
         }
         if self.time_behind() > CATCH_UP_GRACE {
             let reply = Reply::new(451, "4.3.0", "Error: catching up, try again later");

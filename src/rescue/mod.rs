@@ -1,1 +1,16 @@
-//! Export and recovery from a surviving data directory.
+//! Export and recovery from a surviving data directory. Everything here works on a stopped node.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `survivor` | the queue that a directory's checkpoint and entries yield |
+//! | `inventory` | its messages, verified; also those that damage has cut off from the queue |
+//! | `folder` | `store export --to`: message and envelope files |
+//! | `relay`, `journal` | `store export --send-to`: the SMTP client, and its record of hand-offs |
+//! | `recover` | `cluster recover`: the checks, and the state that the survivor continues with |
+
+pub mod folder;
+pub mod inventory;
+pub mod journal;
+pub mod recover;
+pub mod relay;
+pub mod survivor;

@@ -1,13 +1,15 @@
 //! Pure. Decides what a peer may ask. Its certificate proves its id; the log gives it its rights.
 //!
-//! | request | member | unconfirmed | outsider |
-//! | --- | --- | --- | --- |
-//! | `Propose`, `Body`, `Digest`, `ReadIndex` | yes | no | no |
-//! | appends, votes, snapshots, `TransferLeader`, `Prepare` | yes | yes | no |
-//! | `Past`, `Members`, `Seen`, `Status` | yes | yes | yes |
+//! | request | member | unconfirmed | outsider | fenced |
+//! | --- | --- | --- | --- | --- |
+//! | `Propose`, `Body`, `Digest`, `ReadIndex` | yes | no | no | no |
+//! | appends, votes, snapshots, `TransferLeader`, `Prepare` | yes | yes | no | no |
+//! | `Past`, `Members`, `Seen`, `Status` | yes | yes | yes | no |
+//! | `Standing` | yes | yes | yes | yes |
 //!
 //! The second row lets a lagging node elect and follow a leader that joined meanwhile (Raft §6).
 //! The third row changes nothing and reveals no mail; joining and recovering nodes need it.
+//! A fenced node must not even learn the term, because it could then hold an election above it.
 
 use std::time::Duration;
 
@@ -26,6 +28,8 @@ pub(crate) enum PeerAccess {
     Unconfirmed,
     /// No member by an up-to-date log: removed, or never added.
     Outsider,
+    /// Part of a cluster that a forced recovery abandoned.
+    Fenced,
 }
 
 impl PeerAccess {
@@ -39,7 +43,7 @@ impl PeerAccess {
 
     /// True if the peer may act as a candidate or leader, which includes sending appends.
     pub(crate) fn may_lead(self) -> bool {
-        self != PeerAccess::Outsider
+        matches!(self, PeerAccess::Member | PeerAccess::Unconfirmed)
     }
 
     /// True if `request` is to be served.
@@ -55,7 +59,10 @@ impl PeerAccess {
             | PeerRequest::Snapshot { .. }
             | PeerRequest::TransferLeader { .. }
             | PeerRequest::Prepare => self.may_lead(),
-            PeerRequest::Past | PeerRequest::Members | PeerRequest::Seen | PeerRequest::Status => true,
+            PeerRequest::Past | PeerRequest::Members | PeerRequest::Seen | PeerRequest::Status => {
+                self != PeerAccess::Fenced
+            }
+            PeerRequest::Standing { .. } => true,
         }
     }
 }
@@ -81,7 +88,7 @@ mod tests {
     use holdfast_storage::LogIndex;
     use holdfast_storage::codec::Vote;
 
-    use super::PeerAccess::{Member, Outsider, Unconfirmed};
+    use super::PeerAccess::{Fenced, Member, Outsider, Unconfirmed};
     use super::*;
     use crate::peer::frame::VoteRequest;
 
@@ -89,8 +96,9 @@ mod tests {
 
     #[test]
     fn membership_decides_each_kind_of_request() {
-        let peers = [Member, Unconfirmed, Outsider];
-        let (members, leaders, all) = ([true, false, false], [true, true, false], [true; 3]);
+        let peers = [Member, Unconfirmed, Outsider, Fenced];
+        let (members, leaders) = ([true, false, false, false], [true, true, false, false]);
+        let unfenced = [true, true, true, false];
         let vote = Vote::default();
         let candidacy = VoteRequest { vote, last: None, transfer: false };
         for (request, expected) in [
@@ -104,10 +112,11 @@ mod tests {
             (PeerRequest::Snapshot { vote, last: None, parts: 1 }, leaders),
             (PeerRequest::TransferLeader { from: vote, to: 2, last: None }, leaders),
             (PeerRequest::Prepare, leaders),
-            (PeerRequest::Past, all),
-            (PeerRequest::Members, all),
-            (PeerRequest::Seen, all),
-            (PeerRequest::Status, all),
+            (PeerRequest::Past, unfenced),
+            (PeerRequest::Members, unfenced),
+            (PeerRequest::Seen, unfenced),
+            (PeerRequest::Status, unfenced),
+            (PeerRequest::Standing { last: None }, [true; 4]),
         ] {
             assert_eq!(peers.map(|peer| peer.allows(&request)), expected, "{request:?}");
         }

@@ -111,6 +111,36 @@ pub(crate) enum PeerRequest {
     Members,
     /// How many entries has the leader applied? See [`crate::read_index`].
     ReadIndex,
+    /// Is the asking node, whose last entry has this term, still a member? See [`crate::removal`].
+    Standing {
+        last: Option<Term>,
+    },
+}
+
+impl PeerRequest {
+    /// Returns the term of a request that goes to Raft.
+    pub(crate) fn term(&self) -> Option<Term> {
+        match self {
+            PeerRequest::PreVote(request) | PeerRequest::Vote(request) => Some(request.vote.term),
+            PeerRequest::TransferLeader { from: vote, .. } | PeerRequest::Snapshot { vote, .. } => {
+                Some(vote.term)
+            }
+            _ => None,
+        }
+    }
+}
+
+/// A peer's verdict on the membership of the asking node.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub(crate) enum Standing {
+    /// It is a member, may become one, or the peer cannot tell.
+    NotRuledOut,
+    /// The peer does not list it, but only this leader can be sure.
+    AskLeader { id: u64, address: String },
+    /// The peer leads, and does not list it.
+    Removed,
+    /// A forced recovery on the peer dropped it.
+    Dropped,
 }
 
 /// What a node knows of itself and of the one that asked; see [`crate::recovery::repair`].
@@ -177,6 +207,7 @@ pub(crate) enum PeerResponse {
     Members(KnownMembers),
     /// So many entries; none from whoever does not lead for certain.
     Applied(Option<u64>),
+    Standing(Standing),
 }
 
 /// A membership that a node knows.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_storage::codec::{Vote, decode, encode};
-use holdfast_storage::{LogIndex, LogPosition, ReadError};
+use holdfast_storage::{LogIndex, LogPosition, ReadError, Term};
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
 
@@ -21,7 +21,7 @@ use crate::raft::types::{Proposal, TypeConfig, log_id, position, raft_vote, stor
 use crate::recovery::repair;
 use crate::snapshot::fetch::{self, InstallError};
 use crate::snapshot::parts::SnapshotPart;
-use crate::{clock, formation};
+use crate::{clock, formation, removal};
 
 /// An answer and the raw bytes that follow it.
 type Response = (PeerResponse, Bytes);
@@ -36,12 +36,15 @@ fn failed(why: &dyn Display) -> Response {
 
 /// Answers one request of node `from`.
 pub(super) async fn respond(cluster: &Cluster, request: PeerRequest, raw: Bytes, from: u64) -> Response {
-    if !access_of(cluster, from).allows(&request) {
+    if !access_of(cluster, from, request.term()).allows(&request) {
         tracing::debug!(from, ?request, "refused a request of a node that is not a member");
         return plain(access::refusal(&request, from));
     }
     match (request, cluster.inner.raft.get()) {
         (PeerRequest::Past, _) => plain(PeerResponse::Past(formation::state(cluster))),
+        (PeerRequest::Standing { last }, _) => {
+            plain(PeerResponse::Standing(removal::answer(cluster, from, last)))
+        }
         // Served before Raft runs, because two starting nodes may each need the other's bodies.
         (PeerRequest::Body(index), _) => body(cluster, index, from),
         (PeerRequest::Members, _) => {
@@ -83,7 +86,12 @@ pub(super) async fn respond(cluster: &Cluster, request: PeerRequest, raw: Bytes,
 }
 
 /// Classifies node `from`. Runs for every frame, so a removal also affects open connections.
-pub(super) fn access_of(cluster: &Cluster, from: u64) -> PeerAccess {
+pub(super) fn access_of(cluster: &Cluster, from: u64, term: Option<Term>) -> PeerAccess {
+    let fence = &cluster.inner.fence;
+    // The term also catches nodes that joined the abandoned cluster without this node's knowledge.
+    if fence.dropped.contains(&from) || term.is_some_and(|term| term < fence.term) {
+        return PeerAccess::Fenced;
+    }
     if is_member(cluster, from) {
         return PeerAccess::Member;
     }

@@ -158,11 +158,10 @@ async fn serve_appends(
     let read = async move {
         let mut reader = reader;
         loop {
-            let frame = reader.next().await?;
-            if !access_of(&receiver, from).may_lead() {
+            let request = parse_append(reader.next().await?)?;
+            if !access_of(&receiver, from, Some(stored_vote(&request.vote).term)).may_lead() {
                 return Err(access::not_a_member(from));
             }
-            let request = parse_append(frame)?;
             // A failed write stops the node, so the check comes before Raft. Heartbeats use another
             // stream.
             if !request.entries.is_empty() && !has_room(&receiver.inner, &request) {

@@ -1,0 +1,217 @@
+//! `holdfast store export`: saves or relays the waiting mail of a stopped node.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{anyhow, bail};
+use clap::{ArgGroup, Args, ValueEnum};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::parse::host_and_port;
+use super::rescue_text::{counted, loss, may_be_missing, print_extent, print_uncommitted};
+use crate::deliver::tls::client::CertificateCheck;
+use crate::deliver::tls::requirement::TlsRequirement;
+use crate::maillog::sanitize;
+use crate::node::at_rest_keys;
+use crate::rescue::folder::Folder;
+use crate::rescue::inventory::{self, Finding};
+use crate::rescue::journal::Journal;
+use crate::rescue::relay::{Relay, RelayCounts, RelaySettings};
+use crate::rescue::survivor::Survivor;
+use crate::smtp::address::is_domain;
+
+#[derive(Args)]
+#[command(group = ArgGroup::new("target").args(["to", "send_to"]).required(true).multiple(true))]
+pub(super) struct ExportOptions {
+    /// The data directory of a stopped node
+    dir: PathBuf,
+    /// Write ID.eml and ID.json for each message to this folder
+    #[arg(long, value_name = "FOLDER")]
+    to: Option<PathBuf>,
+    /// Hand the messages to this SMTP relay; a repeated run skips what was taken
+    #[arg(long, value_name = "HOST:PORT")]
+    send_to: Option<String>,
+    /// The file with the directory's at-rest keys
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    /// The record of what was taken [default: ~/.local/state/holdfast/sent-CLUSTER]
+    #[arg(long, value_name = "FILE", requires = "send_to")]
+    journal: Option<PathBuf>,
+    /// TLS to the relay; REQUIRETLS mail and logins need `verify`
+    #[arg(long, value_name = "POLICY", default_value = "opportunistic", requires = "send_to")]
+    tls: RelayTls,
+    /// With --tls verify, also trust the authorities in this PEM file
+    #[arg(long, value_name = "FILE", requires = "send_to")]
+    ca: Option<PathBuf>,
+    /// Log in to the relay; the file has a line `HOST NAME:PASSWORD`
+    #[arg(long, value_name = "FILE", requires = "send_to")]
+    credentials: Option<PathBuf>,
+    /// The name in EHLO
+    #[arg(long, value_name = "NAME", default_value = "localhost", requires = "send_to")]
+    helo: String,
+    /// Print JSON, one object a line; the last is the summary
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
+enum RelayTls {
+    None,
+    Opportunistic,
+    Require,
+    Verify,
+}
+
+/// The findings of an export.
+#[derive(Default, Serialize)]
+struct Counts {
+    messages: usize,
+    bytes: u64,
+    uncommitted: usize,
+    damaged: usize,
+    fragments: usize,
+}
+
+pub(super) fn run(options: &ExportOptions) -> anyhow::Result<()> {
+    let settings = options.send_to.as_deref().map(|relay| options.relay_settings(relay)).transpose()?;
+    let keys =
+        at_rest_keys::named_keyring("--key-file", options.key_file.as_deref().unwrap_or(Path::new("")))?;
+    let survivor = Survivor::open(&options.dir, &keys)?;
+    let folder = options.to.as_deref().map(|path| Folder::open(&survivor, path)).transpose()?;
+    let extent = survivor.extent();
+    if !options.json {
+        print_extent(&extent);
+    }
+    let stopped =
+        |error: anyhow::Error| anyhow!("{error:#}; the export is incomplete: fix that and run it again");
+    let counts = options.verify_and_write(&survivor, folder).map_err(stopped)?;
+    if !options.json {
+        let found = format!("{} ({} bytes)", counted(counts.messages, "whole message"), counts.bytes);
+        match &options.to {
+            Some(folder) => println!("Exported {found} to {}.", folder.display()),
+            None => println!("Found {found}."),
+        }
+        print_uncommitted(counts.uncommitted);
+    }
+    let sent = match settings {
+        Some(settings) => {
+            let journal = Journal::open(&survivor, options.journal.clone())?;
+            Some((
+                journal.path().display().to_string(),
+                options.send(&survivor, settings, journal).map_err(stopped)?,
+            ))
+        }
+        None => None,
+    };
+    if options.json {
+        let (journal, relay) = sent.as_ref().map(|(journal, counts)| (journal, counts)).unzip();
+        let summary = json!({
+            "type": "summary", "log": extent, "may_be_missing": may_be_missing(&extent).join(" "),
+            "found": counts, "relay": relay, "journal": journal,
+        });
+        println!("{summary}");
+    } else if let Some((journal, counts)) = &sent {
+        print_sent(counts, journal);
+    }
+    if let Some((_, RelayCounts { not_taken: left @ 1.., .. })) = sent {
+        bail!("the relay did not take {}; run this again to retry only those", counted(left, "recipient"));
+    }
+    if counts.damaged + counts.fragments + extent.damaged_places > 0 {
+        bail!(
+            "{}: damaged; all whole messages were exported, and the rest is named above; try another node's directory too",
+            options.dir.display()
+        );
+    }
+    Ok(())
+}
+
+fn print_sent(counts: &RelayCounts, journal: &str) {
+    let RelayCounts { taken, taken_before, not_taken, without_dsn } = counts;
+    println!("Recipients: {taken} taken by the relay, {taken_before} taken earlier, {not_taken} not taken.");
+    if *without_dsn > 0 {
+        println!("  The relay does not offer DSN, so {without_dsn} went without their DSN options.");
+    }
+    println!("Recorded in {journal}.");
+}
+
+impl ExportOptions {
+    fn relay_settings(&self, relay: &str) -> anyhow::Result<RelaySettings> {
+        let (host, port) = host_and_port(relay)?;
+        if !is_domain(&self.helo) {
+            bail!("--helo {}: not a host name", sanitize(&self.helo));
+        }
+        if (self.ca.is_some() || self.credentials.is_some()) && self.tls != RelayTls::Verify {
+            bail!("--ca and --credentials need --tls verify");
+        }
+        let tls = match self.tls {
+            RelayTls::None => TlsRequirement::Clear,
+            RelayTls::Opportunistic => TlsRequirement::Opportunistic,
+            RelayTls::Require => TlsRequirement::Always(CertificateCheck::Any),
+            RelayTls::Verify => TlsRequirement::Always(CertificateCheck::WebPki(host.clone())),
+        };
+        let (ca, credentials, helo) = (self.ca.clone(), self.credentials.clone(), self.helo.clone());
+        Ok(RelaySettings { host, port: port.unwrap_or(25), tls, ca, credentials, helo })
+    }
+
+    fn print(&self, line: &str, object: &Value) {
+        if self.json { println!("{object}") } else { println!("{line}") }
+    }
+
+    /// Names all damage, and writes everything else to `folder`.
+    fn verify_and_write(
+        &self,
+        survivor: &Survivor,
+        mut folder: Option<Folder<'_>>,
+    ) -> anyhow::Result<Counts> {
+        let extent = survivor.extent();
+        let unnamed = extent.damaged_places - extent.damage.len();
+        for place in extent.damage.into_iter().chain((unnamed > 0).then(|| counted(unnamed, "more place"))) {
+            let line = format!("log damage: {place}");
+            self.print(&line, &json!({"type": "log_damage", "why": place}));
+            folder.iter_mut().try_for_each(|folder| folder.note_loss(&line))?;
+        }
+        let mut counts = Counts::default();
+        inventory::each(survivor, &mut |finding| {
+            match finding {
+                Finding::Whole(message) => {
+                    folder.iter().try_for_each(|folder| folder.write(message))?;
+                    counts.messages += 1;
+                    counts.bytes += message.size;
+                    counts.uncommitted += usize::from(message.accepted.1.0 > extent.committed_index);
+                }
+                Finding::Fragment(index, _) => {
+                    folder.iter().try_for_each(|folder| folder.write_fragment(index))?;
+                    counts.fragments += 1;
+                }
+                Finding::Damaged(..) | Finding::Unreadable(_) => counts.damaged += 1,
+                Finding::Settled(_) => {}
+            }
+            let Some((line, object)) = loss(&finding) else { return Ok(()) };
+            self.print(&line, &object);
+            folder.iter_mut().try_for_each(|folder| folder.note_loss(&line))
+        })?;
+        folder.map(Folder::finish).transpose()?;
+        Ok(counts)
+    }
+
+    fn send(
+        &self,
+        survivor: &Survivor,
+        settings: RelaySettings,
+        journal: Journal,
+    ) -> anyhow::Result<RelayCounts> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let mut relay = Relay::new(survivor, settings, journal)?;
+        inventory::each(survivor, &mut |finding| {
+            let Finding::Whole(message) = finding else { return Ok(()) };
+            for (number, why) in runtime.block_on(relay.send(message))? {
+                let (id, why) = (message.id.to_string(), sanitize(&why));
+                let to = message.envelope.recipients[usize::from(number)].address.to_string();
+                let object = json!({"type": "not_taken", "id": id, "recipient": to, "why": why});
+                self.print(&format!("not taken: {id} to <{to}>: {why}"), &object);
+            }
+            Ok(())
+        })?;
+        Ok(runtime.block_on(relay.finish()))
+    }
+}

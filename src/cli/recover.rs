@@ -1,0 +1,96 @@
+//! `holdfast cluster recover`: shows the consequences, asks for consent and recovers.
+
+use std::path::PathBuf;
+
+use anyhow::bail;
+use clap::Args;
+use serde_json::json;
+
+use super::print;
+use super::rescue_text::{counted, loss, may_be_missing, print_extent, print_uncommitted};
+use crate::config::Config;
+use crate::rescue::recover::{Plan, Recovery};
+
+#[derive(Args)]
+pub(super) struct RecoverOptions {
+    /// The surviving node's file
+    #[arg(long, env = "HOLDFAST_CONFIG")]
+    config: PathBuf,
+    /// Nodes whose machines do not answer, and that you know to be off or destroyed
+    #[arg(long, value_name = "ID,...", value_delimiter = ',')]
+    gone: Vec<u64>,
+    /// Show the consequences and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Consent without being asked
+    #[arg(long)]
+    yes: bool,
+    /// Print JSON, one object a line; the last is the summary
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) fn run(options: &RecoverOptions) -> anyhow::Result<()> {
+    let config = Config::load(&options.config)?;
+    let recovery = Recovery::open(&config)?;
+    let (id, extent, dropped, is_needed) =
+        (config.node.id, recovery.extent(), recovery.dropped(), recovery.is_needed());
+    if is_needed {
+        recovery.check_others_are_down(&options.gone)?;
+    }
+    let plan = recovery.plan(&mut |finding| {
+        if let Some((line, object)) = loss(&finding) {
+            println!("{}", if options.json { object.to_string() } else { line });
+        }
+        Ok(())
+    })?;
+    let next_id = dropped.iter().copied().fold(id, u64::max) + 1;
+    let summary = json!({
+        "type": "summary", "changed": is_needed && !options.dry_run, "dropped": dropped, "next_id": next_id,
+        "log": extent, "may_be_missing": may_be_missing(&extent).join(" "),
+        "messages": plan.messages, "uncommitted": plan.uncommitted,
+        "damaged": plan.damaged, "export_only": plan.export_only,
+    });
+    if is_needed && !options.json {
+        print_extent(&extent);
+        print_plan(&plan);
+        let dropped: Vec<String> = dropped.iter().map(|id| format!("node {id}")).collect();
+        println!("Drops for good: {}.", dropped.join(", "));
+    }
+    let result = if !is_needed {
+        format!("Node {id} is the only member already; nothing was changed.")
+    } else if options.dry_run {
+        "Dry run: nothing was changed.".into()
+    } else {
+        if !options.yes && !print::confirm(&format!("Let node {id} go on alone? This cannot be undone.")) {
+            bail!("nothing was changed; to consent, answer yes or add --yes");
+        }
+        // A node may have started meanwhile.
+        recovery.check_others_are_down(&options.gone)?;
+        recovery.perform(plan)?;
+        format!(
+            "Node {id} is now the only member. Start it, and it delivers its queue.\nIt takes no new mail until \
+             `holdfast cluster add {next_id}` adds a node with other power and network."
+        )
+    };
+    println!("{}", if options.json { summary.to_string() } else { result });
+    Ok(())
+}
+
+fn print_plan(plan: &Plan) {
+    println!(
+        "Keeps {}. Any that the others delivered meanwhile will arrive twice.",
+        counted(plan.messages, "message")
+    );
+    print_uncommitted(plan.uncommitted);
+    if plan.damaged > 0 {
+        println!(
+            "Gives up {}, named above. Senders get no notice.",
+            counted(plan.damaged, "damaged message")
+        );
+    }
+    if plan.export_only > 0 {
+        let count = counted(plan.export_only, "message");
+        println!("Erases {count} of an unfinished snapshot: run `holdfast store export` first.");
+    }
+}

@@ -1,0 +1,226 @@
+//! Prepares and performs `cluster recover`, after which a stopped node is its cluster's only member.
+//!
+//! | probe of another member's ports | meaning | recovery |
+//! | --- | --- | --- |
+//! | one accepts a connection | the node runs, or is frozen | refused |
+//! | both refuse it | the machine is up and the node is not | allowed |
+//! | anything else | the machine is gone, or only cut off | allowed if the operator vouches |
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail};
+use futures_util::future::{join, join_all};
+use holdfast_cluster::recovery::fencing::{RecoveryFence, is_marked_removed};
+use holdfast_cluster::recovery::offline::{force_sole_member, recovery_position};
+use holdfast_cluster::{Member, StateMachine, net};
+use holdfast_storage::disk::Disk;
+use holdfast_storage::disk::os::OsDisk;
+use holdfast_storage::log::offline::AmbiguousTail;
+use holdfast_storage::{Keyring, OpenError};
+
+use super::inventory::{self, Finding, OnFinding};
+use super::survivor::{Extent, Survivor};
+use crate::config::Config;
+use crate::node::at_rest_keys;
+use crate::queue::Command;
+use crate::queue::settlement::{DeliveryStatus, RecipientOutcome};
+
+/// Time for a connection to another member.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The result of probing a port, from least to most alive.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Probe {
+    Refused,
+    Silent,
+    Listening,
+}
+
+/// A locked survivor whose log is still unchanged.
+pub struct Recovery<'a> {
+    config: &'a Config,
+    disk: Arc<OsDisk>,
+    keys: Keyring,
+    survivor: Survivor,
+    fence: RecoveryFence,
+    member: Member,
+}
+
+/// The effect of a recovery on the queue.
+#[derive(Default)]
+pub struct Plan {
+    /// Messages that stay in the queue.
+    pub messages: usize,
+    /// Those among them that are not known to be committed.
+    pub uncommitted: usize,
+    /// Messages that are given up, because their content is damaged.
+    pub damaged: usize,
+    /// Messages and fragments of an unfinished snapshot. Only an export saves them.
+    pub export_only: usize,
+    /// Commands that remove whatever lacks its content, since a node does not start with that.
+    removals: Vec<Command>,
+}
+
+impl<'a> Recovery<'a> {
+    /// Locks and reads the node's data directory.
+    ///
+    /// # Errors
+    /// If the node runs, or its directory cannot carry a cluster.
+    pub fn open(config: &'a Config) -> anyhow::Result<Recovery<'a>> {
+        let (path, id) = (&config.node.data_dir, config.node.id);
+        let dir = path.display();
+        let export = format!("save its mail with `holdfast store export {dir} --to FOLDER`");
+        let superblock = path.join("superblock").metadata();
+        let owner =
+            superblock.map_err(|e| anyhow!("{dir}/superblock: {e}; run this on the surviving node"))?.uid();
+        if owner != rustix::process::geteuid().as_raw() {
+            bail!(
+                "{dir}: belongs to user {owner}; run this as that user, so that the node can read the result"
+            );
+        }
+        let keys = at_rest_keys::keyring(&config.storage.key_file)?;
+        let disk = Arc::new(OsDisk::open(path, Duration::ZERO).map_err(|error| match error {
+            OpenError::Locked { .. } => {
+                anyhow!("{dir}: a node or an export is running on it; stop that first")
+            }
+            error => error.into(),
+        })?);
+        if is_marked_removed(&*disk)? {
+            bail!("node {id} was removed, and its cluster went on without it; {export}");
+        }
+        let survivor = Survivor::read(&*disk, &keys, AmbiguousTail::Cut, "[storage] key_file")?;
+        if let Some(place) = survivor.log.damage.places.first() {
+            bail!("{dir}: the log is damaged ({place}), so this node cannot go on alone; {export}");
+        }
+        let found = &survivor.log.identity;
+        if found.node != id || found.cluster != config.cluster.id {
+            bail!("{dir}: belongs to node {} of cluster {}; use that node's file", found.node, found.cluster);
+        }
+        let member = survivor.members.get(&id).cloned();
+        let member =
+            member.with_context(|| format!("node {id} is no member according to its own log; {export}"))?;
+        let fence = RecoveryFence::load(&*disk)?;
+        Ok(Recovery { config, disk, keys, survivor, fence, member })
+    }
+
+    /// Returns how much of the cluster's log the survivor has.
+    pub fn extent(&self) -> Extent {
+        self.survivor.extent()
+    }
+
+    /// False if the node is the only member already and can start. It has no peer to repair a body.
+    pub fn is_needed(&self) -> bool {
+        self.survivor.members.len() > 1 || self.fence.is_unfinished || self.survivor.log.has_lost_bodies()
+    }
+
+    /// Returns the nodes that this and earlier recoveries drop.
+    pub fn dropped(&self) -> BTreeSet<u64> {
+        let all = self.survivor.members.keys().chain(&self.fence.dropped);
+        all.copied().filter(|id| *id != self.config.node.id).collect()
+    }
+
+    /// Probes the other nodes of the log and of the node file. The operator vouches for `gone`.
+    ///
+    /// # Errors
+    /// If one of them may be alive.
+    pub fn check_others_are_down(&self, gone: &[u64]) -> anyhow::Result<()> {
+        let mut configured = self.config.members();
+        configured.retain(|id, _| !self.fence.dropped.contains(id));
+        let others = self.survivor.members.iter().chain(&configured);
+        let probes = others.filter(|(id, _)| **id != self.config.node.id).map(|(id, member)| async move {
+            let (peer, admin) = join(probe(&member.address), probe(&member.admin)).await;
+            (*id, (admin, &member.admin).max((peer, &member.address)))
+        });
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let results = runtime.block_on(join_all(probes));
+        // A name lookup may still hang.
+        runtime.shutdown_background();
+        let mut silent = BTreeSet::new();
+        for (id, (result, address)) in results {
+            match result {
+                Probe::Listening => bail!(
+                    "node {id} is alive at {address}; if a majority can run, start it instead, otherwise stop node {id} first"
+                ),
+                Probe::Silent if !gone.contains(&id) => drop(silent.insert(id)),
+                Probe::Silent | Probe::Refused => {}
+            }
+        }
+        if let Some(first) = silent.first().copied() {
+            silent.extend(gone);
+            let ids: Vec<String> = silent.iter().map(u64::to_string).collect();
+            bail!(
+                "node {first} does not answer and may be alive behind a network fault; once you know that each silent \
+                 node is off or destroyed, add --gone {}",
+                ids.join(",")
+            );
+        }
+        Ok(())
+    }
+
+    /// Verifies every message. `on_damage` receives those that the recovery would give up.
+    ///
+    /// # Errors
+    /// As [`inventory::each`].
+    pub fn plan(&self, on_damage: &mut OnFinding<'_>) -> anyhow::Result<Plan> {
+        let queue = &self.survivor.queue;
+        let unfinished = queue.tables.pieces.keys().map(|id| Command::Withdraw { id: *id });
+        let mut plan = Plan { removals: unfinished.collect(), ..Plan::default() };
+        inventory::each(&self.survivor, &mut |finding| {
+            match finding {
+                Finding::Whole(message) if queue.contains(message.id) => {
+                    plan.messages += 1;
+                    plan.uncommitted += usize::from(!self.survivor.is_committed(message.accepted.1));
+                }
+                Finding::Settled(message) | Finding::Damaged(message, _) if queue.contains(message.id) => {
+                    let (id, status) = (message.id, DeliveryStatus::Removed);
+                    let outcome = |recipient| RecipientOutcome {
+                        id,
+                        recipient,
+                        status: status.clone(),
+                        reply: String::new(),
+                    };
+                    plan.removals.push(Command::Settle {
+                        outcomes: message.pending().map(outcome).collect(),
+                        dsn: None,
+                    });
+                    if matches!(finding, Finding::Damaged(..)) {
+                        plan.damaged += 1;
+                        on_damage(finding)?;
+                    }
+                }
+                _ => plan.export_only += 1,
+            }
+            Ok(())
+        })?;
+        Ok(plan)
+    }
+
+    /// Rewrites the directory. The node's next start erases the bodies that are no longer needed.
+    ///
+    /// # Errors
+    /// If a write fails. The recovery can then be repeated.
+    pub fn perform(self, plan: Plan) -> anyhow::Result<()> {
+        let dropped = self.dropped();
+        let Recovery { disk, keys, mut survivor, member, .. } = self;
+        let at = recovery_position(&survivor.log);
+        for command in plan.removals {
+            survivor.queue.apply(at, &command.encode(), 0)?;
+        }
+        let (dir, delta) = (disk.name(), survivor.queue.delta());
+        force_sole_member(disk, &survivor.log, keys, member, dropped, delta).map_err(|error| {
+            anyhow!("{dir}: the recovery did not finish: {error}; fix that and run it again")
+        })
+    }
+}
+
+async fn probe(address: &str) -> Probe {
+    match tokio::time::timeout(PROBE_TIMEOUT, net::connect(address)).await {
+        Ok(Ok(_)) => Probe::Listening,
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Probe::Refused,
+        _ => Probe::Silent,
+    }
+}

@@ -1,0 +1,211 @@
+//! Rebuilds the queue of a stopped node: its last checkpoint, then every later entry.
+//!
+//! Entries that are not known to be committed count too, because their clients may have got a 250.
+//! The exception is a withdrawal, which a later leader may have refused.
+#![expect(clippy::disallowed_methods, reason = "locks the directory that the operator named")]
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{File, TryLockError};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context, anyhow, bail};
+use holdfast_cluster::recovery::offline::{EntryContent, decode_entry, decode_tables};
+use holdfast_cluster::{LogIndex, LogPosition, Member, StateMachine};
+use holdfast_storage::disk::Disk;
+use holdfast_storage::disk::os::OsDisk;
+use holdfast_storage::log::offline::{AmbiguousTail, OfflineLog};
+use holdfast_storage::{Keyring, OpenError};
+use rustix::process::{Resource, getrlimit, setrlimit};
+use serde::Serialize;
+
+use crate::queue::answer::CommandResult;
+use crate::queue::message_store::MessageRows;
+use crate::queue::{Command, Queue, feature_level};
+
+/// The extent of a survivor's knowledge.
+#[derive(Debug, Serialize)]
+pub struct Extent {
+    /// The cluster's id.
+    pub cluster: String,
+    /// The node's id.
+    pub node: u64,
+    /// Last entry known to be committed. Without damage, nothing up to it is missing.
+    pub committed_index: u64,
+    /// Last entry, committed or not.
+    pub last_index: u64,
+    /// Term of the last entry. Of two survivors, the one with the higher term knows more.
+    pub last_term: u64,
+    /// True if the node led the last term that it knows.
+    pub was_leader: bool,
+    /// True if the node may have acknowledged entries that it has lost.
+    pub lost_own_writes: bool,
+    /// Number of damaged places in the log, apart from bodies.
+    pub damaged_places: usize,
+    /// The first few of those.
+    pub damage: Vec<String>,
+}
+
+/// A stopped node's log, and the queue after its last entry.
+pub struct Survivor {
+    pub(super) log: Arc<OfflineLog>,
+    pub(super) queue: Queue,
+    /// Every node that was a member at the checkpoint or later.
+    pub(super) members: BTreeMap<u64, Member>,
+    /// Bodies that the entries after the checkpoint have released.
+    pub(super) released: BTreeSet<LogIndex>,
+    pub(super) last: Option<LogPosition>,
+    dir: PathBuf,
+    /// Keeps a node from starting during an export.
+    _lock: Option<File>,
+}
+
+impl Survivor {
+    /// Reads `dir` for an export. The directory may be read-only.
+    ///
+    /// # Errors
+    /// If a node runs on it, a key is missing, or it is no data directory.
+    pub fn open(dir: &Path, keys: &Keyring) -> anyhow::Result<Survivor> {
+        let disk = OsDisk::open_to_read(dir)?;
+        let lock = match File::open(dir.join("LOCK")) {
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
+            opened => Some(opened.with_context(|| format!("opening {}/LOCK", dir.display()))?),
+        };
+        // Other errors mean a file system without locks, on which no node runs.
+        if let Some(Err(TryLockError::WouldBlock)) = lock.as_ref().map(File::try_lock_shared) {
+            bail!("{}: a node is running on this directory; stop it first", dir.display());
+        }
+        let survivor = Survivor::read(&disk, keys, AmbiguousTail::Read, "--key-file")?;
+        Ok(Survivor { dir: dir.into(), _lock: lock, ..survivor })
+    }
+
+    /// Reads a directory that the caller has locked. `key_source` names the origin of `keys`.
+    pub(super) fn read(
+        disk: &dyn Disk,
+        keys: &Keyring,
+        tail: AmbiguousTail,
+        key_source: &str,
+    ) -> anyhow::Result<Survivor> {
+        // Each segment stays open. If the limit cannot rise, opening one reports it.
+        let mut limit = getrlimit(Resource::Nofile);
+        limit.current = limit.maximum;
+        let _ = setrlimit(Resource::Nofile, limit);
+        let dir = disk.name();
+        let log = OfflineLog::open(disk, keys, tail).map_err(|error| match (error, keys.active_key()) {
+            (OpenError::NoKey { key, .. }, None) => {
+                anyhow!("{dir}: encrypted with the at-rest key {key}; name its file with {key_source}")
+            }
+            (OpenError::NoKey { key, .. }, Some(_)) => anyhow!(
+                "{dir}: encrypted with the at-rest key {key}, which {key_source} lacks; use this node's key file"
+            ),
+            (error, _) => error.into(),
+        })?;
+        let log = log.with_context(|| format!("{dir}: holds no readable log; name a node's data_dir"))?;
+        let mut survivor = Survivor {
+            log: Arc::new(log),
+            queue: Queue::default(),
+            members: BTreeMap::new(),
+            released: BTreeSet::new(),
+            last: None,
+            dir: dir.clone().into(),
+            _lock: None,
+        };
+        survivor.load_checkpoint().and_then(|()| survivor.apply_entries()).context(dir)?;
+        Ok(survivor)
+    }
+
+    fn load_checkpoint(&mut self) -> anyhow::Result<()> {
+        let mut tables = self.queue.tables.encode();
+        if let Some(checkpoint) = &self.log.recovered.checkpoint {
+            self.last = Some(checkpoint.applied);
+            if !checkpoint.tables.is_empty() {
+                (self.members, tables) = decode_tables(&checkpoint.tables)?;
+            }
+        }
+        // Other tables may not load with rows missing, and an export does not need them.
+        self.queue.attach(match self.is_damaged() {
+            true => Arc::new(MessageRows(self.log.clone())),
+            false => self.log.clone(),
+        });
+        let state = self.queue.loader()(&tables);
+        self.queue.restore(state.map_err(anyhow::Error::msg)?);
+        if self.is_damaged() {
+            // The entry that raised the level may be lost, and lost rows unbalance the ledger.
+            self.queue.tables.ledger = None;
+            self.queue.tables.raised_to = feature_level::NEWEST;
+        }
+        Ok(())
+    }
+
+    fn apply_entries(&mut self) -> anyhow::Result<()> {
+        let log = self.log.clone();
+        for (at, location) in log.entries(self.last.map(|at| at.index)) {
+            // An older term marks an entry that a snapshot or a later leader has replaced.
+            if Some(at) < self.last {
+                continue;
+            }
+            self.last = Some(at);
+            match decode_entry(log.head(location)?)? {
+                EntryContent::Blank => {}
+                EntryContent::Members(members) => self.members.extend(members),
+                EntryContent::Command(command) => self.apply(at, &command, location.body_bytes)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, at: LogPosition, command: &[u8], body_bytes: u32) -> anyhow::Result<()> {
+        let decoded = Command::decode(command);
+        if matches!(decoded, Ok(Command::Withdraw { .. })) && !self.is_committed(at.index) {
+            return Ok(());
+        }
+        let applied = self.queue.apply(at, command, body_bytes)?;
+        match (decoded, CommandResult::decode(&applied.outcome)) {
+            // The cluster may have had the pieces. The inventory exports or names the message.
+            (Ok(Command::Accept { id, .. }), Some(CommandResult::PiecesMissing | CommandResult::TooOld))
+                if self.is_damaged() =>
+            {
+                self.queue.tables.recent_ids.remove(&id);
+            }
+            _ => self.released.extend(applied.erase),
+        }
+        Ok(())
+    }
+
+    /// True if records are lost, so that the queue may lack messages whose bodies are intact.
+    pub(super) fn is_damaged(&self) -> bool {
+        self.log.damage.count > 0
+    }
+
+    pub(super) fn is_committed(&self, index: LogIndex) -> bool {
+        self.log.recovered.committed.is_some_and(|at| index <= at.index)
+    }
+
+    /// Returns how much of the cluster's log this node has.
+    pub fn extent(&self) -> Extent {
+        let (identity, known, last) =
+            (&self.log.identity, &self.log.recovered, self.last.unwrap_or_default());
+        Extent {
+            cluster: identity.cluster.clone(),
+            node: identity.node,
+            committed_index: known.committed.unwrap_or_default().index.0,
+            last_index: last.index.0,
+            last_term: last.term.0,
+            was_leader: known.vote.is_some_and(|vote| vote.committed && vote.node == identity.node),
+            lost_own_writes: known.ambiguous_tail || known.doubt > self.last,
+            damaged_places: self.log.damage.count,
+            damage: self.log.damage.places.clone(),
+        }
+    }
+
+    /// Fails if `target`, which need not exist, lies in the data directory. `flag` sets `target`.
+    pub(super) fn check_outside(&self, target: &Path, flag: &str) -> anyhow::Result<()> {
+        let (dir, absolute) = (self.dir.canonicalize()?, std::path::absolute(target)?);
+        let existing = absolute.ancestors().find_map(|path| path.canonicalize().ok());
+        if existing.is_some_and(|path| path.starts_with(dir)) {
+            bail!("{}: is inside the data directory; choose another place with {flag}", target.display());
+        }
+        Ok(())
+    }
+}
