@@ -22,7 +22,7 @@ pub(super) fn decode(bytes: &[u8]) -> anyhow::Result<String> {
             .into_owned(),
     };
     ensure!(
-        !text.trim_end_matches('\0').contains('\0'),
+        text.matches('\0').count() <= text.len() / 4,
         "it is not UTF-8, UTF-16 or windows-1252 text; {REMEDY}"
     );
     Ok(text.replace("\r\n", "\n").replace('\r', "\n"))

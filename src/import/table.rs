@@ -43,7 +43,7 @@ impl Row {
     fn is_filler(&self) -> bool {
         let is_numbering = self.cell(0) == "#" && self.cells.len() > 1;
         let is_comment = self.cell(0).starts_with('#') && !is_numbering && !self.has_addresses();
-        is_comment || self.cells.iter().all(|cell| trim(cell).chars().all(|c| matches!(c, '-' | ' ')))
+        is_comment || self.cells.iter().all(|cell| trim(cell).chars().all(|c| matches!(c, '-' | '`' | ' ')))
     }
 }
 

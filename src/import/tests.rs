@@ -51,6 +51,7 @@ fn encoding_separator_title_and_column_order_change_nothing() {
 fn files_as_directories_export_them() {
     for file in [
         "a@d.example\nb@d.example\nc@d.example\n\x1a",
+        "```\na@d.example,A\0\nb@d.example,B\nc@d.example,C\n```",
         "a@d.example, b@d.example, c@d.example",
         "A, X <a@d.example>; B <b@d.example>; c@d.example",
         "Email\nA X <a@d.example>\n\"X, B\" <b@d.example>\nMAILTO:c@d.example?subject=x\n",
