@@ -7,8 +7,10 @@ use holdfast_storage::codec::{CodecError, decode, encode};
 
 use super::feature_level;
 use super::message::{ClusterTime, Envelope, Extensions, MessageId};
+use super::tables::audit::AuditEvent;
 use super::tables::greylist::GreylistKey;
 use super::tables::mailboxes::ListChange;
+use super::tables::revocations::Revocation;
 use super::tables::routes;
 use super::tables::sts_policies::FetchedPolicy;
 
@@ -97,6 +99,16 @@ pub enum Command {
         /// The policy.
         fetched: FetchedPolicy,
     },
+    /// Appends to the audit log. Needs [`feature_level::AUDIT`].
+    Audit {
+        /// The events; one that the log already has is skipped.
+        events: Vec<AuditEvent>,
+    },
+    /// Revokes an operator's certificates. Needs [`feature_level::AUDIT`].
+    Revoke {
+        /// The revocation.
+        revocation: Revocation,
+    },
 }
 
 impl Command {
@@ -115,6 +127,7 @@ impl Command {
             Command::Mailboxes { .. } => feature_level::MAILBOXES,
             Command::Greylist { .. } => feature_level::GREYLIST,
             Command::Policy { .. } => feature_level::POLICIES,
+            Command::Audit { .. } | Command::Revoke { .. } => feature_level::AUDIT,
         };
         self.envelope().map_or(own, |envelope| own.max(envelope.required_level()))
     }

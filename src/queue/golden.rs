@@ -12,8 +12,11 @@ use super::message::{
 };
 use super::pieces::{PieceRef, Pieces};
 use super::settlement::{DeliveryStatus, Dsn, RecipientOutcome};
+use super::tables::RowTables;
+use super::tables::audit::{AuditEvent, Stage};
 use super::tables::greylist::GreylistKey;
 use super::tables::mailboxes::ListChange;
+use super::tables::revocations::Revocation;
 use super::tables::routes::{Protocol, Route, RouteChange, RouteEntry, RouteLimits, TlsMin, TlsPolicy};
 use super::tables::small_tables::SmallTables;
 use super::tables::sts_policies::FetchedPolicy;
@@ -223,5 +226,25 @@ fn golden_rows_and_tables() {
     for (name, tables) in all {
         assert_golden(name, &tables.encode());
         assert_eq!(SmallTables::decode(&tables.encode()).expect("what was encoded"), tables);
+    }
+}
+
+#[test]
+fn golden_audit_records_and_revocations() {
+    let stages = [Stage::Started, Stage::Selected, Stage::Done, Stage::Failed, Stage::Interrupted];
+    let events = stages.map(|stage| AuditEvent::example(7, stage)).into();
+    let revocation =
+        Revocation { name: "support".into(), until_unix_ms: 300, by: "oncall".into(), by_issued_unix_ms: 5 };
+    for (name, command, owner) in [
+        ("audit", Command::Audit { events }, "audit record 5"),
+        ("revoke", Command::Revoke { revocation }, "the revocation of support"),
+    ] {
+        assert_golden(name, &command.encode());
+        assert_eq!(Command::decode(&command.encode()).expect("what was encoded"), command);
+        let mut tables = RowTables::default();
+        tables.apply(LogIndex(1), ClusterTime(0), command);
+        let (key, row) = tables.snapshot().flat_map(|chunk| chunk.rows).last().expect("a row");
+        assert_golden(&format!("{name}-row"), &[&key.to_be_bytes()[..], &row].concat());
+        assert_eq!(RowTables::describe_row(&row).as_deref(), Some(owner));
     }
 }

@@ -3,6 +3,7 @@
 //! * P1: a queued message has a pending recipient; a settled message is not queued.
 //! * P3: each body belongs to one message or one set of pieces, so erasing it harms no other.
 //! * An id is queued or among the recent ids, never both.
+//! * The audit log is one unbroken chain, and holds each event once.
 //! * The ledger accounts for every accepted message.
 
 use super::message::Message;
@@ -41,6 +42,7 @@ impl Queue {
         });
         assert!(each.is_ok(), "a row is unreadable");
         assert_eq!(self.totals(), totals);
+        self.audit_log().check();
         let parts = self.tables.pieces.values().flat_map(|p| p.parts.values());
         assert_eq!(self.piece_bytes, parts.map(|(_, p)| p.bytes as u64).sum::<u64>());
     }
@@ -63,8 +65,10 @@ mod tests {
     use crate::queue::message::{ClusterTime, Envelope, Extensions, MessageId, Recipient};
     use crate::queue::pieces::PieceRef;
     use crate::queue::settlement::{DeliveryStatus, Dsn, RecipientOutcome};
+    use crate::queue::tables::audit::{AuditEvent, Stage};
     use crate::queue::tables::greylist::GreylistKey;
     use crate::queue::tables::mailboxes::ListChange;
+    use crate::queue::tables::revocations::Revocation;
     use crate::queue::tables::routes::RouteChange;
     use crate::queue::tables::sts_policies::FetchedPolicy;
     use crate::smtp::address::{Mailbox, ReversePath};
@@ -535,7 +539,7 @@ mod tests {
 
         /// A queue that spills, restarts and moves by snapshot at any point is the queue that keeps everything in memory.
         #[test]
-        fn p1_a_queue_that_spills_is_the_same_queue(steps in prop::collection::vec((0u16..12, 0u8..18), 1..120)) {
+        fn p1_a_queue_that_spills_is_the_same_queue(steps in prop::collection::vec((0u16..12, 0u8..20), 1..120)) {
             let mut plain = World::new();
             let mut w = World::new();
             let mut rows = Checkpointed::default();
@@ -583,6 +587,12 @@ mod tests {
                             let max_age_ms = 3_600_000 * u64::from(1 + n);
                             let (domain, id) = (format!("d{}", n % 3), n.to_string());
                             (Command::Policy { fetched: FetchedPolicy { domain, id, text: "mode: none".into(), max_age_ms, at: plain.queue.now() } }, 0)
+                        }
+                        18 => (Command::Audit { events: vec![AuditEvent::example(n.into(), Stage::Done)] }, 0),
+                        19 => {
+                            let (name, by) = (format!("o{}", n % 3), format!("o{}", n % 4));
+                            let revocation = Revocation { name, until_unix_ms: n.into(), by, by_issued_unix_ms: 5 };
+                            (Command::Revoke { revocation }, 0)
                         }
                         // What was put off more than a day ago is forgotten; so are some ids.
                         16 if n == 0 => (Command::Tick { now: ClusterTime(plain.queue.now().0 + 20 * 3_600_000) }, 0),
@@ -646,6 +656,8 @@ mod tests {
                 prop_assert_eq!(w.queue.mailbox_lists(), plain.queue.mailbox_lists());
                 prop_assert_eq!(w.queue.row_tables.greylist.all(), plain.queue.row_tables.greylist.all());
                 prop_assert_eq!(w.queue.row_tables.policies.all(), plain.queue.row_tables.policies.all());
+                prop_assert_eq!(w.queue.audit_log().records(), plain.queue.audit_log().records());
+                prop_assert_eq!(w.queue.revocations().all(), plain.queue.revocations().all());
                 let step: Vec<MessageId> = plain.queue.ids(Some(id(3)), 4);
                 prop_assert_eq!(w.queue.ids(Some(id(3)), 4), step);
             }

@@ -11,8 +11,10 @@ use super::ledger::Ledger;
 use super::message::{ClusterTime, Message, MessageId};
 use super::message_store::{MessageStore, Page, Totals};
 use super::tables::RowTables;
+use super::tables::audit::AuditLog;
 use super::tables::greylist::{GreylistDecision, GreylistKeys};
 use super::tables::mailboxes::{MailboxList, MailboxLookup};
+use super::tables::revocations::Revocations;
 use super::tables::routes::{self, RouteEntry};
 use super::tables::small_tables::SmallTables;
 use super::tables::sts_policies::FetchedPolicy;
@@ -123,6 +125,14 @@ impl Queue {
     /// Returns a domain's MTA-STS policy, unless it has expired.
     pub fn sts_policy(&self, domain: &str) -> Option<&FetchedPolicy> {
         self.row_tables.policies.get(domain, self.tables.now)
+    }
+
+    pub(crate) fn audit_log(&self) -> &AuditLog {
+        &self.row_tables.audit
+    }
+
+    pub(crate) fn revocations(&self) -> &Revocations {
+        &self.row_tables.revocations
     }
 
     /// Starts the change feed when this node becomes leader.

@@ -5,16 +5,18 @@
 //! | `small_tables` | written whole at each checkpoint: time, recent ids, routes, pieces |
 //! | `routes` | routes, their lookup and their changes |
 //! | `table` | `trait Table`, for tables that are checkpointed row by row |
-//! | `mailboxes`, `greylist`, `sts_policies` | one such table each |
+//! | `mailboxes`, `greylist`, `audit`, `revocations`, `sts_policies` | one such table each |
 //! | `checkpointed_map` | a map of expiring rows, to build tables from |
 //! | `row_codec` | the encoding of rows |
 //!
 //! To add a table, implement `Table` in a new file, append a `Command` variant with a new feature
 //! level, and add a line to `row_tables!` below. The state machine does not change.
 
+pub mod audit;
 mod checkpointed_map;
 pub mod greylist;
 pub mod mailboxes;
+pub mod revocations;
 pub mod routes;
 pub(super) mod row_codec;
 pub(super) mod small_tables;
@@ -100,5 +102,7 @@ macro_rules! row_tables {
 row_tables! {
     mailboxes: mailboxes::Mailboxes => Command::Mailboxes { domain, change, only_if },
     greylist: greylist::Greylist => Command::Greylist { triplets, networks },
+    audit: audit::AuditLog => Command::Audit { events },
+    revocations: revocations::Revocations => Command::Revoke { revocation },
     policies: sts_policies::SharedStsPolicies => Command::Policy { fetched },
 }
