@@ -1,28 +1,54 @@
-//! Calls the operation that a request names, and sends its results as JSON items.
+//! Authorises and records a request, calls its operation, and sends the results as JSON items.
 
 use holdfast_cluster::LogIndex;
 use serde_json::json;
 
 use super::api::{Request, RouteOptions};
 use super::items::{Items, JsonSink, offer, send};
-use super::{audit, drill, json, machines, metrics, pki, trace};
+use super::{audit, drill, json, machines, metrics, pki, policy, trace};
 use crate::operations::Operations;
+use crate::operations::audit_recorder::Act;
 use crate::operations::drain::DrainProgress;
 use crate::operations::error::OperationError;
 use crate::operations::node_status::NodeStatus;
 use crate::operations::route_update::RouteLifetime;
 use crate::queue::tables::mailboxes::MailboxList;
 use crate::receive::not_accepting::NotAccepting;
+use crate::tls::operator::{Operator, Role};
 
 /// Mailbox names in one item.
 const NAMES_PER_ITEM: usize = 1000;
 
-/// Carries out one request.
+/// Answers one request. A change is recorded before it is carried out, and again afterwards.
 pub(super) async fn answer(
     operations: &Operations,
+    operator: &Operator,
     request: Request,
     items: &Items,
 ) -> Result<(), OperationError> {
+    let change = policy::change_of(&request);
+    // Refusals stay out of the audit log, or anybody could push its records out.
+    let authorized = operations.authorize(operator, change.as_ref().map_or(Role::Read, |change| change.role));
+    authorized.inspect_err(|why| tracing::warn!("a request was refused: {why}"))?;
+    let act = match change {
+        Some(change) => Some(operations.audit.begin(operator, &change.action, change.scope).await?),
+        None => None,
+    };
+    let result = Box::pin(carry_out(operations, operator, act.as_ref(), request, items)).await;
+    if let Some(act) = act {
+        act.finish(result.as_ref().err()).await;
+    }
+    result
+}
+
+async fn carry_out(
+    operations: &Operations,
+    operator: &Operator,
+    act: Option<&Act>,
+    request: Request,
+    items: &Items,
+) -> Result<(), OperationError> {
+    let act = || act.ok_or_else(|| OperationError::Refused("the request was not recorded".into()));
     let own_id = operations.cluster.id();
     let result = match request {
         Request::Status => json::status(&operations.status().await),
@@ -49,7 +75,7 @@ pub(super) async fn answer(
             json::route_check(&domain, check)
         }
         Request::RouteRemove { domain, waiting } => {
-            let removed = operations.remove_route(&domain, waiting).await?;
+            let removed = operations.remove_route(&domain, waiting, act()?).await?;
             json!({ "domain": removed.domain, "held": removed.held, "bounced": removed.bounced })
         }
         Request::MailboxList { domain } => return list_mailboxes(operations, domain, items).await,
@@ -60,14 +86,16 @@ pub(super) async fn answer(
         Request::QueueList(selector) => {
             return operations.list_messages(&selector, &JsonSink(items, json::message)).await;
         }
-        Request::QueueRetry(selector) => json!({ "retried": operations.retry_messages(&selector).await? }),
+        Request::QueueRetry(selector) => {
+            json!({ "retried": operations.retry_messages(&selector, act()?).await? })
+        }
         Request::QueueRemove { selector, dry_run: true } => {
             let count = operations.count_messages(&selector).await?;
             json!({ "removed": count, "in_transit": 0, "dry_run": true })
         }
-        Request::QueueRemove { selector, dry_run: false } => {
-            json::removal(operations.remove_messages(&selector, &JsonSink(items, json::removal)).await?)
-        }
+        Request::QueueRemove { selector, dry_run: false } => json::removal(
+            operations.remove_messages(&selector, &JsonSink(items, json::removal), act()?).await?,
+        ),
         Request::ClusterAdd(new) => {
             let id = new.id;
             let progress = |at: u64, of: u64| offer(items, json!({ "id": id, "at": at, "of": of }));
@@ -92,11 +120,15 @@ pub(super) async fn answer(
         }
         Request::Drill(request) => return Box::pin(drill::answer(operations, request, items)).await,
         Request::Trace(request) => return Box::pin(trace::answer(operations, request, items)).await,
-        Request::Audit(request) => return Box::pin(audit::answer(operations, request, items)).await,
+        Request::Audit(request) => {
+            return Box::pin(audit::answer(operations, operator, request, items)).await;
+        }
         Request::Pki(request) => return Box::pin(pki::answer(operations, request, items)).await,
         Request::Machines(request) => return Box::pin(machines::answer(operations, request, items)).await,
     };
-    send(items, result).await
+    // The operation is done, even if the operator has gone.
+    drop(send(items, result).await);
+    Ok(())
 }
 
 async fn list_routes(operations: &Operations, items: &Items) -> Result<(), OperationError> {

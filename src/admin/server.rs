@@ -1,5 +1,5 @@
 //! The admin port. Requests need an operator's certificate from `[admin] ca`; `/metrics` needs any
-//! certificate from that authority.
+//! certificate from that authority that is not revoked.
 #![expect(clippy::disallowed_methods, reason = "listeners bind")]
 
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use super::{dispatch, metrics};
 use crate::operations::Operations;
 use crate::operations::error::OperationError;
 use crate::reloadable::Reloadable;
-use crate::tls::certificate::OPERATOR_NAME;
+use crate::tls::operator::{Operator, Role};
 
 /// Connections served at once; further connections wait.
 const CONNECTIONS_MAX: usize = 32;
@@ -66,7 +66,7 @@ pub async fn run(listener: TcpListener, tls: Arc<Reloadable<TlsAcceptor>>, opera
 }
 
 async fn serve(stream: TlsStream<TcpStream>, operations: Arc<Operations>) -> anyhow::Result<()> {
-    let is_operator = is_operator(&stream);
+    let operator = stream.get_ref().1.peer_certificates().and_then(|chain| Operator::of(chain.first()?));
     let (reader, mut writer) = tokio::io::split(stream);
     let mut line = String::new();
     let mut reader = BufReader::new(reader.take(LINE_BYTES_MAX as u64));
@@ -77,16 +77,18 @@ async fn serve(stream: TlsStream<TcpStream>, operations: Arc<Operations>) -> any
         while reader.read_line(&mut rest).await? > 2 {
             rest.clear();
         }
-        writer.write_all(metrics::answer(&line, || dispatch::metrics_text(&operations)).as_bytes()).await?;
+        writer.write_all(metrics_response(&operations, operator.as_ref(), &line).as_bytes()).await?;
         writer.shutdown().await?;
         return Ok(());
     }
     let (sender, mut items) = mpsc::channel::<Value>(256);
     let answer = async {
-        let result = match serde_json::from_str::<Request>(&line) {
-            _ if !is_operator => Err(OperationError::Refused("the certificate is not an operator's".into())),
-            Ok(request) => Box::pin(dispatch::answer(&operations, request, &sender)).await,
-            Err(e) => Err(OperationError::Invalid(format!("not a request: {e}"))),
+        let result = match (&operator, serde_json::from_str::<Request>(&line)) {
+            (None, _) => Err(OperationError::Refused("the certificate is not an operator's".into())),
+            (Some(operator), Ok(request)) => {
+                Box::pin(dispatch::answer(&operations, operator, request, &sender)).await
+            }
+            (_, Err(e)) => Err(OperationError::Invalid(format!("not a request: {e}"))),
         };
         drop(sender);
         result
@@ -114,10 +116,10 @@ async fn serve(stream: TlsStream<TcpStream>, operations: Arc<Operations>) -> any
     Ok(())
 }
 
-/// Returns true if the client's certificate carries the operator's name.
-fn is_operator(stream: &TlsStream<TcpStream>) -> bool {
-    let Some([leaf, ..]) = stream.get_ref().1.peer_certificates() else { return false };
-    let name = rustls::pki_types::ServerName::try_from(OPERATOR_NAME);
-    let leaf = webpki::EndEntityCert::try_from(leaf);
-    matches!((leaf, name), (Ok(leaf), Ok(name)) if leaf.verify_is_valid_for_subject_name(&name).is_ok())
+/// Returns the HTTP response to `request`, which only a revoked operator is refused.
+fn metrics_response(operations: &Operations, operator: Option<&Operator>, request: &str) -> String {
+    match operator.map(|operator| operations.authorize(operator, Role::Read)) {
+        Some(Err(why)) => format!("HTTP/1.1 403 Forbidden\r\nConnection: close\r\n\r\n{why}\n"),
+        _ => metrics::answer(request, || dispatch::metrics_text(operations)),
+    }
 }

@@ -11,7 +11,7 @@ use super::config::DeliveryConfig;
 use super::context::DeliveryContext;
 use super::in_flight::InFlight;
 use super::job_board::JobBoard;
-use super::leader_actions::operator::{OperatorActions, Removal};
+use super::leader_actions::operator::{Actor, OperatorActions, Removal};
 use super::leader_actions::wait_reason;
 use super::leader_loop::LeaderLoop;
 use super::leadership::{Leadership, wait_for_permit};
@@ -132,16 +132,26 @@ impl DeliveryEngine {
     ///
     /// # Errors
     /// [`ProposeError::NotTaken`] if this node does not lead; otherwise the proposal's error.
-    pub async fn remove(&self, ids: &[MessageId], domain: Option<&str>) -> Result<Removal, ProposeError> {
-        self.operator.remove(ids, domain).await
+    pub async fn remove(
+        &self,
+        ids: &[MessageId],
+        domain: Option<&str>,
+        by: &Actor,
+    ) -> Result<Removal, ProposeError> {
+        self.operator.remove(ids, domain, by).await
     }
 
     /// Bounces the unclaimed recipients that are held under `route`, and returns their number.
     ///
     /// # Errors
     /// [`ProposeError::NotTaken`] if this node does not lead, or stops leading.
-    pub async fn bounce(&self, route: &str, ids: &[MessageId]) -> Result<usize, ProposeError> {
-        self.operator.bounce(route, ids).await
+    pub async fn bounce(&self, route: &str, ids: &[MessageId], by: &Actor) -> Result<usize, ProposeError> {
+        self.operator.bounce(route, ids, by).await
+    }
+
+    /// Writes to the mail log that an operator has put these messages of `route` on hold.
+    pub async fn log_held(&self, route: &str, ids: &[MessageId], by: &Actor) {
+        self.operator.log_held(route, ids, by).await;
     }
 
     /// Returns the milliseconds until each deferred message is retried.

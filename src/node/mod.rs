@@ -49,6 +49,7 @@ use crate::maillog::MailLog;
 use crate::node::reload::{FileStamps, Reload, stamps};
 use crate::node::signals::Signals;
 use crate::operations::Operations;
+use crate::operations::audit_recorder::AuditRecorder;
 use crate::operations::node_file_facts::NodeFileFacts;
 use crate::queue::Queue;
 use crate::receive::not_accepting::Readiness;
@@ -145,6 +146,7 @@ impl JoinedNode<'_> {
         let mail = MailService::new(&config, log.clone(), queue.clone(), cluster.clone(), facts.clone())?;
         tokio::spawn(cluster_readiness::run(cluster.clone(), mail.readiness.from_peers.clone()));
         let operations = Arc::new(Operations {
+            audit: AuditRecorder::start(cluster.clone(), queue.clone(), &config.node.data_dir),
             cluster: cluster.clone(),
             queue,
             delivery: mail.delivery.clone(),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use holdfast_cluster::{Bytes, Cluster, Fence, LogIndex, ProposeError};
 
+use super::audit_recorder::AuditRecorder;
 use super::error::OperationError;
 use super::node_file_facts::NodeFileFacts;
 use crate::clock;
@@ -26,6 +27,8 @@ pub struct Operations {
     pub cluster: Cluster,
     /// The queue.
     pub queue: Arc<Mutex<Queue>>,
+    /// The writer of the audit log.
+    pub audit: Arc<AuditRecorder>,
     /// Delivery.
     pub delivery: Arc<DeliveryEngine>,
     /// Knows why no mail is taken.

@@ -8,6 +8,7 @@
 //! | `mailboxes` | read and change the lists of valid recipients |
 //! | `queue` | list, retry and remove messages |
 //! | `members`, `drain` | add, remove, drain and resume nodes; transfer leadership |
+//! | `audit_recorder`, `audit_spool`, `audit_chain` | record acts; keep records without a quorum; verify them |
 //! | `succession` | which node leads next |
 //! | `node_status`, `node_file_facts` | the status that each node publishes |
 //! | `cluster_status` | the status of the whole cluster |
@@ -17,6 +18,9 @@
 //! | `pki` | the cluster's certificates |
 
 pub mod audit;
+pub mod audit_chain;
+pub mod audit_recorder;
+mod audit_spool;
 pub mod cluster_status;
 mod context;
 pub mod drain;

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use serde::{Deserialize, Serialize};
 
+use super::audit_recorder::Act;
 use super::context::{Operations, Sink};
 use super::error::OperationError;
 use crate::deliver::host::next_hop::{is_held, lifetime_ms, next_hop_of};
@@ -208,11 +209,12 @@ impl Operations {
     ///
     /// # Errors
     /// If this node does not lead, or as [`Operations::count_messages`].
-    pub async fn retry_messages(&self, selector: &Selector) -> Result<usize, OperationError> {
+    pub async fn retry_messages(&self, selector: &Selector, act: &Act) -> Result<usize, OperationError> {
         self.require_leader()?;
         let ids = self.select(selector, can_be_tried).await?;
         let count = ids.len();
         self.delivery.retry_now(ids);
+        act.actor.count(count);
         Ok(count)
     }
 
@@ -232,15 +234,17 @@ impl Operations {
         &self,
         selector: &Selector,
         progress: &dyn Sink<Removal>,
+        act: &Act,
     ) -> Result<Removal, OperationError> {
         let selector = &selector.normalized()?;
         let ids = self.select(selector, |_, _| true).await?;
+        act.selected(ids.len()).await;
         let mut total = Removal::default();
         for (number, ids) in ids.chunks(REMOVE_BATCH).enumerate() {
             if number > 0 {
                 progress.send(total).await?;
             }
-            let batch = self.delivery.remove(ids, selector.to_domain.as_deref()).await?;
+            let batch = self.delivery.remove(ids, selector.to_domain.as_deref(), &act.actor).await?;
             total.removed += batch.removed;
             total.in_transit += batch.in_transit;
         }

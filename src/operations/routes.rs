@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use holdfast_cluster::{Fence, LogIndex, ProposeError};
 use serde::{Deserialize, Serialize};
 
+use super::audit_recorder::Act;
 use super::context::Operations;
 use super::error::OperationError;
 use super::queue::QueuePages;
@@ -233,6 +234,7 @@ impl Operations {
         &self,
         domain: &str,
         queued: QueuedMail,
+        act: &Act,
     ) -> Result<RouteRemoved, OperationError> {
         self.require_leader()?;
         let domain = route_name(domain)?;
@@ -250,16 +252,21 @@ impl Operations {
             return Err(changed_meanwhile(&domain));
         }
         let held_by = self.held_by(&domain).ok_or_else(|| changed_meanwhile(&domain))?;
-        let waiting = self.waiting_under_route(&domain).await.len();
+        let ids = self.waiting_under_route(&domain).await;
+        let waiting = ids.len();
+        act.selected(waiting).await;
         let bounced = match queued {
             _ if waiting == 0 => 0,
-            QueuedMail::Hold => return Ok(RouteRemoved { domain, held: waiting, bounced: 0 }),
+            QueuedMail::Hold => {
+                self.delivery.log_held(&domain, &ids, &act.actor).await;
+                return Ok(RouteRemoved { domain, held: waiting, bounced: 0 });
+            }
             QueuedMail::Refuse => {
                 let restore = entry.route.map_or(RouteChange::Hold, RouteChange::Set);
                 self.change_route(&domain, restore, Some(held_by), Fence::Any).await?;
                 return Err(mail_waits(&domain, waiting));
             }
-            QueuedMail::Bounce => self.bounce_held(&domain, held_by).await?,
+            QueuedMail::Bounce => self.bounce_held(&domain, held_by, act).await?,
         };
         if !self.change_route(&domain, RouteChange::Remove, Some(held_by), Fence::Any).await? {
             return Err(changed_meanwhile(&domain));
@@ -268,7 +275,7 @@ impl Operations {
     }
 
     /// Bounces the mail of a held route until none is left. Returns the number of recipients.
-    async fn bounce_held(&self, domain: &str, held_by: LogIndex) -> Result<usize, OperationError> {
+    async fn bounce_held(&self, domain: &str, held_by: LogIndex, act: &Act) -> Result<usize, OperationError> {
         let deadline = clock::after(BOUNCE_TIMEOUT);
         let mut bounced = 0;
         loop {
@@ -286,7 +293,7 @@ impl Operations {
                     ids.len()
                 )));
             }
-            bounced += self.delivery.bounce(domain, &ids).await?;
+            bounced += self.delivery.bounce(domain, &ids, &act.actor).await?;
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }

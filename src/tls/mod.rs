@@ -5,10 +5,12 @@
 //! | `certificate` | reading certificates and keys |
 //! | `cluster_ca` | issuing the cluster's own certificates |
 //! | `x509`, `pem_file` | a parsed certificate; replacing its file atomically |
+//! | `operator` | an operator's name and role in a certificate |
 //! | `raw_key` | verifying a handshake against a bare public key |
 
 pub mod certificate;
 pub mod cluster_ca;
+pub mod operator;
 pub mod pem_file;
 pub(crate) mod raw_key;
 pub mod x509;

@@ -1,0 +1,129 @@
+//! Pure. The role that each request needs, and its wording in the audit log.
+//!
+//! The match has no catch-all arm, so a new request does not compile until it is classified.
+
+use serde_json::{Value, json};
+
+use super::api::Request;
+use crate::operations::audit_recorder::Scope;
+use crate::operations::queue::Selector;
+use crate::operations::routes::QueuedMail;
+use crate::queue::tables::mailboxes::ListChange;
+use crate::tls::operator::Role;
+
+/// The rule for a request that changes something.
+pub(super) struct Change {
+    /// The lowest role that may send the request.
+    pub(super) role: Role,
+    pub(super) scope: Scope,
+    /// The request in the words of the command line.
+    pub(super) action: String,
+}
+
+/// Classifies a request. `None` means that it only reads: every role may send it, unrecorded.
+pub(super) fn change_of(request: &Request) -> Option<Change> {
+    use Role::{Admin, Queue};
+    use Scope::{Leader, Node, Quorum};
+    let options = |positional| flags(&json!(request), positional);
+    let (role, scope, action) = match request {
+        Request::Status
+        | Request::RouteList
+        | Request::RouteCheck { .. }
+        | Request::MailboxList { .. }
+        | Request::QueueList(_)
+        | Request::QueueRemove { dry_run: true, .. } => return None,
+        Request::QueueRetry(selector) => (Queue, Leader, format!("queue retry{}", selection(selector))),
+        Request::QueueRemove { selector, dry_run: false } => {
+            (Queue, Leader, format!("queue remove{}", selection(selector)))
+        }
+        Request::RouteUpdate { domain, options } => {
+            (Admin, Quorum, format!("route set {domain}{}", flags(&json!(options), "")))
+        }
+        Request::RouteSet { domain, .. } => {
+            (Admin, Quorum, format!("route set {domain} --replace{}", options("domain")))
+        }
+        Request::RouteRemove { domain, waiting } => {
+            let flag = match waiting {
+                QueuedMail::Refuse => "",
+                QueuedMail::Hold => " --hold",
+                QueuedMail::Bounce => " --bounce",
+            };
+            (Admin, Leader, format!("route remove {domain}{flag}"))
+        }
+        Request::MailboxChange { domain, change, .. } => {
+            let action = match change {
+                ListChange::Add(names) => format!("mailbox add {} at {domain}", names.len()),
+                ListChange::Remove(names) => format!("mailbox remove {} at {domain}", names.len()),
+                ListChange::Enforce => format!("mailbox enforce {domain}"),
+                ListChange::Drop => format!("mailbox drop {domain}"),
+            };
+            (Admin, Quorum, action)
+        }
+        Request::ClusterAdd(new) => (Admin, Quorum, format!("cluster add {}{}", new.id, options("id"))),
+        Request::ClusterRemove { id, .. } => (Admin, Quorum, format!("cluster remove {id}{}", options("id"))),
+        Request::ClusterTransfer { .. } => (Admin, Leader, format!("cluster transfer{}", options(""))),
+        Request::NodeDrain { .. } => (Admin, Node, format!("node drain{}", options(""))),
+        Request::NodeResume => (Admin, Node, "node resume".into()),
+        Request::Audit(request) => request.changes().then(|| (Admin, Quorum, request.describe()))?,
+        Request::Trace(request) => request.changes().then(|| (Admin, Quorum, request.describe()))?,
+        // These may be the means to get a quorum back.
+        Request::Drill(request) => request.changes().then(|| (Admin, Node, request.describe()))?,
+        Request::Pki(request) => request.changes().then(|| (Admin, Node, request.describe()))?,
+        Request::Machines(request) => request.changes().then(|| (Admin, Node, request.describe()))?,
+    };
+    Some(Change { role, scope, action })
+}
+
+/// Words a selector. The sender's local part, which may be quoted and hold spaces, is left out.
+fn selection(selector: &Selector) -> String {
+    let mut fields = json!(selector);
+    if let Some(from) = fields["from"].as_str() {
+        fields["from"] = match from.rsplit_once('@') {
+            Some((_, domain)) => format!("*@{}", domain.trim_end_matches('>')).into(),
+            None if matches!(from, "" | "<>") => "<>".into(),
+            None => "*".into(),
+        };
+    }
+    flags(&fields, "")
+}
+
+/// Words all fields but `positional` as options, so that a new field is recorded without more code.
+fn flags(fields: &Value, positional: &str) -> String {
+    let flag = |(key, value): (&String, &Value)| {
+        let name = key.trim_end_matches("_ms").replace('_', "-");
+        Some(match (key.as_str(), value) {
+            ("request", _) | (_, Value::Null) | ("all" | "force" | "replace", Value::Bool(false)) => {
+                return None;
+            }
+            _ if key == positional => return None,
+            ("to", Value::Array(hosts)) if hosts.is_empty() => " --mx".into(),
+            ("pins", Value::Array(pins)) if pins.is_empty() => " --no-pin".into(),
+            (_, Value::Bool(true)) => format!(" --{name}"),
+            (_, Value::Bool(false)) => format!(" --no-{name}"),
+            _ => format!(" --{name} {}", argument(key, value, ",")),
+        })
+    };
+    fields.as_object().into_iter().flatten().filter_map(flag).collect()
+}
+
+/// Words a value. A list within a list is a host and its port.
+fn argument(key: &str, value: &Value, separator: &str) -> String {
+    let parts: Vec<String> = match value {
+        Value::String(text) => return text.clone(),
+        Value::Number(ms) if key == "ms" || key.ends_with("_ms") => return span(ms.as_u64().unwrap_or(0)),
+        Value::Array(items) => {
+            items.iter().filter(|item| !item.is_null()).map(|item| argument("", item, ":")).collect()
+        }
+        Value::Object(variant) if variant.len() == 1 => {
+            variant.iter().map(|(key, value)| argument(key, value, ",")).collect()
+        }
+        other => return other.to_string(),
+    };
+    parts.join(separator)
+}
+
+fn span(ms: u64) -> String {
+    let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1000, "s")];
+    let (size, unit) = units.into_iter().find(|(size, _)| ms.is_multiple_of(*size)).unwrap_or((1, "ms"));
+    format!("{}{unit}", ms / size)
+}

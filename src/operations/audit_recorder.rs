@@ -1,0 +1,237 @@
+//! Records acts in the audit log: once before they take effect, and again with their outcome.
+//!
+//! An event that cannot be committed waits in the spool. A crash leaves an act without an outcome,
+//! never an effect without a record.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use holdfast_cluster::{Bytes, Cluster, Fence, ProposeError, blocking};
+
+use super::audit_spool::AuditSpool;
+use super::error::OperationError;
+use crate::clock;
+use crate::deliver::leader_actions::operator::Actor;
+use crate::queue::answer::CommandResult;
+use crate::queue::tables::audit::{AuditEvent, EVENT_BYTES_MAX, Stage};
+use crate::queue::{Command, Queue, feature_level};
+use crate::sync::lock;
+use crate::tls::operator::Operator;
+
+/// Time for a commit that an act cannot do without.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
+/// Time for any other commit, before its event is spooled.
+const SPOOL_AFTER: Duration = Duration::from_secs(1);
+const FLUSH_INTERVAL: Duration = Duration::from_millis(500);
+/// Most spooled events in one log entry.
+const EVENTS_PER_ENTRY: usize = 128;
+const NAME_BYTES_MAX: usize = 260;
+/// The rest of an event's texts, after the name and the role.
+const ACTION_BYTES_MAX: usize = EVENT_BYTES_MAX - NAME_BYTES_MAX - 40;
+
+/// The part of the cluster that an act depends on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// This node alone. The act goes ahead even if its record has to wait in the spool.
+    Node,
+    /// A quorum. The act begins only once its record is committed.
+    Quorum,
+    /// A quorum that this node leads.
+    Leader,
+}
+
+/// This node's writer of the audit log.
+pub struct AuditRecorder {
+    cluster: Cluster,
+    queue: Arc<Mutex<Queue>>,
+    spool: Arc<AuditSpool>,
+}
+
+impl AuditRecorder {
+    /// Opens the spool in `data_dir` and starts the task that empties it.
+    pub fn start(cluster: Cluster, queue: Arc<Mutex<Queue>>, data_dir: &Path) -> Arc<AuditRecorder> {
+        let recorder =
+            Arc::new(AuditRecorder { cluster, queue, spool: Arc::new(AuditSpool::open(data_dir)) });
+        let weak = Arc::downgrade(&recorder);
+        tokio::spawn(async move {
+            while let Some(recorder) = weak.upgrade() {
+                recorder.commit(None, COMMIT_TIMEOUT).await;
+                tokio::time::sleep(FLUSH_INTERVAL).await;
+            }
+        });
+        recorder
+    }
+
+    /// Records that `operator` is about to do `action`.
+    ///
+    /// # Errors
+    /// If `scope` is not available. The act must then not be carried out.
+    pub async fn begin(
+        self: &Arc<Self>,
+        operator: &Operator,
+        action: &str,
+        scope: Scope,
+    ) -> Result<Act, OperationError> {
+        if scope == Scope::Leader && self.cluster.leading().is_none() {
+            return Err(OperationError::NotLeader);
+        }
+        let started = self.event(&operator.name, operator.role.to_string(), action, Stage::Started);
+        let actor = Actor::new(&started.operator);
+        let act = Act { recorder: self.clone(), started: started.clone(), actor, is_finished: false };
+        if scope == Scope::Node || !self.has_log() {
+            self.record(started).await;
+        } else if !self.commit(Some(started), COMMIT_TIMEOUT).await {
+            // The record may yet be committed, so it gets an outcome.
+            let error = ProposeError::NotTaken.into();
+            act.finish(Some(&error)).await;
+            return Err(error);
+        }
+        Ok(act)
+    }
+
+    /// Records something that this node has done without an operator's request.
+    pub async fn note(&self, action: &str) {
+        self.record(self.event(&format!("node {}", self.cluster.id()), "node".into(), action, Stage::Done))
+            .await;
+    }
+
+    /// Returns the events that wait in this node's spool.
+    pub fn spooled(&self) -> Vec<AuditEvent> {
+        self.spool.events()
+    }
+
+    fn event(&self, name: &str, role: String, action: &str, stage: Stage) -> AuditEvent {
+        AuditEvent {
+            act: (u64::from(clock::random()) << 21) ^ u64::from(clock::random()),
+            stage,
+            unix_ms: unix_ms(),
+            node: self.cluster.id(),
+            operator: printable(name, NAME_BYTES_MAX),
+            role,
+            action: printable(&without_local_parts(action), ACTION_BYTES_MAX),
+            messages: 0,
+        }
+    }
+
+    fn has_log(&self) -> bool {
+        lock(&self.queue).level() >= feature_level::AUDIT
+    }
+
+    /// Commits an event, or else spools it, or else writes it to the diagnostics.
+    fn record(&self, event: AuditEvent) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if self.cluster.leader().is_some() && self.commit(Some(event.clone()), SPOOL_AFTER).await {
+                return;
+            }
+            let (spool, copy) = (self.spool.clone(), event.clone());
+            if let Err(error) | Ok(Err(error)) = blocking(move || spool.add(copy)).await {
+                let AuditEvent { operator, action, stage, messages, .. } = event;
+                let stage = stage.word();
+                tracing::error!(operator, action, stage, messages, %error, "an audit event cannot be spooled");
+            }
+        })
+    }
+
+    /// Proposes the oldest spooled events, followed by `event`. Returns true if they are committed.
+    fn commit(&self, event: Option<AuditEvent>, timeout: Duration) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let mut spooled = self.spool.events();
+            spooled.truncate(EVENTS_PER_ENTRY);
+            let events: Vec<AuditEvent> = spooled.iter().cloned().chain(event).collect();
+            // An older leader would append a command that it cannot read, and stop.
+            if events.is_empty() || !self.has_log() {
+                return false;
+            }
+            let (command, deadline) = (Command::Audit { events }.encode().into(), clock::after(timeout));
+            let proposed = self.cluster.propose(command, Bytes::new(), Fence::Any, false, deadline).await;
+            let is_done =
+                proposed.is_ok_and(|done| CommandResult::decode(&done.outcome) == Some(CommandResult::Done));
+            if is_done && !spooled.is_empty() {
+                let spool = self.spool.clone();
+                drop(blocking(move || spool.remove(&spooled)).await);
+            }
+            is_done
+        })
+    }
+}
+
+/// Proof that an act was recorded as started. Dropping it records an interruption.
+pub struct Act {
+    recorder: Arc<AuditRecorder>,
+    started: AuditEvent,
+    pub(super) actor: Actor,
+    is_finished: bool,
+}
+
+impl Act {
+    /// Records how many messages are about to change, so that a crash does not lose their number.
+    pub(super) async fn selected(&self, messages: usize) {
+        if messages > 0 {
+            self.recorder
+                .record(AuditEvent { messages: messages as u64, ..self.event(Stage::Selected) })
+                .await;
+        }
+    }
+
+    /// Records the outcome. An error's text is left out, because it may quote an address.
+    pub async fn finish(mut self, error: Option<&OperationError>) {
+        use OperationError::{Cancelled, Incomplete, OutcomeUnknown};
+        let stage = match error {
+            None => Stage::Done,
+            Some(Cancelled | Incomplete(_) | OutcomeUnknown(_)) => Stage::Interrupted,
+            Some(_) => Stage::Failed,
+        };
+        self.is_finished = true;
+        self.recorder.record(self.event(stage)).await;
+    }
+
+    fn event(&self, stage: Stage) -> AuditEvent {
+        AuditEvent { stage, unix_ms: unix_ms(), messages: self.actor.messages(), ..self.started.clone() }
+    }
+}
+
+impl Drop for Act {
+    fn drop(&mut self) {
+        if !self.is_finished
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let (recorder, event) = (self.recorder.clone(), self.event(Stage::Interrupted));
+            runtime.spawn(async move { recorder.record(event).await });
+        }
+    }
+}
+
+/// Wall time in milliseconds, as audit events and revocations state it.
+pub(crate) fn unix_ms() -> u64 {
+    clock::wall().timestamp_millis().try_into().unwrap_or(0)
+}
+
+/// Replaces the local part of each address with `*`, because records outlive the mail.
+fn without_local_parts(action: &str) -> String {
+    let mask = |word: &str| word.rsplit_once('@').map_or(word.into(), |(_, domain)| format!("*@{domain}"));
+    action.split(' ').map(mask).collect::<Vec<String>>().join(" ")
+}
+
+/// Replaces control characters, and cuts `text` to `bytes_max`.
+fn printable(text: &str, bytes_max: usize) -> String {
+    let text = text.replace(char::is_control, "?");
+    if text.len() <= bytes_max {
+        return text;
+    }
+    let end = (0..=bytes_max - 3).rfind(|end| text.is_char_boundary(*end)).unwrap_or(0);
+    format!("{}...", &text[..end])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn p3_recorded_text_is_short_printable_and_names_no_mailbox() {
+        assert_eq!(without_local_parts("remove a@b@c.example --all"), "remove *@c.example --all");
+        assert_eq!(printable("a\n\u{1b}[2J", 9), "a??[2J");
+        assert_eq!(printable("ééééé", 8), "éé...");
+    }
+}
