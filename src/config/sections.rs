@@ -144,9 +144,11 @@ pub struct DeliverySection {
     pub tls_reports: bool,
     /// Handling of 8-bit mail for a host without 8BITMIME.
     pub eight_bit: EightBit,
+    /// Handling of mail with a UTF-8 header and ASCII addresses for a host without SMTPUTF8.
+    pub utf8_header: EightBit,
 }
 
-/// Handling of 8-bit content for a host without 8BITMIME (RFC 6152 §3).
+/// Handling of 8-bit text for a host without the extension for it (RFC 6152 §3, RFC 6531 §3.2).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum EightBit {
@@ -293,6 +295,7 @@ impl Default for DeliverySection {
             credentials: PathBuf::new(),
             tls_reports: true,
             eight_bit: EightBit::Send,
+            utf8_header: EightBit::Send,
         }
     }
 }

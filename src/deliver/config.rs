@@ -32,6 +32,8 @@ pub struct DeliverySettings {
     pub connection_age_max: Duration,
     /// Treatment of 8-bit content for a host without 8BITMIME.
     pub eight_bit: EightBit,
+    /// Treatment of a UTF-8 header for a host without SMTPUTF8, if all addresses are ASCII.
+    pub utf8_header: EightBit,
     /// Queue lifetimes, unless the route sets one.
     pub lifetimes: Lifetimes,
     /// Queue length at which new mail is refused.

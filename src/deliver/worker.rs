@@ -297,6 +297,7 @@ impl Worker<'_> {
             data_timeout: config.dialer.reply_timeout,
             command_timeout: (config.dialer.reply_timeout / 2).min(timeout_max),
             eight_bit: config.settings.eight_bit,
+            utf8_header: config.settings.utf8_header,
             in_flight: self.in_flight,
             on_sender_accepted: &on_sender_accepted,
         };

@@ -110,6 +110,7 @@ pub(crate) fn delivery_config(
         tls_reports: d.tls_reports,
         connection_age_max: d.max_connection_age.0,
         eight_bit: d.eight_bit,
+        utf8_header: d.utf8_header,
         lifetimes: Lifetimes { mail: config.queue.lifetime.ms(), notices: config.queue.notice_lifetime.ms() },
         messages_max: config.queue.messages_max,
         notices_max: config.queue.notices_max,

@@ -289,6 +289,7 @@ impl Operations {
         let lifetime = message.pending().map(|n| lifetime_ms(queue, &message.envelope, n, defaults)).min();
         let expires_in_ms = lifetime.unwrap_or(defaults.mail).saturating_sub(age_ms);
         let state = MessageState::of(queue, &message);
+        let next_attempt_ms = next_attempt_ms.max(self.delivery.pause_left_ms(queue, &message));
         ListedMessage { message, state, age_ms, expires_in_ms, next_attempt_ms, recipients }
     }
 

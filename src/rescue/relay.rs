@@ -231,7 +231,7 @@ impl Transaction {
     ) -> Result<String, Failure> {
         check_tls(connection, message)?;
         let EnvelopeCommands { mail, rcpt, impossible } =
-            envelope_commands(message, recipients, &connection.offered, EightBit::Send);
+            envelope_commands(message, recipients, &connection.offered, EightBit::Send, EightBit::Send);
         for (number, missing) in impossible {
             self.refused
                 .push((number, format!("it needs {}, which the relay does not offer", missing.keyword)));

@@ -218,7 +218,10 @@ fn why_a_host_is_down_is_told_of_all_that_wait_for_it() {
 fn mail_beyond_ascii_goes_where_it_is_taken() {
     let customer = Customer::start();
     customer.set_offers(&["SMTPUTF8"]);
-    let nodes = nodes(&customer);
+    let nodes =
+        Nodes::start_with(|_, text| text.replace("[delivery]", "[delivery]\nutf8_header = \"bounce\""));
+    nodes.route("test.example", customer.address());
+    nodes.wait_level(4);
     let mut client = Client::connect(1, &nodes.smtp(1)).unwrap();
     let international = "Subject: gr\u{fc}n\r\n\r\ntext\r\n".as_bytes();
     let to = ["<j\u{fc}rgen@test.example>"];

@@ -53,12 +53,14 @@ fn route_set_changes_only_what_is_named() {
     std::fs::set_permissions(&logins, PermissionsExt::from_mode(0o600)).unwrap();
     (1..=3).for_each(|id| nodes.start(id));
     nodes.wait_accepting();
-    nodes.wait_level(6);
+    nodes.wait_level(9);
     each_option_is_kept_changed_and_reset(&nodes);
     both_states_are_printed(&nodes);
     contradictions_change_nothing(&nodes);
     concurrent_changes_all_count(&nodes);
     logins_and_held_routes_get_a_note(&nodes);
+    names_may_be_typed_in_any_form(&nodes);
+    limits_are_kept_changed_and_reset(&nodes);
 }
 
 #[test]
@@ -200,4 +202,42 @@ fn logins_and_held_routes_get_a_note(nodes: &Nodes) {
     assert_refused(nodes, "test.example --greylist", "needs --to or --mx");
     assert_eq!(listed(nodes, "test.example")["held"], true);
     assert_noted(nodes, "test.example --to 127.0.0.1:1", "a held route keeps no options");
+}
+
+fn names_may_be_typed_in_any_form(nodes: &Nodes) {
+    for (typed, stored) in [
+        ("bücher.example", "xn--bcher-kva.example"),
+        ("BÜCHER.example.", "xn--bcher-kva.example"),
+        ("Typed.Example.", "typed.example"),
+        ("@typed.example", "typed.example"),
+        (".Bücher.example.", ".xn--bcher-kva.example"),
+        ("*.typed.example", ".typed.example"),
+    ] {
+        set(nodes, &format!("{typed} --to [LocalHost.]:1,[127.0.0.1]:2"));
+        assert_eq!(listed(nodes, stored)["to"], json!(["localhost:1", "127.0.0.1:2"]), "{typed}");
+        if !stored.starts_with('.') {
+            set(nodes, &format!("{stored} --to 127.0.0.1:1"));
+            let checked = String::from_utf8(nodes.insist(&["route", "check", typed]).stdout).unwrap();
+            assert!(checked.contains(&format!("by the route {stored}")), "{typed}: {checked}");
+        }
+        assert!(nodes.insist(&["route", "remove", typed]).status.success(), "{typed}");
+        assert_eq!(listed(nodes, stored), Value::Null, "{typed}");
+    }
+    for bad in [".", "*.", "a..example", "a.example..", "user@a.example", "a.*.example"] {
+        assert_refused(nodes, &format!("{bad} --mx"), "is no domain");
+    }
+}
+
+fn limits_are_kept_changed_and_reset(nodes: &Nodes) {
+    let limits = |connections: Option<u32>, hourly: u32| json!({ "connections": connections, "messages_per_connection": 20, "messages_per_hour": hourly });
+    for (options, expected) in [
+        ("--mx --max-connections 2 --max-messages-per-connection 20 --max-rate 5/s", limits(Some(2), 18_000)),
+        ("--tls require", limits(Some(2), 18_000)),
+        ("--max-connections default --max-rate 30/m", limits(None, 1800)),
+        ("--mx --replace", Value::Null),
+    ] {
+        set(nodes, &format!("limited.example {options}"));
+        assert_eq!(listed(nodes, "limited.example")["limits"], expected, "{options}");
+    }
+    assert_eq!(run(nodes, "limited.example --max-connections 0").status.code(), Some(2));
 }

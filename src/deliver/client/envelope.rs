@@ -2,7 +2,8 @@
 //!
 //! DSN parameters pass to a host that offers DSN; otherwise this relay honours them
 //! (RFC 3461 §5.2). Internationalized mail needs SMTPUTF8, because it is never converted
-//! (RFC 6531 §3.6). ASCII mail goes without that parameter.
+//! (RFC 6531 §3.6). ASCII mail goes without that parameter. So may mail that needs it only for its
+//! header, if the host lacks it.
 
 use crate::config::EightBit;
 use crate::queue::Message;
@@ -86,12 +87,16 @@ pub(crate) fn envelope_commands(
     recipients: &[u16],
     offered: &Capabilities,
     eight_bit: EightBit,
+    utf8_header: EightBit,
 ) -> EnvelopeCommands {
     let envelope = &message.envelope;
     let mut commands = EnvelopeCommands::default();
+    let may_omit_utf8 =
+        || utf8_header == EightBit::Send && envelope.recipients.iter().all(|to| to.address.is_ascii());
     // RFC 6531 §3.5, RFC 5248: an address that is beyond ASCII, or only the header.
     let of_all = match (envelope.sender.is_ascii(), envelope.extensions.utf8_header) {
         (false, _) => Some(ADDRESS),
+        (true, true) if !offered.utf8 && may_omit_utf8() => None,
         (true, true) => Some(HEADER),
         (true, false) => None,
     };
@@ -137,6 +142,7 @@ pub(crate) fn envelope_commands(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::EightBit::{Bounce, Send};
     use crate::queue::MessageId;
     use crate::queue::message::{Envelope, Extensions, Recipient};
     use crate::smtp::address::{Mailbox, ReversePath};
@@ -177,11 +183,11 @@ mod tests {
         };
         let message = message("a@o.example", &["u@d.example", "v@d.example"], extensions);
         let with =
-            envelope_commands(&message, &[0, 1], &offered(&["DSN", "size 100", "8bitmime"]), EightBit::Send);
+            envelope_commands(&message, &[0, 1], &offered(&["DSN", "size 100", "8bitmime"]), Send, Bounce);
         assert_eq!(with.mail, "MAIL FROM:<a@o.example> SIZE=9 BODY=8BITMIME RET=FULL ENVID=Q+2B");
         assert_eq!(with.rcpt[0].1, "RCPT TO:<u@d.example>", "nothing is made up (RFC 3461 §5.2.1)");
         assert_eq!(with.rcpt[1].1, "RCPT TO:<v@d.example> NOTIFY=SUCCESS ORCPT=rfc822;x+2By@d");
-        let without = envelope_commands(&message, &[1], &offered(&["DSNX"]), EightBit::Send);
+        let without = envelope_commands(&message, &[1], &offered(&["DSNX"]), Send, Bounce);
         assert_eq!(without.mail, "MAIL FROM:<a@o.example>");
         assert_eq!(without.rcpt, [(1, "RCPT TO:<v@d.example>".into())]);
     }
@@ -194,23 +200,38 @@ mod tests {
         let two = ["u@d.example", "\u{fc}@d.example"];
         let mixed = message("a@o.example", &two, plain.clone());
         assert_eq!(
-            envelope_commands(&mixed, &[0, 1], &utf8, EightBit::Send).mail,
+            envelope_commands(&mixed, &[0, 1], &utf8, Send, Bounce).mail,
             "MAIL FROM:<a@o.example> SMTPUTF8"
         );
         assert_eq!(
-            envelope_commands(&mixed, &[0], &utf8, EightBit::Send).mail,
+            envelope_commands(&mixed, &[0], &utf8, Send, Bounce).mail,
             "MAIL FROM:<a@o.example>",
             "all of it is ASCII"
         );
-        let split = envelope_commands(&mixed, &[0, 1], &none, EightBit::Send);
+        let split = envelope_commands(&mixed, &[0, 1], &none, Send, Bounce);
         assert_eq!((split.rcpt.len(), split.impossible), (1, vec![(1, ADDRESS)]));
         for (sender, extensions, missing) in
             [("\u{fc}@o.example", plain, ADDRESS), ("a@o.example", header, HEADER)]
         {
             let message = message(sender, &two[..1], extensions);
-            assert_eq!(envelope_commands(&message, &[0], &none, EightBit::Send).impossible, [(0, missing)]);
-            assert!(envelope_commands(&message, &[0], &utf8, EightBit::Send).mail.ends_with("> SMTPUTF8"));
+            assert_eq!(envelope_commands(&message, &[0], &none, Send, Bounce).impossible, [(0, missing)]);
+            assert!(envelope_commands(&message, &[0], &utf8, Send, Bounce).mail.ends_with("> SMTPUTF8"));
         }
+    }
+
+    #[test]
+    fn a_utf8_header_alone_needs_no_smtputf8() {
+        let (utf8, none) = (offered(&["SMTPUTF8"]), Capabilities::default());
+        let commands = |sender, other, offered| {
+            let header = Extensions { utf8_header: true, ..Extensions::default() };
+            envelope_commands(&message(sender, &["u@d.example", other], header), &[0], offered, Send, Send)
+        };
+        let (ascii, wide) = ("a@o.example", "\u{fc}@o.example");
+        let sent = commands(ascii, ascii, &none);
+        assert_eq!((&*sent.mail, sent.rcpt.len()), ("MAIL FROM:<a@o.example>", 1));
+        assert_eq!(commands(ascii, ascii, &utf8).mail, "MAIL FROM:<a@o.example> SMTPUTF8");
+        assert_eq!(commands(wide, ascii, &none).impossible, [(0, ADDRESS)]);
+        assert_eq!(commands(ascii, wide, &none).impossible, [(0, HEADER)]);
     }
 
     #[test]
@@ -218,7 +239,7 @@ mod tests {
         let message = message("a@o.example", &["u@d.example"], Extensions::default());
         let (with, without) = (offered(&["8BITMIME"]), Capabilities::default());
         let impossible =
-            |offered, eight_bit| envelope_commands(&message, &[0], offered, eight_bit).impossible;
+            |offered, eight_bit| envelope_commands(&message, &[0], offered, eight_bit, Bounce).impossible;
         assert_eq!(impossible(&without, EightBit::Bounce), [(0, CONTENT)]);
         for (offered, eight_bit) in
             [(&without, EightBit::Send), (&with, EightBit::Bounce), (&with, EightBit::Send)]
@@ -228,7 +249,7 @@ mod tests {
         let mut notice = message;
         notice.envelope.sender = ReversePath(None);
         assert_eq!(
-            envelope_commands(&notice, &[0], &without, EightBit::Bounce).impossible,
+            envelope_commands(&notice, &[0], &without, Bounce, Bounce).impossible,
             [],
             "nobody would hear"
         );

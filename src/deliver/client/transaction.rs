@@ -45,6 +45,7 @@ pub(crate) struct TransactionContext<'a> {
     /// Timeout for all other replies.
     pub(crate) command_timeout: Duration,
     pub(crate) eight_bit: EightBit,
+    pub(crate) utf8_header: EightBit,
     pub(crate) in_flight: &'a Arc<InFlight>,
     /// Called when the host accepts MAIL, so other mail need not wait for this transaction's end.
     pub(crate) on_sender_accepted: &'a (dyn Fn() + Sync),
@@ -184,7 +185,8 @@ impl OutboundTransaction<'_> {
     fn prepare_envelope(&mut self, recipients: &[u16]) -> EnvelopeCommands {
         // BDAT may have failed on another connection since EHLO, and LMTP servers rarely know it.
         self.connection.offered.chunking &= self.connection.takes_chunks() != Some(false) && !self.is_lmtp();
-        envelope_commands(self.message, recipients, &self.connection.offered, self.context.eight_bit)
+        let TransactionContext { eight_bit, utf8_header, .. } = *self.context;
+        envelope_commands(self.message, recipients, &self.connection.offered, eight_bit, utf8_header)
     }
 
     /// Records a result for recipients that need an extension which the host lacks.
