@@ -1,4 +1,4 @@
-//! At-rest encryption of record heads, bodies and index rows.
+//! At-rest encryption of record heads, bodies, index rows and journal batches.
 //!
 //! Encryption protects overwritten data that a medium retains, such as spare blocks or a returned
 //! drive. Anyone with both the key file and the disk can read the mail.
@@ -10,6 +10,7 @@
 //! | --- | --- |
 //! | key of a segment | `segment`, then its id in 8 bytes, little-endian |
 //! | key of an index row | `row`, then the message id in 16 bytes, little-endian |
+//! | key of a journal file | `journal`, then its number in 8 bytes, little-endian |
 //! | id of the at-rest key | `id`; the first 4 bytes of the output count |
 //!
 //! Each record's nonce has 95 bits from the system's generator. Segment ids are not unique enough:
@@ -173,27 +174,53 @@ impl Keyring {
     /// What of a row stands in the index: a nonce, the encrypted row, its tag. Without a key the row itself.
     pub(crate) fn encrypt_row(&self, key: u128, row: &[u8]) -> Vec<u8> {
         let Some(row_key) = self.row_key(key) else { return row.to_vec() };
-        let nonce = random_nonce();
-        let mut encrypted = [&nonce, row].concat();
-        let tag = row_key.seal_in_place_separate_tag(
-            Nonce::assume_unique_for_key(nonce),
-            Aad::empty(),
-            &mut encrypted[NONCE_LEN..],
-        );
-        encrypted.extend_from_slice(tag.expect(WITHIN_GCM_LIMIT).as_ref());
-        encrypted
+        seal(&row_key, row)
     }
 
     /// Decrypts a row. Returns `None` unless the active key encrypted it.
     pub(crate) fn decrypt_row(&self, key: u128, encrypted: &[u8]) -> Option<Vec<u8>> {
         let Some(row_key) = self.row_key(key) else { return Some(encrypted.to_vec()) };
-        let (nonce, rest) = encrypted.split_first_chunk::<NONCE_LEN>()?;
-        let (text, tag) = rest.split_last_chunk::<TAG_BYTES>()?;
-        let mut row = vec![0; text.len()];
-        let nonce = Nonce::assume_unique_for_key(*nonce);
-        row_key.open_separate_gather(nonce, Aad::empty(), text, tag, &mut row).ok()?;
-        Some(row)
+        open(&row_key, encrypted)
     }
+
+    /// Encrypts a batch for journal file number `file`. Returns `None` without an active key.
+    pub fn encrypt_journal(&self, file: u64, plain: &[u8]) -> Option<(KeyId, Vec<u8>)> {
+        let (id, key) = self.keys.first()?;
+        Some((*id, seal(&journal_key(key, file), plain)))
+    }
+
+    /// Decrypts a batch of journal file number `file`. Returns `None` unless key `id` opens it.
+    pub fn decrypt_journal(&self, id: KeyId, file: u64, encrypted: &[u8]) -> Option<Vec<u8>> {
+        let (_, key) = self.keys.iter().find(|(other, _)| *other == id)?;
+        open(&journal_key(key, file), encrypted)
+    }
+}
+
+fn journal_key(key: &hkdf::Prk, file: u64) -> LessSafeKey {
+    derive(key, &[b"journal", &file.to_le_bytes()])
+}
+
+/// Returns a random nonce, the ciphertext of `plain`, and its tag.
+fn seal(key: &LessSafeKey, plain: &[u8]) -> Vec<u8> {
+    let nonce = random_nonce();
+    let mut encrypted = [&nonce, plain].concat();
+    let tag = key.seal_in_place_separate_tag(
+        Nonce::assume_unique_for_key(nonce),
+        Aad::empty(),
+        &mut encrypted[NONCE_LEN..],
+    );
+    encrypted.extend_from_slice(tag.expect(WITHIN_GCM_LIMIT).as_ref());
+    encrypted
+}
+
+/// Reverses [`seal`].
+fn open(key: &LessSafeKey, encrypted: &[u8]) -> Option<Vec<u8>> {
+    let (nonce, rest) = encrypted.split_first_chunk::<NONCE_LEN>()?;
+    let (text, tag) = rest.split_last_chunk::<TAG_BYTES>()?;
+    let mut plain = vec![0; text.len()];
+    let nonce = Nonce::assume_unique_for_key(*nonce);
+    key.open_separate_gather(nonce, Aad::empty(), text, tag, &mut plain).ok()?;
+    Some(plain)
 }
 
 fn random_nonce() -> [u8; NONCE_LEN] {

@@ -29,9 +29,10 @@ pub(super) fn restrict_data_directory(dir: &Path) {
         .for_each(|entry| restrict_tree(&entry.path()));
 }
 
-/// Returns true for the names that the log and the index create in a data directory.
+/// Returns true for the names that the log, the index and the trace journal create in a data directory.
 fn is_store_entry(name: &str) -> bool {
     matches!(name, "LOCK" | "superblock" | "superblock.new" | "superblock.damaged" | "index" | "index.aside")
+        || name == "trace"
         || name.starts_with("index-key-")
         || name.strip_prefix("segment-").is_some_and(|slot| slot.parse::<u32>().is_ok())
 }
