@@ -10,6 +10,7 @@
 //! | `items` | the channel from an operation to the connection |
 //! | `json` | from an operation's result to JSON |
 //! | `route_fallback` | `route set` under a leader of an older version |
+//! | `trace_client` | gathering a trace from all nodes |
 //! | `metrics` | the text for Prometheus |
 
 pub mod api;
@@ -26,3 +27,4 @@ mod policy;
 pub mod route_fallback;
 pub mod server;
 pub mod trace;
+pub mod trace_client;

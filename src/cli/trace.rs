@@ -1,12 +1,279 @@
-//! Commands for message traces.
+//! The commands `trace` and `receipt verify`.
+#![expect(clippy::disallowed_methods, reason = "this is the edge to receipt files")]
 
+use std::io::{Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::Subcommand;
+use anyhow::{Context, bail, ensure};
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use super::access::{Access, block_on, client};
+use crate::admin::trace_client::{Search, gather};
+use crate::clock;
+use crate::config::{Config, Span};
+use crate::tls::certificate;
+use crate::tls::cluster_ca::RETIRED_FILE;
+use crate::trace::receipt::{AbsenceCause, Receipt};
+use crate::trace::search::{MESSAGES_MAX, Query};
+use crate::trace::statement::Time;
+use crate::trace::story::{self, Story};
+use crate::trace::verify::{Trust, Verified, verify};
+use crate::trace::{page, wording};
+
+/// Largest file that `receipt verify` reads.
+const RECEIPT_BYTES_MAX: u64 = 512 << 20;
 
 #[derive(Subcommand)]
-pub(super) enum TraceCommand {}
+pub(super) enum TraceCommand {
+    /// Tell what became of a message, from the records of all nodes. Exit with 1 if none is found
+    Trace(TraceOptions),
+    /// Check receipts that `trace --receipt` wrote
+    #[command(subcommand)]
+    Receipt(ReceiptCommand),
+}
+
+#[derive(Args)]
+pub(super) struct TraceOptions {
+    /// A queue id, a Message-ID or a recipient's address
+    #[arg(value_name = "ID|MESSAGE-ID|RECIPIENT", value_parser = query)]
+    query: String,
+    /// Only messages that were active since then: an age such as 12h, a date (UTC) or an RFC 3339 time
+    #[arg(long, value_parser = since)]
+    since: Option<Time>,
+    /// Show at most this many messages, the newest
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=MESSAGES_MAX as i64))]
+    limit: u16,
+    /// Write a receipt signed by the nodes: a page if FILE ends in .html, else JSON. May be repeated
+    #[arg(long, value_name = "FILE")]
+    receipt: Vec<PathBuf>,
+    #[command(flatten)]
+    access: Access,
+}
+
+#[derive(Subcommand)]
+pub(super) enum ReceiptCommand {
+    /// Verify a receipt offline and print its contents. Exit with 1 if it is not valid
+    Verify(VerifyOptions),
+}
+
+#[derive(Args)]
+pub(super) struct VerifyOptions {
+    /// The receipt, as JSON or as a page
+    file: PathBuf,
+    /// Trust the authorities in this file, such as pki/ca.crt. May be repeated
+    #[arg(long, value_name = "FILE")]
+    ca: Vec<PathBuf>,
+    /// Trust the authority whose certificate has this SHA-256. May be repeated
+    #[arg(long, value_name = "SHA256", value_parser = fingerprint)]
+    ca_fingerprint: Vec<[u8; 32]>,
+    /// Without --ca and --ca-fingerprint, trust this node file's cluster authority and its retired ones
+    #[arg(long, env = "HOLDFAST_CONFIG")]
+    config: Option<PathBuf>,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+fn query(text: &str) -> Result<String, String> {
+    Query::parse(text).map(|_| text.trim().into())
+}
+
+fn since(text: &str) -> Result<Time, &'static str> {
+    if let Some(age) = Span::parse(text) {
+        return Ok(Time(Time::from(clock::wall()).0.saturating_sub(age.ms())));
+    }
+    Time::try_from(text.to_string())
+        .or_else(|_| Time::try_from(format!("{text}T00:00:00Z")))
+        .map_err(|_| "expected an age such as 12h or 3d, a date such as 2026-05-31, or 2026-05-31T14:00:00Z")
+}
+
+fn fingerprint(text: &str) -> Result<[u8; 32], &'static str> {
+    certificate::parse_key_digest(text).map_err(|_| "expected 64 hexadecimal digits, with or without colons")
+}
 
 pub(super) fn run(command: TraceCommand) -> anyhow::Result<ExitCode> {
-    match command {}
+    match command {
+        TraceCommand::Trace(options) => trace(options)?,
+        TraceCommand::Receipt(ReceiptCommand::Verify(options)) => verify_file(&options)?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn trace(options: TraceOptions) -> anyhow::Result<()> {
+    let TraceOptions { query, since, limit, receipt: files, access } = options;
+    if let Some(file) = files.iter().find(|file| file.exists()) {
+        bail!("{} exists, and a receipt is never overwritten: choose another name", file.display());
+    }
+    let peers = Config::load(&access.config)?.cluster.peers.into_iter().map(|peer| (peer.id, peer.admin));
+    let search = Search { query, since, limit: limit.into(), sign: !files.is_empty() };
+    let client = client(&access)?;
+    block_on(Box::pin(async {
+        let (receipt, errors) = gather(&client, peers.collect(), search).await?;
+        for (absent, error) in receipt.inquiry.absent.iter().zip(errors.values()) {
+            match absent.cause {
+                AbsenceCause::Unreachable => eprintln!("holdfast: {error:#}"),
+                AbsenceCause::Failed => eprintln!("holdfast: node {}: {error:#}", absent.node),
+                AbsenceCause::OldVersion => {}
+            }
+        }
+        present(&receipt, &files, access.json)
+    }))
+}
+
+/// Prints a trace and writes its receipts.
+fn present(receipt: &Receipt, files: &[PathBuf], json: bool) -> anyhow::Result<()> {
+    let (inquiry, stories) = (&receipt.inquiry, story::stories(receipt));
+    match json {
+        true => println!("{}", to_json(receipt, &stories)),
+        false => print_stories(receipt, &stories),
+    }
+    if stories.is_empty() {
+        let since = inquiry.since.map(|time| format!(" since {time}")).unwrap_or_default();
+        bail!("no record of {}{since} on {}", inquiry.query, wording::nodes(&inquiry.nodes));
+    }
+    for path in files {
+        let is_page = path
+            .extension()
+            .is_some_and(|end| end.eq_ignore_ascii_case("html") || end.eq_ignore_ascii_case("htm"));
+        let text = if is_page { page::render(receipt) } else { receipt.to_json() };
+        write_new(path, &text).with_context(|| format!("writing {}", path.display()))?;
+        if !json {
+            println!("wrote {}, signed by {}", path.display(), wording::nodes(&inquiry.nodes));
+        }
+    }
+    Ok(())
+}
+
+/// Writes a private file whole, or leaves none.
+fn write_new(path: &Path, text: &str) -> std::io::Result<()> {
+    let mut file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
+    written.inspect_err(|_| drop(std::fs::remove_file(path)))
+}
+
+fn verify_file(options: &VerifyOptions) -> anyhow::Result<()> {
+    let (trust, source) = trust(options)?;
+    let (name, mut bytes) = (options.file.display(), Vec::new());
+    std::fs::File::open(&options.file)
+        .and_then(|file| file.take(RECEIPT_BYTES_MAX + 1).read_to_end(&mut bytes))
+        .with_context(|| format!("reading {name}"))?;
+    ensure!(bytes.len() as u64 <= RECEIPT_BYTES_MAX, "{name} is too large for a receipt");
+    let verified = verify(&bytes, &trust);
+    if let (Err(e), true) = (&verified, options.json) {
+        println!("{}", json!({"valid": false, "error": format!("{e:#}"), "trusted_from": source}));
+    }
+    let Verified { receipt, authorities } = verified.with_context(|| format!("{name} is NOT valid"))?;
+    let (stories, first) = (story::stories(&receipt), &receipt.answers[0].statement);
+    if options.json {
+        let trace = to_json(&receipt, &stories);
+        let (cluster, time) = (&first.cluster, first.made_at);
+        println!(
+            "{}",
+            json!({"valid": true, "cluster": cluster, "signed_at": time, "authorities": authorities,
+                "trusted_from": source, "trace": trace})
+        );
+        return Ok(());
+    }
+    println!("{name} is valid");
+    let signers = wording::nodes(&receipt.inquiry.nodes);
+    println!("  signed by   {signers} of cluster {}, {}", first.cluster, first.made_at);
+    for authority in authorities {
+        println!("  authority   {}\n              SHA-256 {}", authority.name, authority.sha256);
+    }
+    println!("  trust from  {source}\n");
+    print_stories(&receipt, &stories);
+    Ok(())
+}
+
+/// Loads the authorities that the user named. Also returns where they came from, in words.
+fn trust(options: &VerifyOptions) -> anyhow::Result<(Trust, String)> {
+    let mut trust = Trust { certificates: Vec::new(), fingerprints: options.ca_fingerprint.clone() };
+    let mut sources = Vec::new();
+    for path in &options.ca {
+        trust.certificates.extend(certificate::chain("--ca", path)?);
+        sources.push(path.display().to_string());
+    }
+    if !trust.fingerprints.is_empty() {
+        sources.push("--ca-fingerprint".into());
+    }
+    if sources.is_empty() {
+        let file = options.config.as_ref().context(
+            "no authority to trust, and a receipt cannot vouch for itself: give the cluster's ca.crt with \
+             --ca, or its SHA-256 with --ca-fingerprint",
+        )?;
+        let config = Config::load(file)?;
+        let mut paths = vec![config.cluster.ca.clone()];
+        // Only the node's own user can read an authority that was installed in its data directory.
+        paths.extend(config.with_installed_certificates().map(|installed| installed.cluster.ca));
+        paths.dedup();
+        paths.extend(Some(paths[0].with_file_name(RETIRED_FILE)).filter(|retired| retired.exists()));
+        for path in paths {
+            trust.certificates.extend(certificate::chain("[cluster] ca", &path)?);
+            sources.push(path.display().to_string());
+        }
+    }
+    Ok((trust, sources.join(", ")))
+}
+
+fn to_json(receipt: &Receipt, stories: &[Story]) -> Value {
+    let inquiry = &receipt.inquiry;
+    let nodes: Vec<Value> =
+        receipt.statements().map(|each| json!({"node": each.node, "journal": each.coverage})).collect();
+    json!({
+        "query": inquiry.query,
+        "since": inquiry.since,
+        "messages": stories,
+        "more": inquiry.more,
+        "nodes": nodes,
+        "absent": inquiry.absent,
+    })
+}
+
+fn print_stories(receipt: &Receipt, stories: &[Story]) {
+    for (number, story) in stories.iter().enumerate() {
+        if number > 0 {
+            println!("\n{}", "-".repeat(80));
+        }
+        print_story(story);
+    }
+    let is_search = matches!(Query::parse(&receipt.inquiry.query), Ok(Query::Names(_)));
+    let mut limits = story::search_limits(receipt);
+    limits.retain(|limit| stories.last().is_none_or(|last| is_search && !last.missing.contains(limit)));
+    if receipt.inquiry.more {
+        limits.push("More messages may match: raise --limit, or narrow the search with --since.".into());
+    }
+    print_list(if stories.is_empty() { "Limits of the search" } else { "\nLimits of the search" }, &limits);
+}
+
+fn print_story(story: &Story) {
+    println!("message {}", story.id);
+    println!("  from        {}", wording::sender(story));
+    for recipient in &story.recipients {
+        println!("  to          {}: {}", recipient.address, wording::recipient(recipient));
+    }
+    story.message_id.iter().for_each(|id| println!("  message-id  {id}"));
+    story.size.iter().for_each(|size| println!("  size        {size} bytes"));
+    for day in story.events.chunk_by(|a, b| a.event.time.date() == b.event.time.date()) {
+        println!("\n  {} (UTC)", day[0].event.time.date());
+        for each in day {
+            let phrase = wording::phrase(&each.event.step);
+            let mut margin =
+                format!("  {}  node {:<2} {:<12}", each.event.time.time_of_day(), each.node, phrase.title);
+            for line in phrase.lines.into_iter().chain(phrase.quote.map(|quote| format!("\"{quote}\""))) {
+                println!("{margin}  {line}");
+                margin = " ".repeat(margin.len());
+            }
+        }
+    }
+    println!("\n{} {}", wording::delivery(story), wording::copies(story));
+    print_list("This story is incomplete", &story.missing);
+}
+
+fn print_list(heading: &str, lines: &[String]) {
+    if !lines.is_empty() {
+        println!("{heading}:\n  {}", lines.join("\n  "));
+    }
 }

@@ -35,6 +35,7 @@ pub(super) fn check(config: &Config) -> Result<(), InvalidSetting> {
     check_name_servers(dns)?;
     check_delays(smtp)?;
     check_zones(smtp, dns)?;
+    config.trace.check()?;
     check_storage(storage)
 }
 

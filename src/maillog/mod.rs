@@ -1,14 +1,15 @@
 //! The mail log, in Postfix's line format or as JSON. `sink.rs` opens the output.
 //!
 //! The lines of one event go out in one write, before the effect that they announce. A write
-//! failure is reported once on standard error and does not stop mail.
+//! failure is reported once on standard error and does not stop mail. Lines about a message also go
+//! to the trace journal, whatever the output; `crate::trace::lines` reads them back.
 
 mod sink;
 
 use std::fmt::Write as _;
 use std::io::Write as _;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
 use chrono::{DateTime, SecondsFormat, Utc};
 
@@ -16,6 +17,7 @@ use self::sink::LogSink;
 use crate::clock;
 use crate::config::{LogFormat, LogOutput};
 use crate::sync::lock;
+use crate::trace::feed::Feed;
 
 /// The service name in a log line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,6 +38,8 @@ pub enum Service {
     Cluster,
     /// Erasure.
     Erase,
+    /// Details for the trace journal alone. The output does not get these lines.
+    Trace,
 }
 
 impl Service {
@@ -49,6 +53,7 @@ impl Service {
             Service::Bounce => "bounce",
             Service::Cluster => "cluster",
             Service::Erase => "erase",
+            Service::Trace => "trace",
         }
     }
 }
@@ -58,6 +63,7 @@ pub struct MailLog {
     node: String,
     sink: Mutex<LogSink>,
     failed: AtomicBool,
+    journal: Option<Arc<Feed>>,
 }
 
 impl MailLog {
@@ -67,7 +73,13 @@ impl MailLog {
     /// If its file cannot be opened for appending.
     pub fn open(node: &str, name: &str, format: LogFormat, output: &LogOutput) -> std::io::Result<MailLog> {
         let sink = Mutex::new(LogSink::open(name, format, output)?);
-        Ok(MailLog { node: node.into(), sink, failed: AtomicBool::new(false) })
+        Ok(MailLog { node: node.into(), sink, failed: AtomicBool::new(false), journal: None })
+    }
+
+    /// Copies the lines about messages to a trace journal.
+    #[must_use]
+    pub fn with_journal(self, journal: Arc<Feed>) -> MailLog {
+        MailLog { journal: Some(journal), ..self }
     }
 
     /// Switches to another output, or to a new file of the same name after log rotation.
@@ -88,11 +100,14 @@ impl MailLog {
 
     /// Writes the lines of an event that happened at `time`.
     pub fn write_of(&self, time: DateTime<Utc>, number: u64, lines: &[(Service, String)]) {
+        if let Some(journal) = &self.journal {
+            journal.add(time.into(), &mut lines.iter().map(|(_, line)| line.as_str()));
+        }
         let time = time.to_rfc3339_opts(SecondsFormat::Millis, false);
         let mut text = String::with_capacity(lines.len() * 120);
         let mut sink = lock(&self.sink);
         let LogSink { name, format, to_syslog, out } = &mut *sink;
-        for (service, line) in lines {
+        for (service, line) in lines.iter().filter(|(service, _)| *service != Service::Trace) {
             let service = service.word();
             let written = match format {
                 // syslog adds time and host itself.
@@ -128,7 +143,7 @@ impl MailLog {
 }
 
 /// Keys of the log's lines.
-const KEYS: [&str; 21] = [
+const KEYS: [&str; 22] = [
     "client",
     "command",
     "delay",
@@ -146,6 +161,7 @@ const KEYS: [&str; 21] = [
     "power",
     "proto",
     "relay",
+    "reply",
     "sasl_username",
     "size",
     "status",
@@ -298,6 +314,7 @@ mod tests {
                 out: Box::new(Syslog::open(&path).unwrap()),
             }),
             failed: AtomicBool::new(false),
+            journal: None,
         };
         for start in 0..2 {
             log.write(7, &[(Service::Smtpd, "connect from a".into()), (Service::Qmgr, "B: removed".into())]);

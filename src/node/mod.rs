@@ -56,6 +56,8 @@ use crate::receive::not_accepting::Readiness;
 use crate::receive::{health, listener};
 use crate::reloadable::Reloadable;
 use crate::tls::certificate;
+use crate::trace::journal::Journal;
+use crate::trace::signature::Signer;
 
 pub(crate) use mail_service::MailService;
 pub(crate) use removal::RemovedNode;
@@ -82,11 +84,14 @@ pub fn run(file: &Path) -> anyhow::Result<()> {
     let (peer_tls, certificates) = tls::peer_tls(&config, &[])?;
     let log = MailLog::open(&config.node.name, &config.log.name, config.log.format, &config.log_output())
         .with_context(|| format!("[log] output = {}", config.log.output))?;
-    let log = Arc::new(log);
     let queue = Arc::new(Mutex::new(Queue::default()));
     // Raised first, because the log keeps each segment open.
     raise_file_limit(&config);
     let storage = open_storage(&config)?;
+    let (data_dir, reserve_bytes) = (&config.node.data_dir, config.storage.reserve_bytes.0);
+    let journal =
+        Journal::open(data_dir, storage.keys.clone(), config.trace.clone(), reserve_bytes).start()?;
+    let log = Arc::new(log.with_journal(journal.feed()));
     let settings = cluster_settings(&config, peer_tls.clone(), storage, &log, &queue);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     // Joining may wait long for peers. Meanwhile SIGTERM exits at once, and SIGHUP does no harm.
@@ -106,7 +111,7 @@ pub fn run(file: &Path) -> anyhow::Result<()> {
         started => started?,
     };
     stopping.abort();
-    let node = JoinedNode { file, config, stamps, peer_tls, certificates, log, queue, cluster };
+    let node = JoinedNode { file, config, stamps, peer_tls, certificates, log, journal, queue, cluster };
     runtime.block_on(node.serve(signals, &readiness))
 }
 
@@ -132,6 +137,7 @@ struct JoinedNode<'a> {
     peer_tls: PeerTls,
     certificates: Vec<certificate::Certificate>,
     log: Arc<MailLog>,
+    journal: Arc<Journal>,
     queue: Arc<Mutex<Queue>>,
     cluster: Cluster,
 }
@@ -139,7 +145,7 @@ struct JoinedNode<'a> {
 impl JoinedNode<'_> {
     /// Starts delivery, the admin port and the SMTP listeners, and stops them on a signal.
     async fn serve(self, signals: Signals, readiness: &OnceLock<Readiness>) -> anyhow::Result<()> {
-        let JoinedNode { file, config, stamps, peer_tls, certificates, log, queue, cluster } = self;
+        let JoinedNode { file, config, stamps, peer_tls, certificates, log, journal, queue, cluster } = self;
         let facts = NodeFileFacts { config_hash: config.hash(), members: config.members(), certificates };
         facts.misplaced(&cluster.members()).iter().for_each(|warning| tracing::warn!("{warning}"));
         let facts = Arc::new(Reloadable::new(facts));
@@ -152,6 +158,8 @@ impl JoinedNode<'_> {
             delivery: mail.delivery.clone(),
             readiness: mail.readiness.clone(),
             route_set_lock: tokio::sync::Mutex::default(),
+            journal: journal.clone(),
+            signer: Reloadable::new(Signer::of(&config)),
             cluster_id: config.cluster.id.clone(),
             facts,
         });
@@ -180,6 +188,7 @@ impl JoinedNode<'_> {
         };
         tracing::info!("stopping");
         mail.stop(&cluster).await;
+        journal.close();
         removed.map_or(Ok(()), |why| Err(RemovedNode::new(&config, why).into()))
     }
 }

@@ -23,9 +23,10 @@ use crate::operations::Operations;
 use crate::operations::node_file_facts::NodeFileFacts;
 use crate::receive::context::ListenerContext;
 use crate::reloadable::Reloadable;
+use crate::trace::signature::Signer;
 
 /// Prefixes of the settings that a reload applies. All others wait for the next start.
-const RELOADABLE: [&str; 33] = [
+const RELOADABLE: [&str; 34] = [
     "admin.ca",
     "admin.cert",
     "admin.key",
@@ -59,6 +60,7 @@ const RELOADABLE: [&str; 33] = [
     "smtp.tls_cert",
     "smtp.tls_key",
     "smtp.tls_networks",
+    "trace.",
 ];
 
 /// Pause between checks for changed certificate files.
@@ -138,6 +140,8 @@ impl Reload {
             .with_context(|| format!("[log] output = {}", new.log.output))?;
         self.peer_tls.replace_by(&peer_tls);
         self.admin_tls.set(admin_tls);
+        self.operations.signer.set(Signer::of(new));
+        self.operations.journal.set_retention(new.trace.clone());
         let mut effective = self.config.clone();
         effective.queue.lifetime = new.queue.lifetime;
         effective.queue.delay_notice = new.queue.delay_notice;

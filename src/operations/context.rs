@@ -17,6 +17,8 @@ use crate::queue::command::Command;
 use crate::receive::not_accepting::Readiness;
 use crate::reloadable::Reloadable;
 use crate::smtp::address::Mailbox;
+use crate::trace::journal::Journal;
+use crate::trace::signature::Signer;
 
 /// Time for an operator's change to be committed.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -39,6 +41,10 @@ pub struct Operations {
     pub cluster_id: String,
     /// The node file's facts, as of the last reload.
     pub facts: Arc<Reloadable<NodeFileFacts>>,
+    /// This node's trace journal.
+    pub journal: Arc<Journal>,
+    /// The identity that signs receipts, as of the last reload.
+    pub signer: Reloadable<Signer>,
 }
 
 /// Receives the items of a long result as an operation produces them.

@@ -11,12 +11,12 @@ use bytes::{Bytes, BytesMut};
 use chrono::{DateTime, Utc};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
-use holdfast_cluster::{Member, Receipt};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tracing::Instrument;
 
+use super::accept_log::log_acknowledged;
 use super::client::{Client, SessionResult};
 use super::context::ListenerContext;
 use super::intake::{AcceptOutcome, Intake, reply};
@@ -380,9 +380,9 @@ impl IncomingMessage {
             self.seq = 0;
         }
         let reply = reply(&outcome, id);
-        if let AcceptOutcome::Accepted(receipt) = &outcome {
+        if let (AcceptOutcome::Accepted(receipt), Some(reply)) = (&outcome, &reply) {
             self.log_accepted(context, client, id, &header, arrived_at);
-            context.log.line(client.number, Service::Cluster, durable_line(id, receipt));
+            log_acknowledged(&context.log, client, &self.transaction, id, receipt, reply);
         } else {
             self.log_refused(context, client, "END-OF-MESSAGE", reply.as_ref()).await;
         }
@@ -585,21 +585,4 @@ fn envelope(
             || listener_requires_tls,
         extensions,
     }
-}
-
-/// Formats the log line that names the nodes on which a message is stored.
-fn durable_line(id: MessageId, receipt: &Receipt) -> String {
-    let join = |label: fn(&Member) -> &str| {
-        let mut labels: Vec<&str> = receipt.nodes().iter().map(|(_, member)| label(member)).collect();
-        labels.dedup();
-        labels.join("+")
-    };
-    let nodes: Vec<String> = receipt.nodes().iter().map(|(node, _)| node.to_string()).collect();
-    format!(
-        "{id}: durable, nodes={}, power={}, network={}, index={}",
-        nodes.join("+"),
-        join(|member| &member.placement.power),
-        join(|member| &member.placement.network),
-        receipt.index()
-    )
 }

@@ -17,7 +17,7 @@
 //! | `connection` | the loop of one connection |
 //! | `session`, `transaction`, `reject_replies` | the protocol state machine and its output (pure) |
 //! | `message_reader`, `trace` | message data, its pieces, and the `Received` header |
-//! | `intake` | proposals to the cluster |
+//! | `intake`, `accept_log` | proposals to the cluster; the log lines of a 250 |
 //! | `client`, `client_name` | a connection's stream and its client's identity |
 //! | `refused_command` | the log text of a refused line |
 //! | `context` | settings and handles that a listener's sessions share |
@@ -25,6 +25,7 @@
 //! | `policy/` | which client may send to which recipient |
 //! | `limits/` | sessions, time, rates and memory |
 
+mod accept_log;
 mod client;
 mod client_name;
 pub mod connection;

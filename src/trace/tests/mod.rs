@@ -1,0 +1,5 @@
+//! Tests of the journal's files, of stories, and of receipts.
+#![expect(clippy::disallowed_methods, reason = "files of the tests' own")]
+
+mod journal;
+mod receipts;

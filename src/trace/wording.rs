@@ -1,0 +1,155 @@
+//! Pure. Puts a story into words, for the terminal and for the receipt page.
+//!
+//! Receipt pages are verified by rendering them again, so existing wording must not change.
+
+use std::collections::BTreeMap;
+
+use super::statement::Step;
+use super::story::{CopyState, Outcome, RecipientStory, Story};
+
+/// A step in words.
+pub struct Phrase<'a> {
+    /// The kind of step, in a word or two.
+    pub title: &'a str,
+    /// The particulars. The first line continues the title.
+    pub lines: Vec<String>,
+    /// An SMTP reply or a diagnostic, word for word.
+    pub quote: Option<&'a str>,
+}
+
+/// Describes a step.
+pub fn phrase(step: &Step) -> Phrase<'_> {
+    let (title, lines, quote) = match step {
+        Step::Received { client, user, original_client, helo, tls } => {
+            let address = |client: &str| match client.strip_prefix("unknown[") {
+                Some(address) => address.trim_end_matches(']').to_string(),
+                None => client.to_string(),
+            };
+            let mut origin = format!("from {}", address(client));
+            origin.extend(helo.iter().map(|helo| format!(", greeting as {helo}")));
+            origin.extend(user.iter().map(|user| format!(", logged in as {user}")));
+            origin.extend(original_client.iter().map(|client| format!(", on behalf of {}", address(client))));
+            ("received", vec![origin, encryption(tls.as_deref())], None)
+        }
+        Step::Created { about } => ("created", vec![format!("as a notice about message {about}")], None),
+        Step::Durable { nodes: holders, power, network, index } => {
+            let line = format!("at {} (power {power}, network {network}), log index {index}", nodes(holders));
+            ("on disk", vec![line], None)
+        }
+        Step::Acknowledged { reply } => ("acknowledged", Vec::new(), Some(&**reply)),
+        Step::Attempt { recipient, status, relay, tls, reply, .. } => {
+            let lines = match relay {
+                Some(relay) => vec![format!("for {recipient} at {relay}"), encryption(tls.as_deref())],
+                None => vec![format!("for {recipient}")],
+            };
+            (if status == "sent" { "handed off" } else { &**status }, lines, Some(&**reply))
+        }
+        Step::Operator { action, by, recipient, reason } => {
+            (&**action, vec![format!("by {by}, for {recipient}")], reason.as_deref())
+        }
+        Step::Notice { kind, id } => {
+            ("notice", vec![format!("of {kind} written to the sender as message {id}")], None)
+        }
+        Step::Settled => ("settled", vec!["for all recipients, and taken off the queue".into()], None),
+        Step::Erased { lag_ms } => {
+            let lag = match lag_ms {
+                0 => "less than 0.1".into(),
+                _ => format!("{:.1}", *lag_ms as f64 / 1000.0),
+            };
+            ("erased", vec![format!("{lag} s after the node learned of the settlement")], None)
+        }
+        Step::Note { text } => ("note", vec![text.clone()], None),
+    };
+    Phrase { title, lines, quote }
+}
+
+fn encryption(tls: Option<&str>) -> String {
+    let Some(tls) = tls else { return "TLS not on record".into() };
+    match tls.split_once(' ') {
+        None => "without TLS".into(),
+        Some(("Verified", session)) => format!("over {session}, certificate verified"),
+        Some(("Trusted", session)) => format!("over {session}, certificate trusted"),
+        Some(("Untrusted", session)) => format!("over {session}, certificate not verified"),
+        Some(_) => format!("over {tls}"),
+    }
+}
+
+/// Names nodes: `node 1`, or `nodes 1, 2 and 3`.
+pub fn nodes(ids: &[u64]) -> String {
+    let names: Vec<String> = ids.iter().map(u64::to_string).collect();
+    match names.split_last() {
+        None => "no node".into(),
+        Some((only, [])) => format!("node {only}"),
+        Some((last, others)) => format!("nodes {} and {last}", others.join(", ")),
+    }
+}
+
+fn outcome(state: Outcome) -> &'static str {
+    match state {
+        Outcome::Delivered => "handed off",
+        Outcome::Waiting => "waiting",
+        Outcome::Bounced => "bounced",
+        Outcome::Removed => "removed",
+        Outcome::Unknown => "outcome unknown",
+    }
+}
+
+/// Describes a recipient's outcome. The deciding reply is left to the timeline.
+pub fn recipient(recipient: &RecipientStory) -> String {
+    let word = outcome(recipient.state);
+    match (recipient.state, &recipient.detail) {
+        (Outcome::Delivered, _) if recipient.hand_offs > 1 => format!("{word} {} times", recipient.hand_offs),
+        (Outcome::Removed, Some(operator)) => format!("{word} {operator}"),
+        (Outcome::Waiting, Some(reason)) => format!("{word} ({reason})"),
+        _ => word.into(),
+    }
+}
+
+/// Describes the sender.
+pub fn sender(story: &Story) -> &str {
+    match story.sender.as_deref() {
+        None => "not on record",
+        Some("") => "<> (the null sender of notices)",
+        Some(address) => address,
+    }
+}
+
+/// Sums up the outcomes of all recipients in a sentence.
+pub fn delivery(story: &Story) -> String {
+    let mut counts: BTreeMap<Outcome, usize> = BTreeMap::new();
+    story.recipients.iter().for_each(|each| *counts.entry(each.state).or_default() += 1);
+    let part = |(state, count): (Outcome, usize)| {
+        format!("{} for {count} recipient{}", outcome(state), if count == 1 { "" } else { "s" })
+    };
+    match counts.is_empty() {
+        true => "Outcome unknown.".into(),
+        false => sentence(counts.into_iter().map(part).collect()),
+    }
+}
+
+/// Sums up the state of all copies in a sentence.
+pub fn copies(story: &Story) -> String {
+    let mut groups: BTreeMap<CopyState, Vec<u64>> = BTreeMap::new();
+    story.copies.iter().for_each(|copy| groups.entry(copy.state).or_default().push(copy.node));
+    let part = |(state, ids): (CopyState, Vec<u64>)| {
+        let words = match state {
+            CopyState::Erased => "erased on",
+            CopyState::NoCopy => "no copy on",
+            CopyState::Queued => "queued on",
+            CopyState::ErasureUnconfirmed => "erasure not confirmed by",
+            CopyState::Unknown => "not known for",
+        };
+        format!("{words} {}", nodes(&ids))
+    };
+    sentence(groups.into_iter().map(part).collect())
+}
+
+fn sentence(parts: Vec<String>) -> String {
+    capitalized(&parts.join("; ")) + "."
+}
+
+/// Returns `text` with a capital first letter.
+pub(super) fn capitalized(text: &str) -> String {
+    let mut letters = text.chars();
+    letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters).collect()
+}
