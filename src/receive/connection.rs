@@ -146,7 +146,10 @@ impl<'a> SessionLoop<'a> {
         }
         let (reply, action) = self.decide(line);
         let has_credentials = self.credential_lines.note(line.bytes(), reply.code());
-        if reply.code() >= 400 {
+        // `Client::discard` answers and logs a chunk that is too large to read.
+        let is_replaced =
+            matches!(action, SessionAction::Discard(bytes) if bytes > self.context.refused_bytes_max());
+        if reply.code() >= 400 && !is_replaced {
             self.log_refused_command(line.bytes(), has_credentials, &reply).await;
         }
         let (closes, is_auth) = (action == SessionAction::Close, matches!(action, SessionAction::LogIn(_)));

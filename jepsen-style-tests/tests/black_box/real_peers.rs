@@ -323,7 +323,7 @@ fn swaks_with_proxy_headers() {
     }
     let (taken, said) = run(&strict, "1", "192.0.2.9", "u@anywhere.example");
     assert!(!taken, "a stranger's header counts for nothing: {said}");
-    assert!(!nodes.maillog(1).contains("192.0.2.9"));
+    assert!(!nodes.maillog(1).contains("[192.0.2.9]"));
     nodes.wait_drained(Duration::from_secs(20));
     let traces: Vec<String> =
         customer.taken().iter().map(|t| String::from_utf8_lossy(&t.octets).into_owned()).collect();

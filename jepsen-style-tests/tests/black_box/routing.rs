@@ -130,7 +130,7 @@ fn mail_goes_where_mx_records_say() {
     wait_for("it to arrive", Duration::from_secs(20), || six.count() == 3);
     let traces: String =
         six.taken().iter().map(|taken| String::from_utf8_lossy(&taken.octets).into_owned()).collect();
-    assert!(traces.contains("([IPv6:::1])"), "{traces}");
+    assert!(traces.contains("(localhost [IPv6:::1])"), "{traces}");
     assert!(log().contains("connect from localhost[::1]"));
     // A name server that does not answer is no reason to give mail up.
     knot.pause(true);

@@ -10,7 +10,6 @@
 
 use super::recipient_policy::{self, DomainFacts, RejectReason, RelayRight};
 use crate::config::OutboundTls;
-use crate::config::network::Network;
 use crate::queue::{drill_domain, feature_level};
 use crate::receive::client::Client;
 use crate::receive::context::ListenerContext;
@@ -57,9 +56,7 @@ impl SessionPolicy for ClientPolicy<'_> {
     }
 
     fn may_relay(&self) -> bool {
-        let is_listed = |network: &Network| network.contains(self.client.peer.ip());
-        self.client.has_listed_key
-            || self.client.address_counts && self.context.relay_networks.iter().any(is_listed)
+        self.client.has_listed_key || self.client.is_in_relay_networks(self.context)
     }
 
     fn has_route(&self, domain: &str) -> bool {
