@@ -24,6 +24,7 @@
 //! deliver     the leader's delivery engine and SMTP client
 //! operations  operator actions as typed functions
 //! admin       the operators' port
+//! pki         renewal of certificates and of their authority
 //! node        start, reload and stop
 //! rescue      export and recovery from a surviving data directory
 //! drill       failover drills
@@ -46,6 +47,7 @@ pub mod import;
 pub mod maillog;
 pub mod node;
 pub mod operations;
+mod pki;
 pub mod queue;
 pub mod receive;
 pub mod reloadable;

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use futures_util::future::LocalBoxFuture;
+use rustls::client::WebPkiServerVerifier;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use serde_json::Value;
@@ -21,6 +22,8 @@ use tokio_rustls::TlsConnector;
 use super::api::{LINE_BYTES_MAX, Request, RequestError, ResponseLine};
 use crate::config::Config;
 use crate::tls::certificate::Certificate;
+use crate::tls::expiry_tolerant::ExpiryTolerant;
+use crate::tls::x509::X509;
 
 /// A request that a node answered with a failure.
 #[derive(Debug, thiserror::Error)]
@@ -40,6 +43,22 @@ impl AdminClient {
     /// # Errors
     /// If the files cannot be read.
     pub fn new(config: &Config, identity: &Path) -> anyhow::Result<AdminClient> {
+        AdminClient::build(config, identity, None)
+    }
+
+    /// A client that also trusts `authorities`, and accepts a node's expired certificate.
+    pub(crate) fn for_renewal(
+        config: &Config,
+        identity: &Path,
+        authorities: &[X509],
+    ) -> anyhow::Result<AdminClient> {
+        AdminClient::build(config, identity, Some(authorities))
+    }
+
+    fn build(config: &Config, identity: &Path, renewal: Option<&[X509]>) -> anyhow::Result<AdminClient> {
+        // On a node's machine the installed authorities count, if this user may read them.
+        let installed = config.with_installed_certificates();
+        let config = installed.as_ref().unwrap_or(config);
         let context = || format!("operator's identity {} (see --identity)", identity.display());
         let pem = std::fs::read(identity).with_context(context)?;
         let chain: Vec<CertificateDer> =
@@ -48,9 +67,7 @@ impl AdminClient {
         if let Some(warning) =
             Certificate::of("operator's identity", identity, &chain).and_then(|own| own.warning())
         {
-            eprintln!(
-                "holdfast: {warning}: move it away, and run `holdfast pki operator` beside the cluster's ca.key"
-            );
+            eprintln!("holdfast: {warning} with `holdfast pki renew` on the machine that has ca.key");
         }
         let mut roots = rustls::RootCertStore::empty();
         for authority in CertificateDer::pem_file_iter(&config.admin.ca)
@@ -58,12 +75,20 @@ impl AdminClient {
         {
             roots.add(authority?)?;
         }
+        for authority in renewal.unwrap_or_default() {
+            roots.add(authority.der().clone())?;
+        }
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let tls = rustls::ClientConfig::builder_with_provider(provider)
+        let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build();
+        let verifier = verifier.with_context(|| format!("[admin] ca = {}", config.admin.ca.display()))?;
+        let mut tls = rustls::ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])?
-            .with_root_certificates(roots)
+            .with_webpki_verifier(verifier.clone())
             .with_client_auth_cert(chain, key)
             .with_context(context)?;
+        if renewal.is_some() {
+            tls.dangerous().set_certificate_verifier(Arc::new(ExpiryTolerant(verifier)));
+        }
         let mut nodes: Vec<(u64, String)> =
             config.cluster.peers.iter().map(|p| (p.id, p.admin.clone())).collect();
         nodes.sort_by_key(|(id, _)| (*id != config.node.id, *id));
@@ -151,7 +176,7 @@ impl AdminClient {
         let open = async {
             let stream = TcpStream::connect(address).await?;
             let name = ServerName::try_from(holdfast_cluster::node_name(id))?;
-            anyhow::Ok(self.tls.connect(name, stream).await?)
+            self.tls.connect(name, stream).await.map_err(with_remedy)
         };
         let context = || format!("node {id} at {address}");
         let mut stream = timeout(Duration::from_secs(5), open)
@@ -174,6 +199,20 @@ impl AdminClient {
             .into(),
             _ => e,
         })
+    }
+}
+
+/// Adds the remedy to a handshake error that the node's certificate caused.
+fn with_remedy(error: std::io::Error) -> anyhow::Error {
+    use rustls::CertificateError::{Expired, ExpiredContext, UnknownIssuer};
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(rustls::Error::InvalidCertificate(Expired | ExpiredContext { .. })) => {
+            anyhow::anyhow!("its certificate has expired; run `holdfast pki renew --all`")
+        }
+        Some(rustls::Error::InvalidCertificate(UnknownIssuer)) => {
+            anyhow::anyhow!("{error}; is [admin] ca the cluster's current ca.crt?")
+        }
+        _ => error.into(),
     }
 }
 

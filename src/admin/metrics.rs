@@ -154,6 +154,7 @@ mod tests {
             NodeReport { role: "leader".into(), leader: Some(1), last_index: Some(7), ..Default::default() };
         let certificates = [Certificate {
             setting: "smtp.tls_cert".into(),
+            renews_unix_s: None,
             path: "a\"b\\c.crt".into(),
             expires_unix_s: 1_800_000_000,
         }];

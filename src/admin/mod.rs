@@ -5,6 +5,7 @@
 //! | `api` | the requests and answer lines on the wire |
 //! | `server`, `client` | the two ends of the connection |
 //! | `policy` | the role that a request needs, and its wording in the audit log |
+//! | `renewal_server` | the port of a node that waits for a new certificate |
 //! | `dispatch` | from a request to its operation |
 //! | `audit`, `drill`, `machines`, `pki`, `trace` | the requests of one topic, and their answers |
 //! | `items` | the channel from an operation to the connection |
@@ -24,6 +25,7 @@ pub mod machines;
 pub mod metrics;
 pub mod pki;
 mod policy;
+pub mod renewal_server;
 pub mod route_fallback;
 pub mod server;
 pub mod trace;

@@ -1,33 +1,37 @@
 //! Requests for the cluster's certificates.
 
-use serde::{Deserialize, Serialize};
+use serde_json::json;
 
-use super::items::Items;
+use super::items::{Items, send};
 use crate::operations::Operations;
 use crate::operations::error::OperationError;
-
-/// A request for the cluster's certificates.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
-#[serde(tag = "action", rename_all = "snake_case", deny_unknown_fields)]
-pub enum PkiRequest {}
+pub use crate::operations::pki::PkiRequest;
 
 impl PkiRequest {
     /// Returns true if the request may change state.
     pub fn changes(&self) -> bool {
-        match *self {}
+        *self != PkiRequest::Status
     }
 
     /// Names the act for the audit log, in the words of the command line.
     pub fn describe(&self) -> String {
-        match *self {}
+        match self {
+            PkiRequest::Status => "pki status".into(),
+            PkiRequest::NewKey => "pki renew --new-keys".into(),
+            PkiRequest::Install { port, certificate, .. } => {
+                format!("pki renew: install {} certificate {}", port.section(), certificate.id())
+            }
+            PkiRequest::Trust { authority, .. } => format!("pki rotate-ca: trust {}", authority.id()),
+            PkiRequest::Retire { authority } => format!("pki rotate-ca: retire {}", authority.id()),
+        }
     }
 }
 
 /// Carries out one request.
 pub(super) async fn answer(
-    _operations: &Operations,
+    operations: &Operations,
     request: PkiRequest,
-    _items: &Items,
+    items: &Items,
 ) -> Result<(), OperationError> {
-    match request {}
+    send(items, json!(operations.pki.ask(request).await?)).await
 }

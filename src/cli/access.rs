@@ -24,10 +24,15 @@ pub(super) struct Access {
     pub(super) json: bool,
 }
 
+impl Access {
+    /// Returns the file with the operator's certificate and key.
+    pub(super) fn identity_file(&self) -> PathBuf {
+        self.identity.clone().unwrap_or_else(|| self.config.with_file_name("pki/operator.pem"))
+    }
+}
+
 pub(super) fn client(access: &Access) -> anyhow::Result<AdminClient> {
-    let config = Config::load(&access.config)?;
-    let beside = || access.config.parent().map(|dir| dir.join("pki/operator.pem")).unwrap_or_default();
-    AdminClient::new(&config, &access.identity.clone().unwrap_or_else(beside))
+    AdminClient::new(&Config::load(&access.config)?, &access.identity_file())
 }
 
 /// Sends a request to any node, or to the leader, and collects the items.

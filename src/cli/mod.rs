@@ -25,6 +25,7 @@ mod mailboxes;
 mod members;
 mod parse;
 mod pki;
+mod pki_status;
 mod print;
 mod queue;
 mod recover;
@@ -77,7 +78,8 @@ enum Command {
     },
     /// Show the cluster, its leader, its nodes and the queue
     Status {
-        /// Exit with 1 if mail is not being accepted or a node is unhealthy
+        /// Exit with 1 if mail is not being accepted, a node is unhealthy or a certificate has
+        /// expired; otherwise with 2 if a certificate expires within 30 days
         #[arg(long)]
         check: bool,
         #[command(flatten)]
@@ -103,7 +105,7 @@ enum Command {
         /// The user's name
         name: String,
     },
-    /// Issue certificates for nodes and operators
+    /// Issue, renew and revoke certificates, and replace their authority
     #[command(subcommand)]
     Pki(pki::PkiCommand),
     #[command(flatten)]
@@ -165,7 +167,12 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::DemoCustomer(options) => demo::customer::run(&options)?,
         Command::Store(command) => store::run(command)?,
         Command::Tls(TlsCommand::Tlsa { config, next }) => {
-            let is_good = tlsa::run(&Config::load(&config)?, next.as_deref())?;
+            let config = Config::load(&config)?;
+            let config = config.with_installed_certificates().unwrap_or_else(|e| {
+                eprintln!("holdfast: ignoring any key from `pki renew --new-keys`: {e:#}");
+                config
+            });
+            let is_good = tlsa::run(&config, next.as_deref())?;
             return Ok(ExitCode::from(u8::from(!is_good)));
         }
         Command::Status { check, access } => {
@@ -174,7 +181,8 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
             print::status(&status, access.json);
             let nodes = status["nodes"].as_array().map_or(&[][..], Vec::as_slice);
             let good = status["accepting"] == true && nodes.iter().all(|n| n["healthy"] == true);
-            return Ok(ExitCode::from(u8::from(check && !good)));
+            let code = if good { pki_status::check(&status, &access.identity_file()) } else { 1 };
+            return Ok(ExitCode::from(if check { code } else { 0 }));
         }
         Command::Route(command) => return routes::run(command),
         Command::Mailbox(command) => mailboxes::run(command)?,

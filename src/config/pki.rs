@@ -5,4 +5,7 @@ use serde::{Deserialize, Serialize};
 /// `[pki]`
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default, expecting = "a table")]
-pub struct PkiSection {}
+pub struct PkiSection {
+    /// Lets the node keep certificates signed in advance, and change to the next one by itself.
+    pub self_renew: bool,
+}

@@ -57,6 +57,7 @@ impl ListenerFactory {
     /// # Errors
     /// If a certificate cannot be read.
     pub(super) fn contexts(&self, config: &Config) -> anyhow::Result<Vec<(SocketAddr, ListenerContext)>> {
+        let config = &config.with_installed_certificates()?;
         let smtp = &config.smtp;
         let block_lists = Dnsbl::new(&smtp.block_lists, &config.dns).context("[dns]")?.map(Arc::new);
         let reverse_dns = smtp.reverse_dns.then(|| ReverseDns::new(&config.dns).map(Arc::new));

@@ -9,6 +9,7 @@
 //! | `file_system` | refusing a disk on which erasure cannot work |
 //! | `mail_service` | start and stop of intake and delivery |
 //! | `signals`, `reload` | SIGTERM, SIGHUP and renewed certificates |
+//! | `certificate_store`, `expired` | installing certificates; waiting for one at the start |
 //! | `capacity`, `leadership` | disk space of the cluster; handing leadership over |
 //! | `status`, `cluster_readiness` | what this node tells its peers, and learns from them |
 //! | `feature_level` | raising the feature level of a new or upgraded cluster |
@@ -17,8 +18,10 @@
 
 pub mod at_rest_keys;
 mod capacity;
+mod certificate_store;
 mod cluster_readiness;
 mod erasure_log;
+mod expired;
 mod feature_level;
 mod file_system;
 mod leadership;
@@ -51,6 +54,7 @@ use crate::node::signals::Signals;
 use crate::operations::Operations;
 use crate::operations::audit_recorder::AuditRecorder;
 use crate::operations::node_file_facts::NodeFileFacts;
+use crate::operations::pki::PkiHandle;
 use crate::queue::Queue;
 use crate::receive::not_accepting::Readiness;
 use crate::receive::{health, listener};
@@ -79,6 +83,15 @@ pub fn run(file: &Path) -> anyhow::Result<()> {
     let config =
         Config::load_strict(file).or_else(|why| Config::load(file).inspect(|_| tracing::warn!("{why}")))?;
     file_system::check(&config)?;
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+    // Joining may wait long for peers. Meanwhile SIGTERM exits at once, and SIGHUP does no harm.
+    let (signals, stopping) = {
+        let _within = runtime.enter();
+        let early = Signals::new()?;
+        let stopping = runtime.spawn(early.exit_on_stop(config.node.name.clone()));
+        (Signals::new()?, stopping)
+    };
+    runtime.block_on(Box::pin(expired::wait_for_renewal(&config)))?;
     // Taken before the files are read, so that no later change is missed.
     let stamps = stamps(&config);
     let (peer_tls, certificates) = tls::peer_tls(&config, &[])?;
@@ -93,14 +106,6 @@ pub fn run(file: &Path) -> anyhow::Result<()> {
         Journal::open(data_dir, storage.keys.clone(), config.trace.clone(), reserve_bytes).start()?;
     let log = Arc::new(log.with_journal(journal.feed()));
     let settings = cluster_settings(&config, peer_tls.clone(), storage, &log, &queue);
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    // Joining may wait long for peers. Meanwhile SIGTERM exits at once, and SIGHUP does no harm.
-    let (signals, stopping) = {
-        let _within = runtime.enter();
-        let early = Signals::new()?;
-        let stopping = runtime.spawn(early.exit_on_stop(config.node.name.clone()));
-        (Signals::new()?, stopping)
-    };
     let readiness = Arc::new(OnceLock::new());
     if let Some(address) = config.smtp.health {
         let listener = runtime.block_on(listener::bind(address)).map_err(anyhow::Error::msg)?;
@@ -151,7 +156,9 @@ impl JoinedNode<'_> {
         let facts = Arc::new(Reloadable::new(facts));
         let mail = MailService::new(&config, log.clone(), queue.clone(), cluster.clone(), facts.clone())?;
         tokio::spawn(cluster_readiness::run(cluster.clone(), mail.readiness.from_peers.clone()));
+        let (pki, pki_jobs) = PkiHandle::channel();
         let operations = Arc::new(Operations {
+            pki,
             audit: AuditRecorder::start(cluster.clone(), queue.clone(), &config.node.data_dir),
             cluster: cluster.clone(),
             queue,
@@ -159,7 +166,7 @@ impl JoinedNode<'_> {
             readiness: mail.readiness.clone(),
             route_set_lock: tokio::sync::Mutex::default(),
             journal: journal.clone(),
-            signer: Reloadable::new(Signer::of(&config)),
+            signer: Reloadable::new(Signer::of(&config.with_installed_certificates()?)),
             cluster_id: config.cluster.id.clone(),
             facts,
         });
@@ -183,7 +190,7 @@ impl JoinedNode<'_> {
             listeners,
         };
         let removed = tokio::select! {
-            () = reload::until_stop(signals, reload) => None,
+            () = reload::until_stop(signals, pki_jobs, reload) => None,
             why = cluster.removed() => Some(why),
         };
         tracing::info!("stopping");

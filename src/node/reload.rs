@@ -1,7 +1,7 @@
 //! Reloads the node file and all certificates on SIGHUP, and the certificates when they change.
 //!
 //! A reload takes effect as a whole, or changes nothing and logs the reason. Open sessions and
-//! connections keep the settings they began with.
+//! connections keep the settings they began with. Operators' `pki` requests run here too.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -11,22 +11,28 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
 use holdfast_cluster::PeerTls;
+use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
 
+use super::certificate_store::{CertificateStore, self_renew};
 use super::listeners::ListenerFactory;
 use super::settings::delivery_config;
 use super::signals::{SignalAction, Signals};
 use super::tls;
+use crate::clock;
 use crate::config::Config;
+use crate::config::installed::Port;
 use crate::maillog::MailLog;
 use crate::operations::Operations;
+use crate::operations::error::OperationError;
 use crate::operations::node_file_facts::NodeFileFacts;
+use crate::operations::pki::{NodePki, PkiJob, PkiRequest};
 use crate::receive::context::ListenerContext;
 use crate::reloadable::Reloadable;
 use crate::trace::signature::Signer;
 
 /// Prefixes of the settings that a reload applies. All others wait for the next start.
-const RELOADABLE: [&str; 34] = [
+const RELOADABLE: [&str; 35] = [
     "admin.ca",
     "admin.cert",
     "admin.key",
@@ -36,6 +42,7 @@ const RELOADABLE: [&str; 34] = [
     "delivery.",
     "dns.",
     "log.",
+    "pki.",
     "queue.lifetime",
     "queue.delay_notice",
     "queue.messages_max",
@@ -97,7 +104,9 @@ pub(super) fn stamps(config: &Config) -> FileStamps {
         let found = std::fs::metadata(path).ok()?;
         Some((found.modified().ok()?, found.len()))
     };
-    config.watched_files().into_iter().map(stamp).collect()
+    let installed = Port::ALL.map(|port| config.installed_files(port));
+    let installed = installed.into_iter().flat_map(|files| [files.ca, files.identity, files.successors]);
+    config.watched_files().into_iter().chain(installed).map(stamp).collect()
 }
 
 impl Reload {
@@ -117,11 +126,52 @@ impl Reload {
     /// If a file is unusable, such as half of a new pair. Nothing changes, and the next poll
     /// retries.
     fn renew_certificates(&mut self) -> anyhow::Result<bool> {
+        if self_renew(&self.newest.0) {
+            self.newest.1.clear();
+        }
         if stamps(&self.newest.0) == self.newest.1 {
             return Ok(false);
         }
         self.apply(&self.newest.0.clone())?;
         Ok(true)
+    }
+
+    /// Carries out an operator's request, and loads its result before answering.
+    fn answer(
+        &mut self,
+        store: &mut CertificateStore,
+        request: &PkiRequest,
+    ) -> Result<NodePki, OperationError> {
+        let state =
+            store.answer(&self.newest.0, request).map_err(|e| OperationError::Refused(format!("{e:#}")))?;
+        let has_written = !matches!(request, PkiRequest::Status | PkiRequest::NewKey);
+        if has_written {
+            // Two writes within one tick of the file system's clock can have the same stamp.
+            self.newest.1.clear();
+        }
+        let reload_error = self.renew_certificates().err().map(|e| format!("{e:#}"));
+        if let Some(why) = reload_error.as_ref().filter(|_| has_written) {
+            return Err(OperationError::Incomplete(format!("stored, but not in use yet: {why}")));
+        }
+        let (cluster, facts) = (&self.operations.cluster, self.operations.facts.get());
+        let (mut smtp, ports): (Vec<_>, Vec<_>) =
+            facts.certificates.iter().cloned().partition(|own| own.setting.contains("[smtp"));
+        smtp.retain(|own| ports.iter().all(|port| port.path != own.path));
+        let members = cluster.members().into_iter().map(|(id, member)| (id, member.admin)).collect();
+        Ok(NodePki {
+            smtp,
+            reload_error,
+            members,
+            applied_index: cluster.own_report().applied_index,
+            ..state
+        })
+    }
+
+    /// Returns the time until the next poll, which comes early if a self-renewal is due.
+    fn pause(&self) -> Duration {
+        let (facts, now) = (self.operations.facts.get(), clock::unix_s() as i64);
+        let due = facts.certificates.iter().filter_map(|own| own.renews_unix_s).filter(|due| *due >= now);
+        due.map(|due| Duration::from_secs((due - now).max(1) as u64)).fold(POLL_INTERVAL, Duration::min)
     }
 
     fn apply(&mut self, new: &Config) -> anyhow::Result<Vec<String>> {
@@ -132,6 +182,7 @@ impl Reload {
         // All steps that can fail come first.
         let (peer_tls, certificates) = tls::peer_tls(new, &self.operations.facts.get().certificates)?;
         let admin_tls = tls::admin_tls(new)?;
+        let signer = Signer::of(&new.with_installed_certificates()?);
         let contexts = self.factory.contexts(new)?;
         let old = self.operations.delivery.config();
         let setup = delivery_config(new, old.resolver.policies(), old.dialer.reports.clone())?;
@@ -140,7 +191,7 @@ impl Reload {
             .with_context(|| format!("[log] output = {}", new.log.output))?;
         self.peer_tls.replace_by(&peer_tls);
         self.admin_tls.set(admin_tls);
-        self.operations.signer.set(Signer::of(new));
+        self.operations.signer.set(signer);
         self.operations.journal.set_retention(new.trace.clone());
         let mut effective = self.config.clone();
         effective.queue.lifetime = new.queue.lifetime;
@@ -184,14 +235,23 @@ impl Reload {
 }
 
 /// Reloads on SIGHUP and on changed certificates, until SIGTERM or SIGINT arrives.
-pub(super) async fn until_stop(mut signals: Signals, mut reload: Reload) {
+pub(super) async fn until_stop(
+    mut signals: Signals,
+    mut pki_jobs: mpsc::Receiver<PkiJob>,
+    mut reload: Reload,
+) {
+    let mut store = CertificateStore::default();
     loop {
         tokio::select! {
             action = signals.next() => match action {
                 SignalAction::Stop => return,
                 SignalAction::Reload => {}
             },
-            () = tokio::time::sleep(POLL_INTERVAL) => {
+            Some((request, reply)) = pki_jobs.recv() => {
+                drop(reply.send(reload.answer(&mut store, &request)));
+                continue;
+            }
+            () = tokio::time::sleep(reload.pause()) => {
                 match reload.renew_certificates() {
                     Ok(true) => tracing::info!("certificates or name servers have changed, and were read again"),
                     Ok(false) => {}

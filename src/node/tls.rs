@@ -1,6 +1,6 @@
 //! Loads this node's TLS identities, at the start and at each reload.
 //!
-//! An expired peer certificate prevents the start. An expired SMTP certificate, or a key that
+//! An expired peer certificate holds back the start. An expired SMTP certificate, or a key that
 //! everybody may read, is only a warning.
 
 use std::path::Path;
@@ -12,6 +12,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::server::WebPkiClientVerifier;
 use tokio_rustls::TlsAcceptor;
 
+use super::certificate_store;
 use crate::clock;
 use crate::config::{Config, secret_file};
 use crate::tls::certificate::{Certificate, chain, key};
@@ -21,14 +22,15 @@ use crate::tls::certificate::{Certificate, chain, key};
 /// # Errors
 /// If a file cannot be read, or the peer certificate has expired. An expired certificate already
 /// `in_use` passes, so that the others can still be renewed.
-pub fn peer_tls(config: &Config, in_use: &[Certificate]) -> anyhow::Result<(PeerTls, Vec<Certificate>)> {
+pub fn peer_tls(named: &Config, in_use: &[Certificate]) -> anyhow::Result<(PeerTls, Vec<Certificate>)> {
+    let config = &named.with_installed_certificates()?;
     let c = &config.cluster;
     let own = chain("[cluster] cert", &c.cert)?;
     let mut certificates: Vec<Certificate> =
         Certificate::of("[cluster] cert", &c.cert, &own).into_iter().collect();
-    let expired = certificates.first().filter(|own| own.days_left() < 0 && !in_use.contains(own));
-    if let Some(days) = expired.map(Certificate::days_left) {
-        bail!("[cluster] cert = {}: expired {} days ago; renew it", c.cert.display(), -days);
+    let expiry = |list: &[Certificate]| list.first().map(|peer| peer.expires_unix_s);
+    if let Some(error) = expiry_error(named).filter(|_| expiry(&certificates) != expiry(in_use)) {
+        bail!(error);
     }
     let smtp = config.smtp.tls_cert.iter().map(|path| ("[smtp] tls_cert".to_string(), path));
     let listeners = config
@@ -42,6 +44,7 @@ pub fn peer_tls(config: &Config, in_use: &[Certificate]) -> anyhow::Result<(Peer
     for (setting, path) in smtp.chain(by_name).chain(listeners).chain(admin) {
         certificates.extend(Certificate::of(&setting, path, &chain(&setting, path)?));
     }
+    add_issuers_and_renewals(named, config, &mut certificates);
     certificates.iter().filter_map(Certificate::warning).for_each(|w| tracing::warn!("{w}"));
     warn_of_exposed_keys(config);
     // Expiry was handled above, so verify at a time when the certificate was valid.
@@ -50,6 +53,41 @@ pub fn peer_tls(config: &Config, in_use: &[Certificate]) -> anyhow::Result<(Peer
     let tls = PeerTls::new(chain("[cluster] ca", &c.ca)?, own, key("[cluster] key", &c.key)?)
         .with_context(|| format!("[cluster] cert = {}, key = {}", c.cert.display(), c.key.display()))?;
     Ok((tls, certificates))
+}
+
+/// Returns the problem and its remedy if the peer certificate is readable and has expired.
+pub(super) fn expiry_error(config: &Config) -> Option<String> {
+    let path = config.with_installed_certificates().ok()?.cluster.cert;
+    let days = -Certificate::of("[cluster] cert", &path, &chain("[cluster] cert", &path).ok()?)?.days_left();
+    (days > 0).then(|| {
+        format!(
+            "[cluster] cert = {}: expired {} days ago; renew it with `holdfast pki renew --node {}` \
+             on the machine that has ca.key",
+            path.display(),
+            days - 1,
+            config.node.id
+        )
+    })
+}
+
+/// Adds the authority of each port's certificate, and the time at which it renews itself.
+fn add_issuers_and_renewals(named: &Config, effective: &Config, certificates: &mut Vec<Certificate>) {
+    // Loading the files reports an unreadable one, with the name of its setting.
+    for own in certificate_store::ports(named).iter().flatten().filter(|own| !own.is_shared) {
+        let (files, section) = (effective.port_files(own.port), own.port.section());
+        for used in certificates.iter_mut().filter(|used| used.path == files.cert) {
+            used.renews_unix_s = own.renews_until.map(|_| own.certificate.validity().renewal_due());
+        }
+        if named.pki.self_renew && own.renews_until.is_none() {
+            tracing::warn!(
+                "[pki] self_renew: [{section}] cert has no successor; run `holdfast pki renew --all`"
+            );
+        }
+        if let Some(issuer) = own.authorities.iter().find(|issuer| own.certificate.is_signed_by(issuer)) {
+            let issuer = std::slice::from_ref(issuer.der());
+            certificates.extend(Certificate::of(&format!("[{section}] ca"), files.ca, issuer));
+        }
+    }
 }
 
 /// Logs each TLS key that everybody may read. Refusing the key would stop a working node's mail.
@@ -102,7 +140,7 @@ fn verify_peer_chain(config: &Config, own: &[CertificateDer<'_>], at_unix_s: u64
 /// # Errors
 /// If a file cannot be read.
 pub fn admin_tls(config: &Config) -> anyhow::Result<TlsAcceptor> {
-    let a = &config.admin;
+    let a = &config.with_installed_certificates()?.admin;
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let mut roots = rustls::RootCertStore::empty();
     for authority in chain("[admin] ca", &a.ca)? {

@@ -9,6 +9,7 @@ use holdfast_cluster::{Bytes, Cluster, Fence, LogIndex, ProposeError};
 use super::audit_recorder::AuditRecorder;
 use super::error::OperationError;
 use super::node_file_facts::NodeFileFacts;
+use super::pki::PkiHandle;
 use crate::clock;
 use crate::deliver::engine::DeliveryEngine;
 use crate::queue::Queue;
@@ -37,6 +38,8 @@ pub struct Operations {
     pub readiness: Readiness,
     /// Held by [`Operations::set_route`] from its read to its commit.
     pub route_set_lock: tokio::sync::Mutex<()>,
+    /// This node's certificates.
+    pub pki: PkiHandle,
     /// The cluster's id.
     pub cluster_id: String,
     /// The node file's facts, as of the last reload.

@@ -17,6 +17,8 @@ pub const OPERATOR_NAME: &str = "operator.holdfast.internal";
 
 /// Days before its expiry from which a certificate causes a warning.
 const WARN_DAYS: i64 = 30;
+/// Delay after which a node's own renewal counts as failed.
+const RENEWAL_GRACE_S: i64 = 60;
 
 /// Reads the certificates in a file, leaf first.
 ///
@@ -42,6 +44,36 @@ pub(crate) fn key(setting: &str, path: &Path) -> anyhow::Result<PrivateKeyDer<'s
     PrivateKeyDer::from_pem_file(path).with_context(|| format!("{setting} = {}", path.display()))
 }
 
+/// Formats a Unix time for operators.
+pub fn date(unix_s: i64) -> String {
+    chrono::DateTime::from_timestamp(unix_s, 0).unwrap_or_default().format("%Y-%m-%d %H:%M UTC").to_string()
+}
+
+/// The state of a certificate, from good to bad.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Expiry {
+    /// It needs no operator.
+    Valid,
+    /// It expires within a month, and will not renew itself.
+    Expiring,
+    /// It has expired.
+    Expired,
+}
+
+impl Expiry {
+    /// Returns the present state of a certificate with these times of expiry and self-renewal.
+    pub fn of(expires_unix_s: i64, renews_unix_s: Option<i64>) -> Expiry {
+        let now = clock::unix_s() as i64;
+        let will_renew = renews_unix_s.is_some_and(|due| now < due + RENEWAL_GRACE_S);
+        match expires_unix_s - now {
+            ..0 => Expiry::Expired,
+            left_s if left_s < WARN_DAYS * 86_400 && !will_renew => Expiry::Expiring,
+            _ => Expiry::Valid,
+        }
+    }
+}
+
 /// A certificate in use, with its expiry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certificate {
@@ -51,6 +83,9 @@ pub struct Certificate {
     pub path: PathBuf,
     /// Unix time, seconds.
     pub expires_unix_s: i64,
+    /// Unix time at which the node changes to a successor, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub renews_unix_s: Option<i64>,
 }
 
 impl Certificate {
@@ -58,7 +93,7 @@ impl Certificate {
     pub(crate) fn of(setting: &str, path: &Path, chain: &[CertificateDer<'_>]) -> Option<Certificate> {
         let (_, leaf) = X509Certificate::from_der(chain.first()?).ok()?;
         let expires_unix_s = leaf.validity().not_after.timestamp();
-        Some(Certificate { setting: setting.into(), path: path.into(), expires_unix_s })
+        Some(Certificate { setting: setting.into(), path: path.into(), expires_unix_s, renews_unix_s: None })
     }
 
     /// Returns the days until expiry; negative after it.
@@ -66,14 +101,24 @@ impl Certificate {
         (self.expires_unix_s - clock::unix_s() as i64).div_euclid(86_400)
     }
 
-    /// Returns a warning if the certificate has expired or expires within a month.
+    /// Returns the certificate's present state.
+    pub fn expiry(&self) -> Expiry {
+        Expiry::of(self.expires_unix_s, self.renews_unix_s)
+    }
+
+    /// Returns a warning unless the certificate is [`Expiry::Valid`].
     pub fn warning(&self) -> Option<String> {
-        let state = match self.days_left() {
-            days if days < 0 => "has expired".into(),
-            days if days < WARN_DAYS => format!("expires in {days} days"),
-            _ => return None,
+        let state = match self.expiry() {
+            Expiry::Expired => "has expired".into(),
+            Expiry::Expiring => format!("expires in {} days", self.days_left()),
+            Expiry::Valid => return None,
         };
-        Some(format!("{} = {}: {state}; renew it", self.setting, self.path.display()))
+        let how = match self.setting.as_str() {
+            "[cluster] ca" | "[admin] ca" => " with `holdfast pki rotate-ca`",
+            "[cluster] cert" | "[admin] cert" => " with `holdfast pki renew --all`",
+            _ => "",
+        };
+        Some(format!("{} = {}: {state}; renew it{how}", self.setting, self.path.display()))
     }
 }
 

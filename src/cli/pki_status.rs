@@ -1,0 +1,184 @@
+//! `holdfast pki status`, and the part of `status --check` that concerns certificates.
+
+use std::path::Path;
+
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::clock;
+use crate::config::installed::Port;
+use crate::operations::pki::NodePki;
+use crate::pki::directory::Directory;
+use crate::pki::rotation::NEXT_FILE;
+use crate::pki::survey::Members;
+use crate::tls::certificate::{Certificate, Expiry, date};
+use crate::tls::cluster_ca::RETIRED_FILE;
+use crate::tls::x509::X509;
+
+/// One certificate. Scripts depend on the serialized names.
+#[derive(Serialize)]
+struct Row {
+    /// `authority`, `cluster`, `admin`, `smtp` or `operator`.
+    kind: &'static str,
+    name: String,
+    node: Option<u64>,
+    id: Option<String>,
+    authority: Option<String>,
+    expires_unix_s: i64,
+    state: Expiry,
+    renews_unix_s: Option<i64>,
+    trusted_by: Vec<u64>,
+    note: String,
+}
+
+impl Row {
+    fn new(kind: &'static str, name: String, expires_unix_s: i64, note: String) -> Row {
+        let (state, trusted_by) = (Expiry::of(expires_unix_s, None), Vec::new());
+        let (node, id, authority, renews_unix_s) = (None, None, None, None);
+        Row { kind, name, node, id, authority, expires_unix_s, state, renews_unix_s, trusted_by, note }
+    }
+
+    fn of(kind: &'static str, name: String, certificate: &X509, issuers: &[X509], note: String) -> Row {
+        let authority = issuers.iter().find(|issuer| certificate.is_signed_by(issuer)).map(X509::id);
+        Row {
+            id: Some(certificate.id()),
+            authority,
+            ..Row::new(kind, name, certificate.validity().until, note)
+        }
+    }
+}
+
+/// Returns the exit status of `status --check` for a cluster that is otherwise healthy.
+pub(super) fn check(status: &Value, identity: &Path) -> u8 {
+    let of_node = |node: &Value| serde_json::from_value::<Vec<Certificate>>(node["certificates"].clone());
+    let certificates = status["nodes"].as_array().into_iter().flatten().flat_map(of_node).flatten();
+    let own = X509::read(identity).map(|own| Expiry::of(own.validity().until, None));
+    match certificates.map(|certificate| certificate.expiry()).chain(own).max() {
+        Some(Expiry::Expired) => 1,
+        Some(Expiry::Expiring) => 2,
+        Some(Expiry::Valid) | None => 0,
+    }
+}
+
+/// Prints all certificates. Fails after that if no node answered.
+pub(super) fn run(directory: &Directory, as_json: bool) -> anyhow::Result<()> {
+    let survey = Members::connect(directory)?.survey();
+    let nodes: Vec<(u64, &NodePki)> =
+        survey.iter().filter_map(|(id, n)| Some((*id, n.as_ref().ok()?))).collect();
+    let rows = rows(directory, &nodes)?;
+    let is_rotating = directory.path.join(NEXT_FILE).exists();
+    let mut warnings = Vec::new();
+    for (id, node) in &survey {
+        match node.as_ref().map(|node| &node.reload_error) {
+            Err(why) => warnings.push(format!("node {id} is not shown: {why}")),
+            Ok(Some(why)) => warnings.push(format!("node {id} cannot load the files shown: {why}")),
+            Ok(None) => {}
+        }
+    }
+    if is_rotating {
+        warnings.push("a rotation is unfinished; `holdfast pki rotate-ca` continues it".into());
+    }
+    warnings.extend(rows.iter().filter_map(warning));
+    if as_json {
+        let absent: Vec<_> = survey.iter().filter(|(_, node)| node.is_err()).map(|(id, _)| id).collect();
+        let all = json!({ "certificates": rows, "unreachable": absent, "rotating": is_rotating, "warnings": warnings });
+        println!("{all}");
+    } else {
+        print_table(&rows);
+        warnings.iter().for_each(|warning| println!("warning: {warning}"));
+    }
+    anyhow::ensure!(!nodes.is_empty(), "no node answered");
+    Ok(())
+}
+
+fn rows(directory: &Directory, nodes: &[(u64, &NodePki)]) -> anyhow::Result<Vec<Row>> {
+    let mut issuers = directory.certificates("ca.crt")?;
+    for authority in nodes.iter().flat_map(|(_, node)| &node.ports).flat_map(|port| &port.authorities) {
+        if !issuers.contains(authority) {
+            issuers.push(authority.clone());
+        }
+    }
+    let mut rows = Vec::new();
+    for authority in &issuers {
+        let trusting = nodes.iter().filter(|(_, node)| node.ports.iter().any(|port| port.trusts(authority)));
+        let trusted_by: Vec<u64> = trusting.map(|(id, _)| *id).collect();
+        let note = match trusted_by.iter().map(u64::to_string).collect::<Vec<_>>().join(", ") {
+            ids if ids.is_empty() => "trusted by no node that answered".into(),
+            ids => format!("trusted by node {ids}"),
+        };
+        rows.push(Row { trusted_by, ..Row::of("authority", "authority".into(), authority, &issuers, note) });
+    }
+    issuers.extend(directory.certificates(RETIRED_FILE)?);
+    rows.extend(nodes.iter().flat_map(|(id, node)| node_rows(*id, node, &issuers)));
+    for file in directory.operators() {
+        let note = format!("role {}, {}", file.operator.role, file.path.display());
+        rows.push(Row::of("operator", file.operator.name, &file.certificate, &issuers, note));
+    }
+    Ok(rows)
+}
+
+fn node_rows(id: u64, node: &NodePki, issuers: &[X509]) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for own in node.identities() {
+        let validity = own.certificate.validity();
+        let renews_unix_s = own.renews_until.map(|_| validity.renewal_due());
+        let note = match renews_unix_s {
+            _ if node.is_waiting => "waits to start".into(),
+            Some(due) => format!("renews itself on {}", date(due)),
+            None if node.self_renew => "cannot renew itself before `holdfast pki renew`".into(),
+            None => String::new(),
+        };
+        let name = format!("node {id}{}", if own.port == Port::Admin { " admin" } else { "" });
+        let row = Row::of(own.port.section(), name, &own.certificate, issuers, note);
+        rows.push(Row {
+            node: Some(id),
+            renews_unix_s,
+            state: Expiry::of(validity.until, renews_unix_s),
+            ..row
+        });
+    }
+    for own in &node.smtp {
+        let row =
+            Row::new("smtp", format!("node {id} SMTP"), own.expires_unix_s, own.path.display().to_string());
+        rows.push(Row { node: Some(id), ..row });
+    }
+    rows
+}
+
+fn warning(row: &Row) -> Option<String> {
+    let state = match row.state {
+        Expiry::Valid => return None,
+        Expiry::Expiring => "expires soon",
+        Expiry::Expired => "has expired",
+    };
+    let remedy = match row.kind {
+        "authority" => "run `holdfast pki rotate-ca`",
+        "smtp" => "replace the file",
+        _ => "run `holdfast pki renew --all`",
+    };
+    Some(format!("{}: the certificate {state}; {remedy}", row.name))
+}
+
+fn print_table(rows: &[Row]) {
+    let width = rows.iter().map(|row| row.name.len()).fold("certificate".len(), usize::max);
+    let print = |[name, authority, expires, left, note]: [&str; 5]| {
+        println!(
+            "{}",
+            format!("{name:<width$}  {authority:<9}  {expires:<20}  {left:>9}  {note}").trim_end()
+        );
+    };
+    print(["certificate", "authority", "expires", "days left", ""]);
+    for row in rows {
+        let left = match row.state {
+            Expiry::Expired => "EXPIRED".into(),
+            _ => ((row.expires_unix_s - clock::unix_s() as i64) / 86_400).to_string(),
+        };
+        print([
+            &row.name,
+            row.authority.as_deref().unwrap_or("-"),
+            &date(row.expires_unix_s),
+            &left,
+            &row.note,
+        ]);
+    }
+}

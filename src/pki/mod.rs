@@ -1,0 +1,18 @@
+//! Renews certificates and replaces the authority, from the machine that has `ca.key`.
+//!
+//! Only certificates and public keys cross the network. The nodes' side is in
+//! [`crate::operations::pki`].
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `survey` | asking every member for its certificates |
+//! | `directory` | the authority's directory, and the operators' files in it |
+//! | `renewal` | `pki renew` |
+//! | `rotation` | `pki rotate-ca` |
+//! | `event` | the progress that both report |
+
+pub(crate) mod directory;
+pub(crate) mod event;
+pub(crate) mod renewal;
+pub(crate) mod rotation;
+pub(crate) mod survey;
