@@ -49,7 +49,7 @@ pub(super) fn run(options: &RecoverOptions) -> anyhow::Result<()> {
         "type": "summary", "changed": is_needed && !options.dry_run, "dropped": dropped, "next_id": next_id,
         "log": extent, "may_be_missing": may_be_missing(&extent).join(" "),
         "messages": plan.messages, "uncommitted": plan.uncommitted,
-        "damaged": plan.damaged, "export_only": plan.export_only,
+        "damaged": plan.damaged,
     });
     if is_needed && !options.json {
         print_extent(&extent);
@@ -88,9 +88,5 @@ fn print_plan(plan: &Plan) {
             "Gives up {}, named above. Senders get no notice.",
             counted(plan.damaged, "damaged message")
         );
-    }
-    if plan.export_only > 0 {
-        let count = counted(plan.export_only, "message");
-        println!("Erases {count} of an unfinished snapshot: run `holdfast store export` first.");
     }
 }

@@ -1,4 +1,4 @@
-//! Prepares and performs `cluster recover`, after which a stopped node is its cluster's only member.
+//! Performs `cluster recover`, after which a stopped node is its cluster's only member.
 //!
 //! | probe of another member's ports | meaning | recovery |
 //! | --- | --- | --- |
@@ -24,10 +24,12 @@ use holdfast_storage::{Keyring, OpenError};
 
 use super::inventory::{self, Finding, OnFinding};
 use super::survivor::{Extent, Survivor};
+use crate::clock;
 use crate::config::Config;
 use crate::node::at_rest_keys;
-use crate::queue::Command;
 use crate::queue::settlement::{DeliveryStatus, RecipientOutcome};
+use crate::queue::tables::audit::{AuditEvent, Stage};
+use crate::queue::{Command, Message};
 
 /// Time for a connection to another member.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -59,8 +61,8 @@ pub struct Plan {
     pub uncommitted: usize,
     /// Messages that are given up, because their content is damaged.
     pub damaged: usize,
-    /// Messages and fragments of an unfinished snapshot. Only an export saves them.
-    pub export_only: usize,
+    /// Whole messages of an unfinished snapshot, which the queue lacks.
+    additions: Vec<Message>,
     /// Commands that remove whatever lacks its content, since a node does not start with that.
     removals: Vec<Command>,
 }
@@ -75,8 +77,9 @@ impl<'a> Recovery<'a> {
         let dir = path.display();
         let export = format!("save its mail with `holdfast store export {dir} --to FOLDER`");
         let superblock = path.join("superblock").metadata();
-        let owner =
-            superblock.map_err(|e| anyhow!("{dir}/superblock: {e}; run this on the surviving node"))?.uid();
+        let owner = superblock
+            .map_err(|e| anyhow!("{dir}/superblock: {e}; if this is the surviving directory, {export}"))?
+            .uid();
         if owner != rustix::process::geteuid().as_raw() {
             bail!(
                 "{dir}: belongs to user {owner}; run this as that user, so that the node can read the result"
@@ -161,40 +164,29 @@ impl<'a> Recovery<'a> {
         Ok(())
     }
 
-    /// Verifies every message. `on_damage` receives those that the recovery would give up.
+    /// Verifies every message. The recovery gives up whatever `report` receives as not whole.
     ///
     /// # Errors
     /// As [`inventory::each`].
-    pub fn plan(&self, on_damage: &mut OnFinding<'_>) -> anyhow::Result<Plan> {
+    pub fn plan(&self, report: &mut OnFinding<'_>) -> anyhow::Result<Plan> {
         let queue = &self.survivor.queue;
         let unfinished = queue.tables.pieces.keys().map(|id| Command::Withdraw { id: *id });
         let mut plan = Plan { removals: unfinished.collect(), ..Plan::default() };
         inventory::each(&self.survivor, &mut |finding| {
             match finding {
-                Finding::Whole(message) if queue.contains(message.id) => {
+                Finding::Whole(message) => {
                     plan.messages += 1;
                     plan.uncommitted += usize::from(!self.survivor.is_committed(message.accepted.1));
+                    plan.additions.extend((!queue.contains(message.id)).then(|| message.clone()));
                 }
-                Finding::Settled(message) | Finding::Damaged(message, _) if queue.contains(message.id) => {
-                    let (id, status) = (message.id, DeliveryStatus::Removed);
-                    let outcome = |recipient| RecipientOutcome {
-                        id,
-                        recipient,
-                        status: status.clone(),
-                        reply: String::new(),
-                    };
-                    plan.removals.push(Command::Settle {
-                        outcomes: message.pending().map(outcome).collect(),
-                        dsn: None,
-                    });
-                    if matches!(finding, Finding::Damaged(..)) {
-                        plan.damaged += 1;
-                        on_damage(finding)?;
-                    }
+                Finding::Settled(message) => plan.removals.push(removal_of(message)),
+                Finding::Damaged(message, _) => {
+                    plan.removals.push(removal_of(message));
+                    plan.damaged += 1;
                 }
-                _ => plan.export_only += 1,
+                Finding::Fragment(..) | Finding::Unreadable(_) => {}
             }
-            Ok(())
+            report(finding)
         })?;
         Ok(plan)
     }
@@ -207,14 +199,53 @@ impl<'a> Recovery<'a> {
         let dropped = self.dropped();
         let Recovery { disk, keys, mut survivor, member, .. } = self;
         let at = recovery_position(&survivor.log);
-        for command in plan.removals {
-            survivor.queue.apply(at, &command.encode(), 0)?;
+        let audit = audit_record(survivor.log.identity.node, &dropped, &plan);
+        let queue = &mut survivor.queue;
+        for command in plan.removals.into_iter().chain([audit]) {
+            queue.apply(at, &command.encode(), 0)?;
+        }
+        for message in plan.additions {
+            // Its first pieces may just have been withdrawn as unfinished.
+            queue.tables.recent_ids.remove(&message.id);
+            queue.tables.ledger.iter_mut().for_each(|ledger| ledger.accepted += 1);
+            queue.messages.insert(message);
         }
         let (dir, delta) = (disk.name(), survivor.queue.delta());
         force_sole_member(disk, &survivor.log, keys, member, dropped, delta).map_err(|error| {
             anyhow!("{dir}: the recovery did not finish: {error}; fix that and run it again")
         })
     }
+}
+
+fn removal_of(message: &Message) -> Command {
+    let outcome = |recipient| RecipientOutcome {
+        id: message.id,
+        recipient,
+        status: DeliveryStatus::Removed,
+        reply: String::new(),
+    };
+    Command::Settle { outcomes: message.pending().map(outcome).collect(), dsn: None }
+}
+
+/// Records the act under the local user id, because no operator's certificate is involved.
+/// A queue below the audit log's feature level ignores it.
+fn audit_record(node: u64, dropped: &BTreeSet<u64>, plan: &Plan) -> Command {
+    let dropped: Vec<String> = dropped.iter().map(u64::to_string).collect();
+    let event = AuditEvent {
+        act: clock::random().into(),
+        stage: Stage::Done,
+        unix_ms: clock::wall().timestamp_millis().try_into().unwrap_or(0),
+        node,
+        operator: format!("uid:{}", rustix::process::geteuid().as_raw()),
+        role: "local".into(),
+        action: format!(
+            "cluster recover (dropped nodes {}; gave up {} damaged)",
+            dropped.join(","),
+            plan.damaged
+        ),
+        messages: plan.messages as u64,
+    };
+    Command::Audit { events: vec![event] }
 }
 
 async fn probe(address: &str) -> Probe {
