@@ -76,6 +76,8 @@ pub(crate) struct RespondingHost {
     pub(crate) name: String,
     pub(crate) address: SocketAddr,
     pub(crate) protocol: Protocol,
+    /// Trust, protocol and cipher of the session; `None` without TLS.
+    pub(crate) tls: Option<String>,
     /// True if the host takes over the sender's DSN requests (RFC 3461 §5.2.1).
     pub(crate) offers_dsn: bool,
     /// True if mail goes to this host only within TLS.

@@ -25,7 +25,7 @@ use super::leader_actions::give_up::GiveUp;
 use super::leadership::{LEASE_POLL_INTERVAL, Leadership, may_deliver, pause_text};
 use super::results::log::service;
 use super::results::record::Results;
-use super::tls::requirement::TlsRequirement;
+use super::tls::requirement::{TlsRequirement, trust_word};
 use crate::clock;
 use crate::queue::Message;
 use crate::queue::settlement::DeliveryStatus;
@@ -512,10 +512,12 @@ impl Worker<'_> {
 }
 
 fn responding_host(connection: &Connection) -> RespondingHost {
+    let trust = trust_word(&connection.host.tls_requirement, connection.host.is_proven);
     RespondingHost {
         name: connection.host.name.clone(),
         address: connection.host.address,
         protocol: connection.host.protocol,
+        tls: connection.tls.as_ref().map(|session| format!("{trust} {session}")),
         offers_dsn: connection.offered.dsn,
         requires_tls: matches!(connection.host.tls_requirement, TlsRequirement::Always(_)),
         retry_with_tls: connection.retry_with_tls,

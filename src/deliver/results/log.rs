@@ -15,7 +15,7 @@ pub(crate) fn service(protocol: Option<Protocol>) -> Service {
     }
 }
 
-/// Writes the message's `queue active` line and one line per result.
+/// Writes the message's `queue active` line and one line per result. The journal also gets the TLS.
 pub(crate) fn log_results(
     log: &MailLog,
     message: &Message,
@@ -36,8 +36,14 @@ pub(crate) fn log_results(
         message.size,
         envelope.recipients.len()
     );
-    let mut lines = Vec::with_capacity(1 + results.len());
+    let mut lines = Vec::with_capacity(2 + results.len());
     lines.push((Service::Qmgr, activation));
+    if let Some(host) = host {
+        lines.push((
+            Service::Trace,
+            format!("{id}: connection, tls={}", host.tls.as_deref().unwrap_or("none")),
+        ));
+    }
     for result in results {
         let address = address_for_log(&envelope.recipients[result.recipient as usize].address);
         let (status, prefix) = match result.status {
