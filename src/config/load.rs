@@ -74,7 +74,7 @@ impl Config {
                 *path = base.join(&*path);
             }
         }
-        let is_a_file = !["stderr", "syslog"].contains(&config.log.output.as_str());
+        let is_a_file = !["stderr", "stdout", "syslog"].contains(&config.log.output.as_str());
         if is_a_file && Path::new(&config.log.output).is_relative() {
             config.log.output = base.join(&config.log.output).display().to_string();
         }
@@ -174,9 +174,13 @@ mod tests {
     #[test]
     fn the_log_goes_to_a_file_beside_the_node_file_or_where_it_is_no_file() {
         let written = REFERENCE.lines().find(|line| line.starts_with("output = ")).unwrap();
-        for (output, goes_to) in
-            [("syslog", "syslog"), ("stderr", "stderr"), ("maillog", "/etc/holdfast/maillog"), ("/x", "/x")]
-        {
+        for (output, goes_to) in [
+            ("syslog", "syslog"),
+            ("stderr", "stderr"),
+            ("stdout", "stdout"),
+            ("maillog", "/etc/holdfast/maillog"),
+            ("/x", "/x"),
+        ] {
             let config = parse(&REFERENCE.replace(written, &format!("output = \"{output}\""))).unwrap();
             assert_eq!(config.log.output, goes_to);
         }

@@ -113,6 +113,7 @@ impl Config {
     pub fn log_output(&self) -> LogOutput {
         match self.log.output.as_str() {
             "stderr" => LogOutput::Stderr,
+            "stdout" => LogOutput::Stdout,
             "syslog" => LogOutput::Syslog,
             path => LogOutput::File(path.into()),
         }

@@ -238,6 +238,8 @@ pub enum LogFormat {
 pub enum LogOutput {
     /// Standard error.
     Stderr,
+    /// Standard output.
+    Stdout,
     /// The machine's syslog, facility mail.
     Syslog,
     /// A file, appended to.

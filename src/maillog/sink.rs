@@ -1,4 +1,4 @@
-//! Outputs of the mail log: standard error, syslog or a file.
+//! Outputs of the mail log: standard error, standard output, syslog or a file.
 #![expect(clippy::disallowed_methods, reason = "this is the edge to the log's file")]
 
 use std::fs::Permissions;
@@ -23,6 +23,7 @@ impl LogSink {
     pub(super) fn open(name: &str, format: LogFormat, output: &LogOutput) -> std::io::Result<LogSink> {
         let out: Box<dyn std::io::Write + Send> = match output {
             LogOutput::Stderr => Box::new(std::io::stderr()),
+            LogOutput::Stdout => Box::new(std::io::stdout()),
             LogOutput::Syslog => Box::new(Syslog::open(Path::new("/dev/log"))?),
             LogOutput::File(path) => Box::new(open_file(path)?),
         };
