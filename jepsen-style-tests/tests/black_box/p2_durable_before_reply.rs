@@ -85,8 +85,9 @@ fn p2_two_nodes_have_synced_before_the_250() {
     }
     let traces: Vec<Vec<Call>> =
         (1..=3).map(|id| calls(&String::from_utf8_lossy(&std::fs::read(file(id)).unwrap()))).collect();
+    // The reply begins its write; the mail log and the journal only quote it.
     let oks: Vec<f64> =
-        traces[1].iter().filter(|c| c.text.contains("250 2.0.0 Ok: queued")).map(|c| c.at).collect();
+        traces[1].iter().filter(|c| c.text.contains("\"250 2.0.0 Ok: queued")).map(|c| c.at).collect();
     assert_eq!(oks.len(), names.len(), "each 250 was seen leaving");
     for (name, ok) in names.iter().zip(oks) {
         let synced = traces.iter().filter(|trace| synced_at(trace, name).is_some_and(|at| at < ok)).count();
