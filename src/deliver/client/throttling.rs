@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | 4.1.x, 4.2.x, or names greylisting | about one address |
 //! | 4.7.28, 4.7.500 to 4.7.899, or names a rate | [`Throttling::Stated`] |
+//! | names an unavailable service, such as a stopped mail filter | an outage |
 //! | 4.7.1 after MAIL was accepted, except 421 | greylisting |
 //! | other 4.7.x | [`Throttling::Likely`] |
 //! | all others | about one message, or an outage |
@@ -15,6 +16,7 @@ use crate::deliver::diagnostic::EnhancedStatus;
 use crate::smtp::reply::ReceivedReply;
 
 const GREYLISTING: &[&str] = &["greylist", "graylist", "grey list", "gray list"];
+const OUTAGE: &[&str] = &["unavailable", "not available"];
 const RATE: &[&str] = &[
     " rate ",
     "ratelimit",
@@ -48,6 +50,7 @@ impl Throttling {
             _ if mentions(reply, GREYLISTING) => closing,
             EnhancedStatus(_, 7, 28 | 500..900) => Some(Throttling::Stated),
             _ if mentions(reply, RATE) => Some(Throttling::Stated),
+            _ if mentions(reply, OUTAGE) => closing,
             EnhancedStatus(_, 7, 1) if stage != Stage::Mail && closing.is_none() => None,
             // Retries do not count, or a few messages that are never taken would pause all others.
             EnhancedStatus(_, 7, _) if attempts == 0 => Some(Throttling::Likely),
@@ -72,6 +75,7 @@ mod tests {
             (Stage::Mail, "451 4.7.1 try later", Some(Likely), None),
             (Stage::End, "421 4.7.0 try later", Some(Likely), Some(Closing)),
             (Stage::Rcpt, "421 4.3.2 shutting down", Some(Closing), Some(Closing)),
+            (Stage::Mail, "451 4.7.1 Service unavailable - try again later", None, None),
             (Stage::End, "451 4.7.1 try later", None, None),
             (Stage::Rcpt, "450 4.7.0 Greylisted", None, None),
             (Stage::Rcpt, "450 4.2.1 this user gets mail at too high a rate", None, None),
