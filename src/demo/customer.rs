@@ -5,13 +5,17 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
-use tokio_rustls::TlsAcceptor;
 
+use super::sender::RUN_ID;
+use crate::drill::mail;
+use crate::drill::smtp_client::Connection;
+use crate::drill::smtp_server::{Inbox, serve};
 use crate::queue::tables::routes::TlsMin;
 use crate::receive::tls::acceptor;
-use crate::smtp::data::Decoder;
+
+/// More than the demonstration's nodes accept.
+const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 /// Its certificate.
 #[derive(Args, Clone, Debug)]
@@ -46,92 +50,33 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
         loop {
             let (stream, _) = listener.accept().await?;
             let tls = tls.clone();
-            tokio::spawn(async move { drop(serve(BufReader::new(Box::new(stream)), tls).await) });
+            tokio::spawn(async move {
+                drop(serve(Connection::new(Box::new(stream)), tls.as_ref(), &PrintingInbox).await)
+            });
         }
     })
 }
 
-trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
+/// Prints each copy for the demonstration's main process.
+struct PrintingInbox;
 
-async fn say(c: &mut BufReader<Box<dyn Stream>>, text: &str) -> std::io::Result<()> {
-    c.write_all(text.as_bytes()).await?;
-    c.flush().await
-}
+impl Inbox for PrintingInbox {
+    fn message_bytes_max(&self) -> usize {
+        MESSAGE_BYTES_MAX
+    }
 
-async fn serve(stream: BufReader<Box<dyn Stream>>, tls: Option<TlsAcceptor>) -> std::io::Result<()> {
-    let mut c = stream;
-    let mut recipients: Vec<String> = Vec::new();
-    say(&mut c, "220 customer.demo.example\r\n").await?;
-    loop {
-        let mut line = String::new();
-        if c.read_line(&mut line).await? == 0 {
-            return Ok(());
-        }
-        let word: String = line.chars().take(4).collect::<String>().to_ascii_uppercase();
-        match word.as_str() {
-            "EHLO" => {
-                say(
-                    &mut c,
-                    "250-customer.demo.example\r\n250-PIPELINING\r\n250-STARTTLS\r\n250 8BITMIME\r\n",
-                )
-                .await?;
-            }
-            "STAR" => {
-                let Some(tls) = &tls else { return Ok(()) };
-                say(&mut c, "220 go\r\n").await?;
-                let stream = tls.accept(c.into_inner()).await?;
-                c = BufReader::new(Box::new(stream));
-            }
-            "MAIL" | "RSET" => {
-                recipients.clear();
-                say(&mut c, "250 ok\r\n").await?;
-            }
-            "RCPT" => {
-                let address = line.split(['<', '@']).nth(1).unwrap_or("").to_string();
-                recipients.push(address);
-                say(&mut c, "250 ok\r\n").await?;
-            }
-            "DATA" => {
-                say(&mut c, "354 go\r\n").await?;
-                let (mut decoder, mut octets) = (Decoder::default(), Vec::new());
-                loop {
-                    let buffer = c.fill_buf().await?;
-                    if buffer.is_empty() {
-                        return Ok(());
-                    }
-                    let (done, used) = decoder.read(buffer, &mut octets);
-                    c.consume(used);
-                    if done {
-                        break;
-                    }
-                }
-                let (name, intact) = look(&octets);
-                for recipient in &recipients {
-                    println!("{name}/{recipient} {}", if intact { "intact" } else { "altered" });
-                }
-                say(&mut c, "250 taken\r\n").await?;
-            }
-            "QUIT" => return say(&mut c, "221 bye\r\n").await,
-            _ => say(&mut c, "500 what?\r\n").await?,
+    fn is_down(&self) -> bool {
+        false
+    }
+
+    fn has_mailbox(&self, _: &str) -> bool {
+        true
+    }
+
+    fn deliver(&self, mailboxes: &[String], message: &[u8]) {
+        let (name, is_intact) = mail::check(RUN_ID, message).unwrap_or(("?", false));
+        for mailbox in mailboxes {
+            println!("{name}/{mailbox} {}", if is_intact { "intact" } else { "altered" });
         }
     }
-}
-
-/// The message's name, and whether everything behind the relay's header is as it was sent.
-fn look(octets: &[u8]) -> (String, bool) {
-    let find = |needle: &str| memchr::memmem::find(octets, needle.as_bytes());
-    let field = |at: usize| {
-        let rest = &octets[at..];
-        let end = memchr::memchr(b'\r', rest).unwrap_or(rest.len());
-        String::from_utf8_lossy(&rest[..end]).into_owned()
-    };
-    let name = find("X-Demo-Name: ").map_or("?".into(), |at| field(at + 13));
-    let Some(sum_at) = find("X-Demo-Sum: ") else { return (name, false) };
-    let sum = field(sum_at + 12);
-    let body = &octets[(sum_at + 12 + sum.len() + 2).min(octets.len())..];
-    // Nothing but the relay's own Received header stands before.
-    let before = &octets[..sum_at];
-    let own = before.starts_with(b"Received: ") && memchr::memmem::find_iter(before, b"\r\n").count() <= 5;
-    (name, own && format!("{:08x}", crc32fast::hash(body)) == sum)
 }

@@ -28,6 +28,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use crate::clock;
+use crate::operations::drill::search::{BodySearch, canary};
 use crate::sync::lock;
 use processes::{Customer, Nodes};
 use sender::{SendOutcome, SentMessage};
@@ -218,22 +219,9 @@ async fn send_and_kill_leader(
 
 /// Counts the bodies whose canary is still readable in any data directory.
 fn readable_bodies(dir: &Path) -> anyhow::Result<usize> {
-    let mut found = BTreeSet::new();
-    for node in 1..=3 {
-        let data = dir.join(format!("data/node-{node}"));
-        for entry in std::fs::read_dir(&data).with_context(|| format!("reading {}", data.display()))? {
-            let path = entry?.path();
-            if !path.is_file() {
-                continue;
-            }
-            let octets = std::fs::read(&path).with_context(|| format!("reading {}", path.display()))?;
-            for at in memchr::memmem::find_iter(&octets, sender::CANARY.as_bytes()) {
-                let after = &octets[at + sender::CANARY.len()..];
-                found.insert(after.get(..8).unwrap_or(after).to_vec());
-            }
-        }
-    }
-    Ok(found.len())
+    let search =
+        BodySearch { canary: &canary(sender::RUN_ID), changed_within: Duration::MAX, decrypt: &|_| None };
+    Ok(search.run(&dir.join("data"))?.readable)
 }
 
 fn percentile(sorted: &[u64], percent: usize) -> u64 {

@@ -1,1 +1,38 @@
-//! Failover drills.
+//! Failover drills, on the operator's side. `src/docs/drills.md` is the runbook.
+//!
+//! A drill sends numbered mail through all nodes to its own sink, causes a fault, and judges the
+//! record. The nodes' side is in `operations::drill` and `node::drill`.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `catalog` | the ten drills |
+//! | `run`, `own` | a built-in drill from start to end; `sink`, `send` and `judge` |
+//! | `session`, `link` | pre-flight checks and polling; requests to the nodes |
+//! | `faults`, `manual` | causing, confirming and healing a fault; faults that the operator causes |
+//! | `traffic`, `sink` | the drill's clients and its destination |
+//! | `mail`, `smtp_client`, `smtp_server` | test messages and SMTP, shared with the demo |
+//! | `history`, `journal`, `evidence` | the record; its writer; the nodes' final state |
+//! | `verdict`, `summary` | the judgement; the result as JSON and text |
+//! | `page`, `plot` | the HTML report |
+//! | `timer` | systemd units for regular drills |
+
+pub(crate) mod catalog;
+mod evidence;
+mod faults;
+mod history;
+pub(crate) mod journal;
+mod link;
+pub(crate) mod mail;
+mod manual;
+pub(crate) mod own;
+pub(crate) mod page;
+mod plot;
+pub(crate) mod run;
+pub(crate) mod session;
+mod sink;
+pub(crate) mod smtp_client;
+pub(crate) mod smtp_server;
+pub(crate) mod summary;
+pub(crate) mod timer;
+pub(crate) mod traffic;
+pub(crate) mod verdict;

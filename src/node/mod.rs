@@ -14,12 +14,14 @@
 //! | `status`, `cluster_readiness` | what this node tells its peers, and learns from them |
 //! | `feature_level` | raising the feature level of a new or upgraded cluster |
 //! | `removal` | the exit of a node that is no longer a member |
+//! | `drill` | faults on request, and their dead man's switch |
 //! | `erasure_log` | the mail log's `erased` lines |
 
 pub mod at_rest_keys;
 mod capacity;
 mod certificate_store;
 mod cluster_readiness;
+pub mod drill;
 mod erasure_log;
 mod expired;
 mod feature_level;
@@ -53,6 +55,7 @@ use crate::node::reload::{FileStamps, Reload, stamps};
 use crate::node::signals::Signals;
 use crate::operations::Operations;
 use crate::operations::audit_recorder::AuditRecorder;
+use crate::operations::drill::state::DrillState;
 use crate::operations::node_file_facts::NodeFileFacts;
 use crate::operations::pki::PkiHandle;
 use crate::queue::Queue;
@@ -164,6 +167,7 @@ impl JoinedNode<'_> {
             queue,
             delivery: mail.delivery.clone(),
             readiness: mail.readiness.clone(),
+            drill: DrillState::new(&config),
             route_set_lock: tokio::sync::Mutex::default(),
             journal: journal.clone(),
             signer: Reloadable::new(Signer::of(&config.with_installed_certificates()?)),
@@ -178,6 +182,7 @@ impl JoinedNode<'_> {
         tokio::spawn(report_sender::run(Arc::downgrade(&mail.delivery)));
         drop(readiness.set(mail.readiness.clone()));
         tracing::info!(node = config.node.id, "serving");
+        let faults = tokio::spawn(drill::faults::serve(operations.clone(), file.into()));
         let reload = Reload {
             file: file.into(),
             newest: (config.clone(), stamps),
@@ -189,13 +194,21 @@ impl JoinedNode<'_> {
             factory: mail.listeners.clone(),
             listeners,
         };
+        let mut restart = None;
         let removed = tokio::select! {
+            Ok(ordered) = faults => {
+                restart = ordered;
+                None
+            }
             () = reload::until_stop(signals, pki_jobs, reload) => None,
             why = cluster.removed() => Some(why),
         };
         tracing::info!("stopping");
         mail.stop(&cluster).await;
         journal.close();
+        if let Some(restart) = restart {
+            return restart.run();
+        }
         removed.map_or(Ok(()), |why| Err(RemovedNode::new(&config, why).into()))
     }
 }

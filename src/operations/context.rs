@@ -7,6 +7,7 @@ use futures_util::future::BoxFuture;
 use holdfast_cluster::{Bytes, Cluster, Fence, LogIndex, ProposeError};
 
 use super::audit_recorder::AuditRecorder;
+use super::drill::state::DrillState;
 use super::error::OperationError;
 use super::node_file_facts::NodeFileFacts;
 use super::pki::PkiHandle;
@@ -40,6 +41,8 @@ pub struct Operations {
     pub route_set_lock: tokio::sync::Mutex<()>,
     /// This node's certificates.
     pub pki: PkiHandle,
+    /// This node's part in drills.
+    pub drill: DrillState,
     /// The cluster's id.
     pub cluster_id: String,
     /// The node file's facts, as of the last reload.

@@ -208,7 +208,7 @@ impl Operations {
     /// Waits until this node has applied all that was committed before the call.
     ///
     /// On the leader, returns the fence of its term.
-    async fn read_barrier(&self, deadline: Instant) -> Result<Option<Fence>, OperationError> {
+    pub(super) async fn read_barrier(&self, deadline: Instant) -> Result<Option<Fence>, OperationError> {
         let (mut term, mut began) = (self.cluster.leading(), clock::now());
         while clock::now() < deadline {
             let is_complete = self.cluster.complete_as_of() >= Some(began);

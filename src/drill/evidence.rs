@@ -1,0 +1,81 @@
+//! Gathers the nodes' state after a drill: waiting mail, readable bodies and the ledger.
+
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use futures_util::future::join_all;
+use tokio::time::sleep;
+
+use super::history::{Balance, Evidence};
+use super::journal::Journal;
+use super::link::{Link, POLL_INTERVAL};
+use crate::admin::drill::DrillAction;
+use crate::clock;
+use crate::operations::drill::inspect::NodeView;
+use crate::operations::drill::search::SearchResult;
+
+/// First pause between two searches. It doubles, because a search reads whole files.
+const SEARCH_PAUSE: Duration = Duration::from_secs(1);
+
+/// Waits up to `limit` for the drill's mail to leave the queue, and returns the number left.
+/// `None` if no leader tells, or the drill has ended.
+pub(super) async fn drain(link: &Link, limit: Duration) -> Option<usize> {
+    let deadline = clock::after(limit);
+    loop {
+        let waiting = link.ask_leader(DrillAction::Count).await.map(|count| count.as_u64());
+        if matches!(waiting, Ok(None | Some(0))) || clock::now() > deadline {
+            return waiting.ok()?.map(|count| count as usize);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Waits for delivery and erasure, and reads all nodes.
+pub(super) async fn gather(link: &Link, journal: &Journal, limit: Duration) -> Evidence {
+    journal.event("sending has ended; waiting for the last deliveries");
+    let waiting = drain(link, limit).await;
+    let applied = link.poll_all().await.values().map(|view| view.applied).max().unwrap_or(0);
+    let mut evidence = Evidence { waiting, ..Evidence::default() };
+    if waiting.unwrap_or(0) == 0 {
+        journal.event("searching each node's files for the test messages");
+        let searches = link.members.iter().map(|member| search(link, journal, member.id, applied, limit));
+        for (member, found) in link.members.iter().zip(join_all(searches).await) {
+            match found {
+                Ok(found) => drop(evidence.searches.insert(member.id, found)),
+                Err(error) => journal.event(&format!("node {} was not searched: {error:#}", member.id)),
+            }
+        }
+    }
+    evidence.after = Balance::of_all(&link.poll_all().await);
+    evidence
+}
+
+/// Searches a node until it is clean, or `erase_within` has passed since it reached `applied`.
+async fn search(
+    link: &Link,
+    journal: &Journal,
+    id: u64,
+    applied: u64,
+    limit: Duration,
+) -> anyhow::Result<SearchResult> {
+    let deadline = clock::after(limit);
+    let erase_by = loop {
+        let view: NodeView =
+            serde_json::from_value(link.ask(id, DrillAction::Poll).await.context("no answer")?)?;
+        if view.applied >= applied {
+            break clock::after(Duration::from_millis(view.erase_within_ms));
+        }
+        ensure!(clock::now() < deadline, "it has not caught up");
+        sleep(POLL_INTERVAL).await;
+    };
+    let mut pause = SEARCH_PAUSE;
+    loop {
+        sleep(pause.min(erase_by.saturating_duration_since(clock::now()))).await;
+        let is_final = clock::now() >= erase_by;
+        let found = link.search(id, journal.now_ms()).await?;
+        if found.readable == 0 || is_final {
+            return Ok(found);
+        }
+        pause *= 2;
+    }
+}

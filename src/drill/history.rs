@@ -1,0 +1,234 @@
+//! Pure. The record of a drill. Times are milliseconds since its start, on the operator's machine.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::operations::drill::inspect::{DrillMember, NodeView};
+use crate::operations::drill::search::SearchResult;
+use crate::queue::ledger::Ledger;
+
+/// The facts that are settled before the first numbered message.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Setup {
+    pub(super) secret: String,
+    pub(super) cluster: String,
+    pub(super) started_unix_ms: i64,
+    pub(super) members: Vec<DrillMember>,
+    /// The SMTP address of each node.
+    pub(super) smtp: BTreeMap<u64, String>,
+    pub(super) before: Vec<Balance>,
+    /// The nodes whose search found the control messages while these were queued.
+    pub(super) search_proven: BTreeSet<u64>,
+}
+
+/// One node's count of all mail in the cluster.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Balance {
+    pub(super) node: u64,
+    #[serde(flatten)]
+    pub(super) ledger: Ledger,
+    pub(super) waiting: u64,
+}
+
+impl Balance {
+    /// Returns the balance of each node, the most current one first.
+    pub(super) fn of_all(views: &BTreeMap<u64, NodeView>) -> Vec<Balance> {
+        let mut views = Vec::from_iter(views);
+        views.sort_by_key(|(_, view)| std::cmp::Reverse((view.leads, view.applied)));
+        let balance = |(id, view): (&u64, &NodeView)| {
+            Some(Balance { node: *id, ledger: view.ledger?, waiting: view.waiting })
+        };
+        views.into_iter().filter_map(balance).collect()
+    }
+}
+
+/// The end of one attempt to send.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Answer {
+    Accepted,
+    /// The node replied with this 4yz or 5yz.
+    Refused(String),
+    /// The connection failed for this reason. The node may have kept the message.
+    Failed(String),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Sent {
+    pub(super) number: u64,
+    pub(super) node: u64,
+    pub(super) begun_ms: u64,
+    pub(super) ended_ms: u64,
+    pub(super) answer: Answer,
+}
+
+impl Sent {
+    pub(super) fn is_accepted(&self) -> bool {
+        self.answer == Answer::Accepted
+    }
+
+    /// Describes the attempt if it got no 250.
+    pub(super) fn failure(&self) -> Option<String> {
+        match &self.answer {
+            Answer::Accepted => None,
+            Answer::Refused(why) | Answer::Failed(why) => Some(format!("node {}: {why}", self.node)),
+        }
+    }
+
+    pub(super) fn wait_ms(&self) -> u64 {
+        self.ended_ms.saturating_sub(self.begun_ms)
+    }
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Received {
+    pub(super) number: u64,
+    pub(super) at_ms: u64,
+    pub(super) is_intact: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum NodeState {
+    Leader,
+    Follower,
+    /// The node answers, but has no quorum or refuses mail.
+    Impaired,
+    Silent,
+}
+
+impl NodeState {
+    pub(super) fn of(view: Option<&NodeView>) -> NodeState {
+        match view {
+            None => NodeState::Silent,
+            Some(view) if !view.has_quorum || view.why_not.is_some() => NodeState::Impaired,
+            Some(view) if view.leads => NodeState::Leader,
+            Some(_) => NodeState::Follower,
+        }
+    }
+
+    pub(super) fn is_serving(self) -> bool {
+        matches!(self, NodeState::Leader | NodeState::Follower)
+    }
+}
+
+/// The result of polling a node.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Sample {
+    pub(super) node: u64,
+    pub(super) at_ms: u64,
+    pub(super) state: NodeState,
+    /// The term that the node leads.
+    pub(super) leads: Option<u64>,
+    /// Messages in the whole queue.
+    pub(super) waiting: u64,
+}
+
+/// A line of the timeline.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Event {
+    pub(super) at_ms: u64,
+    pub(super) text: String,
+}
+
+/// A line of the journal file.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Record {
+    Sent(Sent),
+    Received(Received),
+    Sample(Sample),
+    Event(Event),
+}
+
+/// The course of one fault. A time is missing if that point was not reached.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(super) struct FaultRecord {
+    pub(super) nodes: BTreeSet<u64>,
+    /// The order to the node, or the prompt to the operator.
+    pub(super) ordered_ms: u64,
+    pub(super) began_ms: Option<u64>,
+    pub(super) ended_ms: Option<u64>,
+    /// The time from which all nodes took mail again.
+    pub(super) recovered_ms: Option<u64>,
+    /// True once the drill has seen the fault's effect.
+    pub(super) confirmed: bool,
+    /// True if the other nodes relayed no mail while the fault lasted.
+    pub(super) stalled: bool,
+    /// True if the leader hands over in good order, which excuses no duplicate.
+    pub(super) hands_over: bool,
+    /// Sentences on what was seen of a fault that the operator caused.
+    pub(super) remarks: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct History {
+    pub(super) sent: Vec<Sent>,
+    pub(super) received: Vec<Received>,
+    pub(super) samples: Vec<Sample>,
+    pub(super) events: Vec<Event>,
+    pub(super) faults: Vec<FaultRecord>,
+}
+
+/// Time around a node's observed outage in which its clients count as hit by it.
+const OUTAGE_MARGIN_MS: u64 = 3000;
+
+impl History {
+    pub(super) fn push(&mut self, record: Record) {
+        match record {
+            Record::Sent(sent) => self.sent.push(sent),
+            Record::Received(received) => self.received.push(received),
+            Record::Sample(sample) => self.samples.push(sample),
+            Record::Event(event) => self.events.push(event),
+        }
+    }
+
+    /// Returns a node's states, each with its start and end.
+    pub(super) fn states(&self, node: u64) -> Vec<(NodeState, u64, u64)> {
+        let mut spans: Vec<(NodeState, u64, u64)> = Vec::new();
+        for sample in self.samples.iter().filter(|sample| sample.node == node) {
+            match spans.last_mut() {
+                Some((state, ..)) if *state == sample.state => continue,
+                Some((.., end)) => *end = sample.at_ms,
+                None => {}
+            }
+            spans.push((sample.state, sample.at_ms, u64::MAX));
+        }
+        spans
+    }
+
+    /// Returns the attempts at nodes that no fault hit. An own drill has only the polls to go by.
+    pub(super) fn at_living_nodes(&self) -> Vec<&Sent> {
+        let mut outages = Vec::new();
+        for fault in &self.faults {
+            let to = fault.recovered_ms.unwrap_or(u64::MAX);
+            outages.extend(fault.nodes.iter().map(|node| (*node, fault.ordered_ms, to)));
+        }
+        if self.faults.is_empty() {
+            for node in self.samples.iter().map(|sample| sample.node).collect::<BTreeSet<_>>() {
+                let down = self.states(node).into_iter().filter(|(state, ..)| !state.is_serving());
+                outages.extend(down.map(|(_, from, to)| {
+                    (node, from.saturating_sub(OUTAGE_MARGIN_MS), to.saturating_add(OUTAGE_MARGIN_MS))
+                }));
+            }
+        }
+        let is_hit = |sent: &Sent| {
+            outages
+                .iter()
+                .any(|&(node, from, to)| node == sent.node && sent.ended_ms >= from && sent.begun_ms <= to)
+        };
+        self.sent.iter().filter(|sent| !is_hit(sent)).collect()
+    }
+}
+
+/// The nodes' state after the drill. Anything that could not be read is missing.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Evidence {
+    /// The reason why the drill did not run to its end.
+    pub(super) interrupted: Option<String>,
+    /// The drill's messages that are still queued.
+    pub(super) waiting: Option<usize>,
+    pub(super) searches: BTreeMap<u64, SearchResult>,
+    pub(super) after: Vec<Balance>,
+}

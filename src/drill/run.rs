@@ -1,0 +1,111 @@
+//! Runs a built-in drill from its pre-flight checks to its summary.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use tokio::time::sleep;
+
+use super::catalog::{Cause, Scenario};
+use super::faults::Step;
+use super::history::{Evidence, Setup};
+use super::journal::{Journal, Printer};
+use super::session::{Addresses, Session, stop_signal, wait_until};
+use super::summary::Summary;
+use super::traffic::{Load, Traffic};
+use super::{evidence, manual};
+use crate::admin::client::AdminClient;
+use crate::admin::drill::DrillAction;
+use crate::operations::drill::state::Fault;
+
+/// Longest time of undisturbed traffic before and after the fault.
+const BASELINE: Duration = Duration::from_secs(5);
+/// Time without an answer from any node after which the nodes have healed and the drill gives up.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The operator's choices for a built-in drill.
+pub(crate) struct Plan {
+    pub(crate) scenario: Scenario,
+    pub(crate) addresses: Addresses,
+    pub(crate) load: Load,
+    /// The least time for which the fault lasts.
+    pub(crate) duration: Duration,
+    /// Longest wait for the operator, for recovery or for delivery.
+    pub(crate) timeout: Duration,
+}
+
+/// Runs a drill. An error means that it was refused before any fault.
+pub(crate) async fn run(client: AdminClient, plan: &Plan, print: Printer) -> anyhow::Result<Summary> {
+    let begin =
+        Session::begin(client, Some(&plan.scenario), &plan.addresses, Journal::new(None, None, print));
+    let (session, setup) = Box::pin(begin).await.context("drill refused")?;
+    let is_manual = matches!(plan.scenario.drill.cause, Cause::Operator(_));
+    let stop = stop_signal()?;
+    let evidence = tokio::select! {
+        evidence = Box::pin(exercise(&session, &setup, plan)) => evidence.map_err(|error| format!("{error:#}")),
+        why = session.interruption(if is_manual { plan.timeout } else { SILENCE_MAX }) => Err(why),
+        () = stop => Err("the operator stopped the drill".into()),
+        never = show_progress(&session.journal) => match never {},
+    };
+    let evidence = evidence.unwrap_or_else(|why| {
+        let next = if is_manual { "restore whatever you have cut" } else { "any fault heals now" };
+        session.journal.event(&format!("STOP: {why}; {next}"));
+        Evidence { interrupted: Some(why), ..Evidence::default() }
+    });
+    let history = session.journal.history().clone();
+    session.end().await;
+    Ok(Summary::new(Some(&plan.scenario), &setup, &history, &evidence))
+}
+
+async fn exercise(session: &Session, setup: &Setup, plan: &Plan) -> anyhow::Result<Evidence> {
+    let traffic = Traffic::new(setup, &session.journal, plan.load, 1);
+    let send = async {
+        traffic.run().await;
+        Ok(())
+    };
+    let faults = async { Box::pin(cause_faults(session, plan)).await.map(|()| traffic.stop()) };
+    futures_util::future::try_join(send, faults).await?;
+    Ok(Box::pin(evidence::gather(&session.link, &session.journal, plan.timeout)).await)
+}
+
+async fn cause_faults(session: &Session, plan: &Plan) -> anyhow::Result<()> {
+    let (cause, baseline) = (plan.scenario.drill.cause, BASELINE.min(plan.duration));
+    let flows = wait_until(plan.timeout, &|| !session.journal.history().received.is_empty()).await;
+    sleep(baseline).await;
+    let failed = session.journal.history().sent.iter().find_map(|sent| sent.failure());
+    ensure!(
+        flows && failed.is_none(),
+        "mail fails even without a fault ({})",
+        failed.unwrap_or("no delivery".into())
+    );
+    // Leadership may have moved since the pre-flight checks.
+    let survey = serde_json::from_value(session.link.ask_leader(DrillAction::Survey).await?)?;
+    for nodes in plan.scenario.steps(&survey)? {
+        let step = Step { session, nodes, duration: plan.duration, timeout: plan.timeout };
+        match cause {
+            Cause::Handover => step.hand_over().await?,
+            Cause::SinkOutage => step.take_sink_down().await?,
+            Cause::Node(fault, _) => step.inflict(fault).await?,
+            Cause::Operator(feed) => manual::cut_feed(&step, feed, &plan.scenario.label).await?,
+        }
+        if !step.recover().await {
+            break;
+        }
+        let is_momentary = matches!(cause, Cause::Handover | Cause::Node(Fault::Restart, _));
+        sleep(if is_momentary { plan.duration } else { baseline }).await;
+    }
+    Ok(())
+}
+
+async fn show_progress(journal: &Journal) -> Infallible {
+    loop {
+        sleep(PROGRESS_INTERVAL).await;
+        let history = journal.history();
+        // A prompt stays the last line.
+        if history.events.last().is_none_or(|event| !event.text.starts_with("ACTION")) {
+            let accepted = history.sent.iter().filter(|sent| sent.is_accepted()).count();
+            journal.progress(&format!("{accepted} accepted, {} delivered", history.received.len()));
+        }
+    }
+}

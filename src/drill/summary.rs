@@ -1,0 +1,210 @@
+//! Pure. The result of a drill. Its field names are the JSON output, on which scripts depend.
+
+use chrono::{DateTime, SecondsFormat};
+use serde::Serialize;
+
+use super::catalog::Scenario;
+use super::history::{Answer, Balance, Event, Evidence, FaultRecord, History, NodeState, Setup};
+use super::verdict::{Check, Figures, Judge, Verdict, time};
+use crate::operations::drill::search::SearchResult;
+use crate::queue::drill_domain;
+
+/// Most points of a plot.
+const POINTS_MAX: u64 = 240;
+const STEP_MIN_MS: u64 = 500;
+const OWN_METHOD: &str = "Any faults were the operator's own. The timeline shows what the drill saw of them.";
+
+#[derive(Serialize)]
+pub(crate) struct Summary {
+    pub(crate) drill: &'static str,
+    /// The label of the feed that was cut.
+    pub(super) feed: Option<String>,
+    pub(super) title: &'static str,
+    pub(super) id: String,
+    pub(super) cluster: String,
+    pub(super) version: &'static str,
+    /// RFC 3339, in UTC.
+    pub(crate) started: String,
+    pub(crate) verdict: Verdict,
+    pub(super) interrupted: Option<String>,
+    #[serde(flatten)]
+    pub(super) figures: Figures,
+    pub(super) checks: Vec<Check>,
+    pub(super) before: Option<Balance>,
+    pub(super) after: Option<Balance>,
+    pub(super) method: &'static str,
+    pub(super) faults: Vec<FaultRecord>,
+    pub(super) nodes: Vec<NodeSummary>,
+    pub(super) timeline: Vec<Event>,
+    pub(super) series: Series,
+}
+
+#[derive(Serialize)]
+pub(super) struct NodeSummary {
+    pub(super) id: u64,
+    pub(super) power: String,
+    pub(super) network: String,
+    pub(super) accepted: usize,
+    pub(super) refused: usize,
+    pub(super) failed: usize,
+    pub(super) search: Option<SearchResult>,
+    /// Each state with its start and end.
+    pub(super) states: Vec<(NodeState, u64, u64)>,
+}
+
+/// Values for each `step_ms` since the drill's start.
+#[derive(Serialize)]
+pub(super) struct Series {
+    pub(super) step_ms: u64,
+    pub(super) accepted: Vec<u64>,
+    pub(super) delivered: Vec<u64>,
+    /// The longest wait that began at a living node.
+    pub(super) wait_ms: Vec<u64>,
+    /// The most messages in the whole queue.
+    pub(super) queued: Vec<u64>,
+}
+
+impl Series {
+    fn of(history: &History) -> Series {
+        let times = history
+            .sent
+            .iter()
+            .map(|sent| sent.ended_ms)
+            .chain(history.received.iter().map(|copy| copy.at_ms));
+        let end_ms = times.max().unwrap_or(0);
+        let step_ms = (end_ms / POINTS_MAX + 1).next_multiple_of(STEP_MIN_MS);
+        let fold = |values: &mut dyn Iterator<Item = (u64, u64)>, merge: fn(u64, u64) -> u64| {
+            let mut points = vec![0; (end_ms / step_ms + 1) as usize];
+            for (at_ms, value) in values {
+                if let Some(point) = points.get_mut((at_ms / step_ms) as usize) {
+                    *point = merge(*point, value);
+                }
+            }
+            points
+        };
+        let accepted = history.sent.iter().filter(|sent| sent.is_accepted());
+        let serving = history.samples.iter().filter(|sample| sample.state.is_serving());
+        Series {
+            step_ms,
+            accepted: fold(&mut accepted.map(|sent| (sent.ended_ms, 1)), u64::saturating_add),
+            delivered: fold(&mut history.received.iter().map(|copy| (copy.at_ms, 1)), u64::saturating_add),
+            wait_ms: fold(
+                &mut history.at_living_nodes().iter().map(|sent| (sent.begun_ms, sent.wait_ms())),
+                u64::max,
+            ),
+            queued: fold(&mut serving.map(|sample| (sample.at_ms, sample.waiting)), u64::max),
+        }
+    }
+
+    pub(super) fn end_ms(&self) -> u64 {
+        self.step_ms.saturating_mul(self.accepted.len() as u64)
+    }
+}
+
+impl Summary {
+    /// Judges a drill; an own one without `scenario`.
+    pub(super) fn new(
+        scenario: Option<&Scenario>,
+        setup: &Setup,
+        history: &History,
+        evidence: &Evidence,
+    ) -> Summary {
+        let judge = Judge::new(setup, history, evidence);
+        let (checks, series) = (judge.checks(scenario.is_some()), Series::of(history));
+        let end_ms = series.end_ms();
+        let nodes = setup.members.iter().map(|member| {
+            let count = |is: fn(&Answer) -> bool| {
+                history.sent.iter().filter(|sent| sent.node == member.id && is(&sent.answer)).count()
+            };
+            let states = history.states(member.id).into_iter().filter(|(_, from, _)| *from < end_ms);
+            NodeSummary {
+                id: member.id,
+                power: member.power.clone(),
+                network: member.network.clone(),
+                accepted: count(|answer| *answer == Answer::Accepted),
+                refused: count(|answer| matches!(answer, Answer::Refused(_))),
+                failed: count(|answer| matches!(answer, Answer::Failed(_))),
+                search: evidence.searches.get(&member.id).cloned(),
+                states: states.map(|(state, from, to)| (state, from, to.min(end_ms))).collect(),
+            }
+        });
+        let drill = scenario.map(|scenario| scenario.drill);
+        let started = DateTime::from_timestamp_millis(setup.started_unix_ms).unwrap_or_default();
+        Summary {
+            drill: drill.map_or("own", |drill| drill.name),
+            feed: scenario.map(|scenario| scenario.label.clone()).filter(|label| !label.is_empty()),
+            title: drill.map_or("The operator's own scenario", |drill| drill.title),
+            id: drill_domain::id(&setup.secret),
+            cluster: setup.cluster.clone(),
+            version: env!("CARGO_PKG_VERSION"),
+            started: started.to_rfc3339_opts(SecondsFormat::Secs, true),
+            verdict: checks.iter().map(|check| check.verdict).max().unwrap_or(Verdict::Unchecked),
+            interrupted: evidence.interrupted.clone(),
+            figures: judge.figures(),
+            checks,
+            before: setup.before.first().copied(),
+            after: evidence.after.first().copied(),
+            method: drill.map_or(OWN_METHOD, |drill| drill.cause.method()),
+            faults: history.faults.clone(),
+            nodes: nodes.collect(),
+            timeline: history.events.clone(),
+            series,
+        }
+    }
+
+    pub(super) fn headline(&self) -> &'static str {
+        match self.verdict {
+            Verdict::Kept => "All promises were kept",
+            Verdict::Unchecked => "Not everything could be checked",
+            Verdict::Broken => "A promise was broken",
+        }
+    }
+
+    /// Returns each figure's label and value, and whether it is alarming.
+    pub(super) fn figure_rows(&self) -> [(&'static str, String, bool); 7] {
+        let figures = &self.figures;
+        let count = |count: Option<usize>| count.map_or("unknown".into(), |count| count.to_string());
+        let span = |ms: Option<u64>| ms.map_or("unknown".into(), time);
+        [
+            ("accepted", figures.accepted.to_string(), false),
+            ("delivered", figures.delivered.to_string(), false),
+            ("lost", count(figures.lost), figures.lost > Some(0)),
+            ("delivered twice", figures.twice.to_string(), false),
+            ("longest wait at a living node", span(figures.longest_wait_ms), false),
+            ("longest pause in delivery", span(figures.delivery_pause_ms), false),
+            ("bodies readable anywhere", count(figures.bodies_readable), figures.bodies_readable > Some(0)),
+        ]
+    }
+
+    /// Returns the verdict as the terminal shows it.
+    pub(crate) fn text(&self) -> String {
+        let mut lines =
+            Vec::from(self.figure_rows().map(|(label, value, _)| format!("{label:<31}{value:>8}")));
+        lines.push("\nwhole cluster   accepted = handed off + waiting + settled otherwise".into());
+        for (when, balance) in [("before", self.before), ("after", self.after)] {
+            lines.push(balance.map_or(
+                format!("  {when:<8}{:>14}", "unknown"),
+                |Balance { ledger, waiting, .. }| {
+                    let sign = if ledger.balances(waiting) { '=' } else { '≠' };
+                    format!(
+                        "  {when:<8}{:>14} {sign} {:>10} + {waiting:>7} + {:>17}",
+                        ledger.accepted,
+                        ledger.handed_off,
+                        ledger.settled_otherwise()
+                    )
+                },
+            ));
+        }
+        lines.push(String::new());
+        for Check { promise, verdict, finding, .. } in &self.checks {
+            let word = match verdict {
+                Verdict::Kept => "kept",
+                Verdict::Unchecked => "UNCHECKED",
+                Verdict::Broken => "BROKEN",
+            };
+            lines.push(format!("{word:<10}{promise}: {finding}"));
+        }
+        lines.push(format!("\n{}.", self.headline()));
+        lines.join("\n")
+    }
+}

@@ -1,0 +1,454 @@
+//! Pure. Judges a drill's history. A promise without evidence is unchecked, never kept.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use super::history::{Answer, Evidence, History, Setup};
+use crate::operations::drill::inspect::name_nodes;
+
+/// Time around a change of leader in which a delivery's result may have been lost.
+const SETTLE_MARGIN_MS: u64 = 3000;
+/// Message numbers that a finding lists.
+const EXAMPLES_MAX: usize = 5;
+
+/// The result for one promise, or the worst result of all.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Verdict {
+    Kept,
+    Unchecked,
+    Broken,
+}
+
+use Verdict::{Broken, Kept, Unchecked};
+
+#[derive(Debug, Serialize)]
+pub(super) struct Check {
+    pub(super) name: &'static str,
+    pub(super) promise: &'static str,
+    pub(super) verdict: Verdict,
+    pub(super) finding: String,
+}
+
+/// The drill's own mail in numbers. `None` is unknown.
+#[derive(Debug, Serialize)]
+pub(super) struct Figures {
+    pub(super) accepted: usize,
+    /// Accepted messages that reached the sink.
+    pub(super) delivered: usize,
+    pub(super) lost: Option<usize>,
+    pub(super) twice: usize,
+    pub(super) longest_wait_ms: Option<u64>,
+    pub(super) delivery_pause_ms: Option<u64>,
+    /// Readable bodies, summed over the nodes.
+    pub(super) bodies_readable: Option<usize>,
+}
+
+type Finding = (Verdict, String);
+
+pub(super) struct Judge<'a> {
+    setup: &'a Setup,
+    history: &'a History,
+    evidence: &'a Evidence,
+    /// The arrival times of each message.
+    copies: BTreeMap<u64, Vec<u64>>,
+    accepted: usize,
+    /// Accepted messages that did not arrive.
+    missing: Vec<u64>,
+}
+
+/// Formats a time for people.
+pub(super) fn time(ms: u64) -> String {
+    if ms < 1000 { format!("{ms} ms") } else { format!("{:.1} s", ms as f64 / 1000.0) }
+}
+
+/// Returns `2 messages (no. 7, 9)`.
+fn name_messages(numbers: &[u64]) -> String {
+    let examples: Vec<String> = numbers.iter().take(EXAMPLES_MAX).map(u64::to_string).collect();
+    let more = if numbers.len() > EXAMPLES_MAX { ", ..." } else { "" };
+    let plural = if numbers.len() == 1 { "" } else { "s" };
+    format!("{} message{plural} (no. {}{more})", numbers.len(), examples.join(", "))
+}
+
+impl<'a> Judge<'a> {
+    pub(super) fn new(setup: &'a Setup, history: &'a History, evidence: &'a Evidence) -> Judge<'a> {
+        let mut copies: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
+        history.received.iter().for_each(|copy| copies.entry(copy.number).or_default().push(copy.at_ms));
+        let accepted: BTreeSet<u64> =
+            history.sent.iter().filter(|sent| sent.is_accepted()).map(|sent| sent.number).collect();
+        let missing = accepted.iter().copied().filter(|number| !copies.contains_key(number)).collect();
+        Judge { setup, history, evidence, copies, accepted: accepted.len(), missing }
+    }
+
+    pub(super) fn figures(&self) -> Figures {
+        let readable = self.evidence.searches.values().map(|search| search.readable).sum();
+        Figures {
+            accepted: self.accepted,
+            delivered: self.accepted - self.missing.len(),
+            lost: self.lost(),
+            twice: self.repeated(&|_| true).len(),
+            longest_wait_ms: self.history.at_living_nodes().iter().map(|sent| sent.wait_ms()).max(),
+            delivery_pause_ms: self.delivery_pause_ms(),
+            bodies_readable: (self.erasure().0 != Unchecked).then_some(readable),
+        }
+    }
+
+    /// Judges each promise. Those about the fault apply only to built-in drills.
+    pub(super) fn checks(&self, is_built_in: bool) -> Vec<Check> {
+        let mut all = vec![
+            ("no_loss", "No accepted mail is lost", self.loss()),
+            ("intact", "Mail arrives unchanged", self.integrity()),
+            ("duplicates", "No needless duplicates", self.duplicates()),
+            ("erasure", "Delivered mail is erased", self.erasure()),
+            ("balance", "All mail is accounted for", self.balance()),
+        ];
+        if is_built_in {
+            all.push(("service", "Living nodes keep serving", self.service()));
+            all.push(("recovery", "The cluster recovers", self.recovery()));
+        }
+        let check = |(name, promise, (verdict, finding)): (_, _, Finding)| {
+            let (verdict, finding) = match verdict {
+                Kept if self.evidence.interrupted.is_some() => {
+                    (Unchecked, "no violation before the drill stopped".into())
+                }
+                Kept if self.accepted == 0 => (Unchecked, "no test message was accepted".into()),
+                _ => (verdict, finding),
+            };
+            Check { name, promise, verdict, finding }
+        };
+        all.into_iter().map(check).collect()
+    }
+
+    /// Counts the missing messages that cannot be in the queue. `None` while all of them may be.
+    fn lost(&self) -> Option<usize> {
+        match self.missing.len() {
+            0 => Some(0),
+            missing => missing.checked_sub(self.evidence.waiting?).filter(|lost| *lost > 0),
+        }
+    }
+
+    fn loss(&self) -> Finding {
+        let missing = name_messages(&self.missing);
+        match (self.lost(), self.evidence.waiting) {
+            (Some(0), _) => (Kept, format!("all {} accepted messages arrived", self.accepted)),
+            (Some(_), Some(0)) => (Broken, format!("{missing} left the queue and never arrived")),
+            (Some(lost), _) => (Broken, format!("{missing} did not arrive; at least {lost} left the queue")),
+            (None, Some(_)) => (Unchecked, format!("{missing} still waited when --timeout ran out")),
+            (None, None) => (Unchecked, format!("{missing} had not arrived when the drill ended")),
+        }
+    }
+
+    fn integrity(&self) -> Finding {
+        let altered: Vec<u64> =
+            self.history.received.iter().filter(|copy| !copy.is_intact).map(|copy| copy.number).collect();
+        let refused = self.history.sent.iter().filter(|sent| matches!(sent.answer, Answer::Refused(_)));
+        let revived: Vec<u64> =
+            refused.map(|sent| sent.number).filter(|number| self.copies.contains_key(number)).collect();
+        if !altered.is_empty() {
+            (Broken, format!("{} arrived altered", name_messages(&altered)))
+        } else if !revived.is_empty() {
+            (Broken, format!("{} arrived despite a refusal", name_messages(&revived)))
+        } else if self.copies.is_empty() {
+            (Unchecked, "nothing arrived".into())
+        } else {
+            (Kept, "every byte matched, and no refused message arrived".into())
+        }
+    }
+
+    /// Returns the messages that arrived more than once, at times that `selects` accepts.
+    fn repeated(&self, selects: &dyn Fn(&[u64]) -> bool) -> Vec<u64> {
+        self.copies
+            .iter()
+            .filter(|(_, times)| times.len() > 1 && selects(times))
+            .map(|(number, _)| *number)
+            .collect()
+    }
+
+    /// Returns each unplanned change of leader: the last sight of the old and the first of the new.
+    fn failovers(&self) -> Vec<(u64, u64)> {
+        let mut terms: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
+        for sample in &self.history.samples {
+            if let Some(term) = sample.leads {
+                terms.entry(term).or_insert((sample.at_ms, 0)).1 = sample.at_ms;
+            }
+        }
+        let pairs = terms.values().zip(terms.values().skip(1));
+        let mut changes: Vec<(u64, u64)> = pairs.map(|(old, new)| (old.1.min(new.0), new.0)).collect();
+        for fault in self.history.faults.iter().filter(|fault| fault.hands_over) {
+            if let Some(planned) = changes.iter().position(|(_, new)| *new >= fault.ordered_ms) {
+                changes.remove(planned);
+            }
+        }
+        changes
+    }
+
+    /// P4: each failover may repeat, once, the deliveries that were under way.
+    fn duplicates(&self) -> Finding {
+        let failovers = self.failovers();
+        let needless = self.repeated(&|times| {
+            let mut unused = failovers.iter();
+            !times[..times.len() - 1].iter().all(|at| {
+                unused.any(|(old, new)| {
+                    (old.saturating_sub(SETTLE_MARGIN_MS)..=new + SETTLE_MARGIN_MS).contains(at)
+                })
+            })
+        });
+        let twice = self.repeated(&|_| true);
+        if !needless.is_empty() && self.evidence.interrupted.is_none() {
+            (
+                Broken,
+                format!("{} arrived again, and no leader's failure explains it", name_messages(&needless)),
+            )
+        } else if !twice.is_empty() {
+            let verdict = if needless.is_empty() { Kept } else { Unchecked };
+            (
+                verdict,
+                format!(
+                    "{} arrived twice; SMTP cannot prevent that for mail in transit at a failure",
+                    name_messages(&twice)
+                ),
+            )
+        } else if self.copies.is_empty() {
+            (Unchecked, "nothing arrived".into())
+        } else {
+            (Kept, "no message arrived twice".into())
+        }
+    }
+
+    fn members_without(&self, has: &dyn Fn(u64) -> bool) -> Option<String> {
+        let lacking: BTreeSet<u64> =
+            self.setup.members.iter().map(|member| member.id).filter(|id| !has(*id)).collect();
+        (!lacking.is_empty()).then(|| name_nodes(&lacking))
+    }
+
+    fn erasure(&self) -> Finding {
+        let searches = &self.evidence.searches;
+        if let Some((node, found)) = searches.iter().find(|(_, found)| found.readable > 0) {
+            // The bodies of mail that may still be queued are rightly there.
+            let verdict = if self.evidence.waiting == Some(0) { Broken } else { Unchecked };
+            let file = found.file.as_deref().unwrap_or("?");
+            (verdict, format!("readable bodies on node {node}: {}, first in {file}", found.readable))
+        } else if let Some(nodes) = self.members_without(&|id| searches.contains_key(&id)) {
+            (Unchecked, format!("{nodes} could not be searched"))
+        } else if let Some(nodes) = self.members_without(&|id| self.setup.search_proven.contains(&id)) {
+            (Unchecked, format!("the search on {nodes} was not shown to find a queued body"))
+        } else {
+            let mib = searches.values().map(|search| search.bytes).sum::<u64>() >> 20;
+            (Kept, format!("no body is readable in {mib} MiB of files on {} nodes", searches.len()))
+        }
+    }
+
+    fn balance(&self) -> Finding {
+        let (before, after) = (&self.setup.before, &self.evidence.after);
+        for (when, balances) in [("before", before), ("after", after)] {
+            if let Some(wrong) = balances.iter().find(|own| !own.ledger.balances(own.waiting)) {
+                let (ledger, node, waiting) = (wrong.ledger, wrong.node, wrong.waiting);
+                let sum = format!("{} + {waiting} + {}", ledger.handed_off, ledger.settled_otherwise());
+                return (
+                    Broken,
+                    format!("on node {node}, {when} the drill, {} is not {sum}", ledger.accepted),
+                );
+            }
+        }
+        let (Some(first), Some(last)) = (before.first(), after.first()) else {
+            return (Unchecked, "the counters could not be read".into());
+        };
+        if let Some(nodes) = self.members_without(&|id| after.iter().any(|own| own.node == id)) {
+            (Unchecked, format!("the counters of {nodes} could not be read"))
+        } else if last.ledger.accepted < first.ledger.accepted + self.accepted as u64 {
+            (Broken, "the cluster counts fewer new messages than it acknowledged to the drill".into())
+        } else {
+            (Kept, "the counters of every node add up, before and after".into())
+        }
+    }
+
+    fn unconfirmed(&self) -> Option<Finding> {
+        let faults = &self.history.faults;
+        if self.evidence.interrupted.is_some() {
+            return Some((Unchecked, "the drill did not run to its end".into()));
+        }
+        (faults.is_empty() || faults.iter().any(|fault| !fault.confirmed))
+            .then(|| (Unchecked, "the intended fault was not seen to happen".into()))
+    }
+
+    fn service(&self) -> Finding {
+        let attempts = self.history.at_living_nodes();
+        let failures: Vec<String> = attempts.iter().filter_map(|sent| sent.failure()).collect();
+        if self.history.faults.iter().any(|fault| fault.stalled) {
+            (Broken, "no mail was relayed while the fault lasted".into())
+        } else if let Some(first) = failures.first().filter(|_| self.evidence.interrupted.is_none()) {
+            (Broken, format!("{} of {} attempts failed, first at {first}", failures.len(), attempts.len()))
+        } else {
+            self.unconfirmed()
+                .unwrap_or((Kept, format!("all {} attempts at these nodes succeeded", attempts.len())))
+        }
+    }
+
+    fn recovery(&self) -> Finding {
+        let times: Option<Vec<u64>> = self
+            .history
+            .faults
+            .iter()
+            .map(|fault| Some(fault.recovered_ms?.saturating_sub(fault.ended_ms?)))
+            .collect();
+        self.unconfirmed().unwrap_or(match times.and_then(|times| times.into_iter().max()) {
+            Some(ms) => (Kept, format!("all nodes took mail {} after the fault ended", time(ms))),
+            None => (Broken, "not all nodes took mail again within --timeout".into()),
+        })
+    }
+
+    /// Returns the longest time without an arrival while a message was on its way.
+    fn delivery_pause_ms(&self) -> Option<u64> {
+        let begun: BTreeMap<u64, u64> =
+            self.history.sent.iter().map(|sent| (sent.number, sent.begun_ms)).collect();
+        let received = &self.history.received;
+        let mut oldest = u64::MAX;
+        let pauses = received.iter().enumerate().rev().map(|(n, copy)| {
+            oldest = oldest.min(*begun.get(&copy.number).unwrap_or(&copy.at_ms));
+            let previous = received[..n].last().map_or(0, |previous| previous.at_ms);
+            copy.at_ms.saturating_sub(previous.max(oldest))
+        });
+        pauses.max()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::drill::history::{Balance, FaultRecord, NodeState, Received, Sample, Sent};
+    use crate::operations::drill::inspect::DrillMember;
+    use crate::operations::drill::search::SearchResult;
+    use crate::queue::ledger::Ledger;
+
+    struct Case {
+        setup: Setup,
+        history: History,
+        evidence: Evidence,
+    }
+
+    impl Case {
+        /// Node 2 relays message `n` at second `10 n`. Node 1 leads and fails at second 10.
+        fn good() -> Case {
+            let member = |id| DrillMember { id, admin: "a".into(), power: "p".into(), network: "n".into() };
+            let balances = |count| {
+                let ledger = Ledger { accepted: count, handed_off: count, ..Ledger::default() };
+                [1, 2].map(|node| Balance { node, ledger, waiting: 0 }).to_vec()
+            };
+            let sent = |n| Sent {
+                number: n,
+                node: 2,
+                begun_ms: n * 10_000,
+                ended_ms: n * 10_000 + 5,
+                answer: Answer::Accepted,
+            };
+            let leads =
+                |node, at_ms| Sample { node, at_ms, state: NodeState::Leader, leads: Some(node), waiting: 0 };
+            let fault = FaultRecord {
+                nodes: [1].into(),
+                ordered_ms: 10_000,
+                ended_ms: Some(15_000),
+                recovered_ms: Some(16_000),
+                confirmed: true,
+                ..FaultRecord::default()
+            };
+            Case {
+                setup: Setup {
+                    members: vec![member(1), member(2)],
+                    before: balances(5),
+                    search_proven: [1, 2].into(),
+                    ..Setup::default()
+                },
+                history: History {
+                    sent: (0..3).map(sent).collect(),
+                    received: (0..3)
+                        .map(|n| Received { number: n, at_ms: n * 10_000 + 9, is_intact: true })
+                        .collect(),
+                    samples: vec![leads(1, 0), leads(1, 9900), leads(2, 11_000)],
+                    events: Vec::new(),
+                    faults: vec![fault],
+                },
+                evidence: Evidence {
+                    interrupted: None,
+                    waiting: Some(0),
+                    searches: [1, 2].map(|id| (id, SearchResult::default())).into(),
+                    after: balances(8),
+                },
+            }
+        }
+
+        fn repeat(&mut self, number: u64) -> &mut Case {
+            self.history.received.push(Received { number, at_ms: 11_500, is_intact: true });
+            self
+        }
+
+        fn miss(&mut self, waiting: Option<usize>) {
+            self.history.received.truncate(1);
+            self.evidence.waiting = waiting;
+        }
+
+        fn fail_at(&mut self, node: u64, at: u64) {
+            let answer = Answer::Failed("reset".into());
+            self.history.sent.push(Sent { number: 9, node, begun_ms: at, ended_ms: at, answer });
+        }
+
+        fn judge(&self) -> Judge<'_> {
+            Judge::new(&self.setup, &self.history, &self.evidence)
+        }
+    }
+
+    #[test]
+    fn each_forged_history_fails_exactly_its_promise() {
+        #[track_caller]
+        fn check(expected: &str, forge: fn(&mut Case)) {
+            let mut case = Case::good();
+            forge(&mut case);
+            let failed = case.judge().checks(true).into_iter().filter(|check| check.verdict != Kept);
+            let failed: Vec<String> =
+                failed.map(|check| format!("{} {:?}", check.name, check.verdict)).collect();
+            assert_eq!(failed.join(", "), expected);
+        }
+        check("", |_| {});
+        check("no_loss Broken", |c| c.miss(Some(0)));
+        check("no_loss Broken", |c| c.miss(Some(1)));
+        check("no_loss Unchecked", |c| c.miss(Some(2)));
+        check("no_loss Unchecked", |c| c.miss(None));
+        check("intact Broken", |c| c.history.received[0].is_intact = false);
+        check("intact Broken, service Broken", |c| c.history.sent[0].answer = Answer::Refused("451".into()));
+        check("", |c| _ = c.repeat(1));
+        check("duplicates Broken", |c| _ = c.repeat(0));
+        check("duplicates Broken", |c| _ = c.repeat(1).repeat(1));
+        check("duplicates Broken", |c| c.repeat(1).history.faults[0].hands_over = true);
+        check("erasure Broken", |c| c.evidence.searches.get_mut(&2).unwrap().readable = 1);
+        check("erasure Unchecked", |c| _ = c.evidence.searches.remove(&2));
+        check("erasure Unchecked", |c| c.setup.search_proven.clear());
+        check("balance Broken", |c| c.setup.before[1].waiting = 1);
+        check("balance Broken", |c| c.evidence.after[1].ledger.handed_off -= 1);
+        check("balance Broken", |c| c.evidence.after = c.setup.before.clone());
+        check("balance Unchecked", |c| c.evidence.after.truncate(1));
+        check("", |c| c.fail_at(1, 12_000));
+        check("service Broken", |c| c.fail_at(1, 17_000));
+        check("service Broken", |c| c.fail_at(2, 12_000));
+        check("service Broken", |c| c.history.faults[0].stalled = true);
+        check("recovery Broken", |c| c.history.faults[0].recovered_ms = None);
+        check("service Unchecked, recovery Unchecked", |c| c.history.faults[0].confirmed = false);
+    }
+
+    #[test]
+    fn an_interrupted_or_empty_drill_keeps_nothing() {
+        let (mut interrupted, mut empty) = (Case::good(), Case::good());
+        interrupted.evidence.interrupted = Some("stopped".into());
+        empty.history.sent.clear();
+        for case in [interrupted, empty] {
+            assert!(case.judge().checks(true).iter().all(|check| check.verdict == Unchecked));
+        }
+    }
+
+    #[test]
+    fn idle_time_is_no_pause_in_delivery() {
+        let mut case = Case::good();
+        assert_eq!(case.judge().figures().delivery_pause_ms, Some(9));
+        case.history.received[1].at_ms = 11_400;
+        assert_eq!(case.judge().figures().delivery_pause_ms, Some(1400));
+    }
+}

@@ -1,0 +1,136 @@
+//! Carries out a drill's fault orders, one at a time.
+
+use std::io;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use futures_util::FutureExt;
+use holdfast_cluster::Cluster;
+
+use super::helpers::{exec_node, stop_signal};
+use super::lifeline::Lifeline;
+use crate::config::Config;
+use crate::node::signals::Signals;
+use crate::node::{at_rest_keys, tls};
+use crate::operations::Operations;
+use crate::operations::drill::state::{Fault, FaultAction, FaultOrder};
+
+/// A drill's demand that the node stop in good order and start again.
+pub(crate) struct Restart {
+    program: PathBuf,
+    /// Hears a real SIGTERM that arrives while the node stops.
+    signals: Signals,
+}
+
+impl Restart {
+    /// Starts the stopped node again, unless an operator has told it to stop meanwhile.
+    pub(crate) fn run(mut self) -> anyhow::Result<()> {
+        if stop_signal(&mut self.signals).now_or_never().is_some() {
+            return Ok(());
+        }
+        Err(exec_node(&self.program, std::env::args_os().skip(1).collect())).context("restarting for a drill")
+    }
+}
+
+/// Serves drills until one orders a restart. `file` is the node file.
+pub(crate) async fn serve(operations: Arc<Operations>, file: PathBuf) -> Option<Restart> {
+    tokio::spawn(operations.clone().clean_up_drills());
+    let mut orders = operations.drill.incoming_orders.lock().await;
+    loop {
+        let order = orders.recv().await?;
+        let prepared = prepare(&order, &file).await;
+        let answer = prepared.as_ref().map(drop).map_err(|why| format!("{why:#}"));
+        if order.answer.send(answer).is_ok()
+            && let (FaultAction::Arm(fault, limit), Ok(mut lifeline)) = (order.action, prepared)
+            && lifeline.beats().await
+        {
+            let word = fault.word();
+            tracing::warn!("drill: fault {word} begins, held from {}", order.sink);
+            match cause(&operations.cluster, fault, limit, lifeline).await {
+                Ok(Some(restart)) => return Some(restart),
+                Ok(None) => tracing::info!("drill: fault {word} has ended"),
+                Err(error) => tracing::error!("drill: fault {word} failed: {error}"),
+            }
+        }
+    }
+}
+
+/// Checks an order and connects to the sink. An error's text follows the node's name.
+async fn prepare(order: &FaultOrder, file: &Path) -> anyhow::Result<Lifeline> {
+    if let FaultAction::Check(Some(fault)) | FaultAction::Arm(fault, _) = order.action {
+        check(fault, file)?;
+    }
+    let unreachable = || {
+        format!("cannot reach this command at {} (choose another address or port with --sink)", order.sink)
+    };
+    let mut lifeline = Lifeline::connect(order.sink).await.with_context(unreachable)?;
+    if let FaultAction::Arm(..) = order.action {
+        lifeline.request_beats(&order.mailbox).await.with_context(unreachable)?;
+    }
+    Ok(lifeline)
+}
+
+/// Refuses a fault that the node file forbids, or from which the node would not come back.
+fn check(fault: Fault, file: &Path) -> anyhow::Result<()> {
+    const WOULD_NOT_START: &str = "would not start again";
+    let config = Config::load(file).context(WOULD_NOT_START)?;
+    ensure!(
+        config.drill.allow_faults,
+        "allows no faults: set `allow_faults = true` under [drill] in its {}",
+        file.display()
+    );
+    if matches!(fault, Fault::Crash | Fault::Restart) {
+        tls::peer_tls(&config, &[]).context(WOULD_NOT_START)?;
+        tls::admin_tls(&config).context(WOULD_NOT_START)?;
+        at_rest_keys::keyring(&config.storage.key_file).context(WOULD_NOT_START)?;
+    }
+    // The kernel appends " (deleted)" to the path of a replaced program.
+    ensure!(
+        std::env::current_exe().is_ok_and(|program| program.exists()),
+        "runs a program that was replaced on disk: restart it first"
+    );
+    ensure!(
+        fault != Fault::Freeze || std::process::id() != 1,
+        "is process 1, which ignores SIGSTOP: run it under an init process"
+    );
+    Ok(())
+}
+
+async fn cause(
+    cluster: &Cluster,
+    fault: Fault,
+    limit: Duration,
+    lifeline: Lifeline,
+) -> io::Result<Option<Restart>> {
+    let program = std::env::current_exe()?;
+    let mut helper = Command::new(&program);
+    let limit_ms = limit.as_millis().to_string();
+    match fault {
+        Fault::Restart => return Ok(Some(Restart { program, signals: Signals::new()? })),
+        // Like SIGKILL, execve(2) ends all threads and closes all sockets and files at once.
+        Fault::Crash => {
+            helper.args(["drill", "stay-down", &limit_ms, "--"]).args(std::env::args_os().skip(1));
+            return Err(helper.stdin(lifeline.into_stdin()?).exec());
+        }
+        Fault::Freeze => {
+            helper.args(["drill", "freeze-parent", &limit_ms, &std::process::id().to_string()]);
+            helper.stdin(lifeline.into_stdin()?).process_group(0);
+            tokio::process::Command::from(helper).status().await?;
+        }
+        Fault::Isolate => {
+            cluster.set_isolated(true);
+            lifeline.hold(limit).await;
+            cluster.set_isolated(false);
+        }
+        Fault::FullDisk => {
+            cluster.set_disk_full(true);
+            lifeline.hold(limit).await;
+            cluster.set_disk_full(false);
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,15 @@
+//! A node's part in failover drills. The operator's side is `crate::drill`.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `state` | the node's unreplicated state, and the kinds of fault |
+//! | `session` | beginning, keeping and ending a drill; ordering a fault |
+//! | `cleanup` | removing the route and the mail of an abandoned drill |
+//! | `inspect` | the facts that a drill reads from a node |
+//! | `search` | the search for readable bodies in a data directory |
+
+mod cleanup;
+pub mod inspect;
+pub mod search;
+mod session;
+pub mod state;
