@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use holdfast_cluster::net::sim::Link;
+use holdfast_cluster::{Bytes, Fence};
 
 use super::judge::Summary;
 use super::mail::Told;
@@ -11,6 +12,8 @@ use super::relay::{self, NODES, Order};
 use super::world::{World, describe};
 use super::{clients, judge, nemesis, number, play, sites};
 
+use crate::clock;
+use crate::queue::{Command, feature_level};
 use crate::sync::lock;
 
 /// Who says of itself that it leads, the newest first: one that is cut off need not know of the next.
@@ -61,18 +64,19 @@ fn p4_who_hands_over_delivers_no_more() {
     });
 }
 
-/// Answers to earlier appends arrive after the leader's own requests have stopped getting through.
-/// They must not extend the lease, and one lease after the last of them the node reports no leader.
+/// An entry's first answer commits it, and an empty request that announces the commit is lost. The
+/// second answer must not count for that request. One lease later the node reports no leader.
 #[test]
 fn p4_late_answers_do_not_extend_the_lease_of_a_cut_off_leader() {
     const LEASE: Duration = Duration::from_millis(600);
-    const DELAY: Duration = Duration::from_millis(400);
+    const DELAY: Duration = Duration::from_millis(200);
     /// Allowance for clock drift and for a follower's last sync.
     const SLACK: Duration = Duration::from_millis(50);
     schedule(3, |world| {
-        for _ in 0..5 {
-            world.wait_until(Duration::from_secs(30), "all of them", judge::is_ready)?;
-            world.go_on(Duration::from_secs(2))?;
+        for _ in 0..3 {
+            // Without new mail, the request after the entry is an empty one.
+            (1..=NODES).for_each(|node| world.net.cut(sites::client_address(), relay::address(node)));
+            world.go_on(Duration::from_secs(4))?;
             let old = wait_leader(world)?;
             let followers = || (1..=NODES).filter(|id| *id != old).map(relay::address);
             let claims = |world: &World| {
@@ -80,15 +84,22 @@ fn p4_late_answers_do_not_extend_the_lease_of_a_cut_off_leader() {
                 let look = || (cluster.permit().is_some(), cluster.own_report().leader == Some(old));
                 world.nodes[&old].within(world.now(), look)
             };
-            let late = Link { delay: (DELAY, DELAY), loses: 0 };
-            followers().for_each(|follower| world.net.slow(follower, relay::address(old), late));
-            world.go_on(DELAY - SLACK)?;
+            for (follower, delay) in followers().zip([DELAY, DELAY + SLACK]) {
+                world.net.slow(follower, relay::address(old), Link { delay: (delay, delay), loses: 0 });
+            }
+            let cluster = world.running().remove(&old).ok_or("the leader has stopped")?.cluster;
+            let propose = async move {
+                let command = Command::Level { level: feature_level::NEWEST }.encode().into();
+                drop(cluster.propose(command, Bytes::new(), Fence::Any, false, clock::after(LEASE)).await);
+            };
+            world.nodes[&old].within(world.now(), || drop(tokio::spawn(propose)));
+            world.go_on(SLACK)?;
             followers().for_each(|follower| world.net.cut(relay::address(old), follower));
             world.go_on(LEASE + SLACK)?;
             if !matches!(claims(world), Some((false, _))) {
                 return Err(format!("node {old} holds a lease by a request that nobody received"));
             }
-            world.go_on(DELAY)?;
+            world.go_on(DELAY + SLACK)?;
             if claims(world) != Some((false, false)) {
                 return Err(format!("node {old} claims to lead a lease after the last answer"));
             }

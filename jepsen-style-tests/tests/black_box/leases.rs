@@ -93,7 +93,6 @@ fn late_heartbeats_keep_their_connection_and_are_logged() {
     let (log, node) = (nodes.stderr(leader), format!("node={slow} "));
     let warnings = log.lines().filter(|line| line.contains("heartbeats are late") && line.contains(&node));
     assert!((1..10).contains(&warnings.count()), "{log}");
-    println!("{opened} new connections\n{log}");
 }
 
 #[test]
@@ -131,5 +130,4 @@ fn p6_a_cut_off_leader_stops_claiming_to_lead_and_take_mail() {
     pause_followers(false);
     wait_for("/ready to pass", PATIENCE, || ready(health(leader)).starts_with("HTTP/1.1 200 "));
     wait_for("the all-clear", PATIENCE, || has_logged("this node leads") || has_logged("this node follows"));
-    println!("{}", nodes.stderr(leader));
 }

@@ -301,7 +301,9 @@ impl Model for Fencing {
                 let can_send = is_awake && node.reign.is_some() && takes;
                 may(can_send && state.nodes[other].log != node.log, Action::Append(n, other));
                 may(can_send, Action::Heartbeat(n, other));
-                may(can_send && has_trouble && delayed.is_none(), Action::DelayAnswer(n, other));
+                // Only one connection of the first leader is slow, which keeps the state count low.
+                let can_delay = node.term == 1 && other == 1 && delayed.is_none();
+                may(can_send && has_trouble && can_delay, Action::DelayAnswer(n, other));
                 may(state.may_elect(n, other, false), Action::Elect(n, other, false));
                 may(state.may_elect(n, other, true), Action::Elect(n, other, true));
                 let can_hand = node.reign.is_some_and(|r| r.hands_to.is_none()) && other != n;
