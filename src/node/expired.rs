@@ -9,6 +9,7 @@ use super::certificate_store::{CertificateStore, self_renew};
 use super::tls;
 use crate::admin::{renewal_server, server};
 use crate::config::Config;
+use crate::operations::audit_recorder::StartupRecorder;
 use crate::operations::error::OperationError;
 use crate::operations::pki::{NodePki, PkiHandle};
 use crate::reloadable::Reloadable;
@@ -26,7 +27,8 @@ pub(super) async fn wait_for_renewal(config: &Config) -> anyhow::Result<()> {
     let admin_tls = Arc::new(Reloadable::new(tls::admin_tls(config)?));
     let listener = server::bind(config.admin.listen).await.map_err(anyhow::Error::msg)?;
     let (handle, mut jobs) = PkiHandle::channel();
-    let port = tokio::spawn(renewal_server::run(listener, admin_tls.clone(), handle));
+    let audit = StartupRecorder::open(config.node.id, &config.node.data_dir);
+    let port = tokio::spawn(renewal_server::run(listener, admin_tls.clone(), handle, audit));
     tracing::error!("{reason}. This node waits for that on {}, and then starts", config.admin.listen);
     let mut store = CertificateStore::default();
     loop {

@@ -77,7 +77,7 @@ impl AuditRecorder {
         if scope == Scope::Leader && self.cluster.leading().is_none() {
             return Err(OperationError::NotLeader);
         }
-        let started = self.event(&operator.name, operator.role.to_string(), action, Stage::Started);
+        let started = started(self.cluster.id(), operator, action);
         let actor = Actor::new(&started.operator);
         let act = Act { recorder: self.clone(), started: started.clone(), actor, is_finished: false };
         if scope == Scope::Node || !self.has_log() {
@@ -91,46 +91,22 @@ impl AuditRecorder {
         Ok(act)
     }
 
-    /// Records something that this node has done without an operator's request.
-    pub async fn note(&self, action: &str) {
-        self.record(self.event(&format!("node {}", self.cluster.id()), "node".into(), action, Stage::Done))
-            .await;
-    }
-
     /// Returns the events that wait in this node's spool.
     pub fn spooled(&self) -> Vec<AuditEvent> {
         self.spool.events()
-    }
-
-    fn event(&self, name: &str, role: String, action: &str, stage: Stage) -> AuditEvent {
-        AuditEvent {
-            act: (u64::from(clock::random()) << 21) ^ u64::from(clock::random()),
-            stage,
-            unix_ms: unix_ms(),
-            node: self.cluster.id(),
-            operator: printable(name, NAME_BYTES_MAX),
-            role,
-            action: printable(&without_local_parts(action), ACTION_BYTES_MAX),
-            messages: 0,
-        }
     }
 
     fn has_log(&self) -> bool {
         lock(&self.queue).level() >= feature_level::AUDIT
     }
 
-    /// Commits an event, or else spools it, or else writes it to the diagnostics.
+    /// Commits an event, or else spools it.
     fn record(&self, event: AuditEvent) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if self.cluster.leader().is_some() && self.commit(Some(event.clone()), SPOOL_AFTER).await {
                 return;
             }
-            let (spool, copy) = (self.spool.clone(), event.clone());
-            if let Err(error) | Ok(Err(error)) = blocking(move || spool.add(copy)).await {
-                let AuditEvent { operator, action, stage, messages, .. } = event;
-                let stage = stage.word();
-                tracing::error!(operator, action, stage, messages, %error, "an audit event cannot be spooled");
-            }
+            add_to_spool(self.spool.clone(), event).await;
         })
     }
 
@@ -177,14 +153,8 @@ impl Act {
 
     /// Records the outcome. An error's text is left out, because it may quote an address.
     pub async fn finish(mut self, error: Option<&OperationError>) {
-        use OperationError::{Cancelled, Incomplete, OutcomeUnknown};
-        let stage = match error {
-            None => Stage::Done,
-            Some(Cancelled | Incomplete(_) | OutcomeUnknown(_)) => Stage::Interrupted,
-            Some(_) => Stage::Failed,
-        };
         self.is_finished = true;
-        self.recorder.record(self.event(stage)).await;
+        self.recorder.record(self.event(outcome(error))).await;
     }
 
     fn event(&self, stage: Stage) -> AuditEvent {
@@ -200,6 +170,70 @@ impl Drop for Act {
             let (recorder, event) = (self.recorder.clone(), self.event(Stage::Interrupted));
             runtime.spawn(async move { recorder.record(event).await });
         }
+    }
+}
+
+/// Records the acts on a node that has not opened its log. [`AuditRecorder`] commits them later.
+#[derive(Clone)]
+pub struct StartupRecorder {
+    node: u64,
+    spool: Arc<AuditSpool>,
+}
+
+impl StartupRecorder {
+    /// Opens the spool in the data directory of `node`.
+    pub fn open(node: u64, data_dir: &Path) -> StartupRecorder {
+        StartupRecorder { node, spool: Arc::new(AuditSpool::open(data_dir)) }
+    }
+
+    /// Records `action`, runs `work`, and records its outcome.
+    ///
+    /// # Errors
+    /// Those of `work`.
+    pub async fn record<T>(
+        &self,
+        operator: &Operator,
+        action: &str,
+        work: BoxFuture<'_, Result<T, OperationError>>,
+    ) -> Result<T, OperationError> {
+        let started = started(self.node, operator, action);
+        add_to_spool(self.spool.clone(), started.clone()).await;
+        let result = work.await;
+        let ended = AuditEvent { stage: outcome(result.as_ref().err()), unix_ms: unix_ms(), ..started };
+        add_to_spool(self.spool.clone(), ended).await;
+        result
+    }
+}
+
+/// Returns the first event of a new act.
+fn started(node: u64, operator: &Operator, action: &str) -> AuditEvent {
+    AuditEvent {
+        act: (u64::from(clock::random()) << 21) ^ u64::from(clock::random()),
+        stage: Stage::Started,
+        unix_ms: unix_ms(),
+        node,
+        operator: printable(&operator.name, NAME_BYTES_MAX),
+        role: operator.role.to_string(),
+        action: printable(&without_local_parts(action), ACTION_BYTES_MAX),
+        messages: 0,
+    }
+}
+
+fn outcome(error: Option<&OperationError>) -> Stage {
+    use OperationError::{Cancelled, Incomplete, OutcomeUnknown};
+    match error {
+        None => Stage::Done,
+        Some(Cancelled | Incomplete(_) | OutcomeUnknown(_)) => Stage::Interrupted,
+        Some(_) => Stage::Failed,
+    }
+}
+
+/// Spools an event, or else writes it to the diagnostics.
+async fn add_to_spool(spool: Arc<AuditSpool>, event: AuditEvent) {
+    let AuditEvent { operator, action, stage, messages, .. } = event.clone();
+    if let Err(error) | Ok(Err(error)) = blocking(move || spool.add(event)).await {
+        let stage = stage.word();
+        tracing::error!(operator, action, stage, messages, %error, "an audit event cannot be spooled");
     }
 }
 

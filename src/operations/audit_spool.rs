@@ -41,7 +41,8 @@ impl AuditSpool {
         let warn = |error: &io::Error| tracing::warn!(path = %path.display(), %error, "the audit spool cannot be prepared");
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false).mode(FILE_MODE);
-        let file = options.open(&path).inspect_err(warn).ok();
+        let file =
+            std::fs::create_dir_all(data_dir).and_then(|()| options.open(&path)).inspect_err(warn).ok();
         if let Some(file) = &file {
             drop(read_and_allocate(file, data_dir, &mut bytes).inspect_err(warn));
         }
@@ -146,7 +147,7 @@ mod tests {
 
     #[test]
     fn p8_a_spool_without_a_file_keeps_events_and_marks_its_overflow() {
-        let spool = AuditSpool::open(&tempfile::tempdir().unwrap().path().join("missing"));
+        let spool = AuditSpool::open(tempfile::NamedTempFile::new().unwrap().path());
         (0..SLOTS as u64 + 9).for_each(|act| assert!(spool.add(event(act)).is_err()));
         let events = spool.events();
         assert_eq!((events.len(), &events[0]), (SLOTS, &event(0)));

@@ -21,6 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const AUDIT_LEVEL: u64 = 9;
 
 /// Each line has the lowest role, a request, and the action that the audit log shows for it.
+/// `PEM` stands for a certificate, and `...` for the rest of an action.
 const REQUESTS: &str = r#"
 read  | "status" |
 read  | "route_list" |
@@ -30,9 +31,19 @@ read  | "queue_list" |
 read  | "queue_remove","selector":{"all":true},"dry_run":true |
 read  | "audit","action":"list","since_unix_ms":0,"records":true |
 read  | "audit","action":"revoked" |
+read  | "trace","action":"find","query":"r@a.example","limit":1 |
+read  | "trace","action":"state","sign":true,"inquiry":{"query":"r@a.example","asked_at":"2026-12-01T00:00:00Z","ids":[],"more":false,"nodes":[],"absent":[]} |
+read  | "pki","action":"status" |
+read  | "drill","action":"survey","secret":"s" |
+read  | "drill","action":{"check_cluster":[]},"secret":"s" |
+read  | "drill","action":{"check_node":null},"secret":"s" |
+read  | "drill","action":"poll","secret":"s" |
+read  | "drill","action":"count","secret":"s" |
+read  | "drill","action":{"search":0},"secret":"s" |
 queue | "queue_retry","older_than_ms":7200000 | queue retry --older-than 2h
 queue | "queue_remove","selector":{"from":"\"canary one\"@a.example"},"dry_run":false | queue remove --from *@a.example
 admin | "route_update","domain":"a.example","options":{"lifetime":{"ms":86400000},"to":[["127.0.0.1",1]]} | route set a.example --lifetime 1d --to 127.0.0.1:1
+admin | "route_update","domain":"a.example","options":{"limits":{"connections":"default","messages_per_hour":{"max":60}}} | route set a.example --max-connections default --max-rate 60/h
 admin | "route_set","domain":"b.example","to":[],"tls":"none","tls_min":"1.2" | route set b.example --replace --tls none --tls-min 1.2 --mx
 admin | "route_remove","domain":"b.example","waiting":"hold" | route remove b.example --hold
 admin | "mailbox_change","domain":"a.example","change":{"add":["inbox"]},"only_if":0 | mailbox add 1 at a.example
@@ -40,6 +51,14 @@ admin | "cluster_add","id":1,"address":"127.0.0.1:1","admin":"127.0.0.1:2","powe
 admin | "cluster_remove","id":9,"force":true | cluster remove 9 --force
 admin | "cluster_transfer","to":9 | cluster transfer --to 9
 admin | "audit","action":"revoke","name":"former","unix_ms":0 | pki revoke former
+admin | "pki","action":"new_key" | pki renew --new-keys
+admin | "pki","action":"install","port":"admin","certificate":PEM,"successors":[] | pki renew: install admin ...
+admin | "pki","action":"trust","authority":PEM,"endorsement":PEM | pki rotate-ca: trust ...
+admin | "pki","action":"retire","authority":PEM | pki rotate-ca: retire ...
+admin | "drill","action":{"arm":["isolate",0]},"secret":"s" | drill ...
+admin | "drill","action":{"begin":["handover","127.0.0.1:1"]},"secret":"s" | drill handover ...
+admin | "drill","action":"end","secret":"s" | drill ...
+admin | "drill","action":"clean","secret":"s" | drill clean
 admin | "node_drain","force":false | node drain
 admin | "node_resume" | node resume
 "#;
@@ -154,17 +173,22 @@ fn every_role_gets_exactly_its_requests_and_every_change_is_recorded() {
         ["crt", "key"].map(|end| std::fs::read(nodes.dir().join(format!("pki/node-1.{end}"))).unwrap());
     std::fs::write(identity(&nodes, "node"), node.concat()).unwrap();
     let mut leader = nodes.wait_leader();
-    let mut ask = |name: &str, request: &str| leaders_answer(&nodes, &mut leader, name, request);
+    let pem = Value::from(String::from_utf8_lossy(&node[0])).to_string();
+    let mut ask =
+        |name: &str, request: &str| leaders_answer(&nodes, &mut leader, name, &request.replace("PEM", &pem));
 
     // A node lists the requests that it knows when it refuses another, so the table misses none.
-    let mut prefixes = vec![String::new()];
+    let (mut prefixes, table) = (vec![String::new()], REQUESTS.replace('{', ""));
     while let Some(prefix) = prefixes.pop() {
         let said = ask("admin", &format!("{prefix}\"?\""));
         assert!(said.contains("unknown variant"), "{said}");
         for kind in said.split('`').skip(3).step_by(2) {
-            assert!(REQUESTS.contains(&format!("| {prefix}\"{kind}\"")), "REQUESTS lacks {prefix}{kind}");
             let nested = format!("{prefix}\"{kind}\",\"action\":");
-            prefixes.extend(REQUESTS.contains(&nested).then_some(nested));
+            if prefix.is_empty() && ask("read", &format!("{nested}\"?\"")).contains("unknown variant") {
+                prefixes.push(nested);
+            } else {
+                assert!(table.contains(&format!("| {prefix}\"{kind}\"")), "REQUESTS lacks {prefix}{kind}");
+            }
         }
     }
 
@@ -189,7 +213,13 @@ fn every_role_gets_exactly_its_requests_and_every_change_is_recorded() {
     let mut recorded: Vec<String> =
         acts(&nodes).iter().map(|act| act.rsplit_once(": ").unwrap().0.into()).collect();
     recorded.dedup();
-    assert_eq!(recorded, expected);
+    assert_eq!(recorded.len(), expected.len(), "{recorded:#?}");
+    for (found, act) in recorded.iter().zip(&expected) {
+        assert!(
+            act.strip_suffix("...").map_or(found == act, |start| found.starts_with(start)),
+            "{found}, not {act}"
+        );
+    }
     for id in 1..=3 {
         assert!(!files_contain(&nodes.data(id), b"canary"), "node {id} stored a selector's address");
         for (name, status) in [("read", 200), ("node", 200), ("revoked", 403)] {
@@ -236,7 +266,7 @@ fn removed_held_and_returned_mail_names_its_operator_in_both_logs() {
     wait_for_act(&nodes, "oncall: route remove test.example --bounce: done 2");
 
     let log: String = (1..=3).map(|id| nodes.maillog(id)).collect();
-    let returned = "status=bounced (by oncall: mail for test.example is no longer taken here)";
+    let returned = "status=bounced (by oncall: 5.4.4 mail for test.example is no longer taken here)";
     for (n, last) in ["status=removed (by support)", returned, returned].into_iter().enumerate() {
         for status in ["status=held (by oncall)", last] {
             let start = format!("{}: to=<r{n}@test.example>, relay=none", ids[n]);
