@@ -429,6 +429,20 @@ mod tests {
         assert!(w.queue.tables.pieces.is_empty(), "orphans die by a committed rule");
     }
 
+    #[test]
+    fn p3_a_message_counts_as_erased_only_with_its_last_piece() {
+        let mut w = World::new();
+        let piece = PieceRef { bytes: 10, digest: 1 };
+        for seq in 0..3 {
+            w.apply(Command::Piece { id: id(1), seq, piece }, 10);
+        }
+        w.apply(Command::Accept { id: id(1), envelope: envelope(1), size: 30, pieces: vec![piece; 3] }, 0);
+        let bodies = w.queue.message(id(1)).unwrap().bodies.clone();
+        w.settle(1, 0, DeliveryStatus::Delivered, None);
+        let erased: Vec<_> = bodies.into_iter().map(|body| w.queue.erased(body)).collect();
+        assert_eq!(erased, [None, None, Some(id(1))]);
+    }
+
     /// The schedule of a spilled message: written by one checkpoint, let go of at the next, back in memory when it changes.
     #[test]
     fn p1_a_message_that_outlives_two_checkpoints_leaves_memory_and_not_the_queue() {

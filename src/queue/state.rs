@@ -39,7 +39,7 @@ pub struct Queue {
     pub(super) withdrawing: BTreeSet<MessageId>,
     /// Leader only, not replicated: set while new mail could not be placed for want of room.
     pub(super) no_room: bool,
-    /// This node only: finished messages not yet overwritten, by first body. Feeds the mail log.
+    /// This node only: finished messages not yet overwritten, by last body. Feeds the mail log.
     pub(super) erasing: BTreeMap<LogIndex, MessageId>,
 }
 
@@ -171,7 +171,7 @@ impl Queue {
         Some(message)
     }
 
-    /// Returns, once, the finished message whose first body `body` has been overwritten.
+    /// Returns, once, the finished message whose last body `body` has been overwritten.
     pub fn erased(&mut self, body: LogIndex) -> Option<MessageId> {
         self.erasing.remove(&body)
     }

@@ -54,8 +54,9 @@ impl Queue {
         if let Some(ledger) = &mut self.tables.ledger {
             ledger.count_finished(message);
         }
-        if let Some(first) = message.bodies.first() {
-            self.erasing.insert(*first, message.id);
+        // Bodies are overwritten in order, so the last one stands for the whole message.
+        if let Some(last) = message.bodies.last() {
+            self.erasing.insert(*last, message.id);
             // A node that was behind never had some of these bodies.
             if self.erasing.len() > ERASING_MAX {
                 self.erasing.pop_first();
