@@ -256,20 +256,20 @@ fn print_story(story: &Story) {
     }
     story.message_id.iter().for_each(|id| println!("  message-id  {id}"));
     story.size.iter().for_each(|size| println!("  size        {size} bytes"));
-    for day in story.events.chunk_by(|a, b| a.event.time.date() == b.event.time.date()) {
-        println!("\n  {} (UTC)", day[0].event.time.date());
-        for each in day {
-            let phrase = wording::phrase(&each.event.step);
+    for day in wording::timeline(story).chunk_by(|(a, _), (b, _)| a.event.time.date() == b.event.time.date())
+    {
+        println!("\n  {} (UTC)", day[0].0.event.time.date());
+        for (each, phrase) in day {
             let mut margin =
                 format!("  {}  node {:<2} {:<12}", each.event.time.time_of_day(), each.node, phrase.title);
-            for line in phrase.lines.into_iter().chain(phrase.quote.map(|quote| format!("\"{quote}\""))) {
+            for line in phrase.lines.iter().cloned().chain(phrase.quote.map(|quote| format!("\"{quote}\""))) {
                 println!("{margin}  {line}");
                 margin = " ".repeat(margin.len());
             }
         }
     }
     println!("\n{} {}", wording::delivery(story), wording::copies(story));
-    print_list("This story is incomplete", &story.missing);
+    print_list("This story may be incomplete", &story.missing);
 }
 
 fn print_list(heading: &str, lines: &[String]) {

@@ -81,6 +81,7 @@ readers!(
     proxy_headers,
     dns_answers,
     policies,
+    traces,
     mailbox_files,
     notices
 );

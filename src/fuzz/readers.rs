@@ -31,6 +31,8 @@ use crate::smtp::line::{self, Line};
 use crate::smtp::line_ends::Normalizer;
 use crate::smtp::reply::{ReceivedReply, Reply};
 use crate::smtp::{chunk, data};
+use crate::trace::statement::{Step, Time};
+use crate::trace::verify::{Trust, verify};
 
 /// What came of an input, in a number.
 fn kind(what: impl Hash) -> u64 {
@@ -408,4 +410,16 @@ pub(super) fn mailbox_files(input: &[u8]) -> u64 {
             kind(text.get(..6))
         }
     }
+}
+
+/// No receipt verifies without trust, and no reply of a host changes the result that it is part of.
+pub(super) fn traces(input: &[u8]) -> u64 {
+    const ID: &str = "000001YG81002000";
+    let refusal = verify(input, &Trust::default()).expect_err("nothing is trusted");
+    let text = String::from_utf8_lossy(input);
+    let events = |text: &str| crate::trace::lines::account(ID, &[(Time(0), format!("{ID}: {text}"))]).events;
+    let quoted = events(&format!("to=<a@x>, relay=h[::1]:25, dsn=4.0.0, status=deferred ({text})"));
+    let Step::Attempt { recipient, status, reply, .. } = &quoted[0].step else { panic!("{quoted:?}") };
+    assert_eq!((&**recipient, &**status, &**reply), ("a@x", "deferred", &*text));
+    kind((refusal.to_string().len(), events(&text).first().map(|event| std::mem::discriminant(&event.step))))
 }

@@ -69,7 +69,7 @@ fn message(story: &Story) -> Markup {
                 @if story.missing.is_empty() {
                     p { "Every node answered, and none reports a gap in its records of this period." }
                 } @else {
-                    p { "This record is incomplete:" }
+                    p { "This record may be incomplete:" }
                     ul { @for line in &story.missing { li { (line) } } }
                 }
             }
@@ -77,7 +77,10 @@ fn message(story: &Story) -> Markup {
                 dt { "Sender" } dd { (wording::sender(story)) }
                 @if !story.recipients.is_empty() { dt { "Recipients" } }
                 @for recipient in &story.recipients {
-                    dd { (recipient.address) ": " b class=(tone(recipient.state)) { (wording::recipient(recipient)) } }
+                    dd {
+                        (recipient.address) ": "
+                        b class=(tone(recipient.state)) { (wording::recipient(recipient)) }
+                    }
                 }
                 @if let Some(id) = &story.message_id { dt { "Message-ID" } dd { code { (id) } } }
                 @if let Some(size) = story.size { dt { "Size" } dd { (size) " bytes" } }
@@ -92,8 +95,7 @@ fn timeline(story: &Story) -> Markup {
         table.rows {
             thead { tr { th { "Time (UTC)" } th { "Node" } th { "Event" } } }
             tbody {
-                @for each in &story.events {
-                    @let phrase = wording::phrase(&each.event.step);
+                @for (each, phrase) in wording::timeline(story) {
                     tr {
                         td { span.muted { (each.event.time.date()) } " " (each.event.time.time_of_day()) }
                         td.node { (each.node) }
@@ -142,7 +144,11 @@ fn signatures(receipt: &Receipt) -> Markup {
                 }
             }
             @for authority in &authorities {
-                p { "Certificate authority named by the signers: " b { (authority.name) } br; code.muted { (authority.sha256) } }
+                p.small {
+                    "Certificate authority named by the signers: " b { (authority.name) }
+                    br;
+                    code.muted { (authority.sha256) }
+                }
             }
         }
     }
@@ -158,8 +164,9 @@ fn instructions(receipt: &Receipt) -> Markup {
                 ". The check needs no network and fails if one octet was changed. A printout cannot be checked."
             }
             p.muted {
-                "Each node signs only its own records, with the times of its own clock. "
-                "“Handed off” means that the recipient's server accepted the message. "
+                "The operator's search chose the messages. "
+                "Each node signs only its own records of them, with the times of its own clock. "
+                "“Handed off” means that the named server accepted the message. "
                 "“Erased” means that the node overwrote the content in its files. "
                 "A receipt holds no subject and no body."
             }

@@ -248,8 +248,9 @@ fn missing(receipt: &Receipt, story: &Story, accounts: &[(u64, &Account)]) -> Ve
             ));
         }
     }
-    // A gap after the last erasure cannot hide anything.
-    let is_over = story.copies.iter().all(|copy| copy.state == CopyState::Erased);
+    // An erasure proves the settlement, so a later gap hides nothing once all copies are gone.
+    let is_over = time_of(|step| matches!(step, Step::Erased { .. })).is_some()
+        && story.copies.iter().all(|copy| matches!(copy.state, CopyState::Erased | CopyState::NoCopy));
     let ended = story.events.last().filter(|_| is_over).map_or(Time(u64::MAX), |last| last.event.time);
     missing.extend(blind_spots(receipt, began.unwrap_or_default(), ended));
     missing

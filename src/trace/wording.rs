@@ -5,7 +5,10 @@
 use std::collections::BTreeMap;
 
 use super::statement::Step;
-use super::story::{CopyState, Outcome, RecipientStory, Story};
+use super::story::{CopyState, NodeEvent, Outcome, RecipientStory, Story};
+
+/// Most identical deferrals in a row that are shown one by one.
+const REPEATS_SHOWN_MAX: usize = 3;
 
 /// A step in words.
 pub struct Phrase<'a> {
@@ -17,8 +20,27 @@ pub struct Phrase<'a> {
     pub quote: Option<&'a str>,
 }
 
-/// Describes a step.
-pub fn phrase(step: &Step) -> Phrase<'_> {
+/// Describes a story's events. A long run of identical deferrals is shown by its first and last.
+pub fn timeline(story: &Story) -> Vec<(&NodeEvent, Phrase<'_>)> {
+    let repeats = |a: &NodeEvent, b: &NodeEvent| {
+        let is_deferral = matches!(&a.event.step, Step::Attempt { status, .. } if status == "deferred");
+        is_deferral && (a.node, &a.event.step) == (b.node, &b.event.step)
+    };
+    let mut rows = Vec::new();
+    for run in story.events.chunk_by(repeats) {
+        match run {
+            [first, between @ .., last] if run.len() > REPEATS_SHOWN_MAX => {
+                let mut summary = phrase(&last.event.step);
+                summary.lines.push(format!("after {} further attempts with the same result", between.len()));
+                rows.extend([(first, phrase(&first.event.step)), (last, summary)]);
+            }
+            _ => rows.extend(run.iter().map(|each| (each, phrase(&each.event.step)))),
+        }
+    }
+    rows
+}
+
+fn phrase(step: &Step) -> Phrase<'_> {
     let (title, lines, quote) = match step {
         Step::Received { client, user, original_client, helo, tls } => {
             let address = |client: &str| match client.strip_prefix("unknown[") {
@@ -47,9 +69,14 @@ pub fn phrase(step: &Step) -> Phrase<'_> {
         Step::Operator { action, by, recipient, reason } => {
             (&**action, vec![format!("by {by}, for {recipient}")], reason.as_deref())
         }
-        Step::Notice { kind, id } => {
-            ("notice", vec![format!("of {kind} written to the sender as message {id}")], None)
-        }
+        Step::Notice { kind, id } => (
+            "notice",
+            vec![
+                format!("of {kind} written to the sender as message {id}"),
+                "which may quote the content, and has its own trace".into(),
+            ],
+            None,
+        ),
         Step::Settled => ("settled", vec!["for all recipients, and taken off the queue".into()], None),
         Step::Erased { lag_ms } => {
             let lag = match lag_ms {

@@ -62,7 +62,15 @@ fn a_story_is_told_from_arrival_to_erasure_and_its_receipt_verifies_offline() {
     nodes.route("client.test.example", customer.address());
     nodes.route("down.example", &format!("127.0.0.1:{}", free_port()));
     let entry = nodes.wait_leader() % 3 + 1;
+    customer.set_down(true);
     let id = send(&nodes, entry, "first", &["inbox", "defer", "bounce"]);
+    wait_for("a copy on each node", PATIENCE, || {
+        (1..=3).all(|n| files_contain(&nodes.data(n), b"canary-first"))
+    });
+    customer.set_down(false);
+    wait_for("each erasure", PATIENCE, || {
+        (1..=3).all(|n| nodes.maillog(n).contains(&format!("{id}: erased")))
+    });
     let story = story_when_gone(&nodes, &id, 3);
     assert_eq!(story["missing"], json!([]));
     assert_eq!(column(&story["recipients"], "state"), ["bounced", "delivered", "delivered"]);
@@ -79,7 +87,7 @@ fn a_story_is_told_from_arrival_to_erasure_and_its_receipt_verifies_offline() {
     assert!(log.contains(&format!("{id}: acknowledged, reply=250 ({reply})\n")) && !log.contains("envelope"));
     assert_eq!(events(&story, "acknowledged")[0]["reply"], reply);
     let mut attempts = events(&story, "attempt");
-    attempts.retain(|attempt| attempt["recipient"] == "defer@test.example");
+    attempts.retain(|attempt| attempt["recipient"] == "defer@test.example" && attempt["relay"].is_string());
     let replies = ["450 4.2.1 not now", "450 4.2.1 not now", "250 2.0.0 taken"];
     assert_eq!(attempts.len(), replies.len(), "{story}");
     for (attempt, reply) in attempts.iter().zip(replies) {
@@ -110,9 +118,9 @@ fn a_story_is_told_from_arrival_to_erasure_and_its_receipt_verifies_offline() {
     expect(nodes.ask(&["trace", "inbox@down.example"]), 0, &[&stuck, "Waiting for 1 recipient. Queued on"]);
     expect(nodes.insist(&["queue", "remove", "--id", &stuck, "--yes"]), 0, &[]);
     let removed = story_when_gone(&nodes, &stuck, 3);
-    receipts_verify_offline(&mut nodes, &id);
     assert_eq!(column(&removed["recipients"], "state"), ["removed"]);
     assert_eq!(events(&removed, "operator")[0]["by"], "operator");
+    receipts_verify_offline(&mut nodes, &id);
 }
 
 fn receipts_verify_offline(nodes: &mut Nodes, id: &str) {
@@ -124,12 +132,21 @@ fn receipts_verify_offline(nodes: &mut Nodes, id: &str) {
         &["signed by nodes 1, 2 and 3"],
     );
     expect(nodes.ask(&["trace", id, "--receipt", &data]), 1, &["never overwritten"]);
+    let renewed = format!("{data}.renewed");
+    expect(nodes.insist(&["pki", "renew", "--all"]), 0, &[]);
+    expect(nodes.ask(&["trace", id, "--receipt", &renewed]), 0, &["signed by nodes 1, 2 and 3"]);
+    let certificate = |file: &str| {
+        serde_json::from_slice::<Value>(&std::fs::read(file).unwrap()).unwrap()["answers"][0]["certificates"]
+            [0]
+        .take()
+    };
+    assert_ne!(certificate(&data), certificate(&renewed));
     (1..=3).for_each(|node| nodes.kill(node));
     for journal in [1, 2, 3].map(|node| nodes.data(node).join("trace")) {
         assert!(files_contain(&journal, id.as_bytes()) && !files_contain(&journal, b"canary"));
     }
     let other = Nodes::prepare(|_, text| text);
-    for file in [&data, &page] {
+    for file in [&data, &page, &renewed] {
         let verify = |args: &[&str]| holdfast(&[&["receipt", "verify", file], args].concat());
         expect(
             verify(&["--ca", &ca]),

@@ -101,6 +101,17 @@ fn a_story_claims_only_what_the_nodes_know() {
 }
 
 #[test]
+fn only_long_runs_of_identical_deferrals_are_folded() {
+    let deferred = "to=<a@x>, relay=none, dsn=4.4.1, status=deferred (down)";
+    for (line, count, shown) in [(deferred, 3, 3), (deferred, 9, 2), (SENT, 9, 9)] {
+        let story = story::stories(&receipt(&[(&vec![line; count], Custody::Queued)])).remove(0);
+        let rows = wording::timeline(&story);
+        assert_eq!((story.events.len(), rows.len()), (count, shown));
+        assert_eq!(rows[1].1.lines.concat().contains("after 7 further attempts"), shown < count);
+    }
+}
+
+#[test]
 fn a_receipt_with_any_octet_changed_does_not_verify() {
     let dir = tempfile::tempdir().unwrap();
     let (authority, trust) = authority(dir.path());
