@@ -214,6 +214,8 @@ impl StartingNode {
             outgoing_snapshots: Arc::default(),
             contact: Mutex::new(QuorumContact::new(began)),
             isolation: Default::default(),
+            shared_settings: settings.shared_settings.clone(),
+            moves: Mutex::default(),
         });
         let peers = peers_of(&local, &settings.members);
         Ok(StartingNode { settings, machine, began, local, fence, peers })

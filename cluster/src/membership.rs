@@ -1,4 +1,4 @@
-//! Adds and removes members.
+//! Adds, updates and removes members.
 //!
 //! A new node is empty and has an unused id. It catches up as a learner, then becomes a voter.
 //! Unless forced, a change must leave a quorum and a placement among the reachable nodes.
@@ -303,6 +303,49 @@ impl Cluster {
         self.change(&mut change, ChangeMembers::AddVoterIds(new), false).await
     }
 
+    /// Changes a member's addresses or labels from `was` to `member`; only the leader can.
+    ///
+    /// A wrong address cannot split the cluster, because every connection proves its node's id.
+    ///
+    /// # Errors
+    /// See [`ChangeError`]. `force` allows a change after which no mail would be accepted.
+    #[inline(never)]
+    pub fn update(
+        &self,
+        id: u64,
+        was: Member,
+        member: Member,
+        force: bool,
+    ) -> BoxFuture<'_, Result<(), ChangeError>> {
+        Box::pin(async move {
+            let mut change = self.begin_change()?;
+            let refused = |why: String| Err(ChangeError::Refused(why));
+            let mut others = self.members();
+            if others.remove(&id).as_ref() != Some(&was) {
+                return Err(under_way());
+            }
+            if let Some((other, _)) = others.iter().find(|(_, other)| other.address == member.address) {
+                return refused(format!("node {other} has that address"));
+            }
+            let (mut after, answering) = (self.voting(&self.voters()), self.answering().await);
+            // A copy of a running node's disk would give that node two votes.
+            if member.address != was.address && answering.contains(&id) && !force {
+                return refused(format!(
+                    "node {id} still runs at {}: stop it first, or say --force if both addresses lead to it",
+                    was.address
+                ));
+            }
+            after.entry(id).and_modify(|voter| *voter = member.clone());
+            if let Err(why) = keeps_quorum_and_placement(&after, &answering)
+                && !force
+                && !self.has_one_voter()
+            {
+                return refused(format!("{why}; --force does it all the same"));
+            }
+            self.change(&mut change, ChangeMembers::SetNodes(BTreeMap::from([(id, member)])), true).await
+        })
+    }
+
     fn last_index(&self) -> u64 {
         self.own_report().last_index.unwrap_or(0)
     }
@@ -469,6 +512,9 @@ pub(crate) async fn track_peers(cluster: Cluster, raft: Raft, mut addresses: BTr
             peers.retain(|id, _| wanted.contains_key(id));
             for (id, address) in &wanted {
                 if addresses.get(id) != Some(address) {
+                    if let Some(former) = addresses.get(id) {
+                        cluster.inner.local.record_move(*id, former, address);
+                    }
                     peers.insert(*id, Peer::new(cluster.inner.local.clone(), *id, address.clone()));
                 }
             }

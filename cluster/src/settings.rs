@@ -18,6 +18,8 @@ pub struct ClusterSettings {
     pub id: u64,
     /// Initial members, this node included.
     pub members: BTreeMap<u64, Member>,
+    /// Settings, by name, in which the initial members must agree.
+    pub shared_settings: BTreeMap<String, String>,
     /// Listen address for peers, `HOST:PORT`.
     pub listen: String,
     /// This node's TLS identity.

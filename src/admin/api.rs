@@ -6,11 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::audit::AuditRequest;
 use super::drill::DrillRequest;
-use super::machines::MachinesRequest;
 use super::pki::PkiRequest;
 use super::trace::TraceRequest;
 use crate::operations::error::OperationError;
-use crate::operations::members::NewMember;
+use crate::operations::members::{MemberUpdate, NewMember};
 use crate::operations::queue::Selector;
 use crate::operations::route_update::{LimitsUpdate, RouteLifetime, RouteUpdate};
 use crate::operations::routes::QueuedMail;
@@ -97,6 +96,8 @@ pub enum Request {
     },
     /// Brings a node into the cluster.
     ClusterAdd(NewMember),
+    /// Changes a member's labels or addresses.
+    ClusterUpdate(MemberUpdate),
     /// Takes a node out of the cluster.
     ClusterRemove {
         /// Its id.
@@ -124,8 +125,6 @@ pub enum Request {
     Audit(AuditRequest),
     /// A request for the cluster's certificates.
     Pki(PkiRequest),
-    /// A request for changes of machines.
-    Machines(MachinesRequest),
 }
 
 /// The wire form of a [`RouteUpdate`]. A missing option keeps its value.
@@ -192,7 +191,6 @@ impl Request {
             Request::Trace(request) => request.changes(),
             Request::Audit(request) => request.changes(),
             Request::Pki(request) => request.changes(),
-            Request::Machines(request) => request.changes(),
             _ => true,
         }
     }

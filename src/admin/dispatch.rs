@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::api::{Request, RouteOptions};
 use super::items::{Items, JsonSink, offer, send};
-use super::{audit, drill, json, machines, metrics, pki, policy, trace};
+use super::{audit, drill, json, metrics, pki, policy, trace};
 use crate::operations::Operations;
 use crate::operations::audit_recorder::Act;
 use crate::operations::drain::DrainProgress;
@@ -102,6 +102,9 @@ async fn carry_out(
             operations.add_member(new, &progress).await?;
             json!({ "added": id })
         }
+        Request::ClusterUpdate(update) => {
+            json::member_update(update.id, operations.update_member(update).await?)
+        }
         Request::ClusterRemove { id, force } => {
             operations.remove_member(id, force).await?;
             json!({ "removed": id })
@@ -124,7 +127,6 @@ async fn carry_out(
             return Box::pin(audit::answer(operations, operator, request, items)).await;
         }
         Request::Pki(request) => return Box::pin(pki::answer(operations, request, items)).await,
-        Request::Machines(request) => return Box::pin(machines::answer(operations, request, items)).await,
     };
     // The operation is done, even if the operator has gone.
     drop(send(items, result).await);

@@ -125,6 +125,16 @@ pub(super) fn status(status: &ClusterStatus) -> Value {
     })
 }
 
+pub(super) fn member_update(id: u64, states: [holdfast_cluster::Member; 2]) -> Value {
+    let [was, now] = states.map(|member| {
+        json!({
+            "address": member.address, "admin": member.admin, "datacenter": member.placement.datacenter,
+            "power": member.placement.power, "network": member.placement.network,
+        })
+    });
+    json!({ "updated": id, "was": was, "now": now })
+}
+
 fn member(node: &MemberStatus) -> Value {
     let (member, report, status) = (&node.member, node.report.as_ref(), node.status.as_ref());
     json!({

@@ -7,7 +7,7 @@
 //! | `policy` | the role that a request needs, and its wording in the audit log |
 //! | `renewal_server` | the port of a node that waits for a new certificate |
 //! | `dispatch` | from a request to its operation |
-//! | `audit`, `drill`, `machines`, `pki`, `trace` | the requests of one topic, and their answers |
+//! | `audit`, `drill`, `pki`, `trace` | the requests of one topic, and their answers |
 //! | `items` | the channel from an operation to the connection |
 //! | `json` | from an operation's result to JSON |
 //! | `route_fallback` | `route set` under a leader of an older version |
@@ -21,7 +21,6 @@ mod dispatch;
 pub mod drill;
 mod items;
 mod json;
-pub mod machines;
 pub mod metrics;
 pub mod pki;
 mod policy;

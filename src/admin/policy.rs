@@ -60,6 +60,9 @@ pub(super) fn change_of(request: &Request) -> Option<Change> {
             (Admin, Quorum, action)
         }
         Request::ClusterAdd(new) => (Admin, Quorum, format!("cluster add {}{}", new.id, options("id"))),
+        Request::ClusterUpdate(update) => {
+            (Admin, Quorum, format!("cluster update {}{}", update.id, options("id")))
+        }
         Request::ClusterRemove { id, .. } => (Admin, Quorum, format!("cluster remove {id}{}", options("id"))),
         Request::ClusterTransfer { .. } => (Admin, Leader, format!("cluster transfer{}", options(""))),
         Request::NodeDrain { .. } => (Admin, Node, format!("node drain{}", options(""))),
@@ -69,7 +72,6 @@ pub(super) fn change_of(request: &Request) -> Option<Change> {
         // These may be the means to get a quorum back.
         Request::Drill(request) => request.changes().then(|| (Admin, Node, request.describe()))?,
         Request::Pki(request) => request.changes().then(|| (Admin, Node, request.describe()))?,
-        Request::Machines(request) => request.changes().then(|| (Admin, Node, request.describe()))?,
     };
     Some(Change { role, scope, action })
 }

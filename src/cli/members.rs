@@ -1,12 +1,13 @@
 //! `holdfast cluster` and `holdfast node`: membership, leadership and maintenance.
 
-use clap::Subcommand;
+use clap::{ArgGroup, Subcommand};
+use serde_json::Value;
 
 use super::access::{Access, ask, ask_each, ask_member};
 use super::parse::host_and_port;
-use super::{print, recover};
+use super::{new_node, print, recover};
 use crate::admin::api::Request;
-use crate::operations::members::NewMember;
+use crate::operations::members::{MemberUpdate, NewMember};
 
 #[derive(Subcommand)]
 pub(super) enum ClusterCommand {
@@ -30,6 +31,32 @@ pub(super) enum ClusterCommand {
         #[arg(long)]
         datacenter: Option<String>,
         /// Proceed even if too few nodes would be reachable to accept mail
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        access: Access,
+    },
+    /// Correct a node's labels, or move it to another address; it keeps its id and its mail
+    #[command(group(ArgGroup::new("change").required(true).multiple(true)))]
+    Update {
+        /// The node's id
+        id: u64,
+        /// New address of its peer port, HOST:PORT; stop the node first
+        #[arg(long, group = "change")]
+        address: Option<String>,
+        /// New address of its admin port, HOST:PORT [default: follows --address to its host]
+        #[arg(long, group = "change")]
+        admin: Option<String>,
+        /// New label of its power feed
+        #[arg(long, group = "change")]
+        power: Option<String>,
+        /// New label of its network
+        #[arg(long, group = "change")]
+        network: Option<String>,
+        /// New label of its datacenter
+        #[arg(long, group = "change")]
+        datacenter: Option<String>,
+        /// Proceed even if the node still runs at its old address, or no mail would be accepted
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -60,6 +87,8 @@ pub(super) enum ClusterCommand {
 
 #[derive(Subcommand)]
 pub(super) enum NodeCommand {
+    /// Write one archive with the node file and certificate for a new machine
+    New(new_node::NewNode),
     /// Make a node refuse clients and give up leadership, and wait until it can be stopped. The
     /// node still votes and replicates; a restart ends the drain
     Drain {
@@ -83,14 +112,17 @@ pub(super) enum NodeCommand {
 pub(super) fn run_cluster(command: ClusterCommand) -> anyhow::Result<()> {
     match command {
         ClusterCommand::Add { id, address, admin, power, network, datacenter, force, access } => {
-            for place in [&address, &admin] {
-                host_and_port(place)?;
-                if place.ends_with(']') || !place.contains(':') {
-                    anyhow::bail!("`{place}` has no port: write HOST:PORT");
-                }
-            }
+            check_address(&address)?;
+            check_address(&admin)?;
             let new = NewMember { id, address, admin, datacenter, power, network, force };
             ask_each(&access, &Request::ClusterAdd(new), true, &mut |item| print::joining(&item, access.json))
+        }
+        ClusterCommand::Update { id, address, admin, power, network, datacenter, force, access } => {
+            address.iter().chain(&admin).try_for_each(|text| check_address(text))?;
+            let update = MemberUpdate { id, address, admin, datacenter, power, network, force };
+            ask_each(&access, &Request::ClusterUpdate(update), true, &mut |item| {
+                print_update(&item, access.json)
+            })
         }
         ClusterCommand::Remove { id, force, access } => {
             let answer = ask(&access, &Request::ClusterRemove { id, force }, true)?;
@@ -108,8 +140,31 @@ pub(super) fn run_cluster(command: ClusterCommand) -> anyhow::Result<()> {
 
 pub(super) fn run_node(command: NodeCommand) -> anyhow::Result<()> {
     let (id, access, request) = match command {
+        NodeCommand::New(new) => return new_node::run(&new),
         NodeCommand::Drain { id, force, access } => (id, access, Request::NodeDrain { force }),
         NodeCommand::Resume { id, access } => (id, access, Request::NodeResume),
     };
     ask_member(&access, id, &request, &mut |item| print::drained(&item, access.json))
+}
+
+fn check_address(text: &str) -> anyhow::Result<()> {
+    anyhow::ensure!(host_and_port(text)?.1.is_some(), "`{text}` has no port: write HOST:PORT");
+    Ok(())
+}
+
+fn print_update(item: &Value, json: bool) {
+    let id = &item["updated"];
+    if json {
+        return println!("{item}");
+    }
+    if item["was"] == item["now"] {
+        return println!("node {id} is unchanged");
+    }
+    for key in ["address", "admin", "datacenter", "power", "network"] {
+        let [was, now] = ["was", "now"].map(|when| item[when][key].as_str().unwrap_or_default());
+        if was != now {
+            println!("node {id}: {key} {was} -> {now}");
+        }
+    }
+    println!("Make the same change in every node file, and send the running nodes SIGHUP.");
 }

@@ -6,7 +6,7 @@
 //! | --- | --- |
 //! | `routes`, `mailboxes`, `queue`, `members` | commands for a running cluster |
 //! | `drill`, `trace`, `audit`, `pki` | drills, proof, operators and certificates |
-//! | `init`, `store`, `tlsa` | commands that work on local files |
+//! | `init`, `new_node`, `store`, `tlsa` | commands that work on local files |
 //! | `export`, `recover`, `rescue_text` | rescue from a surviving data directory |
 //! | `access` | the connection to the admin port |
 //! | `parse`, `print` | argument values and output |
@@ -23,6 +23,7 @@ mod export;
 pub(crate) mod init;
 mod mailboxes;
 mod members;
+mod new_node;
 mod parse;
 mod pki;
 mod pki_status;
@@ -94,10 +95,10 @@ enum Command {
     /// List, retry and remove queued messages, like mailq, postqueue and postsuper
     #[command(subcommand)]
     Queue(queue::QueueCommand),
-    /// Add and remove nodes, transfer leadership, and recover from a lost majority
+    /// Add, update and remove nodes, transfer leadership, and recover from a lost majority
     #[command(subcommand)]
     Cluster(members::ClusterCommand),
-    /// Take a node out of service for maintenance, and back into service
+    /// Prepare a new node, or take a node out of service and back
     #[command(subcommand)]
     Node(members::NodeCommand),
     /// Hash a password from standard input, and print the line for a listener's `users` file

@@ -57,7 +57,7 @@ impl Config {
         })
     }
 
-    fn parse(name: &str, text: &str, base: &Path) -> Result<Config, ConfigError> {
+    pub(crate) fn parse(name: &str, text: &str, base: &Path) -> Result<Config, ConfigError> {
         let error = |line: Option<usize>, what: String| ConfigError {
             file: name.into(),
             line: SettingLine(line),

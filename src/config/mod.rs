@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `node_file`, `sections`, `smtp`, `drill`, `pki`, `trace` | `Config`, its sections and their defaults |
 //! | `load` | reading the file |
+//! | `template` | the file of a new node |
 //! | `check`, `location` | validation; the line of an invalid setting |
 //! | `quantity`, `network` | durations, sizes and CIDR networks |
 //! | `installed` | renewed certificates that stand in for the named files |
@@ -21,6 +22,7 @@ mod quantity;
 pub mod secret_file;
 mod sections;
 mod smtp;
+pub(crate) mod template;
 pub mod trace;
 
 pub use load::ConfigError;

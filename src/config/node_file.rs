@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use holdfast_cluster::Member;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use super::drill::DrillSection;
 use super::pki::PkiSection;
@@ -55,7 +56,7 @@ pub struct Config {
 
 impl Config {
     /// Lists the paths that are set, except the mail log.
-    pub(super) fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+    pub(crate) fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
         let Config { node, cluster, smtp, admin, delivery, dns, storage, .. } = self;
         let own = [
             &mut node.data_dir,
@@ -122,6 +123,27 @@ impl Config {
     /// The effective settings, as TOML.
     pub fn effective(&self) -> String {
         toml::to_string(self).expect("every setting has a form in TOML")
+    }
+
+    /// Lists the settings behind [`Config::hash`] by name.
+    pub fn shared_settings(&self) -> BTreeMap<String, String> {
+        let c = &self.cluster;
+        let peers: BTreeMap<u64, _> = c.peers.iter().map(|peer| (peer.id, peer)).collect();
+        let cluster = json!({
+            "peers": peers, "heartbeat": c.heartbeat, "election_min": c.election_min, "election_max": c.election_max,
+        });
+        let ids = json!(peers.keys().collect::<Vec<_>>());
+        let mut settings = BTreeMap::from([("cluster.peers".into(), ids.to_string())]);
+        let mut nested = vec![("cluster".to_string(), cluster), ("queue".into(), json!(self.queue))];
+        while let Some((name, value)) = nested.pop() {
+            match value {
+                Value::Object(table) => {
+                    nested.extend(table.into_iter().map(|(key, value)| (format!("{name}.{key}"), value)))
+                }
+                value => drop(settings.insert(name, value.to_string())),
+            }
+        }
+        settings
     }
 
     /// A hash of the settings that all nodes should share.

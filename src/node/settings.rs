@@ -50,6 +50,7 @@ pub(crate) fn cluster_settings(
         cluster: config.cluster.id.clone(),
         id: config.node.id,
         members: config.members(),
+        shared_settings: config.shared_settings(),
         listen: config.cluster.listen.to_string(),
         tls,
         disk,

@@ -1,4 +1,4 @@
-//! Adds and removes members, and transfers leadership.
+//! Adds, updates and removes members, and transfers leadership.
 
 use std::time::Duration;
 
@@ -34,7 +34,60 @@ pub struct NewMember {
     pub force: bool,
 }
 
+/// Changes to a member. A missing field keeps its value.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
+pub struct MemberUpdate {
+    /// The member.
+    pub id: u64,
+    /// Address of the peer port, `HOST:PORT`.
+    pub address: Option<String>,
+    /// Address of the admin port. By default it follows the peer port, if they shared a host.
+    pub admin: Option<String>,
+    /// Label of its datacenter.
+    pub datacenter: Option<String>,
+    /// Label of its power feed.
+    pub power: Option<String>,
+    /// Label of its network.
+    pub network: Option<String>,
+    /// Proceeds even if the node still runs at its old address, or no mail would be accepted.
+    pub force: bool,
+}
+
+impl MemberUpdate {
+    fn applied_to(self, was: Member) -> Member {
+        let admin = self.admin.or_else(|| {
+            let (new_host, _) = self.address.as_ref()?.rsplit_once(':')?;
+            let (host, port) = was.admin.rsplit_once(':')?;
+            (was.address.rsplit_once(':')?.0 == host).then(|| format!("{new_host}:{port}"))
+        });
+        let placement = Placement {
+            datacenter: self.datacenter.unwrap_or(was.placement.datacenter),
+            power: self.power.unwrap_or(was.placement.power),
+            network: self.network.unwrap_or(was.placement.network),
+        };
+        Member { address: self.address.unwrap_or(was.address), admin: admin.unwrap_or(was.admin), placement }
+    }
+}
+
 impl Operations {
+    /// Changes a member's labels or addresses. Returns the member as it was and as it is.
+    ///
+    /// # Errors
+    /// If a value is empty, or the membership change is refused or does not finish.
+    pub async fn update_member(&self, update: MemberUpdate) -> Result<[Member; 2], OperationError> {
+        let MemberUpdate { id, force, .. } = update;
+        let values = [&update.address, &update.admin, &update.datacenter, &update.power, &update.network];
+        if values.into_iter().flatten().any(|value| value.trim().is_empty()) {
+            return Err(OperationError::Invalid("a label or address must not be empty".into()));
+        }
+        let was = self.cluster.members().remove(&id);
+        let was = was.ok_or_else(|| OperationError::NotFound(format!("node {id} is not a member")))?;
+        let now = update.applied_to(was.clone());
+        self.cluster.update(id, was.clone(), now.clone(), force).await?;
+        Ok([was, now])
+    }
+
     /// Adds a node as a learner, and makes it a voter once it has caught up.
     ///
     /// `progress` gets the learner's log index and the leader's, and returns false to stop waiting.

@@ -19,8 +19,7 @@ pub struct NodeFileFacts {
 }
 
 impl NodeFileFacts {
-    /// Warns of members whose address or labels in the node file differ from those they joined
-    /// with. The cluster keeps using the latter.
+    /// Warns of members whose address or labels in the node file differ from the cluster's.
     pub fn misplaced(&self, members: &BTreeMap<u64, Member>) -> Vec<String> {
         let differs = |(id, own): (&u64, &Member)| {
             let known = members.get(id)?;
@@ -38,7 +37,7 @@ impl NodeFileFacts {
                 }
             };
             Some(format!(
-                "[cluster] peers has node {id} at {what}: to change that, take it out with `cluster remove` and add it under a new id"
+                "[cluster] peers has node {id} at {what}: to change that, use `cluster update {id}`; otherwise correct the file"
             ))
         };
         self.members.iter().filter_map(differs).collect()

@@ -203,13 +203,17 @@ impl Authority {
         self.sign(params, &next.public_key(), next.validity())
     }
 
+    /// Returns a node's certificate and key, both in PEM.
+    pub(crate) fn issue_node(&self, id: u64, host: &str) -> anyhow::Result<(String, String)> {
+        self.issue(vec![node_name(id), host.into()], &format!("node {id}"), spread(VALID_DAYS, id))
+    }
+
     /// Writes `node-ID.crt` and `node-ID.key`, for the peer and admin ports and initially for SMTP.
     ///
     /// # Errors
     /// If the files exist or cannot be written.
     pub fn node(&self, dir: &Path, id: u64, host: &str) -> anyhow::Result<()> {
-        let (certificate, key) =
-            self.issue(vec![node_name(id), host.into()], &format!("node {id}"), spread(VALID_DAYS, id))?;
+        let (certificate, key) = self.issue_node(id, host)?;
         write_new(&dir.join(format!("node-{id}.crt")), &certificate, 0o644)?;
         write_new(&dir.join(format!("node-{id}.key")), &key, 0o600)
     }

@@ -31,9 +31,20 @@ pub(crate) struct LocalNode {
     /// What was heard of other members.
     pub(crate) contact: Mutex<QuorumContact>,
     pub(crate) isolation: Isolation,
+    /// Settings that are compared before the first formation.
+    pub(crate) shared_settings: BTreeMap<String, String>,
+    /// Current addresses by node and former address. openraft's streams outlive a change of address.
+    pub(crate) moves: Mutex<BTreeMap<(u64, String), String>>,
 }
 
 impl LocalNode {
+    /// Redirects new connections for all former addresses of node `id`.
+    pub(crate) fn record_move(&self, id: u64, from: &str, to: &str) {
+        let mut moves = lock(&self.moves);
+        moves.entry((id, from.into())).or_default();
+        moves.iter_mut().filter(|((node, _), _)| *node == id).for_each(|(_, current)| *current = to.into());
+    }
+
     /// What was heard of other members.
     pub(crate) fn contact(&self) -> MutexGuard<'_, QuorumContact> {
         lock(&self.contact)
@@ -88,6 +99,8 @@ pub(crate) async fn connect(
     address: &str,
     purpose: Purpose,
 ) -> Result<Connection, String> {
+    let moved = lock(&local.moves).get(&(to, address.into())).cloned();
+    let address = moved.as_deref().unwrap_or(address);
     let open = async {
         let stream = net::connect(address).await.map_err(|e| format!("{address}: {e}"))?;
         stream.set_nodelay().map_err(|e| e.to_string())?;

@@ -41,7 +41,10 @@ pub(super) async fn respond(cluster: &Cluster, request: PeerRequest, raw: Bytes,
         return plain(access::refusal(&request, from));
     }
     match (request, cluster.inner.raft.get()) {
-        (PeerRequest::Past, _) => plain(PeerResponse::Past(formation::state(cluster))),
+        (PeerRequest::Past, _) => (
+            PeerResponse::Past(formation::state(cluster)),
+            encode(&cluster.inner.local.shared_settings).into(),
+        ),
         (PeerRequest::Standing { last }, _) => {
             plain(PeerResponse::Standing(removal::answer(cluster, from, last)))
         }

@@ -1,0 +1,162 @@
+//! `holdfast node new`: packs the node file and certificate of a new node into one archive.
+#![expect(clippy::disallowed_methods, reason = "this is the edge that writes a new node's files")]
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::access::{Access, ask};
+use super::parse::host_and_port;
+use crate::admin::api::Request;
+use crate::clock;
+use crate::config::template::Template;
+use crate::config::{Config, PeerSection, PlacementLabels};
+use crate::tls::cluster_ca::Authority;
+
+#[derive(Args)]
+pub(super) struct NewNode {
+    /// The node's id: never used before, and higher than any member's
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=255))]
+    id: u64,
+    /// The machine's host name or address
+    #[arg(long)]
+    host: String,
+    /// The node that it replaces, whose labels it inherits
+    #[arg(long, value_name = "ID")]
+    in_place_of: Option<u64>,
+    /// Label of its power feed
+    #[arg(long, required_unless_present = "in_place_of")]
+    power: Option<String>,
+    /// Label of its network
+    #[arg(long, required_unless_present = "in_place_of")]
+    network: Option<String>,
+    /// The directory with ca.crt and ca.key [default: pki beside the node file]
+    #[arg(long)]
+    dir: Option<PathBuf>,
+    /// The archive to write [default: node-ID.tar beside the node file]
+    #[arg(long, value_name = "FILE")]
+    output: Option<PathBuf>,
+    #[command(flatten)]
+    access: Access,
+}
+
+pub(super) fn run(new: &NewNode) -> anyhow::Result<()> {
+    let NewNode { id, access, .. } = new;
+    let (host, port) = match new.host.parse::<std::net::IpAddr>() {
+        Ok(ip) => (ip.to_string(), None),
+        Err(_) => host_and_port(&new.host)?,
+    };
+    ensure!(port.is_none(), "--host {}: leave the port out; ports come from the node file", new.host);
+    let mut peers = members(access)?;
+    let highest = peers.iter().map(|peer| peer.id).chain(new.in_place_of).max().unwrap_or(0);
+    ensure!(*id > highest, "ids are never used again: take {} or higher", highest + 1);
+    let template = Template::new(&std::fs::read_to_string(&access.config)?, *id, &host)?;
+    let own = template.peer(placement(new, &peers)?);
+    let replaced = peers.extract_if(.., |peer| Some(peer.id) == new.in_place_of).next();
+    let is_taken = peers.iter().any(|peer| peer.address == own.address);
+    ensure!(!is_taken, "a member is at {} already: name another --host", own.address);
+    peers.push(own.clone());
+
+    let (name, text) = (format!("node-{id}.toml"), template.node_file(&peers)?);
+    let mut config = Config::parse(&name, &text, Path::new(""))?;
+    let pki = new.dir.clone().unwrap_or_else(|| access.config.with_file_name("pki"));
+    let (certificate, key) = Authority::open(&pki)?.issue_node(*id, &host)?;
+    let files = [
+        (name, text, 0o644),
+        ("pki/ca.crt".into(), std::fs::read_to_string(pki.join("ca.crt"))?, 0o644),
+        (format!("pki/node-{id}.crt"), certificate, 0o644),
+        (format!("pki/node-{id}.key"), key, 0o600),
+    ];
+    let archive =
+        new.output.clone().unwrap_or_else(|| access.config.with_file_name(format!("node-{id}.tar")));
+    write_archive(&archive, &files)
+        .with_context(|| format!("writing {} (see --output)", archive.display()))?;
+
+    let data_dir = config.node.data_dir.clone();
+    let named = config.paths().filter(|path| **path != data_dir).map(|path| path.display().to_string());
+    let missing = named.filter(|path| !files.iter().any(|(name, ..)| name == path)).collect();
+    print_steps(new, &archive, &missing, &join_commands(&own, replaced.map(|peer| peer.id)));
+    Ok(())
+}
+
+/// Asks the cluster for its members, because the node file's list may be out of date.
+fn members(access: &Access) -> anyhow::Result<Vec<PeerSection>> {
+    let status = ask(access, &Request::Status, true)?.pop().context("no status")?;
+    let peer = |node: &Value| {
+        let fields = ["id", "address", "admin", "placement"].map(|key| (key, node[key].clone()));
+        Ok(serde_json::from_value(Value::from_iter(fields))?)
+    };
+    status["nodes"].as_array().into_iter().flatten().map(peer).collect()
+}
+
+fn placement(new: &NewNode, members: &[PeerSection]) -> anyhow::Result<PlacementLabels> {
+    let config = Config::load(&new.access.config)?;
+    let model = new.in_place_of.unwrap_or(config.node.id);
+    let found = members.iter().chain(&config.cluster.peers).find(|peer| peer.id == model);
+    let found = found.with_context(|| {
+        format!("--in-place-of {model}: no such node; give --power and --network instead")
+    })?;
+    let PlacementLabels { datacenter, power, network } = found.placement.clone();
+    Ok(PlacementLabels {
+        datacenter,
+        power: new.power.clone().unwrap_or(power),
+        network: new.network.clone().unwrap_or(network),
+    })
+}
+
+/// Writes a private tar archive of names, contents and modes. Leaves no partial file.
+fn write_archive(path: &Path, files: &[(String, String, u32)]) -> std::io::Result<()> {
+    let mut archive = tar::Builder::new(Vec::new());
+    for (name, text, mode) in files {
+        let mut header = tar::Header::new_ustar();
+        header.set_size(text.len() as u64);
+        header.set_mode(*mode);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_mtime(clock::unix_s());
+        archive.append_data(&mut header, name, text.as_bytes())?;
+    }
+    let bytes = archive.into_inner()?;
+    let mut file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    file.write_all(&bytes).inspect_err(|_| drop(std::fs::remove_file(path)))
+}
+
+fn join_commands(own: &PeerSection, replaced: Option<u64>) -> Vec<String> {
+    let PeerSection { id, address, admin, placement: labels } = own;
+    let [address, admin, power, network, datacenter] =
+        [address, admin, &labels.power, &labels.network, &labels.datacenter].map(|word| shell_word(word));
+    let add = format!(
+        "holdfast cluster add {id} --address {address} --admin {admin} --power {power} --network {network} --datacenter {datacenter}"
+    );
+    replaced.map(|id| format!("holdfast cluster remove {id}")).into_iter().chain([add]).collect()
+}
+
+fn shell_word(text: &str) -> String {
+    match text.chars().all(|c| c.is_alphanumeric() || "-_.:/".contains(c)) {
+        true => text.into(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}
+
+fn print_steps(new: &NewNode, archive: &Path, missing: &BTreeSet<String>, commands: &[String]) {
+    let NewNode { id, host, .. } = new;
+    if new.access.json {
+        let file = archive.to_string_lossy();
+        return println!(
+            "{}",
+            json!({ "id": id, "file": file, "also_needs": missing, "commands": commands })
+        );
+    }
+    println!("wrote {}; it holds the private key of node {id}\n", archive.display());
+    println!("On {host}, in the directory for the node file:");
+    println!("  tar xf {}", shell_word(&archive.file_name().unwrap_or_default().to_string_lossy()));
+    println!("  # review hostname, listen and bind in node-{id}.toml");
+    missing.iter().for_each(|file| println!("  # provide {file}, which is not in the archive"));
+    println!("  holdfast run --config node-{id}.toml\n\nThen here:");
+    commands.iter().for_each(|command| println!("  {command}"));
+}
