@@ -190,6 +190,9 @@ impl AdminClient {
             read_answer(stream, &context, each).await
         };
         answered.await.map_err(|e: anyhow::Error| match e.downcast_ref::<RequestFailed>() {
+            None if is_identity_refused(&e) => anyhow::anyhow!(
+                "{e:#}: your identity has expired or is from another authority; ask for a new one"
+            ),
             // The request was sent and may have been carried out.
             None if request.changes() => RequestFailed(RequestError {
                 text: format!("{e:#}: whether it was done is not known"),
@@ -200,6 +203,14 @@ impl AdminClient {
             _ => e,
         })
     }
+}
+
+/// Returns true if the node refused the client's certificate. TLS 1.3 reports that at the first read.
+fn is_identity_refused(error: &anyhow::Error) -> bool {
+    use rustls::AlertDescription::{CertificateExpired, UnknownCA};
+    let tls =
+        error.downcast_ref::<std::io::Error>().and_then(|io| io.get_ref()?.downcast_ref::<rustls::Error>());
+    matches!(tls, Some(rustls::Error::AlertReceived(CertificateExpired | UnknownCA)))
 }
 
 /// Adds the remedy to a handshake error that the node's certificate caused.

@@ -33,5 +33,7 @@ pub(super) async fn answer(
     request: PkiRequest,
     items: &Items,
 ) -> Result<(), OperationError> {
-    send(items, json!(operations.pki.ask(request).await?)).await
+    let mut state = operations.pki.ask(request).await?;
+    state.revoked = operations.revocations().into_iter().map(|r| (r.name, r.until_unix_ms)).collect();
+    send(items, json!(state)).await
 }

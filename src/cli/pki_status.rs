@@ -111,7 +111,9 @@ fn rows(directory: &Directory, nodes: &[(u64, &NodePki)]) -> anyhow::Result<Vec<
     issuers.extend(directory.certificates(RETIRED_FILE)?);
     rows.extend(nodes.iter().flat_map(|(id, node)| node_rows(*id, node, &issuers)));
     for file in directory.operators() {
-        let note = format!("role {}, {}", file.operator.role, file.path.display());
+        let is_revoked = nodes.iter().any(|(_, node)| node.has_revoked(&file.operator));
+        let rights = if is_revoked { "revoked".into() } else { format!("role {}", file.operator.role) };
+        let note = format!("{rights}, {}", file.path.display());
         rows.push(Row::of("operator", file.operator.name, &file.certificate, &issuers, note));
     }
     Ok(rows)

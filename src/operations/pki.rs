@@ -10,6 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::error::OperationError;
 use crate::config::installed::Port;
 use crate::tls::certificate::Certificate;
+use crate::tls::operator::Operator;
 use crate::tls::x509::X509;
 
 /// Most certificates signed in advance that a node keeps for one port.
@@ -64,6 +65,8 @@ pub struct NodePki {
     pub reload_error: Option<String>,
     /// The members' admin addresses; empty while the node is waiting.
     pub members: BTreeMap<u64, String>,
+    /// For each revoked operator, the last time of issue that is refused, in Unix milliseconds.
+    pub revoked: BTreeMap<String, u64>,
     /// The last entry that the node has applied, which tells how recent `members` is.
     pub applied_index: Option<u64>,
 }
@@ -91,6 +94,11 @@ impl PortPki {
 }
 
 impl NodePki {
+    /// Returns true if the node knows that the certificate of `operator` is revoked.
+    pub fn has_revoked(&self, operator: &Operator) -> bool {
+        self.revoked.get(&operator.name).is_some_and(|until| operator.issued_unix_ms <= *until)
+    }
+
     /// Lists the ports that have a certificate file of their own.
     pub fn identities(&self) -> impl Iterator<Item = &PortPki> {
         self.ports.iter().filter(|port| !port.is_shared)

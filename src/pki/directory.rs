@@ -7,6 +7,7 @@ use anyhow::{Context, bail};
 use super::event::{Event, Progress};
 use crate::clock;
 use crate::config::Config;
+use crate::operations::pki::NodePki;
 use crate::tls::cluster_ca::{Authority, RETIRED_FILE, VALID_DAYS};
 use crate::tls::operator::Operator;
 use crate::tls::pem_file;
@@ -53,7 +54,12 @@ impl OperatorFile {
     }
 
     /// Replaces certificate and key. The first time of issue is kept, so a revocation still holds.
-    pub(super) fn renew(&self, signer: &Signer, progress: Progress<'_>) -> anyhow::Result<()> {
+    pub(super) fn renew(
+        &self,
+        signer: &Signer,
+        nodes: &[NodePki],
+        progress: Progress<'_>,
+    ) -> anyhow::Result<()> {
         let OperatorFile { path, operator, .. } = self;
         let (certificate, key) =
             signer.authority.issue(operator.certificate_names(), &operator.name, VALID_DAYS)?;
@@ -62,6 +68,7 @@ impl OperatorFile {
             name: operator.name.clone(),
             role: operator.role.to_string(),
             file: path.clone(),
+            revoked: nodes.iter().any(|node| node.has_revoked(operator)),
             expires_unix_s: X509::try_from(certificate)?.validity().until,
         });
         Ok(())
@@ -107,7 +114,7 @@ impl Directory {
         if !is_due || !signer.may_replace(&own.certificate) {
             return Ok(false);
         }
-        own.renew(signer, progress).map(|()| true)
+        own.renew(signer, &[], progress).map(|()| true)
     }
 
     /// Updates `node-ID.crt`, if the directory has it and it is for the key of `current`.

@@ -18,7 +18,7 @@ pub(crate) enum Event {
     Step { number: usize, of: usize, title: String },
     Renewed { node: u64, port: Port, expires_unix_s: i64, renews_until_unix_s: Option<i64>, new_key: bool },
     Starting { node: u64 },
-    Operator { name: String, role: String, file: PathBuf, expires_unix_s: i64 },
+    Operator { name: String, role: String, file: PathBuf, expires_unix_s: i64, revoked: bool },
     Trusts { node: u64, authorities: Vec<String> },
     Failed { node: u64, why: String },
     Note { text: String },
@@ -37,6 +37,7 @@ impl fmt::Display for Event {
                 renews_until_unix_s.map_or(Ok(()), |end| write!(f, "; renews itself until {}", date(end)))
             }
             Event::Starting { node } => write!(f, "node {node}: was waiting for this, and starts now"),
+            Event::Operator { file, revoked: true, .. } => write!(f, "{}: stays revoked", file.display()),
             Event::Operator { role, file, expires_unix_s, .. } => {
                 write!(f, "{}: renewed until {}, role {role}", file.display(), date(*expires_unix_s))
             }
@@ -53,7 +54,7 @@ impl fmt::Display for Event {
             ),
             Event::Rotated { authority, dir } => write!(
                 f,
-                "done: the authority is {authority}. Back up {}.\n\
+                "done: the authority is {authority}. Back up the directory {}.\n\
                  Operators and monitoring now need their new files and ca.crt from there.",
                 dir.display()
             ),

@@ -41,12 +41,13 @@ pub(crate) fn renew(
     let renewal = Renewal { directory, members: &members, signer: &signer, terms, progress };
     let failed = each_node(&survey, progress, &|id, node| renewal.node(id, node));
     if only.is_none() && failed.len() < survey.len() {
+        let nodes: Vec<NodePki> = survey.into_values().flatten().collect();
         let files = directory.operators().into_iter().skip(usize::from(is_identity_new));
         for file in files.filter(|file| signer.may_replace(&file.certificate)) {
-            file.renew(&signer, progress)?;
+            file.renew(&signer, &nodes, progress)?;
         }
     }
-    ensure!(failed.is_empty(), "not renewed: {}; mend that and run the command again", failed.join(", "));
+    ensure!(failed.is_empty(), "not renewed: {}; fix that and run the command again", failed.join(", "));
     Ok(())
 }
 

@@ -71,15 +71,18 @@ pub(crate) fn rotate(directory: &Directory, options: Options, progress: Progress
     step(1, &format!("{verb} authority {next}, which replaces {old}"));
     rotation.prepare_directory()?;
     step(2, "make the nodes trust it");
-    rotation.trust()?;
+    let mut members = Members::connect(directory)?;
+    let survey = members.survey();
+    rotation.trust(&members, &survey)?;
     step(3, "reissue the operators' certificates");
-    rotation.reissue_operators()?;
+    rotation.reissue_operators(survey)?;
     if options.pause {
         progress(Event::Paused { dir });
         return Ok(());
     }
     step(4, "reissue the nodes' certificates");
-    let mut members = Members::connect(directory)?;
+    // The old identity stops working at step 5.
+    members = Members::connect(directory)?;
     rotation.reissue_nodes(&mut members)?;
     step(5, &format!("retire authority {old}"));
     rotation.retire(&mut members)?;
@@ -122,7 +125,12 @@ impl<'a> Rotation<'a> {
         let mut certificates = X509::read_all(file)?.into_iter();
         let old = certificates.next().filter(|old| old != next.certificate());
         let old = old.with_context(|| format!("{} was not written by `pki rotate-ca`", file.display()))?;
-        let new_keys = terms.new_keys || pem_file::read(file)?.contains(NEW_KEYS_LINE);
+        let new_keys = pem_file::read(file)?.contains(NEW_KEYS_LINE);
+        // The new authority may already have certified an old key.
+        ensure!(
+            new_keys || !terms.new_keys,
+            "the unfinished rotation keeps the keys; finish it without --new-keys, then begin another"
+        );
         let (endorsement, terms) = (certificates.nth(1), Terms { new_keys, ..terms });
         Ok(Rotation { directory, old, next, endorsement, terms, progress })
     }
@@ -167,7 +175,7 @@ impl<'a> Rotation<'a> {
         });
         ensure!(
             failed.is_empty(),
-            "the rotation waits for {}, and mail is not affected. Mend that, or use `cluster remove` \
+            "the rotation waits for {}. Fix that, or use `cluster remove` \
              for a lost node; then run `holdfast pki rotate-ca` again",
             failed.join(", ")
         );
@@ -187,9 +195,8 @@ impl<'a> Rotation<'a> {
         Ok(())
     }
 
-    fn trust(&self) -> anyhow::Result<()> {
-        let mut members = Members::connect(self.directory)?;
-        self.on_all(&members.survey(), &|id, node| {
+    fn trust(&self, members: &Members, survey: &Survey) -> anyhow::Result<()> {
+        self.on_all(survey, &|id, node| {
             if !self.lacks_trust(node) {
                 return self.report_trust(id, node);
             }
@@ -201,12 +208,13 @@ impl<'a> Rotation<'a> {
         })
     }
 
-    fn reissue_operators(&self) -> anyhow::Result<()> {
+    fn reissue_operators(&self, survey: Survey) -> anyhow::Result<()> {
         pem_file::replace(&self.directory.path.join("ca.key"), &self.next.key_pem(), 0o600)?;
         let signer = self.directory.signer()?;
+        let nodes: Vec<NodePki> = survey.into_values().flatten().collect();
         let mut files = self.directory.operators();
         files.retain(|file| file.certificate.is_signed_by(&self.old));
-        files.iter().try_for_each(|file| file.renew(&signer, self.progress))
+        files.iter().try_for_each(|file| file.renew(&signer, &nodes, self.progress))
     }
 
     fn reissue_nodes(&self, members: &mut Members) -> anyhow::Result<()> {

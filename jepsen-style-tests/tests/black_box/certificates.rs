@@ -152,7 +152,8 @@ fn renewal_and_an_interrupted_rotation_cost_no_mail() {
         assert_ne!(shown(&nodes, "serial"), serial);
         assert_eq!(column(&nodes, "cluster", "state"), ["expiring", "valid", "valid"]);
         wait_check(&nodes, 2);
-        run(&nodes, "pki renew --all", 0);
+        assert!(run(&nodes, "pki renew --all", 0).contains("operator-gone.pem: stays revoked"));
+        run(&nodes, "trace r@test.example --limit 1 --receipt old.json", 0);
         wait_check(&nodes, 0);
         assert_spread();
         assert_eq!(shown(&nodes, "pubkey"), key);
@@ -180,6 +181,10 @@ fn renewal_and_an_interrupted_rotation_cost_no_mail() {
     for kind in ["cluster", "operator"] {
         assert_eq!(column(&nodes, kind, "authority"), vec![new[0].clone(); 3]);
     }
+    run(&nodes, "trace r@test.example --limit 1 --receipt new.json", 0);
+    run(&nodes, "receipt verify old.json", 0);
+    run(&nodes, "receipt verify new.json --ca pki/ca.crt", 0);
+    assert!(run(&nodes, "audit", 0).contains("pki rotate-ca: retire"));
     run(&nodes, "status --identity old.pem", 1);
     assert!(run(&nodes, "status --identity pki/operator-gone.pem", 1).contains("revoked"));
     run(&nodes, "pki status --identity pki/operator-support.pem", 0);
@@ -197,6 +202,7 @@ fn a_rotation_waits_for_an_absent_node_in_a_shared_directory() {
         nodes.stop(away);
         assert!(run(&nodes, "pki rotate-ca", 1).contains(&format!("waits for node {away}")));
         assert!(run(&nodes, "pki status", 0).contains("unfinished"));
+        assert!(run(&nodes, "pki rotate-ca --new-keys", 1).contains("keeps the keys"));
         restart_all(&mut nodes);
         assert_eq!(column(&nodes, "cluster", "id"), before);
         run(&nodes, next, 0);
@@ -240,7 +246,7 @@ fn a_separate_admin_authority_and_one_without_its_key_are_replaced() {
 /// Replaces a certificate in `pki/` by one with the same names and key that expired in 2021.
 fn expire(nodes: &Nodes, certificate: &str, key: &str) {
     let script = format!(
-        "printf '[c]\\ndatabase=index\\npolicy=p\\ncopy_extensions=copy\\n[p]\\ncommonName=supplied\\n' >ca.cnf
+        "printf '[c]\\ndatabase=index\\nserial=serial\\npolicy=p\\ncopy_extensions=copy\\n[p]\\ncommonName=supplied\\n' >ca.cnf
          : >index
          openssl pkey -in pki/{key} -out key
          openssl x509 -x509toreq -copy_extensions copy -in pki/{certificate} -signkey key -out request
