@@ -16,7 +16,7 @@ use crate::admin::api::Request;
 use crate::clock;
 use crate::config::template::Template;
 use crate::config::{Config, PeerSection, PlacementLabels};
-use crate::tls::cluster_ca::Authority;
+use crate::tls::cluster_ca::{Authority, write_new};
 
 #[derive(Args)]
 pub(super) struct NewNode {
@@ -53,7 +53,11 @@ pub(super) fn run(new: &NewNode) -> anyhow::Result<()> {
     };
     ensure!(port.is_none(), "--host {}: leave the port out; ports come from the node file", new.host);
     let mut peers = members(access)?;
-    let highest = peers.iter().map(|peer| peer.id).chain(new.in_place_of).max().unwrap_or(0);
+    let pki = new.dir.clone().unwrap_or_else(|| access.config.with_file_name("pki"));
+    // Removed nodes leave their certificate, or their line in the node file.
+    let issued = (1..=255).filter(|id| pki.join(format!("node-{id}.crt")).exists());
+    let listed = Config::load(&access.config)?.cluster.peers;
+    let highest = peers.iter().chain(&listed).map(|peer| peer.id).chain(issued).max().unwrap_or(0);
     ensure!(*id > highest, "ids are never used again: take {} or higher", highest + 1);
     let template = Template::new(&std::fs::read_to_string(&access.config)?, *id, &host)?;
     let own = template.peer(placement(new, &peers)?);
@@ -64,18 +68,18 @@ pub(super) fn run(new: &NewNode) -> anyhow::Result<()> {
 
     let (name, text) = (format!("node-{id}.toml"), template.node_file(&peers)?);
     let mut config = Config::parse(&name, &text, Path::new(""))?;
-    let pki = new.dir.clone().unwrap_or_else(|| access.config.with_file_name("pki"));
     let (certificate, key) = Authority::open(&pki)?.issue_node(*id, &host)?;
     let files = [
         (name, text, 0o644),
         ("pki/ca.crt".into(), std::fs::read_to_string(pki.join("ca.crt"))?, 0o644),
-        (format!("pki/node-{id}.crt"), certificate, 0o644),
+        (format!("pki/node-{id}.crt"), certificate.clone(), 0o644),
         (format!("pki/node-{id}.key"), key, 0o600),
     ];
     let archive =
         new.output.clone().unwrap_or_else(|| access.config.with_file_name(format!("node-{id}.tar")));
     write_archive(&archive, &files)
         .with_context(|| format!("writing {} (see --output)", archive.display()))?;
+    write_new(&pki.join(format!("node-{id}.crt")), &certificate, 0o644)?;
 
     let data_dir = config.node.data_dir.clone();
     let named = config.paths().filter(|path| **path != data_dir).map(|path| path.display().to_string());

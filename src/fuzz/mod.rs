@@ -92,7 +92,9 @@ fn run(name: &str, reader: Reader, corpus: &str) {
         reader(&plain(&input));
         return;
     }
-    let inputs = std::env::var("HOLDFAST_FUZZ").ok().and_then(|text| text.parse().ok()).unwrap_or(INPUTS);
+    // A mailbox file is parsed once for each separator.
+    let usual = if name == "mailbox_files" { INPUTS / 20 } else { INPUTS };
+    let inputs = std::env::var("HOLDFAST_FUZZ").ok().and_then(|text| text.parse().ok()).unwrap_or(usual);
     let seed = std::env::var("HOLDFAST_SEED").ok().and_then(|text| text.parse().ok());
     let seed = seed.unwrap_or_else(|| crate::clock::unix_s() / 86_400);
     let began = Instant::now();

@@ -115,7 +115,7 @@ fn p1_one_archive_and_the_printed_commands_replace_a_node() {
     let new = "node new 4 --host 127.0.0.1 --in-place-of 3";
     let printed = run(&nodes, new).unwrap();
     println!("{printed}");
-    assert_refused(&nodes, new, "node-4.tar");
+    assert_refused(&nodes, new, "take 5 or higher");
     assert_eq!(nodes.dir().join("node-4.tar").metadata().unwrap().permissions().mode() & 0o077, 0);
     let tar = |args: &[&str]| {
         String::from_utf8(Command::new("tar").args(args).current_dir(nodes.dir()).output().unwrap().stdout)
