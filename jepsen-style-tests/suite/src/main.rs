@@ -26,11 +26,11 @@ use crate::process::{Finished, Running};
 const USAGE: &str = "\
 Usage: cargo suite [OPTIONS] [FILTER...]
 
-Runs all quick tests and today's turn of the long ones. With filters, runs every
-test whose name contains one of them.
+Runs all quick tests. With filters, runs every test whose name contains one of them.
 
-  --all           run every turn of the long tests
-  --turn N        run this turn instead of today's
+  --today         add today's turn of the long tests, as CI does
+  --turn N        add this turn
+  --all           add every turn
   --list          print the chosen tests and run nothing
   --no-capture    run one test at a time and show its output
   --no-timeout    let a test run for as long as it takes
@@ -68,6 +68,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Options, String> {
     while let Some(arg) = args.next() {
         match arg.as_str() {
             "--all" => options.all = true,
+            "--today" => options.turn = Some(todays_turn()),
             "--list" => options.list = true,
             "--no-capture" => options.no_capture = true,
             "--no-timeout" => options.no_timeout = true,
@@ -80,6 +81,11 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Options, String> {
     Ok(options)
 }
 
+/// Turn 1 is Monday; the epoch began on a Thursday.
+fn todays_turn() -> u64 {
+    (SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() / 86_400 + 3) % TURNS + 1
+}
+
 fn run(options: &Options) -> Result<ExitCode, Box<dyn Error>> {
     let started = Instant::now();
     let own_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -88,14 +94,13 @@ fn run(options: &Options) -> Result<ExitCode, Box<dyn Error>> {
     let mut jobs = plan.jobs(discover::tests(root, options.profile.as_deref())?)?;
     let build_time = started.elapsed();
 
-    let today = SystemTime::UNIX_EPOCH.elapsed()?.as_secs() / 86_400;
-    // Turn 1 is Monday; the epoch began on a Thursday.
-    let turn = options.turn.unwrap_or((today + 3) % TURNS + 1);
     let mut postponed = 0;
     if !options.filters.is_empty() {
         jobs.retain(|job| options.filters.iter().any(|filter| job.name().contains(filter)));
     } else if !options.all {
-        postponed = jobs.extract_if(.., |job| !job.runs_in(turn)).count();
+        postponed = jobs
+            .extract_if(.., |job| !options.turn.map_or(job.turn.is_none(), |turn| job.runs_in(turn)))
+            .count();
     }
     if jobs.is_empty() {
         return Err("no test has such a name; `cargo suite --all --list` prints them".into());
@@ -108,9 +113,8 @@ fn run(options: &Options) -> Result<ExitCode, Box<dyn Error>> {
     let finished = run_jobs(jobs, options)?;
     print!("{}", summary::text(&finished, build_time, started.elapsed() - build_time));
     if postponed > 0 {
-        println!(
-            "Turn {turn} of {TURNS}: {postponed} long tests run on other days, or with `cargo suite --all`."
-        );
+        let turn = options.turn.map(|turn| format!("Turn {turn} of {TURNS}: ")).unwrap_or_default();
+        println!("{turn}{postponed} long tests were left out; `cargo suite --all` runs them too.");
     }
     Ok(ExitCode::from(u8::from(finished.iter().any(Finished::failed))))
 }
