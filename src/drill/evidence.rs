@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
@@ -60,8 +60,7 @@ async fn search(
 ) -> anyhow::Result<SearchResult> {
     let deadline = clock::after(limit);
     let erase_by = loop {
-        let view: NodeView =
-            serde_json::from_value(link.ask(id, DrillAction::Poll).await.context("no answer")?)?;
+        let view: NodeView = serde_json::from_value(link.ask(id, DrillAction::Poll).await?)?;
         if view.applied >= applied {
             break clock::after(Duration::from_millis(view.erase_within_ms));
         }

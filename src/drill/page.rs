@@ -68,8 +68,9 @@ fn verdict(summary: &Summary) -> Markup {
                 p {
                     "The cluster accepted " (summary.figures.accepted)
                     " test messages, delivered all of them, and kept no copy."
+                    @if summary.figures.twice > 0 { " Of these, " (summary.figures.twice) " arrived twice." }
                     @if let Some(ms) = summary.figures.longest_wait_ms {
-                        " No sender at a working node waited longer than " (time(ms)) "."
+                        " No sender at a living node waited longer than " (time(ms)) "."
                     }
                 }
             } @else if summary.verdict == Verdict::Broken || summary.interrupted.is_none() {
@@ -94,6 +95,9 @@ fn plots(summary: &Summary) -> Markup {
         h2 { "What happened" }
         (plot::node_states(summary))
         (plot::curves(summary, "Test messages a second", &flow, count))
+        @if summary.faults.iter().any(|fault| !fault.nodes.is_empty()) {
+            p.note { "The rate is lower while a node is out, because the drill does not redirect its share." }
+        }
         (plot::curves(summary, "Longest wait of a sender at a living node", &waits, time))
         (plot::curves(summary, "Messages in the queue, customers' mail included", &queued, count))
     }
@@ -156,7 +160,11 @@ fn nodes(summary: &Summary) -> Markup {
                 }
                 @for node in &summary.nodes {
                     tr {
-                        td { (node.id) span.muted { " · power " (node.power) ", network " (node.network) } }
+                        td {
+                            b { (node.id) }
+                            span.muted { "power " (node.power) }
+                            span.muted { "network " (node.network) }
+                        }
                         td.number { (node.accepted) }
                         td.number { (node.refused + node.failed) }
                         td.number {

@@ -19,7 +19,7 @@ use crate::admin::drill::DrillAction;
 use crate::operations::drill::state::Fault;
 
 /// Longest time of undisturbed traffic before and after the fault.
-const BASELINE: Duration = Duration::from_secs(5);
+const BASELINE: Duration = Duration::from_secs(3);
 /// Time without an answer from any node after which the nodes have healed and the drill gives up.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -105,7 +105,7 @@ async fn show_progress(journal: &Journal) -> Infallible {
         // A prompt stays the last line.
         if history.events.last().is_none_or(|event| !event.text.starts_with("ACTION")) {
             let accepted = history.sent.iter().filter(|sent| sent.is_accepted()).count();
-            journal.progress(&format!("{accepted} accepted, {} delivered", history.received.len()));
+            journal.progress(&format!("so far {accepted} accepted, {} arrivals", history.received.len()));
         }
     }
 }

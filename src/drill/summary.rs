@@ -58,7 +58,7 @@ pub(super) struct Series {
     pub(super) step_ms: u64,
     pub(super) accepted: Vec<u64>,
     pub(super) delivered: Vec<u64>,
-    /// The longest wait that began at a living node.
+    /// The longest wait that ended at a living node.
     pub(super) wait_ms: Vec<u64>,
     /// The most messages in the whole queue.
     pub(super) queued: Vec<u64>,
@@ -84,15 +84,23 @@ impl Series {
         };
         let accepted = history.sent.iter().filter(|sent| sent.is_accepted());
         let serving = history.samples.iter().filter(|sample| sample.state.is_serving());
+        // Counts are raised by one, so that 0 marks a step without a poll, which repeats the last.
+        let mut queued =
+            fold(&mut serving.map(|sample| (sample.at_ms, sample.waiting.saturating_add(1))), u64::max);
+        let mut last = 0;
+        for point in &mut queued {
+            last = point.checked_sub(1).unwrap_or(last);
+            *point = last;
+        }
         Series {
             step_ms,
             accepted: fold(&mut accepted.map(|sent| (sent.ended_ms, 1)), u64::saturating_add),
             delivered: fold(&mut history.received.iter().map(|copy| (copy.at_ms, 1)), u64::saturating_add),
             wait_ms: fold(
-                &mut history.at_living_nodes().iter().map(|sent| (sent.begun_ms, sent.wait_ms())),
+                &mut history.at_living_nodes().iter().map(|sent| (sent.ended_ms, sent.wait_ms())),
                 u64::max,
             ),
-            queued: fold(&mut serving.map(|sample| (sample.at_ms, sample.waiting)), u64::max),
+            queued,
         }
     }
 

@@ -16,6 +16,7 @@ use crate::deliver::host::next_hop::pending_under;
 use crate::queue::MessageId;
 use crate::queue::answer::CommandResult;
 use crate::queue::command::Command;
+use crate::queue::drill_domain;
 use crate::queue::tables::routes::{Route, RouteChange, TlsMin, TlsPolicy, required_level};
 use crate::smtp::address::is_domain;
 use crate::sync::lock;
@@ -154,6 +155,9 @@ impl Operations {
     /// If the route would be invalid, or the change cannot be committed from this node.
     pub async fn set_route(&self, domain: &str, update: &RouteUpdate) -> Result<RouteSet, OperationError> {
         let domain = route_name(domain)?;
+        if drill_domain::is_reserved(&domain) {
+            return Err(OperationError::Invalid(format!("`{domain}` is reserved for `holdfast drill`")));
+        }
         let deadline = clock::after(READ_TIMEOUT);
         let _turn = self.route_set_lock.lock().await;
         let (mut proposed, mut unknown) = (None, None);

@@ -172,7 +172,7 @@ fn run_beside_a_customer(cases: &[(&str, &str, usize, bool)]) {
         let mut client = Client::connect(1, &nodes.smtp(1)).expect("node 1 serves");
         history.push(client.transact(name, &["r"], &message(name, 900)));
         drop(client);
-        let mut drill = Drill::start(&nodes, &format!("{name} --for 500ms"));
+        let mut drill = Drill::start(&nodes, &format!("{name} --for 500ms --rate 15"));
         drill.wait_for(line);
         assert_eq!(drill.is_kept(&nodes)["after"]["waiting"], history.len());
         assert_eq!(count_logged(&nodes, "serving node="), started + starts, "{name}");
@@ -240,7 +240,7 @@ fn an_interrupted_drill_heals_and_leaves_nothing() {
         ("isolate-leader", "isolate", "-INT"),
         ("full-disk", "full-disk", "clean"),
     ] {
-        let mut drill = Drill::start(&nodes, &format!("{words} --for 10m"));
+        let mut drill = Drill::start(&nodes, &format!("{words} --for 10m --rate 9"));
         drill.wait_for("the other nodes accept and deliver");
         let has_healed = || count_logged(&nodes, &format!("fault {fault} has ended")) > 0;
         assert!(!has_healed());
@@ -261,6 +261,15 @@ fn an_interrupted_drill_heals_and_leaves_nothing() {
         wait_for("the drill's route to go", PATIENCE, || routes(&nodes).is_empty());
         nodes.wait_drained(PATIENCE);
     }
+    // Abandoned mail is removed, and never follows the default route.
+    let customer = Customer::start_at(&format!("{}:0", Hosts::OUTSIDE));
+    nodes.route("*", customer.address());
+    let mut drill = Drill::start(&nodes, "customer-outage --for 10m");
+    drill.wait_for("FAULT");
+    wait_for("mail to pile up", PATIENCE, || nodes.queued() > Some(10));
+    drill.signal("-KILL");
+    nodes.wait_drained(PATIENCE);
+    assert_eq!((customer.connections(), routes(&nodes).lines().count()), (0, 1));
 }
 
 #[test]
@@ -297,6 +306,7 @@ fn an_own_drill_runs_alone_and_admits_no_stranger() {
     sinks[1 - winner].is_refused("another drill");
     let (sink, dir) = (&mut sinks[winner], ["a", "b"][winner]);
     sink.wait_for("ready");
+    assert!(!nodes.ask(&["route", "set", &sink.domain(), "--to", "10.99.0.254"]).status.success());
     let mut stranger = Client::connect(1, &nodes.smtp(1)).unwrap();
     assert_eq!(stranger.say("MAIL FROM:<>\r\n").unwrap(), 250);
     for local in ["drill", "postmaster"] {
@@ -326,9 +336,14 @@ fn deliberate_defects_make_the_verdict_broken() {
     else {
         return;
     };
-    let mut drill = Drill::start(&nodes, "customer-outage --for 6s");
-    drill.wait_for("FAULT");
-    wait_for("mail to pile up", PATIENCE, || nodes.queued() > Some(20));
+    let mut sink = Drill::start(&nodes, "sink own --sink 2526");
+    sink.wait_for("ready");
+    let send = || Drill::start(&nodes, "send own --for 1s").finish(0)["accepted"].clone();
+    let delivered = send();
+    nodes.wait_drained(PATIENCE);
+    let closed = "table ip sink { chain in { type filter hook input priority 0; tcp dport 2526 reject with tcp reset; }; }";
+    assert!(Command::new("nft").arg(closed).status().unwrap().success());
+    let lost = send();
     for node in [1, 3] {
         let copy = Command::new("sh")
             .args(["-c", "mkdir old && cp segment-* old"])
@@ -336,10 +351,18 @@ fn deliberate_defects_make_the_verdict_broken() {
             .status();
         assert!(copy.unwrap().success());
     }
-    let removal = nodes.insist(&["queue", "remove", "--to-domain", &drill.domain(), "--yes"]);
+    wait_for("the mail to vanish", PATIENCE, || {
+        nodes.ask(&["queue", "remove", "--all", "--yes"]);
+        nodes.queued() == Some(0)
+    });
+    let mut drill = Drill::start(&nodes, "judge own");
     let result = drill.finish(1);
-    assert_eq!(with_verdict(&result, "broken"), ["no_loss", "erasure"], "{removal:?}");
-    assert!(result["verdict"] == "broken" && result["lost"] == result["after"]["removed"]);
+    assert_eq!(with_verdict(&result, "broken"), ["no_loss", "erasure"]);
+    assert_eq!(
+        [&result["delivered"], &result["lost"], &result["after"]["removed"]],
+        [&delivered, &lost, &lost]
+    );
+    assert_eq!(result["verdict"], "broken");
     // Node 3's copies are encrypted with a key that it still has.
     assert!([0, 2].iter().all(|n| result["nodes"][n]["search"]["readable"].as_u64() > Some(0)));
     assert!(drill.report(&result).contains("A promise was broken"));

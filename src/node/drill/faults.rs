@@ -15,7 +15,7 @@ use super::helpers::{exec_node, stop_signal};
 use super::lifeline::Lifeline;
 use crate::config::Config;
 use crate::node::signals::Signals;
-use crate::node::{at_rest_keys, tls};
+use crate::node::{at_rest_keys, file_system, tls};
 use crate::operations::Operations;
 use crate::operations::drill::state::{Fault, FaultAction, FaultOrder};
 
@@ -80,10 +80,11 @@ fn check(fault: Fault, file: &Path) -> anyhow::Result<()> {
     let config = Config::load(file).context(WOULD_NOT_START)?;
     ensure!(
         config.drill.allow_faults,
-        "allows no faults: set `allow_faults = true` under [drill] in its {}",
+        "allows no faults: set `allow_faults = true` under [drill] in {}",
         file.display()
     );
     if matches!(fault, Fault::Crash | Fault::Restart) {
+        file_system::check(&config).context(WOULD_NOT_START)?;
         tls::peer_tls(&config, &[]).context(WOULD_NOT_START)?;
         tls::admin_tls(&config).context(WOULD_NOT_START)?;
         at_rest_keys::keyring(&config.storage.key_file).context(WOULD_NOT_START)?;

@@ -22,7 +22,7 @@ pub const BEAT: Duration = Duration::from_millis(500);
 /// Longest fault, whatever the order says.
 pub const FAULT_MAX: Duration = Duration::from_mins(35);
 /// Silence that ends a fault.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
+const SILENCE_MAX: Duration = Duration::from_secs(4);
 const GREETING_BYTES_MAX: u64 = 512;
 
 /// The node's end of a lifeline.

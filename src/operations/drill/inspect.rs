@@ -26,7 +26,7 @@ static BOOT_ID: LazyLock<Option<String>> =
 /// One node's own state.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NodeView {
-    /// True if the node leads and has a quorum.
+    /// True if the node leads and may deliver.
     pub leads: bool,
     /// True if the node has recently heard of a quorum.
     pub has_quorum: bool,
@@ -92,7 +92,7 @@ impl Operations {
             (queue.ledger(), queue.totals().messages as u64)
         };
         NodeView {
-            leads: has_quorum && report.leader == Some(report.id),
+            leads: is_certain,
             has_quorum,
             term: report.term,
             applied: report.applied_index.unwrap_or(0),
@@ -153,7 +153,7 @@ impl Operations {
             )));
         }
         for gone in losses.iter().take(status.members.len()) {
-            let refuse = |why| OperationError::Refused(format!("without {} {why}", name_nodes(gone)));
+            let refuse = |why| OperationError::Refused(format!("without {}, {why}", name_nodes(gone)));
             self.cluster.can_do_without(gone).await.map_err(refuse)?;
         }
         Ok(())
