@@ -1,6 +1,7 @@
 //! Searches this node's trace journal and queue, and states what they hold.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -20,6 +21,8 @@ use crate::trace::statement::{Account, Custody, GapCause, Statement, Time, Waiti
 const QUEUE_SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest wait for the queue to be current, and again for pending erasures.
 const CUSTODY_TIMEOUT: Duration = Duration::from_secs(2);
+/// Pause between two looks at the membership.
+const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The result of a search on one node.
@@ -34,6 +37,19 @@ pub struct Matches {
 }
 
 impl Operations {
+    /// Journals removals of members for as long as the node runs, so that stories can name them.
+    pub async fn journal_members(self: Arc<Self>) {
+        loop {
+            self.note_members().await;
+            tokio::time::sleep(MEMBERS_INTERVAL).await;
+        }
+    }
+
+    async fn note_members(&self) {
+        let (journal, members) = (self.journal.clone(), self.cluster.members().into_keys().collect());
+        drop(holdfast_cluster::blocking(move || journal.note_members(members)).await);
+    }
+
     /// Finds the newest `limit` messages that match `query` and were active from `since` on.
     ///
     /// # Errors
@@ -103,6 +119,7 @@ impl Operations {
         let queued: Vec<_> = ids.iter().map(|id| self.queued_account(*id)).collect();
         let is_erased = queued.iter().all(Option::is_some)
             || wait_until(&|| self.cluster.own_report().erase_backlog == 0).await;
+        self.note_members().await;
         let journal = self.journal.clone();
         let (mut messages, coverage) =
             holdfast_cluster::blocking(move || journal.accounts(&ids)).await.map_err(interrupted)?;

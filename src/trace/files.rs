@@ -19,6 +19,8 @@ use super::statement::{Gap, GapCause, Time};
 use crate::config::trace::TraceSection;
 
 const CLOSED: &str = "closed";
+/// The file with the ids of the members last seen. It reveals removals across a restart.
+const MEMBERS: &str = "members";
 /// The name of a file while it is encrypted with a new key.
 const REWRITING: &str = "rewriting";
 /// Size at which a new file begins. A search holds one file in memory.
@@ -114,6 +116,7 @@ pub(super) struct Files {
     open: Option<File>,
     /// Gaps that are not on disk yet, at most one for each cause.
     pub(super) unwritten_gaps: Vec<Gap>,
+    members: Vec<u64>,
     last_batch: Time,
     unsynced_since: Option<Time>,
 }
@@ -143,6 +146,7 @@ impl Files {
         drop(fs::remove_file(dir.join(REWRITING)));
         let disk = dir.parent().and_then(|data| rustix::fs::statvfs(data).ok());
         let disk_bytes = disk.map(|disk| disk.f_blocks.saturating_mul(disk.f_frsize));
+        let members = fs::read(dir.join(MEMBERS)).ok().and_then(|json| serde_json::from_slice(&json).ok());
         let mut files = Files {
             dir,
             keys,
@@ -152,6 +156,7 @@ impl Files {
             list: list.into(),
             open: None,
             unwritten_gaps: gap.into_iter().collect(),
+            members: members.unwrap_or_default(),
             last_batch: now,
             unsynced_since: None,
         };
@@ -201,6 +206,25 @@ impl Files {
         }
         self.unwritten_gaps.push(gap);
         true
+    }
+
+    /// Records a gap for each earlier member that is not among `members`.
+    pub(super) fn note_members(&mut self, members: Vec<u64>, now: Time) {
+        if members == self.members || members.is_empty() {
+            return;
+        }
+        for node in std::mem::replace(&mut self.members, members) {
+            if !self.members.contains(&node) {
+                self.note_gap(Gap { from: Time(0), to: now, cause: GapCause::MemberLeft(node) });
+            }
+        }
+        self.append("", now);
+        self.sync(now);
+        if self.unwritten_gaps.is_empty()
+            && let Ok(file) = create(&self.dir.join(MEMBERS))
+        {
+            drop(serde_json::to_writer(file, &self.members));
+        }
     }
 
     fn write(&mut self, mut records: &str, now: Time) -> io::Result<()> {

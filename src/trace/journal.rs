@@ -70,6 +70,11 @@ impl Journal {
         lock(&self.writer).0.retention = retention;
     }
 
+    /// Records which nodes have left since the last call, also across a restart. Blocks.
+    pub fn note_members(&self, members: Vec<u64>) {
+        lock(&self.writer).0.note_members(members, clock::wall().into());
+    }
+
     /// Writes the waiting lines.
     pub(super) fn flush(&self) {
         let (files, records) = &mut *lock(&self.writer);

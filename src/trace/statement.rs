@@ -114,6 +114,8 @@ pub enum GapCause {
     KeyMissing,
     /// The search stopped at its limit of time or of gaps.
     NotSearched,
+    /// This other node left the cluster at the gap's end, with its records and its copies.
+    MemberLeft(u64),
 }
 
 /// One node's knowledge of one message.

@@ -110,7 +110,24 @@ pub fn stories(receipt: &Receipt) -> Vec<Story> {
 
 /// Lists the reasons why the search may have missed messages.
 pub fn search_limits(receipt: &Receipt) -> Vec<String> {
-    blind_spots(receipt, receipt.inquiry.since.unwrap_or_default(), Time(u64::MAX))
+    let since = receipt.inquiry.since.unwrap_or_default();
+    let mut limits = blind_spots(receipt, since, Time(u64::MAX));
+    limits.extend(former_members(receipt, since).into_iter().map(has_left));
+    limits
+}
+
+/// Lists the nodes that left the cluster from `since` on.
+fn former_members(receipt: &Receipt, since: Time) -> BTreeSet<u64> {
+    let gaps = receipt.statements().flat_map(|statement| &statement.coverage.gaps);
+    let left = gaps.filter_map(|gap| match gap.cause {
+        GapCause::MemberLeft(node) if gap.to >= since => Some(node),
+        _ => None,
+    });
+    &left.collect::<BTreeSet<u64>>() - &members(receipt)
+}
+
+fn has_left(node: u64) -> String {
+    format!("Node {node} is no longer a member; its records, and any copy that it held, left with it.")
 }
 
 fn story(receipt: &Receipt, id: &str, accounts: &[(u64, &Account)]) -> Story {
@@ -120,6 +137,8 @@ fn story(receipt: &Receipt, id: &str, accounts: &[(u64, &Account)]) -> Story {
     }
     events.sort_by_key(|each| (each.event.time, rank(&each.event.step)));
     let mut nodes = members(receipt);
+    let arrival = events.iter().find(|each| is_arrival(&each.event.step));
+    nodes.extend(former_members(receipt, arrival.map_or(Time(0), |each| each.event.time)));
     for each in &events {
         if let Step::Durable { nodes: holders, .. } = &each.event.step {
             nodes.extend(holders);
@@ -141,6 +160,10 @@ fn story(receipt: &Receipt, id: &str, accounts: &[(u64, &Account)]) -> Story {
     };
     story.missing = missing(receipt, &story, accounts);
     story
+}
+
+fn is_arrival(step: &Step) -> bool {
+    matches!(step, Step::Received { .. } | Step::Created { .. })
 }
 
 /// Orders the steps of one millisecond.
@@ -222,7 +245,7 @@ fn missing(receipt: &Receipt, story: &Story, accounts: &[(u64, &Account)]) -> Ve
         story.events.iter().find(|each| is_it(&each.event.step)).map(|each| each.event.time)
     };
     let mut missing = Vec::new();
-    let began = time_of(|step| matches!(step, Step::Received { .. } | Step::Created { .. }));
+    let began = time_of(is_arrival);
     if began.is_none() {
         missing.push("There is no record of the message's arrival.".into());
     } else if time_of(|step| matches!(step, Step::Acknowledged { .. } | Step::Created { .. })).is_none() {
@@ -235,9 +258,7 @@ fn missing(receipt: &Receipt, story: &Story, accounts: &[(u64, &Account)]) -> Ve
     for NodeCopy { node, state } in &story.copies {
         let account = accounts.iter().find(|(other, _)| other == node).map(|(_, account)| *account);
         if !members.contains(node) {
-            missing.push(format!(
-                "Node {node} held a copy and is no longer a member; its records left with it."
-            ));
+            missing.push(has_left(*node));
         } else if *state != CopyState::Erased && account.is_some_and(is_stale) {
             missing
                 .push(format!("Node {node} has not caught up with a leader; its queue may be out of date."));
@@ -293,6 +314,7 @@ fn journal_limits(statement: &Statement, from: Time, to: Time, spots: &mut Vec<S
             GapCause::Damage => "its journal is damaged",
             GapCause::KeyMissing => "their at-rest key is not in its key file",
             GapCause::NotSearched => "the search reached its limit",
+            GapCause::MemberLeft(_) => continue,
         };
         spots.push(format!("Node {node} may lack records from {} to {}: {why}.", gap.from, gap.to));
     }

@@ -195,7 +195,21 @@ fn a_trace_says_what_an_absent_node_a_crash_and_the_retention_leave_out() {
     assert_eq!(events(&story, "acknowledged")[0]["node"], away);
     assert!(story["missing"][0].as_str().unwrap().ends_with("it stopped abruptly."), "{story}");
 
-    for (node, keep) in [(1, "0s"), (2, "1s"), (3, "1s")] {
+    // A removed node is named even if the 250 did not count on it.
+    nodes.kill(3);
+    nodes.wait_leader();
+    nodes.wait_accepting();
+    let without = send(&nodes, 1, "second", &["inbox"]);
+    expect(nodes.insist(&["cluster", "remove", "3", "--force"]), 0, &[]);
+    wait_for("the removal to be told", PATIENCE, || {
+        trace(&nodes, &[&without])["messages"][0]["missing"]
+            .to_string()
+            .contains("Node 3 is no longer a member")
+    });
+    let later = send(&nodes, 1, "third", &["inbox"]);
+    assert_eq!(story_when_gone(&nodes, &later, 2)["missing"], json!([]));
+
+    for (node, keep) in [(1, "0s"), (2, "1s")] {
         edit(&nodes, node, &|text| format!("{text}\n[trace]\nkeep = \"{keep}\"\n"));
         assert!(
             Command::new("kill")
@@ -206,7 +220,7 @@ fn a_trace_says_what_an_absent_node_a_crash_and_the_retention_leave_out() {
         );
     }
     wait_for("the records to expire", PATIENCE, || {
-        (1..=3).all(|node| !files_contain(&nodes.data(node).join("trace"), id.as_bytes()))
+        (1..=2).all(|node| !files_contain(&nodes.data(node).join("trace"), id.as_bytes()))
     });
     expect(nodes.ask(&["trace", &id]), 1, &["Node 1 keeps no journal", "Node 2 has no records from before"]);
 }

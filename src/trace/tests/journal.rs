@@ -97,6 +97,18 @@ fn a_crash_and_a_missing_file_are_gaps_and_an_orderly_stop_is_none() {
 }
 
 #[test]
+fn a_removed_member_is_recorded_also_across_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let journal = open(dir.path(), &[]);
+    journal.note_members(vec![1, 2, 3]);
+    journal.note_members(vec![1, 2, 4]);
+    journal.close();
+    let journal = open(dir.path(), &[]);
+    journal.note_members(vec![1, 4]);
+    assert_eq!(find(&journal, "inbox@a.example").1, [GapCause::MemberLeft(2), GapCause::MemberLeft(3)]);
+}
+
+#[test]
 fn the_journal_is_bounded_by_size_and_by_age() {
     let dir = tempfile::tempdir().unwrap();
     let size = || paths(dir.path()).iter().map(|path| path.metadata().unwrap().len()).sum::<u64>();
