@@ -48,7 +48,6 @@ async fn carry_out(
     request: Request,
     items: &Items,
 ) -> Result<(), OperationError> {
-    let act = || act.ok_or_else(|| OperationError::Refused("the request was not recorded".into()));
     let own_id = operations.cluster.id();
     let result = match request {
         Request::Status => json::status(&operations.status().await),
@@ -75,7 +74,7 @@ async fn carry_out(
             json::route_check(&domain, check)
         }
         Request::RouteRemove { domain, waiting } => {
-            let removed = operations.remove_route(&domain, waiting, act()?).await?;
+            let removed = operations.remove_route(&domain, waiting, Act::required(act)?).await?;
             json!({ "domain": removed.domain, "held": removed.held, "bounced": removed.bounced })
         }
         Request::MailboxList { domain } => return list_mailboxes(operations, domain, items).await,
@@ -87,14 +86,16 @@ async fn carry_out(
             return operations.list_messages(&selector, &JsonSink(items, json::message)).await;
         }
         Request::QueueRetry(selector) => {
-            json!({ "retried": operations.retry_messages(&selector, act()?).await? })
+            json!({ "retried": operations.retry_messages(&selector, Act::required(act)?).await? })
         }
         Request::QueueRemove { selector, dry_run: true } => {
             let count = operations.count_messages(&selector).await?;
             json!({ "removed": count, "in_transit": 0, "dry_run": true })
         }
         Request::QueueRemove { selector, dry_run: false } => json::removal(
-            operations.remove_messages(&selector, &JsonSink(items, json::removal), act()?).await?,
+            operations
+                .remove_messages(&selector, &JsonSink(items, json::removal), Act::required(act)?)
+                .await?,
         ),
         Request::ClusterAdd(new) => {
             let id = new.id;
@@ -121,7 +122,7 @@ async fn carry_out(
             operations.resume()?;
             json!({ "resumed": own_id })
         }
-        Request::Drill(request) => return Box::pin(drill::answer(operations, request, items)).await,
+        Request::Drill(request) => return Box::pin(drill::answer(operations, act, request, items)).await,
         Request::Trace(request) => return Box::pin(trace::answer(operations, request, items)).await,
         Request::Audit(request) => {
             return Box::pin(audit::answer(operations, operator, request, items)).await;

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::items::{Items, send};
 use crate::operations::Operations;
+use crate::operations::audit_recorder::Act;
 use crate::operations::drill::state::{Fault, FaultAction};
 use crate::operations::error::OperationError;
 use crate::queue::drill_domain;
@@ -77,10 +78,11 @@ impl DrillRequest {
 /// Carries out one request.
 pub(super) async fn answer(
     operations: &Operations,
+    act: Option<&Act>,
     request: DrillRequest,
     items: &Items,
 ) -> Result<(), OperationError> {
-    let mut result = Box::pin(result_of(operations, request));
+    let mut result = Box::pin(result_of(operations, act, request));
     loop {
         match tokio::time::timeout(PROGRESS_INTERVAL, &mut result).await {
             Ok(result) => return send(items, result?).await,
@@ -89,7 +91,11 @@ pub(super) async fn answer(
     }
 }
 
-async fn result_of(operations: &Operations, request: DrillRequest) -> Result<Value, OperationError> {
+async fn result_of(
+    operations: &Operations,
+    act: Option<&Act>,
+    request: DrillRequest,
+) -> Result<Value, OperationError> {
     let (secret, id) = (&request.secret, drill_domain::id(&request.secret));
     let done = |()| Value::Null;
     match request.action {
@@ -109,7 +115,7 @@ async fn result_of(operations: &Operations, request: DrillRequest) -> Result<Val
         }
         DrillAction::End | DrillAction::Clean => {
             let only = (request.action == DrillAction::End).then_some(id.as_str());
-            let (drills, removed) = operations.end_drill(only).await?;
+            let (drills, removed) = operations.end_drill(only, Act::required(act)?).await?;
             Ok(json!({ "drills": drills, "removed": removed }))
         }
     }

@@ -142,6 +142,11 @@ pub struct Act {
 }
 
 impl Act {
+    /// Refuses an operation on messages whose request was classified as a read.
+    pub(crate) fn required(act: Option<&Act>) -> Result<&Act, OperationError> {
+        act.ok_or_else(|| OperationError::Refused("the request was not recorded".into()))
+    }
+
     /// Records how many messages are about to change, so that a crash does not lose their number.
     pub(super) async fn selected(&self, messages: usize) {
         if messages > 0 {

@@ -48,6 +48,7 @@ admin | "route_set","domain":"b.example","to":[],"tls":"none","tls_min":"1.2" | 
 admin | "route_remove","domain":"b.example","waiting":"hold" | route remove b.example --hold
 admin | "mailbox_change","domain":"a.example","change":{"add":["inbox"]},"only_if":0 | mailbox add 1 at a.example
 admin | "cluster_add","id":1,"address":"127.0.0.1:1","admin":"127.0.0.1:2","power":"","network":"4","force":false | cluster add 1 --address 127.0.0.1:1 --admin 127.0.0.1:2 --network 4 --power
+admin | "cluster_update","id":9,"power":"X","force":false | cluster update 9 --power X
 admin | "cluster_remove","id":9,"force":true | cluster remove 9 --force
 admin | "cluster_transfer","to":9 | cluster transfer --to 9
 admin | "audit","action":"revoke","name":"former","unix_ms":0 | pki revoke former

@@ -50,7 +50,7 @@ impl Operations {
             if self.drill_mail(since).await.is_ok_and(|mail| mail.is_empty()) {
                 scans_left -= 1;
             } else if term.is_some()
-                && let Err(error) = self.remove_drill_mail(since).await
+                && let Err(error) = self.remove_drill_mail(since, &Actor::new("drill")).await
             {
                 tracing::warn!("drill: its mail is not removed yet: {error}");
             }
@@ -70,11 +70,15 @@ impl Operations {
     }
 
     /// Removes the recipients of ended drills from messages that arrived from `since` on.
-    pub(super) async fn remove_drill_mail(&self, since: ClusterTime) -> Result<usize, OperationError> {
+    pub(super) async fn remove_drill_mail(
+        &self,
+        since: ClusterTime,
+        by: &Actor,
+    ) -> Result<usize, OperationError> {
         let mut removed = 0;
         for (domain, ids) in self.drill_mail(since).await? {
             if !lock(&self.queue).routes().contains_key(&domain) {
-                removed += self.delivery.remove(&ids, Some(&domain), &Actor::new("drill")).await?.removed;
+                removed += self.delivery.remove(&ids, Some(&domain), by).await?.removed;
             }
         }
         Ok(removed)

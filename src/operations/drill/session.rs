@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 
 use super::state::{FaultAction, FaultOrder};
 use crate::clock;
+use crate::operations::audit_recorder::Act;
 use crate::operations::context::Operations;
 use crate::operations::error::OperationError;
 use crate::queue::message::ClusterTime;
@@ -44,7 +45,7 @@ impl Operations {
     ///
     /// # Errors
     /// If this node does not lead, or a change cannot be committed.
-    pub async fn end_drill(&self, id: Option<&str>) -> Result<(usize, usize), OperationError> {
+    pub async fn end_drill(&self, id: Option<&str>, act: &Act) -> Result<(usize, usize), OperationError> {
         let fence = self.leader_fence().await?;
         let mut routes = self.drill_routes();
         routes.retain(|(domain, _)| id.is_none() || domain.strip_suffix(drill_domain::SUFFIX) == id);
@@ -52,8 +53,8 @@ impl Operations {
             self.remove_drill_route(domain, fence).await?;
         }
         let removed = match (id, routes.first()) {
-            (None, _) => self.remove_drill_mail(ClusterTime(0)).await?,
-            (Some(_), Some((_, since))) => self.remove_drill_mail(*since).await?,
+            (None, _) => self.remove_drill_mail(ClusterTime(0), &act.actor).await?,
+            (Some(_), Some((_, since))) => self.remove_drill_mail(*since, &act.actor).await?,
             (Some(_), None) => 0,
         };
         Ok((routes.len(), removed))
