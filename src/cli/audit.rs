@@ -241,6 +241,11 @@ fn print_verification(report: &Value) {
             spooled.map(|count| format!("; {count} more in its spool")).unwrap_or_default()
         );
     }
+    if let Some(first) =
+        nodes.iter().filter_map(|node| node["first"].as_u64()).min().filter(|first| *first > 1)
+    {
+        println!("the records before {first} have made room for newer ones, and were not checked");
+    }
     for fault in report["faults"].as_array().into_iter().flatten() {
         println!("NOT verified: {}", text(fault));
     }

@@ -15,10 +15,10 @@ use super::error::OperationError;
 use crate::clock;
 use crate::deliver::leader_actions::operator::Actor;
 use crate::queue::answer::CommandResult;
-use crate::queue::tables::audit::{AuditEvent, EVENT_BYTES_MAX, Stage};
+use crate::queue::tables::audit::{AuditEvent, EVENT_BYTES_MAX, FLOOD_DAYS, FLOOD_RECORDS, Stage};
 use crate::queue::{Command, Queue, feature_level};
 use crate::sync::lock;
-use crate::tls::operator::Operator;
+use crate::tls::operator::{Operator, Role};
 
 /// Time for a commit that an act cannot do without.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -67,7 +67,7 @@ impl AuditRecorder {
     /// Records that `operator` is about to do `action`.
     ///
     /// # Errors
-    /// If `scope` is not available. The act must then not be carried out.
+    /// If `scope` is not available or the log is flooded. The act must then not be carried out.
     pub async fn begin(
         self: &Arc<Self>,
         operator: &Operator,
@@ -76,6 +76,12 @@ impl AuditRecorder {
     ) -> Result<Act, OperationError> {
         if scope == Scope::Leader && self.cluster.leading().is_none() {
             return Err(OperationError::NotLeader);
+        }
+        if operator.role < Role::Admin && lock(&self.queue).audit_log().is_flooded(FLOOD_RECORDS, unix_ms()) {
+            return Err(OperationError::Refused(format!(
+                "the audit log took {FLOOD_RECORDS} records within {FLOOD_DAYS} days, so only admins may add \
+                 more for now: look for a runaway script in `holdfast audit`"
+            )));
         }
         let started = started(self.cluster.id(), operator, action);
         let actor = Actor::new(&started.operator);

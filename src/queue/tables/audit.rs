@@ -23,6 +23,10 @@ use crate::queue::message::ClusterTime;
 const ROWS_FROM: u128 = 13 << 124;
 /// Most records kept. An act takes two or three.
 pub const RECORDS_MAX: usize = 100_000;
+/// Records within [`FLOOD_DAYS`] at which only admins may add more. The rest is their reserve.
+pub const FLOOD_RECORDS: usize = RECORDS_MAX / 10 * 9;
+/// Days for which no role below admin can push a record out.
+pub const FLOOD_DAYS: u64 = 30;
 /// Most bytes of all texts of one event.
 pub const EVENT_BYTES_MAX: usize = 900;
 /// Rows per read and per snapshot chunk.
@@ -158,6 +162,12 @@ impl AuditLog {
         &self.records
     }
 
+    /// True if the newest `count` records began within the last [`FLOOD_DAYS`].
+    pub(crate) fn is_flooded(&self, count: usize, now_unix_ms: u64) -> bool {
+        let first = self.records.len().checked_sub(count).and_then(|at| self.records.get(at));
+        first.is_some_and(|first| now_unix_ms.saturating_sub(first.event.unix_ms) < FLOOD_DAYS * 86_400_000)
+    }
+
     fn numbers(&self) -> Range<u64> {
         self.records
             .front()
@@ -276,6 +286,17 @@ mod tests {
             }
             assert_eq!(log.numbers(), 56..61);
         }
+    }
+
+    #[test]
+    fn an_audit_log_is_flooded_only_by_recent_records() {
+        let (mut log, day_ms) = (AuditLog::default(), 86_400_000);
+        for day in [0, 40, 41] {
+            log.append(AuditEvent { unix_ms: day * day_ms, ..AuditEvent::example(day, Stage::Done) }, 5);
+        }
+        let flooded =
+            [(4, 41), (3, 41), (2, 69), (2, 70)].map(|(count, day)| log.is_flooded(count, day * day_ms));
+        assert_eq!(flooded, [false, false, true, false]);
     }
 
     #[test]
