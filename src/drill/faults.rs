@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use tokio::time::{sleep, timeout};
@@ -15,11 +15,14 @@ use super::sink::SinkMode;
 use super::smtp_client::Connection;
 use crate::admin::api::Request;
 use crate::admin::drill::DrillAction;
+use crate::clock;
 use crate::node::drill::lifeline::BEAT;
 use crate::operations::drill::state::Fault;
 
 /// Time for a fault to show, and again for the other nodes to relay mail without its nodes.
 const EFFECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time without relayed mail, later in a fault, at which the fault is ended early.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One fault of a drill.
 pub(super) struct Step<'a> {
@@ -125,7 +128,7 @@ impl Step<'_> {
     }
 
     async fn confirm_and_hold(&self, id: u64, fault: Fault) -> anyhow::Result<()> {
-        let least = sleep(self.duration);
+        let until = clock::after(self.duration);
         let refuses = || self.session.view(id).is_some_and(|view| view.why_not.is_some());
         let is_seen = match fault {
             Fault::FullDisk => wait_until(EFFECT_TIMEOUT, &refuses).await,
@@ -133,14 +136,31 @@ impl Step<'_> {
         };
         ensure!(is_seen, "the fault had no visible effect on node {id}: see its standard error");
         self.note(&|fault, _| fault.confirmed = true);
-        if self.expect_service().await {
-            least.await;
-        }
+        self.hold(until).await;
         Ok(())
     }
 
-    /// Waits until the other nodes relay a new message. If they do not, the fault must end at once.
-    pub(super) async fn expect_service(&self) -> bool {
+    /// Waits for `until` while the other nodes relay mail. Returns early if they stop, because the
+    /// fault may then be causing a real outage.
+    pub(super) async fn hold(&self, until: Instant) {
+        let journal = &self.session.journal;
+        let mut relays = self.relays_within(EFFECT_TIMEOUT).await;
+        if relays {
+            journal.event("the other nodes accept and deliver mail");
+        }
+        while relays && clock::now() < until {
+            relays = self.relays_within(STALL_TIMEOUT).await;
+        }
+        if !relays {
+            // If no node answers, this machine may be the one that is cut off.
+            let is_seen = !self.session.views.borrow().is_empty();
+            self.note(&|fault, _| (fault.stalled, fault.confirmed) = (is_seen, is_seen));
+            journal.event("the other nodes relay NO mail, so the fault must end now");
+        }
+    }
+
+    /// Returns true once a message that is sent after the call has arrived.
+    async fn relays_within(&self, limit: Duration) -> bool {
         let journal = &self.session.journal;
         let since = journal.now_ms();
         let relays = || {
@@ -157,14 +177,7 @@ impl Step<'_> {
                 .take_while(|copy| copy.at_ms >= since)
                 .any(|copy| new.contains(&copy.number))
         };
-        let relays = wait_until(EFFECT_TIMEOUT, &relays).await;
-        self.note(&|fault, _| fault.stalled = !relays);
-        journal.event(if relays {
-            "the other nodes accept and deliver mail"
-        } else {
-            "the other nodes relay NO mail"
-        });
-        relays
+        wait_until(limit, &relays).await
     }
 
     /// Waits until every node has caught up and accepted a new message. Returns true if so.

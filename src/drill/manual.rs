@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 use super::catalog::Feed;
 use super::faults::Step;
 use super::session::wait_until;
+use crate::clock;
 use crate::operations::drill::inspect::name_nodes;
 
 /// Time after Enter at which the operator is told that nothing has been seen yet.
@@ -30,10 +31,7 @@ pub(super) async fn cut_feed(step: &Step<'_>, feed: Feed, label: &str) -> anyhow
         step.nodes.iter().filter_map(|id| journal.history().states(*id).last().map(|span| span.1)).min();
     step.note(&|fault, _| (fault.began_ms, fault.confirmed) = (began_ms, true));
     journal.event(&format!("FAULT: the cluster has lost {nodes}"));
-    let least = sleep(step.duration);
-    if step.expect_service().await {
-        least.await;
-    }
+    step.hold(clock::after(step.duration)).await;
     journal.event(&format!("ACTION: now restore {name}; Enter when done"));
     let is_back = || step.nodes.iter().all(|id| session.is_serving(*id));
     let back = async {

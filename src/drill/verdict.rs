@@ -276,7 +276,7 @@ impl<'a> Judge<'a> {
         let attempts = self.history.at_living_nodes();
         let failures: Vec<String> = attempts.iter().filter_map(|sent| sent.failure()).collect();
         if self.history.faults.iter().any(|fault| fault.stalled) {
-            (Broken, "no mail was relayed while the fault lasted".into())
+            (Broken, "the cluster stopped relaying mail during the fault".into())
         } else if let Some(first) = failures.first().filter(|_| self.evidence.interrupted.is_none()) {
             (Broken, format!("{} of {} attempts failed, first at {first}", failures.len(), attempts.len()))
         } else {

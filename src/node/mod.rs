@@ -183,7 +183,13 @@ impl JoinedNode<'_> {
         tokio::spawn(report_sender::run(Arc::downgrade(&mail.delivery)));
         drop(readiness.set(mail.readiness.clone()));
         tracing::info!(node = config.node.id, "serving");
-        let faults = tokio::spawn(drill::faults::serve(operations.clone(), file.into()));
+        let faults = drill::faults::Faults {
+            operations: operations.clone(),
+            file: file.into(),
+            started_with: config.clone(),
+            listeners: mail.listeners.clone(),
+        };
+        let faults = tokio::spawn(faults.serve());
         let reload = Reload {
             file: file.into(),
             newest: (config.clone(), stamps),

@@ -32,7 +32,7 @@ use crate::reloadable::Reloadable;
 use crate::trace::signature::Signer;
 
 /// Prefixes of the settings that a reload applies. All others wait for the next start.
-const RELOADABLE: [&str; 35] = [
+const RELOADABLE: [&str; 36] = [
     "admin.ca",
     "admin.cert",
     "admin.key",
@@ -41,6 +41,7 @@ const RELOADABLE: [&str; 35] = [
     "cluster.key",
     "delivery.",
     "dns.",
+    "drill.",
     "log.",
     "pki.",
     "queue.lifetime",
@@ -274,7 +275,7 @@ pub(super) async fn until_stop(
 }
 
 /// Settings that differ and are not reloadable.
-fn waiting(old: &Config, new: &Config) -> Vec<String> {
+pub(super) fn waiting(old: &Config, new: &Config) -> Vec<String> {
     let (old, new) = (settings(old), settings(new));
     let names: std::collections::BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     let differs = names.into_iter().filter(|name| old.get(*name) != new.get(*name));

@@ -273,6 +273,17 @@ fn an_interrupted_drill_heals_and_leaves_nothing() {
 }
 
 #[test]
+fn a_second_failure_ends_the_fault_early() {
+    let Some((_hosts, mut nodes)) = cluster(|text| text) else { return };
+    let mut drill = Drill::start(&nodes, "node-down --node 3 --for 30m --rate 9");
+    drill.wait_for("the other nodes accept and deliver");
+    nodes.kill(2);
+    drill.wait_for("HEAL: node 3");
+    nodes.start(2);
+    assert!(with_verdict(&drill.finish(1), "broken").contains(&"service"));
+}
+
+#[test]
 fn a_drill_that_the_cluster_cannot_bear_is_refused() {
     let edit =
         |text: String| text.replace("power = \"B\"", "power = \"A\"").replace("allow_faults = true", "");
@@ -290,6 +301,14 @@ fn a_drill_that_the_cluster_cannot_bear_is_refused() {
         ("judge nowhere", "holds no drill"),
     ] {
         Drill::start(&nodes, words).is_refused(why);
+    }
+    let allowed = fs::read_to_string(nodes.config(1)).unwrap() + "allow_faults = true\n";
+    for (section, setting, why) in [
+        ("[delivery]", "ca = \"missing.pem\"", "node 1 would not start again"),
+        ("[storage]", "keep_entries = 400000", "changed settings (storage.keep_entries)"),
+    ] {
+        fs::write(nodes.config(1), allowed.replace(section, &format!("{section}\n{setting}"))).unwrap();
+        Drill::start(&nodes, "node-down --node 1").is_refused(why);
     }
     nodes.kill(nodes.wait_leader() % 3 + 1);
     Drill::start(&nodes, "handover").is_refused("does not answer");

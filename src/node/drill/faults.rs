@@ -2,7 +2,7 @@
 
 use std::io;
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +14,11 @@ use holdfast_cluster::Cluster;
 use super::helpers::{exec_node, stop_signal};
 use super::lifeline::Lifeline;
 use crate::config::Config;
+use crate::maillog::MailLog;
+use crate::node::listeners::ListenerFactory;
+use crate::node::settings::delivery_config;
 use crate::node::signals::Signals;
-use crate::node::{at_rest_keys, file_system, tls};
+use crate::node::{at_rest_keys, file_system, reload, tls};
 use crate::operations::Operations;
 use crate::operations::drill::state::{Fault, FaultAction, FaultOrder};
 
@@ -36,69 +39,97 @@ impl Restart {
     }
 }
 
-/// Serves drills until one orders a restart. `file` is the node file.
-pub(crate) async fn serve(operations: Arc<Operations>, file: PathBuf) -> Option<Restart> {
-    tokio::spawn(operations.clone().clean_up_drills());
-    let mut orders = operations.drill.incoming_orders.lock().await;
-    loop {
-        let order = orders.recv().await?;
-        let prepared = prepare(&order, &file).await;
-        let answer = prepared.as_ref().map(drop).map_err(|why| format!("{why:#}"));
-        if order.answer.send(answer).is_ok()
-            && let (FaultAction::Arm(fault, limit), Ok(mut lifeline)) = (order.action, prepared)
-            && lifeline.beats().await
-        {
-            let word = fault.word();
-            tracing::warn!("drill: fault {word} begins, held from {}", order.sink);
-            match cause(&operations.cluster, fault, limit, lifeline).await {
-                Ok(Some(restart)) => return Some(restart),
-                Ok(None) => tracing::info!("drill: fault {word} has ended"),
-                Err(error) => tracing::error!("drill: fault {word} failed: {error}"),
+/// The parts of a node that faults and their checks need.
+pub(in crate::node) struct Faults {
+    pub(crate) operations: Arc<Operations>,
+    /// The node file, which is read again for each fault.
+    pub(crate) file: PathBuf,
+    pub(crate) started_with: Config,
+    pub(crate) listeners: ListenerFactory,
+}
+
+impl Faults {
+    /// Serves drills until one orders a restart.
+    pub(crate) async fn serve(self) -> Option<Restart> {
+        let operations = &self.operations;
+        tokio::spawn(operations.clone().clean_up_drills());
+        let mut orders = operations.drill.incoming_orders.lock().await;
+        loop {
+            let order = orders.recv().await?;
+            let prepared = self.prepare(&order).await;
+            let answer = prepared.as_ref().map(drop).map_err(|why| format!("{why:#}"));
+            if order.answer.send(answer).is_ok()
+                && let (FaultAction::Arm(fault, limit), Ok(mut lifeline)) = (order.action, prepared)
+                && lifeline.beats().await
+            {
+                let word = fault.word();
+                tracing::warn!("drill: fault {word} begins, held from {}", order.sink);
+                match cause(&operations.cluster, fault, limit, lifeline).await {
+                    Ok(Some(restart)) => return Some(restart),
+                    Ok(None) => tracing::info!("drill: fault {word} has ended"),
+                    Err(error) => tracing::error!("drill: fault {word} failed: {error}"),
+                }
             }
         }
     }
-}
 
-/// Checks an order and connects to the sink. An error's text follows the node's name.
-async fn prepare(order: &FaultOrder, file: &Path) -> anyhow::Result<Lifeline> {
-    if let FaultAction::Check(Some(fault)) | FaultAction::Arm(fault, _) = order.action {
-        check(fault, file)?;
+    /// Checks an order and connects to the sink. An error's text follows the node's name.
+    async fn prepare(&self, order: &FaultOrder) -> anyhow::Result<Lifeline> {
+        if let FaultAction::Check(Some(fault)) | FaultAction::Arm(fault, _) = order.action {
+            self.check(fault)?;
+        }
+        let unreachable = || {
+            format!(
+                "cannot reach this command at {} (choose another address or port with --sink)",
+                order.sink
+            )
+        };
+        let mut lifeline = Lifeline::connect(order.sink).await.with_context(unreachable)?;
+        if let FaultAction::Arm(..) = order.action {
+            lifeline.request_beats(&order.mailbox).await.with_context(unreachable)?;
+        }
+        Ok(lifeline)
     }
-    let unreachable = || {
-        format!("cannot reach this command at {} (choose another address or port with --sink)", order.sink)
-    };
-    let mut lifeline = Lifeline::connect(order.sink).await.with_context(unreachable)?;
-    if let FaultAction::Arm(..) = order.action {
-        lifeline.request_beats(&order.mailbox).await.with_context(unreachable)?;
-    }
-    Ok(lifeline)
-}
 
-/// Refuses a fault that the node file forbids, or from which the node would not come back.
-fn check(fault: Fault, file: &Path) -> anyhow::Result<()> {
-    const WOULD_NOT_START: &str = "would not start again";
-    let config = Config::load(file).context(WOULD_NOT_START)?;
-    ensure!(
-        config.drill.allow_faults,
-        "allows no faults: set `allow_faults = true` under [drill] in {}",
-        file.display()
-    );
-    if matches!(fault, Fault::Crash | Fault::Restart) {
-        file_system::check(&config).context(WOULD_NOT_START)?;
-        tls::peer_tls(&config, &[]).context(WOULD_NOT_START)?;
-        tls::admin_tls(&config).context(WOULD_NOT_START)?;
-        at_rest_keys::keyring(&config.storage.key_file).context(WOULD_NOT_START)?;
+    /// Refuses a fault that the node file forbids, or from which the node would not come back.
+    fn check(&self, fault: Fault) -> anyhow::Result<()> {
+        const WOULD_NOT_START: &str = "would not start again";
+        let config = Config::load(&self.file).context(WOULD_NOT_START)?;
+        ensure!(
+            config.drill.allow_faults,
+            "allows no faults: set `allow_faults = true` under [drill] in {}",
+            self.file.display()
+        );
+        if matches!(fault, Fault::Crash | Fault::Restart) {
+            self.load_for_start(&config).context(WOULD_NOT_START)?;
+            let mut changed = reload::waiting(&self.started_with, &config);
+            // The log's membership overrides these two.
+            changed.retain(|name| !name.starts_with("cluster.peers") && !name.starts_with("node.placement"));
+            ensure!(changed.is_empty(), "has changed settings ({}): restart it first", changed.join(", "));
+        }
+        // The kernel appends " (deleted)" to the path of a replaced program.
+        ensure!(
+            std::env::current_exe().is_ok_and(|program| program.exists()),
+            "runs a program that was replaced on disk: restart it first"
+        );
+        ensure!(
+            fault != Fault::Freeze || std::process::id() != 1,
+            "is process 1, which ignores SIGSTOP: run it under an init process"
+        );
+        Ok(())
     }
-    // The kernel appends " (deleted)" to the path of a replaced program.
-    ensure!(
-        std::env::current_exe().is_ok_and(|program| program.exists()),
-        "runs a program that was replaced on disk: restart it first"
-    );
-    ensure!(
-        fault != Fault::Freeze || std::process::id() != 1,
-        "is process 1, which ignores SIGSTOP: run it under an init process"
-    );
-    Ok(())
+
+    /// Opens every file that a start needs, except the data directory.
+    fn load_for_start(&self, config: &Config) -> anyhow::Result<()> {
+        file_system::check(config)?;
+        tls::peer_tls(config, &[])?;
+        tls::admin_tls(config)?;
+        at_rest_keys::keyring(&config.storage.key_file)?;
+        self.listeners.contexts(config)?;
+        delivery_config(config, self.operations.delivery.config().resolver.policies(), Arc::default())?;
+        let log = MailLog::open(&config.node.name, &config.log.name, config.log.format, &config.log_output());
+        log.map(drop).context("[log] output")
+    }
 }
 
 async fn cause(

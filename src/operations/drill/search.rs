@@ -17,6 +17,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::operations::context::Operations;
 use crate::operations::error::OperationError;
+use crate::queue::drill_domain;
+use crate::sync::lock;
 
 /// Length of the name that follows each canary.
 pub const NAME_BYTES: usize = 8;
@@ -115,8 +117,11 @@ impl Operations {
     /// Searches this node's files for the bodies of drill `id`, which began `age` ago.
     ///
     /// # Errors
-    /// If a file cannot be read.
+    /// If that drill does not run, or a file cannot be read.
     pub async fn search_drill_bodies(&self, id: &str, age: Duration) -> Result<SearchResult, OperationError> {
+        if !lock(&self.queue).routes().contains_key(&format!("{id}{}", drill_domain::SUFFIX)) {
+            return Err(OperationError::NotFound("the drill has ended".into()));
+        }
         let dir = self.drill.data_dir.clone().lock_owned().await;
         let (cluster, canary) = (self.cluster.clone(), canary(id));
         let search = holdfast_cluster::blocking(move || {
