@@ -119,6 +119,7 @@ impl Operations {
         let queued: Vec<_> = ids.iter().map(|id| self.queued_account(*id)).collect();
         let is_erased = queued.iter().all(Option::is_some)
             || wait_until(&|| self.cluster.own_report().erase_backlog == 0).await;
+        let (node, members) = (self.cluster.id(), self.cluster.members());
         self.note_members().await;
         let journal = self.journal.clone();
         let (mut messages, coverage) =
@@ -136,7 +137,6 @@ impl Operations {
                 (account.recipients, account.waiting) = (recipients, waiting);
             }
         }
-        let (node, members) = (self.cluster.id(), self.cluster.members());
         let placement = members.get(&node).map(|member| &member.placement);
         let statement = Statement {
             cluster: self.cluster_id.clone(),
