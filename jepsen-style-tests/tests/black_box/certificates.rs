@@ -285,6 +285,7 @@ fn one_command_brings_back_a_cluster_in_which_everything_has_expired() {
         assert_eq!(run(&nodes, remedy, 0).matches("starts now").count(), 3);
         wait_check(&nodes, 0);
     }
+    wait_for("the audit records", PATIENCE, || run(&nodes, "audit", 0).contains("pki renew: install"));
     let customer = Customer::start();
     nodes.route("test.example", customer.address());
     nodes.wait_drained(PATIENCE);
