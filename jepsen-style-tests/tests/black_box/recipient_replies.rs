@@ -1,6 +1,6 @@
 //! Replies whose meaning depends on the other recipients of a transaction.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -16,6 +16,8 @@ const LOCKSTEP: &str = "250 odd.example\r\n";
 thread_local! {
     /// The accepted recipients of the open transaction. Each connection has its own thread.
     static ACCEPTED: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
+    /// The number of RCPT commands on this connection.
+    static ASKED: Cell<usize> = const { Cell::new(0) };
 }
 
 /// Starts a cluster that retries only after an hour, and whose notices wait.
@@ -112,12 +114,26 @@ fn too_many_recipients_are_sent_in_parts() {
         (LOCKSTEP, "RCPT", "554 too many recipients\r\n"),
         (PIPELINING, "RCPT", "451 4.5.3 no more\r\n"),
         (LOCKSTEP, "RCPT", "552 no more\r\n"),
+        (PIPELINING, "RCPT", "552 Recipient storage full\r\n"),
+        (LOCKSTEP, "RCPT", "552 recipient quota reached\r\n"),
         (PIPELINING, "RCPT", "421 4.5.3 Too many recipients\r\n!"),
         (LOCKSTEP, "DATA", "550 5.5.3 Too many recipients\r\n"),
         (PIPELINING, ".", "550 5.5.3 Too many recipients\r\n"),
     ] {
         let case = Case::new(&nodes, offers, move |line, accepted| {
             (line.starts_with(command) && accepted.len() >= 2).then_some(reply)
+        });
+        case.send("a@x b@x c@x d@x e@x f@x g@x");
+        case.expect("a b c d e f g", 0);
+    }
+}
+
+#[test]
+fn a_recipient_limit_per_connection_bounces_nobody() {
+    let nodes = patient_nodes();
+    for (offers, reply) in [(PIPELINING, "552 5.5.3 no\r\n"), (LOCKSTEP, "550 Too many recipients\r\n")] {
+        let case = Case::new(&nodes, offers, move |line, _| {
+            (line.starts_with("RCPT") && ASKED.replace(ASKED.get() + 1) >= 2).then_some(reply)
         });
         case.send("a@x b@x c@x d@x e@x f@x g@x");
         case.expect("a b c d e f g", 0);

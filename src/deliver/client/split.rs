@@ -15,7 +15,8 @@ use crate::smtp::reply::ReceivedReply;
 
 const TOO_MANY: &[&str] =
     &["too many recipients", "too many rcpt", "number of recipients", "recipient limit"];
-const MAILBOX_FULL: &[&str] = &[" full ", "quota"];
+/// The word "full" alone is not enough: RFC 821 has "Recipient storage full" for too many.
+const MAILBOX_FULL: &[&str] = &["mailbox full", "mailbox is full", "over quota"];
 const SEVERAL_DOMAINS: &[&str] =
     &["multiple destination domains", "multiple recipient domains", "one domain per"];
 
@@ -24,11 +25,15 @@ pub(super) fn refuses_several_domains(reply: &ReceivedReply) -> bool {
     mentions(reply, SEVERAL_DOMAINS)
 }
 
+/// True if a refusal says "too many recipients", by its status or in words.
+pub(super) fn says_too_many(reply: &ReceivedReply) -> bool {
+    matches!(EnhancedStatus::of_reply(reply), EnhancedStatus(_, 5, 3)) || mentions(reply, TOO_MANY)
+}
+
 /// True if a refusal may mean "too many recipients" (RFC 5321 §4.5.3.1.10).
 fn may_mean_too_many(stage: Stage, reply: &ReceivedReply) -> bool {
     match (reply.code, EnhancedStatus::of_reply(reply)) {
-        (_, EnhancedStatus(_, 5, 3)) => true,
-        _ if mentions(reply, TOO_MANY) => true,
+        _ if says_too_many(reply) => true,
         (_, EnhancedStatus(_, 2, _)) => false,
         (452, _) | (552, EnhancedStatus::UNDEFINED_FAILURE) => {
             stage == Stage::Rcpt && !mentions(reply, MAILBOX_FULL)

@@ -16,7 +16,7 @@ use super::body::{BodySent, send_chunks, send_data};
 use super::connection::{Connection, ConnectionError};
 use super::envelope::{EnvelopeCommands, MissingExtension, envelope_commands};
 use super::reply_policy::{ReplyClass, Stage, classify_reply, delivery_status};
-use super::split::{Split, refuses_several_domains};
+use super::split::{Split, refuses_several_domains, says_too_many};
 use super::throttling::Throttling;
 use super::transaction_end::{DisconnectStage, Findings, TransactionEnd, TransactionError};
 use crate::config::EightBit;
@@ -297,6 +297,10 @@ impl OutboundTransaction<'_> {
                 self.on_break(&accepted, unasked);
                 break;
             };
+            // Some hosts count recipients per connection, so only a new one can give the verdict.
+            if n == 0 && reply.code >= 500 && self.is_reused() && says_too_many(reply) {
+                return Err(TransactionError::Stale);
+            }
             if !self.record_reply(Stage::Rcpt, reply, &[recipient]) {
                 accepted.push(recipient);
             }
