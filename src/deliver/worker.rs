@@ -379,7 +379,8 @@ impl Worker<'_> {
         // Senders of other mail may see this reason, so it has only the reply's codes.
         let (host, status) = (&connection.host, EnhancedStatus::CONGESTION);
         let why = format!("{status} {} {habit} with {} {}", host.name, reply.code, reply.enhanced()).into();
-        let (refusal, now_ms) = (Refusal { parties: job.parties, backoff, why }, self.context.now_ms());
+        let (may_be_outage, now_ms) = (*evidence == Throttling::Closing, self.context.now_ms());
+        let refusal = Refusal { parties: job.parties, backoff, may_be_outage, why };
         let pause =
             lock(&self.leadership.scheduler).throttled(self.destination, refusal, now_ms, clock::random());
         if let Some(pause) = pause {

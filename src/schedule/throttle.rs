@@ -30,6 +30,8 @@ pub struct Refusal {
     pub parties: Parties,
     /// The length of the pauses.
     pub backoff: Backoff,
+    /// True if the host may just be down. Such pauses do not lengthen those for throttling.
+    pub may_be_outage: bool,
     /// The reason to show for paused mail.
     pub why: Arc<str>,
 }
@@ -67,8 +69,8 @@ pub struct Pause {
     /// The end of the pause.
     pub until_ms: u64,
     scope: Scope,
-    /// Number of consecutive pauses, including this one.
-    count: u32,
+    /// Number of consecutive pauses, including this one, by [`Refusal::may_be_outage`].
+    counts: [u32; 2],
     is_over: bool,
 }
 
@@ -122,21 +124,23 @@ impl Throttle {
         now_ms: u64,
         random: u32,
     ) -> Option<Pause> {
-        let Refusal { parties, backoff, why } = refusal;
+        let Refusal { parties, backoff, may_be_outage, why } = refusal;
         self.forget_at_ms = self.forget_at_ms.max(now_ms + MEMORY_MS);
         self.refused_senders.push_front(parties.sender);
         self.refused_senders.truncate(REFUSED_SENDERS_MAX);
-        let (scope, count) = match self.pause.as_ref().filter(|pause| pause.scope.covers(parties)) {
-            Some(pause) if pause.is_over => (pause.scope, pause.count.saturating_add(1)),
+        let (scope, mut counts) = match self.pause.as_ref().filter(|pause| pause.scope.covers(parties)) {
+            Some(pause) if pause.is_over => (pause.scope, pause.counts),
             Some(_) => return None,
-            None => (self.extend_streak(Scope::of(parties))?, 1),
+            None => (self.extend_streak(Scope::of(parties))?, [0; 2]),
         };
-        let until_ms = now_ms + backoff.pause_ms(count, random);
+        let count = &mut counts[usize::from(may_be_outage)];
+        *count = count.saturating_add(1);
+        let until_ms = now_ms + backoff.pause_ms(*count, random);
         (self.has_paused, self.forget_at_ms) = (true, until_ms + MEMORY_MS);
         for job in std::mem::take(ready) {
             if scope.covers(job.parties) { self.parked.push_back(job) } else { ready.push_back(job) }
         }
-        self.pause = Some(Pause { why, until_ms, scope, count, is_over: false });
+        self.pause = Some(Pause { why, until_ms, scope, counts, is_over: false });
         self.pause.clone()
     }
 

@@ -14,6 +14,7 @@ struct Bench {
     scheduler: Scheduler,
     key: DestinationId,
     now_ms: u64,
+    may_be_outage: bool,
 }
 
 impl Bench {
@@ -26,7 +27,7 @@ impl Bench {
         append_limits(&mut key, limits);
         assert_eq!(limits_of(&key), limits);
         (1..=count).for_each(|n| scheduler.add(&key, job(n, parties(n))));
-        Bench { scheduler, key, now_ms: 0 }
+        Bench { scheduler, key, now_ms: 0, may_be_outage: false }
     }
 
     /// Runs all transactions that may start now, and returns their jobs.
@@ -45,12 +46,9 @@ impl Bench {
                 s.delivered(key, job.parties, now_ms);
             } else {
                 s.answered(key);
-                s.throttled(
-                    key,
-                    Refusal { parties: job.parties, backoff: BACKOFF, why: "".into() },
-                    now_ms,
-                    0,
-                );
+                let (parties, may_be_outage) = (job.parties, self.may_be_outage);
+                let refusal = Refusal { parties, backoff: BACKOFF, may_be_outage, why: "".into() };
+                s.throttled(key, refusal, now_ms, 0);
             }
         }
         jobs.iter().for_each(|_| s.closed(key, now_ms));
@@ -78,6 +76,17 @@ fn pauses_grow_and_connections_return_slowly() {
     assert_eq!((b.round(|_| false).len(), b.wait()), (3, 60), "deliveries reset the pause");
     let rest: usize = (0..200).map(|_| b.round(|_| true).len()).sum();
     assert_eq!(13 + 23 + 3 + rest, 200, "each job had one turn");
+}
+
+#[test]
+fn an_outage_does_not_lengthen_the_pauses_for_throttling() {
+    let mut b = Bench::new(RouteLimits::default(), 200, |n| (n, n));
+    let pauses = [true, true, true, false, true, false].map(|may_be_outage| {
+        b.may_be_outage = may_be_outage;
+        b.round(|_| false);
+        b.wait()
+    });
+    assert_eq!(pauses, [60, 120, 240, 60, 480, 120]);
 }
 
 #[test]
