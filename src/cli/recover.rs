@@ -11,6 +11,10 @@ use super::rescue_text::{counted, loss, may_be_missing, print_extent, print_unco
 use crate::config::Config;
 use crate::rescue::recover::{Plan, Recovery};
 
+/// The limit of what a probe can prove.
+const CLOSED_PORT_WARNING: &str =
+    "None of them answers, but a firewall or a changed address looks the same. Check the machines.";
+
 #[derive(Args)]
 pub(super) struct RecoverOptions {
     /// The surviving node's file
@@ -49,13 +53,14 @@ pub(super) fn run(options: &RecoverOptions) -> anyhow::Result<()> {
         "type": "summary", "changed": is_needed && !options.dry_run, "dropped": dropped, "next_id": next_id,
         "log": extent, "may_be_missing": may_be_missing(&extent).join(" "),
         "messages": plan.messages, "uncommitted": plan.uncommitted,
-        "damaged": plan.damaged,
+        "damaged": plan.damaged, "warning": is_needed.then_some(CLOSED_PORT_WARNING),
     });
     if is_needed && !options.json {
         print_extent(&extent);
         print_plan(&plan);
         let dropped: Vec<String> = dropped.iter().map(|id| format!("node {id}")).collect();
         println!("Drops for good: {}.", dropped.join(", "));
+        println!("  {CLOSED_PORT_WARNING}");
     }
     let result = if !is_needed {
         format!("Node {id} is the only member already; nothing was changed.")

@@ -3,7 +3,7 @@
 //! | probe of another member's ports | meaning | recovery |
 //! | --- | --- | --- |
 //! | one accepts a connection | the node runs, or is frozen | refused |
-//! | both refuse it | the machine is up and the node is not | allowed |
+//! | both refuse it | the node is down, has moved, or is behind a firewall | allowed, with a warning |
 //! | anything else | the machine is gone, or only cut off | allowed if the operator vouches |
 
 use std::collections::BTreeSet;

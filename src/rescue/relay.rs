@@ -20,9 +20,9 @@ use crate::deliver::client::envelope::{EnvelopeCommands, envelope_commands};
 use crate::deliver::host::candidate::Host;
 use crate::deliver::tls::client::{CertificateCheck, ClientTls};
 use crate::deliver::tls::requirement::TlsRequirement;
-use crate::queue::Message;
 use crate::queue::message::TlsRequest;
 use crate::queue::tables::routes::{Protocol, TlsMin};
+use crate::queue::{Message, drill_domain};
 use crate::smtp::data::Encoder;
 use crate::smtp::reply::ReceivedReply;
 use crate::tls::certificate;
@@ -141,13 +141,16 @@ impl<'a> Relay<'a> {
         Ok(Relay { survivor, journal, dialer, hosts, connection: None, counts: RelayCounts::default() })
     }
 
-    /// Sends a verified message to its pending recipients, except those in the journal.
+    /// Sends a verified message to its pending recipients, except those of a drill or in the journal.
     ///
     /// # Errors
     /// If the relay cannot be reached or the journal cannot be written. The export must stop.
     pub async fn send(&mut self, message: &Message) -> anyhow::Result<Refusals> {
+        let is_real = |n: &u16| {
+            !drill_domain::is_reserved(message.envelope.recipients[usize::from(*n)].address.domain())
+        };
         let (before, mut waiting): (Vec<u16>, Vec<u16>) =
-            message.pending().partition(|number| self.journal.was_taken(message.id, *number));
+            message.pending().filter(is_real).partition(|number| self.journal.was_taken(message.id, *number));
         self.counts.taken_before += before.len();
         let mut refusals = Refusals::new();
         // Each round decides a recipient or discards a used connection, so the loop ends.

@@ -280,7 +280,7 @@ fn p1_a_survivor_goes_on_alone_grows_and_stops_former_members() {
     nodes.pause(3, true);
     expect(recover(&nodes, 1, &["--yes", "--gone", "2,3"]), 1, "node 3 is alive");
     nodes.kill(3);
-    expect(recover(&nodes, 1, &[]), 1, "add --yes");
+    assert!(expect(recover(&nodes, 1, &[]), 1, "add --yes").contains("a firewall"));
     expect(recover(&nodes, 1, &["--dry-run"]), 0, "Node 1 cannot know of it");
     assert!(snapshot(&nodes.data(1)) == before);
     expect(recover(&nodes, 1, &["--yes"]), 0, "Keeps 1 message.");
