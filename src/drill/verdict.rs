@@ -89,7 +89,7 @@ impl<'a> Judge<'a> {
             lost: self.lost(),
             twice: self.repeated(&|_| true).len(),
             longest_wait_ms: self.history.at_living_nodes().iter().map(|sent| sent.wait_ms()).max(),
-            delivery_pause_ms: self.delivery_pause_ms(),
+            delivery_pause_ms: self.delivery_pause_ms().filter(|_| self.missing.is_empty()),
             bodies_readable: (self.erasure().0 != Unchecked).then_some(readable),
         }
     }
@@ -101,7 +101,7 @@ impl<'a> Judge<'a> {
             ("intact", "Mail arrives unchanged", self.integrity()),
             ("duplicates", "No needless duplicates", self.duplicates()),
             ("erasure", "Delivered mail is erased", self.erasure()),
-            ("balance", "All mail is accounted for", self.balance()),
+            ("balance", "The balance holds", self.balance()),
         ];
         if is_built_in {
             all.push(("service", "Living nodes keep serving", self.service()));
