@@ -28,7 +28,7 @@ fn main() {
     let mut nodes = kept::prepare(&knot.address());
     (1..=3).for_each(|id| nodes.start(id));
     nodes.wait_accepting();
-    nodes.wait_level(8);
+    nodes.wait_level(9);
     nodes.route("test.example", customer.address());
     // A delivered message leaves a recent id.
     send(&nodes, ("delivered".into(), message("delivered", 1500)), &["r1"]);
@@ -42,11 +42,22 @@ fn main() {
     // A message without its final dot leaves pieces.
     let mut unfinished = connect(&nodes);
     assert!(unfinished.open("unfinished", &["r1"], &message("unfinished", 600_000)).is_ok());
+    run(&nodes, &["pki", "revoke", "support"]);
+    std::fs::write(nodes.dir().join("audit.txt"), run(&nodes, &["audit", "--records"]))
+        .expect("a scratch file");
     // Wait for checkpoints of all this; the last message is in the log only.
     std::thread::sleep(Duration::from_secs(5));
     send(&nodes, octets(MESSAGES), &["r1"]);
     (1..=3).for_each(|id| nodes.kill(id));
-    let files = ["--exclude=index", "data/node-1", "data/node-2", "data/node-3", "node-1.toml", "routes.txt"];
+    let files = [
+        "--exclude=index",
+        "data/node-1",
+        "data/node-2",
+        "data/node-3",
+        "node-1.toml",
+        "routes.txt",
+        "audit.txt",
+    ];
     tar("czSf", &archive(&feature), nodes.dir(), &files);
 }
 
@@ -68,7 +79,8 @@ fn run(nodes: &Nodes, args: &[&str]) -> Vec<u8> {
 fn set_routes(nodes: &Nodes) {
     let pins = format!("{},{}", "12".repeat(32), "34".repeat(32));
     let all = format!(
-        "--to a.example:24,b.example:2424 --lmtp --greylist --lifetime 9d --tls verify --tls-min 1.3 --pin {pins}"
+        "--to a.example:24,b.example:2424 --lmtp --greylist --lifetime 9d --tls verify --tls-min 1.3 --pin {pins} \
+         --max-connections 2 --max-messages-per-connection 30 --max-rate 5/s"
     );
     for (domain, options) in [
         ("all.example", all.as_str()),

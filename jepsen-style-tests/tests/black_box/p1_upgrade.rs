@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `kept/feature-2.tar.gz` | waiting mail and plain routes |
 //! | `kept/feature-8.tar.gz` | also DSN options, all route options and every kind of table |
+//! | `kept/feature-9.tar.gz` | also route limits, the audit log and a revocation |
 
 use std::process::Command;
 use std::time::Duration;
@@ -99,6 +100,23 @@ fn p1_mail_and_tables_of_feature_level_8_survive_an_upgrade() {
         return;
     }
     let (nodes, files) = open("feature-8", NO_NAME_SERVER);
+    assert_mail_and_tables(&nodes, &files);
+}
+
+#[test]
+fn p1_mail_and_tables_of_feature_level_9_survive_an_upgrade() {
+    if !network::is_own() {
+        return;
+    }
+    let (nodes, files) = open("feature-9", NO_NAME_SERVER);
+    let records = std::fs::read_to_string(files.path().join("audit.txt")).unwrap();
+    assert!(records.contains("pki revoke support"));
+    assert!(nodes.insist(&["audit", "--records"]).stdout.starts_with(records.as_bytes()));
+    assert_mail_and_tables(&nodes, &files);
+    assert!(nodes.insist(&["audit", "--verify"]).status.success());
+}
+
+fn assert_mail_and_tables(nodes: &Nodes, files: &tempfile::TempDir) {
     // The numbered messages, a held one, and one with extensions.
     let waiting = MESSAGES as u64 + 3;
     wait_for("the queue", TIMEOUT, || nodes.queued() == Some(waiting));
@@ -129,7 +147,7 @@ fn p1_mail_and_tables_of_feature_level_8_survive_an_upgrade() {
     assert_eq!(customer.taken()[0].digest, Some(digest(&message("held", 1500))));
 
     // Neither the message delivered before the upgrade nor the unfinished one may arrive.
-    deliver_waiting_mail(&nodes);
+    deliver_waiting_mail(nodes);
     wait_for("erasure", TIMEOUT, || !files_contain(&nodes.data(1), b"canary-kept"));
     assert!(files_contain(&nodes.data(1), b"canary-unfinished"), "pieces stay until they expire");
 }
