@@ -249,7 +249,7 @@ pub(super) fn left(answer: &[Value], json: bool) {
     match json {
         true => println!("{answer}"),
         false => println!(
-            "node {} is no member any more. Stop it, wipe its disk: mail that it held is still there; and take it out of the peers of \
+            "node {} is no member any more. It stops by itself. Wipe its disk, which still holds mail, and take it out of the peers of \
              every node file",
             text(&answer["removed"])
         ),
