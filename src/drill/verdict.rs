@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::history::{Answer, Evidence, History, Setup};
+use super::history::{Answer, Balance, Evidence, History, Setup};
 use crate::operations::drill::inspect::name_nodes;
 
 /// Time around a change of leader in which a delivery's result may have been lost.
@@ -254,7 +254,10 @@ impl<'a> Judge<'a> {
         let (Some(first), Some(last)) = (before.first(), after.first()) else {
             return (Unchecked, "the counters could not be read".into());
         };
-        if let Some(nodes) = self.members_without(&|id| after.iter().any(|own| own.node == id)) {
+        let has = |balances: &[Balance], id| balances.iter().any(|own| own.node == id);
+        // A node that joined during an own drill has no SMTP address and no earlier balance.
+        let is_read = |id| has(after, id) && (has(before, id) || !self.setup.smtp.contains_key(&id));
+        if let Some(nodes) = self.members_without(&is_read) {
             (Unchecked, format!("the counters of {nodes} could not be read"))
         } else if last.ledger.accepted < first.ledger.accepted + self.accepted as u64 {
             (Broken, "the cluster counts fewer new messages than it acknowledged to the drill".into())
@@ -316,7 +319,7 @@ impl<'a> Judge<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::drill::history::{Balance, FaultRecord, NodeState, Received, Sample, Sent};
+    use crate::drill::history::{FaultRecord, NodeState, Received, Sample, Sent};
     use crate::operations::drill::inspect::DrillMember;
     use crate::operations::drill::search::SearchResult;
     use crate::queue::ledger::Ledger;
@@ -355,6 +358,7 @@ mod tests {
             Case {
                 setup: Setup {
                     members: vec![member(1), member(2)],
+                    smtp: [1, 2].map(|id| (id, String::new())).into(),
                     before: balances(5),
                     search_proven: [1, 2].into(),
                     ..Setup::default()
@@ -425,6 +429,7 @@ mod tests {
         check("balance Broken", |c| c.setup.before[1].waiting = 1);
         check("balance Broken", |c| c.evidence.after[1].ledger.handed_off -= 1);
         check("balance Broken", |c| c.evidence.after = c.setup.before.clone());
+        check("balance Unchecked", |c| c.setup.before.truncate(1));
         check("balance Unchecked", |c| c.evidence.after.truncate(1));
         check("", |c| c.fail_at(1, 12_000));
         check("service Broken", |c| c.fail_at(1, 17_000));
