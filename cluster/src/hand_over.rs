@@ -53,11 +53,16 @@ impl Cluster {
         let mut metrics = self.raft().server_metrics();
         let other_leads = async {
             while metrics.borrow_watched().current_leader.is_none_or(|l| l == own) {
+                // The target may lose its election to this node.
+                if self.leading() > Some(term) {
+                    return false;
+                }
                 if metrics.changed().await.is_err() {
-                    return;
+                    break;
                 }
             }
+            true
         };
-        tokio::time::timeout(time_limit, other_leads).await.is_ok()
+        tokio::time::timeout(time_limit, other_leads).await.unwrap_or(false)
     }
 }

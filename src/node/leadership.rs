@@ -20,6 +20,8 @@ const UNFIT_DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 const DOUBLINGS_MAX: u32 = 3;
 /// Shortest pause between two attempts of an unfit leader to step down.
 const STEP_DOWN_PAUSE_MIN: Duration = Duration::from_secs(30);
+/// Attempts that follow without that pause, if the unfit leader itself won the election.
+const QUICK_RETRIES_MAX: u32 = 5;
 
 /// Hands leadership over whenever a half-done membership change leaves this leader out.
 pub(super) async fn hand_over_when_removed(cluster: Cluster, delivery: Arc<DeliveryEngine>) {
@@ -60,6 +62,8 @@ pub(super) struct StepDown {
     last_attempt: Option<Instant>,
     /// Consecutive failures. failures <= DOUBLINGS_MAX
     failures: u32,
+    /// Attempts since the last pause. quick_retries <= QUICK_RETRIES_MAX
+    quick_retries: u32,
 }
 
 impl StepDown {
@@ -87,6 +91,7 @@ impl StepDown {
         unfitness: Unfitness,
     ) {
         let Unfitness { refuses_mail, is_behind, is_drained } = unfitness;
+        let term = cluster.leading();
         self.last_attempt = Some(clock::now());
         tracing::warn!(
             to,
@@ -98,14 +103,44 @@ impl StepDown {
         // A duplicate is the lesser harm once one slow host keeps all mail refused or stalled.
         let must_go = (refuses_mail || is_behind) && self.failures == DOUBLINGS_MAX;
         if (is_idle || must_go) && cluster.hand_over(Some(to), HAND_OVER_TIMEOUT).await {
-            self.failures = 0;
+            (self.failures, self.quick_retries) = (0, 0);
             // A drained node is elected again only if no other could lead: it needs no pause.
             self.last_attempt = self.last_attempt.filter(|_| !is_drained);
         } else {
-            self.failures = DOUBLINGS_MAX.min(self.failures + 1);
-            self.last_attempt = Some(clock::now());
+            self.failed(cluster.leading() > term, clock::now());
             tracing::warn!(to, "leadership was not handed over");
         }
         delivery.resume();
+    }
+
+    /// Schedules the next attempt. One slow sync at the target is enough to re-elect this node.
+    fn failed(&mut self, was_reelected: bool, now: Instant) {
+        if was_reelected && self.quick_retries < QUICK_RETRIES_MAX {
+            self.quick_retries += 1;
+            self.last_attempt = None;
+        } else {
+            self.quick_retries = 0;
+            self.failures = DOUBLINGS_MAX.min(self.failures + 1);
+            self.last_attempt = Some(now);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn p6_an_unfit_leader_that_is_reelected_tries_again_at_once_but_not_forever() {
+        let now = clock::now();
+        for (was_reelected, expected) in [(false, 1), (true, 1 + QUICK_RETRIES_MAX)] {
+            let (mut step_down, mut attempts) = (StepDown::default(), 0);
+            while attempts < 100 && step_down.due(Some(2), now).is_some() {
+                attempts += 1;
+                step_down.failed(was_reelected, now);
+            }
+            assert_eq!(attempts, expected);
+            assert_eq!(step_down.due(Some(2), now + STEP_DOWN_PAUSE_MIN), Some(2));
+        }
     }
 }
