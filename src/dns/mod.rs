@@ -9,9 +9,11 @@
 //! | `resolvers` | the hickory resolvers and their caches |
 //! | `answer` | aliases, denials and the security status of an answer |
 //! | `reverse` | the names of SMTP clients |
+//! | `current` | records that have just been changed, past all caches |
 #![expect(clippy::disallowed_methods, reason = "the trust anchor is a file")]
 
 pub(crate) mod answer;
+pub(crate) mod current;
 mod resolvers;
 pub(crate) mod reverse;
 

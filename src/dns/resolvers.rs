@@ -78,18 +78,24 @@ pub(super) struct NameServers(Option<(ResolverConfig, ResolverOpts)>);
 impl NameServers {
     /// Those of the settings, or else the machine's.
     pub(super) fn new(settings: &Settings) -> NameServers {
+        let given = NameServers::at(settings.servers.iter().filter_map(|text| name_server(text)).collect());
+        // The machine's file may be half written, or not yet.
+        let of_machine = || read_system_conf().ok().filter(|(config, _)| !config.name_servers.is_empty());
+        NameServers(given.0.or_else(of_machine))
+    }
+
+    /// Exactly those at `addresses`.
+    pub(super) fn at(addresses: Vec<SocketAddr>) -> NameServers {
         let server = |address: SocketAddr| {
             let mut server = NameServerConfig::udp_and_tcp(address.ip());
             server.connections.iter_mut().for_each(|c| c.port = address.port());
             server
         };
-        let servers: Vec<_> =
-            settings.servers.iter().filter_map(|text| name_server(text)).map(server).collect();
-        NameServers(match servers.is_empty() {
-            // It may be half written, or not yet.
-            true => read_system_conf().ok().filter(|(config, _)| !config.name_servers.is_empty()),
-            false => Some((ResolverConfig::from_parts(None, Vec::new(), servers), ResolverOpts::default())),
-        })
+        let servers: Vec<_> = addresses.into_iter().map(server).collect();
+        NameServers(
+            (!servers.is_empty())
+                .then(|| (ResolverConfig::from_parts(None, Vec::new(), servers), ResolverOpts::default())),
+        )
     }
 
     /// With the machine's hosts file.
