@@ -12,8 +12,9 @@ use serde_json::{Value, json};
 use super::access::{Access, ask};
 use crate::admin::api::Request;
 use crate::import::address::{self as typed, ListEntry};
+use crate::import::difference::Difference;
 use crate::import::mailbox_list::{self, FILE_BYTES_MAX, ImportOptions};
-use crate::queue::tables::mailboxes::{CHANGE_MAX, ListChange, MAILBOXES_MAX, address};
+use crate::queue::tables::mailboxes::{ListChange, MAILBOXES_MAX, address};
 
 /// Names that are shown of what is to change.
 const SHOWN: usize = 10;
@@ -97,84 +98,55 @@ impl CurrentList {
     }
 }
 
-/// What makes one list of another.
-#[derive(Debug, PartialEq, Eq)]
-struct Difference {
-    added: Vec<String>,
-    removed: Vec<String>,
-    /// Names before.
-    before: usize,
+fn show(difference: &Difference, domain: &str, json: bool) {
+    if json {
+        let item = json!({
+            "domain": domain, "before": difference.before, "added": difference.added.len(), "removed": difference.removed.len(),
+        });
+        return println!("{item}");
+    }
+    println!(
+        "{domain}: {} mailboxes, {} more, {} less",
+        difference.before,
+        difference.added.len(),
+        difference.removed.len()
+    );
+    for (sign, names) in [("+", &difference.added), ("-", &difference.removed)] {
+        names.iter().take(SHOWN).for_each(|name| println!("  {sign} {}", address(name, domain)));
+        if names.len() > SHOWN {
+            println!("  {sign} and {} others", names.len() - SHOWN);
+        }
+    }
 }
 
-impl Difference {
-    fn of(before: &BTreeSet<String>, wanted: &BTreeSet<String>) -> Difference {
-        Difference {
-            added: wanted.difference(before).cloned().collect(),
-            removed: before.difference(wanted).cloned().collect(),
-            before: before.len(),
-        }
-    }
-
-    /// Losing over a fifth of a list, or its catch-all, suggests a truncated file.
-    fn is_drastic(&self) -> bool {
-        self.removed.len() * 5 > self.before || self.removed.iter().any(String::is_empty)
-    }
-
-    fn show(&self, domain: &str, json: bool) {
-        if json {
-            let item = json!({
-                "domain": domain, "before": self.before, "added": self.added.len(), "removed": self.removed.len(),
-            });
-            return println!("{item}");
-        }
-        println!(
-            "{domain}: {} mailboxes, {} more, {} less",
-            self.before,
-            self.added.len(),
-            self.removed.len()
+/// Applies the change unless it is drastic.
+fn apply(
+    difference: &Difference,
+    present: &CurrentList,
+    is_forced: bool,
+    access: &Access,
+) -> anyhow::Result<()> {
+    if difference.is_drastic() && !is_forced {
+        bail!(
+            "nothing was changed: {} of {} mailboxes would vanish, more than a fifth or @DOMAIN; say --force if that is right",
+            difference.removed.len(),
+            difference.before
         );
-        for (sign, names) in [("+", &self.added), ("-", &self.removed)] {
-            names.iter().take(SHOWN).for_each(|name| println!("  {sign} {}", address(name, domain)));
-            if names.len() > SHOWN {
-                println!("  {sign} and {} others", names.len() - SHOWN);
-            }
-        }
     }
-
-    /// Applies the change unless it is drastic. Additions come first, so that no address in either
-    /// list is refused. A complete list is enforced last.
-    fn apply(
-        self,
-        present: &CurrentList,
-        is_whole: bool,
-        is_forced: bool,
-        access: &Access,
-    ) -> anyhow::Result<()> {
-        if self.is_drastic() && !is_forced {
-            bail!(
-                "nothing was changed: {} of {} mailboxes would vanish, more than a fifth or @DOMAIN; say --force if that is right",
-                self.removed.len(),
-                self.before
-            );
-        }
-        let added = self.added.chunks(CHANGE_MAX).map(|names| ListChange::Add(names.to_vec()));
-        let removed = self.removed.chunks(CHANGE_MAX).map(|names| ListChange::Remove(names.to_vec()));
-        let all = ask(access, &Request::MailboxList { domain: None }, true)?;
-        let there: u64 = all.iter().filter_map(|list| list["mailboxes"].as_u64()).sum();
-        if there as usize + self.added.len() > MAILBOXES_MAX {
-            bail!(
-                "nothing was changed: {there} mailboxes are there, and all lists have {MAILBOXES_MAX} at the most, also while old ones give way to new ones; \
-                 `holdfast mailbox drop {}` makes room",
-                present.domain
-            );
-        }
-        let enforced = (is_whole && !present.is_enforced).then_some(ListChange::Enforce);
-        let mut only_if = present.changed_by;
-        for change in added.chain(removed).chain(enforced) {
-            only_if = change_list(access, &present.domain, change, only_if)?;
-        }
-        Ok(())
+    let all = ask(access, &Request::MailboxList { domain: None }, true)?;
+    let there: u64 = all.iter().filter_map(|list| list["mailboxes"].as_u64()).sum();
+    if there as usize + difference.added.len() > MAILBOXES_MAX {
+        bail!(
+            "nothing was changed: {there} mailboxes are there, and all lists have {MAILBOXES_MAX} at the most, also while old ones give way to new ones; \
+             `holdfast mailbox drop {}` makes room",
+            present.domain
+        );
     }
+    let mut only_if = present.changed_by;
+    for change in difference.steps(present.is_enforced) {
+        only_if = change_list(access, &present.domain, change, only_if)?;
+    }
+    Ok(())
 }
 
 /// Reads the names in a file, or on standard input for `-`, and prints the notes about it.
@@ -233,15 +205,15 @@ fn of_one_domain(
 pub(super) fn run(command: MailboxCommand) -> anyhow::Result<()> {
     match command {
         MailboxCommand::Load { domain, file, columns, skip_other_domains, dry_run, force, access } => {
-            let options = ImportOptions { columns, skip_other_domains };
+            let options = ImportOptions { columns, skip_other_domains, ..ImportOptions::default() };
             let wanted = read_names(&file, &typed::domain(&domain)?, &options)?;
             let present = present(&access, &domain)?;
             let difference = Difference::of(&present.names, &wanted);
-            difference.show(&present.domain, access.json);
+            show(&difference, &present.domain, access.json);
             if dry_run {
                 return Ok(());
             }
-            difference.apply(&present, true, force, &access)
+            apply(&difference, &present, force, &access)
         }
         MailboxCommand::Add { addresses, access } => {
             let (domain, names) = of_one_domain(&addresses, &ListEntry::parse)?;
@@ -249,8 +221,8 @@ pub(super) fn run(command: MailboxCommand) -> anyhow::Result<()> {
             present.check_whole()?;
             let wanted = present.names.union(&names).cloned().collect();
             let difference = Difference::of(&present.names, &wanted);
-            difference.show(&domain, access.json);
-            difference.apply(&present, false, false, &access)
+            show(&difference, &domain, access.json);
+            apply(&difference, &present, false, &access)
         }
         MailboxCommand::Remove { addresses, force, access } => {
             let (domain, _) = of_one_domain(&addresses, &|text| ListEntry::literal(typed::bare(text)))?;
@@ -266,8 +238,8 @@ pub(super) fn run(command: MailboxCommand) -> anyhow::Result<()> {
             }
             let difference =
                 Difference::of(&present.names, &present.names.difference(&names).cloned().collect());
-            difference.show(&domain, access.json);
-            difference.apply(&present, false, force, &access)
+            show(&difference, &domain, access.json);
+            apply(&difference, &present, force, &access)
         }
         MailboxCommand::List { domain: None, access } => {
             for list in ask(&access, &Request::MailboxList { domain: None }, true)? {
@@ -318,19 +290,6 @@ mod tests {
 
     fn names(of: &[&str]) -> BTreeSet<String> {
         of.iter().map(|name| name.to_string()).collect()
-    }
-
-    #[test]
-    fn more_than_a_fifth_is_drastic() {
-        let before: BTreeSet<String> = (0..10).map(|n| n.to_string()).collect();
-        let less = |count: usize| Difference::of(&before, &before.iter().skip(count).cloned().collect());
-        assert!(!less(2).is_drastic() && less(3).is_drastic());
-        let other = Difference::of(&names(&["a", "b"]), &names(&["b", "c"]));
-        assert_eq!((&other.added, &other.removed), (&vec!["c".into()], &vec!["a".into()]));
-        assert!(other.is_drastic(), "what is added makes up for nothing");
-        assert!(!Difference::of(&names(&[]), &names(&["a"])).is_drastic());
-        let with_any: BTreeSet<String> = before.iter().cloned().chain([String::new()]).collect();
-        assert!(Difference::of(&with_any, &before).is_drastic(), "all others would be refused");
     }
 
     #[test]

@@ -3,10 +3,12 @@
 use anyhow::{anyhow, bail, ensure};
 
 use crate::queue::tables::mailboxes::{NAME_BYTES_MAX, name};
-use crate::smtp::address::Mailbox;
+use crate::smtp::address::{Mailbox, is_host_name};
 
 /// Characters of bad input that an error repeats.
 const SHOWN_CHARS: usize = 80;
+/// Longest claimed domain, so that it fits into a record's key and the name of its proof.
+const CLAIMED_BYTES_MAX: usize = 200;
 
 /// Names a character that shows as nothing, or looks like a space and is none.
 fn invisible(c: char) -> Option<&'static str> {
@@ -81,6 +83,31 @@ pub fn domain(text: &str) -> anyhow::Result<String> {
     let postmaster =
         postmaster.map_err(|_| anyhow!("{} is no domain; write it like example.org", shown(text)))?;
     Ok(postmaster.domain().into())
+}
+
+/// Parses a domain that a customer claims. A pasted URL or mail address stands for its domain.
+///
+/// # Errors
+/// If `text` is no domain that DNS could prove.
+pub fn claimed_domain(text: &str) -> anyhow::Result<String> {
+    let mut name = bare(text);
+    ensure!(!name.is_empty(), "enter a domain, such as example.org");
+    if let Some(url) = after(name, "https://").or(after(name, "http://")) {
+        let host = url.split(['/', ':', '?', '#']).next().unwrap_or(url);
+        name = after(host, "www.").filter(|rest| rest.contains('.')).unwrap_or(host);
+    }
+    ensure!(!name.starts_with(['*', '.']), "{} is a pattern; add each subdomain by itself", shown(text));
+    ensure!(!name.contains([' ', ',', ';']), "{} is not one domain; write it like example.org", shown(text));
+    let name = domain(name.split_once('@').map_or(name, |(_, domain)| domain).trim_end_matches('/'))?;
+    ensure!(
+        is_host_name(&name) && name.contains('.'),
+        "{} is no domain; write it like example.org",
+        shown(text)
+    );
+    ensure!(name.len() <= CLAIMED_BYTES_MAX, "a domain has at most {CLAIMED_BYTES_MAX} characters");
+    let is_reserved = [".invalid", ".localhost", ".onion"].iter().any(|end| name.ends_with(end));
+    ensure!(!is_reserved, "{} is a reserved name; enter a domain that is in public DNS", shown(text));
+    Ok(name)
 }
 
 /// An entry of a mailbox list.

@@ -34,6 +34,10 @@ fn without_braces(cell: &str) -> &str {
 
 fn split(cell: &str) -> Vec<&str> {
     let text = without_braces(cell);
+    // A quoted local part may contain any separator.
+    if text.starts_with('"') && ListEntry::literal(text).is_ok() {
+        return vec![text];
+    }
     if is_proxy_list(text) { split_proxy_list(text) } else { split_plain_list(text) }
 }
 

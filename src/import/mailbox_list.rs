@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, bail, ensure};
 
-use super::address::shown;
+use super::address::{after, shown};
 use super::cell::{entries, has_addresses, is_proxy_list};
 use super::encoding::decode;
 use super::table::{Table, heading_key};
@@ -21,13 +21,64 @@ const ALIAS_HEADINGS: [&str; 4] = ["alias", "proxyaddress", "emailaddresses", "m
 /// Parts of the headings of columns that hold somebody else's address.
 const CONTACT_HEADINGS: [&str; 3] = ["manager", "forward", "recovery"];
 
-/// The operator's choices for one file.
+/// Most lines of a customer's file. Each costs about 200 bytes of memory on a node.
+const CUSTOMER_LINES_MAX: usize = 400_000;
+
+/// The way by which a file comes. Advice names the options as they are called there.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Interface {
+    /// `holdfast mailbox load`.
+    #[default]
+    CommandLine,
+    /// A form of the panel.
+    Panel,
+    /// The HTTP API.
+    Api,
+}
+
+impl Interface {
+    fn skip_advice(self) -> &'static str {
+        match self {
+            Self::CommandLine => "say --skip-other-domains",
+            Self::Panel => "tick “Skip addresses of other domains”",
+            Self::Api => "set skip_other_domains=true",
+        }
+    }
+
+    fn column_option(self) -> &'static str {
+        match self {
+            Self::CommandLine => "--column",
+            Self::Panel => "the field “Columns”",
+            Self::Api => "the parameter `columns`",
+        }
+    }
+
+    fn column_advice(self) -> String {
+        match self {
+            Self::CommandLine => "name one with --column, or repeat it".into(),
+            Self::Panel | Self::Api => format!("name one or more in {}", self.column_option()),
+        }
+    }
+
+    fn empty_advice(self, domain: &str) -> String {
+        match self {
+            Self::CommandLine => format!("to have no list any more, say `holdfast mailbox drop {domain}`"),
+            Self::Panel | Self::Api => format!("write them in full, like name@{domain}"),
+        }
+    }
+}
+
+/// The user's choices for one file.
 #[derive(Clone, Debug, Default)]
 pub struct ImportOptions {
     /// The columns to read, by heading or by number from 1. Empty: found by their addresses.
     pub columns: Vec<String>,
     /// Skips addresses of other domains instead of refusing the file.
     pub skip_other_domains: bool,
+    /// The way by which the file comes.
+    pub interface: Interface,
+    /// Reports a broken last line in [`ImportedList::cut_short`] instead of refusing the file.
+    pub reports_cut: bool,
 }
 
 /// The content of a file.
@@ -37,6 +88,8 @@ pub struct ImportedList {
     pub names: BTreeSet<String>,
     /// Remarks for the operator on what was left out.
     pub notes: Vec<String>,
+    /// The place where the file seems to be cut short.
+    pub cut_short: Option<String>,
 }
 
 /// Reads the mailboxes of `domain`, which is in the queue's form.
@@ -45,10 +98,18 @@ pub struct ImportedList {
 /// If the file is ambiguous or has a bad address; the message names the line and the remedy.
 pub fn read(bytes: &[u8], domain: &str, options: &ImportOptions) -> anyhow::Result<ImportedList> {
     ensure!(bytes.len() <= FILE_BYTES_MAX, "it is larger than 1 GiB; export only the address columns");
-    let table = Table::parse(&decode(bytes)?)?;
+    let text = decode(bytes)?;
+    ensure!(
+        options.interface == Interface::CommandLine || text.lines().count() <= CUSTOMER_LINES_MAX,
+        "it has more than {CUSTOMER_LINES_MAX} lines; export only this domain"
+    );
+    let table = Table::parse(&text)?;
+    let open_line =
+        table.rows.last().filter(|_| options.reports_cut && !text.ends_with('\n')).map(|row| row.line);
+    drop(text);
     let mut list = ImportedList::default();
     let columns = match options.columns.is_empty() {
-        true => find_columns(&table, domain, &mut list.notes)?,
+        true => find_columns(&table, domain, options.interface, &mut list.notes)?,
         false => options.columns.iter().map(|name| named_column(&table, name)).collect::<Result<_, _>>()?,
     };
     let aliases: BTreeSet<_> =
@@ -65,6 +126,12 @@ pub fn read(bytes: &[u8], domain: &str, options: &ImportOptions) -> anyhow::Resu
             {
                 continue;
             }
+            let ends_file = open_line == Some(line) && *column + 1 == row.cells.len();
+            if ends_file && !list.names.is_empty() && is_incomplete(cell, domain) {
+                list.cut_short =
+                    Some(format!("line {line} ends with the incomplete address {}", shown(cell)));
+                continue;
+            }
             for entry in entries(cell).with_context(|| format!("line {line}"))? {
                 if entry.domain == domain {
                     list.names.insert(entry.name);
@@ -73,7 +140,8 @@ pub fn read(bytes: &[u8], domain: &str, options: &ImportOptions) -> anyhow::Resu
                 let address = address(&entry.name, &entry.domain);
                 ensure!(
                     options.skip_other_domains || aliases.contains(column) || is_proxy_list(cell),
-                    "line {line}: {address} is not of {domain}; correct it, or say --skip-other-domains"
+                    "line {line}: {address} is not of {domain}; correct it, or {}",
+                    options.interface.skip_advice()
                 );
                 skipped += 1;
                 example.get_or_insert_with(|| format!("{address} in line {line}"));
@@ -85,9 +153,18 @@ pub fn read(bytes: &[u8], domain: &str, options: &ImportOptions) -> anyhow::Resu
     );
     ensure!(
         !list.names.is_empty(),
-        "it has no addresses of {domain}: to have no list any more, say `holdfast mailbox drop {domain}`"
+        "it has no addresses of {domain}: {}",
+        options.interface.empty_advice(domain)
     );
     Ok(list)
+}
+
+/// True if the cell stops before the `@` of an address, or within `domain`.
+fn is_incomplete(cell: &str, domain: &str) -> bool {
+    match cell.rsplit_once('@') {
+        Some((_, end)) if end.len() < domain.len() && after(domain, end).is_some() => true,
+        _ => entries(cell).is_err() && !has_addresses(cell),
+    }
 }
 
 /// The addresses that one column holds.
@@ -121,7 +198,12 @@ fn address_columns(table: &Table, domain: &str) -> BTreeMap<usize, Column> {
 }
 
 /// Chooses the alias columns and one main column.
-fn find_columns(table: &Table, domain: &str, notes: &mut Vec<String>) -> anyhow::Result<BTreeSet<usize>> {
+fn find_columns(
+    table: &Table,
+    domain: &str,
+    interface: Interface,
+    notes: &mut Vec<String>,
+) -> anyhow::Result<BTreeSet<usize>> {
     let columns = address_columns(table, domain);
     if columns.is_empty() {
         // Reading the likeliest column yields the error with its line.
@@ -148,17 +230,15 @@ fn find_columns(table: &Table, domain: &str, notes: &mut Vec<String>) -> anyhow:
         chosen.extend(plain.iter().rev().max_by_key(|at| columns[at].names.len()));
         if !unread(&chosen).is_disjoint(&plain) {
             let count = if plain.len() == 2 { "two".into() } else { plain.len().to_string() };
-            bail!(
-                "{count} columns have addresses: name one with --column, or repeat it: {}",
-                labels(table, &plain)
-            );
+            bail!("{count} columns have addresses: {}: {}", interface.column_advice(), labels(table, &plain));
         }
     }
     let unread = unread(&chosen);
     if !unread.is_empty() {
         notes.push(format!(
-            "column {} has further addresses and was not read; --column chooses the columns",
-            labels(table, &unread)
+            "column {} has further addresses and was not read; {} chooses the columns",
+            labels(table, &unread),
+            interface.column_option()
         ));
     }
     Ok(chosen)

@@ -1,6 +1,8 @@
 //! Tests of mailbox files in the forms that other programs write.
 
-use super::mailbox_list::{ImportOptions, read};
+use super::address::claimed_domain;
+use super::export;
+use super::mailbox_list::{ImportOptions, Interface, read};
 
 /// Returns the names and notes, or the error.
 fn with(options: &ImportOptions, file: impl AsRef<[u8]>) -> String {
@@ -124,9 +126,70 @@ fn options_settle_a_doubt() {
     let read = |columns: &[&str]| {
         let columns = columns.iter().map(|name| name.to_string()).collect();
         let file = "Old;New Mail\na@d.example;b@d.example\nc@e.example;\n";
-        with(&ImportOptions { columns, skip_other_domains: true }, file)
+        with(&ImportOptions { columns, skip_other_domains: true, ..ImportOptions::default() }, file)
     };
     assert_eq!([read(&["new mail"]), read(&["2"])], ["b", "b"]);
     assert_eq!(read(&["1", "2"]), "a b addresses of other domains skipped: 1, such as c@e.example in line 3");
     assert_eq!(read(&["3"]), "error: it has no column `3`; choose from 1 `Old`, 2 `New Mail`");
+}
+
+#[test]
+fn an_export_holds_no_formula_and_loads_again_unchanged() {
+    let signs = || "=+-@\"'\\,;| <>{}#.:`aü＝“".chars();
+    let pairs = signs().flat_map(|a| signs().flat_map(move |b| [format!("{a}{b}x"), format!("{a}x{b}")]));
+    for name in pairs.chain(["", "smtp:a", "mailto:a?b", "sep=a", "a@d.example b"].map(String::from)) {
+        let file = export::csv([name.as_str()].into_iter(), "d.example");
+        let line = file.lines().nth(1).unwrap();
+        assert!(
+            line.starts_with("\"\"\"") || line.starts_with(|c: char| c == '<' || c.is_alphanumeric()),
+            "{line}"
+        );
+        assert_eq!(names(&file), name, "{file:?}");
+    }
+}
+
+#[test]
+fn a_cut_anywhere_in_the_last_address_is_reported() {
+    let options = ImportOptions { reports_cut: true, ..ImportOptions::default() };
+    for start in ["a@d.example\n", "Name;Mail\nA;a@d.example\nB;", "\"Mail\"\n\"a@d.example\"\n\""] {
+        for length in 1..="bb@d.example".len() {
+            let file = format!("{start}{}", &"bb@d.example"[..length]);
+            let list = read(file.as_bytes(), "d.example", &options).unwrap();
+            let is_whole = length == "bb@d.example".len();
+            assert_eq!((list.cut_short.is_none(), list.names.len() == 2), (is_whole, is_whole), "{file:?}");
+        }
+    }
+}
+
+#[test]
+fn advice_for_customers_names_no_flag_or_command() {
+    for interface in [Interface::Panel, Interface::Api] {
+        for file in ["", "a@e.example\n", "A;B\na@d.example;b@d.example\n", "A,B\na@d.example,b@d.example\n"]
+        {
+            let is_for_a_shell = |said: String| said.contains("--") || said.contains("holdfast");
+            assert!(is_for_a_shell(names(file)), "{file:?}");
+            assert!(!is_for_a_shell(with(&ImportOptions { interface, ..ImportOptions::default() }, file)));
+        }
+    }
+}
+
+#[test]
+fn domains_are_claimed_as_people_type_them() {
+    for typed in
+        [" Bücher.Example. ", "@bücher.example", "IT <it@BÜCHER.example>", "https://www.bücher.example:8/a?b"]
+    {
+        assert_eq!(claimed_domain(typed).unwrap(), "xn--bcher-kva.example", "{typed}");
+    }
+    for typed in [
+        "",
+        "example",
+        "*.d.example",
+        "192.0.2.1",
+        "[192.0.2.1]",
+        "a.example, it@b.example",
+        "a.drill.invalid",
+        "a/b.example",
+    ] {
+        assert!(claimed_domain(typed).is_err(), "{typed}");
+    }
 }

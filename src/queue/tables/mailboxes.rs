@@ -12,8 +12,9 @@
 //! A list has up to 256 buckets, each a checkpoint row; a change rewrites only the buckets that it
 //! touches. All lists are in memory.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
@@ -121,7 +122,7 @@ pub fn name(local: &str) -> String {
 /// Turns a normalized name back into an address; the catch-all becomes `@domain`.
 pub fn address(name: &str, domain: &str) -> String {
     let plain = format!("{name}@{domain}");
-    match name.is_empty() || Mailbox::parse_international(&plain).is_ok() {
+    match name.is_empty() || !name.starts_with('"') && Mailbox::parse_international(&plain).is_ok() {
         true => plain,
         false => format!("\"{}\"@{domain}", name.replace('\\', "\\\\").replace('"', "\\\"")),
     }
@@ -155,7 +156,21 @@ impl MailboxList {
         self.buckets.values().flat_map(|bucket| bucket.iter().map(|name| &**name))
     }
 
-    fn has(&self, name: &str) -> bool {
+    /// The names above `after` in sorted order, merged from the buckets as they are consumed.
+    pub fn sorted_names<'a>(&'a self, after: Option<&str>) -> impl Iterator<Item = &'a str> + use<'a> {
+        let bounds = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let mut rests: Vec<_> = self.buckets.values().map(|bucket| bucket.range::<str, _>(bounds)).collect();
+        let mut heads: BinaryHeap<_> =
+            rests.iter_mut().enumerate().filter_map(|(at, rest)| Some(Reverse((rest.next()?, at)))).collect();
+        std::iter::from_fn(move || {
+            let Reverse((name, at)) = heads.pop()?;
+            heads.extend(rests[at].next().map(|next| Reverse((next, at))));
+            Some(&**name)
+        })
+    }
+
+    /// True if the list has exactly this normalized name.
+    pub fn has(&self, name: &str) -> bool {
         self.buckets.get(&bucket_of(name)).is_some_and(|bucket| bucket.contains(name))
     }
 
