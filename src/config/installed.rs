@@ -121,11 +121,12 @@ impl Config {
 
     /// Lists every pair of certificate and key.
     fn identities(&mut self) -> Vec<(&mut PathBuf, &mut PathBuf)> {
-        let Config { cluster, admin, smtp, .. } = self;
+        let Config { cluster, admin, smtp, panel, .. } = self;
         let mut pairs = vec![(&mut cluster.cert, &mut cluster.key), (&mut admin.cert, &mut admin.key)];
         pairs.extend(smtp.tls_cert.as_mut().zip(smtp.tls_key.as_mut()));
         pairs.extend(smtp.certificate.iter_mut().map(|own| (&mut own.cert, &mut own.key)));
         pairs.extend(smtp.listener.iter_mut().filter_map(|l| l.tls_cert.as_mut().zip(l.tls_key.as_mut())));
+        pairs.extend(panel.tls_cert.as_mut().zip(panel.tls_key.as_mut()));
         pairs
     }
 }

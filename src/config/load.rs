@@ -136,6 +136,12 @@ mod tests {
         let of =
             |config: &Config| toml::from_str::<toml::Table>(&config.effective()).unwrap()["smtp"].clone();
         assert_eq!(of(&without), of(&reference));
+        let own = ["listen", "tls_cert", "tls_key"];
+        table["panel"].as_table_mut().unwrap().retain(|key, _| own.contains(&key));
+        assert_eq!(parse(&toml::to_string(&table).unwrap()).unwrap().effective(), reference.effective());
+        // A node file from before the panel keeps its hash.
+        table.remove("panel");
+        assert_eq!(parse(&toml::to_string(&table).unwrap()).unwrap().hash(), reference.hash());
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `node_file`, `sections`, `smtp`, `drill`, `pki`, `trace` | `Config`, its sections and their defaults |
+//! | `node_file`, `sections`, `smtp`, `drill`, `panel`, `pki`, `trace` | `Config`, its sections and their defaults |
 //! | `load` | reading the file |
 //! | `template` | the file of a new node |
 //! | `check`, `location` | validation; the line of an invalid setting |
@@ -17,6 +17,7 @@ mod load;
 mod location;
 pub mod network;
 mod node_file;
+pub mod panel;
 pub mod pki;
 mod quantity;
 pub mod secret_file;

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::drill::DrillSection;
+use super::panel::PanelSection;
 use super::pki::PkiSection;
 use super::sections::{
     AdminSection, ClusterSection, DeliverySection, DnsSection, LogOutput, LogSection, NodeSection,
@@ -52,12 +53,15 @@ pub struct Config {
     /// The cluster's certificates.
     #[serde(default)]
     pub pki: PkiSection,
+    /// The customers' panel and API.
+    #[serde(default)]
+    pub panel: PanelSection,
 }
 
 impl Config {
     /// Lists the paths that are set, except the mail log.
     pub(crate) fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
-        let Config { node, cluster, smtp, admin, delivery, dns, storage, .. } = self;
+        let Config { node, cluster, smtp, admin, delivery, dns, storage, panel, .. } = self;
         let own = [
             &mut node.data_dir,
             &mut cluster.ca,
@@ -68,6 +72,7 @@ impl Config {
             &mut admin.key,
         ];
         let tls = smtp.tls_cert.iter_mut().chain(&mut smtp.tls_key);
+        let tls = tls.chain(&mut panel.tls_cert).chain(&mut panel.tls_key);
         let by_name = smtp.certificate.iter_mut().flat_map(|own| [&mut own.cert, &mut own.key]);
         let listeners = smtp
             .listener
@@ -82,14 +87,14 @@ impl Config {
     /// Lists the files that may change while the node runs: certificates, keys, and the system's
     /// resolver settings if they are used.
     pub fn watched_files(&self) -> Vec<PathBuf> {
-        let Config { cluster, smtp, admin, delivery, dns, .. } = self;
+        let Config { cluster, smtp, admin, delivery, dns, panel, .. } = self;
         let machines = ["/etc/resolv.conf", "/etc/hosts"].map(PathBuf::from);
         let machines = machines.into_iter().filter(|_| dns.servers.is_empty());
         let own = [&cluster.ca, &cluster.cert, &cluster.key, &admin.ca, &admin.cert, &admin.key];
         let more = Some(&delivery.ca).filter(|file| !file.as_os_str().is_empty());
         let by_name = smtp.certificate.iter().flat_map(|own| [&own.cert, &own.key]);
         let listeners = smtp.listener.iter().flat_map(|l| l.tls_cert.iter().chain(&l.tls_key));
-        let tls = smtp.tls_cert.iter().chain(&smtp.tls_key);
+        let tls = smtp.tls_cert.iter().chain(&smtp.tls_key).chain(&panel.tls_cert).chain(&panel.tls_key);
         own.into_iter()
             .chain(tls)
             .chain(by_name)
@@ -108,6 +113,23 @@ impl Config {
             placement: p.placement.clone().into(),
         };
         self.cluster.peers.iter().map(|p| (p.id, member(p))).collect()
+    }
+
+    /// Returns the start of links to the panel, without a final slash; `None` if there is no panel.
+    pub fn panel_url(&self) -> Option<String> {
+        if !self.panel.url.is_empty() {
+            return Some(self.panel.url.trim_end_matches('/').to_string());
+        }
+        self.panel.listen.map(|listen| match listen.port() {
+            _ if listen.ip().is_loopback() => format!("https://{listen}"),
+            443 => format!("https://{}", self.smtp.hostname),
+            port => format!("https://{}:{port}", self.smtp.hostname),
+        })
+    }
+
+    /// Returns the sender of the panel's mails.
+    pub fn panel_sender(&self) -> &str {
+        if self.panel.sender.is_empty() { &self.smtp.postmaster } else { &self.panel.sender }
     }
 
     /// Returns the mail log's destination.
