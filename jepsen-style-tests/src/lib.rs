@@ -9,6 +9,7 @@ pub mod checkers;
 pub mod folder;
 pub mod kept;
 pub mod machines;
+pub mod panel;
 pub mod peers;
 pub mod random;
 pub mod run;

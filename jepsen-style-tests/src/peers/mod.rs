@@ -7,3 +7,4 @@ pub mod name_server;
 pub mod odd_host;
 pub mod postfix;
 pub mod unbound;
+pub mod zone_server;

@@ -43,6 +43,7 @@ mod p7_octets;
 mod p8_clients;
 mod p8_memory;
 mod p9_damage;
+mod panel;
 mod peer_membership;
 mod python_peers;
 mod quickstart;

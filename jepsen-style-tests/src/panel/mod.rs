@@ -1,0 +1,35 @@
+//! Harness for the panel and its API.
+//!
+//! [`Panel`] runs the nodes, a name server and a customer's mail server. [`Browser`] and [`Api`]
+//! are its clients. Everything is set up through the product's commands, pages and API, and every
+//! helper panics with the response if a step fails.
+//!
+//! ```text
+//! let panel = Panel::start();
+//! let acme = panel.customer("Acme", "acme.example");
+//! let admin = panel.administrator(&acme);
+//! let page = admin.browser.open(&format!("{}/mailboxes", acme.domain_path));
+//! admin.browser.submit(page.form("Add").set("name", "sales")).assert_text("sales");
+//! panel.api().get(&acme.path).assert_status(200).json();
+//! ```
+
+mod api;
+mod browser;
+mod cluster;
+mod form;
+pub mod html;
+mod http;
+mod mail;
+mod person;
+mod setup;
+mod totp;
+
+pub use api::Api;
+pub use browser::Browser;
+pub use cluster::{PATIENCE, PEOPLE, Panel};
+pub use form::Form;
+pub use http::{Endpoint, HOST, ORIGIN, Request, Response};
+pub use mail::Mail;
+pub use person::{PASSWORD, Person};
+pub use setup::Tenant;
+pub use totp::Totp;

@@ -1,0 +1,134 @@
+//! Set-up of staff, customers, domains, people and keys, each in one call.
+
+use serde_json::{Value, json};
+
+use super::api::Api;
+use super::browser::Browser;
+use super::cluster::{PEOPLE, Panel};
+use super::http::Response;
+use super::person::Person;
+
+/// A customer of the panel. Its paths serve for pages and for the API.
+#[derive(Clone, Debug)]
+pub struct Tenant {
+    /// Its id.
+    pub id: String,
+    /// `/customers/ID`.
+    pub path: String,
+    /// Its first domain.
+    pub domain: String,
+    /// `/customers/ID/domains/DOMAIN`.
+    pub domain_path: String,
+    /// The address of its first administrator: `admin.DOMAIN@people.example`.
+    pub administrator: String,
+    invitation_index: usize,
+}
+
+impl Panel {
+    /// Runs `panel invite` with flags such as `--support` and `--us-person`, and returns the link.
+    pub fn invite_staff(&self, address: &str, flags: &[&str]) -> String {
+        let output = self.nodes.insist(&[&["panel", "invite", address, "--json"], flags].concat());
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let invitation: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+        invitation["link"].as_str().expect("a link").into()
+    }
+
+    /// A new member of staff, `NAME@people.example`, invited with these flags and logged in.
+    pub fn staff(&self, name: &str, flags: &[&str]) -> Person {
+        let address = format!("{name}@{PEOPLE}");
+        Person::accept(self.browser(), &self.invite_staff(&address, flags), "/staff", &address)
+    }
+
+    /// The superuser `root@people.example`, a US person, made at the first call.
+    pub fn superuser(&self) -> &Person {
+        self.superuser.get_or_init(|| self.staff("root", &["--superuser", "--us-person"]))
+    }
+
+    /// A client with all rights of [`Panel::superuser`].
+    pub fn api(&self) -> &Api {
+        self.api.get_or_init(|| self.key(self.superuser(), &[]))
+    }
+
+    /// A new key of `maker` with these permissions, or with all of the maker's if none are given.
+    pub fn key(&self, maker: &Person, permissions: &[&str]) -> Api {
+        let page = maker.browser.open(&format!("{}/keys/new", maker.scope));
+        let access = if permissions.is_empty() { "all" } else { "chosen" };
+        let form = page.form_with("access").set("name", "Provisioning").set("access", access);
+        let form =
+            permissions.iter().fold(form.without("permissions"), |form, p| form.with("permissions", p));
+        self.api_with(&maker.browser.submit(form).text_of("api-key"))
+    }
+
+    /// A new customer whose domain is not proven yet.
+    pub fn unproven_customer(&self, name: &str, domain: &str, restricted: bool) -> Tenant {
+        let administrator = format!("admin.{domain}@{PEOPLE}");
+        let invitation_index = self.mails(&administrator).len();
+        let body = json!({ "name": name, "domain": domain, "administrator": administrator, "restricted": restricted });
+        let id = self.api().post("/customers", body).assert_ok().string("/id");
+        self.wait_mail(&administrator, invitation_index);
+        let path = format!("/customers/{id}");
+        let domain_path = format!("{path}/domains/{domain}");
+        Tenant { id, path, domain: domain.into(), domain_path, administrator, invitation_index }
+    }
+
+    /// A new customer with a proven domain.
+    pub fn customer(&self, name: &str, domain: &str) -> Tenant {
+        let tenant = self.unproven_customer(name, domain, false);
+        self.prove(&tenant.domain_path);
+        tenant
+    }
+
+    /// A new restricted customer with a proven domain.
+    pub fn restricted_customer(&self, name: &str, domain: &str) -> Tenant {
+        let tenant = self.unproven_customer(name, domain, true);
+        self.prove(&tenant.domain_path);
+        tenant
+    }
+
+    /// Publishes a domain's TXT record and has the panel check it.
+    pub fn prove(&self, domain_path: &str) {
+        let proof = self.api().get(domain_path).assert_ok();
+        self.dns.set(&proof.string("/proof_record/name"), "TXT", &[&proof.string("/proof_record/value")]);
+        let checked = self.api().post(&format!("{domain_path}/proof"), Value::Null).assert_ok();
+        assert_eq!(self.api().get(domain_path).json()["proven"], true, "{checked}");
+    }
+
+    /// Adds and proves another domain, and returns its path.
+    pub fn domain(&self, tenant: &Tenant, name: &str) -> String {
+        let path = format!("{}/domains/{name}", tenant.path);
+        self.api().post(&format!("{}/domains", tenant.path), json!({ "name": name })).assert_ok();
+        self.prove(&path);
+        path
+    }
+
+    /// The link that was mailed to a customer's first administrator.
+    pub fn invitation(&self, tenant: &Tenant) -> String {
+        self.wait_mail(&tenant.administrator, tenant.invitation_index).link()
+    }
+
+    /// Accepts the invitation of a customer's first administrator, which works once.
+    pub fn administrator(&self, tenant: &Tenant) -> Person {
+        Person::accept(self.browser(), &self.invitation(tenant), &tenant.path, &tenant.administrator)
+    }
+
+    /// Invites `NAME@people.example` to `scope`, which is `/staff` or a customer's path.
+    pub fn invite(&self, scope: &str, name: &str, role: &str, domains: &[&str]) -> Response {
+        let body = json!({ "address": format!("{name}@{PEOPLE}"), "role": role, "domains": domains });
+        self.api().post(&format!("{scope}/people"), body).assert_ok()
+    }
+
+    /// A new person of a customer, `NAME@people.example`, logged in.
+    pub fn person(&self, tenant: &Tenant, name: &str, role: &str, domains: &[&str]) -> Person {
+        let link = self.invite(&tenant.path, name, role, domains).string("/link");
+        Person::accept(self.browser(), &link, &tenant.path, &format!("{name}@{PEOPLE}"))
+    }
+
+    /// Logs a mailbox user in by a link. The domain must relay to [`Panel::server`] and allow it.
+    pub fn mailbox_user(&self, address: &str) -> Browser {
+        let (browser, index) = (self.browser(), self.mails(address).len());
+        browser.submit(browser.open("/login/link").form_with("address").set("address", address)).assert_ok();
+        let page = browser.open(&self.wait_mail(address, index).link()).assert_ok();
+        browser.submit(page.form("")).assert_ok();
+        browser
+    }
+}

@@ -1,0 +1,1 @@
+//! Tests of a person's own account and sessions.

@@ -1,0 +1,1 @@
+//! Tests of the record of who looked at and changed what.

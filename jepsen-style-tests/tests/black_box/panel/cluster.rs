@@ -1,0 +1,1 @@
+//! Tests of the cluster page for staff.

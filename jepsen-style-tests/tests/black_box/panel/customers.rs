@@ -1,0 +1,1 @@
+//! Tests of creating, changing and removing customers.

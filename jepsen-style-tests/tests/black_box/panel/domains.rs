@@ -1,0 +1,1 @@
+//! Tests of claiming and proving domains.

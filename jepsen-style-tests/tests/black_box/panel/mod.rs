@@ -1,0 +1,18 @@
+//! Tests of the panel and its API.
+
+mod account;
+mod activity;
+mod cluster;
+mod customers;
+mod domains;
+mod egress;
+mod http;
+mod keys;
+mod login;
+mod mailboxes;
+mod openapi;
+mod people;
+mod relay;
+mod restricted;
+mod start;
+mod test_mail;

@@ -1,0 +1,1 @@
+//! Tests of the absence of restricted customers for unmarked staff.

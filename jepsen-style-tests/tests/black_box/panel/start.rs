@@ -1,0 +1,1 @@
+//! Tests of the five steps of the Start page.
