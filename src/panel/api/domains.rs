@@ -1,0 +1,5 @@
+//! API operations for domains.
+
+use crate::panel::prelude::*;
+
+pub(super) fn routes(_routes: &mut Routes) {}

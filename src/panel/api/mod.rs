@@ -1,0 +1,40 @@
+//! API operations, one file for each area.
+
+mod account;
+mod activity;
+mod cluster;
+mod customers;
+mod domains;
+mod egress;
+mod keys;
+mod mailboxes;
+mod people;
+mod relay;
+mod start;
+mod test_mail;
+
+use super::routes::Routes;
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.tag = "Account";
+    account::routes(routes);
+    routes.tag = "Customers";
+    customers::routes(routes);
+    routes.tag = "Domains";
+    domains::routes(routes);
+    start::routes(routes);
+    routes.tag = "Relay";
+    relay::routes(routes);
+    test_mail::routes(routes);
+    routes.tag = "Mailboxes";
+    mailboxes::routes(routes);
+    routes.tag = "People";
+    people::routes(routes);
+    routes.tag = "API keys";
+    keys::routes(routes);
+    routes.tag = "Activity";
+    activity::routes(routes);
+    routes.tag = "Service";
+    egress::routes(routes);
+    cluster::routes(routes);
+}

@@ -1,0 +1,5 @@
+//! Pages for the egress addresses.
+
+use crate::panel::prelude::*;
+
+pub(super) fn routes(_routes: &mut Routes) {}

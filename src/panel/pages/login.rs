@@ -1,0 +1,5 @@
+//! Pages for logging in and out.
+
+use crate::panel::prelude::*;
+
+pub(super) fn routes(_routes: &mut Routes) {}
