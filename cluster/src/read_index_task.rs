@@ -1,10 +1,11 @@
-//! Keeps the [`ReadIndex`] current by polling the leader.
+//! Keeps the [`ReadIndex`] current by polling the leader, and offers a read barrier.
 
 use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::cluster::Cluster;
+use crate::limits::RETRY_PAUSE;
 use crate::peer::client::Peer;
 use crate::peer::frame::{PeerRequest, PeerResponse};
 use crate::read_index::ReadIndex;
@@ -37,6 +38,38 @@ impl Cluster {
         match self.applied_as_leader() {
             Some(_) => Some(now),
             None => self.read_index().complete_as_of(*self.inner.applied.borrow()),
+        }
+    }
+
+    /// Waits until this node has applied all that a leader had applied before the call.
+    ///
+    /// Returns false after `timeout`, or sooner if no quorum has been seen for that long.
+    pub async fn read_barrier(&self, timeout: Duration) -> bool {
+        let caught_up = async {
+            loop {
+                match self.applied_by_leader().await {
+                    Some(entries) => return self.wait_until_applied(entries).await,
+                    None if self.quorum_age() >= timeout => return false,
+                    None => tokio::time::sleep(RETRY_PAUSE).await,
+                }
+            }
+        };
+        tokio::time::timeout(timeout, caught_up).await.unwrap_or(false)
+    }
+
+    /// Waits until this node has applied `entries`. Returns false if the node stops first.
+    pub async fn wait_until_applied(&self, entries: u64) -> bool {
+        self.applied().wait_for(|applied| *applied >= entries).await.is_ok()
+    }
+
+    async fn applied_by_leader(&self) -> Option<u64> {
+        let leader = self.leader()?;
+        if leader == self.id() {
+            return self.applied_as_leader();
+        }
+        match self.peer(leader)?.ask(PeerRequest::ReadIndex, Vec::new(), READ_INDEX_TIMEOUT).await {
+            Ok((PeerResponse::Applied(entries), _)) => entries,
+            _ => None,
         }
     }
 }

@@ -191,6 +191,10 @@ impl DeliveryEngine {
         Some(self.jobs.held_counts())
     }
 
+    pub(crate) fn log(&self) -> &MailLog {
+        &self.context.log
+    }
+
     pub(crate) fn node_id(&self) -> u64 {
         self.context.cluster.id()
     }

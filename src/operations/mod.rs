@@ -6,6 +6,7 @@
 //! | `routes`, `route_update` | list, set and remove routes; the merge and checks of `route set` |
 //! | `route_check` | try a domain's hosts without sending mail |
 //! | `mailboxes` | read and change the lists of valid recipients |
+//! | `records` | commit changes of records; the read barrier |
 //! | `queue` | list, retry and remove messages |
 //! | `members`, `drain` | add, remove, drain and resume nodes; transfer leadership |
 //! | `audit_recorder`, `audit_spool`, `audit_chain` | record acts; keep records without a quorum; verify them |
@@ -32,6 +33,7 @@ pub mod node_file_facts;
 pub mod node_status;
 pub mod pki;
 pub mod queue;
+pub mod records;
 pub mod route_check;
 pub mod route_update;
 pub mod routes;

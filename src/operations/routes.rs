@@ -183,7 +183,7 @@ impl Operations {
         deadline: Instant,
         proposed: &mut Option<RouteSet>,
     ) -> Result<RouteSet, OperationError> {
-        let leader_fence = self.read_barrier(deadline).await?;
+        let leader_fence = self.catch_up(deadline).await?;
         let entry = lock(&self.queue).routes().get(domain).cloned();
         let current = entry.as_ref().and_then(|entry| entry.route.as_ref());
         // A committed proposal seems to fail if its answer is lost or its resend conflicts with it.
@@ -212,7 +212,7 @@ impl Operations {
     /// Waits until this node has applied all that was committed before the call.
     ///
     /// On the leader, returns the fence of its term.
-    pub(super) async fn read_barrier(&self, deadline: Instant) -> Result<Option<Fence>, OperationError> {
+    pub(super) async fn catch_up(&self, deadline: Instant) -> Result<Option<Fence>, OperationError> {
         let (mut term, mut began) = (self.cluster.leading(), clock::now());
         while clock::now() < deadline {
             let is_complete = self.cluster.complete_as_of() >= Some(began);

@@ -1,6 +1,7 @@
 //! Pure. The state machine's answer to a command.
 
 use bincode::{Decode, Encode};
+use holdfast_cluster::LogIndex;
 use holdfast_storage::codec::{decode, encode};
 
 /// The result of a command, returned to its proposer. The order of variants is part of the format.
@@ -22,10 +23,12 @@ pub enum CommandResult {
     NoRoom,
     /// The command does not decode.
     Malformed,
-    /// The route or list has changed since the proposer read it.
+    /// The route, list or record has changed since the proposer read it.
     Conflict,
     /// The cluster's feature level does not allow it yet: some members run an older version.
     LevelTooLow,
+    /// The change of records took effect in this entry, which precedes any repeated proposal.
+    Recorded(LogIndex),
 }
 
 impl CommandResult {

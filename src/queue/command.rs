@@ -7,6 +7,7 @@ use holdfast_storage::codec::{CodecError, decode, encode};
 
 use super::feature_level;
 use super::message::{ClusterTime, Envelope, Extensions, MessageId};
+use super::record_change::RecordsCommand;
 use super::tables::audit::AuditEvent;
 use super::tables::greylist::GreylistKey;
 use super::tables::mailboxes::ListChange;
@@ -109,6 +110,11 @@ pub enum Command {
         /// The revocation.
         revocation: Revocation,
     },
+    /// Changes records if its conditions hold. Needs [`feature_level::RECORDS`].
+    Records {
+        /// The conditions and effects.
+        change: Box<RecordsCommand>,
+    },
 }
 
 impl Command {
@@ -128,16 +134,21 @@ impl Command {
             Command::Greylist { .. } => feature_level::GREYLIST,
             Command::Policy { .. } => feature_level::POLICIES,
             Command::Audit { .. } | Command::Revoke { .. } => feature_level::AUDIT,
+            Command::Records { change } => {
+                let route = change.route.iter().map(|write| routes::required_level(&write.change));
+                route.fold(feature_level::RECORDS, u8::max)
+            }
         };
         self.envelope().map_or(own, |envelope| own.max(envelope.required_level()))
     }
 
-    /// Returns the envelope of the message or DSN that the command adds.
+    /// Returns the envelope of the message, DSN or notice that the command adds.
     pub fn envelope(&self) -> Option<&Envelope> {
         match self {
             Command::Accept { envelope, .. } | Command::Settle { dsn: Some(Dsn { envelope, .. }), .. } => {
                 Some(envelope)
             }
+            Command::Records { change } => change.notice.as_ref().map(|(envelope, _)| envelope),
             _ => None,
         }
     }
@@ -147,6 +158,7 @@ impl Command {
             Command::Accept { envelope, .. } | Command::Settle { dsn: Some(Dsn { envelope, .. }), .. } => {
                 Some(envelope)
             }
+            Command::Records { change } => change.notice.as_mut().map(|(envelope, _)| envelope),
             _ => None,
         }
     }

@@ -17,11 +17,12 @@
 //! | 7 | mail that must be sent with TLS because of its listener |
 //! | 8 | replicated MTA-STS policies, in their own rows |
 //! | 9 | limits of routes; the audit log and revoked operators; the ledger |
+//! | 10 | records and traffic counts, in their own rows; guarded routes |
 
 /// The oldest level that is read, and the level of a cluster that was never raised.
 pub const OLDEST: u8 = 2;
 /// The newest level that this version knows.
-pub const NEWEST: u8 = 9;
+pub const NEWEST: u8 = 10;
 /// The level that routes with pinned keys need.
 pub const PINS: u8 = 3;
 /// The level that envelope extensions and non-ASCII addresses need.
@@ -42,6 +43,12 @@ pub const ROUTE_LIMITS: u8 = 9;
 pub const AUDIT: u8 = 9;
 /// The level from which the ledger counts messages.
 pub const LEDGER: u8 = 9;
+/// The level that records need, and with them the panel.
+pub const RECORDS: u8 = 10;
+/// The level that routes to hosts named by customers need.
+pub const GUARDED_ROUTES: u8 = 10;
+/// The level from which traffic is counted by hour.
+pub const TRAFFIC: u8 = 10;
 
 /// True if this version can read data of `level`.
 pub fn is_known(level: u8) -> bool {

@@ -10,7 +10,8 @@
 //! | `message`, `message_store` | one message; all messages, in memory or spilled |
 //! | `pieces` | parts of large messages before acceptance |
 //! | `settlement`, `dsn`, `retry` | delivery results; the text of DSNs; backoff and expiry |
-//! | `tables` | routes, mailbox lists, greylist, MTA-STS policies |
+//! | `tables` | routes, mailbox lists, greylist, MTA-STS policies, records, traffic counts |
+//! | `record_change`, `notice` | an atomic change of records; the mail that belongs to it |
 //! | `ledger`, `drill_domain` | counters of accepted and settled mail; the domains of drills |
 //! | `changes` | the feed for the leader's scheduler |
 //! | `ids`, `trace_ids` | new message ids; ids found in damaged data |
@@ -30,7 +31,9 @@ mod invariants;
 pub mod ledger;
 pub mod message;
 pub(crate) mod message_store;
+pub mod notice;
 pub mod pieces;
+pub mod record_change;
 pub mod retry;
 pub mod settlement;
 mod state;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use holdfast_cluster::{LogIndex, RowSource};
 
+use super::answer::CommandResult;
 use super::changes::{Change, ChangeFeed};
 use super::ledger::Ledger;
 use super::message::{ClusterTime, Message, MessageId};
@@ -14,10 +15,12 @@ use super::tables::RowTables;
 use super::tables::audit::AuditLog;
 use super::tables::greylist::{GreylistDecision, GreylistKeys};
 use super::tables::mailboxes::{MailboxList, MailboxLookup};
+use super::tables::records::Records;
 use super::tables::revocations::Revocations;
 use super::tables::routes::{self, RouteEntry};
 use super::tables::small_tables::SmallTables;
 use super::tables::sts_policies::FetchedPolicy;
+use super::tables::traffic::Day;
 use super::{drill_domain, feature_level};
 use crate::smtp::address::Mailbox;
 
@@ -39,6 +42,8 @@ pub struct Queue {
     pub(super) withdrawing: BTreeSet<MessageId>,
     /// Leader only, not replicated: set while new mail could not be placed for want of room.
     pub(super) no_room: bool,
+    /// Leader only, not replicated: the size of the records when `no_room` was set.
+    pub(super) record_bytes_when_full: usize,
     /// This node only: finished messages not yet overwritten, by last body. Feeds the mail log.
     pub(super) erasing: BTreeMap<LogIndex, MessageId>,
 }
@@ -127,6 +132,21 @@ impl Queue {
         self.row_tables.policies.get(domain, self.tables.now)
     }
 
+    /// The table of records.
+    pub fn records(&self) -> &Records {
+        &self.row_tables.records
+    }
+
+    /// Returns the result of a recent change of records.
+    pub(crate) fn change_result(&self, id: MessageId) -> Option<CommandResult> {
+        self.row_tables.change_results.get(id)
+    }
+
+    /// Returns the last day's recipients in a domain with its own route, or else in all domains.
+    pub fn traffic(&self, domain: Option<&str>) -> Day {
+        self.row_tables.traffic.day(domain, self.tables.now)
+    }
+
     pub(crate) fn audit_log(&self) -> &AuditLog {
         &self.row_tables.audit
     }
@@ -144,6 +164,9 @@ impl Queue {
 
     /// Sets whether the cluster's disks have room for new mail. Applies while this node leads.
     pub fn set_takes_mail(&mut self, takes_mail: bool) {
+        if !self.no_room {
+            self.record_bytes_when_full = self.records().bytes();
+        }
         self.no_room = !takes_mail;
     }
 

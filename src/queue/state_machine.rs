@@ -16,9 +16,11 @@ use super::ledger::Ledger;
 use super::message::{ClusterTime, Envelope, Message, MessageId, RecipientState};
 use super::message_store::{MessageRows, MessageStore};
 use super::pieces::{PieceRef, Pieces};
+use super::record_change::{ListWrite, RecordsCommand, RouteWrite};
 use super::settlement::{Dsn, RecipientOutcome};
 use super::state::Queue;
 use super::tables::RowTables;
+use super::tables::records::{HEADROOM_BYTES, TABLE_BYTES_MAX};
 use super::tables::routes::{self, RouteChange};
 use super::tables::small_tables::SmallTables;
 use super::{feature_level, trace_ids};
@@ -41,6 +43,9 @@ const ERASING_MAX: usize = 1 << 18;
 impl Queue {
     fn insert(&mut self, message: Message) {
         let id = message.id;
+        for recipient in &message.envelope.recipients {
+            self.row_tables.traffic.count_accepted(&self.tables, recipient);
+        }
         self.messages.insert(message);
         if let Some(ledger) = &mut self.tables.ledger {
             ledger.accepted += 1;
@@ -171,7 +176,12 @@ impl Queue {
             {
                 return Ok(CommandResult::NotWithdrawn);
             }
-            Some(message) => self.remove_finished(&message, erase),
+            Some(message) => {
+                for recipient in &message.envelope.recipients {
+                    self.row_tables.traffic.count_withdrawn(&self.tables, recipient);
+                }
+                self.remove_finished(&message, erase);
+            }
             None => match self.tables.recent_ids.get(&id) {
                 Some(true) => return Ok(CommandResult::Withdrawn),
                 Some(false) => return Ok(CommandResult::NotWithdrawn),
@@ -203,6 +213,7 @@ impl Queue {
             }
             needs_dsn |= outcome.is_reported(&message.envelope);
             let message = self.messages.change(message, |message| outcome.apply_to(&mut message.envelope));
+            self.row_tables.traffic.count_outcome(&self.tables, &message.envelope.recipients[number]);
             if message.pending().next().is_none() {
                 self.remove_finished(&message, erase);
                 self.tables.recent_ids.insert(message.id, false);
@@ -241,10 +252,88 @@ impl Queue {
         if expected.is_some() && expected != current {
             return CommandResult::Conflict;
         }
+        if change == RouteChange::Remove {
+            self.row_tables.traffic.forget(&domain);
+        }
         if routes::apply(&mut self.tables.routes, at.index, self.tables.now, domain, change) {
             self.announce(Change::Routes(self.tables.now));
         }
         CommandResult::Done
+    }
+
+    /// Applies a change of records once. Its notice is queued if and only if it takes effect.
+    fn change_records(
+        &mut self,
+        at: LogPosition,
+        change: RecordsCommand,
+        erase: &mut Vec<LogIndex>,
+    ) -> CommandResult {
+        let (id, has_body) = (change.id, change.notice.is_some());
+        let forgotten_at = ClusterTime(id.created_at().0 + RECENT_IDS_MS);
+        let result = match self.change_result(id) {
+            Some(first_result) => first_result,
+            None if forgotten_at <= self.tables.now => CommandResult::TooOld,
+            None => {
+                let result = self.refusal_of(&change).unwrap_or_else(|| self.write_records(at, change));
+                self.row_tables.change_results.insert(id, result.clone(), forgotten_at);
+                result
+            }
+        };
+        if has_body && result != CommandResult::Recorded(at.index) {
+            erase.push(at.index);
+        }
+        result
+    }
+
+    fn list_version(&self, domain: &str) -> LogIndex {
+        self.mailbox_lists().get(domain).map_or(LogIndex(0), |list| list.changed_by)
+    }
+
+    /// Checks everything that could make a part of `change` fail.
+    fn refusal_of(&self, change: &RecordsCommand) -> Option<CommandResult> {
+        if change.check().is_err() || self.previous_answer(change.id).is_some() {
+            return Some(CommandResult::Malformed);
+        }
+        let route_holds = |write: &RouteWrite| {
+            let version = self.routes().get(&write.domain).map_or(LogIndex(0), |entry| entry.made_by);
+            write.only_if.is_none_or(|expected| expected == version)
+        };
+        let holds = change.seen.iter().all(|(key, version)| self.records().version(key) == *version)
+            && change.route.as_ref().is_none_or(route_holds)
+            && change.mailboxes.iter().all(|write| self.list_version(&write.domain) == write.only_if);
+        if !holds {
+            return Some(CommandResult::Conflict);
+        }
+        let lists = &self.row_tables.mailboxes;
+        let has_room = self.records().has_room(&change.writes, TABLE_BYTES_MAX)
+            && change.added_mailboxes().is_none_or(|(domain, names)| lists.has_room(domain, &names));
+        (!has_room).then_some(CommandResult::NoRoom)
+    }
+
+    fn write_records(&mut self, at: LogPosition, change: RecordsCommand) -> CommandResult {
+        self.row_tables.records.write(at.index, self.tables.now, change.writes);
+        if let Some(RouteWrite { domain, change, .. }) = change.route {
+            let result = self.change_route(at, domain, change, None);
+            debug_assert_eq!(result, CommandResult::Done);
+        }
+        for ListWrite { domain, change, .. } in change.mailboxes {
+            let version = self.list_version(&domain);
+            let result = self.row_tables.mailboxes.change(at.index, domain, change, version);
+            debug_assert_eq!(result, CommandResult::Done);
+        }
+        if let Some((envelope, size)) = change.notice {
+            let (accepted, bodies) = ((at.term.0, at.index), vec![at.index]);
+            self.insert(Message { id: change.id, envelope, size, accepted, bodies });
+        }
+        CommandResult::Recorded(at.index)
+    }
+
+    /// Lets records grow a little on full disks, so that people can log in and repair a route.
+    fn admits_when_full(&self, change: &RecordsCommand) -> bool {
+        let is_small = change.notice.is_none()
+            && change.added_mailboxes().is_none()
+            && self.records().has_room(&change.writes, self.record_bytes_when_full + HEADROOM_BYTES);
+        is_small || self.change_result(change.id).is_some()
     }
 
     fn tick(&mut self, now: ClusterTime, erase: &mut Vec<LogIndex>) {
@@ -278,6 +367,7 @@ impl StateMachine for Queue {
         match Command::decode(command) {
             // The body of a repeated proposal is erased at once.
             Ok(Command::Accept { id, .. } | Command::Piece { id, .. }) => self.previous_answer(id).is_some(),
+            Ok(Command::Records { change }) => self.change_result(change.id).is_some(),
             _ => true,
         }
     }
@@ -306,7 +396,11 @@ impl StateMachine for Queue {
                 }
                 CommandResult::Done
             }
-            Ok(command) if command.required_level() > self.level() => CommandResult::LevelTooLow,
+            Ok(command) if command.required_level() > self.level() => {
+                erase.extend(command.envelope().map(|_| at.index));
+                CommandResult::LevelTooLow
+            }
+            Ok(Command::Records { change }) => self.change_records(at, *change, &mut erase),
             Ok(command) => {
                 let result = self.row_tables.apply(at.index, self.tables.now, command);
                 result.expect("every other command is listed in `row_tables!`")
@@ -349,6 +443,7 @@ impl StateMachine for Queue {
                 self.withdrawing.insert(id);
                 true
             }
+            Ok(Command::Records { change }) => !self.no_room || self.admits_when_full(&change),
             Ok(command) => self.row_tables.admits(command, self.no_room),
             Err(_) => true,
         };
@@ -379,6 +474,9 @@ impl StateMachine for Queue {
             }
             Some(Ok(Command::Settle { dsn: Some(notice), .. })) => {
                 return vec![format!("message {}", notice.id)];
+            }
+            Some(Ok(Command::Records { change })) if change.notice.is_some() => {
+                return vec![format!("message {}", change.id)];
             }
             _ => {}
         }

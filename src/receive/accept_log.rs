@@ -2,12 +2,14 @@
 
 use std::fmt::Write as _;
 
+use chrono::{DateTime, Utc};
 use holdfast_cluster::{Member, Receipt};
 
 use super::client::Client;
 use super::transaction::Transaction;
 use crate::maillog::{MailLog, Service, address_for_log};
 use crate::queue::MessageId;
+use crate::queue::message::Envelope;
 use crate::smtp::reply::Reply;
 
 /// Logs the placement and `reply`, before the reply is sent.
@@ -31,6 +33,29 @@ pub(super) fn log_acknowledged(
         (Service::Trace, envelope),
     ];
     log.write(client.number, &lines);
+}
+
+/// Logs a notice that a change of records has queued, given its envelope and size.
+pub(crate) fn log_notice(
+    log: &MailLog,
+    created: DateTime<Utc>,
+    id: MessageId,
+    hostname: &str,
+    (envelope, size): &(Envelope, u64),
+    receipt: Option<&Receipt>,
+) {
+    let sender = envelope.sender.0.as_ref().map(address_for_log).unwrap_or_default();
+    let recipient = envelope.recipients.first().map(|to| address_for_log(&to.address)).unwrap_or_default();
+    let lines = [
+        (Service::Cleanup, format!("{id}: created by the panel")),
+        (Service::Cleanup, format!("{id}: message-id=<{id}@{hostname}>")),
+        (Service::Qmgr, format!("{id}: from=<{sender}>, size={size}, nrcpt=1 (queue active)")),
+        (Service::Trace, format!("{id}: envelope, to=<{recipient}>")),
+    ];
+    log.write_of(created, 0, &lines);
+    if let Some(receipt) = receipt {
+        log.line(0, Service::Cluster, durable_line(id, receipt));
+    }
 }
 
 /// Formats the log line that names the nodes on which a message is stored.

@@ -25,7 +25,7 @@
 //! | `policy/` | which client may send to which recipient |
 //! | `limits/` | sessions, time, rates and memory |
 
-mod accept_log;
+pub(crate) mod accept_log;
 mod client;
 mod client_name;
 pub mod connection;

@@ -121,6 +121,10 @@ impl Inventory<'_, '_> {
                 Ok(Command::Settle { dsn: Some(Dsn { id, envelope }), .. }) => {
                     (id, envelope, location.body_bytes.into())
                 }
+                Ok(Command::Records { change }) => {
+                    let Some((envelope, size)) = change.notice else { continue };
+                    (change.id, envelope, size)
+                }
                 Ok(Command::Piece { id, seq, .. }) if self.strays.contains(&index) => {
                     pieces.entry(id).or_default().entry(seq).or_insert(index);
                     continue;

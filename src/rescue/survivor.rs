@@ -168,6 +168,8 @@ impl Survivor {
             {
                 self.queue.tables.recent_ids.remove(&id);
             }
+            // The records of a damaged log are not loaded, so the change may have taken effect.
+            (Ok(Command::Records { .. }), Some(CommandResult::Conflict)) if self.is_damaged() => {}
             _ => self.released.extend(applied.erase),
         }
         Ok(())

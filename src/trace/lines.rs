@@ -140,6 +140,7 @@ fn step(text: &str, tls: Option<&str>) -> Option<Step> {
             network: text.split_once(", network=")?.1.rsplit_once(", index=")?.0.into(),
             index: text.rsplit_once(", index=")?.1.parse().ok()?,
         },
+        "created by the panel" => Step::Created { about: String::new() },
         "acknowledged" => Step::Acknowledged { reply: fields.words.into() },
         "erased" => {
             Step::Erased { lag_ms: (fields.get("lag")?.parse::<f64>().ok()? * 1000.0).round() as u64 }

@@ -194,9 +194,9 @@ pub enum Step {
         /// Protocol and cipher, or `none`.
         tls: Option<String>,
     },
-    /// The cluster wrote this message as a DSN.
+    /// The cluster wrote this message, as a DSN or for the panel.
     Created {
-        /// The queue id of the message that it reports on.
+        /// The queue id of the message that it reports on; empty for the mail of the panel.
         about: String,
     },
     /// The message was synced to the disks of a placement.

@@ -53,6 +53,7 @@ fn phrase(step: &Step) -> Phrase<'_> {
             origin.extend(original_client.iter().map(|client| format!(", on behalf of {}", address(client))));
             ("received", vec![origin, encryption(tls.as_deref())], None)
         }
+        Step::Created { about } if about.is_empty() => ("created", vec!["by the panel".into()], None),
         Step::Created { about } => ("created", vec![format!("as a notice about message {about}")], None),
         Step::Durable { nodes: holders, power, network, index } => {
             let line = format!("at {} (power {power}, network {network}), log index {index}", nodes(holders));

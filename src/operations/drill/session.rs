@@ -67,7 +67,7 @@ impl Operations {
     pub async fn order_fault(&self, secret: &str, action: FaultAction) -> Result<(), OperationError> {
         let id = self.cluster.id();
         let refuse = |why: String| OperationError::Refused(format!("node {id} {why}"));
-        self.read_barrier(clock::after(READ_TIMEOUT)).await?;
+        self.catch_up(clock::after(READ_TIMEOUT)).await?;
         let sink = self.drill_sink(secret).ok_or_else(|| refuse("knows no such drill".into()))?;
         if matches!(action, FaultAction::Arm(..)) {
             let spared = self.cluster.can_do_without(&BTreeSet::from([id])).await;
@@ -83,7 +83,7 @@ impl Operations {
 
     pub(super) async fn leader_fence(&self) -> Result<Fence, OperationError> {
         self.require_leader()?;
-        self.read_barrier(clock::after(READ_TIMEOUT)).await?.ok_or(OperationError::NotLeader)
+        self.catch_up(clock::after(READ_TIMEOUT)).await?.ok_or(OperationError::NotLeader)
     }
 
     pub(super) fn require_no_drill(&self) -> Result<(), OperationError> {

@@ -272,7 +272,7 @@ impl Mailboxes {
         CommandResult::Done
     }
 
-    fn has_room(&self, domain: &str, names: &[String]) -> bool {
+    pub(crate) fn has_room(&self, domain: &str, names: &[String]) -> bool {
         let mut coming = [0; 256];
         names.iter().for_each(|name| coming[usize::from(bucket_of(name))] += 1);
         let list = self.lists.get(domain);

@@ -6,6 +6,7 @@
 //! | `routes` | routes, their lookup and their changes |
 //! | `table` | `trait Table`, for tables that are checkpointed row by row |
 //! | `mailboxes`, `greylist`, `audit`, `revocations`, `sts_policies` | one such table each |
+//! | `records`, `change_results`, `traffic` | such tables that the state machine changes itself |
 //! | `checkpointed_map` | a map of expiring rows, to build tables from |
 //! | `row_codec` | the encoding of rows |
 //!
@@ -13,15 +14,18 @@
 //! level, and add a line to `row_tables!` below. The state machine does not change.
 
 pub mod audit;
+mod change_results;
 mod checkpointed_map;
 pub mod greylist;
 pub mod mailboxes;
+pub mod records;
 pub mod revocations;
 pub mod routes;
 pub(super) mod row_codec;
 pub(super) mod small_tables;
 pub mod sts_policies;
 pub(super) mod table;
+pub mod traffic;
 
 use holdfast_cluster::{Delta, LogIndex, RowSource, SnapshotChunk};
 
@@ -30,9 +34,10 @@ use super::answer::CommandResult;
 use super::command::Command;
 use super::message::ClusterTime;
 
-/// Defines `RowTables` from lines of `field: Table => Command::Variant { fields }`.
+/// Defines `RowTables` from lines of `field: Table => Command::Variant { fields }`. A table
+/// without a command of its own has no arrow.
 macro_rules! row_tables {
-    ($($name:ident: $table:ty => Command::$variant:ident { $($field:ident),+ },)+) => {
+    ($($name:ident: $table:ty $(=> Command::$variant:ident { $($field:ident),+ })?,)+) => {
         /// All tables with their own rows. Each method forwards to its namesake in [`Table`].
         #[derive(Default)]
         pub(crate) struct RowTables {
@@ -52,7 +57,7 @@ macro_rules! row_tables {
             /// Returns true also for a command of no table.
             pub(crate) fn admits(&self, command: Command, no_room: bool) -> bool {
                 match command {
-                    $(Command::$variant { $($field),+ } => self.$name.admits(&($($field,)+), no_room),)+
+                    $($(Command::$variant { $($field),+ } => self.$name.admits(&($($field,)+), no_room),)?)+
                     _ => true,
                 }
             }
@@ -65,7 +70,9 @@ macro_rules! row_tables {
                 command: Command,
             ) -> Option<CommandResult> {
                 match command {
-                    $(Command::$variant { $($field),+ } => Some(self.$name.apply(at, now, ($($field,)+))),)+
+                    $($(Command::$variant { $($field),+ } => {
+                        Some(self.$name.apply(at, now, ($($field,)+)))
+                    })?)+
                     _ => None,
                 }
             }
@@ -104,5 +111,8 @@ row_tables! {
     greylist: greylist::Greylist => Command::Greylist { triplets, networks },
     audit: audit::AuditLog => Command::Audit { events },
     revocations: revocations::Revocations => Command::Revoke { revocation },
+    records: records::Records,
+    change_results: change_results::ChangeResults,
+    traffic: traffic::Traffic,
     policies: sts_policies::SharedStsPolicies => Command::Policy { fetched },
 }
