@@ -16,6 +16,7 @@
 //! import      mailbox lists as other programs export them
 //! tls         keys and certificates
 //! config      the node file
+//! service     customers, people and their rights
 //! trace       the journal of each message's way, and receipts
 //! maillog     the mail log
 //! dns         lookups and DNSSEC
@@ -54,6 +55,7 @@ pub mod reloadable;
 pub mod report;
 pub mod rescue;
 pub mod schedule;
+pub mod service;
 pub mod smtp;
 mod sync;
 pub mod tls;

@@ -17,6 +17,7 @@
 //! | `trace` | message traces |
 //! | `audit` | operators and the audit log |
 //! | `pki` | the cluster's certificates |
+//! | `service` | all that the panel and its API do, with its authorisation |
 
 pub mod audit;
 pub mod audit_chain;
@@ -37,6 +38,7 @@ pub mod records;
 pub mod route_check;
 pub mod route_update;
 pub mod routes;
+pub mod service;
 pub(crate) mod succession;
 pub mod trace;
 

@@ -1,0 +1,1 @@
+//! Claims, proves and removes domains.

@@ -1,0 +1,1 @@
+//! The addresses from which mail leaves.

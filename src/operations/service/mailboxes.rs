@@ -1,0 +1,1 @@
+//! Reads and changes a domain's mailboxes.

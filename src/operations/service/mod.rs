@@ -1,0 +1,32 @@
+//! Everything that the panel and its API can do, with all authorisation.
+//!
+//! [`Service`] has the operations before a login, [`Caller`] those after it. Their access to the
+//! node and the records is private to this module, so the HTTP layer has no rights of its own.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `context`, `caller` | reading and committing; authentication and the recording of activity |
+//! | `customers`, `activity` | customers and their settings; reading the activity |
+//! | `login`, `account`, `people`, `keys` | getting in; one's own account; people and API keys |
+//! | `domains`, `start`, `mailboxes` | claims and proofs; the five steps; lists of mailboxes |
+//! | `relay`, `test_mail` | a domain's route and its check; a real test mail |
+//! | `cluster`, `egress` | the cluster at a glance; the addresses from which mail leaves |
+
+pub mod account;
+pub mod activity;
+mod caller;
+pub mod cluster;
+mod context;
+pub mod customers;
+pub mod domains;
+pub mod egress;
+pub mod keys;
+pub mod login;
+pub mod mailboxes;
+pub mod people;
+pub mod relay;
+pub mod start;
+pub mod test_mail;
+
+pub use caller::Caller;
+pub use context::{Service, ServiceSettings};

@@ -1,0 +1,1 @@
+//! Invites, lists, changes and removes people.

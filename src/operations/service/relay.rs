@@ -1,0 +1,1 @@
+//! Sets and checks a domain's route.

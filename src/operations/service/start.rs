@@ -1,0 +1,1 @@
+//! The five steps that set up a domain.

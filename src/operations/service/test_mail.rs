@@ -1,0 +1,1 @@
+//! Sends a test mail and follows it.

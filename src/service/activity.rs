@@ -1,0 +1,279 @@
+//! Pure. The activity: changes, looks, logins and refusals, for each customer and for staff.
+//!
+//! A log is a few bounded rings, so looks and refusals never push out changes. Entries are named
+//! by inverted time, newest first. They are written without a read and conflict with nothing.
+//!
+//! Staff have a second log that only US persons read. It takes all that marked staff do, except
+//! changes to people: when they log in, and what they ask for, may concern restricted customers.
+
+use std::net::IpAddr;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::error::ServiceResult;
+use super::ids::{CustomerId, Realm};
+use super::input::is_unprintable;
+use super::paging::{Page, PageRequest, SCAN_MAX, cursor};
+use super::record::{decode, to_json};
+use super::secret;
+use super::timestamp::Timestamp;
+use super::transaction::Transaction;
+use super::view::View;
+
+/// Time for which an entry is kept, unless its ring overflows.
+const RETENTION_MS: u64 = 400 * 24 * 3_600_000;
+/// Time within which the same look or refusal is recorded once.
+const REPEAT_US: i64 = 3_600_000_000;
+/// Most characters in the text of an entry. The rest is cut.
+const TEXT_CHARS_MAX: usize = 400;
+/// The log of staff matters that only US persons read.
+const MARKED_LOG: &str = "marked-staff";
+
+/// A part of a log with its own bound.
+struct Ring {
+    name: &'static str,
+    kind: ActivityKind,
+    entries_max: usize,
+}
+
+const CHANGES: Ring = Ring { name: "change", kind: ActivityKind::Change, entries_max: 2000 };
+const STAFF_LOOKS: Ring = Ring { name: "staff-look", kind: ActivityKind::Look, entries_max: 500 };
+const LOOKS: Ring = Ring { name: "look", kind: ActivityKind::Look, entries_max: 300 };
+const LOGINS: Ring = Ring { name: "login", kind: ActivityKind::Login, entries_max: 300 };
+const REFUSALS: Ring = Ring { name: "refusal", kind: ActivityKind::Refusal, entries_max: 100 };
+const RINGS: [Ring; 5] = [CHANGES, STAFF_LOOKS, LOOKS, LOGINS, REFUSALS];
+
+impl Ring {
+    fn of(kind: ActivityKind, actor: &Actor) -> Ring {
+        match kind {
+            ActivityKind::Change => CHANGES,
+            ActivityKind::Look if actor.is_staff => STAFF_LOOKS,
+            ActivityKind::Look => LOOKS,
+            ActivityKind::Login => LOGINS,
+            ActivityKind::Refusal => REFUSALS,
+        }
+    }
+
+    fn prefix(&self, log: &str) -> String {
+        format!("activity/{log}/{}/", self.name)
+    }
+}
+
+/// The kind of an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ActivityKind {
+    /// Something was changed.
+    Change,
+    /// Something was looked at.
+    Look,
+    /// Somebody logged in or out.
+    Login,
+    /// A request or a login was refused.
+    Refusal,
+}
+
+impl ActivityKind {
+    /// Returns the name in the API.
+    pub fn word(self) -> &'static str {
+        match self {
+            ActivityKind::Change => "change",
+            ActivityKind::Look => "look",
+            ActivityKind::Login => "login",
+            ActivityKind::Refusal => "refusal",
+        }
+    }
+}
+
+/// The way in which an actor was identified.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ActorKind {
+    /// By password and second factor.
+    Person,
+    /// By a link to a mailbox.
+    Mailbox,
+    /// By an API key.
+    Key,
+    /// By an operator's certificate.
+    Operator,
+}
+
+/// The one who acted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Actor {
+    /// The way in which the actor was identified.
+    pub kind: ActorKind,
+    /// An address, a key with its maker, or an operator's name.
+    pub name: String,
+    /// True for the service's staff and their keys.
+    pub is_staff: bool,
+    /// True for staff who are marked as US persons.
+    pub us_person: bool,
+}
+
+/// One entry of the activity.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Activity {
+    /// The time.
+    pub at: Timestamp,
+    /// The kind.
+    pub kind: ActivityKind,
+    /// The one who acted.
+    pub actor: Actor,
+    /// The address from which the request came.
+    pub client: Option<IpAddr>,
+    /// The domain concerned.
+    pub domain: Option<String>,
+    /// The address of the person or mailbox concerned.
+    pub subject: Option<String>,
+    /// The act, for people.
+    pub text: String,
+}
+
+impl Activity {
+    /// True if `reader` acted, or if the act was about their account or mailbox.
+    pub fn concerns(&self, reader: &Actor) -> bool {
+        // A mailbox and an account may share an address. Acts about a mailbox name its domain.
+        let is_same_kind = self.domain.is_some() == (reader.kind == ActorKind::Mailbox);
+        let is_about = is_same_kind && self.subject.as_ref() == Some(&reader.name);
+        is_about || (self.actor.kind == reader.kind && self.actor.name == reader.name)
+    }
+}
+
+/// An act to record. Its text begins with a verb in the past tense: "Added 3 mailboxes".
+#[derive(Clone, Debug)]
+pub struct Event {
+    realm: Realm,
+    domain: Option<String>,
+    subject: Option<String>,
+    text: String,
+}
+
+impl Event {
+    /// Describes an act in `realm`.
+    pub fn new(realm: &Realm, text: impl Into<String>) -> Event {
+        Event { realm: realm.clone(), domain: None, subject: None, text: text.into() }
+    }
+
+    /// Describes an act that concerns a customer.
+    pub fn customer(customer: &CustomerId, text: impl Into<String>) -> Event {
+        Event::new(&Realm::Customer(customer.clone()), text)
+    }
+
+    /// True unless the act is a matter of staff.
+    pub fn concerns_customer(&self) -> bool {
+        self.realm != Realm::Staff
+    }
+
+    /// Names the domain concerned, whose administrators then see the entry.
+    pub fn in_domain(self, domain: &str) -> Event {
+        Event { domain: Some(domain.into()), ..self }
+    }
+
+    /// Names the person or mailbox concerned, who then sees the entry.
+    pub fn about(self, address: &str) -> Event {
+        Event { subject: Some(address.into()), ..self }
+    }
+}
+
+fn inverted(unix_us: i64) -> String {
+    format!("{:016x}", i64::MAX - unix_us.max(0))
+}
+
+fn one_line(text: &str) -> String {
+    let mut line: String = text.chars().take(TEXT_CHARS_MAX).collect();
+    if line.len() < text.len() {
+        line.push('…');
+    }
+    line.replace(is_unprintable, " ")
+}
+
+/// Adds an entry. A look or refusal that was recorded within the last hour writes nothing.
+pub fn record(
+    tx: &mut Transaction<'_>,
+    kind: ActivityKind,
+    actor: &Actor,
+    client: Option<IpAddr>,
+    event: Event,
+) {
+    let Event { realm, domain, subject, text } = event;
+    let changes_person = kind == ActivityKind::Change && subject.is_some();
+    let is_marked = realm == Realm::Staff && actor.us_person && !changes_person;
+    let log = if is_marked { MARKED_LOG.into() } else { realm.to_string() };
+    let (ring, text, now_us) = (Ring::of(kind, actor), one_line(&text), tx.wall.timestamp_micros());
+    let prefix = ring.prefix(&log);
+    let tag = if matches!(kind, ActivityKind::Look | ActivityKind::Refusal) {
+        let tag = secret::hash(&to_json(&(actor, &domain, &subject, &text)).to_string());
+        let horizon = inverted(now_us - REPEAT_US);
+        let mut recent = tx.scan(&prefix, None).take_while(|(name, _)| *name < horizon.as_str());
+        if recent.any(|(name, _)| name.ends_with(&tag[..16])) {
+            return;
+        }
+        tag
+    } else {
+        tx.new_token()
+    };
+    let overflow = tx.scan(&prefix, None).skip(ring.entries_max - 1).take(REFUSALS.entries_max);
+    for key in overflow.map(|(name, _)| format!("{prefix}{name}")).collect::<Vec<_>>() {
+        tx.write(&key, None, None);
+    }
+    // Several entries of one change keep their order.
+    let key = format!("{prefix}{}{}", inverted(now_us + tx.effects.log_lines.len() as i64), &tag[..16]);
+    tx.effects.log_lines.push(format!(
+        "panel {} realm={realm} actor={:?} client={} domain={} text={text:?}",
+        kind.word(),
+        actor.name,
+        client.map_or("-".into(), |client| client.to_string()),
+        domain.as_deref().unwrap_or("-"),
+    ));
+    let entry = Activity { at: tx.now(), kind, actor: actor.clone(), client, domain, subject, text };
+    tx.write(&key, Some(to_json(&entry).to_string().into_bytes()), Some(RETENTION_MS));
+}
+
+/// A stretch of a log, newest first. It is a copy, so that decoding does not hold up the queue.
+pub struct Excerpt(Vec<(String, Vec<u8>)>);
+
+impl Excerpt {
+    /// Copies the entries from which the page `request` is chosen. `us_person` adds the marked log.
+    pub fn read(
+        view: &View<'_>,
+        realm: &Realm,
+        us_person: bool,
+        kind: Option<ActivityKind>,
+        request: &PageRequest,
+    ) -> ServiceResult<Excerpt> {
+        let mut logs = vec![realm.to_string()];
+        logs.extend((us_person && *realm == Realm::Staff).then(|| MARKED_LOG.into()));
+        let rings = RINGS.iter().filter(|ring| kind.is_none_or(|kind| kind == ring.kind));
+        let prefixes: Vec<String> = rings.flat_map(|ring| logs.iter().map(|log| ring.prefix(log))).collect();
+        let after = request.position()?;
+        let mut entries: Vec<_> =
+            prefixes.iter().flat_map(|ring| view.scan(ring, after.as_deref())).collect();
+        entries.sort_by_key(|(name, _)| *name);
+        entries.truncate(SCAN_MAX + 1);
+        Ok(Excerpt(entries.into_iter().map(|(name, bytes)| (name.into(), bytes.into())).collect()))
+    }
+
+    /// Returns the first `limit` entries that `keep` accepts.
+    pub fn page(&self, limit: usize, keep: &dyn Fn(&Activity) -> bool) -> ServiceResult<Page<Activity>> {
+        let mut items = Vec::new();
+        for (at, (_, bytes)) in self.0.iter().enumerate() {
+            let entry = Some(decode(bytes)?).filter(keep);
+            if at == SCAN_MAX || (entry.is_some() && items.len() == limit) {
+                return Ok(Page { items, next: Some(cursor(&self.0[at.saturating_sub(1)].0)) });
+            }
+            items.extend(entry);
+        }
+        Ok(Page { items, next: None })
+    }
+}
+
+/// Deletes the entries of a customer that is being removed.
+pub fn erase(tx: &mut Transaction<'_>, customer: &CustomerId) {
+    let prefix = format!("activity/{customer}/");
+    for name in tx.names_under(&prefix) {
+        tx.write(&format!("{prefix}{name}"), None, None);
+    }
+}

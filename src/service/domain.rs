@@ -1,0 +1,91 @@
+//! Pure. Claims on domains, and their owners.
+//!
+//! Any customer may claim any domain, so a claim reveals nothing about other customers. Only the
+//! owner, who has proven the claim, reads or changes the domain's route and mailboxes.
+
+use serde::{Deserialize, Serialize};
+
+use super::error::{ServiceError, ServiceResult};
+use super::ids::CustomerId;
+use super::input;
+use super::record::{Key, Prefix};
+use super::timestamp::Timestamp;
+use super::transaction::Transaction;
+
+/// Most domains of one customer.
+pub const DOMAINS_MAX: usize = 500;
+
+/// A customer's claim on a domain, with its settings.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Domain {
+    /// The claimant.
+    pub customer: CustomerId,
+    /// The name, in lower case and with A-labels.
+    pub name: String,
+    /// The random part of the TXT record that proves the claim.
+    pub proof_token: String,
+    /// The time of the proof. Set if and only if the [`Owner`] record names this customer.
+    pub proven_at: Option<Timestamp>,
+    /// True if the domain's mailbox users may log in.
+    pub mailbox_login: bool,
+    /// The time at which the customer confirmed that its server takes mail from us alone.
+    pub locked_down_at: Option<Timestamp>,
+    /// The time of the claim.
+    pub created_at: Timestamp,
+}
+
+impl Domain {
+    /// Returns the list of a customer's claims, by name.
+    pub fn prefix(customer: &CustomerId) -> Prefix<Domain> {
+        Prefix::new(format!("domain/{customer}/"))
+    }
+
+    /// Returns the key of a claim.
+    pub fn key(customer: &CustomerId, name: &str) -> Key<Domain> {
+        Self::prefix(customer).key(name)
+    }
+
+    /// Writes the claim.
+    pub fn save(&self, tx: &mut Transaction<'_>) -> ServiceResult<()> {
+        tx.put(&Self::key(&self.customer, &self.name), self)
+    }
+}
+
+/// The customer who has proven a domain.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Owner {
+    /// The customer.
+    pub customer: CustomerId,
+}
+
+impl Owner {
+    /// Returns the key of a domain's owner.
+    pub fn key(name: &str) -> Key<Owner> {
+        Key::new(format!("owner/{name}"))
+    }
+}
+
+/// Claims the domain that was typed into `field`. Reads nothing of other customers.
+pub fn claim(
+    tx: &mut Transaction<'_>,
+    customer: &CustomerId,
+    field: &str,
+    typed: &str,
+) -> ServiceResult<Domain> {
+    let name = input::domain(field, typed)?;
+    if tx.get(&Domain::key(customer, &name))?.is_some() {
+        return Err(ServiceError::invalid(field, format!("{name} is already in the list of domains.")));
+    }
+    tx.reserve(&Domain::prefix(customer), DOMAINS_MAX, "domains")?;
+    let domain = Domain {
+        customer: customer.clone(),
+        name,
+        proof_token: tx.new_token(),
+        proven_at: None,
+        mailbox_login: false,
+        locked_down_at: None,
+        created_at: tx.now(),
+    };
+    domain.save(tx)?;
+    Ok(domain)
+}

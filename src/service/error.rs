@@ -1,0 +1,71 @@
+//! Pure. The ways in which a request to the service fails.
+
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// The result of a step or an operation of the service.
+pub type ServiceResult<T> = Result<T, ServiceError>;
+
+/// A fault in one field of the input.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct FieldError {
+    /// The name of the field.
+    pub field: String,
+    /// The fault and its remedy.
+    pub message: String,
+}
+
+/// The failure of a request. Texts are whole sentences for the person who asked.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ServiceError {
+    /// The object is absent or hidden. It has no text, so the two cannot differ.
+    #[error("There is nothing at this address.")]
+    NotFound,
+    /// The caller sees the object but lacks the right.
+    #[error("{0}")]
+    Forbidden(String),
+    /// The session or key is missing, wrong, expired or revoked.
+    #[error("The credentials are missing, wrong or no longer valid.")]
+    Unauthenticated,
+    /// Fields of the input are wrong.
+    #[error("{}", join(.0))]
+    Invalid(Vec<FieldError>),
+    /// The object is no longer the version that the caller saw.
+    #[error("Somebody else changed this in the meantime. Review the present state and try again.")]
+    Changed,
+    /// The change does not name the version that it replaces.
+    #[error("Name the version that you are changing: send its ETag as If-Match.")]
+    VersionRequired,
+    /// A rule forbids the change in the present state.
+    #[error("{0}")]
+    Refused(String),
+    /// The caller must wait this many seconds.
+    #[error("Too many attempts. Try again in {0} seconds.")]
+    TooMany(u64),
+    /// The cluster cannot answer now.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+fn join(errors: &[FieldError]) -> String {
+    errors.iter().map(|error| error.message.as_str()).collect::<Vec<_>>().join(" ")
+}
+
+impl ServiceError {
+    /// Reports a fault in one field.
+    pub fn invalid(field: &str, message: impl Into<String>) -> ServiceError {
+        ServiceError::Invalid(vec![FieldError { field: field.into(), message: message.into() }])
+    }
+
+    /// Joins the faults of several fields, so that a form shows all of them at once.
+    pub fn check_all(errors: &[Option<&ServiceError>]) -> ServiceResult<()> {
+        let mut fields = Vec::new();
+        for error in errors.iter().copied().flatten() {
+            match error {
+                ServiceError::Invalid(more) => fields.extend_from_slice(more),
+                other => return Err(other.clone()),
+            }
+        }
+        if fields.is_empty() { Ok(()) } else { Err(ServiceError::Invalid(fields)) }
+    }
+}

@@ -1,0 +1,46 @@
+//! The model behind the panel and its API: customers, domains, people, and their rights.
+//!
+//! All of it is pure. It reads records through a [`View`] and collects writes in a
+//! [`Transaction`]; `operations::service` commits them.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `error`, `ids`, `input`, `paging`, `timestamp`, `version` | types that all areas share |
+//! | `record`, `secret`, `view`, `transaction` | typed access to the table of records |
+//! | `permission`, `principal` | the matrix of roles; the rights of one caller |
+//! | `customer`, `domain`, `person`, `invitation`, `api_key`, `session` | records and their rules |
+//! | `activity` | the record of changes, looks, logins and refusals |
+//! | `mail` | the mail that belongs to a change |
+
+pub mod activity;
+pub mod api_key;
+pub mod customer;
+pub mod domain;
+mod error;
+mod ids;
+pub mod input;
+pub mod invitation;
+pub mod mail;
+pub mod paging;
+mod permission;
+pub mod person;
+mod principal;
+mod record;
+pub mod secret;
+pub mod session;
+mod timestamp;
+mod transaction;
+mod version;
+mod view;
+
+pub use activity::{Actor, ActorKind, Event};
+pub use error::{FieldError, ServiceError, ServiceResult};
+pub use ids::{CustomerId, KeyId, PersonId, Realm};
+pub use paging::{Page, PageRequest};
+pub use permission::{Permission, Permissions, Role};
+pub use principal::{Credential, DomainAccess, Principal};
+pub use record::{Key, Prefix};
+pub use timestamp::Timestamp;
+pub use transaction::{Effects, Transaction};
+pub use version::{Version, Versioned};
+pub use view::View;

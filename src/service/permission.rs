@@ -1,0 +1,171 @@
+//! Pure. Permissions, roles, and the matrix that joins them.
+
+use std::collections::BTreeSet;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A set of permissions.
+pub type Permissions = BTreeSet<Permission>;
+
+/// A cell of the matrix.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cell {
+    /// Yes.
+    Y,
+    /// No.
+    N,
+    /// With the customer's consent.
+    C,
+}
+
+macro_rules! matrix {
+    ($($name:ident $word:literal [$($cell:ident)*] $label:literal,)*) => {
+        /// One right. It counts only within the holder's customer and domains.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+        pub enum Permission {
+            $(#[doc = $label] #[serde(rename = $word)] $name,)*
+        }
+
+        impl Permission {
+            /// All permissions.
+            pub const ALL: &[Permission] = &[$(Permission::$name),*];
+        }
+
+        const MATRIX: &[(&str, &str, [Cell; 6])] = &[$(($word, $label, [$(Cell::$cell),*])),*];
+    };
+}
+
+// Columns: mailbox user, quarantine manager, domain admin, customer admin, support, superuser.
+matrix! {
+    QuarantineView       "quarantine_view"        [Y Y Y Y C Y] "View quarantined mail",
+    QuarantineRead       "quarantine_read"        [Y Y Y Y C Y] "Read quarantined mail",
+    QuarantineRecover    "quarantine_recover"     [Y Y Y Y N Y] "Recover quarantined mail",
+    VirusRecover         "virus_recover"          [N N Y Y N Y] "Recover mail with viruses",
+    SendersChange        "senders_change"         [Y Y Y Y N Y] "Allow and block senders",
+    MailboxFilterChange  "mailbox_filter_change"  [Y N Y Y N Y] "Change a mailbox's filter settings",
+    FilterView           "filter_view"            [N N Y Y Y Y] "View a domain's filter settings",
+    FilterChange         "filter_change"          [N N Y Y N Y] "Change a domain's filter settings",
+    DomainView           "domain_view"            [N N Y Y Y Y] "View domains and their checks",
+    DomainChange         "domain_change"          [N N Y Y N Y] "Prove domains and change their settings",
+    DomainsManage        "domains_manage"         [N N N Y N Y] "Add and remove domains",
+    RouteView            "route_view"             [N N Y Y Y Y] "View the relay",
+    RouteChange          "route_change"           [N N Y Y N Y] "Change and test the relay",
+    MailboxesView        "mailboxes_view"         [N N Y Y Y Y] "View mailboxes",
+    MailboxesChange      "mailboxes_change"       [N N Y Y N Y] "Change mailboxes",
+    ActivityView         "activity_view"          [N N Y Y C Y] "View the activity",
+    PeopleManage         "people_manage"          [N N N Y N Y] "Manage people",
+    KeysManage           "keys_manage"            [N N N Y N Y] "Manage API keys",
+    SettingsView         "settings_view"          [N N N Y Y Y] "View the customer's settings",
+    SettingsChange       "settings_change"        [N N N Y N Y] "Change the customer's settings",
+    CustomersView        "customers_view"         [N N N N Y Y] "List customers",
+    CustomersManage      "customers_manage"       [N N N N N Y] "Create, restrict and remove customers",
+    ClusterView          "cluster_view"           [N N N N Y Y] "View the cluster",
+}
+
+impl Permission {
+    /// Returns the name in the API and in forms.
+    pub fn word(self) -> &'static str {
+        MATRIX[self as usize].0
+    }
+
+    /// Returns the name for people.
+    pub fn label(self) -> &'static str {
+        MATRIX[self as usize].1
+    }
+
+    /// Reads a [`Permission::word`].
+    pub fn parse(word: &str) -> Option<Permission> {
+        Self::ALL.iter().copied().find(|permission| permission.word() == word)
+    }
+
+    /// False for the permissions of filter and quarantine, which no operation asks for.
+    pub fn is_offered(self) -> bool {
+        self >= Permission::DomainView
+    }
+
+    /// True if the permission reaches beyond single domains. A limit to some domains removes it.
+    pub fn needs_all_domains(self) -> bool {
+        self == Permission::DomainsManage || self >= Permission::PeopleManage
+    }
+}
+
+/// A named set of permissions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Role {
+    /// The owner of one mailbox, who logs in by a link.
+    MailboxUser,
+    /// Looks after the quarantine of some domains.
+    QuarantineManager,
+    /// Runs some domains of a customer.
+    DomainAdmin,
+    /// Runs a customer.
+    CustomerAdmin,
+    /// Staff who look and change nothing.
+    Support,
+    /// Staff who run the service.
+    Superuser,
+}
+
+impl Role {
+    /// All roles, in the order of the matrix's columns.
+    pub const ALL: [Role; 6] = [
+        Role::MailboxUser,
+        Role::QuarantineManager,
+        Role::DomainAdmin,
+        Role::CustomerAdmin,
+        Role::Support,
+        Role::Superuser,
+    ];
+
+    fn names(self) -> (&'static str, &'static str) {
+        match self {
+            Role::MailboxUser => ("mailbox_user", "Mailbox user"),
+            Role::QuarantineManager => ("quarantine_manager", "Quarantine manager"),
+            Role::DomainAdmin => ("domain_admin", "Domain administrator"),
+            Role::CustomerAdmin => ("customer_admin", "Administrator"),
+            Role::Support => ("support", "Support"),
+            Role::Superuser => ("superuser", "Superuser"),
+        }
+    }
+
+    /// Returns the name in the API and in forms.
+    pub fn word(self) -> &'static str {
+        self.names().0
+    }
+
+    /// Returns the name for people.
+    pub fn label(self) -> &'static str {
+        self.names().1
+    }
+
+    /// Reads a [`Role::word`].
+    pub fn parse(word: &str) -> Option<Role> {
+        Self::ALL.into_iter().find(|role| role.word() == word)
+    }
+
+    /// True for the roles of staff.
+    pub fn is_staff(self) -> bool {
+        matches!(self, Role::Support | Role::Superuser)
+    }
+
+    /// True if the role counts only in the domains that are named with it.
+    pub fn is_per_domain(self) -> bool {
+        matches!(self, Role::MailboxUser | Role::QuarantineManager | Role::DomainAdmin)
+    }
+
+    fn cell(self, permission: Permission) -> Cell {
+        MATRIX[permission as usize].2[self as usize]
+    }
+
+    /// Returns the role's permissions, including those that need a customer's consent.
+    pub fn permissions(self) -> Permissions {
+        Permission::ALL.iter().copied().filter(|permission| self.cell(*permission) != Cell::N).collect()
+    }
+
+    /// True if the role has `permission` only while the customer allows it.
+    pub fn needs_consent(self, permission: Permission) -> bool {
+        self.cell(permission) == Cell::C
+    }
+}

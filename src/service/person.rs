@@ -1,0 +1,119 @@
+//! Pure. People who log in with a password: staff, and the administrators of customers.
+//!
+//! An address is unique only within its realm, so an invitation reveals nothing about other realms.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::activity::{Actor, ActorKind};
+use super::error::ServiceResult;
+use super::ids::{PersonId, Realm};
+use super::permission::Role;
+use super::record::{Key, Prefix};
+use super::secret;
+use super::timestamp::Timestamp;
+use super::transaction::Transaction;
+
+/// Most people in one realm.
+pub const PEOPLE_MAX: usize = 200;
+
+/// A reference to a person.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PersonRef {
+    /// The person's realm.
+    pub realm: Realm,
+    /// The person's id.
+    pub id: PersonId,
+}
+
+impl PersonRef {
+    /// Returns the key of the person.
+    pub fn key(&self) -> Key<Person> {
+        Person::key(&self.realm, &self.id)
+    }
+
+    /// Returns the list of all people with `address`, by realm.
+    pub fn by_address(address: &str) -> Prefix<PersonRef> {
+        Prefix::new(format!("address/{}/", secret::hash(address)))
+    }
+
+    /// Returns the entry of [`PersonRef::by_address`] for one realm.
+    pub fn address_key(address: &str, realm: &Realm) -> Key<PersonRef> {
+        Self::by_address(address).key(&realm.to_string())
+    }
+}
+
+/// An invitation that was not accepted yet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenInvitation {
+    /// The hash of the link's token.
+    pub token_hash: String,
+    /// The end of the link.
+    pub expires_at: Timestamp,
+}
+
+/// An account. It has no `Debug`, because it holds secrets.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Person {
+    /// The realm.
+    pub realm: Realm,
+    /// The id.
+    pub id: PersonId,
+    /// The address, in lower case.
+    pub address: String,
+    /// The role.
+    pub role: Role,
+    /// The domains of a role that counts per domain; otherwise empty.
+    pub domains: BTreeSet<String>,
+    /// True for staff who may see restricted customers.
+    pub us_person: bool,
+    /// The password's hash; `None` until the invitation is accepted.
+    pub password_hash: Option<String>,
+    /// The secret of the second factor, in base 32.
+    pub totp_secret: Option<String>,
+    /// The time step of the last code that was used.
+    pub totp_step: u64,
+    /// The open invitation.
+    pub invitation: Option<OpenInvitation>,
+    /// The time of the first invitation.
+    pub created_at: Timestamp,
+}
+
+impl Person {
+    /// Returns the list of a realm's people, by id.
+    pub fn prefix(realm: &Realm) -> Prefix<Person> {
+        Prefix::new(format!("person/{realm}/"))
+    }
+
+    /// Returns the key of a person.
+    pub fn key(realm: &Realm, id: &PersonId) -> Key<Person> {
+        Self::prefix(realm).key(id.as_str())
+    }
+
+    /// Returns a reference to the person.
+    pub fn reference(&self) -> PersonRef {
+        PersonRef { realm: self.realm.clone(), id: self.id.clone() }
+    }
+
+    /// Returns the person as the activity names them.
+    pub fn actor(&self) -> Actor {
+        Actor {
+            kind: ActorKind::Person,
+            name: self.address.clone(),
+            is_staff: self.realm == Realm::Staff,
+            us_person: self.us_person,
+        }
+    }
+
+    /// Writes the person.
+    pub fn save(&self, tx: &mut Transaction<'_>) -> ServiceResult<()> {
+        tx.put(&self.reference().key(), self)
+    }
+
+    /// Deletes the person, which ends their sessions, keys and invitation.
+    pub fn delete(&self, tx: &mut Transaction<'_>) {
+        tx.delete(&self.reference().key());
+        tx.delete(&PersonRef::address_key(&self.address, &self.realm));
+    }
+}

@@ -1,0 +1,98 @@
+//! Pure. Typed keys of records, and the JSON form of their values.
+//!
+//! Two rules let nodes of different versions share records:
+//!
+//! * A rewrite keeps the top-level fields that this version does not know.
+//! * A record with a new field that restricts somebody carries `needs: N`. A version whose
+//!   `MODEL_VERSION` is lower refuses to read or rewrite it.
+
+use std::marker::PhantomData;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::error::{ServiceError, ServiceResult};
+
+/// The highest `needs` that this version understands.
+const MODEL_VERSION: u64 = 1;
+
+/// The key of a record that holds a `T`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Key<T>(String, PhantomData<fn() -> T>);
+
+impl<T> Key<T> {
+    /// Declares that the record `key` holds a `T`.
+    pub fn new(key: String) -> Key<T> {
+        Key(key, PhantomData)
+    }
+
+    /// Returns the key in the table.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+/// The common beginning of the keys of a list of `T`.
+#[derive(Clone, Debug)]
+pub struct Prefix<T>(String, PhantomData<fn() -> T>);
+
+impl<T> Prefix<T> {
+    /// Declares a list. `prefix` ends with a slash.
+    pub fn new(prefix: String) -> Prefix<T> {
+        debug_assert!(prefix.ends_with('/'));
+        Prefix(prefix, PhantomData)
+    }
+
+    /// Returns the key of the item `name`.
+    pub fn key(&self, name: &str) -> Key<T> {
+        Key::new(format!("{}{name}", self.0))
+    }
+
+    /// Returns the prefix in the table.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+fn too_new() -> ServiceError {
+    ServiceError::Unavailable(
+        "This node is too old to read these settings. Try again after the upgrade.".into(),
+    )
+}
+
+fn parse(bytes: &[u8]) -> ServiceResult<Value> {
+    let value: Value = serde_json::from_slice(bytes).map_err(|_| too_new())?;
+    match value.get("needs").and_then(Value::as_u64) {
+        Some(needs) if needs > MODEL_VERSION => Err(too_new()),
+        _ => Ok(value),
+    }
+}
+
+pub(super) fn to_json<T: Serialize>(value: &T) -> Value {
+    serde_json::to_value(value).expect("maps in records have string keys")
+}
+
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> ServiceResult<T> {
+    serde_json::from_value(parse(bytes)?).map_err(|_| too_new())
+}
+
+/// Encodes `value`, with the fields of `old` that `T` does not know.
+pub(super) fn encode<T: Serialize + DeserializeOwned>(
+    value: &T,
+    old: Option<&[u8]>,
+) -> ServiceResult<Vec<u8>> {
+    let mut new = to_json(value);
+    if let Some(old) = old {
+        keep_unknown(&mut new, parse(old)?, &to_json(&decode::<T>(old)?));
+    }
+    Ok(new.to_string().into_bytes())
+}
+
+fn keep_unknown(new: &mut Value, old: Value, known: &Value) {
+    if let (Value::Object(new), Value::Object(old)) = (new, old) {
+        for (name, field) in old.into_iter().filter(|(name, _)| known.get(name).is_none()) {
+            new.entry(name).or_insert(field);
+        }
+    }
+}
