@@ -1,6 +1,8 @@
 //! `holdfast init`: node files and certificates for a new cluster, and nothing else.
 #![expect(clippy::disallowed_methods, reason = "this is the edge that writes the files of a new cluster")]
 
+pub(super) mod panel_url;
+
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
@@ -10,6 +12,7 @@ use crate::clock;
 use crate::import::address;
 use crate::smtp::address::Mailbox;
 use crate::tls::cluster_ca::{Authority, write_new};
+use panel_url::PanelUrl;
 
 /// The arguments of `init`.
 #[derive(Args, Clone, Debug)]
@@ -37,6 +40,25 @@ pub(crate) struct Options {
     /// The address that receives mail to Postmaster
     #[arg(long, value_name = "ADDRESS")]
     pub postmaster: Option<String>,
+    /// Serve the panel at this address, such as `https://panel.example.org` [default: on a loopback
+    /// host, base port + 5940 + N; elsewhere no panel]
+    #[arg(long, value_name = "URL", value_parser = PanelUrl::parse)]
+    pub panel: Option<PanelUrl>,
+    /// Serve no panel
+    #[arg(long, conflicts_with = "panel")]
+    pub no_panel: bool,
+}
+
+impl Options {
+    fn panel_url(&self) -> Option<PanelUrl> {
+        let has_default = self.node.is_empty() && !self.no_panel;
+        self.panel.clone().or(PanelUrl::on_loopback(&self.host, self.base_port).filter(|_| has_default))
+    }
+
+    /// Nodes that share a host take consecutive ports.
+    fn panel_port(&self, url: &PanelUrl, id: u64) -> u16 {
+        if self.node.is_empty() { url.port + (id as u16 - 1) } else { url.port }
+    }
 }
 
 /// A node to be.
@@ -143,6 +165,8 @@ fn node_file(
     };
     let postmaster =
         toml::Value::from(postmaster.map_or(format!("postmaster@{hostname}"), Mailbox::to_string));
+    let panel =
+        options.panel_url().map(|url| url.section(&with_port(&listen, options.panel_port(&url, *id))));
     format!(
         "# Node {id} of cluster {cluster}. Every setting with its meaning: config/reference.toml.\n\n\
          [node]\nid = {id}\nname = \"node-{id}\"\ndata_dir = \"{data_dir}\"\nplacement = {}\n\n\
@@ -152,11 +176,12 @@ fn node_file(
          # Mail to <Postmaster> goes here. An address at `hostname` needs a route.\n\
          postmaster = {postmaster}\n\
          tls_cert = \"pki/node-{id}.crt\"\ntls_key = \"pki/node-{id}.key\"\n\n\
-         [admin]\nlisten = \"{}\"\nca = \"pki/ca.crt\"\ncert = \"pki/node-{id}.crt\"\nkey = \"pki/node-{id}.key\"\n",
+         [admin]\nlisten = \"{}\"\nca = \"pki/ca.crt\"\ncert = \"pki/node-{id}.crt\"\nkey = \"pki/node-{id}.key\"\n{}",
         placement(own),
         with_port(&listen, own.peer),
         with_port(&listen, own.smtp),
         with_port(&listen, own.admin),
+        panel.unwrap_or_default(),
     )
 }
 
@@ -167,6 +192,12 @@ fn node_file(
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let nodes = plan(options)?;
     let postmaster = options.postmaster.as_deref().map(parse_postmaster).transpose()?;
+    let panel = options.panel_url();
+    for port in panel.iter().flat_map(|url| nodes.iter().map(|n| options.panel_port(url, n.id))) {
+        if nodes.iter().any(|n| [n.smtp, n.peer, n.admin].contains(&port)) {
+            bail!("--panel: the nodes use port {port} already; name another port");
+        }
+    }
     let pki = options.dir.join("pki");
     if Path::new(&pki).exists() {
         bail!("{} exists: refusing to overwrite a cluster's certificates", pki.display());
@@ -181,7 +212,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let cluster = format!("{}-{:08x}", options.datacenter, clock::random());
     let authority = Authority::create(&pki, &cluster)?;
     for n in &nodes {
-        authority.node(&pki, n.id, &n.host)?;
+        authority.node_with_alias(&pki, n.id, &n.host, panel.as_ref().map(|url| url.host.as_str()))?;
     }
     authority.operator(&pki)?;
     for n in &nodes {
@@ -190,5 +221,22 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     }
     println!("cluster {cluster}: wrote {} node files to {}", nodes.len(), options.dir.display());
     println!("keep {} safe: it signs certificates of new nodes", pki.join("ca.key").display());
+    print_next_steps(options, nodes[0].id);
     Ok(())
+}
+
+fn print_next_steps(options: &Options, id: u64) {
+    let file = options.dir.join(format!("node-{id}.toml")).display().to_string();
+    println!("next, start each node with its file:\n  holdfast run --config {file}");
+    match options.panel_url() {
+        Some(url) => println!(
+            "then get your link to the panel at {url}:\n  \
+             holdfast panel invite YOUR-ADDRESS --superuser --config {file}\n  \
+             (add --us-person if you may see restricted customers)"
+        ),
+        None if options.no_panel => {}
+        None => {
+            println!("the panel is off: set [panel] listen and url in each file, or use `init --panel URL`")
+        }
+    }
 }

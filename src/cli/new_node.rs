@@ -11,6 +11,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::access::{Access, ask};
+use super::init::panel_url::PanelUrl;
 use super::parse::host_and_port;
 use crate::admin::api::Request;
 use crate::clock;
@@ -68,7 +69,8 @@ pub(super) fn run(new: &NewNode) -> anyhow::Result<()> {
 
     let (name, text) = (format!("node-{id}.toml"), template.node_file(&peers)?);
     let mut config = Config::parse(&name, &text, Path::new(""))?;
-    let (certificate, key) = Authority::open(&pki)?.issue_node(*id, &host)?;
+    let panel_host = PanelUrl::parse(&config.panel.url).ok().map(|url| url.host);
+    let (certificate, key) = Authority::open(&pki)?.issue_node(*id, &host, panel_host.as_deref())?;
     let files = [
         (name, text, 0o644),
         ("pki/ca.crt".into(), std::fs::read_to_string(pki.join("ca.crt"))?, 0o644),
@@ -159,7 +161,7 @@ fn print_steps(new: &NewNode, archive: &Path, missing: &BTreeSet<String>, comman
     println!("wrote {}; it holds the private key of node {id}\n", archive.display());
     println!("On {host}, in the directory for the node file:");
     println!("  tar xf {}", shell_word(&archive.file_name().unwrap_or_default().to_string_lossy()));
-    println!("  # review hostname, listen and bind in node-{id}.toml");
+    println!("  # review hostname, listen, bind and public_addresses in node-{id}.toml");
     missing.iter().for_each(|file| println!("  # provide {file}, which is not in the archive"));
     println!("  holdfast run --config node-{id}.toml\n\nThen here:");
     commands.iter().for_each(|command| println!("  {command}"));

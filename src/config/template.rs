@@ -73,6 +73,8 @@ impl<'a> Template<'a> {
 
     fn adapt(&self, key: &str, value: &mut Value) {
         match value {
+            // The panel's public names are the same on all nodes.
+            _ if matches!(key, "url" | "mx" | "sender") => {}
             Value::Table(table) => table.iter_mut().for_each(|(key, value)| self.adapt(key, value)),
             Value::Array(items) => items.iter_mut().for_each(|item| self.adapt(key, item)),
             Value::String(text) => *text = self.adapted(key, text),

@@ -32,7 +32,7 @@ impl Nodes {
     pub(super) fn prepare(dir: &Path, erase_within: Duration) -> anyhow::Result<Nodes> {
         let base_port = free_base_port()?;
         let init = std::process::Command::new(this_program()?)
-            .args(["init", &dir.display().to_string(), "--base-port", &base_port.to_string()])
+            .args(["init", &dir.display().to_string(), "--base-port", &base_port.to_string(), "--no-panel"])
             .stdout(Stdio::null())
             .status()?;
         if !init.success() {

@@ -58,6 +58,45 @@ fn init_for_hosts_of_their_own() {
 }
 
 #[test]
+fn init_opens_the_panel_on_loopback_or_on_request() {
+    let hosts = "--node 1=mx1.example.org,power=A,network=1 --node 2=mx2.example.org,power=B,network=2";
+    let public = format!("{hosts} --panel https://Panel.example.org/");
+    for (options, expected) in [
+        ("", Ok(Some(("127.0.0.1:8442", "https://127.0.0.1:8441")))),
+        ("--base-port 2530", Ok(Some(("127.0.0.1:8472", "https://127.0.0.1:8471")))),
+        ("--base-port 65000 --host ::1", Ok(Some(("[::1]:59060", "https://[::1]:59059")))),
+        (&public, Ok(Some(("0.0.0.0:443", "https://panel.example.org")))),
+        ("--no-panel", Ok(None)),
+        ("--host 192.0.2.1", Ok(None)),
+        (hosts, Ok(None)),
+        ("--panel http://example.org", Err("write https://HOST")),
+        ("--panel https://example.org/panel", Err("without a path")),
+        ("--panel example.org:70000", Err("write https://HOST")),
+        ("--panel operator.holdfast.internal", Err("reserved")),
+        ("--panel localhost:2510", Err("use port 2511 already")),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().display().to_string();
+        let output = holdfast(&Vec::from_iter(["init", &path].into_iter().chain(options.split_whitespace())));
+        let (printed, file) = (said(&output), format!("{path}/node-2.toml"));
+        assert_eq!(output.status.success(), expected.is_ok(), "{options}: {printed}");
+        let text = std::fs::read_to_string(&file).unwrap_or_default();
+        match expected {
+            Ok(Some((listen, url))) => {
+                assert!(
+                    text.contains(&format!("[panel]\nlisten = \"{listen}\"\nurl = \"{url}\"\n")),
+                    "{text}"
+                );
+                assert!(printed.contains(url) && printed.contains("holdfast panel invite"), "{printed}");
+                assert!(holdfast(&["check", "--config", &file]).status.success(), "{text}");
+            }
+            Ok(None) => assert!(!text.contains("[panel]"), "{text}"),
+            Err(why) => assert!(printed.contains(why) && text.is_empty(), "{options}: {printed}"),
+        }
+    }
+}
+
+#[test]
 fn a_bad_node_file_is_named_with_its_line() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("c").display().to_string();

@@ -203,9 +203,16 @@ impl Authority {
         self.sign(params, &next.public_key(), next.validity())
     }
 
-    /// Returns a node's certificate and key, both in PEM.
-    pub(crate) fn issue_node(&self, id: u64, host: &str) -> anyhow::Result<(String, String)> {
-        self.issue(vec![node_name(id), host.into()], &format!("node {id}"), spread(VALID_DAYS, id))
+    /// Returns a node's certificate and key, both in PEM. `alias` is the panel's host.
+    pub(crate) fn issue_node(
+        &self,
+        id: u64,
+        host: &str,
+        alias: Option<&str>,
+    ) -> anyhow::Result<(String, String)> {
+        let mut names = vec![node_name(id), host.into()];
+        names.extend(alias.filter(|alias| *alias != host).map(String::from));
+        self.issue(names, &format!("node {id}"), spread(VALID_DAYS, id))
     }
 
     /// Writes `node-ID.crt` and `node-ID.key`, for the peer and admin ports and initially for SMTP.
@@ -213,7 +220,18 @@ impl Authority {
     /// # Errors
     /// If the files exist or cannot be written.
     pub fn node(&self, dir: &Path, id: u64, host: &str) -> anyhow::Result<()> {
-        let (certificate, key) = self.issue_node(id, host)?;
+        self.node_with_alias(dir, id, host, None)
+    }
+
+    /// As [`Authority::node`], with a certificate that is also valid for `alias`.
+    pub(crate) fn node_with_alias(
+        &self,
+        dir: &Path,
+        id: u64,
+        host: &str,
+        alias: Option<&str>,
+    ) -> anyhow::Result<()> {
+        let (certificate, key) = self.issue_node(id, host, alias)?;
         write_new(&dir.join(format!("node-{id}.crt")), &certificate, 0o644)?;
         write_new(&dir.join(format!("node-{id}.key")), &key, 0o600)
     }

@@ -94,7 +94,7 @@ impl Nodes {
         let dir = Scratch::new();
         let path = dir.path().display().to_string();
         let (count_word, port) = (count.to_string(), base_port.to_string());
-        let output = holdfast(&["init", &path, "--nodes", &count_word, "--base-port", &port]);
+        let output = holdfast(&["init", &path, "--nodes", &count_word, "--base-port", &port, "--no-panel"]);
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         Nodes::with_settings(count, dir, Some(base_port), edit)
     }

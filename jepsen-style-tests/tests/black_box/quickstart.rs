@@ -11,8 +11,8 @@ use jepsen_style_tests::tools::{free_port, program, wait_for};
 
 const PAGE: &str = include_str!("../../../src/docs/quickstart.md");
 
-/// Ports of the page: SMTP, peers, admin and the sink.
-const PORTS: [u16; 10] = [2501, 2502, 2503, 2511, 2512, 2513, 2521, 2522, 2523, 2526];
+/// Ports of the page: SMTP, peers, admin, the sink and the panel.
+const PORTS: [u16; 13] = [2501, 2502, 2503, 2511, 2512, 2513, 2521, 2522, 2523, 2526, 8441, 8442, 8443];
 
 /// Output that the page must show, and that each command shown with it must print.
 const ESSENTIAL: [&str; 13] = [
