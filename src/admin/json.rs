@@ -22,6 +22,9 @@ pub(super) fn route(DomainRoute { domain, route }: &DomainRoute) -> Value {
         "lifetime_s": route.lifetime_ms.map(|ms| ms / 1000),
         "pins": pins, "protocol": route.protocol, "greylist": route.greylist,
     });
+    if route.guarded {
+        item["guarded"] = true.into();
+    }
     if !route.limits.is_empty() {
         item["limits"] = json!({
             "connections": route.limits.connections,

@@ -53,7 +53,7 @@ pub fn merge(domain: &str, options: RouteOptions, rows: &[Value]) -> anyhow::Res
     let was = row.map(|_| DomainRoute { domain: domain.clone(), route: current });
     // Only nodes read the credentials, so there are no notes on logins.
     let item = json::route_set(&RouteSet::new(&domain, was, &route, &update, &|_| false));
-    let Route { hosts: to, tls, tls_min, lifetime_ms, pins, protocol, greylist, limits } = route;
+    let Route { hosts: to, tls, tls_min, lifetime_ms, pins, protocol, greylist, limits, guarded: _ } = route;
     anyhow::ensure!(limits.is_empty(), LIMITS_NEED_UPGRADE);
     let (tls, pins) = (tls.word().into(), pins.iter().map(|pin| hex(pin)).collect());
     Ok((Request::RouteSet { domain, to, tls, tls_min, lifetime_ms, pins, protocol, greylist }, item))

@@ -134,8 +134,9 @@ fn route_line(route: &Value) -> String {
     let protocol = if route["protocol"] == "lmtp" { " by LMTP" } else { "" };
     let greylist = if route["greylist"] == true { "  greylisted" } else { "" };
     let (domain, tls) = (text(&route["domain"]), text(&route["tls"]));
+    let guarded = if route["guarded"] == true { "  guarded" } else { "" };
     let limits = route_limits(&route["limits"]);
-    format!("{domain}  to {to}{protocol}  tls {tls}{floor}{pins}{lifetime}{greylist}{limits}")
+    format!("{domain}  to {to}{protocol}  tls {tls}{floor}{pins}{lifetime}{greylist}{limits}{guarded}")
 }
 
 /// Returns a route's limits as `route set` takes them.

@@ -1,10 +1,14 @@
 //! The configuration of delivery, which a reload replaces as a whole.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use super::client::connection::Dialer;
-use super::host::next_hop::Lifetimes;
+use super::client::credentials::HostCredentials;
+use super::host::guard::Guard;
+use super::host::next_hop::{Lifetimes, NextHop};
 use super::host::resolve::HostResolver;
+use crate::clock;
 use crate::config::EightBit;
 use crate::queue::retry::Backoff;
 use crate::schedule::ConnectionLimits;
@@ -17,6 +21,21 @@ pub struct DeliveryConfig {
     pub resolver: HostResolver,
     /// Names, times and limits.
     pub settings: DeliverySettings,
+    /// The guard's exceptions, and the addresses in this node's file.
+    pub guard: Guard,
+    /// Public names of the cluster, whose addresses the guard forbids.
+    pub own_names: Vec<String>,
+}
+
+impl DeliveryConfig {
+    /// Returns the dialer for `next_hop`. A guarded one gets no login and shares no hints.
+    pub fn dialer_for(&self, next_hop: &NextHop) -> Cow<'_, Dialer> {
+        if !next_hop.guarded {
+            return Cow::Borrowed(&self.dialer);
+        }
+        let hints = self.dialer.hints.of_guarded(&next_hop.destination, clock::now());
+        Cow::Owned(Dialer { credentials: HostCredentials::default(), hints, ..self.dialer.clone() })
+    }
 }
 
 /// Names, times and limits of delivery.

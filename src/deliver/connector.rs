@@ -40,8 +40,8 @@ impl Connector {
     /// Returns a connection that is ready for MAIL, and logs skipped hosts under `session`.
     pub(crate) async fn connect(&self, next_hop: &NextHop, session: u64) -> Result<Connection, ResolveError> {
         let config = self.context.config.get();
-        let dialer = &config.dialer;
-        let Hosts { mut hosts, rejected, error: last } = config.resolver.hosts(next_hop).await?;
+        let dialer = config.dialer_for(next_hop);
+        let Hosts { mut hosts, rejected, error: last } = self.context.hosts(next_hop).await?;
         // A host that greets and then disconnects goes last for a while, or it would block the
         // others.
         let failed_recently = |host: &Host| dialer.hints.failed_recently(host.address, clock::now());

@@ -27,6 +27,7 @@ impl EnhancedStatus {
     pub(crate) const ROUTING_LOOP: Self = Self(4, 4, 6);
     pub(crate) const TIME_EXPIRED: Self = Self(4, 4, 7);
     pub(crate) const PROTOCOL_ERROR: Self = Self(4, 5, 0);
+    pub(crate) const BLOCKED: Self = Self(4, 7, 1);
     pub(crate) const TLS_NOT_OFFERED: Self = Self(4, 7, 4);
     pub(crate) const TLS_FAILED: Self = Self(4, 7, 5);
     pub(crate) const LOGIN_FAILED: Self = Self(4, 7, 8);

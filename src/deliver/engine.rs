@@ -1,6 +1,7 @@
 //! Builds the parts of delivery, runs them while this node leads, and answers the rest of the node.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -9,6 +10,9 @@ use tokio::sync::watch;
 
 use super::config::DeliveryConfig;
 use super::context::DeliveryContext;
+use super::host::candidate::{Hosts, ResolveError};
+use super::host::guard::Guard;
+use super::host::next_hop::NextHop;
 use super::in_flight::InFlight;
 use super::job_board::JobBoard;
 use super::leader_actions::operator::{Actor, OperatorActions, Removal};
@@ -51,7 +55,14 @@ impl DeliveryEngine {
     ) -> DeliveryEngine {
         let settler = Settler::new(cluster.clone(), queue.clone());
         let config = Reloadable::new(config);
-        let context = Arc::new(DeliveryContext { cluster, queue, log, config, started: clock::now() });
+        let context = Arc::new(DeliveryContext {
+            cluster,
+            queue,
+            log,
+            config,
+            started: clock::now(),
+            own_addresses: Default::default(),
+        });
         let dsns = Arc::new(DsnTracker::default());
         let notifier = Notifier::new(context.clone(), dsns.clone(), new_id);
         let jobs = Arc::new(JobBoard::new(context.clone(), settler.clone(), dsns.clone()));
@@ -99,6 +110,21 @@ impl DeliveryEngine {
     /// Replaces the configuration. Work in progress continues with the old one.
     pub fn set_config(&self, config: DeliveryConfig) {
         self.context.config.set(config);
+    }
+
+    /// Returns the rules for hosts that customers name.
+    pub async fn guard(&self) -> Guard {
+        self.context.guard().await
+    }
+
+    /// Tells the guard the source addresses of member `node`.
+    pub fn note_egress(&self, node: u64, addresses: Vec<IpAddr>) {
+        self.context.own_addresses.note_egress(node, addresses);
+    }
+
+    /// Resolves `next_hop` as a delivery would.
+    pub(crate) async fn hosts(&self, next_hop: &NextHop) -> Result<Hosts, ResolveError> {
+        self.context.hosts(next_hop).await
     }
 
     /// Pauses delivery. Open transactions get a third of `timeout` to send their final dot.

@@ -24,6 +24,7 @@ use holdfast_cluster::{Cluster, LogIndex};
 use super::leadership::{StepDown, Unfitness};
 use crate::clock;
 use crate::deliver::engine::DeliveryEngine;
+use crate::operations::route_check::note_egress;
 use crate::operations::succession::{self, Voter};
 use crate::queue::Queue;
 use crate::sync::lock;
@@ -91,6 +92,7 @@ pub(super) async fn run(
             continue;
         };
         let report = cluster.report().await;
+        note_egress(&delivery, &report);
         if cluster.leading() != Some(term) {
             continue;
         }

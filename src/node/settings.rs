@@ -13,6 +13,7 @@ use crate::config::Config;
 use crate::deliver::client::connection::Dialer;
 use crate::deliver::client::credentials::HostCredentials;
 use crate::deliver::config::{DeliveryConfig, DeliverySettings};
+use crate::deliver::host::guard::Guard;
 use crate::deliver::host::next_hop::Lifetimes;
 use crate::deliver::host::resolve::HostResolver;
 use crate::deliver::tls::client::ClientTls;
@@ -120,5 +121,8 @@ pub(crate) fn delivery_config(
         limits: schedule::ConnectionLimits { connections_max: d.max_connections, per_destination: pace },
     };
     let resolve = HostResolver::new(&config.dns, tls, policies).context("[dns]")?;
-    Ok(DeliveryConfig { dialer, resolver: resolve, settings })
+    let listeners = config.smtp.listener.iter().map(|listener| &listener.address).chain(&config.smtp.listen);
+    let own: Vec<_> = listeners.map(|address| address.ip()).chain(d.bind.iter().copied()).collect();
+    let guard = Guard::new(&config.panel.private_networks, &config.panel.extra_ports).with_own(&own);
+    Ok(DeliveryConfig { dialer, resolver: resolve, settings, guard, own_names: config.panel.mx.clone() })
 }

@@ -3,20 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::ProposeError;
+use holdfast_cluster::{ClusterReport, ProposeError};
 use tokio::time::timeout;
 
 use super::context::{Operations, Sink, postmaster_of};
 use super::error::OperationError;
+use super::node_status::NodeStatus;
 use super::routes::route_name;
 use crate::clock;
 use crate::deliver::client::connection::{ConnectionError, Dialer};
+use crate::deliver::engine::DeliveryEngine;
 use crate::deliver::host::candidate::{Host, Hosts, RejectedHost, ResolveError};
-use crate::deliver::host::next_hop::next_hop_for;
+use crate::deliver::host::next_hop::{NextHop, next_hop_for};
 use crate::deliver::host::selection::HostAttempts;
 use crate::deliver::tls::requirement::trust_word;
 use crate::queue::message::{Recipient, TlsRequest};
-use crate::queue::tables::routes::TlsMin;
 use crate::schedule::DestinationId;
 use crate::sync::lock;
 
@@ -74,6 +75,15 @@ pub enum RouteCheck {
     },
 }
 
+/// Tells the guard the source addresses of the members that answered in `report`.
+pub(crate) fn note_egress(delivery: &DeliveryEngine, report: &ClusterReport) {
+    for id in report.nodes.keys() {
+        if let Some(status) = NodeStatus::of_member(report, *id) {
+            delivery.note_egress(*id, status.egress);
+        }
+    }
+}
+
 impl Operations {
     /// Tries all usable hosts of a domain in order, and sends each result to `sink`.
     ///
@@ -103,8 +113,7 @@ impl Operations {
         let Some((route, target)) = found else {
             return Ok(RouteCheck::Held);
         };
-        let setup = self.delivery.config();
-        let found = setup.resolver.hosts(&target).await;
+        let found = self.delivery.hosts(&target).await;
         let Hosts { hosts, rejected: refused, error: last } =
             found.unwrap_or_else(|why| Hosts { hosts: Vec::new(), rejected: Vec::new(), error: Some(why) });
         let mut tried = HostAttempts::new(&refused, last);
@@ -118,7 +127,7 @@ impl Operations {
                 sink.send(HostCheck { name, problem: Some(WOULD_LOOP.into()), probe: None }).await?;
                 continue;
             }
-            let (probe, error) = Box::pin(self.probe(host, target.tls_min)).await;
+            let (probe, error) = Box::pin(self.probe(host, &target, HOST_TIMEOUT)).await;
             let mut problem = error.as_ref().map(|error| error.0.text.clone());
             match error {
                 None if tried.answers(&probe.host) => is_good = true,
@@ -137,12 +146,18 @@ impl Operations {
     }
 
     /// Connects, greets and encrypts as a delivery would, then quits.
-    async fn probe(&self, host: Host, oldest: TlsMin) -> (HostProbe, Option<ConnectionError>) {
+    pub(super) async fn probe(
+        &self,
+        host: Host,
+        next_hop: &NextHop,
+        time_limit: Duration,
+    ) -> (HostProbe, Option<ConnectionError>) {
         let began = clock::now();
         // Ignore the hints, because an earlier failure may have been repaired.
-        let dialer = Dialer { hints: Arc::default(), ..self.delivery.config().dialer.clone() };
-        let opened = timeout(HOST_TIMEOUT, dialer.open(&host, oldest, Duration::MAX)).await;
-        let opened = opened.unwrap_or_else(|_| Err(ConnectionError::no_answer(HOST_TIMEOUT)));
+        let dialer =
+            Dialer { hints: Arc::default(), ..self.delivery.config().dialer_for(next_hop).into_owned() };
+        let opened = timeout(time_limit, dialer.open(&host, next_hop.tls_min, Duration::MAX)).await;
+        let opened = opened.unwrap_or_else(|_| Err(ConnectionError::no_answer(time_limit)));
         let took = clock::now().duration_since(began);
         match opened {
             Ok(connection) => {

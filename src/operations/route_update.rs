@@ -130,7 +130,7 @@ impl RouteUpdate {
         let protocol = self.protocol.unwrap_or(kept.protocol);
         let default_port = if protocol.is_smtp() { SMTP_PORT } else { LMTP_PORT };
         let ends_lmtp = protocol.is_smtp() && !kept.protocol.is_smtp();
-        let route = Route {
+        let mut route = Route {
             hosts: match &self.hosts {
                 Some(hosts) => {
                     hosts.iter().map(|(host, port)| (host.clone(), port.unwrap_or(default_port))).collect()
@@ -138,7 +138,7 @@ impl RouteUpdate {
                 None if ends_lmtp && uses_port(&kept, LMTP_PORT) => {
                     return Err(InvalidRoute::SmtpToKeptLmtpHost);
                 }
-                None => kept.hosts,
+                None => kept.hosts.clone(),
             },
             tls: self.tls.unwrap_or(kept.tls),
             tls_min: self.tls_min.unwrap_or(kept.tls_min),
@@ -152,7 +152,10 @@ impl RouteUpdate {
             protocol,
             greylist: self.greylist.unwrap_or(kept.greylist),
             limits: self.limits.apply(kept.limits),
+            guarded: kept.guarded,
         };
+        // Repeating, reordering or dropping a customer's hosts does not vouch for them.
+        route.guarded &= !route.hosts.is_empty() && route.hosts.iter().all(|host| kept.hosts.contains(host));
         self.check(&route)?;
         Ok(route)
     }

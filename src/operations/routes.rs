@@ -65,6 +65,7 @@ impl RouteSet {
         let wants_13 = now.tls_min == TlsMin::Tls13;
         let notes = [
             (RouteNote::WasHeld, was.is_some() && old.is_none() && !update.replace),
+            (RouteNote::GuardLifted, old.is_some_and(|old| old.guarded) && !now.guarded),
             (RouteNote::PinsKept, keeps_pins && old.is_some_and(|old| old.hosts != now.hosts)),
             (RouteNote::LoginLost, old.is_some_and(has_login) && !has_login(now)),
             (RouteNote::LoginUnverified, has_login(now) && !verifies),
@@ -81,6 +82,8 @@ impl RouteSet {
 pub enum RouteNote {
     /// The route was held, so it had no options to keep.
     WasHeld,
+    /// A customer's route became an operator's.
+    GuardLifted,
     /// The hosts changed and the pinned keys did not.
     PinsKept,
     /// An earlier host had a login, and none of the new hosts has one.
@@ -97,6 +100,7 @@ impl fmt::Display for RouteNote {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::WasHeld => "a held route keeps no options: those not named have their defaults",
+            Self::GuardLifted => "the route is no longer guarded: its hosts may have any address and port",
             Self::PinsKept => "the pinned keys stay: if the new hosts have others, use --pin or --no-pin",
             Self::LoginLost => "[delivery] credentials has a login for an old host, and none for the new",
             Self::LoginUnverified => {
@@ -206,7 +210,8 @@ impl Operations {
 
     fn has_login(&self, route: &Route) -> bool {
         let config = self.delivery.config();
-        route.hosts.iter().any(|(host, port)| config.dialer.credentials.of(host, *port).is_some())
+        !route.guarded
+            && route.hosts.iter().any(|(host, port)| config.dialer.credentials.of(host, *port).is_some())
     }
 
     /// Waits until this node has applied all that was committed before the call.
@@ -303,13 +308,13 @@ impl Operations {
     }
 
     /// Returns the log entry that put a domain's mail on hold, if it is held.
-    fn held_by(&self, domain: &str) -> Option<LogIndex> {
+    pub(super) fn held_by(&self, domain: &str) -> Option<LogIndex> {
         let queue = lock(&self.queue);
         queue.routes().get(domain).filter(|entry| entry.route.is_none()).map(|entry| entry.made_by)
     }
 
     /// Returns the messages with a pending recipient that the route `name` covers.
-    async fn waiting_under_route(&self, name: &str) -> Vec<MessageId> {
+    pub(super) async fn waiting_under_route(&self, name: &str) -> Vec<MessageId> {
         let mut found = Vec::new();
         let mut pages = QueuePages::new(&self.queue);
         while let Some(messages) = pages.next().await {
@@ -321,7 +326,7 @@ impl Operations {
     }
 
     /// Commits a change. Returns false if the row is no longer the one that entry `only_if` made.
-    async fn change_route(
+    pub(super) async fn change_route(
         &self,
         domain: &str,
         change: RouteChange,

@@ -43,6 +43,7 @@ fn route(pins: Vec<[u8; 32]>) -> Route {
         protocol: Protocol::Smtp,
         greylist: false,
         limits: RouteLimits::default(),
+        guarded: false,
     }
 }
 
@@ -95,6 +96,7 @@ fn extended() -> Envelope {
         recipients: [(1, asked)].into(),
         tls: TlsRequest::Required,
         delay_reported: [1].into(),
+        guarded: false,
     };
     Envelope { extensions, ..message().envelope }
 }
@@ -146,6 +148,7 @@ fn golden_commands() {
         ("route-lmtp", change(RouteChange::Set(Route { protocol: Protocol::Lmtp, ..route(vec![[7; 32]]) }))),
         ("route-greylisted", change(RouteChange::Set(Route { greylist: true, ..route(vec![[7; 32]]) }))),
         ("route-limited", change(RouteChange::Set(limited(vec![[7; 32]])))),
+        ("route-guarded", change(RouteChange::Set(Route { guarded: true, ..limited(vec![[7; 32]]) }))),
         ("route-held", change(RouteChange::Hold)),
         ("route-removed", change(RouteChange::Remove)),
         ("level", Command::Level { level: 3 }),
@@ -192,6 +195,10 @@ fn golden_rows_and_tables() {
     let encrypted = Message { envelope: encrypted(), ..message.clone() };
     assert_golden("row-7", &encrypted.row());
     assert_eq!(Message::from_row(&encrypted.row()).expect("what was encoded"), encrypted);
+    let mut guarded = extended.clone();
+    guarded.envelope.extensions.guarded = true;
+    assert_golden("row-10", &guarded.row());
+    assert_eq!(Message::from_row(&guarded.row()).expect("what was encoded"), guarded);
     let entry = |route| RouteEntry { route, since: ClusterTime(5), made_by: LogIndex(300) };
     let piece = PieceRef { bytes: 70_000, digest: 1 };
     let pieces = Pieces { parts: BTreeMap::from([(0, (LogIndex(300), piece))]), last: ClusterTime(9) };
@@ -216,12 +223,15 @@ fn golden_rows_and_tables() {
     let ledger = Some(Ledger { accepted: 15, handed_off: 4, bounced: 3, removed: 2, withdrawn: 1 });
     let mut level9 = SmallTables { raised_to: 9, ledger, ..level6.clone() };
     level9.routes.insert("d.example".into(), entry(Some(limited(vec![]))));
+    let mut level10 = SmallTables { raised_to: 10, ..level9.clone() };
+    level10.routes.insert("d.example".into(), entry(Some(Route { guarded: true, ..limited(vec![]) })));
     let all = [
         ("tables-2", level2),
         ("tables-3", level3),
         ("tables-5", level5),
         ("tables-6", level6),
         ("tables-9", level9),
+        ("tables-10", level10),
     ];
     for (name, tables) in all {
         assert_golden(name, &tables.encode());

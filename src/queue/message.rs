@@ -147,7 +147,7 @@ impl TlsRequest {
 
 /// Envelope data from SMTP extensions. Encoded after the envelope, and only from
 /// [`feature_level::EXTENSIONS`] on.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Extensions {
     /// True for a non-ASCII header under SMTPUTF8 (RFC 6532).
     pub utf8_header: bool,
@@ -159,7 +159,37 @@ pub struct Extensions {
     pub tls: TlsRequest,
     /// Recipients already reported in a delay DSN.
     pub delay_reported: BTreeSet<u16>,
+    /// True if a customer may have chosen the recipient, so its MX hosts must pass the guard.
+    /// Needs [`feature_level::GUARDED_ROUTES`].
+    pub guarded: bool,
 }
+
+/// Bits of the first byte of encoded [`Extensions`].
+const UTF8_HEADER_FLAG: u8 = 1;
+const GUARDED_FLAG: u8 = 2;
+
+/// The order of fields is part of the format.
+impl Encode for Extensions {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        let Extensions { utf8_header, dsn, recipients, tls, delay_reported, guarded } = self;
+        let flags = u8::from(*utf8_header) * UTF8_HEADER_FLAG + u8::from(*guarded) * GUARDED_FLAG;
+        (flags, dsn, recipients, tls, delay_reported).encode(encoder)
+    }
+}
+
+impl<Context> Decode<Context> for Extensions {
+    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Extensions, DecodeError> {
+        let flags = u8::decode(decoder)?;
+        if flags & !(UTF8_HEADER_FLAG | GUARDED_FLAG) != 0 {
+            return Err(DecodeError::Other("unknown flag of an envelope"));
+        }
+        let (dsn, recipients, tls, delay_reported) = Decode::decode(decoder)?;
+        let (utf8_header, guarded) = (flags & UTF8_HEADER_FLAG != 0, flags & GUARDED_FLAG != 0);
+        Ok(Extensions { utf8_header, dsn, recipients, tls, delay_reported, guarded })
+    }
+}
+
+bincode::impl_borrow_decode!(Extensions);
 
 /// A message's envelope.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -202,6 +232,7 @@ impl Envelope {
         let is_ascii = self.sender.is_ascii() && self.recipients.iter().all(|r| r.address.is_ascii());
         match is_ascii && self.extensions == Extensions::default() {
             true => feature_level::OLDEST,
+            false if self.extensions.guarded => feature_level::GUARDED_ROUTES,
             false if matches!(self.extensions.tls, TlsRequest::Encrypted | TlsRequest::Strict) => {
                 feature_level::OUTBOUND_TLS
             }

@@ -73,6 +73,7 @@ impl Notice {
                 utf8_header,
                 dsn,
                 recipients: [(0, never)].into(),
+                guarded: true,
                 ..Extensions::default()
             },
         }

@@ -567,6 +567,7 @@ fn envelope(
     let extensions = Extensions {
         tls,
         delay_reported: Default::default(),
+        guarded: false,
         utf8_header: transaction.parameters.utf8 && header.is_international,
         dsn: transaction.parameters.dsn.clone(),
         recipients: with_dsn.map(|(n, accepted)| (n as u16, accepted.dsn.clone())).collect(),

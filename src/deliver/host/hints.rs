@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use crate::sync::lock;
@@ -31,6 +31,8 @@ pub struct HostHints {
     tls: HintTable,
     failures: HintTable,
     single_domain: HintTable,
+    /// The separate hints of guarded destinations, with their last use.
+    guarded: Mutex<BTreeMap<String, (Arc<HostHints>, Instant)>>,
 }
 
 impl Default for HostHints {
@@ -42,6 +44,7 @@ impl Default for HostHints {
             tls: table(15),
             failures: table(10),
             single_domain: table(24 * 60),
+            guarded: Mutex::default(),
         }
     }
 }
@@ -65,6 +68,19 @@ impl HintTable {
 }
 
 impl HostHints {
+    /// Returns a guarded destination's own hints, so that no customer changes another's delivery.
+    pub fn of_guarded(&self, destination: &str, now: Instant) -> Arc<HostHints> {
+        let mut all = lock(&self.guarded);
+        let hints = all.remove(destination).map(|(hints, _)| hints).unwrap_or_default();
+        if all.len() >= HOSTS_MAX
+            && let Some(oldest) = all.iter().min_by_key(|(_, (_, used))| *used).map(|(key, _)| key.clone())
+        {
+            all.remove(&oldest);
+        }
+        all.insert(destination.into(), (hints.clone(), now));
+        hints
+    }
+
     /// It took a chunk that it offered to take (CHUNKING), or does not know the command.
     pub fn note_chunks(&self, host: SocketAddr, takes_them: bool, now: Instant) {
         self.chunks.note(("", host), takes_them, now);

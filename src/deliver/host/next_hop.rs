@@ -17,6 +17,9 @@ use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId, append_limits};
 /// once, and later ones an hour apart at the most.
 const AFTER_CHANGE_MS: u64 = 2 * 3600 * 1000;
 
+/// Marks the destinations to which the guard applies.
+const GUARDED_LABEL: &str = "/guarded";
+
 /// How long mail waits whose route says nothing of it, ms.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Lifetimes {
@@ -45,6 +48,8 @@ pub struct NextHop {
     /// What the messages themselves have to say of TLS: those that differ in it share no
     /// connection.
     pub tls_request: TlsRequest,
+    /// True if a customer chose the hosts, so [`super::guard`] applies.
+    pub guarded: bool,
 }
 
 /// How hosts are found.
@@ -92,8 +97,13 @@ pub fn next_hop_for(queue: &Queue, recipient: &Recipient, tls_request: TlsReques
     let protocol = route.map_or_else(Protocol::default, |route| route.protocol);
     let spoken = if protocol == Protocol::Lmtp { "/lmtp" } else { "" };
     let mut key = format!("{hosts}/{}{floor}{pinned}{spoken}{requested}", tls.word());
+    let guarded = route.is_some_and(|route| route.guarded);
+    if guarded {
+        // The domain keeps two customers' connections and failures apart, even at the same host.
+        key.extend([GUARDED_LABEL, "=", domain]);
+    }
     append_limits(&mut key, route.map(|route| route.limits).unwrap_or_default());
-    Some(NextHop { destination: key, source, tls, tls_min, pins, protocol, tls_request })
+    Some(NextHop { destination: key, source, tls, tls_min, pins, protocol, tls_request, guarded })
 }
 
 /// Whether an operator has said where a domain's mail goes, by its own name or that of a parent.
@@ -115,11 +125,18 @@ pub fn next_hop_of(queue: &Queue, message: &Message, number: u16) -> Option<Next
     let envelope = &message.envelope;
     let recipient = envelope.recipients.get(number as usize)?;
     let mut target = next_hop_for(queue, recipient, envelope.tls_request())?;
-    if envelope.sender.0.is_none()
+    let has_null_sender = envelope.sender.0.is_none();
+    if (has_null_sender || envelope.extensions.guarded)
         && matches!(target.source, HostSource::Mx(_))
         && !is_routed(queue, recipient.address.domain())
     {
-        target.destination += BACKSCATTER_SUFFIX;
+        if envelope.extensions.guarded {
+            target.guarded = true;
+            target.destination += GUARDED_LABEL;
+        }
+        if has_null_sender {
+            target.destination += BACKSCATTER_SUFFIX;
+        }
     }
     Some(target)
 }
@@ -137,6 +154,15 @@ pub fn route_may_require_tls(queue: &Queue, message: &Message) -> bool {
         let may_be_strict = |route: &Route| !matches!(route.tls, TlsPolicy::None | TlsPolicy::Opportunistic);
         entry.is_some_and(|entry| entry.route.as_ref().is_none_or(may_be_strict))
     })
+}
+
+/// True if a customer can cause a DSN about `message`, and so choose the MX that gets it.
+pub fn needs_guarded_dsn(queue: &Queue, message: &Message) -> bool {
+    let is_guarded = |to: &Recipient| {
+        let route = queue.route(to.address.domain()).and_then(|(_, entry)| entry.route.as_ref());
+        route.is_some_and(|route| route.guarded)
+    };
+    message.envelope.extensions.guarded || message.envelope.recipients.iter().any(is_guarded)
 }
 
 /// Pending recipients that stand under a name in the table of routes.

@@ -12,7 +12,9 @@ use hickory_resolver::proto::rr::{RData, RecordType};
 use tokio::time::timeout;
 
 use super::candidate::{Host, Hosts, RejectedHost, ResolveError};
+use super::guard::Guard;
 use super::next_hop::{HostSource, NextHop};
+use super::own_addresses;
 use crate::clock;
 use crate::config;
 use crate::deliver::diagnostic::{Diagnostic, EnhancedStatus};
@@ -76,6 +78,7 @@ enum AddressError {
 /// The facts that all hosts of a next hop share.
 struct DestinationFacts<'a> {
     next_hop: &'a NextHop,
+    guard: Option<&'a Guard>,
     /// The domain whose MX hosts these are; `None` for a route's hosts or an address literal.
     domain: Option<&'a str>,
     /// The policy that sets how strictly DNS answers are validated.
@@ -86,9 +89,19 @@ struct DestinationFacts<'a> {
 }
 
 impl DestinationFacts<'_> {
-    /// Adds a host to `hosts`: once per address, or as rejected if the TLS policy forbids it.
-    fn add_host(&self, hosts: &mut Hosts, host: &ListedHost, addresses: Vec<IpAddr>, tlsa: &TlsaLookup) {
+    /// Adds a host to `hosts`: once per address, or as rejected if the guard or TLS forbids it.
+    fn add_host(&self, hosts: &mut Hosts, host: &ListedHost, mut addresses: Vec<IpAddr>, tlsa: &TlsaLookup) {
         let (next_hop, &(preference, ref name, port)) = (self.next_hop, host);
+        if let Some(guard) = self.guard {
+            let check = |address: &IpAddr| own_addresses::check(guard, SocketAddr::new(*address, port));
+            let blocked = addresses.iter().find_map(|address| check(address).err());
+            addresses.retain(|address| check(address).is_ok());
+            if let Some(blocked) = blocked.filter(|_| addresses.is_empty()) {
+                let why = format!("host {name} is not contacted: {blocked}");
+                let why = Diagnostic::local(EnhancedStatus::BLOCKED, &why);
+                return hosts.reject(RejectedHost { name: name.clone(), preference, why, tls_failure: None });
+            }
+        }
         let tls_facts = HostTlsFacts {
             name,
             domain: self.domain,
@@ -98,7 +111,8 @@ impl DestinationFacts<'_> {
             sts: self.sts.policy(),
             is_sts_known: matches!(self.sts, StsLookup::Found(_) | StsLookup::Absent),
         };
-        let applied = self.reported_policy(name, tlsa);
+        // A TLS report would be posted to any address that the domain names.
+        let applied = self.reported_policy(name, tlsa).filter(|_| self.guard.is_none());
         let requirement = match tls_requirement(next_hop.tls, next_hop.tls_request, tls_facts) {
             Ok(requirement) => requirement,
             Err(why) => {
@@ -209,11 +223,11 @@ impl HostResolver {
     ///
     /// # Errors
     /// If it cannot be known what hosts there are. [`ResolveError`] says whether that may change.
-    pub async fn hosts(&self, next_hop: &NextHop) -> Result<Hosts, ResolveError> {
-        let facts = self.destination_facts(next_hop).await?;
+    pub async fn hosts(&self, next_hop: &NextHop, guard: Option<&Guard>) -> Result<Hosts, ResolveError> {
+        let facts = self.destination_facts(next_hop, guard).await?;
         let listed = &facts.mx.hosts[..facts.mx.hosts.len().min(HOSTS_MAX)];
-        let (names, tlsa_policy) =
-            (facts.domain.map(|_| &facts.mx.names[..]), facts.uses_tlsa.then_some(facts.dns_policy));
+        let names = (facts.domain.is_some() || guard.is_some()).then_some(&facts.mx.names[..]);
+        let tlsa_policy = facts.uses_tlsa.then_some(facts.dns_policy);
         let look_up = async |(_, name, port): &ListedHost| {
             let found = timeout(LOOKUP_TIMEOUT, self.find(name, *port, names, tlsa_policy)).await;
             found.unwrap_or_else(|_| {
@@ -239,6 +253,7 @@ impl HostResolver {
     async fn destination_facts<'a>(
         &self,
         next_hop: &'a NextHop,
+        guard: Option<&'a Guard>,
     ) -> Result<DestinationFacts<'a>, ResolveError> {
         let domain = match &next_hop.source {
             HostSource::Mx(domain) if !domain.starts_with('[') => Some(domain.as_str()),
@@ -258,13 +273,13 @@ impl HostResolver {
         let mx = self.listed_hosts(&next_hop.source, dns_policy).await?;
         let sts = match (dns_policy, domain) {
             (TlsPolicy::Opportunistic | TlsPolicy::Verify, Some(domain)) if !is_waived => {
-                self.policies.look_up(domain, &self.dns, &self.tls).await
+                self.policies.look_up(domain, &self.dns, &self.tls, guard).await
             }
             _ => StsLookup::Absent,
         };
         let uses_tlsa = !is_waived
             && matches!((dns_policy, domain), (TlsPolicy::Dane, _) | (TlsPolicy::Opportunistic, Some(_)));
-        Ok(DestinationFacts { next_hop, domain, dns_policy, uses_tlsa, mx, sts })
+        Ok(DestinationFacts { next_hop, guard, domain, dns_policy, uses_tlsa, mx, sts })
     }
 
     /// Lists the hosts of a route, an address literal or a domain.
@@ -286,7 +301,7 @@ impl HostResolver {
     }
 
     /// Looks up a host's addresses and, with a `tlsa_policy`, its TLSA records. `names` is
-    /// [`MxHosts::names`] if the host is an MX.
+    /// [`MxHosts::names`] for an MX or a guarded host, to which the hosts file does not apply.
     async fn find(
         &self,
         name: &str,

@@ -8,7 +8,7 @@ use super::dsn_tracker::DsnTracker;
 use crate::clock;
 use crate::deliver::attempt::{AttemptResult, AttemptSource, NO_SESSION};
 use crate::deliver::context::DeliveryContext;
-use crate::deliver::host::next_hop::{is_routed, lifetime_ms, route_may_require_tls};
+use crate::deliver::host::next_hop::{is_routed, lifetime_ms, needs_guarded_dsn, route_may_require_tls};
 use crate::maillog::Service;
 use crate::queue::dsn::{self, DsnAction, DsnContext, DsnRecipient, compose};
 use crate::queue::message::{Envelope, Extensions, Recipient, RecipientState, TlsRequest};
@@ -203,6 +203,7 @@ impl Notifier {
                 request => request,
             },
             recipients: is_supported.then_some((0, never)).into_iter().collect(),
+            guarded: needs_guarded_dsn(&lock(&self.context.queue), message),
             ..Extensions::default()
         }
     }

@@ -16,6 +16,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::client::{CertificateCheck, ClientTls};
+use crate::deliver::host::guard::Guard;
 use crate::dns::Dns;
 use crate::queue::tables::routes::TlsMin;
 
@@ -35,6 +36,7 @@ pub(crate) async fn ask(
     answer_bytes_max: usize,
     dns: &Dns,
     tls: &ClientTls,
+    guard: Option<&Guard>,
 ) -> anyhow::Result<Response<Bytes>> {
     // A port that is not the usual one belongs to it (RFC 9110 §7.2).
     let authority = if port == 443 { host.into() } else { format!("{host}:{port}") };
@@ -44,6 +46,10 @@ pub(crate) async fn ask(
     let addresses = dns.published(host).await.map_err(|why| anyhow::anyhow!("host {host}: {why}"))?;
     let mut stream = Err(anyhow::anyhow!("host {host} has no address"));
     for address in addresses.into_iter().take(ADDRESSES_MAX) {
+        if let Some(Err(blocked)) = guard.map(|guard| guard.check_address(address)) {
+            stream = Err(blocked.into());
+            continue;
+        }
         let address = SocketAddr::new(address, port);
         match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
             Ok(Ok(connected)) => {

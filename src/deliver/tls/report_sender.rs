@@ -114,7 +114,7 @@ async fn post(config: &DeliveryConfig, uri: &str, report: String) -> anyhow::Res
         .header(CONTENT_TYPE, "application/tlsrpt+json")
         .body(Full::new(Bytes::from(report)))?;
     let (dns, tls) = config.resolver.dns_and_tls();
-    let answer = https::ask((host, uri.port_u16().unwrap_or(443)), request, 0, dns, tls).await?;
+    let answer = https::ask((host, uri.port_u16().unwrap_or(443)), request, 0, dns, tls, None).await?;
     ensure!(answer.status().is_success(), "HTTP status {}", answer.status());
     Ok(())
 }

@@ -21,6 +21,7 @@ use super::client::ClientTls;
 use super::https;
 use super::mta_sts::{CachedPolicy, POLICY_BYTES_MAX, Policy, StsRecord, fetch, record_id};
 use crate::clock;
+use crate::deliver::host::guard::{Blocked, Guard};
 use crate::dns::Dns;
 use crate::dns::answer::LookupFailure;
 use crate::queue::message::ClusterTime;
@@ -142,7 +143,13 @@ impl StsCache {
     }
 
     /// Returns the domain's valid policy, fetching it if necessary.
-    pub(crate) async fn look_up(&self, domain: &str, dns: &Dns, tls: &ClientTls) -> StsLookup {
+    pub(crate) async fn look_up(
+        &self,
+        domain: &str,
+        dns: &Dns,
+        tls: &ClientTls,
+        guard: Option<&Guard>,
+    ) -> StsLookup {
         let found = announced(domain, dns).await;
         let announced = found.clone().unwrap_or(StsRecord::Nothing);
         // A domain without a record is not asked for a policy (RFC 8461 §3.1). A failed lookup is
@@ -165,7 +172,7 @@ impl StsCache {
             if turn.is_some() {
                 known = self.known(domain);
                 if let Some(id) = due(&known) {
-                    known = Some(self.renew(domain, known, &id, dns, tls).await);
+                    known = Some(self.renew(domain, known, &id, dns, tls, guard).await);
                 }
             }
         }
@@ -187,15 +194,18 @@ impl StsCache {
         id: &str,
         dns: &Dns,
         tls: &ClientTls,
+        guard: Option<&Guard>,
     ) -> CachedPolicy {
         let fetched = timeout(FETCH_TIMEOUT, async {
             let _room = self.room.acquire().await?;
-            get(domain, dns, tls).await
+            get(domain, dns, tls, guard).await
         });
         let fetched = fetched.await.unwrap_or_else(|_| Err(anyhow::anyhow!("timed out")));
         let now = self.now();
         let entry = match fetched {
             Ok(policy) => CachedPolicy::after_fetch(id, policy, now),
+            // Not cached, because other mail may fetch the policy and must not go without it.
+            Err(why) if why.is::<Blocked>() => return CachedPolicy::after_failure(known.as_ref(), id, now),
             Err(why) => {
                 tracing::warn!(domain, why = format!("{why:#}"), "no MTA-STS policy could be fetched");
                 CachedPolicy::after_failure(known.as_ref(), id, now)
@@ -241,10 +251,10 @@ async fn announced(domain: &str, dns: &Dns) -> Option<StsRecord> {
 }
 
 /// Fetches a policy. A redirection is not followed (RFC 8461 §3.3).
-async fn get(domain: &str, dns: &Dns, tls: &ClientTls) -> anyhow::Result<Policy> {
+async fn get(domain: &str, dns: &Dns, tls: &ClientTls, guard: Option<&Guard>) -> anyhow::Result<Policy> {
     let request = Request::get("/.well-known/mta-sts.txt").body(Full::default())?;
     let host = format!("mta-sts.{domain}");
-    let answer = https::ask((&host, 443), request, POLICY_BYTES_MAX, dns, tls).await?;
+    let answer = https::ask((&host, 443), request, POLICY_BYTES_MAX, dns, tls, guard).await?;
     ensure!(answer.status() == 200, "HTTP status {}", answer.status());
     let kind = answer.headers().get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     let kind = kind.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();

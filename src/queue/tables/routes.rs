@@ -44,6 +44,9 @@ pub struct Route {
     pub greylist: bool,
     /// Limits on delivery. Any of them needs [`feature_level::ROUTE_LIMITS`].
     pub limits: RouteLimits,
+    /// True if a customer named the hosts, which must then pass the guard on addresses and ports.
+    /// Needs [`feature_level::GUARDED_ROUTES`].
+    pub guarded: bool,
 }
 
 /// A route's limits on delivery. The order of fields is part of the format.
@@ -223,11 +226,19 @@ enum EncodedRouteChange {
         greylist: bool,
         limits: RouteLimits,
     },
+    SetGuarded {
+        route: RouteV2,
+        pins: Vec<[u8; 32]>,
+        lmtp: bool,
+        greylist: bool,
+        limits: RouteLimits,
+    },
 }
 
 /// Splits a route into its level 2 fields and its pinned keys.
 pub(crate) fn split(route: &Route) -> (RouteV2, Vec<[u8; 32]>) {
-    let Route { hosts, tls, tls_min, lifetime_ms, pins, protocol: _, greylist: _, limits: _ } = route.clone();
+    let Route { hosts, tls, tls_min, lifetime_ms, pins, protocol: _, greylist: _, limits: _, guarded: _ } =
+        route.clone();
     (RouteV2 { hosts, tls, tls_min, lifetime_ms }, pins)
 }
 
@@ -235,6 +246,13 @@ impl Encode for RouteChange {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         let written = match self {
             RouteChange::Set(route) => match split(route) {
+                (to, pins) if route.guarded => EncodedRouteChange::SetGuarded {
+                    route: to,
+                    pins,
+                    lmtp: route.protocol == Protocol::Lmtp,
+                    greylist: route.greylist,
+                    limits: route.limits,
+                },
                 (to, pins) if !route.limits.is_empty() => EncodedRouteChange::SetLimited {
                     route: to,
                     pins,
@@ -274,6 +292,10 @@ impl<Context> Decode<Context> for RouteChange {
                 let protocol = if lmtp { Protocol::Lmtp } else { Protocol::Smtp };
                 RouteChange::Set(Route { pins, protocol, greylist, limits, ..route.into() })
             }
+            EncodedRouteChange::SetGuarded { route, pins, lmtp, greylist, limits } => {
+                let protocol = if lmtp { Protocol::Lmtp } else { Protocol::Smtp };
+                RouteChange::Set(Route { pins, protocol, greylist, limits, guarded: true, ..route.into() })
+            }
         })
     }
 }
@@ -283,6 +305,7 @@ bincode::impl_borrow_decode!(RouteChange);
 /// Returns the feature level that a route change needs.
 pub fn required_level(change: &RouteChange) -> u8 {
     match change {
+        RouteChange::Set(route) if route.guarded => feature_level::GUARDED_ROUTES,
         RouteChange::Set(route) if !route.limits.is_empty() => feature_level::ROUTE_LIMITS,
         RouteChange::Set(route) if route.greylist => feature_level::GREYLIST,
         RouteChange::Set(route) if route.protocol == Protocol::Lmtp => feature_level::LMTP,

@@ -50,6 +50,8 @@ type Level5 = (Level3, BTreeSet<String>);
 type Level6 = (Level5, BTreeSet<String>);
 /// Level 9: the same, then the ledger and the limits by domain.
 type Level9 = (Level6, Option<Ledger>, BTreeMap<String, RouteLimits>);
+/// Level 10: the same, then the domains whose routes are guarded.
+type Level10 = (Level9, BTreeSet<String>);
 
 impl SmallTables {
     /// The cluster's feature level. Commands that need a higher one are refused.
@@ -58,7 +60,7 @@ impl SmallTables {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let (mut routes, mut limits) = (BTreeMap::new(), BTreeMap::new());
+        let (mut routes, mut limits, mut guarded) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
         let (mut pins, mut lmtp, mut greylisted) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
         for (domain, RouteEntry { route, since, made_by }) in &self.routes {
             if route.as_ref().is_some_and(|route| route.protocol == Protocol::Lmtp) {
@@ -69,6 +71,9 @@ impl SmallTables {
             }
             if let Some(route) = route.as_ref().filter(|route| !route.limits.is_empty()) {
                 limits.insert(domain, route.limits);
+            }
+            if route.as_ref().is_some_and(|route| route.guarded) {
+                guarded.insert(domain);
             }
             let split = route.as_ref().map(routes::split);
             let (route, own) = split.map_or((None, Vec::new()), |(route, own)| (Some(route), own));
@@ -86,14 +91,20 @@ impl SmallTables {
             level if level < feature_level::LEDGER => {
                 encode_row(level, &(((level2, level, pins), lmtp), greylisted))
             }
-            level => encode_row(level, &((((level2, level, pins), lmtp), greylisted), self.ledger, limits)),
+            level => {
+                let level9 = ((((level2, level, pins), lmtp), greylisted), self.ledger, limits);
+                match level < feature_level::GUARDED_ROUTES {
+                    true => encode_row(level, &level9),
+                    false => encode_row(level, &(level9, guarded)),
+                }
+            }
         }
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<SmallTables, String> {
         const WHAT: &str = "queue tables";
         let none = BTreeSet::new;
-        let (mut ledger, mut limits) = (None, BTreeMap::new());
+        let (mut ledger, mut limits, mut guarded) = (None, BTreeMap::new(), none());
         let ((level3, lmtp), greylisted): Level6 = match row_level(WHAT, bytes)? {
             feature_level::OLDEST => {
                 (((decode_row::<Level2>(WHAT, bytes)?, 0, BTreeMap::new()), none()), none())
@@ -101,9 +112,14 @@ impl SmallTables {
             level if level < feature_level::LMTP => ((decode_row(WHAT, bytes)?, none()), none()),
             level if level < feature_level::GREYLIST => (decode_row(WHAT, bytes)?, none()),
             level if level < feature_level::LEDGER => decode_row(WHAT, bytes)?,
-            _ => {
+            level if level < feature_level::GUARDED_ROUTES => {
                 let level6;
                 (level6, ledger, limits) = decode_row::<Level9>(WHAT, bytes)?;
+                level6
+            }
+            _ => {
+                let level6;
+                ((level6, ledger, limits), guarded) = decode_row::<Level10>(WHAT, bytes)?;
                 level6
             }
         };
@@ -113,7 +129,9 @@ impl SmallTables {
             let protocol = if lmtp.contains(&domain) { Protocol::Lmtp } else { Protocol::Smtp };
             let greylist = greylisted.contains(&domain);
             let limits = limits.remove(&domain).unwrap_or_default();
-            let route = route.map(|route| Route { pins, protocol, greylist, limits, ..route.into() });
+            let guarded = guarded.contains(&domain);
+            let route =
+                route.map(|route| Route { pins, protocol, greylist, limits, guarded, ..route.into() });
             (domain, RouteEntry { route, since, made_by })
         });
         Ok(SmallTables { now, recent_ids, routes: routes.collect(), pieces, raised_to, ledger })
