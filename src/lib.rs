@@ -25,6 +25,7 @@
 //! deliver     the leader's delivery engine and SMTP client
 //! operations  operator actions as typed functions
 //! admin       the operators' port
+//! panel       the customers' panel and API
 //! pki         renewal of certificates and of their authority
 //! node        start, reload and stop
 //! rescue      export and recovery from a surviving data directory
@@ -48,6 +49,7 @@ pub mod import;
 pub mod maillog;
 pub mod node;
 pub mod operations;
+pub mod panel;
 mod pki;
 pub mod queue;
 pub mod receive;

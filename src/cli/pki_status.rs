@@ -18,7 +18,7 @@ use crate::tls::x509::X509;
 /// One certificate. Scripts depend on the serialized names.
 #[derive(Serialize)]
 struct Row {
-    /// `authority`, `cluster`, `admin`, `smtp` or `operator`.
+    /// `authority`, `cluster`, `admin`, `smtp`, `panel` or `operator`.
     kind: &'static str,
     name: String,
     node: Option<u64>,
@@ -140,8 +140,10 @@ fn node_rows(id: u64, node: &NodePki, issuers: &[X509]) -> Vec<Row> {
         });
     }
     for own in &node.smtp {
+        let (kind, name) =
+            if own.setting.contains("[panel]") { ("panel", "panel") } else { ("smtp", "SMTP") };
         let row =
-            Row::new("smtp", format!("node {id} SMTP"), own.expires_unix_s, own.path.display().to_string());
+            Row::new(kind, format!("node {id} {name}"), own.expires_unix_s, own.path.display().to_string());
         rows.push(Row { node: Some(id), ..row });
     }
     rows
@@ -155,7 +157,7 @@ fn warning(row: &Row) -> Option<String> {
     };
     let remedy = match row.kind {
         "authority" => "run `holdfast pki rotate-ca`",
-        "smtp" => "replace the file",
+        "smtp" | "panel" => "replace the file",
         _ => "run `holdfast pki renew --all`",
     };
     Some(format!("{}: the certificate {state}; {remedy}", row.name))

@@ -1,13 +1,14 @@
 //! A running node: the only module that sees every layer.
 //!
 //! [`run`] starts the parts in this order: settings and keys, log and cluster, delivery, the SMTP
-//! listeners, and last the admin port.
+//! listeners, the panel, and last the admin port.
 //!
 //! | file | content |
 //! | --- | --- |
 //! | `settings`, `listeners`, `tls`, `at_rest_keys` | from the node file to each part's settings |
 //! | `file_system` | refusing a disk on which erasure cannot work |
 //! | `mail_service` | start and stop of intake and delivery |
+//! | `panel` | start and settings of the panel |
 //! | `signals`, `reload` | SIGTERM, SIGHUP and renewed certificates |
 //! | `certificate_store`, `expired` | installing certificates; waiting for one at the start |
 //! | `capacity`, `leadership` | disk space of the cluster; handing leadership over |
@@ -29,6 +30,7 @@ mod file_system;
 mod leadership;
 mod listeners;
 mod mail_service;
+mod panel;
 mod reload;
 mod removal;
 mod settings;
@@ -178,6 +180,7 @@ impl JoinedNode<'_> {
         let admin_tls = Arc::new(Reloadable::new(tls::admin_tls(&config)?));
         // Comes first, so that operators also wait for a new cluster's feature level.
         let listeners = mail.open(&config).await?;
+        let panel = panel::Panel::start(&config, operations.clone()).await?;
         tokio::spawn(admin_server::run(admin_listener, admin_tls.clone(), operations.clone()));
         tokio::spawn(operations.clone().journal_members());
         tokio::spawn(report_sender::run(Arc::downgrade(&mail.delivery)));
@@ -200,6 +203,7 @@ impl JoinedNode<'_> {
             log,
             factory: mail.listeners.clone(),
             listeners,
+            panel,
         };
         let mut restart = None;
         let removed = tokio::select! {
@@ -225,7 +229,9 @@ fn raise_file_limit(config: &Config) {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     let raised = setrlimit(Resource::Nofile, limit).is_ok();
-    let wanted = (config.smtp.max_sessions + config.delivery.max_connections + OTHER_OPEN_FILES) as u64;
+    let panel = config.panel.listen.map_or(0, |_| config.panel.max_connections);
+    let wanted =
+        (config.smtp.max_sessions + config.delivery.max_connections + panel + OTHER_OPEN_FILES) as u64;
     if !raised || limit.maximum.is_some_and(|most| most < wanted) {
         tracing::warn!(
             wanted,

@@ -16,6 +16,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::certificate_store::{CertificateStore, self_renew};
 use super::listeners::ListenerFactory;
+use super::panel::{Panel, PanelSettings};
 use super::settings::delivery_config;
 use super::signals::{SignalAction, Signals};
 use super::tls;
@@ -32,7 +33,7 @@ use crate::reloadable::Reloadable;
 use crate::trace::signature::Signer;
 
 /// Prefixes of the settings that a reload applies. All others wait for the next start.
-const RELOADABLE: [&str; 36] = [
+const RELOADABLE: [&str; 43] = [
     "admin.ca",
     "admin.cert",
     "admin.key",
@@ -43,6 +44,13 @@ const RELOADABLE: [&str; 36] = [
     "dns.",
     "drill.",
     "log.",
+    "panel.extra_ports",
+    "panel.mx",
+    "panel.private_networks",
+    "panel.proxy_from",
+    "panel.sender",
+    "panel.tls_",
+    "panel.url",
     "pki.",
     "queue.lifetime",
     "queue.delay_notice",
@@ -94,6 +102,8 @@ pub(super) struct Reload {
     pub(super) factory: ListenerFactory,
     /// The current context of each listener.
     pub(super) listeners: BTreeMap<SocketAddr, Arc<Reloadable<ListenerContext>>>,
+    /// The panel and its API.
+    pub(super) panel: Panel,
 }
 
 /// Modification time and length of each watched file; `None` for a missing file.
@@ -155,8 +165,11 @@ impl Reload {
             return Err(OperationError::Incomplete(format!("stored, but not in use yet: {why}")));
         }
         let (cluster, facts) = (&self.operations.cluster, self.operations.facts.get());
-        let (mut smtp, ports): (Vec<_>, Vec<_>) =
-            facts.certificates.iter().cloned().partition(|own| own.setting.contains("[smtp"));
+        let (mut smtp, ports): (Vec<_>, Vec<_>) = facts
+            .certificates
+            .iter()
+            .cloned()
+            .partition(|own| own.setting.contains("[smtp") || own.setting.contains("[panel"));
         smtp.retain(|own| ports.iter().all(|port| port.path != own.path));
         let members = cluster.members().into_iter().map(|(id, member)| (id, member.admin)).collect();
         Ok(NodePki {
@@ -183,6 +196,7 @@ impl Reload {
         // All steps that can fail come first.
         let (peer_tls, certificates) = tls::peer_tls(new, &self.operations.facts.get().certificates)?;
         let admin_tls = tls::admin_tls(new)?;
+        let panel = PanelSettings::load(new)?;
         let signer = Signer::of(&new.with_installed_certificates()?);
         let contexts = self.factory.contexts(new)?;
         let old = self.operations.delivery.config();
@@ -192,6 +206,7 @@ impl Reload {
             .with_context(|| format!("[log] output = {}", new.log.output))?;
         self.peer_tls.replace_by(&peer_tls);
         self.admin_tls.set(admin_tls);
+        self.panel.apply(panel);
         self.operations.signer.set(signer);
         self.operations.journal.set_retention(new.trace.clone());
         let mut effective = self.config.clone();

@@ -41,7 +41,8 @@ pub fn peer_tls(named: &Config, in_use: &[Certificate]) -> anyhow::Result<(PeerT
     let by_name =
         config.smtp.certificate.iter().map(|own| ("[[smtp.certificate]] cert".to_string(), &own.cert));
     let admin = [("[admin] cert".to_string(), &config.admin.cert)];
-    for (setting, path) in smtp.chain(by_name).chain(listeners).chain(admin) {
+    let panel = config.panel.tls_cert.iter().map(|path| ("[panel] tls_cert".to_string(), path));
+    for (setting, path) in smtp.chain(by_name).chain(listeners).chain(admin).chain(panel) {
         certificates.extend(Certificate::of(&setting, path, &chain(&setting, path)?));
     }
     add_issuers_and_renewals(named, config, &mut certificates);
@@ -103,6 +104,7 @@ fn warn_of_exposed_keys(config: &Config) {
     check("[cluster] key", &config.cluster.key);
     check("[admin] key", &config.admin.key);
     config.smtp.tls_key.iter().for_each(|key| check("[smtp] tls_key", key));
+    config.panel.tls_key.iter().for_each(|key| check("[panel] tls_key", key));
     config.smtp.certificate.iter().for_each(|own| check("[[smtp.certificate]] key", &own.key));
     for listener in &config.smtp.listener {
         if let Some(key) = &listener.tls_key {

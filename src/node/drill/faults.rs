@@ -16,6 +16,7 @@ use super::lifeline::Lifeline;
 use crate::config::Config;
 use crate::maillog::MailLog;
 use crate::node::listeners::ListenerFactory;
+use crate::node::panel::PanelSettings;
 use crate::node::settings::delivery_config;
 use crate::node::signals::Signals;
 use crate::node::{at_rest_keys, file_system, reload, tls};
@@ -124,6 +125,7 @@ impl Faults {
         file_system::check(config)?;
         tls::peer_tls(config, &[])?;
         tls::admin_tls(config)?;
+        PanelSettings::load(config)?;
         at_rest_keys::keyring(&config.storage.key_file)?;
         self.listeners.contexts(config)?;
         delivery_config(config, self.operations.delivery.config().resolver.policies(), Arc::default())?;

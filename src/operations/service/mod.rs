@@ -11,6 +11,7 @@
 //! | `domains`, `start`, `mailboxes` | claims and proofs; the five steps; lists of mailboxes |
 //! | `relay`, `test_mail` | a domain's route and its check; a real test mail |
 //! | `cluster`, `egress` | the cluster at a glance; the addresses from which mail leaves |
+//! | `health` | readiness for load balancers; sessions without a quorum |
 
 pub mod account;
 pub mod activity;
@@ -20,6 +21,7 @@ mod context;
 pub mod customers;
 pub mod domains;
 pub mod egress;
+mod health;
 pub mod keys;
 pub mod login;
 pub mod mailboxes;

@@ -1,0 +1,78 @@
+//! Starts the service and the panel's listener from the node file, and reloads their settings.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::Context;
+
+use crate::config::{Config, parse_networks};
+use crate::operations::Operations;
+use crate::operations::service::{Service, ServiceSettings};
+use crate::panel::server::{self, ListenerSettings};
+use crate::queue::tables::routes::TlsMin;
+use crate::receive::limits::sessions::SessionLimits;
+use crate::receive::tls;
+use crate::reloadable::Reloadable;
+use crate::smtp::address::Mailbox;
+
+/// The reloadable settings of the panel.
+pub(super) struct PanelSettings {
+    service: ServiceSettings,
+    listener: ListenerSettings,
+}
+
+impl PanelSettings {
+    /// Reads the certificates.
+    ///
+    /// # Errors
+    /// If one cannot be read, or its key does not fit.
+    pub(super) fn load(config: &Config) -> anyhow::Result<PanelSettings> {
+        let config = &config.with_installed_certificates()?;
+        let tls = tls::acceptor(&certificates(config), false, TlsMin::Tls12).context("[panel]")?;
+        let tls = tls.context("[panel] has no certificate")?;
+        let service = ServiceSettings {
+            url: config.panel_url().unwrap_or_default(),
+            sender: Mailbox::parse(config.panel_sender()).ok().context("[panel] sender is not an address")?,
+            mx: config.panel.mx.clone(),
+        };
+        let listener = ListenerSettings { tls, proxy_from: parse_networks(&config.panel.proxy_from) };
+        Ok(PanelSettings { service, listener })
+    }
+}
+
+/// Returns the certificate of `[panel]`, or else those of `[smtp]`, or else that of `[admin]`.
+fn certificates(config: &Config) -> Vec<(&Path, &Path)> {
+    let Config { panel, smtp, admin, .. } = config;
+    if let Some(own) = panel.tls_cert.as_deref().zip(panel.tls_key.as_deref()) {
+        return vec![own];
+    }
+    let first = smtp.tls_cert.as_deref().zip(smtp.tls_key.as_deref()).unwrap_or((&admin.cert, &admin.key));
+    [first].into_iter().chain(smtp.certificate.iter().map(|own| (&*own.cert, &*own.key))).collect()
+}
+
+/// The panel of a running node.
+pub(super) struct Panel {
+    /// Exists without a listener too, for the operators' port.
+    pub(super) service: Arc<Service>,
+    listener: Arc<Reloadable<ListenerSettings>>,
+}
+
+impl Panel {
+    /// Creates the service, and opens the listener if the node file names one.
+    pub(super) async fn start(config: &Config, operations: Arc<Operations>) -> anyhow::Result<Panel> {
+        let PanelSettings { service, listener } = PanelSettings::load(config)?;
+        let (service, listener) = (Service::new(operations, service), Arc::new(Reloadable::new(listener)));
+        if let Some(address) = config.panel.listen {
+            let limits =
+                SessionLimits::new(config.panel.max_connections, config.panel.max_connections_per_client);
+            server::start(address, limits, listener.clone(), service.clone()).await?;
+        }
+        Ok(Panel { service, listener })
+    }
+
+    /// Applies reloaded settings. Open connections keep their certificate.
+    pub(super) fn apply(&self, settings: PanelSettings) {
+        self.service.set_settings(settings.service);
+        self.listener.set(settings.listener);
+    }
+}
