@@ -114,6 +114,12 @@ impl MailService {
         Ok(listeners)
     }
 
+    /// Returns the parts that a change of records needs.
+    #[cfg(test)]
+    pub(crate) fn intake_and_delivery(&self) -> (Arc<Intake>, Arc<DeliveryEngine>) {
+        (self.readiness.intake.clone(), self.delivery.clone())
+    }
+
     /// Transfers leadership as `cluster transfer` does.
     #[cfg(test)]
     pub(crate) async fn hand_over(&self, to: u64, timeout: Duration) {

@@ -5,6 +5,7 @@
 //! * An id is queued or among the recent ids, never both.
 //! * The audit log is one unbroken chain, and holds each event once.
 //! * The ledger accounts for every accepted message.
+//! * Each record has its own row, and the records' size and expiry index match their content.
 
 use super::message::Message;
 use super::state::Queue;
@@ -43,6 +44,7 @@ impl Queue {
         assert!(each.is_ok(), "a row is unreadable");
         assert_eq!(self.totals(), totals);
         self.audit_log().check();
+        self.records().check();
         let parts = self.tables.pieces.values().flat_map(|p| p.parts.values());
         assert_eq!(self.piece_bytes, parts.map(|(_, p)| p.bytes as u64).sum::<u64>());
     }
@@ -51,19 +53,21 @@ impl Queue {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
 
-    use holdfast_cluster::{
-        Bytes, LogIndex, LogPosition, ReadError, RowSource, SnapshotChunk, StateMachine, Term,
-    };
+    use holdfast_cluster::{LogIndex, LogPosition, RowSource, StateMachine, Term};
     use proptest::prelude::*;
 
     use super::*;
     use crate::queue::Change;
     use crate::queue::answer::CommandResult;
     use crate::queue::command::Command;
-    use crate::queue::message::{ClusterTime, Envelope, Extensions, MessageId, Recipient};
+    use crate::queue::fixture::{
+        Checkpointed, World, all, envelope, id, notice, read, records_entry, restore, write,
+    };
+    use crate::queue::message::{ClusterTime, MessageId};
     use crate::queue::pieces::PieceRef;
+    use crate::queue::record_change::{RecordChange, RouteWrite};
     use crate::queue::settlement::{DeliveryStatus, Dsn, RecipientOutcome};
     use crate::queue::tables::audit::{AuditEvent, Stage};
     use crate::queue::tables::greylist::GreylistKey;
@@ -71,123 +75,6 @@ mod tests {
     use crate::queue::tables::revocations::Revocation;
     use crate::queue::tables::routes::RouteChange;
     use crate::queue::tables::sts_policies::FetchedPolicy;
-    use crate::smtp::address::{Mailbox, ReversePath};
-
-    fn envelope(recipients: usize) -> Envelope {
-        let recipients = (0..recipients)
-            .map(|n| Recipient::new(Mailbox::parse(&format!("r{n}@d.example")).unwrap(), false));
-        let sender = ReversePath(Some(Mailbox::parse("s@o.example").unwrap()));
-        Envelope {
-            sender,
-            recipients: recipients.collect(),
-            eight_bit: false,
-            arrival_unix_s: 0,
-            confidential: false,
-            extensions: Extensions::default(),
-        }
-    }
-
-    fn id(n: u16) -> MessageId {
-        MessageId::new(ClusterTime(1_000_000), 1, 1, n)
-    }
-
-    /// Rows as a log would have them.
-    #[derive(Clone, Default)]
-    struct Checkpointed(Arc<Mutex<BTreeMap<u128, Bytes>>>);
-
-    impl Checkpointed {
-        fn write(&self, rows: Vec<(u128, Vec<u8>)>, gone: Vec<u128>) {
-            let mut all = self.0.lock().unwrap();
-            all.extend(rows.into_iter().map(|(key, row)| (key, row.into())));
-            gone.iter().for_each(|key| drop(all.remove(key)));
-        }
-    }
-
-    impl RowSource for Checkpointed {
-        fn contains(&self, key: u128) -> bool {
-            self.0.lock().unwrap().contains_key(&key)
-        }
-
-        fn get(&self, key: u128) -> Result<Option<Bytes>, ReadError> {
-            Ok(self.0.lock().unwrap().get(&key).cloned())
-        }
-
-        fn read(&self, keys: &[u128]) -> Result<Vec<(u128, Bytes)>, ReadError> {
-            let all = self.0.lock().unwrap();
-            Ok(keys.iter().filter_map(|key| Some((*key, all.get(key)?.clone()))).collect())
-        }
-
-        fn keys(&self, after: Option<u128>, max: usize) -> Vec<u128> {
-            let from = after.map_or(0, |after| after + 1);
-            self.0.lock().unwrap().range(from..).take(max).map(|(key, _)| *key).collect()
-        }
-    }
-
-    fn all(queue: &Queue) -> BTreeMap<MessageId, Message> {
-        let mut found = BTreeMap::new();
-        queue.messages.all().each(|m| drop(found.insert(m.id, m.clone()))).unwrap();
-        found
-    }
-
-    /// A state's rows, and the bodies that it needs.
-    fn read(
-        steps: holdfast_cluster::SnapshotChunks,
-    ) -> (Vec<(u128, Vec<u8>)>, std::collections::BTreeSet<LogIndex>) {
-        let steps: Vec<SnapshotChunk> = steps.map(|step| step.unwrap()).collect();
-        let bodies = steps.iter().flat_map(|step| step.bodies.iter().copied()).collect();
-        (steps.into_iter().flat_map(|step| step.rows).collect(), bodies)
-    }
-
-    fn restore(queue: &mut Queue, tables: &[u8]) {
-        let reading = queue.loader();
-        queue.restore(reading(tables).unwrap());
-    }
-
-    struct World {
-        queue: Queue,
-        index: u64,
-        term: u64,
-        /// Bodies that a node would still hold.
-        bodies: std::collections::BTreeSet<LogIndex>,
-    }
-
-    impl World {
-        fn new() -> World {
-            World { queue: Queue::default(), index: 0, term: 1, bodies: Default::default() }
-        }
-
-        fn apply(&mut self, command: Command, body_bytes: u32) -> CommandResult {
-            self.index += 1;
-            let at = LogPosition { term: Term(self.term), index: LogIndex(self.index) };
-            if body_bytes > 0 {
-                self.bodies.insert(at.index);
-            }
-            let applied = self.queue.apply(at, &command.encode(), body_bytes).unwrap();
-            self.bodies.retain(|index| !applied.erase.contains(index));
-            self.queue.check();
-            assert_eq!(self.bodies, read(self.queue.snapshot().chunks).1, "every body is live or erased");
-            CommandResult::decode(&applied.outcome).unwrap()
-        }
-
-        fn accept(&mut self, n: u16, recipients: usize) -> CommandResult {
-            let command =
-                Command::Accept { id: id(n), envelope: envelope(recipients), size: 9, pieces: vec![] };
-            self.apply(command, 9)
-        }
-
-        fn settle(
-            &mut self,
-            n: u16,
-            recipient: u16,
-            fate: DeliveryStatus,
-            notice: Option<u16>,
-        ) -> CommandResult {
-            let outcome = RecipientOutcome { id: id(n), recipient, status: fate, reply: "x".into() };
-            let notice = notice.map(|n| Dsn { id: id(n), envelope: envelope(1) });
-            let body = if notice.is_some() { 5 } else { 0 };
-            self.apply(Command::Settle { outcomes: vec![outcome], dsn: notice }, body)
-        }
-    }
 
     #[test]
     fn p1_a_message_leaves_with_its_last_recipient_and_never_comes_back() {
@@ -553,7 +440,7 @@ mod tests {
 
         /// A queue that spills, restarts and moves by snapshot at any point is the queue that keeps everything in memory.
         #[test]
-        fn p1_a_queue_that_spills_is_the_same_queue(steps in prop::collection::vec((0u16..12, 0u8..20), 1..120)) {
+        fn p1_a_queue_that_spills_is_the_same_queue(steps in prop::collection::vec((0u16..12, 0u8..26), 1..120)) {
             let mut plain = World::new();
             let mut w = World::new();
             let mut rows = Checkpointed::default();
@@ -607,6 +494,18 @@ mod tests {
                             let (name, by) = (format!("o{}", n % 3), format!("o{}", n % 4));
                             let revocation = Revocation { name, until_unix_ms: n.into(), by, by_issued_unix_ms: 5 };
                             (Command::Revoke { revocation }, 0)
+                        }
+                        20..=25 => {
+                            let key = |n: u16| (n % 3).to_string();
+                            let change = if n % 3 == 0 { RouteChange::Remove } else { RouteChange::Hold };
+                            let change = RecordChange {
+                                seen: (what == 20).then(|| (key(n), LogIndex(0))).into_iter().collect(),
+                                writes: vec![write(&key(n / 3), None, None), write(&key(n), Some(what.into()), (n > 5).then_some(9))],
+                                route: (what > 22).then(|| RouteWrite { domain: "d.example".into(), change, only_if: None }),
+                                mailboxes: vec![],
+                                notice: (what % 2 == 0).then(notice),
+                            };
+                            records_entry(u16::from(what) * 100 + n, change)
                         }
                         // What was put off more than a day ago is forgotten; so are some ids.
                         16 if n == 0 => (Command::Tick { now: ClusterTime(plain.queue.now().0 + 20 * 3_600_000) }, 0),
@@ -672,6 +571,8 @@ mod tests {
                 prop_assert_eq!(w.queue.row_tables.policies.all(), plain.queue.row_tables.policies.all());
                 prop_assert_eq!(w.queue.audit_log().records(), plain.queue.audit_log().records());
                 prop_assert_eq!(w.queue.revocations().all(), plain.queue.revocations().all());
+                let table_rows = |w: &World| w.queue.row_tables.snapshot().flat_map(|chunk| chunk.rows).collect::<Vec<_>>();
+                prop_assert_eq!(table_rows(&w), table_rows(&plain));
                 let step: Vec<MessageId> = plain.queue.ids(Some(id(3)), 4);
                 prop_assert_eq!(w.queue.ids(Some(id(3)), 4), step);
             }

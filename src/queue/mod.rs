@@ -16,7 +16,7 @@
 //! | `changes` | the feed for the leader's scheduler |
 //! | `ids`, `trace_ids` | new message ids; ids found in damaged data |
 //! | `feature_level` | compatibility between versions |
-//! | `invariants`, `golden` | checks of the state and of its encodings |
+//! | `invariants`, `golden`, `record_tests`, `fixture` | checks of the state and of its encodings |
 
 pub mod answer;
 mod changes;
@@ -24,6 +24,8 @@ pub mod command;
 pub mod drill_domain;
 pub mod dsn;
 pub mod feature_level;
+#[cfg(test)]
+mod fixture;
 #[cfg(test)]
 mod golden;
 pub mod ids;
@@ -34,6 +36,8 @@ pub(crate) mod message_store;
 pub mod notice;
 pub mod pieces;
 pub mod record_change;
+#[cfg(test)]
+mod record_tests;
 pub mod retry;
 pub mod settlement;
 mod state;

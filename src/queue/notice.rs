@@ -8,7 +8,7 @@ use data_encoding::BASE64;
 
 use super::message::{Envelope, Extensions, MessageId, Recipient};
 use crate::smtp::address::{Mailbox, ReversePath};
-use crate::smtp::dsn_options::{DsnOptions, DsnRecipientOptions, Notify};
+use crate::smtp::dsn_options::{DsnRecipientOptions, Notify};
 
 /// Most characters of a subject; the rest is cut.
 const SUBJECT_CHARS_MAX: usize = 300;
@@ -18,8 +18,6 @@ const WORD_BYTES_MAX: usize = 39;
 const LINE_BYTES_MAX: usize = 998;
 /// Longest quoted-printable line before its soft break (RFC 2045 §6.7).
 const QUOTED_BYTES_MAX: usize = 75;
-/// The envelope id (RFC 3461 §4.4) that marks a notice in the queue.
-const ENVELOPE_ID: &str = "holdfast-notice";
 
 /// A mail from the cluster to one person.
 #[derive(Clone, PartialEq, Eq)]
@@ -52,17 +50,11 @@ pub struct Origin<'a> {
     pub date: &'a str,
 }
 
-/// True for a notice's envelope. A client can imitate the mark, so it must grant nothing.
-pub fn is_notice(envelope: &Envelope) -> bool {
-    envelope.extensions.dsn.envid.as_deref() == Some(ENVELOPE_ID)
-}
-
 impl Notice {
     pub(super) fn envelope(&self, origin: &Origin<'_>) -> Envelope {
         let utf8_header = !(self.sender.is_ascii() && self.recipient.is_ascii());
         // A DSN would show the recipient, and perhaps a secret link, to the sender's mailbox.
         let never = DsnRecipientOptions { notify: Some(Notify::default()), orcpt: None };
-        let dsn = DsnOptions { envid: Some(ENVELOPE_ID.into()), ..DsnOptions::default() };
         Envelope {
             sender: ReversePath(Some(self.sender.clone())),
             recipients: vec![Recipient::new(self.recipient.clone(), true)],
@@ -71,7 +63,6 @@ impl Notice {
             confidential: true,
             extensions: Extensions {
                 utf8_header,
-                dsn,
                 recipients: [(0, never)].into(),
                 guarded: true,
                 ..Extensions::default()

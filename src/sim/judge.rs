@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use super::mail::{Told, is_long, marked};
 use super::relay::NODES;
-use super::sites;
 use super::world::World;
+use super::{record_writers, sites};
 
+use crate::operations::error::OperationError;
 use crate::sync::lock;
 
 /// Whether somebody leads and all nodes know all routes.
@@ -34,6 +35,9 @@ pub(crate) struct Summary {
     pub(crate) repeated: u64,
     /// Repetitions that customers had asked for: they took it, and did not say so.
     pub(crate) ambiguous: u64,
+    /// Changes of records that were confirmed, and that lost a race.
+    pub(crate) changes: u64,
+    pub(crate) conflicts: u64,
     /// What happened, in a number.
     pub(crate) trace: u64,
     pub(crate) simulated: Duration,
@@ -42,7 +46,7 @@ pub(crate) struct Summary {
 
 impl Summary {
     /// For adding up.
-    pub(crate) fn counts(&self) -> [(&'static str, u64); 7] {
+    pub(crate) fn counts(&self) -> [(&'static str, u64); 9] {
         [
             ("accepted", self.accepted),
             ("refused", self.refused),
@@ -50,6 +54,8 @@ impl Summary {
             ("taken", self.taken),
             ("noticed", self.noticed),
             ("repeated", self.repeated),
+            ("changes", self.changes),
+            ("conflicts", self.conflicts),
             ("simulated_ms", self.simulated.as_millis() as u64),
         ]
     }
@@ -69,6 +75,8 @@ impl fmt::Display for Summary {
             noticed,
             repeated,
             ambiguous,
+            changes,
+            conflicts,
             trace,
             simulated,
             real,
@@ -77,7 +85,7 @@ impl fmt::Display for Summary {
         write!(
             f,
             "{accepted} accepted, {refused} refused, {unknown} unknown; {taken} taken, {noticed} noticed, {repeated} repeated where {ambiguous} had no answer; \
-             trace {trace:016x}, {simulated:.0} s in {real:.1} s, {:.0} times as fast",
+             {changes} changes, {conflicts} conflicts; trace {trace:016x}, {simulated:.0} s in {real:.1} s, {:.0} times as fast",
             simulated / real
         )
     }
@@ -131,13 +139,20 @@ pub(super) fn judge(world: &World) -> Result<Summary, String> {
             ));
         }
     }
-    let mut routes = None;
+    for attempt in ledger.attempts.values() {
+        summary.changes += u64::from(attempt.index.is_some());
+        summary.conflicts += u64::from(matches!(attempt.error, Some(OperationError::Conflict(_))));
+    }
+    let mut tables = None;
     for (id, node) in &running {
         let queue = lock(&node.queue);
         queue.check();
-        let own = format!("{:?}", queue.routes());
-        if routes.get_or_insert_with(|| own.clone()) != &own {
-            return Err(format!("node {id} has other routes"));
+        record_writers::check(&ledger, &queue).map_err(|why| format!("node {id}: {why}"))?;
+        let records: Vec<_> = queue.records().range("", None).collect();
+        let traffic = sites::DOMAINS.map(|domain| queue.traffic(Some(domain)));
+        let own = format!("{:?} {records:?} {traffic:?} {:?}", queue.routes(), queue.traffic(None));
+        if tables.get_or_insert_with(|| own.clone()) != &own {
+            return Err(format!("node {id} has other routes, records or traffic counts"));
         }
     }
     Ok(summary)

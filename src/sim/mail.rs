@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::time::Duration;
 
+use holdfast_cluster::LogIndex;
 use holdfast_storage::disk::sim::SimDisk;
 
 use super::chance::Chance;
 use super::hold::Hold;
 use super::sites::is_refused;
 use super::succession::Succession;
+use crate::operations::error::OperationError;
 
 /// Stands in each message at the beginning, at the end and every so many lines, each time with another number behind it: which message, and
 /// which of its marks.
@@ -80,9 +82,21 @@ pub(super) struct Copy {
     pub(super) term: u64,
 }
 
+/// A change of records. Without `index` and `error`, its writer does not know the outcome.
+#[derive(Clone, Debug)]
+pub(super) struct Attempt {
+    pub(super) has_notice: bool,
+    pub(super) index: Option<LogIndex>,
+    pub(super) error: Option<OperationError>,
+}
+
 /// All messages.
 pub(super) struct Ledger {
     pub(super) mails: BTreeMap<u64, Mail>,
+    /// Changes of records, each under the number of a message that it may send.
+    pub(super) attempts: BTreeMap<u64, Attempt>,
+    /// True if the nodes change records.
+    pub(super) writes_records: bool,
     /// Messages and recipients, each with the term whose leader has read that it was taken.
     known: BTreeSet<(u64, String, u64)>,
     /// By message and recipient: the id of the notice that told of it.
@@ -106,6 +120,8 @@ impl Ledger {
     pub(super) fn new(disks: Vec<SimDisk>) -> Ledger {
         Ledger {
             mails: BTreeMap::new(),
+            attempts: BTreeMap::new(),
+            writes_records: false,
             known: BTreeSet::new(),
             notices: BTreeMap::new(),
             wrong: Vec::new(),

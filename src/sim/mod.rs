@@ -4,7 +4,7 @@
 //! | files | job |
 //! | --- | --- |
 //! | `host`, `world`, `chance` | machines, network, time and randomness |
-//! | `relay`, `clients`, `customers`, `sites` | the processes and their addresses |
+//! | `relay`, `clients`, `customers`, `record_writers`, `sites` | the processes and their addresses |
 //! | `nemesis`, `schedules`, `handoffs`, `hold` | random faults and fixed scenarios |
 //! | `mail`, `watch`, `succession`, `judge` | the evidence and its checks |
 #![expect(clippy::disallowed_methods, reason = "the test reads its environment and runs itself")]
@@ -18,6 +18,7 @@ mod host;
 mod judge;
 mod mail;
 mod nemesis;
+mod record_writers;
 mod relay;
 mod schedules;
 mod sites;
@@ -173,7 +174,11 @@ fn p1_whatever_is_broken_no_mail_is_lost() {
     if let Some(core) = number("HOLDFAST_CORE") {
         stay_on(core as usize);
     }
-    match play(seed, move |world| nemesis::torment(world, faults)) {
+    let script = move |world: &mut World| {
+        crate::sync::lock(&world.ledger).writes_records = true;
+        nemesis::torment(world, faults)
+    };
+    match play(seed, script) {
         Ok(summary) => println!("seed {seed}: {summary}"),
         Err(why) => panic!(
             "seed {seed}: {why}\nagain: HOLDFAST_SEED={seed} HOLDFAST_SECONDS={} cargo suite {}--no-capture \

@@ -12,7 +12,8 @@ use holdfast_storage::disk::sim::SimDisk;
 use holdfast_storage::index::sim::SimIndexStore;
 use tokio::sync::mpsc;
 
-use super::sites;
+use super::mail::Ledger;
+use super::{record_writers, sites};
 use crate::cli::init;
 use crate::clock;
 use crate::config::{Config, LogFormat, LogOutput, Size, Span};
@@ -89,6 +90,8 @@ impl Files {
             node: node.collect(),
             smtp_port: 25,
             postmaster: None,
+            panel: None,
+            no_panel: true,
         })
         .unwrap();
         let configs = (1..=NODES).map(|id| {
@@ -117,6 +120,7 @@ impl Files {
         disk: SimDisk,
         shelf: SimIndexStore,
         shown: Shown,
+        ledger: Arc<Mutex<Ledger>>,
     ) -> impl Future<Output = ()> + Send + 'static {
         let (config, tls) = self.configs[&id].clone();
         async move {
@@ -152,6 +156,7 @@ impl Files {
                 return lock(&shown).ended = Some(e.to_string());
             }
             tokio::spawn(routes(cluster.clone()));
+            tokio::spawn(record_writers::run(cluster.clone(), relay.intake_and_delivery(), ledger));
             let (orders, mut given) = mpsc::unbounded_channel();
             {
                 let mut shown = lock(&shown);

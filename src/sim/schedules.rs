@@ -411,3 +411,28 @@ fn p5_who_was_away_for_long_gives_no_ids_of_that_time() {
         }
     });
 }
+
+/// Leaders die with entries that are replicated but unconfirmed, so the writers propose them again.
+#[test]
+fn p1_a_notice_is_sent_if_and_only_if_its_change_counts() {
+    let summary = schedule(10, |world| {
+        lock(&world.ledger).writes_records = true;
+        for _ in 0..6 {
+            world.go_on(Duration::from_secs(2))?;
+            let old = wait_leader(world)?;
+            let late = Link { delay: (Duration::from_millis(200), Duration::from_millis(200)), loses: 0 };
+            (1..=NODES).for_each(|node| world.net.cut(sites::client_address(), relay::address(node)));
+            for follower in (1..=NODES).filter(|id| *id != old) {
+                world.net.slow(relay::address(follower), relay::address(old), late);
+            }
+            let pause = world.chance.ms(600, 1200);
+            world.go_on(pause)?;
+            world.kill(old, false);
+            world.net.mend();
+            world.go_on(Duration::from_secs(2))?;
+            world.boot(old);
+        }
+        Ok(())
+    });
+    assert!(summary.changes >= 20 && summary.conflicts >= 5, "too few writers raced: {summary}");
+}

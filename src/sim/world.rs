@@ -116,7 +116,7 @@ impl World {
         let host = self.nodes.get_mut(&id).expect("a node");
         // What was still to fail was to fail before.
         host.disk.heal();
-        host.start(seed, |disk| files.main(id, disk, shelf, shown));
+        host.start(seed, |disk| files.main(id, disk, shelf, shown, self.ledger.clone()));
     }
 
     /// Starts every node and every customer.

@@ -159,6 +159,18 @@ impl Records {
         }
         Some(record.row_key)
     }
+
+    /// Asserts the table's invariants.
+    #[cfg(test)]
+    pub(crate) fn check(&self) {
+        let (mut rebuilt, mut rows) = (Records::default(), BTreeSet::from_iter(&self.gone));
+        for (key, record) in &self.entries {
+            assert!(rows.insert(&record.row_key), "the row of {key} is shared or deleted");
+            rebuilt.insert(key.clone(), record.clone());
+        }
+        assert_eq!((self.bytes, &self.expiry), (rebuilt.bytes, &rebuilt.expiry));
+        assert!(self.bytes <= TABLE_BYTES_MAX + 2 * HEADROOM_BYTES);
+    }
 }
 
 impl Table for Records {
