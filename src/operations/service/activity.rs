@@ -35,6 +35,15 @@ impl ActivityQuery {
     }
 }
 
+/// The entries to export.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+pub struct ActivityFilter {
+    /// Text to search for in the actor, the domain and the act.
+    pub q: Option<String>,
+    /// The only kind to export.
+    pub kind: Option<ActivityKind>,
+}
+
 /// The log to read, and the part of it.
 struct Scope {
     realm: Realm,
@@ -64,11 +73,11 @@ impl Caller {
     pub async fn export_activity(
         &self,
         customer: Option<&str>,
-        query: &ActivityQuery,
+        filter: ActivityFilter,
     ) -> ServiceResult<String> {
         let scope = self.activity_scope(customer)?;
         self.look(Event::new(&scope.realm, "Exported the activity")).await?;
-        let mut query = ActivityQuery { after: None, ..query.clone() };
+        let mut query = ActivityQuery { after: None, limit: None, q: filter.q, kind: filter.kind };
         // The byte order mark makes Excel read UTF-8.
         let mut csv = String::from("\u{feff}Time,Kind,Actor,Staff,Client,Domain,Concerns,Act\r\n");
         loop {
