@@ -5,6 +5,7 @@
 //! | `context`, `error` | the parts of the node that operations use; their error type |
 //! | `routes`, `route_update` | list, set and remove routes; the merge and checks of `route set` |
 //! | `route_check` | try a domain's hosts without sending mail |
+//! | `route_end` | end the route of a domain that a customer gives up |
 //! | `mailboxes` | read and change the lists of valid recipients |
 //! | `records` | commit changes of records; the read barrier |
 //! | `queue` | list, retry and remove messages |
@@ -36,6 +37,7 @@ pub mod pki;
 pub mod queue;
 pub mod records;
 pub mod route_check;
+mod route_end;
 pub mod route_update;
 pub mod routes;
 pub mod service;

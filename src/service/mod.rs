@@ -10,6 +10,8 @@
 //! | `permission`, `principal` | the matrix of roles; the rights of one caller |
 //! | `customer`, `domain`, `person`, `invitation`, `api_key`, `session` | records and their rules |
 //! | `activity` | the record of changes, looks, logins and refusals |
+//! | `relay`, `relay_host`, `relay_advice` | a relay's last check; typed hosts; failures in plain words |
+//! | `test_mail` | test mails and their way |
 //! | `mail` | the mail that belongs to a change |
 
 pub mod activity;
@@ -26,8 +28,12 @@ mod permission;
 pub mod person;
 mod principal;
 mod record;
+pub mod relay;
+pub mod relay_advice;
+pub mod relay_host;
 pub mod secret;
 pub mod session;
+pub mod test_mail;
 mod timestamp;
 mod transaction;
 mod version;

@@ -77,7 +77,11 @@ impl Postfix {
         Postfix::start_with(port, "default_transport = discard:\n")
     }
 
-    fn start_with(port: u16, settings: &str) -> Option<Postfix> {
+    /// Starts an instance with these further lines in `main.cf`. `None` if Postfix is not installed.
+    ///
+    /// # Panics
+    /// See [`Postfix::start`].
+    pub fn start_with(port: u16, settings: &str) -> Option<Postfix> {
         let postfix = program("postfix")?;
         crate::tools::root()?;
         let dir = tempfile::Builder::new().prefix("holdfast-postfix-").tempdir().expect("a directory");

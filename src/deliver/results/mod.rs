@@ -6,6 +6,7 @@
 //! | `log.rs` | mail log lines |
 //! | `notify.rs` | makes or suppresses a DSN |
 //! | `settle.rs` | commits results to the Raft log |
+//! | `test_mail.rs` | replicates the attempts at customers' test mails |
 //! | `dsn_tracker.rs` | the leader's in-memory state about DSNs |
 //! | `delay_notices.rs` | messages whose senders asked for a delay DSN |
 //! | `backscatter.rs` | the limit on DSNs to senders that may be forged |
@@ -17,3 +18,4 @@ pub(crate) mod log;
 pub(crate) mod notify;
 pub(crate) mod record;
 pub(crate) mod settle;
+mod test_mail;

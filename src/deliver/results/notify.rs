@@ -33,6 +33,11 @@ impl Notifier {
         Notifier { context, dsns, new_id }
     }
 
+    /// Returns a fresh message id. May lock the queue.
+    pub(super) fn new_id(&self) -> MessageId {
+        (self.new_id)()
+    }
+
     /// Returns the DSN about `results` with its body; `None` if the sender is not notified.
     pub(crate) fn make_dsn(
         &self,
@@ -165,7 +170,7 @@ impl Notifier {
             original = dsn::identifying_headers(&original).into();
         }
         let now = clock::unix_s();
-        let id = (self.new_id)();
+        let id = self.new_id();
         let (date, arrival) = (clock::rfc5322(now), clock::rfc5322(message.envelope.arrival_unix_s));
         let config = self.context.config.get();
         let confidential = message.envelope.confidential

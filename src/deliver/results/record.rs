@@ -10,6 +10,7 @@ use super::dsn_tracker::DsnTracker;
 use super::log::log_results;
 use super::notify::Notifier;
 use super::settle::{Settlement, Settler};
+use super::test_mail;
 use crate::deliver::attempt::{AttemptResult, AttemptSource};
 use crate::deliver::context::DeliveryContext;
 use crate::deliver::host::next_hop::is_backscatter;
@@ -55,6 +56,10 @@ impl Results {
         term: Term,
     ) {
         log_results(&self.context.log, message, &results, source);
+        if let Some(result) = results.first().filter(|result| test_mail::may_concern(message, result, source))
+        {
+            test_mail::note(&self.context, &self.notifier, message, result, source).await;
+        }
         self.settle_and_notify(message, results, source, term).await;
     }
 

@@ -9,7 +9,7 @@
 //! | `customers`, `activity` | customers and their settings; reading the activity |
 //! | `login`, `account`, `people`, `keys` | getting in; one's own account; people and API keys |
 //! | `domains`, `start`, `mailboxes` | claims and proofs; the five steps; lists of mailboxes |
-//! | `relay`, `test_mail` | a domain's route and its check; a real test mail |
+//! | `relay`, `relay_check`, `test_mail` | a domain's route and its check; a real test mail |
 //! | `cluster`, `egress` | the cluster at a glance; the addresses from which mail leaves |
 //! | `health` | readiness for load balancers; sessions without a quorum |
 
@@ -27,6 +27,7 @@ pub mod login;
 pub mod mailboxes;
 pub mod people;
 pub mod relay;
+pub mod relay_check;
 pub mod start;
 pub mod test_mail;
 
