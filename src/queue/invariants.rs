@@ -31,18 +31,20 @@ impl Queue {
         let mut seen = std::collections::BTreeSet::new();
         let pieces = self.tables.pieces.values().flat_map(|p| p.parts.values().map(|(index, _)| *index));
         pieces.for_each(|index| assert!(seen.insert(index), "body {index} belongs to two"));
-        let mut totals = Totals::default();
+        let (mut totals, mut messages) = (Totals::default(), Vec::new());
         let each = self.messages.all().each(|message| {
             for index in &message.bodies {
                 assert!(seen.insert(*index), "body {index} belongs to two");
             }
             self.check_message(message);
+            messages.push(message.clone());
             totals.messages += 1;
             totals.bytes += message.size;
             totals.deferred += message.is_deferred() as usize;
         });
         assert!(each.is_ok(), "a row is unreadable");
         assert_eq!(self.totals(), totals);
+        self.messages.backlog().check(&messages);
         self.audit_log().check();
         self.records().check();
         let parts = self.tables.pieces.values().flat_map(|p| p.parts.values());

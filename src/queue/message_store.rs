@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use holdfast_cluster::{Bytes, ReadError, RowSource};
 
+use super::backlog::Backlog;
 use super::message::{Message, MessageId};
 use super::tables::table::TABLE_ROWS_FROM;
 
@@ -47,6 +48,7 @@ pub(crate) struct MessageStore {
     /// Where rows are read. Without it everything stays in memory.
     rows: Option<Arc<dyn RowSource>>,
     totals: Totals,
+    backlog: Backlog,
     /// In memory and newer than any row.
     dirty: BTreeSet<MessageId>,
     /// Rows of the checkpoint under way, and of the newest complete one, as far as they are still in memory and unchanged.
@@ -65,6 +67,10 @@ impl MessageStore {
 
     pub(crate) fn totals(&self) -> Totals {
         self.totals
+    }
+
+    pub(crate) fn backlog(&self) -> &Backlog {
+        &self.backlog
     }
 
     fn row_of(&self, id: MessageId) -> Option<&Arc<dyn RowSource>> {
@@ -127,23 +133,27 @@ impl MessageStore {
     pub(crate) fn insert(&mut self, message: Message) {
         let id = message.id;
         self.count(&message);
+        self.backlog.add(&message, &message.envelope.recipients);
         self.dirty.insert(id);
         self.young.insert(id, CachedMessage { message: Arc::new(message), has_row: false });
     }
 
-    /// Changes a message that is here.
+    /// Changes one recipient of a message that is here.
     pub(crate) fn change(
         &mut self,
         message: Arc<Message>,
+        recipient: usize,
         change: impl FnOnce(&mut Message),
     ) -> Arc<Message> {
         let id = message.id;
         self.discount(&message);
+        self.backlog.remove(&message, &message.envelope.recipients[recipient..=recipient]);
         let young = self.young.entry(id).or_insert(CachedMessage { message: message.clone(), has_row: true });
         drop(message);
         change(Arc::make_mut(&mut young.message));
         let changed = young.message.clone();
         self.count(&changed);
+        self.backlog.add(&changed, &changed.envelope.recipients[recipient..=recipient]);
         self.written.remove(&id);
         self.dirty.insert(id);
         changed
@@ -153,6 +163,7 @@ impl MessageStore {
     pub(crate) fn remove(&mut self, message: &Message) {
         let id = message.id;
         self.discount(message);
+        self.backlog.remove(message, &message.envelope.recipients);
         self.dirty.remove(&id);
         self.written.remove(&id);
         if self.young.remove(&id).is_none_or(|young| young.has_row) {
@@ -177,6 +188,7 @@ impl MessageStore {
     /// The checkpoint of the last [`MessageStore::delta`] is complete. Returns the keys of messages that were spilled.
     pub(crate) fn checkpointed(&mut self) -> Vec<u128> {
         self.leaving.clear();
+        self.backlog.drop_empty_domains();
         let unchanged = |id: &MessageId| self.young.contains_key(id) && !self.dirty.contains(id);
         let writing = std::mem::take(&mut self.writing).into_iter().filter(unchanged).collect();
         let spilled = std::mem::replace(&mut self.written, writing);
@@ -195,7 +207,9 @@ impl MessageStore {
             let Some(last) = keys.last() else { break };
             after = Some(*last);
             for (_, row) in rows.read(&keys).map_err(|e| e.to_string())? {
-                messages.count(&Message::from_row(&row)?);
+                let message = Message::from_row(&row)?;
+                messages.count(&message);
+                messages.backlog.add(&message, &message.envelope.recipients);
             }
         }
         Ok(messages)

@@ -13,12 +13,14 @@
 //! | `tables` | routes, mailbox lists, greylist, MTA-STS policies, records, traffic counts |
 //! | `record_change`, `notice` | an atomic change of records; the mail that belongs to it |
 //! | `ledger`, `drill_domain` | counters of accepted and settled mail; the domains of drills |
+//! | `backlog` | pending recipients by domain |
 //! | `changes` | the feed for the leader's scheduler |
 //! | `ids`, `trace_ids` | new message ids; ids found in damaged data |
 //! | `feature_level` | compatibility between versions |
 //! | `invariants`, `golden`, `record_tests`, `fixture` | checks of the state and of its encodings |
 
 pub mod answer;
+pub(crate) mod backlog;
 mod changes;
 pub mod command;
 pub mod drill_domain;

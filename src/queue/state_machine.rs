@@ -212,7 +212,8 @@ impl Queue {
                 continue;
             }
             needs_dsn |= outcome.is_reported(&message.envelope);
-            let message = self.messages.change(message, |message| outcome.apply_to(&mut message.envelope));
+            let message =
+                self.messages.change(message, number, |message| outcome.apply_to(&mut message.envelope));
             self.row_tables.traffic.count_outcome(&self.tables, &message.envelope.recipients[number]);
             if message.pending().next().is_none() {
                 self.remove_finished(&message, erase);
