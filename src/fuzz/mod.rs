@@ -83,7 +83,9 @@ readers!(
     policies,
     traces,
     mailbox_files,
-    notices
+    notices,
+    http_fields,
+    http_uploads
 );
 
 /// Runs one reader, and says how it was.
@@ -92,8 +94,9 @@ fn run(name: &str, reader: Reader, corpus: &str) {
         reader(&plain(&input));
         return;
     }
-    // A mailbox file is parsed once for each separator.
-    let usual = if name == "mailbox_files" { INPUTS / 20 } else { INPUTS };
+    // These readers parse each input several times, or with unoptimised libraries.
+    let is_slow = name == "mailbox_files" || name.starts_with("http_");
+    let usual = if is_slow { INPUTS / 20 } else { INPUTS };
     let inputs = std::env::var("HOLDFAST_FUZZ").ok().and_then(|text| text.parse().ok()).unwrap_or(usual);
     let seed = std::env::var("HOLDFAST_SEED").ok().and_then(|text| text.parse().ok());
     let seed = seed.unwrap_or_else(|| crate::clock::unix_s() / 86_400);

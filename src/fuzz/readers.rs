@@ -4,6 +4,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, OnceLock};
 
 use bytes::BytesMut;
+use futures_util::FutureExt;
 use hickory_resolver::proto::op::Message as Answer;
 use hickory_resolver::proto::rr::{RData, RecordType};
 use holdfast_cluster::LogIndex;
@@ -14,6 +15,8 @@ use crate::deliver::tls::dane::{DaneAnchors, Tlsa};
 use crate::deliver::tls::mta_sts::{Policy, record_id};
 use crate::dns::answer::{follow, is_expansion, is_of_zone_above};
 use crate::import::mailbox_list::{self, ImportOptions};
+use crate::panel::body::parse_form;
+use crate::panel::input::{self as http, Fields};
 use crate::queue::command::RECIPIENTS_MAX;
 use crate::queue::dsn::{self, DsnContext, DsnRecipient};
 use crate::queue::message::{Envelope, Extensions, Recipient};
@@ -23,6 +26,7 @@ use crate::receive::refused_command::RefusedCommand;
 use crate::receive::session::tests::{Open, Proxy};
 use crate::receive::session::{Session, SessionAction, SessionPolicy, SessionSettings};
 use crate::receive::trace::MessageHeader;
+use crate::service::PageRequest;
 use crate::smtp::address::{Mailbox, ReversePath, split_path};
 use crate::smtp::command::{self, LINE_BYTES_MAX, SmtpCommand};
 use crate::smtp::dsn_options::{DsnOptions, Ret};
@@ -284,6 +288,29 @@ pub(super) fn proxy_headers(input: &[u8]) -> u64 {
     let parsed = proxy::parse(input);
     let came = parsed.map(|client| client.map(|client| client.is_ipv4())).map_err(|why| size(why.len()));
     kind((input.first() == Some(&b'\r'), came))
+}
+
+/// Reads the input as each part of an HTTP request: query, JSON body, headers and return path.
+pub(super) fn http_fields(input: &[u8]) -> u64 {
+    let (text, fields) = (String::from_utf8_lossy(input), Fields::parse(input).unwrap_or_default());
+    let query = fields.to_query();
+    assert!(is_printable(&query) && Fields::parse(query.as_bytes()).unwrap().0 == fields.0);
+    let pages = [fields.typed::<PageRequest>(), http::json(input)];
+    let pages = pages.map(|page| page.ok().map(|page| (page.limit().is_ok(), page.position().is_ok())));
+    let (cookie, path) = (http::cookie(input, "id"), http::local_path(fields.get("next")));
+    assert!(cookie.is_none_or(|value| !value.contains(';')));
+    assert!(path.is_none_or(|path| is_printable(path) && !path[1..].starts_with(['/', '\\'])));
+    let headers = [cookie, path, http::bearer(&text)].map(|found| found.is_some());
+    kind((size(fields.0.len()), pages, headers, http::entity_tag(&text) == text))
+}
+
+/// Reads a multipart form. One without its final boundary must not pass as a shorter file.
+pub(super) fn http_uploads(input: &[u8]) -> u64 {
+    let form = parse_form("multipart/form-data; boundary=b", input.to_vec().into()).now_or_never();
+    let Ok((fields, files)) = form.expect("a whole body needs no waiting") else { return 0 };
+    let has = |part: &[u8]| memchr::memmem::find(input, part).is_some();
+    assert!(has(b"--b--") && files.iter().all(|(_, file)| has(&file.bytes)));
+    kind((fields.0.len(), files.len(), files.first().map(|(_, file)| size(file.bytes.len()))))
 }
 
 /// Answers of DNS, and certificates under the TLSA records in them. The first two octets say how long the certificate is.

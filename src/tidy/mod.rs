@@ -4,12 +4,14 @@
 //! | --- | --- |
 //! | this one | pure files, crate boundaries, leftovers, and references in documents |
 //! | `imports` | the order of modules, and import circles |
+//! | `panel` | the panel's lack of rights of its own |
 //! | `style` | function length and module heads |
 //! | `tree`, `tokens`, `modules` | reading the files, their tokens, and a crate's paths |
 #![expect(clippy::disallowed_methods, reason = "it reads the source tree")]
 
 mod imports;
 mod modules;
+mod panel;
 mod style;
 mod tokens;
 mod tree;
