@@ -43,7 +43,7 @@ pub fn trim(text: &str) -> &str {
 }
 
 /// Quotes input for an error message: shortened, with invisible characters spelled out.
-pub(super) fn shown(text: &str) -> String {
+pub fn shown(text: &str) -> String {
     let spell = |c| invisible(c).map_or(c.to_string(), |_| format!("<U+{:04X}>", u32::from(c)));
     let start: String = text.chars().take(SHOWN_CHARS).map(spell).collect();
     format!("`{start}{}`", if text.chars().nth(SHOWN_CHARS).is_some() { "..." } else { "" })
@@ -108,6 +108,21 @@ pub fn claimed_domain(text: &str) -> anyhow::Result<String> {
     let is_reserved = [".invalid", ".localhost", ".onion"].iter().any(|end| name.ends_with(end));
     ensure!(!is_reserved, "{} is a reserved name; enter a domain that is in public DNS", shown(text));
     Ok(name)
+}
+
+/// Parses an address of `domain`, or its part before the `@`, into a list's name.
+///
+/// # Errors
+/// If `text` is neither.
+pub fn name_in(text: &str, domain: &str) -> anyhow::Result<String> {
+    let entry = match text.contains('@') {
+        true => ListEntry::parse(text)?,
+        false => ListEntry::parse(&format!("{}@{domain}", trim(text)))?,
+    };
+    // An empty item must not become the catch-all.
+    ensure!(!entry.name.is_empty() || text.contains('@'), "an address is empty; write it like name@{domain}");
+    ensure!(entry.domain == domain, "{} is not of {domain}; correct it, or leave it out", shown(text));
+    Ok(entry.name)
 }
 
 /// An entry of a mailbox list.

@@ -32,7 +32,8 @@ fn without_braces(cell: &str) -> &str {
     text.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')).unwrap_or(text)
 }
 
-fn split(cell: &str) -> Vec<&str> {
+/// Splits a cell into its addresses.
+pub(super) fn split(cell: &str) -> Vec<&str> {
     let text = without_braces(cell);
     // A quoted local part may contain any separator.
     if text.starts_with('"') && ListEntry::literal(text).is_ok() {

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, bail, ensure};
 
-use super::address::{after, shown};
-use super::cell::{entries, has_addresses, is_proxy_list};
+use super::address::{after, name_in, shown, trim};
+use super::cell::{entries, has_addresses, is_proxy_list, split};
 use super::encoding::decode;
 use super::table::{Table, heading_key};
 use crate::queue::tables::mailboxes::address;
@@ -23,6 +23,10 @@ const CONTACT_HEADINGS: [&str; 3] = ["manager", "forward", "recovery"];
 
 /// Most lines of a customer's file. Each costs about 200 bytes of memory on a node.
 const CUSTOMER_LINES_MAX: usize = 400_000;
+/// Most bytes in a line of a customer's file, which bounds the number of its columns.
+const CUSTOMER_LINE_BYTES_MAX: usize = 256 << 10;
+/// Most columns that a customer names.
+const CUSTOMER_COLUMNS_MAX: usize = 32;
 
 /// The way by which a file comes. Advice names the options as they are called there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -81,6 +85,19 @@ pub struct ImportOptions {
     pub reports_cut: bool,
 }
 
+impl ImportOptions {
+    /// Builds a customer's choices. `columns` has commas between the columns.
+    pub fn of_customer(interface: Interface, columns: &str, skip_other_domains: bool) -> ImportOptions {
+        let columns = columns.splitn(CUSTOMER_COLUMNS_MAX, ',').map(trim).filter(|column| !column.is_empty());
+        ImportOptions {
+            columns: columns.map(String::from).collect(),
+            skip_other_domains,
+            interface,
+            reports_cut: false,
+        }
+    }
+}
+
 /// The content of a file.
 #[derive(Debug, Default)]
 pub struct ImportedList {
@@ -99,10 +116,9 @@ pub struct ImportedList {
 pub fn read(bytes: &[u8], domain: &str, options: &ImportOptions) -> anyhow::Result<ImportedList> {
     ensure!(bytes.len() <= FILE_BYTES_MAX, "it is larger than 1 GiB; export only the address columns");
     let text = decode(bytes)?;
-    ensure!(
-        options.interface == Interface::CommandLine || text.lines().count() <= CUSTOMER_LINES_MAX,
-        "it has more than {CUSTOMER_LINES_MAX} lines; export only this domain"
-    );
+    if options.interface != Interface::CommandLine {
+        check_customer_bounds(&text)?;
+    }
     let table = Table::parse(&text)?;
     let open_line =
         table.rows.last().filter(|_| options.reports_cut && !text.ends_with('\n')).map(|row| row.line);
@@ -157,6 +173,39 @@ pub fn read(bytes: &[u8], domain: &str, options: &ImportOptions) -> anyhow::Resu
         options.interface.empty_advice(domain)
     );
     Ok(list)
+}
+
+/// Reads addresses that a customer typed. A name without `@` is of `domain`.
+///
+/// # Errors
+/// If an address is bad; the message names its line.
+pub fn read_typed(text: &str, domain: &str) -> anyhow::Result<BTreeSet<String>> {
+    check_customer_bounds(text)?;
+    let mut names = BTreeSet::new();
+    for (line, content) in (1..).zip(text.lines()) {
+        for part in split(content) {
+            names.insert(name_in(part, domain).with_context(|| format!("line {line}"))?);
+        }
+        ensure!(names.len() <= CUSTOMER_LINES_MAX, "these are too many addresses; enter fewer");
+    }
+    Ok(names)
+}
+
+/// Bounds the memory that a customer's text takes on a node.
+fn check_customer_bounds(text: &str) -> anyhow::Result<()> {
+    for (line, content) in (1..).zip(text.lines()) {
+        ensure!(
+            line <= CUSTOMER_LINES_MAX,
+            "it has more than {CUSTOMER_LINES_MAX} lines; export only this domain"
+        );
+        ensure!(
+            content.len() <= CUSTOMER_LINE_BYTES_MAX,
+            "line {line} is too long; put each address on its own line"
+        );
+    }
+    let marks = text.bytes().filter(|byte| b"@,;|\t".contains(byte)).count();
+    ensure!(marks <= 16 * CUSTOMER_LINES_MAX, "it has too many cells; export only the address columns");
+    Ok(())
 }
 
 /// True if the cell stops before the `@` of an address, or within `domain`.

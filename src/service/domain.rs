@@ -5,12 +5,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::error::{ServiceError, ServiceResult};
+use super::error::{ServiceError, ServiceResult, sentence};
 use super::ids::CustomerId;
 use super::input;
 use super::record::{Key, Prefix};
 use super::timestamp::Timestamp;
 use super::transaction::Transaction;
+use crate::import::address::claimed_domain;
 
 /// Most domains of one customer.
 pub const DOMAINS_MAX: usize = 500;
@@ -65,6 +66,13 @@ impl Owner {
     }
 }
 
+/// Reads the domain that was typed into `field`, also from a pasted URL or mail address.
+pub fn parse_claim(field: &str, typed: &str) -> ServiceResult<String> {
+    let name =
+        claimed_domain(typed).map_err(|error| ServiceError::invalid(field, sentence(&error.to_string())))?;
+    input::domain(field, &name)
+}
+
 /// Claims the domain that was typed into `field`. Reads nothing of other customers.
 pub fn claim(
     tx: &mut Transaction<'_>,
@@ -72,7 +80,7 @@ pub fn claim(
     field: &str,
     typed: &str,
 ) -> ServiceResult<Domain> {
-    let name = input::domain(field, typed)?;
+    let name = parse_claim(field, typed)?;
     if tx.get(&Domain::key(customer, &name))?.is_some() {
         return Err(ServiceError::invalid(field, format!("{name} is already in the list of domains.")));
     }

@@ -69,3 +69,9 @@ impl ServiceError {
         if fields.is_empty() { Ok(()) } else { Err(ServiceError::Invalid(fields)) }
     }
 }
+
+/// Turns a message for the command line into a sentence.
+pub fn sentence(text: &str) -> String {
+    let mut chars = text.trim_end_matches('.').chars();
+    chars.next().map(|first| format!("{}{}.", first.to_uppercase(), chars.as_str())).unwrap_or_default()
+}

@@ -9,6 +9,8 @@
 //! | `record`, `secret`, `view`, `transaction` | typed access to the table of records |
 //! | `permission`, `principal` | the matrix of roles; the rights of one caller |
 //! | `customer`, `domain`, `person`, `invitation`, `api_key`, `session` | records and their rules |
+//! | `ownership`, `dns_checks` | who gets a domain; its TXT and MX records |
+//! | `mailboxes` | the plan for a change to a mailbox list |
 //! | `activity` | the record of changes, looks, logins and refusals |
 //! | `relay`, `relay_host`, `relay_advice` | a relay's last check; typed hosts; failures in plain words |
 //! | `test_mail` | test mails and their way |
@@ -17,12 +19,15 @@
 pub mod activity;
 pub mod api_key;
 pub mod customer;
+pub mod dns_checks;
 pub mod domain;
 mod error;
 mod ids;
 pub mod input;
 pub mod invitation;
 pub mod mail;
+pub mod mailboxes;
+pub mod ownership;
 pub mod paging;
 mod permission;
 pub mod person;
@@ -40,7 +45,7 @@ mod version;
 mod view;
 
 pub use activity::{Actor, ActorKind, Event};
-pub use error::{FieldError, ServiceError, ServiceResult};
+pub use error::{FieldError, ServiceError, ServiceResult, sentence};
 pub use ids::{CustomerId, KeyId, PersonId, Realm};
 pub use paging::{Page, PageRequest};
 pub use permission::{Permission, Permissions, Role};

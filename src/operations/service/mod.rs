@@ -9,6 +9,7 @@
 //! | `customers`, `activity` | customers and their settings; reading the activity |
 //! | `login`, `account`, `people`, `keys` | getting in; one's own account; people and API keys |
 //! | `domains`, `start`, `mailboxes` | claims and proofs; the five steps; lists of mailboxes |
+//! | `domain_dns` | lookups of a domain's TXT and MX records |
 //! | `relay`, `relay_check`, `test_mail` | a domain's route and its check; a real test mail |
 //! | `cluster`, `egress` | the cluster at a glance; the addresses from which mail leaves |
 //! | `health` | readiness for load balancers; sessions without a quorum |
@@ -19,6 +20,7 @@ mod caller;
 pub mod cluster;
 mod context;
 pub mod customers;
+mod domain_dns;
 pub mod domains;
 pub mod egress;
 mod health;

@@ -1,1 +1,229 @@
-//! Tests of lists of mailboxes in the panel.
+//! Tests of mailbox lists in the panel and the API.
+
+use jepsen_style_tests::panel::{Api, Browser, PATIENCE, Panel, Request, Response};
+use jepsen_style_tests::tools::wait_for;
+use serde_json::{Value, json};
+
+use super::domains::wait_rcpt;
+
+/// A customer with the routed domain `d.example`.
+struct Lists {
+    panel: Panel,
+    api: Api,
+    admin: Browser,
+    path: String,
+}
+
+impl Lists {
+    fn start() -> Lists {
+        let panel = Panel::start();
+        let tenant = panel.customer("Harbour Clinic", "d.example");
+        panel.nodes.route("d.example", panel.server.address());
+        let (api, admin) = (panel.api().clone(), panel.administrator(&tenant).browser);
+        Lists { panel, api, admin, path: format!("{}/mailboxes", tenant.domain_path) }
+    }
+
+    fn upload(&self, file: impl AsRef<[u8]>) -> Response {
+        let form = self.admin.open(&format!("{}/import", self.path)).form_with("file");
+        self.admin.submit(form.upload("file", "list.csv", file.as_ref()))
+    }
+
+    fn csv(&self, query: &str, file: impl AsRef<[u8]>) -> Request {
+        Request::new("PUT", &format!("{}{query}", self.path)).body("text/csv", file.as_ref())
+    }
+
+    fn put(&self, query: &str, file: impl AsRef<[u8]>) -> Response {
+        self.api.send(self.api.with_version(self.csv(query, file)))
+    }
+
+    fn total(&self) -> Value {
+        self.api.get(&self.path).json()["total"].take()
+    }
+}
+
+fn users(numbers: std::ops::Range<usize>) -> String {
+    numbers.map(|n| format!("user{n:06}@d.example\n")).collect()
+}
+
+#[test]
+fn mailboxes_change_after_a_preview() {
+    let lists = Lists::start();
+    exports_of_other_programs_are_read(&lists);
+    the_first_list_starts_refusals(&lists);
+    a_file_that_is_cut_short_is_stopped(&lists);
+    the_second_of_two_administrators_is_asked_again(&lists);
+    odd_addresses_stay_text(&lists);
+    let question = lists.admin.click(&lists.admin.open(&lists.path), "Delete the whole list");
+    lists.admin.submit(question.form("Delete list")).assert_text("No list yet");
+    wait_rcpt(&lists.panel, "anybody@d.example", 250);
+}
+
+fn exports_of_other_programs_are_read(lists: &Lists) {
+    let utf16: Vec<u8> = "\u{feff}Name\tMail\r\nA\ta@d.example\r\nB\tb@d.example"
+        .encode_utf16()
+        .flat_map(u16::to_le_bytes)
+        .collect();
+    for file in [
+        &utf16[..],
+        b"E-Mail;Name\r\na@d.example;B\xfcro\r\nb@d.example;B\r\n",
+        b"#TYPE Mailbox\n\"proxyAddresses\"\n\"SMTP:a@d.example;smtp:b@d.example;smtp:a@e.example\"",
+        b"Mailboxes,,\n,,\nEmail\n\"Desk, Front\" <a@d.example>\nmailto:b@d.example",
+        b"\xe2\x80\x8ba@d.example OK\nb@d.example OK\n",
+    ] {
+        lists.upload(file).assert_text("New in the list a@d.example b@d.example");
+        assert_eq!(lists.put("?dry_run=true", file).json()["added"], json!(["a@d.example", "b@d.example"]));
+    }
+    let text = "Old;New\na@d.example;b@d.example\n;c@e.example\n";
+    let form = lists.admin.open(&format!("{}/import", lists.path)).form_with("text").set("text", text);
+    let page = lists.admin.submit(form).assert_status(422).assert_text("the field “Columns”");
+    let page = lists
+        .admin
+        .submit(page.form_with("text").set("columns", "New"))
+        .assert_text("line 3")
+        .assert_text("tick “Skip");
+    lists
+        .admin
+        .submit(page.form_with("text").with("skip_other_domains", "on"))
+        .assert_text("New in the list b@d.example");
+    lists.put("?columns=2", text).assert_status(422).assert_text("skip_other_domains=true");
+    for bad in [
+        json!([]),
+        json!([""]),
+        json!(["<>"]),
+        json!(["smtp:"]),
+        json!(["a@e.example"]),
+        json!(["a\r\nBcc: b@d.example"]),
+    ] {
+        lists.api.put(&lists.path, json!({ "addresses": bad })).assert_status(422);
+    }
+    assert_eq!(lists.total(), 0);
+}
+
+fn the_first_list_starts_refusals(lists: &Lists) {
+    let Lists { panel, api, admin, path } = lists;
+    api.put(&format!("{path}/info"), Value::Null).assert_status(409).assert_text("every other address");
+    let preview = lists.upload(users(0..20)).assert_text("This is the first list");
+    wait_rcpt(panel, "info@d.example", 250);
+    let list = admin.on(3).submit(preview.form("Confirm")).assert_text("Added 20 mailboxes");
+    wait_rcpt(panel, "info@d.example", 550);
+    let typed = admin
+        .click(&list, "Add by hand")
+        .form_with("addresses")
+        .set("addresses", "Info, user000001@d.example");
+    let list = admin.submit(admin.submit(typed).assert_text("Already in the list").form("Confirm"));
+    wait_rcpt(panel, "info@d.example", 250);
+    let preview = admin.submit(list.form("Remove")).assert_text("Mail will be refused for info@d.example");
+    admin.submit(preview.form("Confirm")).assert_ok();
+    wait_rcpt(panel, "info@d.example", 550);
+}
+
+fn a_file_that_is_cut_short_is_stopped(lists: &Lists) {
+    for (file, reason, first_to_go) in [
+        (users(0..15), "5 of 20 mailboxes would be removed", "user000015@d.example"),
+        (users(0..19) + "user000019@d.exa", "cut short: line 20", "user000019@d.example"),
+    ] {
+        lists.put("", &file).assert_status(409).assert_text(reason).assert_text(first_to_go);
+        let preview = lists.upload(&file).assert_text(reason).assert_text(first_to_go);
+        lists.admin.submit(preview.form("Confirm")).assert_status(409).assert_text("tick the box");
+        assert_eq!(lists.total(), 20);
+    }
+    lists.put("", users(0..16)).assert_ok();
+    lists.admin.submit(lists.upload(users(0..10)).form("Confirm").with("force", "on")).assert_ok();
+    assert_eq!(lists.total(), 10);
+}
+
+fn the_second_of_two_administrators_is_asked_again(lists: &Lists) {
+    let Lists { api, admin, path, .. } = lists;
+    let (preview, dry_run) = (lists.upload(users(0..11)), lists.put("?dry_run=true", users(0..11)));
+    api.put(&format!("{path}/new@d.example"), Value::Null).assert_ok();
+    api.send(lists.csv("", users(0..11))).assert_status(428);
+    api.send(lists.csv("", users(0..11)).header("If-Match", &dry_run.etag())).assert_status(412);
+    let again = admin
+        .submit(preview.form("Confirm"))
+        .assert_status(412)
+        .assert_text("Added the mailbox new@d.example");
+    admin.submit(again.assert_text("Mail will be refused for new@d.example").form("Confirm")).assert_ok();
+
+    let at_once = |request: &dyn Fn(u64) -> Request| {
+        let sent = [1, 2, 3]
+            .map(|node| (api.on(node), request(node)))
+            .map(|(api, request)| std::thread::spawn(move || api.send(request)));
+        let mut statuses = sent.map(|thread| thread.join().expect("an answer").status);
+        statuses.sort();
+        statuses
+    };
+    let etag = api.get(path).etag();
+    let replace =
+        |node| lists.csv("", format!("{}one{node}@d.example", users(0..11))).header("If-Match", &etag);
+    assert_eq!(at_once(&replace), [200, 412, 412]);
+    assert_eq!(at_once(&|node| Request::new("PUT", &format!("{path}/each{node}"))), [200; 3]);
+    api.delete(&format!("{path}/each1")).assert_ok();
+    assert_eq!(lists.total(), 14);
+}
+
+fn odd_addresses_stay_text(lists: &Lists) {
+    let Lists { api, admin, path, .. } = lists;
+    let odd = [
+        "@d.example",
+        "+1@d.example",
+        "-1@d.example",
+        "\"<script>,;=1\"@d.example",
+        "=1+1@d.example",
+        "büro@d.example",
+    ];
+    api.put(&format!("{path}?force=true"), json!({ "addresses": odd })).assert_ok();
+    let page = admin.open(path).assert_text("<script>");
+    assert!(!page.body.contains("<script>"));
+    let file = admin.click(&page, "Export CSV").body;
+    assert!(!file.lines().any(|line| line.starts_with(['=', '+', '-', '@'])), "{file}");
+    lists.upload(&file).assert_text("Nothing would change");
+    api.delete(path).assert_status(204);
+    admin.submit(lists.upload(&file).form("Confirm")).assert_ok();
+    let mut after = Some(String::new());
+    for address in odd {
+        let page = api.get(&format!("{path}?limit=1&after={}", after.expect("a next page"))).json();
+        assert_eq!(page["items"], json!([address]));
+        after = page["next"].as_str().map(String::from);
+    }
+    assert_eq!(after, None);
+    api.delete(&format!("{path}/@d.example")).assert_status(409).assert_text("catch-all");
+    api.delete(&format!("{path}/@d.example?force=true")).assert_ok();
+}
+
+#[test]
+fn a_list_of_100000_mailboxes_survives_the_death_of_its_node() {
+    let mut lists = Lists::start();
+    let (file, path) = (users(0..100_000), lists.path.clone());
+    let form = lists.upload(&file).assert_text("To add 100,000").form("Confirm");
+    let request = Request::of_form(&form).header("Cookie", &lists.admin.cookies());
+    let endpoint = lists.panel.endpoint.clone();
+    let first = std::thread::spawn(move || endpoint.try_send(request).is_ok());
+    (lists.api, lists.admin) = (lists.api.on(2), lists.admin.on(3));
+    wait_for("the import to begin", PATIENCE, || lists.total().as_u64() > Some(0));
+    lists.panel.nodes.kill(1);
+    first.join().unwrap();
+    wait_rcpt(&lists.panel, "user099999@d.example", 250);
+    wait_for("the same click to complete the list on another node", PATIENCE, || {
+        let again =
+            lists.admin.submit(form.clone()).forms().into_iter().find(|form| form.button == "Confirm");
+        println!("left by the dead node: {}", lists.total());
+        again.into_iter().for_each(|form| drop(lists.admin.submit(form)));
+        lists.api.get(&path).json()["enforced"] == true
+    });
+    wait_rcpt(&lists.panel, "user100000@d.example", 550);
+    lists
+        .admin
+        .click(&lists.admin.open(&path).assert_text("100,000 mailboxes"), "Next page")
+        .assert_text("user000050@");
+    assert_eq!(
+        lists.api.get(&format!("{path}?q=R099999@D.ex")).json()["items"],
+        json!(["user099999@d.example"])
+    );
+    assert!(lists.api.get(&format!("{path}.csv")).body.lines().skip(1).eq(file.lines()));
+    let more: Vec<String> = (0..100_001).map(|n| n.to_string()).collect();
+    lists
+        .api
+        .post(&path, json!({ "addresses": more }))
+        .assert_status(409)
+        .assert_text("the limit is 200,000");
+}

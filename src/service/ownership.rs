@@ -1,0 +1,61 @@
+//! Pure. Gives a domain to a claimant, and takes it away again.
+//!
+//! | the domain is | a TXT proof | an assignment by a marked superuser |
+//! | --- | --- | --- |
+//! | free | counts | counts |
+//! | routed or listed by the operators | is refused | counts; route and list stay |
+//! | another customer's | is refused in the same words | counts with `take_over`; route and list stay |
+//!
+//! A proof never takes a domain over: brief control of a zone must not yield its waiting mail.
+
+use super::customer::Customer;
+use super::domain::{Domain, Owner};
+use super::error::{ServiceError, ServiceResult};
+use super::transaction::Transaction;
+use super::view::View;
+use super::{mailboxes, relay};
+
+/// Returns the refusal of a correct proof. It does not say who holds the domain.
+pub fn needs_assignment(name: &str) -> ServiceError {
+    ServiceError::Refused(format!(
+        "The TXT record is correct, but support has to activate {name}. Leave the record in place, and ask \
+         support to assign the domain to you."
+    ))
+}
+
+/// True if no customer owns the domain, and the operators neither route it nor list its mailboxes.
+pub fn is_free(view: &View<'_>, name: &str) -> ServiceResult<bool> {
+    let is_routed = view.queue().route(name).is_some_and(|(route, _)| route != "*");
+    Ok(view.get(&Owner::key(name))?.is_none()
+        && !is_routed
+        && !view.queue().mailbox_lists().contains_key(name))
+}
+
+/// Reads the customer who owns a domain. Only staff who are US persons may learn the result.
+pub fn owner(view: &View<'_>, name: &str) -> ServiceResult<Option<Customer>> {
+    match view.get(&Owner::key(name))? {
+        Some(owner) => Customer::load(view, &owner.customer),
+        None => Ok(None),
+    }
+}
+
+/// Makes the claimant the owner. A previous owner is left with an unproven claim.
+pub fn grant(tx: &mut Transaction<'_>, claim: &mut Domain) -> ServiceResult<()> {
+    if let Some(owner) = tx.get(&Owner::key(&claim.name))?
+        && let Some(old) = tx.get(&Domain::key(&owner.customer, &claim.name))?
+    {
+        release(tx, &old);
+        let proof_token = tx.new_token();
+        Domain { proof_token, proven_at: None, locked_down_at: None, ..old }.save(tx)?;
+    }
+    claim.proven_at = Some(tx.now());
+    tx.put(&Owner::key(&claim.name), &Owner { customer: claim.customer.clone() })?;
+    claim.save(tx)
+}
+
+/// Deletes the records that belong to the ownership of a proven claim.
+pub fn release(tx: &mut Transaction<'_>, claim: &Domain) {
+    tx.delete(&Owner::key(&claim.name));
+    tx.delete(&mailboxes::LastChange::key(claim));
+    relay::forget(tx, &claim.customer, &claim.name);
+}
