@@ -57,12 +57,14 @@ class Chromium(webdriver.Chrome):
         self.execute_cdp_cmd("Runtime.evaluate", {"expression": self.axe + ";0"})
         for width, scheme, rules in [(WIDE, "light", None), (NARROW, "dark", VISUAL_RULES)]:
             self.set_view(width, scheme)
-            faults = self.execute_async_script(RUN_AXE, rules)
-            if overflow := self.execute_script(OVERFLOW):
-                faults.append(f"scrolls sideways by {overflow} px")
+            faults = self.execute_async_script(RUN_AXE, rules) + self.overflow()
             found += [f"{width} px, {scheme}: {' '.join(fault.split())}" for fault in faults]
         self.set_view(*before)
         return found + self.policy_violations()
+
+    def overflow(self):
+        pixels = self.execute_script(OVERFLOW)
+        return [f"scrolls sideways by {pixels} px"] if pixels else []
 
     def policy_violations(self):
         """Returns the violations of the Content Security Policy since the last call."""

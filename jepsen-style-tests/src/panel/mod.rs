@@ -15,6 +15,7 @@
 
 mod api;
 mod browser;
+mod chromium;
 mod cluster;
 mod form;
 pub mod html;
@@ -26,6 +27,7 @@ mod totp;
 
 pub use api::Api;
 pub use browser::Browser;
+pub use chromium::Chromium;
 pub use cluster::{PATIENCE, PEOPLE, Panel};
 pub use form::Form;
 pub use http::{Endpoint, HOST, ORIGIN, Request, Response};

@@ -6,6 +6,8 @@ mod cluster;
 mod customers;
 mod domains;
 mod egress;
+mod every_route;
+mod first_day;
 mod http;
 mod keys;
 mod login;

@@ -1,0 +1,44 @@
+//! Every page and its error states in Chromium, checked by `browser/audit.py`.
+
+use jepsen_style_tests::panel::Chromium;
+use serde_json::{Value, json};
+
+use super::table::{Row, rows};
+use super::world::World;
+
+/// The callers, in the order of preference.
+const CALLERS: &str = "VARM";
+
+#[test]
+fn axe_finds_nothing_on_any_page_in_chromium() {
+    let Some(chromium) = Chromium::find() else { return };
+    let mut world = World::start(CALLERS);
+    let visit = |row: &Row| {
+        let caller = world.permitted(row, CALLERS);
+        let call = row.call(&world.fresh_values(row, caller));
+        // Of the forms, the script sends those that are answered by a page of their own.
+        let response = caller.send(&call);
+        world.restore(row);
+        assert!(response.status < 400, "{response}");
+        response.is_html().then(|| {
+            let fields = (row.method == "POST").then(|| caller.fields(&row.call(world.values(row))));
+            json!({ "route": row.route(), "path": call.path, "cookies": caller.cookies, "fields": fields })
+        })
+    };
+    let visits: Vec<Value> =
+        rows().iter().filter(|row| !row.is_api() && row.pattern != "/logout").filter_map(visit).collect();
+    let longest =
+        world.panel.unproven_customer(&"W".repeat(100), &format!("{}.example", "w".repeat(50)), true);
+    let facts = json!({
+        "visits": visits,
+        "administrator": world.caller('A').cookies,
+        "superuser": world.caller('R').cookies,
+        "domain": world.tenant.domain_path,
+        "longest": {
+            "customer": longest.path,
+            "domain": longest.domain_path,
+            "invitation": world.panel.invitation(&longest),
+        },
+    });
+    chromium.run(&mut world.panel, "audit.py", facts);
+}

@@ -1,0 +1,116 @@
+//! Every role and every single permission of a key, times every route.
+
+use std::collections::BTreeSet;
+
+use jepsen_style_tests::panel::Response;
+use serde_json::json;
+
+use super::assert_none;
+use super::callers::{Caller, for_each};
+use super::table::{Row, rows};
+use super::world::World;
+
+const EVERYBODY: &str = "VMAQDsSrR";
+
+#[test]
+fn each_role_may_use_exactly_its_pages() {
+    let world = World::start(EVERYBODY);
+    let served: BTreeSet<_> = world.caller('V').get("/routes.txt").body.lines().map(String::from).collect();
+    let listed: BTreeSet<_> = rows().iter().map(Row::route).collect();
+    let mut faults = Vec::new();
+    faults.extend(served.difference(&listed).map(|route| format!("{route}: add it to permissions.txt")));
+    faults.extend(listed.difference(&served).map(|route| format!("{route}: no node serves it")));
+    // A key opens no page.
+    let mut visitor = world.caller('V').clone();
+    (visitor.key, visitor.name) = (world.caller('R').key.clone(), "V with a key".into());
+    for row in rows().iter().filter(|row| !row.is_api()) {
+        let callers = world.callers.iter().chain([&visitor]);
+        faults.extend(check(
+            &world,
+            row,
+            callers.map(|caller| (caller, row.allows(caller.column))).collect(),
+        ));
+    }
+    assert_none(&faults);
+}
+
+#[test]
+fn each_role_and_each_permission_may_use_exactly_its_operations() {
+    let world = World::start(EVERYBODY);
+    let (mut with_only, mut with_all_but, mut faults) = (Vec::new(), Vec::new(), Vec::new());
+    for (maker, scope) in [(world.caller('A'), world.tenant.path.as_str()), (world.caller('R'), "/staff")] {
+        let all: Vec<String> =
+            serde_json::from_value(maker.get("/api/v1/me").json()["permissions"].take()).unwrap();
+        assert!(all.len() >= 12, "{all:?}");
+        for permission in &all {
+            let key = |name: &str, permissions: Vec<&String>| {
+                let (name, terms) = (format!("{name} {permission}"), json!({ "permissions": permissions }));
+                (permission.clone(), maker.with_key(&world.panel, scope, &name, terms))
+            };
+            with_only.push(key("only", vec![permission]));
+            with_all_but.push(key("all but", all.iter().filter(|other| *other != permission).collect()));
+            assert!(rows().iter().any(|row| row.key == *permission), "{permission} opens no route");
+        }
+    }
+    // A cookie opens no operation.
+    let mut browser = world.caller('R').clone();
+    (browser.column, browser.key, browser.name) = ('V', String::new(), "R without a key".into());
+    for row in rows().iter().filter(|row| row.is_api()) {
+        let roles = world.callers.iter().chain([&browser]).map(|caller| (caller, row.allows(caller.column)));
+        let suffices = |permission: &str| row.key == permission || row.key == "any";
+        let single = with_only.iter().map(|(only, key)| (key, row.allows(key.column) && suffices(only)));
+        let lacking = with_all_but.iter().filter(|(lacks, _)| lacks == row.key.trim_end_matches('+'));
+        faults.extend(check(
+            &world,
+            row,
+            roles.chain(single).chain(lacking.map(|(_, key)| (key, false))).collect(),
+        ));
+    }
+    assert_none(&faults);
+}
+
+/// Sends the row's request for each caller. It must succeed, or be refused and change nothing.
+fn check(world: &World, row: &Row, cases: Vec<(&Caller, bool)>) -> Vec<String> {
+    let fault = |caller: &Caller, expected: &str, response: &Response| {
+        format!("{} by {}: expected {expected}, got {:.500}", row.route(), caller.name, response.to_string())
+    };
+    let refused: Vec<_> =
+        cases.iter().filter(|(_, is_allowed)| !is_allowed).map(|(caller, _)| *caller).collect();
+    let (before, call) = (last_changes(world), row.call(world.values(row)));
+    let mut faults = for_each(&refused, &|caller| {
+        let response = caller.send(&call);
+        let has_credentials = if row.is_api() { !caller.key.is_empty() } else { caller.column != 'V' };
+        let is_refused = if has_credentials { response.status == 403 } else { asks_for_login(&response) };
+        (!is_refused).then(|| fault(caller, "a refusal", &response))
+    });
+    if last_changes(world) != before {
+        faults.push(format!("{}: a refused request changed something", row.route()));
+    }
+    for (caller, _) in cases.iter().filter(|(_, is_allowed)| *is_allowed) {
+        let response = caller.send(&row.call(&world.fresh_values(row, caller)));
+        // A logout leads to the login page too; it has worked if the session is gone.
+        let has_worked = match row.pattern.as_str() {
+            "/logout" => asks_for_login(&caller.get("/account")),
+            _ => !asks_for_login(&response),
+        };
+        if response.status >= 400 || !has_worked {
+            faults.push(fault(caller, "success", &response));
+        }
+        world.restore(row);
+    }
+    if row.method == "GET" && row.uses_up.is_empty() && last_changes(world) != before {
+        faults.push(format!("{}: it changed something", row.route()));
+    }
+    faults
+}
+
+fn asks_for_login(response: &Response) -> bool {
+    let target = response.header("location").and_then(|target| target.split('?').next());
+    response.status == 401 || target == Some("/login")
+}
+
+/// The newest changes in the activity of the customer and of staff.
+fn last_changes(world: &World) -> [String; 2] {
+    let newest = |scope: &str| world.panel.api().get(&format!("{scope}/activity?kind=change&limit=2"));
+    [world.tenant.path.as_str(), "/staff"].map(|scope| newest(scope).assert_ok().json()["items"].to_string())
+}

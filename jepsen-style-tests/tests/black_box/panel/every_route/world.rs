@@ -1,0 +1,153 @@
+//! A cluster with one object of each kind that a route can name.
+
+use std::process::Command;
+
+use jepsen_style_tests::panel::{Api, PASSWORD, Panel, Response, Tenant, Totp};
+use serde_json::json;
+
+use super::callers::Caller;
+use super::table::{Row, Values, unique};
+
+pub struct World {
+    pub panel: Panel,
+    /// The customer of the callers who are not staff.
+    pub tenant: Tenant,
+    pub callers: Vec<Caller>,
+    /// The objects of that customer.
+    pub own: Values,
+    /// The same, with a person and a key of staff.
+    pub staff: Values,
+    /// An unmarked superuser. Only US persons could revoke the keys of a marked one.
+    key_maker: Api,
+}
+
+impl World {
+    /// Starts a cluster with the callers of these columns. `A` must come before `Q` and `D`.
+    pub fn start(columns: &str) -> World {
+        let panel = Panel::start();
+        let tenant = panel.customer("Acme", "acme.example");
+        let mut own = furnish(&panel, &tenant);
+        let date = Command::new("date").args(["-d", "60 days", "+%F"]).output().unwrap().stdout;
+        own.insert("date", String::from_utf8(date).unwrap().trim().into());
+        own.insert("ip", new_ip(&panel, &own["date"]));
+        let key_maker = panel.key(&panel.staff("oncall", &["--superuser"]), &[]);
+        own.insert("key", new_key(&key_maker, Some(&tenant)));
+        let mut staff = own.clone();
+        staff.insert("person", invite(&panel, None).string("/person/id"));
+        staff.insert("key", new_key(&key_maker, None));
+        let callers = columns.chars().map(|column| Caller::create(&panel, &tenant, column)).collect();
+        let world = World { panel, tenant, callers, own, staff, key_maker };
+        let administrator = world.panel.api_with(&world.caller('A').key);
+        administrator.patch(&world.tenant.path, json!({ "support_access_days": 1 })).assert_ok();
+        world
+    }
+
+    pub fn caller(&self, column: char) -> &Caller {
+        self.callers.iter().find(|caller| caller.column == column).unwrap()
+    }
+
+    /// The first caller among `columns` whom the row allows.
+    pub fn permitted(&self, row: &Row, columns: &str) -> &Caller {
+        self.caller(columns.chars().find(|column| row.allows(*column)).unwrap())
+    }
+
+    /// The lasting objects for a row.
+    pub fn values(&self, row: &Row) -> &Values {
+        if row.pattern.contains("/staff/") { &self.staff } else { &self.own }
+    }
+
+    /// The objects for a row, with a new one for what a success uses up.
+    pub fn fresh_values(&self, row: &Row, caller: &Caller) -> Values {
+        let (World { panel, tenant, .. }, mut values) = (self, self.values(row).clone());
+        let realm = (!row.pattern.contains("/staff/")).then_some(tenant);
+        let name = format!("spare{}", unique());
+        let domain = format!("{name}.example");
+        let token = |link: String| ("token", link.rsplit('/').next().unwrap().to_string());
+        values.extend(match row.uses_up.as_str() {
+            "" | "list" => vec![],
+            "person" => vec![("person", invite(panel, realm).string("/person/id"))],
+            "key" => vec![("key", new_key(&self.key_maker, realm))],
+            "ip" => vec![("ip", new_ip(panel, &self.own["date"]))],
+            "customer" => vec![("customer", panel.unproven_customer("Spare", &domain, false).id)],
+            "session" => vec![("session", caller.get("/api/v1/sessions").string("/items/0/id"))],
+            "link" => vec![token(self.login_link(&format!("{name}@{}", tenant.domain)))],
+            "domain" => {
+                panel.api().post(&format!("{}/domains", tenant.path), json!({ "name": domain })).assert_ok();
+                vec![("domain", domain)]
+            }
+            "account" => {
+                let person = panel.person(tenant, &name, "customer_admin", &[]);
+                vec![("code", person.totp.next_code()), ("account", person.address)]
+            }
+            "invitation" => {
+                let link = invite(panel, realm).string("/link");
+                let page = panel.browser().open(&link);
+                let key = page.form_with("key").value("key").unwrap().into();
+                vec![token(link), ("totp", key), ("code", Totp::new(&page.text_of("totp-key")).next_code())]
+            }
+            other => panic!("the table asks for an unknown object, new:{other}"),
+        });
+        values
+    }
+
+    /// Puts the list of mailboxes back if the row has used it up.
+    pub fn restore(&self, row: &Row) {
+        if row.uses_up == "list" {
+            set_list(&self.panel, &self.tenant);
+        }
+    }
+
+    fn login_link(&self, address: &str) -> String {
+        let mailboxes = format!("{}/mailboxes", self.tenant.domain_path);
+        self.panel.api().post(&mailboxes, json!({ "addresses": [address] })).assert_ok();
+        let browser = self.panel.browser().from(&format!("127.255.{}.1", unique() % 256));
+        browser.submit(browser.open("/login/link").form_with("address").set("address", address)).assert_ok();
+        self.panel.wait_mail(address, 0).link()
+    }
+}
+
+/// Gives a customer a relay, mailboxes, a test mail, a person and a key.
+pub fn furnish(panel: &Panel, tenant: &Tenant) -> Values {
+    let (api, path) = (panel.api(), &tenant.domain_path);
+    let (relay, mailbox) =
+        (format!("relay.example:{}", panel.server_port()), format!("sales@{}", tenant.domain));
+    api.put(&format!("{path}/route"), json!({ "hosts": [relay], "tls": "opportunistic" })).assert_ok();
+    api.patch(path, json!({ "mailbox_login": true })).assert_ok();
+    set_list(panel, tenant);
+    Values::from([
+        ("customer", tenant.id.clone()),
+        ("domain", tenant.domain.clone()),
+        ("mail", api.post(&format!("{path}/route/test-mail"), json!({ "to": mailbox })).string("/id")),
+        ("person", invite(panel, Some(tenant)).string("/person/id")),
+        ("key", new_key(api, Some(tenant))),
+        ("session", api.get("/sessions").string("/items/0/id")),
+        ("mailbox", mailbox),
+        ("relay", relay),
+        ("password", PASSWORD.into()),
+    ])
+}
+
+fn set_list(panel: &Panel, tenant: &Tenant) {
+    let path = format!("{}/mailboxes?force=true", tenant.domain_path);
+    panel.api().put(&path, json!({ "addresses": ["info", "sales"] })).assert_ok();
+}
+
+/// Invites somebody to a customer, or to staff.
+fn invite(panel: &Panel, tenant: Option<&Tenant>) -> Response {
+    let name = format!("invited{}", unique());
+    match tenant {
+        Some(tenant) => panel.invite(&tenant.path, &name, "quarantine_manager", &[&tenant.domain]),
+        None => panel.invite("/staff", &name, "support", &[]),
+    }
+}
+
+fn new_key(maker: &Api, tenant: Option<&Tenant>) -> String {
+    let keys = format!("{}/keys", tenant.map_or("/staff", |tenant| &tenant.path));
+    maker.post(&keys, json!({ "name": "Sync", "permissions": ["keys_manage"] })).string("/id")
+}
+
+fn new_ip(panel: &Panel, date: &str) -> String {
+    let ip = format!("2001:db8:1::{:x}", unique());
+    panel.api().post("/egress/planned", json!({ "address": ip, "from": date })).assert_ok();
+    ip
+}
