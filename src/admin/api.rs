@@ -117,6 +117,15 @@ pub enum Request {
         /// The next leader; by default the node with the longest log.
         to: Option<u64>,
     },
+    /// Invites a member of staff to the panel, or resets their account.
+    PanelInvite {
+        /// The person's mail address.
+        address: String,
+        /// True for a superuser, false for support.
+        superuser: bool,
+        /// Lets the person see restricted customers.
+        us_person: bool,
+    },
     /// A request for failover drills.
     Drill(DrillRequest),
     /// A request for message traces.

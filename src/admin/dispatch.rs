@@ -1,17 +1,20 @@
 //! Authorises and records a request, calls its operation, and sends the results as JSON items.
 
+use std::sync::Arc;
+
 use holdfast_cluster::LogIndex;
 use serde_json::json;
 
 use super::api::{Request, RouteOptions};
 use super::items::{Items, JsonSink, offer, send};
-use super::{audit, drill, json, metrics, pki, policy, trace};
+use super::{audit, drill, json, metrics, panel, pki, policy, trace};
 use crate::operations::Operations;
 use crate::operations::audit_recorder::Act;
 use crate::operations::drain::DrainProgress;
 use crate::operations::error::OperationError;
 use crate::operations::node_status::NodeStatus;
 use crate::operations::route_update::RouteLifetime;
+use crate::operations::service::Service;
 use crate::queue::tables::mailboxes::MailboxList;
 use crate::receive::not_accepting::NotAccepting;
 use crate::tls::operator::{Operator, Role};
@@ -22,6 +25,7 @@ const NAMES_PER_ITEM: usize = 1000;
 /// Answers one request. A change is recorded before it is carried out, and again afterwards.
 pub(super) async fn answer(
     operations: &Operations,
+    service: &Arc<Service>,
     operator: &Operator,
     request: Request,
     items: &Items,
@@ -34,7 +38,7 @@ pub(super) async fn answer(
         Some(change) => Some(operations.audit.begin(operator, &change.action, change.scope).await?),
         None => None,
     };
-    let result = Box::pin(carry_out(operations, operator, act.as_ref(), request, items)).await;
+    let result = Box::pin(carry_out(operations, service, operator, act.as_ref(), request, items)).await;
     if let Some(act) = act {
         act.finish(result.as_ref().err()).await;
     }
@@ -43,6 +47,7 @@ pub(super) async fn answer(
 
 async fn carry_out(
     operations: &Operations,
+    service: &Arc<Service>,
     operator: &Operator,
     act: Option<&Act>,
     request: Request,
@@ -121,6 +126,9 @@ async fn carry_out(
         Request::NodeResume => {
             operations.resume()?;
             json!({ "resumed": own_id })
+        }
+        Request::PanelInvite { address, superuser, us_person } => {
+            Box::pin(panel::invite(service, &operator.name, &address, superuser, us_person)).await?
         }
         Request::Drill(request) => return Box::pin(drill::answer(operations, act, request, items)).await,
         Request::Trace(request) => return Box::pin(trace::answer(operations, request, items)).await,

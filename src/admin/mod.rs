@@ -7,7 +7,7 @@
 //! | `policy` | the role that a request needs, and its wording in the audit log |
 //! | `renewal_server` | the port of a node that waits for a new certificate |
 //! | `dispatch` | from a request to its operation |
-//! | `audit`, `drill`, `pki`, `trace` | the requests of one topic, and their answers |
+//! | `audit`, `drill`, `panel`, `pki`, `trace` | the requests of one topic, and their answers |
 //! | `items` | the channel from an operation to the connection |
 //! | `json` | from an operation's result to JSON |
 //! | `route_fallback` | `route set` under a leader of an older version |
@@ -22,6 +22,7 @@ pub mod drill;
 mod items;
 mod json;
 pub mod metrics;
+mod panel;
 pub mod pki;
 mod policy;
 pub mod renewal_server;

@@ -67,6 +67,11 @@ pub(super) fn change_of(request: &Request) -> Option<Change> {
         Request::ClusterTransfer { .. } => (Admin, Leader, format!("cluster transfer{}", options(""))),
         Request::NodeDrain { .. } => (Admin, Node, format!("node drain{}", options(""))),
         Request::NodeResume => (Admin, Node, "node resume".into()),
+        Request::PanelInvite { address, superuser, us_person } => {
+            let role = if *superuser { "superuser" } else { "support" };
+            let mark = if *us_person { " --us-person" } else { "" };
+            (Admin, Quorum, format!("panel invite {} --{role}{mark}", address.escape_debug()))
+        }
         Request::Audit(request) => request.changes().then(|| (Admin, Quorum, request.describe()))?,
         Request::Trace(request) => request.changes().then(|| (Admin, Quorum, request.describe()))?,
         // These may be the means to get a quorum back.

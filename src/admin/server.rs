@@ -18,6 +18,7 @@ use super::api::{LINE_BYTES_MAX, Request, ResponseLine};
 use super::{dispatch, metrics};
 use crate::operations::Operations;
 use crate::operations::error::OperationError;
+use crate::operations::service::Service;
 use crate::reloadable::Reloadable;
 use crate::tls::operator::{Operator, Role};
 
@@ -40,7 +41,12 @@ pub async fn bind(address: std::net::SocketAddr) -> Result<TcpListener, String> 
 }
 
 /// Serves operators for as long as the node runs.
-pub async fn run(listener: TcpListener, tls: Arc<Reloadable<TlsAcceptor>>, operations: Arc<Operations>) {
+pub async fn run(
+    listener: TcpListener,
+    tls: Arc<Reloadable<TlsAcceptor>>,
+    operations: Arc<Operations>,
+    service: Arc<Service>,
+) {
     let (slots, handshakes) =
         (Arc::new(Semaphore::new(CONNECTIONS_MAX)), PendingHandshakes::new(HANDSHAKES_MAX));
     loop {
@@ -48,8 +54,8 @@ pub async fn run(listener: TcpListener, tls: Arc<Reloadable<TlsAcceptor>>, opera
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
-        let (tls, operations, slots, handshake) =
-            (tls.get(), operations.clone(), slots.clone(), handshakes.enter());
+        let (tls, operations, service, slots, handshake) =
+            (tls.get(), operations.clone(), service.clone(), slots.clone(), handshakes.enter());
         tokio::spawn(async move {
             let Some(Ok(Ok(stream))) =
                 handshake.complete(timeout(HANDSHAKE_TIMEOUT, tls.accept(stream))).await
@@ -57,7 +63,7 @@ pub async fn run(listener: TcpListener, tls: Arc<Reloadable<TlsAcceptor>>, opera
                 return;
             };
             let Ok(_permit) = slots.acquire().await else { return };
-            let served = timeout(CONNECTION_TIMEOUT, serve(stream, operations)).await;
+            let served = timeout(CONNECTION_TIMEOUT, serve(stream, operations, service)).await;
             if let Ok(Err(e)) = served {
                 tracing::debug!(error = %e, "an operator's connection ended");
             }
@@ -65,7 +71,11 @@ pub async fn run(listener: TcpListener, tls: Arc<Reloadable<TlsAcceptor>>, opera
     }
 }
 
-async fn serve(stream: TlsStream<TcpStream>, operations: Arc<Operations>) -> anyhow::Result<()> {
+async fn serve(
+    stream: TlsStream<TcpStream>,
+    operations: Arc<Operations>,
+    service: Arc<Service>,
+) -> anyhow::Result<()> {
     let operator = stream.get_ref().1.peer_certificates().and_then(|chain| Operator::of(chain.first()?));
     let (reader, mut writer) = tokio::io::split(stream);
     let mut line = String::new();
@@ -86,7 +96,7 @@ async fn serve(stream: TlsStream<TcpStream>, operations: Arc<Operations>) -> any
         let result = match (&operator, serde_json::from_str::<Request>(&line)) {
             (None, _) => Err(OperationError::Refused("the certificate is not an operator's".into())),
             (Some(operator), Ok(request)) => {
-                Box::pin(dispatch::answer(&operations, operator, request, &sender)).await
+                Box::pin(dispatch::answer(&operations, &service, operator, request, &sender)).await
             }
             (_, Err(e)) => Err(OperationError::Invalid(format!("not a request: {e}"))),
         };

@@ -4,7 +4,7 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `routes`, `mailboxes`, `queue`, `members` | commands for a running cluster |
+//! | `routes`, `mailboxes`, `queue`, `members`, `panel` | commands for a running cluster |
 //! | `drill`, `trace`, `audit`, `pki` | drills, proof, operators and certificates |
 //! | `init`, `new_node`, `store`, `tlsa` | commands that work on local files |
 //! | `export`, `recover`, `rescue_text` | rescue from a surviving data directory |
@@ -24,6 +24,7 @@ pub(crate) mod init;
 mod mailboxes;
 mod members;
 mod new_node;
+mod panel;
 mod parse;
 mod pki;
 mod pki_status;
@@ -101,6 +102,9 @@ enum Command {
     /// Prepare a new node, or take a node out of service and back
     #[command(subcommand)]
     Node(members::NodeCommand),
+    /// Invite staff to the control panel
+    #[command(subcommand)]
+    Panel(panel::PanelCommand),
     /// Hash a password from standard input, and print the line for a listener's `users` file
     Password {
         /// The user's name
@@ -194,6 +198,7 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Queue(command) => queue::run(command)?,
         Command::Cluster(command) => members::run_cluster(command)?,
         Command::Node(command) => members::run_node(command)?,
+        Command::Panel(command) => panel::run(command)?,
         Command::Pki(command) => return pki::run(command),
         Command::Drill(command) => return drill::run(command),
         Command::Trace(command) => return trace::run(command),

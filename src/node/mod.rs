@@ -181,7 +181,12 @@ impl JoinedNode<'_> {
         // Comes first, so that operators also wait for a new cluster's feature level.
         let listeners = mail.open(&config).await?;
         let panel = panel::Panel::start(&config, operations.clone()).await?;
-        tokio::spawn(admin_server::run(admin_listener, admin_tls.clone(), operations.clone()));
+        tokio::spawn(admin_server::run(
+            admin_listener,
+            admin_tls.clone(),
+            operations.clone(),
+            panel.service.clone(),
+        ));
         tokio::spawn(operations.clone().journal_members());
         tokio::spawn(report_sender::run(Arc::downgrade(&mail.delivery)));
         drop(readiness.set(mail.readiness.clone()));

@@ -7,7 +7,7 @@
 //! | --- | --- |
 //! | `server`, `refusal_log` | connections, TLS and their bounds; log lines |
 //! | `routes`, `table`, `dispatch` | the route table; the checks before every handler |
-//! | `context`, `body`, `input`, `cookies` | a request and its readers |
+//! | `context`, `body`, `input`, `cookies`, `realm` | a request and its readers |
 //! | `failure`, `response` | errors and problem details; security headers |
 //! | `api/`, `payload` | API operations by area; their bodies and results |
 //! | `openapi`, `reference` | the API's description, as JSON and as a page |
@@ -29,6 +29,7 @@ mod openapi;
 mod pages;
 mod payload;
 pub mod prelude;
+mod realm;
 mod reference;
 mod refusal_log;
 mod reply;

@@ -32,6 +32,8 @@ pub struct ApiKey {
     pub secret_hash: String,
     /// The person who made the key.
     pub maker: PersonRef,
+    /// The maker's `key_epoch` at that time.
+    pub maker_epoch: u64,
     /// The permissions.
     pub permissions: Permissions,
     /// The domains to which the key is limited; empty for all.

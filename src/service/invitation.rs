@@ -94,6 +94,7 @@ pub fn invite(tx: &mut Transaction<'_>, field: &str, invitee: Invitee) -> Servic
         password_hash: None,
         totp_secret: None,
         totp_step: 0,
+        key_epoch: 0,
         invitation: None,
         created_at: tx.now(),
     };

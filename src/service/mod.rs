@@ -11,12 +11,16 @@
 //! | `customer`, `domain`, `person`, `invitation`, `api_key`, `session` | records and their rules |
 //! | `ownership`, `dns_checks` | who gets a domain; its TXT and MX records |
 //! | `mailboxes` | the plan for a change to a mailbox list |
+//! | `roster` | changes to people; the last administrator stays |
+//! | `password`, `totp`, `login_link` | proofs of identity |
+//! | `throttle`, `allowance` | bounds on guesses and on mail |
 //! | `activity` | the record of changes, looks, logins and refusals |
 //! | `relay`, `relay_host`, `relay_advice` | a relay's last check; typed hosts; failures in plain words |
 //! | `test_mail` | test mails and their way |
 //! | `mail` | the mail that belongs to a change |
 
 pub mod activity;
+pub mod allowance;
 pub mod api_key;
 pub mod customer;
 pub mod dns_checks;
@@ -25,10 +29,12 @@ mod error;
 mod ids;
 pub mod input;
 pub mod invitation;
+pub mod login_link;
 pub mod mail;
 pub mod mailboxes;
 pub mod ownership;
 pub mod paging;
+pub mod password;
 mod permission;
 pub mod person;
 mod principal;
@@ -36,10 +42,13 @@ mod record;
 pub mod relay;
 pub mod relay_advice;
 pub mod relay_host;
+pub mod roster;
 pub mod secret;
 pub mod session;
 pub mod test_mail;
+pub mod throttle;
 mod timestamp;
+pub mod totp;
 mod transaction;
 mod version;
 mod view;

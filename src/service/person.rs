@@ -74,6 +74,8 @@ pub struct Person {
     pub totp_secret: Option<String>,
     /// The time step of the last code that was used.
     pub totp_step: u64,
+    /// Rises to end all keys that the person has made.
+    pub key_epoch: u64,
     /// The open invitation.
     pub invitation: Option<OpenInvitation>,
     /// The time of the first invitation.

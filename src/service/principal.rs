@@ -18,7 +18,7 @@ use super::person::PersonRef;
 use super::record::Key;
 use super::session::{Session, Subject};
 use super::view::View;
-use crate::queue::tables::mailboxes::MailboxLookup;
+use crate::queue::tables::mailboxes;
 use crate::smtp::address::Mailbox;
 
 /// The verified proof of a caller's identity.
@@ -143,7 +143,10 @@ impl Principal {
     fn of_mailbox(view: &View<'_>, customer: &CustomerId, address: &str) -> ServiceResult<Principal> {
         let mailbox = Mailbox::parse_international(address).or(Err(Unauthenticated))?;
         let domain = view.get(&Domain::key(customer, mailbox.domain()))?.ok_or(Unauthenticated)?;
-        let is_listed = view.queue().lookup_mailbox(&mailbox) == MailboxLookup::Found;
+        // Only the listed name counts: a catch-all or `+tag` would give strangers endless addresses.
+        let list = view.queue().mailbox_lists().get(mailbox.domain());
+        let name = mailboxes::name(mailbox.local());
+        let is_listed = !name.is_empty() && list.is_some_and(|list| list.has(&name));
         if domain.proven_at.is_none() || !domain.mailbox_login || !is_listed {
             return Err(Unauthenticated);
         }
@@ -154,6 +157,7 @@ impl Principal {
     }
 
     fn of_key(view: &View<'_>, key: ApiKey) -> ServiceResult<Principal> {
+        view.get(&key.maker.key())?.filter(|it| it.key_epoch == key.maker_epoch).ok_or(Unauthenticated)?;
         let maker = Self::of_person(view, &key.maker)?;
         let mut role = maker.role;
         if let Some(customer) = key.realm.customer() {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
+use super::login_limits::LoginLimits;
 use crate::clock;
 use crate::operations::context::Operations;
 use crate::operations::error::OperationError;
@@ -33,6 +34,7 @@ pub struct ServiceSettings {
 /// The entry point of the panel and its API on one node.
 pub struct Service {
     pub(super) operations: Arc<Operations>,
+    pub(super) logins: LoginLimits,
     settings: Reloadable<ServiceSettings>,
 }
 
@@ -42,7 +44,7 @@ type Step<'s> = dyn FnMut(&mut Transaction<'_>) -> ServiceResult<()> + Send + 's
 impl Service {
     /// Creates the service.
     pub fn new(operations: Arc<Operations>, settings: ServiceSettings) -> Arc<Service> {
-        Arc::new(Service { operations, settings: Reloadable::new(settings) })
+        Arc::new(Service { operations, logins: LoginLimits::default(), settings: Reloadable::new(settings) })
     }
 
     /// Returns the settings.

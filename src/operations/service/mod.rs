@@ -8,6 +8,7 @@
 //! | `context`, `caller` | reading and committing; authentication and the recording of activity |
 //! | `customers`, `activity` | customers and their settings; reading the activity |
 //! | `login`, `account`, `people`, `keys` | getting in; one's own account; people and API keys |
+//! | `login_limits` | bounds on guesses, hashes and requests for links |
 //! | `domains`, `start`, `mailboxes` | claims and proofs; the five steps; lists of mailboxes |
 //! | `domain_dns` | lookups of a domain's TXT and MX records |
 //! | `relay`, `relay_check`, `test_mail` | a domain's route and its check; a real test mail |
@@ -26,6 +27,7 @@ pub mod egress;
 mod health;
 pub mod keys;
 pub mod login;
+mod login_limits;
 pub mod mailboxes;
 pub mod people;
 pub mod relay;

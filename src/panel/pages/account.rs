@@ -1,5 +1,113 @@
-//! Pages for the caller's own account.
+//! Pages for one's own account and sessions, and a mailbox user's home page.
 
+use super::login::{new_password, new_password_fields};
+use crate::operations::service::account::SessionInfo;
+use crate::operations::service::activity::ActivityQuery;
 use crate::panel::prelude::*;
+use crate::service::activity::Activity;
+use crate::service::{PageRequest, Role};
 
-pub(super) fn routes(_routes: &mut Routes) {}
+const RECENT_ACTS: usize = 10;
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.page("/account", account);
+    routes.form("/account/password", change_password);
+    routes.form("/account/sessions/end", end_sessions);
+    routes.page("/mailbox", mailbox);
+}
+
+async fn account(cx: Context) -> PageResult {
+    let me = cx.caller()?.me();
+    let mut facts = vec![
+        ("Address", html! { (me.name) }),
+        ("Organisation", html! { (me.customer_name.as_deref().unwrap_or("Staff")) }),
+        ("Role", html! { (me.role.label()) @if me.us_person { " " (ui::badge(Tone::Info, "US person")) } }),
+    ];
+    facts.extend(me.domains.map(|domains| ("Domains", html! { (Vec::from_iter(domains).join(", ")) })));
+    let form = cx.form("/account/password");
+    let password = html! {
+        (form.password("current_password", "Current password").autocomplete("current-password"))
+        (new_password_fields(&form, &me.name))
+        (ui::actions(ui::submit("Change password")))
+    };
+    let body = html! {
+        (ui::card("", ui::facts(facts)))
+        (sessions(&cx)?)
+        @if me.role != Role::MailboxUser { (ui::card("Password", form.post(password))) }
+        (recent_activity(&cx)?)
+    };
+    Screen::new("Your account", body).ok()
+}
+
+fn sessions(cx: &Context) -> Result<Markup, Failure> {
+    let (open, form) =
+        (cx.caller()?.sessions(&PageRequest::default())?.items, cx.form("/account/sessions/end"));
+    let row = |session: &SessionInfo| {
+        let action = match session.is_current {
+            true => ui::badge(Tone::Good, "This browser"),
+            false => form.post(ui::submit_as("session", &session.id, "End")),
+        };
+        vec![
+            ui::time(session.created_at.0),
+            html! { (session.client.to_string()) },
+            ui::ago(session.expires_at.0),
+            action,
+        ]
+    };
+    let body = html! {
+        (ui::table("Sessions", &["Logged in", "From", "Ends", ""], open.iter().map(row).collect()))
+        @if open.len() > 1 { (ui::actions(form.button("End all other sessions"))) }
+    };
+    Ok(ui::card("Sessions", body))
+}
+
+fn recent_activity(cx: &Context) -> Result<Markup, Failure> {
+    let recent =
+        cx.caller()?.own_activity(&ActivityQuery { limit: Some(RECENT_ACTS), ..ActivityQuery::default() })?;
+    let row =
+        |entry: &Activity| vec![ui::time(entry.at.0), html! { (entry.actor.name) }, html! { (entry.text) }];
+    Ok(ui::card(
+        "Recent activity",
+        ui::table("Recent activity", &["When", "Who", "What"], recent.items.iter().map(row).collect()),
+    ))
+}
+
+async fn change_password(cx: Context) -> PageResult {
+    match cx.caller()?.change_password(cx.raw_field("current_password"), new_password(&cx)).await {
+        Ok(()) => {
+            return Reply::redirect("/account")
+                .notice("Your password is changed. All other sessions have ended.")
+                .ok();
+        }
+        Err(error) => cx.reject(error)?,
+    }
+    account(cx).await
+}
+
+async fn end_sessions(cx: Context) -> PageResult {
+    let notice = match cx.field("session") {
+        "" => cx.caller()?.end_other_sessions().await.map(|()| "All other sessions have ended.")?,
+        id => cx.caller()?.end_session(id).await.map(|()| "The session has ended.")?,
+    };
+    Reply::redirect("/account").notice(notice).ok()
+}
+
+async fn mailbox(cx: Context) -> PageResult {
+    let mailbox = cx.caller()?.own_mailbox()?;
+    let delivery = match mailbox.is_routed {
+        true => {
+            html! { "Mail that reaches us for you goes on to your organisation's server. While that server is down, we hold it and retry." }
+        }
+        false => {
+            html! { (ui::badge(Tone::Warn, "Not set up")) " Your administrator has not named a server for your mail." }
+        }
+    };
+    let facts = vec![
+        ("Address", html! { (mailbox.address) }),
+        ("Organisation", html! { (mailbox.customer_name) }),
+        ("Delivery", delivery),
+        ("Filtering", html! { "None. We do not scan the content of your mail, and nothing is quarantined." }),
+        ("Storage", html! { "We erase each message once it is delivered." }),
+    ];
+    Screen::new("Your mailbox", html! { (ui::card("", ui::facts(facts))) (recent_activity(&cx)?) }).ok()
+}
