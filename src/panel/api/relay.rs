@@ -5,7 +5,7 @@ use crate::operations::service::relay_check::RelayReport;
 use crate::panel::prelude::*;
 
 pub(super) fn routes(routes: &mut Routes) {
-    let path = "/customers/{customer}/domains/{domain}/route";
+    let path = "/api/v1/customers/{customer}/domains/{domain}/route";
     routes.get(path, "Get the route", get);
     routes.put(path, "Set the route", set).if_match().describe(
         "Servers need a public address and port 24, 25, 465, 587 or 2525. Waiting mail follows the new \

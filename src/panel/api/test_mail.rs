@@ -5,7 +5,7 @@ use crate::panel::prelude::*;
 use crate::service::{Page, PageRequest};
 
 pub(super) fn routes(routes: &mut Routes) {
-    let path = "/customers/{customer}/domains/{domain}/route/test-mail";
+    let path = "/api/v1/customers/{customer}/domains/{domain}/route/test-mail";
     routes.get(path, "List test mails", list).describe("The last five are kept, for 30 days.");
     routes.post(path, "Send a test mail", send).describe(
         "Queues a real mail to an address of the domain. Get it by its `id` until its `state` is no longer \
