@@ -82,12 +82,19 @@ pub(super) struct Copy {
     pub(super) term: u64,
 }
 
-/// A change of records. Without `index` and `error`, its writer does not know the outcome.
+/// A change of records, and what its writer was told.
 #[derive(Clone, Debug)]
 pub(super) struct Attempt {
     pub(super) has_notice: bool,
     pub(super) index: Option<LogIndex>,
     pub(super) error: Option<OperationError>,
+}
+
+impl Attempt {
+    /// True if the writer knows whether the change took effect.
+    pub(super) fn is_answered(&self) -> bool {
+        self.index.is_some() || !matches!(self.error, None | Some(OperationError::OutcomeUnknown(_)))
+    }
 }
 
 /// All messages.

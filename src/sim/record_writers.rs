@@ -11,7 +11,6 @@ use super::chance::Chance;
 use super::mail::{Attempt, Ledger, Told, is_long, octets_of};
 use super::sites;
 use crate::deliver::engine::DeliveryEngine;
-use crate::operations::error::OperationError;
 use crate::operations::records::{ListWrite, Notice, RecordChange, RecordWrite, commit};
 use crate::queue::Queue;
 use crate::queue::tables::mailboxes::ListChange;
@@ -86,11 +85,12 @@ pub(super) async fn run(
         }
         match commit(&cluster, &intake, &delivery, change).await {
             Ok(committed) => attempt.index = Some(committed.index),
-            Err(OperationError::OutcomeUnknown(_)) => continue,
             Err(error) => attempt.error = Some(error),
         }
         let is_sent = has_notice && attempt.index.is_some();
-        lock(&ledger).answered(number, if is_sent { Told::Accepted } else { Told::Refused });
+        if attempt.is_answered() {
+            lock(&ledger).answered(number, if is_sent { Told::Accepted } else { Told::Refused });
+        }
         lock(&ledger).attempts.insert(number, attempt);
     }
 }
@@ -101,10 +101,9 @@ pub(super) fn check(ledger: &Ledger, queue: &Queue) -> Result<(), String> {
         let written = queue.records().get(&key(*number)).map(|record| record.changed_by);
         let listed = queue.mailbox_lists().get(&domain(*number)).map(|list| list.changed_by);
         let has_arrived = ledger.mails[number].taken.values().any(|copies| *copies > 0);
-        let is_answered = attempt.index.is_some() || attempt.error.is_some();
         if has_arrived != (written.is_some() && attempt.has_notice)
             || listed != written
-            || is_answered && attempt.index != written
+            || attempt.is_answered() && attempt.index != written
         {
             return Err(format!(
                 "change {number}: {attempt:?}, but record {written:?}, list {listed:?}, mail {has_arrived}"

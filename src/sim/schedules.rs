@@ -13,6 +13,7 @@ use super::world::{World, describe};
 use super::{clients, judge, nemesis, number, play, sites};
 
 use crate::clock;
+use crate::operations::error::OperationError;
 use crate::queue::{Command, feature_level};
 use crate::sync::lock;
 
@@ -412,27 +413,34 @@ fn p5_who_was_away_for_long_gives_no_ids_of_that_time() {
     });
 }
 
-/// Leaders die with entries that are replicated but unconfirmed, so the writers propose them again.
+/// Leaders die between applying a change and confirming it, so its writer proposes it again.
 #[test]
 fn p1_a_notice_is_sent_if_and_only_if_its_change_counts() {
     let summary = schedule(10, |world| {
         lock(&world.ledger).writes_records = true;
-        for _ in 0..6 {
+        for _ in 0..5 {
+            (1..=NODES).for_each(|node| world.net.cut(sites::client_address(), relay::address(node)));
             world.go_on(Duration::from_secs(2))?;
             let old = wait_leader(world)?;
-            let late = Link { delay: (Duration::from_millis(200), Duration::from_millis(200)), loses: 0 };
-            (1..=NODES).for_each(|node| world.net.cut(sites::client_address(), relay::address(node)));
-            for follower in (1..=NODES).filter(|id| *id != old) {
-                world.net.slow(relay::address(follower), relay::address(old), late);
+            let records =
+                |world: &World| world.running().get(&old).map(|node| lock(&node.queue).records().bytes());
+            let (before, until) = (records(world), world.now() + Duration::from_secs(10));
+            while records(world) == before && world.now() < until {
+                world.step()?;
             }
-            let pause = world.chance.ms(600, 1200);
-            world.go_on(pause)?;
+            (1..=NODES).for_each(|node| world.net.cut(relay::address(old), relay::address(node)));
             world.kill(old, false);
+            world.go_on(Duration::from_secs(3))?;
             world.net.mend();
-            world.go_on(Duration::from_secs(2))?;
             world.boot(old);
         }
-        Ok(())
+        // P5: to a writer on a surviving node, the failover is only a delay.
+        let ledger = lock(&world.ledger);
+        let mut errors = ledger.attempts.values().filter_map(|attempt| attempt.error.as_ref());
+        match errors.find(|error| !matches!(error, OperationError::Conflict(_))) {
+            Some(error) => Err(format!("a writer was told: {error}")),
+            None => Ok(()),
+        }
     });
     assert!(summary.changes >= 20 && summary.conflicts >= 5, "too few writers raced: {summary}");
 }
