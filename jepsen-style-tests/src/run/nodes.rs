@@ -58,6 +58,8 @@ pub struct Nodes {
     faketime: Option<PathBuf>,
     /// Whether nodes end with the thread that starts them, however it ends.
     end_with_us: bool,
+    /// `HOLDFAST_LOG` for the nodes.
+    log_filter: Option<String>,
 }
 
 impl Nodes {
@@ -143,7 +145,21 @@ impl Nodes {
             std::fs::write(&file, text).expect("the file is ours");
         }
         let (running, opened, groups) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Nodes { dir, base_port, running, opened, groups, faketime: None, end_with_us: false }
+        Nodes {
+            dir,
+            base_port,
+            running,
+            opened,
+            groups,
+            faketime: None,
+            end_with_us: false,
+            log_filter: None,
+        }
+    }
+
+    /// Sets `HOLDFAST_LOG` for each node that is started from now on.
+    pub fn set_log_filter(&mut self, filter: &str) {
+        self.log_filter = Some(filter.into());
     }
 
     /// Each node that is started from now on ends with the thread that starts it, also if that is killed.
@@ -265,6 +281,7 @@ impl Nodes {
             let names = ["FAKETIME_DONT_FAKE_MONOTONIC", "NO_FAKE_STAT", "FAKETIME_CACHE_DURATION"];
             command.envs(names.map(|name| (name, "1")));
         }
+        command.envs(self.log_filter.iter().map(|filter| ("HOLDFAST_LOG", filter)));
         let child = command
             .args(["run", "--config", &self.config(id)])
             .stdin(Stdio::null())
