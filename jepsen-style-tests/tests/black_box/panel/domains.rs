@@ -1,6 +1,7 @@
 //! Tests of claiming, proving, assigning and removing domains.
 
 use jepsen_style_tests::panel::{PATIENCE, Panel, Request, Response};
+use jepsen_style_tests::peers::knot::Knot;
 use jepsen_style_tests::peers::zone_server::ZoneServer;
 use jepsen_style_tests::run::sender::Client;
 use jepsen_style_tests::tools::{free_port, root, skip, wait_for};
@@ -207,4 +208,34 @@ fn a_proof_is_read_at_the_zones_own_server_if_the_guard_allows_it() {
         });
         assert_eq!(own.questions().is_empty(), status == 409);
     }
+}
+
+#[test]
+fn a_proof_that_fails_dnssec_does_not_count() {
+    // Without an exception for loopback, the zones' name server at port 53 is not asked.
+    let is_exception = |line: &&str| line.starts_with("private_networks") || line.starts_with("extra_ports");
+    let mut panel =
+        Panel::start_with(&|_, text| text.split_inclusive('\n').filter(|line| !is_exception(line)).collect());
+    let paths = ["signed.test", "plain.test", "forged.test"]
+        .map(|zone| panel.unproven_customer(zone, zone, false).domain_path);
+    let record = |path: &String| {
+        format!("_holdfast TXT \"{}\"\n", panel.api().get(path).string("/proof_record/value"))
+    };
+    let Some(knot) = Knot::start(&paths.iter().map(record).collect::<String>()) else { return };
+    let file = std::fs::read_to_string(panel.nodes.config(1)).unwrap();
+    let file = file.replace(
+        &format!("servers = [\"{}\"]", panel.dns.address()),
+        &format!("servers = [\"{}\"]", knot.address()),
+    );
+    let file = file.replace("dnssec = \"off\"", &format!("trust_anchor = {:?}", knot.anchor()));
+    std::fs::write(panel.nodes.config(1), file).unwrap();
+    panel.nodes.stop(1);
+    panel.nodes.start(1);
+    wait_for("the panel of node 1", PATIENCE, || {
+        panel.endpoint.try_send(Request::new("GET", "/health")).is_ok_and(|answer| answer.status == 200)
+    });
+    let [signed, plain, forged] = paths.map(|path| panel.api().post(&format!("{path}/proof"), Value::Null));
+    signed.assert_ok();
+    plain.assert_ok();
+    forged.assert_status(409).assert_text("cannot validate");
 }
