@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::items::{Items, send};
 use crate::operations::Operations;
 use crate::operations::audit_recorder::Act;
+use crate::operations::drill::record::DrillRecord;
 use crate::operations::drill::state::{Fault, FaultAction};
 use crate::operations::error::OperationError;
 use crate::queue::drill_domain;
@@ -51,6 +52,8 @@ pub enum DrillAction {
     End,
     /// Ends any drill.
     Clean,
+    /// Keeps a drill's verdict for the panel.
+    Record(DrillRecord),
 }
 
 impl DrillRequest {
@@ -58,7 +61,11 @@ impl DrillRequest {
     pub fn changes(&self) -> bool {
         matches!(
             self.action,
-            DrillAction::Begin(..) | DrillAction::Arm(..) | DrillAction::End | DrillAction::Clean
+            DrillAction::Begin(..)
+                | DrillAction::Arm(..)
+                | DrillAction::End
+                | DrillAction::Clean
+                | DrillAction::Record(_)
         )
     }
 
@@ -70,6 +77,9 @@ impl DrillRequest {
             DrillAction::Arm(fault, _) => format!("drill {id}: fault {}", fault.word()),
             DrillAction::End => format!("drill {id}: end"),
             DrillAction::Clean => "drill clean".into(),
+            DrillAction::Record(record) => {
+                format!("drill {}: verdict {}", record.drill, json!(record.verdict))
+            }
             _ => format!("drill {id}"),
         }
     }
@@ -109,6 +119,7 @@ async fn result_of(
         DrillAction::Arm(fault, ms) => {
             operations.order_fault(secret, FaultAction::Arm(fault, Duration::from_millis(ms))).await.map(done)
         }
+        DrillAction::Record(record) => operations.record_drill(&record).await.map(done),
         DrillAction::Count => Ok(json!(operations.count_drill_mail(secret).await?)),
         DrillAction::Search(ms) => {
             Ok(json!(operations.search_drill_bodies(&id, Duration::from_millis(ms)).await?))

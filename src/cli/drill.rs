@@ -13,6 +13,8 @@ use serde_json::{Value, json};
 
 use super::access::{Access, client};
 use super::parse::{host_and_port, span_ms};
+use crate::admin::api::Request;
+use crate::admin::drill::{DrillAction, DrillRequest};
 use crate::config::Size;
 use crate::drill::catalog::{self, Cause, Drill, Scenario};
 use crate::drill::journal::Printer;
@@ -24,6 +26,9 @@ use crate::drill::verdict::Verdict;
 use crate::drill::{own, page, timer};
 use crate::node::drill::helpers;
 use crate::operations::drill::search::MESSAGE_BYTES_MAX;
+
+/// Time for the cluster to record a verdict.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Subcommand)]
 pub(super) enum DrillCommand {
@@ -273,13 +278,13 @@ async fn act(action: Action) -> anyhow::Result<ExitCode> {
             check_writable(&report.out)?;
             let summary =
                 Box::pin(crate::drill::run::run(client, &plan, printer(report.access.json))).await?;
-            return publish(&summary, &report);
+            return conclude(&summary, &report).await;
         }
         Action::Judge { dir, report } => {
             let client = client(&report.access)?;
             check_writable(&report.out)?;
             let summary = own::judge(client, &dir, report.timeout, printer(report.access.json)).await?;
-            return publish(&summary, &report);
+            return conclude(&summary, &report).await;
         }
         Action::Sink { dir, addresses, access } => {
             let received = own::sink(client(&access)?, &dir, &addresses.into(), printer(access.json)).await?;
@@ -327,6 +332,20 @@ fn check_writable(dir: &Path) -> anyhow::Result<()> {
     written
         .and(std::fs::remove_file(&probe))
         .with_context(|| format!("no report can be written to {} (see --out)", dir.display()))
+}
+
+/// Publishes the verdict, and records it in the cluster. The exit status is that of the verdict.
+async fn conclude(summary: &Summary, options: &ReportOptions) -> anyhow::Result<ExitCode> {
+    let status = publish(summary, options);
+    let request =
+        Request::Drill(DrillRequest { secret: String::new(), action: DrillAction::Record(summary.record()) });
+    let record = async { client(&options.access)?.ask_leader(&request, &mut drop).await };
+    let recorded =
+        tokio::time::timeout(RECORD_TIMEOUT, record).await.ok().context("the cluster does not answer");
+    if let Err(why) = recorded.flatten() {
+        eprintln!("warning: the panel may not list this drill: {why:#}");
+    }
+    status
 }
 
 /// Prints the verdict and writes the reports. Returns the exit status.

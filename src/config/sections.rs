@@ -116,6 +116,8 @@ pub struct QueueSection {
 pub struct DeliverySection {
     /// Source addresses, one for each family at the most; empty lets the system choose.
     pub bind: Vec<std::net::IpAddr>,
+    /// The addresses that destinations see, if NAT changes the source addresses.
+    pub public_addresses: Vec<std::net::IpAddr>,
     /// Our name in EHLO; `[smtp] hostname` if empty.
     pub helo: String,
     /// Pause after the first failure of a message.
@@ -283,6 +285,7 @@ impl Default for DeliverySection {
     fn default() -> DeliverySection {
         DeliverySection {
             bind: Vec::new(),
+            public_addresses: Vec::new(),
             helo: String::new(),
             retry_min: seconds(60),
             retry_max: seconds(3600),

@@ -43,6 +43,8 @@ impl DeliveryConfig {
 pub struct DeliverySettings {
     /// This relay's name in DSNs and TLS reports.
     pub hostname: String,
+    /// The source addresses after NAT; empty without NAT.
+    pub public_addresses: Vec<std::net::IpAddr>,
     /// The postmaster's address, also the contact in TLS reports.
     pub postmaster: String,
     /// True if TLS reports go to the domains that ask for them.

@@ -6,6 +6,7 @@ use serde::Serialize;
 use super::catalog::Scenario;
 use super::history::{Answer, Balance, Event, Evidence, FaultRecord, History, NodeState, Setup};
 use super::verdict::{Check, Figures, Judge, Verdict, time};
+use crate::operations::drill::record::DrillRecord;
 use crate::operations::drill::search::SearchResult;
 use crate::queue::drill_domain;
 
@@ -110,6 +111,16 @@ impl Series {
 }
 
 impl Summary {
+    /// Returns the part that the cluster keeps.
+    pub(crate) fn record(&self) -> DrillRecord {
+        DrillRecord {
+            drill: self.feed.as_ref().map_or(self.drill.into(), |feed| format!("{} {feed}", self.drill)),
+            title: self.title.into(),
+            started_at: self.started.clone().try_into().unwrap_or_default(),
+            verdict: self.verdict,
+        }
+    }
+
     /// Judges a drill; an own one without `scenario`.
     pub(super) fn new(
         scenario: Option<&Scenario>,

@@ -6,20 +6,12 @@ use serde::Serialize;
 
 use super::history::{Answer, Balance, Evidence, History, Setup};
 use crate::operations::drill::inspect::name_nodes;
+pub(crate) use crate::operations::drill::record::Verdict;
 
 /// Time around a change of leader in which a delivery's result may have been lost.
 const SETTLE_MARGIN_MS: u64 = 3000;
 /// Message numbers that a finding lists.
 const EXAMPLES_MAX: usize = 5;
-
-/// The result for one promise, or the worst result of all.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Verdict {
-    Kept,
-    Unchecked,
-    Broken,
-}
 
 use Verdict::{Broken, Kept, Unchecked};
 

@@ -66,6 +66,7 @@ impl Panel {
             let limits =
                 SessionLimits::new(config.panel.max_connections, config.panel.max_connections_per_client);
             server::start(address, limits, listener.clone(), service.clone()).await?;
+            tokio::spawn(service.clone().watch_members());
         }
         Ok(Panel { service, listener })
     }

@@ -109,6 +109,7 @@ pub(crate) fn delivery_config(
     let settings = DeliverySettings {
         hostname: config.smtp.hostname.clone(),
         postmaster: config.smtp.postmaster.clone(),
+        public_addresses: d.public_addresses.clone(),
         tls_reports: d.tls_reports,
         connection_age_max: d.max_connection_age.0,
         eight_bit: d.eight_bit,

@@ -26,7 +26,9 @@ pub(super) fn publish_status(
         let (Some(delivery), Some(intake)) = (delivery.upgrade(), intake.upgrade()) else {
             return Vec::new();
         };
-        let egress = delivery.config().dialer.egress();
+        let config = delivery.config();
+        let (public, hostname) = (&config.settings.public_addresses, config.settings.hostname.clone());
+        let egress = if public.is_empty() { config.dialer.egress() } else { public.clone() };
         let why_not = intake.why_not();
         let scrub = Some(scrub(&cluster.scrubbed()));
         let (key, other_key_bytes) = cluster.at_rest();
@@ -36,8 +38,18 @@ pub(super) fn publish_status(
         let facts = facts.get();
         let (certificates, config_hash) = (facts.certificates.clone(), facts.config_hash.clone());
         let level = crate::queue::feature_level::NEWEST;
-        let status =
-            NodeStatus { egress, why_not, scrub, at_rest, level, held, drained, certificates, config_hash };
+        let status = NodeStatus {
+            egress,
+            why_not,
+            scrub,
+            at_rest,
+            level,
+            held,
+            drained,
+            certificates,
+            config_hash,
+            hostname,
+        };
         status.encode()
     });
 }

@@ -70,7 +70,11 @@ pub struct MemberStatus {
 }
 
 impl MemberStatus {
-    fn new(cluster: &ClusterReport, id: u64, (member, report): (Member, Option<NodeReport>)) -> MemberStatus {
+    pub(super) fn new(
+        cluster: &ClusterReport,
+        id: u64,
+        (member, report): (Member, Option<NodeReport>),
+    ) -> MemberStatus {
         let is_recovering = report.as_ref().is_some_and(|report| report.role == RECOVERING);
         let is_healthy = report.as_ref().is_some_and(|report| report.leader.is_some()) && !is_recovering;
         let status = report.as_ref().and_then(NodeStatus::of);

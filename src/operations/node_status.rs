@@ -11,7 +11,7 @@ use crate::tls::certificate::Certificate;
 /// The mail-related part of a node's report.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
 pub struct NodeStatus {
-    /// Source addresses of the node's deliveries when it leads.
+    /// Source addresses of the node's deliveries when it leads, as destinations see them.
     pub egress: Vec<IpAddr>,
     /// The reason why the node refuses MAIL, if it does.
     pub why_not: Option<NotAccepting>,
@@ -36,6 +36,9 @@ pub struct NodeStatus {
     /// Hash of the settings that all nodes should share.
     #[serde(default)]
     pub config_hash: String,
+    /// The node's `[smtp] hostname`.
+    #[serde(default)]
+    pub hostname: String,
 }
 
 impl NodeStatus {

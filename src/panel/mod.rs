@@ -12,7 +12,7 @@
 //! | `api/`, `payload` | API operations by area; their bodies and results |
 //! | `openapi`, `reference` | the API's description, as JSON and as a page |
 //! | `pages/`, `reply` | pages by area; their results |
-//! | `frame`, `navigation`, `form`, `ui`, `assets` | the parts of a page |
+//! | `frame`, `navigation`, `form`, `ui`, `flow`, `assets` | the parts of a page |
 
 mod api;
 mod assets;
@@ -21,6 +21,7 @@ mod context;
 mod cookies;
 mod dispatch;
 mod failure;
+mod flow;
 mod form;
 mod frame;
 pub(crate) mod input;

@@ -17,15 +17,20 @@
 //! | `activity` | the record of changes, looks, logins and refusals |
 //! | `relay`, `relay_host`, `relay_advice` | a relay's last check; typed hosts; failures in plain words |
 //! | `test_mail` | test mails and their way |
+//! | `flow` | the last day's mail, and what waits |
+//! | `egress`, `allow_rules` | our addresses; lines that admit them at a customer's server |
 //! | `mail` | the mail that belongs to a change |
 
 pub mod activity;
+pub mod allow_rules;
 pub mod allowance;
 pub mod api_key;
 pub mod customer;
 pub mod dns_checks;
 pub mod domain;
+pub mod egress;
 mod error;
+pub mod flow;
 mod ids;
 pub mod input;
 pub mod invitation;
@@ -59,7 +64,7 @@ pub use ids::{CustomerId, KeyId, PersonId, Realm};
 pub use paging::{Page, PageRequest};
 pub use permission::{Permission, Permissions, Role};
 pub use principal::{Credential, DomainAccess, Principal};
-pub use record::{Key, Prefix};
+pub use record::{Key, Prefix, encode_new};
 pub use timestamp::Timestamp;
 pub use transaction::{Effects, Transaction};
 pub use version::{Version, Versioned};

@@ -61,6 +61,7 @@ matrix! {
     CustomersView        "customers_view"         [N N N N Y Y] "List customers",
     CustomersManage      "customers_manage"       [N N N N N Y] "Create, restrict and remove customers",
     ClusterView          "cluster_view"           [N N N N Y Y] "View the cluster",
+    EgressPlan           "egress_plan"            [N N N N N Y] "Announce and withdraw planned addresses",
 }
 
 impl Permission {

@@ -73,6 +73,11 @@ pub(super) fn to_json<T: Serialize>(value: &T) -> Value {
     serde_json::to_value(value).expect("maps in records have string keys")
 }
 
+/// Encodes a record that is written without a transaction.
+pub fn encode_new<T: Serialize>(value: &T) -> Vec<u8> {
+    to_json(value).to_string().into_bytes()
+}
+
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> ServiceResult<T> {
     serde_json::from_value(parse(bytes)?).map_err(|_| too_new())
 }

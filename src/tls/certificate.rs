@@ -50,7 +50,7 @@ pub fn date(unix_s: i64) -> String {
 }
 
 /// The state of a certificate, from good to bad.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Expiry {
     /// It needs no operator.

@@ -23,6 +23,8 @@ pub struct Caller {
     /// The address from which the request came; `None` on the operators' port.
     pub(super) client: Option<IpAddr>,
     credential: Credential,
+    /// True if this node could not confirm that its records are current.
+    pub(super) is_stale: bool,
 }
 
 impl Service {
@@ -61,7 +63,7 @@ impl Service {
 
     fn caller(self: &Arc<Self>, credential: Credential, client: Option<IpAddr>) -> ServiceResult<Caller> {
         let principal = Arc::new(self.read(|view| Principal::resolve(view, &credential))?);
-        Ok(Caller { service: self.clone(), principal, client, credential })
+        Ok(Caller { service: self.clone(), principal, client, credential, is_stale: false })
     }
 }
 

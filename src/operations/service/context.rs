@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use holdfast_cluster::ClusterReport;
 
 use super::login_limits::LoginLimits;
 use crate::clock;
@@ -36,6 +37,8 @@ pub struct Service {
     pub(super) operations: Arc<Operations>,
     pub(super) logins: LoginLimits,
     settings: Reloadable<ServiceSettings>,
+    /// The last poll of [`Service::watch_members`].
+    pub(super) last_report: Reloadable<Option<ClusterReport>>,
 }
 
 /// One attempt at a change. It is type-erased so that the commit loop is compiled once.
@@ -44,7 +47,12 @@ type Step<'s> = dyn FnMut(&mut Transaction<'_>) -> ServiceResult<()> + Send + 's
 impl Service {
     /// Creates the service.
     pub fn new(operations: Arc<Operations>, settings: ServiceSettings) -> Arc<Service> {
-        Arc::new(Service { operations, logins: LoginLimits::default(), settings: Reloadable::new(settings) })
+        Arc::new(Service {
+            operations,
+            logins: LoginLimits::default(),
+            settings: Reloadable::new(settings),
+            last_report: Reloadable::new(None),
+        })
     }
 
     /// Returns the settings.

@@ -20,11 +20,12 @@ impl Service {
         client: IpAddr,
     ) -> ServiceResult<Caller> {
         match self.session_caller(cookie, client).await {
-            Err(error @ ServiceError::Unavailable(_)) => self
-                .stale_session_caller(cookie, client)
-                .ok()
-                .filter(|it| it.principal.is_staff())
-                .ok_or(error),
+            Err(error @ ServiceError::Unavailable(_)) => {
+                let known = self.stale_session_caller(cookie, client).ok();
+                let mut caller = known.filter(|it| it.principal.is_staff()).ok_or(error)?;
+                caller.is_stale = true;
+                Ok(caller)
+            }
             result => result,
         }
     }

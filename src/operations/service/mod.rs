@@ -12,13 +12,14 @@
 //! | `domains`, `start`, `mailboxes` | claims and proofs; the five steps; lists of mailboxes |
 //! | `domain_dns` | lookups of a domain's TXT and MX records |
 //! | `relay`, `relay_check`, `test_mail` | a domain's route and its check; a real test mail |
-//! | `cluster`, `egress` | the cluster at a glance; the addresses from which mail leaves |
+//! | `cluster`, `cluster_health`, `egress` | the cluster at a glance; its verdict; our addresses |
 //! | `health` | readiness for load balancers; sessions without a quorum |
 
 pub mod account;
 pub mod activity;
 mod caller;
 pub mod cluster;
+pub mod cluster_health;
 mod context;
 pub mod customers;
 mod domain_dns;

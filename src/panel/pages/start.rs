@@ -3,6 +3,7 @@
 use super::domains::{DOMAIN, below, may, place};
 use crate::operations::service::domains::DomainUpdate;
 use crate::operations::service::start::DomainChecks;
+use crate::panel::flow;
 use crate::panel::prelude::*;
 use crate::service::dns_checks::{MX_PREFERENCE, StepCheck, StepState};
 use crate::service::{Permission, Version, Versioned};
@@ -19,6 +20,12 @@ pub(super) fn routes(routes: &mut Routes) {
 async fn start(cx: Context) -> PageResult {
     let (customer, name) = place(&cx);
     let Versioned { value: checks, version } = cx.caller()?.domain_checks(customer, name).await?;
+    let traffic = match checks.domain.has_relay {
+        true => Some(flow::domain_card(&cx.caller()?.domain_traffic(customer, name).await?)),
+        false => None,
+    };
+    // The figures come first once the setup is done.
+    let (above, below_steps) = if checks.done == 5 { (traffic, None) } else { (None, traffic) };
     let steps = vec![
         step("Prove that the domain is yours", &checks.proof, proof(&cx, &checks)),
         step("Tell us where to relay", &checks.relay, relay(&cx, &checks)),
@@ -28,7 +35,7 @@ async fn start(cx: Context) -> PageResult {
     ];
     let body = html! {
         @for warning in &checks.warnings { (ui::callout(Tone::Bad, html! { p { (warning) } })) }
-        (ui::steps(steps))
+        (above.unwrap_or_default()) (ui::steps(steps)) (below_steps.unwrap_or_default())
     };
     let name = &checks.domain.display_name;
     let screen = Screen::new("Start", body).lead(match checks.done {
