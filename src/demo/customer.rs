@@ -17,6 +17,9 @@ use crate::receive::tls::acceptor;
 /// More than the demonstration's nodes accept.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
+/// Begins the line for a mail with a link to the panel.
+pub(super) const MAILED_LINK: &str = "mail to ";
+
 /// Its certificate.
 #[derive(Args, Clone, Debug)]
 pub struct Options {
@@ -74,9 +77,22 @@ impl Inbox for PrintingInbox {
     }
 
     fn deliver(&self, mailboxes: &[String], message: &[u8]) {
+        if let Some(link) = panel_link(message) {
+            return println!("{MAILED_LINK}{link}");
+        }
         let (name, is_intact) = mail::check(RUN_ID, message).unwrap_or(("?", false));
         for mailbox in mailboxes {
             println!("{name}/{mailbox} {}", if is_intact { "intact" } else { "altered" });
         }
     }
+}
+
+/// Returns the recipient and the link of an invitation or a login mail.
+fn panel_link(message: &[u8]) -> Option<String> {
+    let (header, body) = std::str::from_utf8(message).ok()?.split_once("\r\n\r\n")?;
+    let to = header.lines().find_map(|line| line.strip_prefix("To: "))?;
+    // Joins the soft line breaks of quoted-printable.
+    let body = body.replace("=\r\n", "");
+    let link = body.split_whitespace().find(|word| word.starts_with("https://127.0.0.1:"))?;
+    Some(format!("{to}: {link}").replace(char::is_control, ""))
 }

@@ -8,14 +8,20 @@
 //! | `processes` | starting and killing the nodes and the customer's server |
 //! | `sender` | the SMTP clients |
 //! | `customer` | the destination's SMTP server |
+//! | `name_server` | the only name server that the nodes ask |
+//! | `tour`, `login_links`, `panel_client` | `--keep-running`: customers, one-click logins, their client |
 #![expect(
     clippy::disallowed_methods,
     reason = "the demonstration starts processes, binds free ports and reads files"
 )]
 
 pub mod customer;
+mod login_links;
+mod name_server;
+mod panel_client;
 mod processes;
 mod sender;
+mod tour;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -28,10 +34,13 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use crate::clock;
+use crate::drill::session::stop_signal;
 use crate::operations::drill::search::{BodySearch, canary};
 use crate::sync::lock;
+use name_server::NameServer;
 use processes::{Customer, Nodes};
 use sender::{SendOutcome, SentMessage};
+use tour::Tour;
 
 /// The arguments of `demo`.
 #[derive(Args, Clone, Debug)]
@@ -48,6 +57,9 @@ pub struct Options {
     /// Keep files and logs in this directory
     #[arg(long)]
     keep: Option<PathBuf>,
+    /// Afterwards add customers, print links that log you in to the panel, and run until Ctrl-C
+    #[arg(long)]
+    keep_running: bool,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -59,6 +71,8 @@ const CLIENTS_PER_NODE: usize = 4;
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(40);
 /// The erasure time of the demonstration's nodes.
 const ERASE_WITHIN: Duration = Duration::from_secs(5);
+/// Exit status if a signal comes before the result, as shells report Ctrl-C.
+const EXIT_INTERRUPTED: u8 = 130;
 
 fn say(json: bool, text: &str) {
     if !json {
@@ -75,7 +89,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         bail!("--messages must be at least 30, --rate at least 1, --size 200 to 10485760");
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    runtime.block_on(demonstrate(options))
+    runtime.block_on(Box::pin(demonstrate(options)))
 }
 
 async fn demonstrate(options: &Options) -> anyhow::Result<ExitCode> {
@@ -83,18 +97,56 @@ async fn demonstrate(options: &Options) -> anyhow::Result<ExitCode> {
     let temporary = std::env::temp_dir().join(format!("holdfast-demo-{}", std::process::id()));
     let dir = options.keep.clone().unwrap_or(temporary);
     std::fs::create_dir_all(&dir).with_context(|| format!("creating {}", dir.display()))?;
-    let began = clock::now();
+    let mut stop = Box::pin(stop_signal()?);
     say(quiet, &format!("starting three nodes and a customer's server in {}", dir.display()));
-    let mut nodes = Nodes::prepare(&dir, ERASE_WITHIN)?;
-    let mut customer = Customer::start(&dir).await?;
+    let mut nodes = Nodes::prepare(&dir)?;
+    let (customer, dns) = (Customer::start(&dir).await?, NameServer::start()?);
+    nodes.configure(ERASE_WITHIN, dns.address, customer.address.port())?;
+    let mut is_good = None;
+    let work = async {
+        is_good = Some(Box::pin(relay_and_judge(options, &mut nodes, &customer)).await?);
+        if options.keep_running && is_good == Some(true) {
+            let tour = Tour { nodes: &nodes, dns: &dns, server: &customer, json: options.json };
+            return Box::pin(tour.run()).await.context("setting up the panel");
+        }
+        say(quiet, "to click through the panel, run `holdfast demo --keep-running`");
+        Ok(())
+    };
+    let mut outcome = tokio::select! {
+        outcome = work => outcome,
+        () = &mut stop => Ok(()),
+    };
+    // Ctrl-C also reaches the child processes, whose end may be noticed first.
+    if outcome.is_err() && tokio::time::timeout(Duration::from_millis(200), stop).await.is_ok() {
+        outcome = Ok(());
+    }
+    nodes.stop().await;
+    customer.stop().await;
+    if options.keep.is_none() {
+        if outcome.is_ok() && is_good != Some(false) {
+            std::fs::remove_dir_all(&dir).with_context(|| format!("removing {}", dir.display()))?;
+        } else {
+            say(quiet, &format!("files and logs are kept in {}", dir.display()));
+        }
+    }
+    outcome.map(|()| ExitCode::from(is_good.map_or(EXIT_INTERRUPTED, |good| u8::from(!good))))
+}
+
+/// Starts the nodes, relays the mail and prints the result. Returns true if every property held.
+async fn relay_and_judge(options: &Options, nodes: &mut Nodes, customer: &Customer) -> anyhow::Result<bool> {
+    let (quiet, dir, began) = (options.json, nodes.dir.clone(), clock::now());
     for id in 1..=3 {
         nodes.start(id)?;
     }
     let leader = nodes.wait_for_leader(Duration::from_secs(20)).await?;
-    nodes.route("demo.example", &customer.address)?;
+    nodes.route("demo.example", &customer.address.to_string())?;
     say(quiet, &format!("  formed in {:.1} s; node {leader} leads", began.elapsed().as_secs_f64()));
+    if !quiet && !options.keep_running {
+        println!("  the panel, while this runs: https://{}", nodes.panel(1));
+        println!("  your link to log in: {}", nodes.invite_superuser()?);
+    }
 
-    let (history, victim, killed_at) = send_and_kill_leader(options, &mut nodes, &customer).await?;
+    let (history, victim, killed_at) = send_and_kill_leader(options, nodes, customer).await?;
     say(quiet, "draining");
     let accepted: BTreeSet<String> = history
         .iter()
@@ -115,22 +167,14 @@ async fn demonstrate(options: &Options) -> anyhow::Result<ExitCode> {
         tokio::time::sleep(Duration::from_millis(500)).await;
         readable = readable_bodies(&dir)?;
     }
-    let got = customer.stop().await?;
+    let got = customer.received();
     let result = summarize(&history, &accepted, &got, readable, victim, killed_at);
-    nodes.stop().await;
     let good = result["lost"] == 0 && result["bodies_readable_after_erasure"] == 0 && result["altered"] == 0;
     match options.json {
         true => println!("{result}"),
         false => print_table(&result, good, began.elapsed()),
     }
-    if options.keep.is_none() {
-        if good {
-            std::fs::remove_dir_all(&dir).with_context(|| format!("removing {}", dir.display()))?;
-        } else {
-            say(quiet, &format!("files and logs are kept in {}", dir.display()));
-        }
-    }
-    Ok(ExitCode::from(u8::from(!good)))
+    Ok(good)
 }
 
 /// Spreads the messages over the clients of all nodes, and starts the clients.

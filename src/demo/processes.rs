@@ -2,8 +2,10 @@
 #![expect(clippy::disallowed_methods, reason = "the demonstration starts processes and binds free ports")]
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -12,9 +14,14 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
-use super::customer::ReceivedCopy;
+use super::customer::{MAILED_LINK, ReceivedCopy};
 use crate::clock;
 use crate::sync::lock;
+
+/// The address of the first member of staff.
+pub(super) const SUPERUSER: &str = "oncall@demo.example";
+/// Node N serves the panel at the base port + this + N.
+const PANEL_PORTS: u16 = 30;
 
 fn this_program() -> anyhow::Result<PathBuf> {
     std::env::current_exe().context("finding this program")
@@ -22,37 +29,56 @@ fn this_program() -> anyhow::Result<PathBuf> {
 
 /// Three nodes.
 pub(super) struct Nodes {
-    dir: PathBuf,
+    pub(super) dir: PathBuf,
     base_port: u16,
     running: BTreeMap<u64, Child>,
 }
 
 impl Nodes {
     /// Writes the node files, on ports that are free.
-    pub(super) fn prepare(dir: &Path, erase_within: Duration) -> anyhow::Result<Nodes> {
+    pub(super) fn prepare(dir: &Path) -> anyhow::Result<Nodes> {
         let base_port = free_base_port()?;
         let init = std::process::Command::new(this_program()?)
-            .args(["init", &dir.display().to_string(), "--base-port", &base_port.to_string(), "--no-panel"])
+            .args(["init", &dir.display().to_string(), "--base-port", &base_port.to_string()])
+            .args(["--panel", &format!("127.0.0.1:{}", base_port + PANEL_PORTS + 1)])
             .stdout(Stdio::null())
             .status()?;
         if !init.success() {
             bail!("`holdfast init` failed");
         }
+        Ok(Nodes { dir: dir.into(), base_port, running: BTreeMap::new() })
+    }
+
+    /// Completes the node files, whose last section is `[panel]`.
+    ///
+    /// The own name server and the loopback source addresses keep all traffic on this machine.
+    pub(super) fn configure(
+        &self,
+        erase_within: Duration,
+        dns: SocketAddr,
+        relay_port: u16,
+    ) -> anyhow::Result<()> {
         for id in 1..=3 {
-            let file = dir.join(format!("node-{id}.toml"));
-            let mut text = std::fs::read_to_string(&file)?;
+            let mut text = std::fs::read_to_string(self.config(id))?;
             text += &format!(
-                "\n[queue]\nerase_within = \"{}s\"\n\n[delivery]\nretry_min = \"1s\"\nprobe_max = \"2s\"\n\n\
+                "private_networks = [\"127.0.0.1/32\"]\nextra_ports = [{relay_port}]\n\n\
+                 [dns]\nservers = [\"{dns}\"]\ndnssec = \"off\"\n\n[queue]\nerase_within = \"{}s\"\n\n\
+                 [delivery]\nretry_min = \"1s\"\nprobe_max = \"2s\"\n\
+                 bind = [\"127.0.0.1\", \"::1\"]\npublic_addresses = [\"192.0.2.1{id}\"]\n\n\
                  [storage]\nsegment_bytes = \"16MiB\"\nreserve_bytes = \"64MiB\"\naccept_copy_on_write = true\n\n\
                  [log]\noutput = \"node-{id}.maillog\"\n",
                 erase_within.as_secs()
             );
-            std::fs::write(&file, text)?;
+            std::fs::write(self.config(id), text)?;
         }
-        Ok(Nodes { dir: dir.into(), base_port, running: BTreeMap::new() })
+        Ok(())
     }
 
-    fn config(&self, id: u64) -> PathBuf {
+    pub(super) fn panel(&self, id: u64) -> String {
+        format!("127.0.0.1:{}", self.base_port + PANEL_PORTS + id as u16)
+    }
+
+    pub(super) fn config(&self, id: u64) -> PathBuf {
         self.dir.join(format!("node-{id}.toml"))
     }
 
@@ -124,6 +150,29 @@ impl Nodes {
         Ok(())
     }
 
+    /// Waits until every node serves.
+    pub(super) async fn wait_until_whole(&self, patience: Duration) -> anyhow::Result<()> {
+        let deadline = clock::after(patience);
+        let listens = |id| std::net::TcpStream::connect(self.panel(id)).is_ok();
+        while self.ask(&["status", "--check"])?.is_none() || !(1..=3).all(listens) {
+            if clock::now() > deadline {
+                bail!("a node is not healthy; see {}/node-*.stderr", self.dir.display());
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        Ok(())
+    }
+
+    /// Runs `panel invite`, and returns the link.
+    pub(super) fn invite(&self, arguments: &[&str]) -> anyhow::Result<String> {
+        let invited = self.ask(&[&["panel", "invite"], arguments].concat())?.unwrap_or_default();
+        invited["link"].as_str().map(String::from).context("`holdfast panel invite` failed")
+    }
+
+    pub(super) fn invite_superuser(&self) -> anyhow::Result<String> {
+        self.invite(&[SUPERUSER, "--superuser", "--us-person"])
+    }
+
     pub(super) fn queued(&self) -> anyhow::Result<u64> {
         let status = self.ask(&["status"])?;
         Ok(status.and_then(|s| s["queue"]["messages"].as_u64()).unwrap_or(u64::MAX))
@@ -139,11 +188,11 @@ impl Nodes {
     }
 }
 
-/// Ports that are free now, such that base + 1 to base + 23 are.
+/// Ports that are free now, such that base + 1 to base + 33 are.
 fn free_base_port() -> anyhow::Result<u16> {
     for _ in 0..200 {
         let base = 20_000 + (clock::random() % 400) as u16 * 100;
-        let ports = (1..=3).flat_map(|n| [n, n + 10, n + 20]);
+        let ports = (1..=3).flat_map(|n| [n, n + 10, n + 20, n + PANEL_PORTS]);
         if ports.map(|n| base + n).all(|port| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok()) {
             return Ok(base);
         }
@@ -153,7 +202,9 @@ fn free_base_port() -> anyhow::Result<u16> {
 
 /// The customer's server, a process of its own that tells each copy it takes.
 pub(super) struct Customer {
-    pub(super) address: String,
+    pub(super) address: SocketAddr,
+    /// True once the links in the panel's mails are of use to a visitor.
+    pub(super) shows_links: Arc<AtomicBool>,
     child: Child,
     got: Arc<Mutex<BTreeMap<String, ReceivedCopy>>>,
     reader: tokio::task::JoinHandle<()>,
@@ -174,12 +225,17 @@ impl Customer {
             .spawn()?;
         let stdout = child.stdout.take().context("the customer has no output")?;
         let mut lines = BufReader::new(stdout).lines();
-        let address = lines.next_line().await?.context("the customer's server did not start")?;
+        let address = lines.next_line().await?.context("the customer's server did not start")?.parse()?;
         let got: Arc<Mutex<BTreeMap<String, ReceivedCopy>>> = Arc::default();
-        let into = got.clone();
+        let shows_links = Arc::new(AtomicBool::new(false));
+        let (into, is_shown) = (got.clone(), shows_links.clone());
         let reader = tokio::spawn(async move {
             while let Ok(Some(line)) = lines.next_line().await {
-                if let Some((copy, intact)) = line.split_once(' ') {
+                if line.starts_with(MAILED_LINK) {
+                    if is_shown.load(Ordering::Relaxed) {
+                        eprintln!("{line}");
+                    }
+                } else if let Some((copy, intact)) = line.split_once(' ') {
                     let mut got = lock(&into);
                     let entry = got.entry(copy.into()).or_insert(ReceivedCopy { times: 0, intact: true });
                     entry.times += 1;
@@ -187,7 +243,7 @@ impl Customer {
                 }
             }
         });
-        Ok(Customer { address, child, got, reader })
+        Ok(Customer { address, shows_links, child, got, reader })
     }
 
     pub(super) fn count(&self) -> usize {
@@ -198,11 +254,12 @@ impl Customer {
         lock(&self.got).contains_key(copy)
     }
 
-    /// Ends the server and tells what it took.
-    pub(super) async fn stop(&mut self) -> anyhow::Result<BTreeMap<String, ReceivedCopy>> {
-        self.child.start_kill()?;
-        self.child.wait().await?;
-        (&mut self.reader).await?;
-        Ok(std::mem::take(&mut *lock(&self.got)))
+    pub(super) fn received(&self) -> BTreeMap<String, ReceivedCopy> {
+        lock(&self.got).clone()
+    }
+
+    pub(super) async fn stop(mut self) {
+        drop(self.child.kill().await);
+        drop(self.reader.await);
     }
 }

@@ -253,7 +253,7 @@ pub(super) async fn wait_until(limit: Duration, condition: &dyn Fn() -> bool) ->
 }
 
 /// Catches Ctrl-C and SIGTERM from now on. The future ends at the first of them.
-pub(super) fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
+pub(crate) fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     Ok(async move {
         tokio::select! { _ = interrupt.recv() => {}, _ = terminate.recv() => {} }

@@ -4,6 +4,7 @@ mod account;
 mod activity;
 mod cluster;
 mod customers;
+mod demo;
 mod domains;
 mod egress;
 mod every_route;

@@ -1,0 +1,101 @@
+//! `holdfast demo --keep-running`, as a visitor uses it.
+
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Stdio};
+
+use jepsen_style_tests::machines::network;
+use jepsen_style_tests::panel::PATIENCE;
+use jepsen_style_tests::run::nodes::binary;
+use jepsen_style_tests::tools::{program, wait_for};
+use serde_json::Value;
+
+/// The demonstration, in a process group of its own.
+struct Demo(Child);
+
+impl Demo {
+    /// Signals the whole group, as a terminal does. Returns false if no process is left in it.
+    fn signal(&self, signal: &str) -> bool {
+        let kill = Command::new("kill")
+            .args([signal, "--", &format!("-{}", self.0.id())])
+            .stderr(Stdio::null())
+            .status();
+        kill.unwrap().success()
+    }
+}
+
+impl Drop for Demo {
+    fn drop(&mut self) {
+        if matches!(self.0.try_wait(), Ok(None)) {
+            self.signal("-KILL");
+            drop(self.0.wait());
+        }
+    }
+}
+
+#[test]
+fn the_demo_leaves_a_panel_to_click_through_until_ctrl_c() {
+    if program("curl").is_none() || !network::is_own() {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let (log, jar) = (dir.path().join("output"), dir.path().join("cookies"));
+    let (file, mut command) = (std::fs::File::create(&log).unwrap(), Command::new(binary()));
+    command.args(["demo", "--messages", "30", "--keep-running", "--json"]).env("TMPDIR", dir.path());
+    let mut demo =
+        Demo(command.stdout(file.try_clone().unwrap()).stderr(file).process_group(0).spawn().unwrap());
+    let printed = || std::fs::read_to_string(&log).unwrap();
+    let mut tour = Value::Null;
+    wait_for("the links", 3 * PATIENCE, || {
+        assert!(demo.0.try_wait().unwrap().is_none(), "{}", printed());
+        tour = serde_json::from_str(printed().lines().nth(1).unwrap_or_default()).unwrap_or_default();
+        tour.is_object()
+    });
+    let text = |pointer: &str| tour.pointer(pointer).unwrap().as_str().unwrap();
+    let (panel, files) = (text("/panels/1"), std::path::Path::new(text("/config")).parent().unwrap());
+    // Verifies the certificates that `init` wrote.
+    let curl = |arguments: &[&str]| {
+        let mut curl = Command::new("curl");
+        curl.args(["-q", "-sSL", "--noproxy", "*", "-H", &format!("Origin: {panel}"), "--cacert"]);
+        let output = curl
+            .arg(files.join("pki/ca.crt"))
+            .arg("-b")
+            .arg(&jar)
+            .arg("-c")
+            .arg(&jar)
+            .args(arguments)
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let open = |path: &str| curl(&[&format!("{panel}{path}")]);
+    let post = |page: &str, path: &str, fields: &str| {
+        let page = open(page);
+        let token = page.split("name=\"form_token\" value=\"").nth(1).unwrap().split('"').next().unwrap();
+        curl(&["-d", &format!("form_token={token}{fields}"), &format!("{panel}{path}")]);
+    };
+
+    assert!(
+        curl(&[&format!("{}x", text("/accounts/superuser/link"))]).contains("links that the demo printed")
+    );
+    for (role, sees_restricted) in [("superuser", true), ("support", false)] {
+        curl(&[text(&format!("/accounts/{role}/link"))]);
+        let customers = open("/customers");
+        assert!(customers.contains("Example Clinic"), "{customers}");
+        assert_eq!(customers.contains("Example Aerospace"), sees_restricted);
+    }
+    wait_for("the trickle in the plot", PATIENCE, || open("/cluster").contains("bar series-1"));
+    for _ in ["first visit", "after a logout"] {
+        let start = curl(&[text("/accounts/customer/link")]);
+        assert!(start.contains("4 of 5 steps done for clinic.example"), "{start}");
+        post("/account", "/logout", "");
+        assert!(!open("/").contains("Example Clinic"));
+    }
+    post("/login/link", "/login/link", "&address=office@clinic.example");
+    wait_for("the mailed link", PATIENCE, || printed().contains("mail to <office@clinic.example>: https://"));
+
+    assert!(demo.signal("-INT"));
+    wait_for("the demo's end", PATIENCE, || demo.0.try_wait().unwrap().is_some());
+    assert!(demo.0.wait().unwrap().success(), "{}", printed());
+    assert!(!demo.signal("-0") && !files.exists());
+}

@@ -1,0 +1,70 @@
+//! The demonstration's name server. It forwards nothing, so the nodes ask nobody outside.
+//!
+//! Every name has the address 127.0.0.1 and the nodes as MX, so a visitor can set up any domain.
+#![expect(clippy::disallowed_methods, reason = "a server of its own, on a free port")]
+
+use std::collections::BTreeSet;
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::sync::{Arc, Mutex};
+
+use hickory_resolver::proto::op::Message;
+use hickory_resolver::proto::rr::rdata::{A, MX, TXT};
+use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
+
+use crate::sync::lock;
+
+/// TXT records as names, without the final dot, and texts.
+pub(super) type TxtRecords = BTreeSet<(String, String)>;
+
+/// A name server on loopback, which runs until the process ends.
+pub(super) struct NameServer {
+    pub(super) address: SocketAddr,
+    texts: Arc<Mutex<TxtRecords>>,
+}
+
+impl NameServer {
+    pub(super) fn start() -> std::io::Result<NameServer> {
+        let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let server = NameServer { address: socket.local_addr()?, texts: Arc::default() };
+        let texts = server.texts.clone();
+        std::thread::spawn(move || {
+            let mut query = [0; 1500];
+            while let Ok((length, client)) = socket.recv_from(&mut query) {
+                if let Some(response) = respond(&query[..length], &lock(&texts)) {
+                    drop(socket.send_to(&response, client));
+                }
+            }
+        });
+        Ok(server)
+    }
+
+    /// Replaces all TXT records.
+    pub(super) fn publish(&self, texts: TxtRecords) {
+        *lock(&self.texts) = texts;
+    }
+}
+
+fn respond(query: &[u8], texts: &TxtRecords) -> Option<Vec<u8>> {
+    let query = Message::from_vec(query).ok()?;
+    let question = query.queries.first()?;
+    let name = question.name().to_ascii().to_ascii_lowercase();
+    let mut response = Message::response(query.metadata.id, query.metadata.op_code);
+    response.metadata.recursion_available = true;
+    response.add_query(question.clone());
+    let found = records(name.trim_end_matches('.'), question.query_type(), texts);
+    response.add_answers(found.into_iter().map(|data| Record::from_rdata(question.name().clone(), 1, data)));
+    response.to_vec().ok()
+}
+
+fn records(name: &str, kind: RecordType, texts: &TxtRecords) -> Vec<RData> {
+    let node = |id| Name::from_ascii(format!("node-{id}.holdfast.test.")).ok();
+    match kind {
+        RecordType::A => vec![RData::A(A(Ipv4Addr::LOCALHOST))],
+        RecordType::MX => (1..=3).filter_map(node).map(|host| RData::MX(MX::new(10, host))).collect(),
+        RecordType::TXT => {
+            let own = texts.iter().filter(|(owner, _)| owner == name);
+            own.map(|(_, text)| RData::TXT(TXT::new(vec![text.clone()]))).collect()
+        }
+        _ => Vec::new(),
+    }
+}

@@ -1,0 +1,168 @@
+//! `demo --keep-running`: customers, accounts and a trickle of mail for a visitor of the panel.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use anyhow::Context;
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+
+use super::login_links::{self, Account, new_secret};
+use super::name_server::{NameServer, TxtRecords};
+use super::panel_client::{PanelClient, text_of};
+use super::processes::{Customer, Nodes, SUPERUSER};
+use super::sender::RUN_ID;
+use crate::drill::mail::compose;
+use crate::drill::smtp_client::Connection;
+use crate::queue::tables::routes::TlsMin;
+use crate::receive::tls::acceptor;
+
+/// Name, domain and restriction of each customer.
+const CUSTOMERS: [(&str, &str, bool); 2] =
+    [("Example Clinic", "clinic.example", false), ("Example Aerospace", "aerospace.example", true)];
+const MAILBOXES: [&str; 5] = ["admin", "billing", "office", "reception", "records"];
+const SUPPORT: &str = "support@demo.example";
+const TRICKLE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The running demonstration.
+pub(super) struct Tour<'a> {
+    pub(super) nodes: &'a Nodes,
+    pub(super) dns: &'a NameServer,
+    /// The mail server of all customers.
+    pub(super) server: &'a Customer,
+    pub(super) json: bool,
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+impl Tour<'_> {
+    /// Sets everything up and prints the links. Ends only with an error.
+    pub(super) async fn run(&self) -> anyhow::Result<()> {
+        self.nodes.wait_until_whole(Duration::from_secs(60)).await?;
+        // Invitations to any address end at the demonstration's server.
+        self.nodes.route("*", &self.server.address.to_string())?;
+        let panel = self.nodes.panel(1);
+        let mut superuser = Account::accept(&panel, SUPERUSER, &self.nodes.invite_superuser()?).await?;
+        let support = Account::accept(&panel, SUPPORT, &self.nodes.invite(&[SUPPORT, "--support"])?).await?;
+        let form = superuser.client.get("/staff/keys/new").await?.into_body();
+        let page = superuser.client.submit(&form, &[("access", "all"), ("name", "Demo")]).await?;
+        let mut api = PanelClient { api_key: text_of(&page, "api-key")?, ..PanelClient::new(&panel) };
+        let clinic = Box::pin(self.add_customer(&mut api, CUSTOMERS[0])).await?;
+        Box::pin(self.add_customer(&mut api, CUSTOMERS[1])).await?;
+        let customer = Account::accept(&panel, text(&clinic["administrator"]), text(&clinic["link"])).await?;
+        let accounts = self
+            .serve_links([("superuser", superuser), ("support", support), ("customer", customer)])
+            .await?;
+        self.server.shows_links.store(true, Ordering::Relaxed);
+        self.print(&accounts, &api.api_key);
+        for round in 0.. {
+            // The visitor may have removed the mailbox or revoked the key.
+            drop(self.send_mail(round).await);
+            drop(self.publish_proofs(&mut api).await);
+            tokio::time::sleep(TRICKLE_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Creates a customer with a proven domain, a relay and mailboxes.
+    async fn add_customer(
+        &self,
+        api: &mut PanelClient,
+        customer: (&str, &str, bool),
+    ) -> anyhow::Result<Value> {
+        let (name, domain, restricted) = customer;
+        let new = json!({ "name": name, "domain": domain, "administrator": format!("admin@{domain}"), "restricted": restricted });
+        let created = api.api("POST", "/customers", new).await?;
+        let path = format!("/customers/{}/domains/{domain}", text(&created["id"]));
+        self.publish_proofs(api).await?;
+        for (method, part, body) in [
+            ("POST", "/proof", Value::Null),
+            ("PUT", "/route", json!({ "hosts": [format!("mail.{domain}:{}", self.server.address.port())] })),
+            ("POST", "/route/check", Value::Null),
+            ("PUT", "/mailboxes", json!({ "addresses": MAILBOXES })),
+            ("PATCH", "", json!({ "mailbox_login": true })),
+        ] {
+            api.api(method, &format!("{path}{part}"), body).await?;
+        }
+        Ok(created)
+    }
+
+    /// Publishes the TXT record of each claimed domain, as its owner would.
+    async fn publish_proofs(&self, api: &mut PanelClient) -> anyhow::Result<()> {
+        let mut texts = TxtRecords::new();
+        for customer in
+            api.api("GET", "/customers", Value::Null).await?["items"].as_array().into_iter().flatten()
+        {
+            let domains =
+                api.api("GET", &format!("/customers/{}/domains", text(&customer["id"])), Value::Null).await?;
+            let records =
+                domains["items"].as_array().into_iter().flatten().map(|domain| &domain["proof_record"]);
+            texts.extend(
+                records.map(|record| (text(&record["name"]).to_string(), text(&record["value"]).to_string())),
+            );
+        }
+        self.dns.publish(texts);
+        Ok(())
+    }
+
+    async fn send_mail(&self, round: usize) -> std::io::Result<()> {
+        let (_, domain, _) = CUSTOMERS[usize::from(round % 4 == 3)];
+        let to = [format!("{}@{domain}", MAILBOXES[round % MAILBOXES.len()])];
+        let mut connection = Connection::open(&self.nodes.smtp(1 + round as u64 % 3), true).await?;
+        connection.send("sender@client.demo.example", &to, &compose(RUN_ID, "trickles", 2000)).await.map(drop)
+    }
+
+    /// Starts the server of the links, and describes each account.
+    async fn serve_links(&self, accounts: [(&str, Account); 3]) -> anyhow::Result<Value> {
+        let [cert, key] = ["pki/node-1.crt", "pki/node-1.key"].map(|file| self.nodes.dir.join(file));
+        let tls =
+            acceptor(&[(&cert, &key)], false, TlsMin::default())?.context("node 1 has no certificate")?;
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let (mut links, mut described) = (Vec::new(), json!({}));
+        for (role, account) in accounts {
+            let path = format!("/{role}/{}", new_secret()?);
+            described[role] = json!({
+                "link": format!("https://{}{path}", listener.local_addr()?), "address": account.address,
+                "password": account.password, "totp_key": account.totp.base32(),
+            });
+            links.push((path, tokio::sync::Mutex::new(account)));
+        }
+        tokio::spawn(login_links::serve(listener, tls, Arc::new(links)));
+        Ok(described)
+    }
+
+    fn print(&self, accounts: &Value, api_key: &str) {
+        let panels = [1, 2, 3].map(|id| format!("https://{}", self.nodes.panel(id)));
+        let (smtp, config) = (self.nodes.smtp(1), self.nodes.config(1).display().to_string());
+        let relay = format!("mail.example:{}", self.server.address.port());
+        if self.json {
+            let all = json!({
+                "panels": panels, "accounts": accounts, "api_key": api_key, "smtp": smtp, "relay": relay, "config": config,
+            });
+            return println!("{all}");
+        }
+        println!("\nThe cluster keeps running, with two customers and a trickle of mail.");
+        println!(
+            "Each link logs you in. Accept your browser's warning: the certificate is the demo's own.\n"
+        );
+        let roles = [
+            ("superuser", "sees everything"),
+            ("support", "does not see the restricted customer"),
+            ("customer", "administrator of Example Clinic"),
+        ];
+        for (role, about) in roles {
+            let [link, address, password, key] =
+                ["link", "address", "password", "totp_key"].map(|it| text(&accounts[role][it]));
+            println!("  {role} ({about})\n    {link}\n    {address}, password {password}, TOTP key {key}\n");
+        }
+        println!("  panel     {}", panels.join("  "));
+        println!("  API key   {api_key}\n  SMTP      {smtp}\n  commands  export HOLDFAST_CONFIG={config}\n");
+        println!("For a domain that you add, the demo publishes the DNS records. Relay it to {relay}.");
+        println!(
+            "No mail leaves this machine; links in the panel's mails appear here. Ctrl-C stops everything."
+        );
+    }
+}
