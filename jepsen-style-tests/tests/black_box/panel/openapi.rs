@@ -1,1 +1,53 @@
-//! Tests of the API against its description.
+//! The API against its own description.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+use jepsen_style_tests::machines::network;
+use jepsen_style_tests::panel::Panel;
+use jepsen_style_tests::tools::unpacked;
+use serde_json::json;
+
+#[test]
+fn the_description_and_the_reference_list_exactly_the_routes() {
+    let panel = Panel::start();
+    let open = |path| panel.browser().open(path).assert_ok();
+    let (description, reference) = (open("/api/v1/openapi.json").json(), open("/api").text());
+    let (mut described, mut ids) =
+        (BTreeSet::from(["GET /api/v1/openapi.json".to_string()]), BTreeSet::new());
+    for (path, item) in description["paths"].as_object().unwrap() {
+        for (method, operation) in item.as_object().unwrap() {
+            let (method, summary) = (method.to_uppercase(), operation["summary"].as_str().unwrap());
+            assert!(reference.contains(&format!("{method} {summary} {path}")), "/api lacks {method} {path}");
+            assert!(ids.insert(operation["operationId"].as_str().unwrap()), "{summary} is there twice");
+            described.insert(format!("{method} {path}"));
+        }
+    }
+    let routes = open("/routes.txt").body;
+    assert_eq!(described, routes.lines().filter(|line| line.contains(" /api/")).map(String::from).collect());
+}
+
+#[test]
+fn schemathesis_gets_no_answer_that_the_description_lacks() {
+    let Some(python) = unpacked("schemathesis", "HOLDFAST_PYTHON", "python/bin/python") else { return };
+    if !network::is_own() {
+        return;
+    }
+    let panel = Panel::start();
+    let customers = ["examples.example", "generated.example"].map(|domain| {
+        let tenant = panel.customer("Acme", domain);
+        panel.administrator(&tenant);
+        json!({ "customer": tenant.id, "domain": domain })
+    });
+    let setup = json!({
+        "url": format!("https://{}", panel.endpoint.address(panel.nodes.wait_leader())),
+        "key": panel.api().key,
+        "relay_port": panel.server_port(),
+        "customers": customers,
+    });
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/api/conformance.py");
+    let status =
+        Command::new(python).args(["-B", script, &setup.to_string()]).current_dir(panel.nodes.dir()).status();
+    assert!(status.unwrap().success(), "see the output above");
+    assert!(!panel.logs().contains("panicked"), "{}", panel.logs());
+}
