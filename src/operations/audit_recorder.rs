@@ -255,6 +255,10 @@ pub(crate) fn unix_ms() -> u64 {
 
 /// Replaces the local part of each address with `*`, because records outlive the mail.
 fn without_local_parts(action: &str) -> String {
+    // This address comes from no message, and the record must say who was given access.
+    if action.starts_with("panel invite ") {
+        return action.into();
+    }
     let mask = |word: &str| word.rsplit_once('@').map_or(word.into(), |(_, domain)| format!("*@{domain}"));
     action.split(' ').map(mask).collect::<Vec<String>>().join(" ")
 }

@@ -40,11 +40,21 @@ pub enum ServiceError {
     #[error("{0}")]
     Refused(String),
     /// The caller must wait this many seconds.
-    #[error("Too many attempts. Try again in {0} seconds.")]
+    #[error("Too many attempts. Try again in {}.", wait(*.0))]
     TooMany(u64),
     /// The cluster cannot answer now.
     #[error("{0}")]
     Unavailable(String),
+}
+
+/// Words a wait, rounded up.
+fn wait(seconds: u64) -> String {
+    match seconds {
+        0..=1 => "a second".into(),
+        2..=90 => format!("{seconds} seconds"),
+        91..=5400 => format!("{} minutes", seconds.div_ceil(60)),
+        _ => format!("{} hours", seconds.div_ceil(3600)),
+    }
 }
 
 fn join(errors: &[FieldError]) -> String {

@@ -63,7 +63,7 @@ pub fn check_domains(view: &View<'_>, realm: &Realm, typed: &[String]) -> Servic
 }
 
 /// Refuses if the realm cannot do without `person`. An invited person replaces no active one.
-pub fn require_replacement(view: &View<'_>, person: &Person) -> ServiceResult<()> {
+fn require_replacement(view: &View<'_>, person: &Person) -> ServiceResult<()> {
     if !matches!(person.role, Role::CustomerAdmin | Role::Superuser) {
         return Ok(());
     }
@@ -105,7 +105,12 @@ pub fn end_keys(tx: &mut Transaction<'_>, person: &mut Person) -> ServiceResult<
 }
 
 /// Ends password, second factor, sessions and keys, and invites the person again.
-pub fn reset(tx: &mut Transaction<'_>, mut person: Person) -> ServiceResult<Invited> {
+///
+/// Only somebody outside the realm resets its last administrator, who has no other way back in.
+pub fn reset(tx: &mut Transaction<'_>, mut person: Person, by_outsider: bool) -> ServiceResult<Invited> {
+    if person.is_active() && !by_outsider {
+        require_replacement(tx, &person)?;
+    }
     session::end_all(tx, &person.subject(), None);
     end_keys(tx, &mut person)?;
     invitation::renew(tx, Person { password_hash: None, totp_secret: None, totp_step: 0, ..person })

@@ -28,7 +28,8 @@ impl TotpKey {
             true => char::from(byte).to_string(),
             false => format!("%{byte:02X}"),
         };
-        let account: String = account.bytes().map(encode).collect();
+        // Apps split the label at a colon, even an encoded one.
+        let account: String = account.replace(':', " ").bytes().map(encode).collect();
         format!("otpauth://totp/Holdfast:{account}?secret={}&issuer=Holdfast", self.base32())
     }
 

@@ -190,7 +190,7 @@ impl Caller {
                 Some(reference) => {
                     let mut person = tx.get(&reference.key())?.ok_or(ServiceError::NotFound)?;
                     roster::assign(tx, &mut person, role, domains)?;
-                    ("Reset and invited", roster::reset(tx, Person { us_person, ..person })?)
+                    ("Reset and invited", roster::reset(tx, Person { us_person, ..person }, true)?)
                 }
                 None => {
                     let invitee =
@@ -251,15 +251,12 @@ impl Caller {
     ) -> ServiceResult<IssuedInvitation> {
         self.change(|tx| {
             let person = self.person_to_change(tx, customer, id)?;
-            // Staff may reset a customer's last administrator, who has no other way back in.
-            if person.is_active() && person.realm == self.principal.realm {
-                roster::require_replacement(tx, &person)?;
-            }
+            let by_outsider = person.realm != self.principal.realm;
             if person.us_person {
                 self.spend_own_code(tx, code)?;
             }
             let verb = if person.is_active() { "Reset the account of" } else { "Sent a new invitation to" };
-            let (event, invited) = (event(&person, verb, ""), roster::reset(tx, person)?);
+            let (event, invited) = (event(&person, verb, ""), roster::reset(tx, person, by_outsider)?);
             Ok((self.mail_invitation(tx, invited)?, event))
         })
         .await

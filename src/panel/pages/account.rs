@@ -1,19 +1,31 @@
-//! Pages for one's own account and sessions, and a mailbox user's home page.
+//! The home page of each role, and pages for one's own account, sessions and mailbox.
 
+use super::activity;
 use super::login::{new_password, new_password_fields};
 use crate::operations::service::account::SessionInfo;
 use crate::operations::service::activity::ActivityQuery;
 use crate::panel::prelude::*;
-use crate::service::activity::Activity;
 use crate::service::{PageRequest, Role};
 
 const RECENT_ACTS: usize = 10;
 
 pub(super) fn routes(routes: &mut Routes) {
+    routes.page("/", home);
     routes.page("/account", account);
     routes.form("/account/password", change_password);
     routes.form("/account/sessions/end", end_sessions);
     routes.page("/mailbox", mailbox);
+}
+
+async fn home(cx: Context) -> PageResult {
+    let me = cx.caller()?.principal();
+    let path = match (me.role, me.realm.customer()) {
+        (Role::MailboxUser, _) => "/mailbox".into(),
+        (Role::QuarantineManager, _) => "/account".into(),
+        (_, Some(customer)) => format!("/customers/{customer}"),
+        (_, None) => "/cluster".into(),
+    };
+    Reply::redirect(path).ok()
 }
 
 async fn account(cx: Context) -> PageResult {
@@ -64,12 +76,7 @@ fn sessions(cx: &Context) -> Result<Markup, Failure> {
 fn recent_activity(cx: &Context) -> Result<Markup, Failure> {
     let recent =
         cx.caller()?.own_activity(&ActivityQuery { limit: Some(RECENT_ACTS), ..ActivityQuery::default() })?;
-    let row =
-        |entry: &Activity| vec![ui::time(entry.at.0), html! { (entry.actor.name) }, html! { (entry.text) }];
-    Ok(ui::card(
-        "Recent activity",
-        ui::table("Recent activity", &["When", "Who", "What"], recent.items.iter().map(row).collect()),
-    ))
+    Ok(ui::card("Recent activity", activity::table(&recent.items)))
 }
 
 async fn change_password(cx: Context) -> PageResult {

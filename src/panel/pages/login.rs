@@ -108,7 +108,10 @@ async fn invitation(cx: Context) -> PageResult {
     let invitation = cx.service().invitation(cx.param("token")).await.map_err(dead_invitation)?;
     // A rejected form keeps its key, which the app has already scanned.
     let key = TotpKey::parse(cx.field("key")).unwrap_or(invitation.key);
-    let (form, uri) = (cx.form(cx.path()), key.uri(&invitation.address));
+    // Some apps overwrite an entry of the same name, and an address may have several accounts.
+    let account =
+        format!("{} ({:.40})", invitation.address, invitation.customer_name.as_deref().unwrap_or("staff"));
+    let (form, uri) = (cx.form(cx.path()), key.uri(&account));
     let second_factor = html! {
         p { "Scan this with an authenticator app. You will need a code from it each time you log in." }
         (qr_code(&uri))
