@@ -51,6 +51,7 @@ admin | "cluster_add","id":1,"address":"127.0.0.1:1","admin":"127.0.0.1:2","powe
 admin | "cluster_update","id":9,"power":"X","force":false | cluster update 9 --power X
 admin | "cluster_remove","id":9,"force":true | cluster remove 9 --force
 admin | "cluster_transfer","to":9 | cluster transfer --to 9
+admin | "panel_invite","address":"oncall@a.example","superuser":true,"us_person":true | panel invite oncall@a.example --superuser --us-person
 admin | "audit","action":"revoke","name":"former","unix_ms":0 | pki revoke former
 admin | "pki","action":"new_key" | pki renew --new-keys
 admin | "pki","action":"install","port":"admin","certificate":PEM,"successors":[] | pki renew: install admin ...
