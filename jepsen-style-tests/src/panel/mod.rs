@@ -14,6 +14,7 @@
 //! ```
 
 mod api;
+mod archived;
 mod browser;
 mod chromium;
 mod cluster;

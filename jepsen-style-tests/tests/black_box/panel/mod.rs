@@ -15,6 +15,7 @@ mod login;
 mod mailboxes;
 mod openapi;
 mod people;
+mod records;
 mod relay;
 mod restricted;
 mod start;

@@ -1,0 +1,36 @@
+//! The panel on the nodes of [`crate::kept`], whose ports are fixed.
+
+use std::net::SocketAddr;
+use std::sync::OnceLock;
+
+use super::cluster::{PEOPLE, Panel};
+use super::http::{Endpoint, ORIGIN};
+use crate::peers::zone_server::ZoneServer;
+use crate::run::customer::Customer;
+use crate::run::nodes::Nodes;
+
+const SERVER_PORT: u16 = 2602;
+
+impl Panel {
+    /// Adds `[panel]` to the files of stopped nodes and starts them, with the mail server down.
+    pub fn start_archived(mut nodes: Nodes, dns: ZoneServer) -> Panel {
+        let server = Customer::start_at(&format!("127.0.0.1:{SERVER_PORT}"));
+        server.set_down(true);
+        dns.set("relay.example", "A", &["127.0.0.1"]);
+        let endpoint =
+            Endpoint::new((2611..=2613).map(|port| SocketAddr::from(([127, 0, 0, 1], port))).collect());
+        for id in 1..=3 {
+            let text = format!(
+                "{}\n[panel]\nlisten = \"{}\"\nurl = \"{ORIGIN}\"\nsender = \"panel@{PEOPLE}\"\n\
+                 private_networks = [\"127.0.0.1/32\"]\nextra_ports = [{SERVER_PORT}]\n",
+                std::fs::read_to_string(nodes.config(id)).expect("a node file"),
+                endpoint.address(id),
+            );
+            std::fs::write(nodes.config(id), text).expect("a scratch file");
+            nodes.start(id);
+        }
+        nodes.wait_accepting();
+        nodes.wait_level(10);
+        Panel { nodes, dns, server, endpoint, superuser: OnceLock::new(), api: OnceLock::new() }
+    }
+}
