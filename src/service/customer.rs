@@ -58,8 +58,13 @@ impl Customer {
     }
 
     fn index_key(&self, with_restricted: bool) -> Key<CustomerId> {
-        let name: String = self.name.to_lowercase().chars().take(SORT_CHARS).collect();
-        Self::index(with_restricted).key(&format!("{name}  {}", self.id))
+        Self::index(with_restricted).key(&format!("{}{}", sort_name(&self.name), self.id))
+    }
+
+    /// Returns the customers of one index whose names sort as `name` does.
+    pub fn namesakes(view: &View<'_>, name: &str, with_restricted: bool) -> Vec<CustomerId> {
+        let start = Self::index(with_restricted).key(&sort_name(name));
+        view.scan(start.as_str(), None).filter_map(|(id, _)| CustomerId::parse(id)).collect()
     }
 
     /// Writes the customer and its index entries.
@@ -90,4 +95,9 @@ impl Customer {
     pub fn admits_support(&self, now: Timestamp) -> bool {
         self.support_access_until.is_some_and(|until| now < until)
     }
+}
+
+/// Returns the start of an index entry. Two blanks put "Bay" before "Bay Clinic".
+fn sort_name(name: &str) -> String {
+    name.to_lowercase().chars().take(SORT_CHARS).chain([' ', ' ']).collect()
 }

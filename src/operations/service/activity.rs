@@ -105,14 +105,19 @@ impl Caller {
         let (me, request) = (&*self.principal, query.page());
         let excerpt =
             self.read(|view| Excerpt::read(view, &scope.realm, me.us_person, query.kind, &request))?;
-        excerpt.page(limit, &|entry| {
+        let page = excerpt.page(limit, &|entry| {
             let in_domains =
                 me.domains.is_none() || entry.domain.as_ref().is_some_and(|name| me.covers(name));
             let texts =
                 [Some(&entry.actor.name), Some(&entry.text), entry.domain.as_ref(), entry.subject.as_ref()];
             (entry.concerns(&me.actor) || (!scope.only_own && in_domains))
                 && texts.into_iter().flatten().any(|text| request.matches(text))
-        })
+        })?;
+        // Customers learn which member of staff acted, but not from where.
+        Ok(page.map(|entry| Activity {
+            client: entry.client.filter(|_| me.is_staff() || !entry.actor.is_staff),
+            ..entry
+        }))
     }
 }
 

@@ -163,6 +163,7 @@ impl Caller {
             };
             customer.save(tx)?;
             let domain = domain::claim(tx, &customer.id, "domain", &new.domain)?.name;
+            self.refuse_repeat(tx, &customer, &domain)?;
             let invitee = Invitee {
                 realm: Realm::Customer(customer.id.clone()),
                 address: new.administrator.clone(),
@@ -185,6 +186,21 @@ impl Caller {
             Ok((created, Event::customer(&customer.id, text)))
         })
         .await
+    }
+
+    /// Keeps a reload or a retry from creating a twin of a customer that the caller sees.
+    fn refuse_repeat(&self, tx: &mut Transaction<'_>, new: &Customer, domain: &str) -> ServiceResult<()> {
+        tx.guard(&Customer::index(new.restricted));
+        for id in Customer::namesakes(tx, &new.name, self.principal.us_person) {
+            if tx.get(&Domain::key(&id, domain))?.is_some() {
+                return Err(ServiceError::Refused(format!(
+                    "The customer \"{}\" with {domain} already exists. A new invitation can be sent from its \
+                     list of people.",
+                    new.name
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Returns a customer's settings.

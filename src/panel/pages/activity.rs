@@ -40,7 +40,7 @@ async fn list(cx: Context) -> PageResult {
     let (PageRequest { after, limit, q }, kind) = (cx.page_request(), chosen_kind(&cx));
     let page = cx.caller()?.activity(customer(&cx), &ActivityQuery { after, limit, q, kind }).await?;
     let body = html! {
-        (cx.search("Person, domain or text"))
+        (cx.search("Who or what"))
         nav.actions aria-label="Kind of activity" { @for (other, label) in KINDS {
             a.button.primary[other == kind] href=(link(&cx, "", other))
                 aria-current=[(other == kind).then_some("true")] { (label) }

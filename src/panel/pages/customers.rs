@@ -113,7 +113,7 @@ async fn settings(cx: Context) -> PageResult {
         (ui::facts(vec![
             ("Id for the API", html! { code { (id) } }),
             ("Customer since", ui::date(customer.created_at.0)),
-            ("Visible to", html! { @if customer.restricted { "Staff who are US persons" } @else { "All staff" } }),
+            ("Visible to", html! { @if customer.restricted { "Our staff who are US persons" } @else { "All our staff" } }),
         ]))
         @if may_change {
             (form.post(html! {
