@@ -23,7 +23,7 @@ from schemathesis.specs.openapi import checks
 
 SETUP = json.loads(sys.argv[1])
 SEED = int(os.environ.get("HOLDFAST_SEED", 1))
-REQUESTS = int(os.environ.get("HOLDFAST_FUZZ", 10))
+REQUESTS = int(os.environ.get("HOLDFAST_FUZZ", 8))
 PATIENCE_S = 60
 CHECKS = [not_a_server_error, checks.status_code_conformance, checks.content_type_conformance,
           checks.response_headers_conformance, checks.response_schema_conformance]

@@ -1,7 +1,6 @@
 //! One request as its handler sees it: authenticated, read whole and taken apart.
 
 use std::net::IpAddr;
-use std::str::FromStr;
 use std::sync::Arc;
 
 use axum::http::HeaderMap;
@@ -11,7 +10,7 @@ use super::body::{self, ReceivedBody, Upload};
 use super::failure::{Failure, Kind};
 use super::form::{Form, FormState, VERSION_FIELD};
 use super::input::{self, Fields};
-use super::{cookies, ui};
+use super::ui;
 use crate::operations::service::{Caller, Service};
 use crate::service::{PageRequest, ServiceError, Version};
 
@@ -55,16 +54,6 @@ impl Context {
         self.0.client
     }
 
-    /// Returns the `User-Agent` header.
-    pub fn user_agent(&self) -> &str {
-        self.0.header("user-agent")
-    }
-
-    /// Returns the session cookie.
-    pub fn session_token(&self) -> Option<&str> {
-        cookies::get(&self.0.headers, cookies::SESSION)
-    }
-
     /// Returns the path as it was requested, without the query.
     pub fn path(&self) -> &str {
         &self.0.path
@@ -73,11 +62,6 @@ impl Context {
     /// Returns a decoded path parameter, or the empty string if the route has no such parameter.
     pub fn param(&self, name: &str) -> &str {
         self.0.params.get(name)
-    }
-
-    /// Parses a path parameter. A malformed one names nothing, and gets 404.
-    pub fn parse<T: FromStr>(&self, name: &str) -> Result<T, Failure> {
-        self.param(name).parse().map_err(|_| Failure::not_found())
     }
 
     /// Returns a query parameter, or the empty string.

@@ -137,6 +137,9 @@ impl Dispatcher {
         let params = RawPathParams::from_request_parts(head, &()).await.map_err(|_| Failure::not_found())?;
         parts.params = Fields(params.iter().map(|(name, value)| (name.into(), value.into())).collect());
         if route.method != "GET" {
+            if let Handler::Api(_, signature) = &route.handler {
+                signature.check_query(&parts.query)?;
+            }
             parts.body = self.bodies.read(body, route.body_bytes_max, parts.client).await?;
         }
         if is_form {

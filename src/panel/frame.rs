@@ -143,7 +143,9 @@ fn header(cx: &Context, navigation: &Navigation) -> Markup {
                 @if let Ok(caller) = cx.caller() {
                     nav.sections aria-label="Main" { (list(sections)) }
                     nav.own aria-label="Account" { ul {
-                        @if caller.principal().role != Role::MailboxUser { li { a href="/account" { "Account" } } }
+                        @if caller.principal().role != Role::MailboxUser {
+                            li { a href="/account" aria-current=[(cx.path() == "/account").then_some("true")] { "Account" } }
+                        }
                         li { (cx.form("/logout").button("Log out")) }
                     } }
                 }

@@ -43,7 +43,7 @@ impl Fields {
 
     /// Converts a query to its type. An error names the parameter.
     pub(crate) fn typed<T: DeserializeOwned>(&self) -> Result<T, Failure> {
-        // Unknown parameters are ignored, also where an operation takes none.
+        // The type `()` would refuse the unknown parameters that a struct ignores.
         let query = if size_of::<T>() == 0 { String::new() } else { self.to_query() };
         serde_urlencoded::from_str(&query).map_err(|error| {
             let fails_alone = |pair: &&str| serde_urlencoded::from_str::<T>(pair).is_err_and(|e| e == error);

@@ -5,7 +5,7 @@ use super::input::encode;
 use crate::operations::service::Caller;
 use crate::service::Permission::{
     self, ActivityView, ClusterView, CustomersView, DomainChange, DomainView, KeysManage, MailboxesView,
-    PeopleManage, RouteChange, RouteView, SettingsView,
+    PeopleManage, RouteView, SettingsView,
 };
 use crate::service::Role;
 
@@ -32,7 +32,7 @@ const CUSTOMER: [Entry; 5] = [
 const DOMAIN: [Entry; 5] = [
     ("Start", "", DomainView),
     ("Relay", "/relay", RouteView),
-    ("Test mail", "/test-mail", RouteChange),
+    ("Test mail", "/test-mail", RouteView),
     ("Mailboxes", "/mailboxes", MailboxesView),
     ("Domain settings", "/settings", DomainChange),
 ];
@@ -65,7 +65,7 @@ impl Navigation {
     pub(super) fn of(cx: &Context) -> Navigation {
         let mut navigation = Navigation::menu(cx);
         let Ok(caller) = cx.caller() else { return navigation };
-        let is_staff_page = cx.path().starts_with("/staff/");
+        let is_staff_page = cx.path().starts_with("/staff/") && caller.principal().has(PeopleManage);
         if is_staff_page {
             navigation.tabs = links("/staff", &STAFF, &|permission| caller.principal().has(permission));
         } else if !cx.param("customer").is_empty() {
@@ -84,7 +84,7 @@ impl Navigation {
         if !domain.is_empty() {
             let base = format!("{base}/domains/{}", encode(domain));
             self.tabs = links(&base, &DOMAIN, &may);
-            self.crumbs.push(link(domain, base));
+            self.crumbs.push(link(&idna::domain_to_unicode(domain).0, base));
         } else if caller.principal().is_staff() {
             self.tabs = links(&base, &CUSTOMER, &may);
         }
@@ -99,6 +99,9 @@ fn sections(caller: &Caller) -> Vec<Link> {
         Some(id) => links(&format!("/customers/{id}"), &CUSTOMER, &has),
         None => links("", &SERVICE, &has),
     };
+    if principal.is_staff() && !has(PeopleManage) && has(ActivityView) {
+        sections.push(link("Activity", "/staff/activity".into()));
+    }
     sections.push(link("Our addresses", "/addresses".into()));
     sections
 }

@@ -13,7 +13,7 @@ pub(super) const PATH: &str = "/api/v1/openapi.json";
 
 /// The rules that hold for all operations, a paragraph each.
 const CONVENTIONS: &str = "\
-Create a key on the panel's page API keys, and send it as `Authorization: Bearer KEY`.\n\n\
+Create a key under API keys in the panel, and send it as `Authorization: Bearer KEY`.\n\n\
 A list returns `items` and `next`. Pass `next` as the parameter `after` until it is null.\n\n\
 To change something, read it first and send its `ETag` as `If-Match`. \
 If somebody else changed it meanwhile, you get status 412 and nothing is overwritten.\n\n\
@@ -112,7 +112,7 @@ fn parameters(route: &Route, query: &Value) -> Vec<Value> {
         let description = match name {
             "domain" => "The domain's name.".into(),
             "mailbox" => "The part of the address before the @.".into(),
-            "id" => "The id from an earlier answer.".into(),
+            "ip" => "The IP address.".into(),
             _ => format!("The {name}'s id."),
         };
         add(name, "path", true, &description, json!({ "type": "string", "minLength": 1 }));

@@ -132,6 +132,7 @@ impl<'a> Reference<'a> {
             let kinds = list(&schema["type"]).map(text).chain(schema["type"].as_str());
             names.extend(kinds.map(|kind| match kind {
                 "array" => format!("list of {}", self.type_name(&schema["items"])),
+                "string" if schema["format"] == "date-time" => "time (RFC 3339)".into(),
                 _ => kind.into(),
             }));
         }

@@ -9,6 +9,7 @@ use serde_json::Value;
 use super::body::{BODY_BYTES_MAX, UPLOAD_BYTES_MAX};
 use super::context::Context;
 use super::failure::Failure;
+use super::input::Fields;
 use super::payload::{ApiResult, RequestBody, Success};
 use super::reply::{PageResult, Reply};
 
@@ -32,6 +33,20 @@ pub(super) struct Signature {
     pub(super) body: fn(&mut SchemaGenerator) -> Option<Value>,
     pub(super) status: u16,
     pub(super) success: fn(&mut SchemaGenerator) -> Value,
+}
+
+impl Signature {
+    /// Refuses unknown query parameters. Ignoring a misspelt `dry_run` would carry the change out.
+    pub(super) fn check_query(&self, query: &Fields) -> Result<(), Failure> {
+        let schema = (self.query)(&mut SchemaGenerator::default());
+        let known = schema.get("properties").and_then(Value::as_object);
+        let known: Vec<&str> = known.into_iter().flatten().map(|(name, _)| name.as_str()).collect();
+        let Some((name, _)) = query.0.iter().find(|(name, _)| !known.contains(&name.as_str())) else {
+            return Ok(());
+        };
+        let known = if known.is_empty() { "none".into() } else { known.join(", ") };
+        Err(Failure::invalid(name, format!("This operation has no such parameter. It takes {known}.")))
+    }
 }
 
 /// One method at one path.
@@ -59,7 +74,7 @@ impl Route {
         self
     }
 
-    /// Authenticates from this node's own state if the cluster has no quorum.
+    /// Takes a staff session from this node's own state if the cluster has no quorum.
     pub fn without_quorum(&mut self) -> &mut Route {
         self.needs_quorum = false;
         self

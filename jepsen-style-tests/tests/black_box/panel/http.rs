@@ -99,6 +99,8 @@ fn errors_are_problem_details(panel: &Panel, acme: &Tenant) {
         (upload.header("Content-Length", "40000000"), 413, "32 MiB"),
         (Request::new("GET", "/customers?q=a&limit=many"), 422, "\"field\":\"limit\""),
         (Request::new("GET", &format!("/customers?{}", "a&".repeat(3000))), 400, "2000 fields"),
+        (Request::new("PUT", &format!("{}/mailboxes/a?dryrun=true", acme.domain_path)), 422, "takes dry_run"),
+        (Request::new("DELETE", "/sessions?dry_run=true"), 422, "takes none"),
         (Request::new("GET", "/customers/%ff"), 404, "/api#not-found"),
         (Request::new("GET", "/nothing"), 404, "/api#not-found"),
         (Request::new("DELETE", "/customers"), 405, "/api#wrong-method"),
