@@ -75,6 +75,10 @@ impl<'a> Template<'a> {
         match value {
             // The panel's public names are the same on all nodes.
             _ if matches!(key, "url" | "mx" | "sender") => {}
+            // A copied address would hide that customers do not admit the new machine.
+            Value::Array(items) if key == "public_addresses" && self.host != self.member_host() => {
+                items.clear()
+            }
             Value::Table(table) => table.iter_mut().for_each(|(key, value)| self.adapt(key, value)),
             Value::Array(items) => items.iter_mut().for_each(|item| self.adapt(key, item)),
             Value::String(text) => *text = self.adapted(key, text),

@@ -24,6 +24,7 @@ mod sender;
 mod tour;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::{Arc, Mutex};
@@ -32,6 +33,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use clap::Args;
 use serde_json::{Value, json};
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::clock;
 use crate::drill::session::stop_signal;
@@ -97,7 +99,7 @@ async fn demonstrate(options: &Options) -> anyhow::Result<ExitCode> {
     let temporary = std::env::temp_dir().join(format!("holdfast-demo-{}", std::process::id()));
     let dir = options.keep.clone().unwrap_or(temporary);
     std::fs::create_dir_all(&dir).with_context(|| format!("creating {}", dir.display()))?;
-    let mut stop = Box::pin(stop_signal()?);
+    let mut stop = Box::pin(stop_or_hangup()?);
     say(quiet, &format!("starting three nodes and a customer's server in {}", dir.display()));
     let mut nodes = Nodes::prepare(&dir)?;
     let (customer, dns) = (Customer::start(&dir).await?, NameServer::start()?);
@@ -130,6 +132,18 @@ async fn demonstrate(options: &Options) -> anyhow::Result<ExitCode> {
         }
     }
     outcome.map(|()| ExitCode::from(is_good.map_or(EXIT_INTERRUPTED, |good| u8::from(!good))))
+}
+
+/// Waits for Ctrl-C, SIGTERM or the closing of the terminal, which the nodes alone would survive.
+fn stop_or_hangup() -> std::io::Result<impl Future<Output = ()>> {
+    let stop = stop_signal()?;
+    let mut hangup = std::io::stdout().is_terminal().then(|| signal(SignalKind::hangup())).transpose()?;
+    Ok(async move {
+        tokio::select! {
+            () = stop => {}
+            Some(()) = async { hangup.as_mut()?.recv().await } => {}
+        }
+    })
 }
 
 /// Starts the nodes, relays the mail and prints the result. Returns true if every property held.

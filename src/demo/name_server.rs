@@ -63,7 +63,9 @@ fn records(name: &str, kind: RecordType, texts: &TxtRecords) -> Vec<RData> {
         RecordType::MX => (1..=3).filter_map(node).map(|host| RData::MX(MX::new(10, host))).collect(),
         RecordType::TXT => {
             let own = texts.iter().filter(|(owner, _)| owner == name);
-            own.map(|(_, text)| RData::TXT(TXT::new(vec![text.clone()]))).collect()
+            own.filter_map(|(_, text)| TXT::try_new([text.as_bytes()].into_iter()).ok())
+                .map(RData::TXT)
+                .collect()
         }
         _ => Vec::new(),
     }

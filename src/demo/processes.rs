@@ -17,9 +17,12 @@ use tokio::process::{Child, Command};
 use super::customer::{MAILED_LINK, ReceivedCopy};
 use crate::clock;
 use crate::sync::lock;
+use crate::tls::cluster_ca::{Authority, VALID_DAYS, write_new};
 
 /// The address of the first member of staff.
 pub(super) const SUPERUSER: &str = "oncall@demo.example";
+/// The name of the customers' server.
+pub(super) const RELAY_HOST: &str = "mail.demo.example";
 /// Node N serves the panel at the base port + this + N.
 const PANEL_PORTS: u16 = 30;
 
@@ -63,7 +66,7 @@ impl Nodes {
             text += &format!(
                 "private_networks = [\"127.0.0.1/32\"]\nextra_ports = [{relay_port}]\n\n\
                  [dns]\nservers = [\"{dns}\"]\ndnssec = \"off\"\n\n[queue]\nerase_within = \"{}s\"\n\n\
-                 [delivery]\nretry_min = \"1s\"\nprobe_max = \"2s\"\n\
+                 [delivery]\nca = \"pki/ca.crt\"\nretry_min = \"1s\"\nprobe_max = \"2s\"\n\
                  bind = [\"127.0.0.1\", \"::1\"]\npublic_addresses = [\"192.0.2.1{id}\"]\n\n\
                  [storage]\nsegment_bytes = \"16MiB\"\nreserve_bytes = \"64MiB\"\naccept_copy_on_write = true\n\n\
                  [log]\noutput = \"node-{id}.maillog\"\n",
@@ -213,12 +216,16 @@ pub(super) struct Customer {
 impl Customer {
     pub(super) async fn start(dir: &Path) -> anyhow::Result<Customer> {
         let pki = dir.join("pki");
+        let names = vec![RELAY_HOST.into(), "127.0.0.1".into()];
+        let (certificate, key) = Authority::open(&pki)?.issue(names, RELAY_HOST, VALID_DAYS)?;
+        write_new(&pki.join("customer.crt"), &certificate, 0o644)?;
+        write_new(&pki.join("customer.key"), &key, 0o600)?;
         let mut child = Command::new(this_program()?)
             .arg("demo-customer")
             .arg("--cert")
-            .arg(pki.join("node-1.crt"))
+            .arg(pki.join("customer.crt"))
             .arg("--key")
-            .arg(pki.join("node-1.key"))
+            .arg(pki.join("customer.key"))
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .kill_on_drop(true)

@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 use super::login_links::{self, Account, new_secret};
 use super::name_server::{NameServer, TxtRecords};
 use super::panel_client::{PanelClient, text_of};
-use super::processes::{Customer, Nodes, SUPERUSER};
+use super::processes::{Customer, Nodes, RELAY_HOST, SUPERUSER};
 use super::sender::RUN_ID;
 use crate::drill::mail::compose;
 use crate::drill::smtp_client::Connection;
@@ -80,7 +80,7 @@ impl Tour<'_> {
         self.publish_proofs(api).await?;
         for (method, part, body) in [
             ("POST", "/proof", Value::Null),
-            ("PUT", "/route", json!({ "hosts": [format!("mail.{domain}:{}", self.server.address.port())] })),
+            ("PUT", "/route", json!({ "hosts": [format!("{RELAY_HOST}:{}", self.server.address.port())] })),
             ("POST", "/route/check", Value::Null),
             ("PUT", "/mailboxes", json!({ "addresses": MAILBOXES })),
             ("PATCH", "", json!({ "mailbox_login": true })),
@@ -137,7 +137,7 @@ impl Tour<'_> {
     fn print(&self, accounts: &Value, api_key: &str) {
         let panels = [1, 2, 3].map(|id| format!("https://{}", self.nodes.panel(id)));
         let (smtp, config) = (self.nodes.smtp(1), self.nodes.config(1).display().to_string());
-        let relay = format!("mail.example:{}", self.server.address.port());
+        let relay = format!("{RELAY_HOST}:{}", self.server.address.port());
         if self.json {
             let all = json!({
                 "panels": panels, "accounts": accounts, "api_key": api_key, "smtp": smtp, "relay": relay, "config": config,

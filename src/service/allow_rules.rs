@@ -21,13 +21,13 @@ pub fn exchange_online(addresses: &BTreeSet<IpAddr>) -> Option<[String; 2]> {
     ])
 }
 
-/// Returns lines for `main.cf`. Unlike `mynetworks`, they give us no right to relay.
-pub fn postfix(addresses: &BTreeSet<IpAddr>) -> String {
-    let entries: String = addresses.iter().map(|address| format!("        {address}=OK\n")).collect();
-    format!(
-        "smtpd_client_restrictions =\n    permit_mynetworks\n    permit_sasl_authenticated\n    \
-         check_client_access inline:{{\n{entries}    }}\n    reject"
-    )
+/// Lines for `main.cf`. With `defer`, mail from a forgotten address waits instead of bouncing.
+pub const POSTFIX_SETTING: &str = "smtpd_client_restrictions =\n  permit_mynetworks\n  permit_sasl_authenticated\n  \
+                                   check_client_access cidr:/etc/postfix/holdfast.cidr\n  defer";
+
+/// Returns the table for [`POSTFIX_SETTING`]. Other table types would match IPv6 addresses by prefix.
+pub fn postfix_table(addresses: &BTreeSet<IpAddr>) -> String {
+    addresses.iter().map(|address| format!("{address} OK")).collect::<Vec<_>>().join("\n")
 }
 
 /// Returns a file for `nft -f`. Loading it again replaces the earlier list in one step.

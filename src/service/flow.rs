@@ -17,6 +17,8 @@ use crate::queue::tables::traffic::{Day, HOURS};
 const DOMAINS_SHOWN_MAX: usize = 20;
 /// Wait after which mail needs attention although its server answers.
 const OVERDUE_S: u64 = 15 * 60;
+/// Hours, including the running one, in which a delivery counts as recent.
+const RECENT_HOURS: usize = 2;
 
 /// Counts of recipients.
 #[derive(Clone, Copy, Debug, Default, Serialize, JsonSchema)]
@@ -113,12 +115,22 @@ pub struct Flow {
     pub domains: Vec<WaitingDomain>,
     /// The number of domains that need attention, listed or not.
     pub domains_needing_attention: u64,
+    /// Recent deliveries to domains whose server fails now. They prove nothing about the present.
+    #[serde(skip)]
+    delivered_before_failure: u64,
 }
 
 impl Default for Flow {
     fn default() -> Flow {
         let (last_day, hours) = (MailCounts::default(), vec![MailCounts::default(); HOURS]);
-        Flow { last_day, hours, waiting: 0, domains: Vec::new(), domains_needing_attention: 0 }
+        Flow {
+            last_day,
+            hours,
+            waiting: 0,
+            domains: Vec::new(),
+            domains_needing_attention: 0,
+            delivered_before_failure: 0,
+        }
     }
 }
 
@@ -141,9 +153,10 @@ impl Flow {
         }
     }
 
-    /// True if mail needs attention, and nothing was delivered in this hour or the one before.
+    /// True if mail needs attention, and no domain whose server still works had a recent delivery.
     pub fn is_stalled(&self) -> bool {
-        self.domains_needing_attention > 0 && self.hours.iter().rev().take(2).all(|hour| hour.delivered == 0)
+        let delivered: u64 = self.hours.iter().rev().take(RECENT_HOURS).map(|hour| hour.delivered).sum();
+        self.domains_needing_attention > 0 && delivered <= self.delivered_before_failure
     }
 
     fn add_day(&mut self, day: &Day) {
@@ -163,10 +176,14 @@ impl Flow {
         let code = waiting.usual_code().filter(|_| !is_held);
         let reason = if is_held { WaitReason::Held } else { WaitReason::of(code) };
         let oldest_at = Timestamp(waiting.oldest_unix_s().unwrap_or_default());
-        let is_ordinary = matches!(reason, WaitReason::Queued | WaitReason::Deferred)
-            && view.now() < oldest_at.plus(OVERDUE_S);
+        let fails = !matches!(reason, WaitReason::Queued | WaitReason::Deferred);
+        if fails && route.is_some() {
+            let day = view.queue().traffic(Some(name));
+            self.delivered_before_failure +=
+                day.iter().rev().take(RECENT_HOURS).map(|hour| hour.delivered).sum::<u64>();
+        }
         // Some notices to strangers' domains always wait, and must not raise an alarm.
-        let needs_attention = route.is_some() && !is_ordinary;
+        let needs_attention = route.is_some() && (fails || view.now() >= oldest_at.plus(OVERDUE_S));
         self.domains_needing_attention += u64::from(needs_attention);
         let rank = (Reverse((needs_attention, waiting.recipients)), name);
         let at = self

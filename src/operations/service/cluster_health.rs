@@ -24,7 +24,7 @@ pub enum Health {
     Flowing,
     /// Mail flows, but something needs attention.
     Degraded,
-    /// Mail is accepted and waits, but none was delivered in this hour or the one before.
+    /// Mail is accepted and waits, and no server that still works has taken any in the last hour.
     NotDelivering,
     /// No mail is accepted.
     NotAccepting,
@@ -226,4 +226,59 @@ fn waiting_finding(flow: &Flow) -> Option<String> {
         1 => format!("Mail waits for {} and 1 other domain.", first.domain),
         others => format!("Mail waits for {} and {others} other domains.", first.domain),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_cluster::{Member, NodeReport, Placement};
+
+    use super::*;
+    use crate::operations::node_status::NodeStatus;
+    use crate::tls::certificate::Certificate;
+
+    /// Judges three healthy nodes, after `edit` has changed the leader's status.
+    fn judge(edit: fn(&mut NodeStatus), verdict: Verdict) -> (Health, String) {
+        let mut report =
+            ClusterReport { leader: Some(1), voters: [1, 2, 3].into(), ..ClusterReport::default() };
+        for id in 1..=3_u64 {
+            let mut status = NodeStatus { config_hash: "same".into(), ..NodeStatus::default() };
+            if id == 1 {
+                edit(&mut status);
+            }
+            let placement =
+                Placement { datacenter: "dc".into(), power: id.to_string(), network: id.to_string() };
+            let node =
+                NodeReport { leader: Some(1), status_extension: status.encode(), ..NodeReport::default() };
+            report
+                .nodes
+                .insert(id, (Member { address: String::new(), admin: String::new(), placement }, Some(node)));
+        }
+        let drill =
+            DrillRecord { drill: "freeze".into(), title: String::new(), started_at: Timestamp(0), verdict };
+        let (health, findings) = Members::of(&report).judge(Some(&Flow::default()), Some(&drill));
+        (health, findings.concat())
+    }
+
+    #[test]
+    fn each_trouble_shows_in_the_verdict() {
+        let expire = |status: &mut NodeStatus| {
+            let (setting, path) = Default::default();
+            status.certificates.push(Certificate { setting, path, expires_unix_s: 0, renews_unix_s: None });
+        };
+        let fill = |status: &mut NodeStatus| status.why_not = Some(NotAccepting::ClusterFull);
+        for ((health, findings), expected, text) in [
+            (judge(|_| {}, Verdict::Unchecked), Health::Flowing, ""),
+            (judge(|_| {}, Verdict::Broken), Health::Degraded, "freeze, broke a promise"),
+            (judge(expire, Verdict::Kept), Health::Degraded, "A certificate expired on 1970"),
+            (
+                judge(|it| it.drained = true, Verdict::Kept),
+                Health::Degraded,
+                "Node 1 accepts no mail: drained",
+            ),
+            (judge(|it| it.config_hash.push('x'), Verdict::Kept), Health::Degraded, "node files differ"),
+            (judge(fill, Verdict::Kept), Health::NotAccepting, "refused: the queue or the disks are full"),
+        ] {
+            assert!(health == expected && findings.contains(text), "{health:?}: {findings}");
+        }
+    }
 }

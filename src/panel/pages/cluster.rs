@@ -1,12 +1,16 @@
 //! The cluster page: one verdict, then mail, nodes, certificates and drills.
 
+use crate::clock;
 use crate::operations::service::cluster::{ClusterOverview, DrillRecord, Expiry, Verdict};
 use crate::operations::service::cluster_health::{CertificateInUse, ClusterNode, Health};
 use crate::panel::flow;
 use crate::panel::prelude::*;
+use crate::service::Timestamp;
 use crate::service::flow::{Flow, WaitingDomain};
 
 const REFRESH_S: u64 = 30;
+/// Waiting domains that show without a click. More would push the nodes far down on a phone.
+const DOMAINS_UNFOLDED: usize = 4;
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.page("/cluster", show).without_quorum();
@@ -69,13 +73,24 @@ fn waiting(mail: &Flow) -> Markup {
                 div.muted.small { (name) }
             } @else { (it.domain) }
         };
-        vec![domain, flow::reason(it), ui::ago(it.oldest_at.0), html! { (ui::number(it.recipients)) }]
+        vec![domain, flow::reason(it), age(it.oldest_at), html! { (ui::number(it.recipients)) }]
     };
+    let table = |caption: &str, domains: &[WaitingDomain]| {
+        ui::table(caption, &["Domain", "Why", "Oldest", "#Recipients"], domains.iter().map(row).collect())
+    };
+    let (first, rest) = mail.domains.split_at(mail.domains.len().min(DOMAINS_UNFOLDED));
     let others = mail.waiting - mail.domains.iter().map(|it| it.recipients).sum::<u64>();
     html! {
-        (ui::table("Waiting mail", &["Domain", "Why", "Oldest", "#Recipients"], mail.domains.iter().map(row).collect()))
+        (table("Waiting mail", first))
+        @if !rest.is_empty() { (ui::details(&format!("{} more", rest.len()), table("More waiting mail", rest))) }
         @if others > 0 { p.muted { "Recipients in other domains: " (ui::number(others)) } }
     }
+}
+
+/// Renders the age of mail whose arrival is known to the minute.
+fn age(minute: Timestamp) -> Markup {
+    let seconds = clock::unix_s().saturating_sub(minute.0);
+    html! { time datetime=(minute.rfc3339()) { @if seconds < 120 { "Under 2 minutes" } @else { (ui::duration(seconds)) } } }
 }
 
 fn nodes(cluster: &ClusterOverview) -> Markup {

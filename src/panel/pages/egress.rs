@@ -97,7 +97,8 @@ fn rules(all: &BTreeSet<IpAddr>) -> Markup {
         }
         (ui::card("Postfix", html! {
             (text("Merge this with any client restrictions that you have, then run `postfix reload`."))
-            (ui::copy("/etc/postfix/main.cf", &allow_rules::postfix(all)))
+            (ui::copy("/etc/postfix/holdfast.cidr", &allow_rules::postfix_table(all)))
+            (ui::copy("/etc/postfix/main.cf", allow_rules::POSTFIX_SETTING))
         }))
         (ui::card("Firewall", html! {
             (text("Add your own senders, load the file with `nft -f`, and include it in `/etc/nftables.conf`."))

@@ -80,6 +80,13 @@ fn staff_see_what_waits_for_their_customers_on_any_node() {
     let many: Vec<String> = (0..30).map(|n| format!("a@d{n}.many.example")).collect();
     send(&panel, &Vec::from_iter(many.iter().map(String::as_str)));
     root.open("/cluster").assert_text("Waiting now 34").assert_text("Recipients in other domains: 11");
+
+    // Earlier deliveries do not hide a new outage.
+    let failing = Customer::start();
+    failing.set_down(true);
+    panel.nodes.route("clinic.example", failing.address());
+    send(&panel, &["a@clinic.example"]);
+    page_with(&support.browser, "Mail is accepted, but not delivered", "Delivered 2");
 }
 
 #[test]

@@ -60,7 +60,7 @@ fn add_node(panel: &mut Panel) {
     let text = text.replace("127.0.1.1", "127.0.1.4").replace(&listen, "127.0.0.1:443");
     std::fs::write(panel.nodes.config(4), text).unwrap();
     panel.nodes.start(4);
-    let add: Vec<&str> = new["commands"][0].as_str().unwrap().split(' ').skip(1).collect();
+    let add: Vec<&str> = new["commands"][0].as_str().unwrap().split(' ').skip(1).chain(["--force"]).collect();
     wait_for("node 4 to join", PATIENCE, || panel.nodes.ask(&add).status.success());
 }
 
@@ -86,7 +86,7 @@ fn the_list_follows_the_members_and_the_announcements() {
     let new = json!({ "address": "2001:DB8::9", "from": "2999-01-31" });
     panel.key(panel.superuser(), &["cluster_view"]).post("/egress/planned", new.clone()).assert_status(403);
     panel.api().post("/egress/planned", new).assert_status(201);
-    let public = panel.browser().open("/addresses").assert_text("2001:db8::9=OK");
+    let public = panel.browser().open("/addresses").assert_text("2001:db8::9 OK");
     assert!(
         public
             .assert_text("-SenderIPAddresses 127.0.1.1, 127.0.1.2, 127.0.1.4, 192.0.2.3 ")
@@ -127,12 +127,15 @@ fn postfix_and_nftables_admit_our_addresses_alone() {
     let lines = |start: &str| {
         html::elements(&page.body).map(|it| it.inner()).find(|text| text.starts_with(start)).unwrap()
     };
-    let clients = [("127.0.1.2", true), ("127.0.1.9", false), ("2001:db8::3", true), ("2001:db8::9", false)];
+    let clients =
+        [("127.0.1.2", true), ("127.0.1.9", false), ("2001:db8::3", true), ("2001:db8::3:9", false)];
 
+    let table = panel.nodes.dir().join("holdfast.cidr").display().to_string();
+    std::fs::write(&table, lines("127.0.1.1 OK")).unwrap();
+    let restrictions = lines("smtpd_client").replace("/etc/postfix/holdfast.cidr", &table);
     // XCLIENT stands in for the clients, because this Postfix listens on IPv4 alone.
     let settings = "mynetworks =\ninet_protocols = all\nrelay_domains = clinic.example\nsmtpd_authorized_xclient_hosts = 127.0.0.1";
-    let Some(_postfix) = Postfix::start_with(2525, &format!("{settings}\n{}\n", lines("smtpd_client")))
-    else {
+    let Some(_postfix) = Postfix::start_with(2525, &format!("{settings}\n{restrictions}\n")) else {
         return;
     };
     for (from, is_ours) in clients {
@@ -145,7 +148,7 @@ fn postfix_and_nftables_admit_our_addresses_alone() {
         }
         assert_eq!(
             &reply[..3],
-            if is_ours { b"250" } else { b"554" },
+            if is_ours { b"250" } else { b"450" },
             "{from}: {}",
             String::from_utf8_lossy(&reply)
         );
