@@ -148,6 +148,12 @@ pub fn judge_mx(domain: &str, found: &[PublishedMx], ours: &[String], is_ready: 
             false => StepCheck::new(Blocked, format!("{now} Leave it so until steps 1 and 2 are done.")),
         };
     };
+    if !elsewhere.is_empty() && !is_ready {
+        return StepCheck::new(
+            Problem,
+            format!("Some MX records point here. Keep {others} until steps 1 and 2 are done."),
+        );
+    }
     if !elsewhere.is_empty() {
         let text = match elsewhere.iter().any(|mx| mx.preference <= first) {
             true => format!("Mail bypasses us: senders try {others} before us, or just as often."),

@@ -97,8 +97,10 @@ pub struct MailboxPlan {
 pub struct Planned {
     /// The plan for the customer.
     pub plan: MailboxPlan,
-    /// All given addresses, in normal form.
-    pub addresses: Vec<String>,
+    /// The domain, in normal form.
+    domain: String,
+    /// All given names, in normal form.
+    names: BTreeSet<String>,
     /// The place where the file seems to be cut short.
     pub cut_short: Option<String>,
     /// The changes of each log entry. Empty if the list stays as it is.
@@ -192,8 +194,13 @@ impl Edit {
             needs_force: self.objection(&difference, starts_refusing, cut_short.as_deref()),
             notes: given.notes.iter().map(|note| sentence(note)).collect(),
         };
-        let addresses = given.names.iter().map(|name| address(name, domain)).collect();
-        Ok(Planned { plan, addresses, cut_short, entries: pack(difference.steps(!enforces)) })
+        Ok(Planned {
+            plan,
+            names: given.names,
+            domain: domain.into(),
+            cut_short,
+            entries: pack(difference.steps(!enforces)),
+        })
     }
 
     fn read(
@@ -206,7 +213,7 @@ impl Edit {
             Source::File(bytes, options) => {
                 let options = ImportOptions { reports_cut: self.mode == Mode::Replace, ..options.clone() };
                 return mailbox_list::read(bytes, domain, &options)
-                    .map_err(|error| invalid(format!("the list cannot be used: {error:#}")));
+                    .map_err(|error| invalid(format!("{error:#}")));
             }
             Source::Typed(text) => {
                 mailbox_list::read_typed(text, domain).map_err(|error| invalid(format!("{error:#}")))?
@@ -214,8 +221,8 @@ impl Edit {
             Source::Items(items) if items.len() > CUSTOMER_MAILBOXES_MAX => return Err(self.too_many()),
             Source::Items(items) => {
                 // A list from an older version may hold names with invisible characters.
-                let name = |item: &String| match ListEntry::literal(item) {
-                    Ok(entry) if entry.domain == domain && is_listed(&entry.name) => Ok(entry.name),
+                let name = |item: &String| match (!item.is_ascii()).then(|| ListEntry::literal(item)) {
+                    Some(Ok(entry)) if entry.domain == domain && is_listed(&entry.name) => Ok(entry.name),
                     _ => name_in(item, domain).map_err(|error| invalid(error.to_string())),
                 };
                 items.iter().map(name).collect::<ServiceResult<_>>()?
@@ -258,6 +265,13 @@ impl Edit {
     }
 }
 
+impl Planned {
+    /// Returns the given addresses, one on each line.
+    pub fn address_lines(&self) -> String {
+        self.names.iter().map(|name| address(name, &self.domain) + "\n").collect()
+    }
+}
+
 impl MailboxPlan {
     /// Describes the change in the past tense.
     pub fn summary(&self) -> String {
@@ -270,7 +284,8 @@ impl MailboxPlan {
             (0, 0) => format!("Confirmed the list of {}", mailboxes(self.after)),
             (_, 0) => format!("Added {added}"),
             (0, _) => format!("Removed {removed}"),
-            _ => format!("Added {added} and removed {removed}"),
+            // Removals come first, because the activity cuts a long text.
+            _ => format!("Removed {removed} and added {added}"),
         }
     }
 

@@ -13,6 +13,7 @@ use crate::dns::current::Zone;
 use crate::service::ServiceResult;
 use crate::service::dns_checks::{DnsRecord, PublishedMx, StepCheck, StepState};
 use crate::service::domain::Domain;
+use crate::service::egress::EgressRecord;
 
 /// Most MX records that are judged.
 const MX_MAX: usize = 20;
@@ -34,6 +35,8 @@ impl Service {
     pub(super) fn mx_hosts(&self) -> ServiceResult<Vec<String>> {
         let mut hosts = self.settings().mx.clone();
         if hosts.is_empty() {
+            let nodes = self.read(|view| view.get(&EgressRecord::key()))?.unwrap_or_default();
+            hosts.extend(nodes.hostnames.into_values());
             hosts.push(self.operations.delivery.config().settings.hostname.clone());
         }
         hosts.iter_mut().for_each(|host| host.make_ascii_lowercase());

@@ -9,6 +9,7 @@ use super::domains::DomainInfo;
 use crate::service::dns_checks::StepState::{Blocked, Done, Open, Problem};
 use crate::service::dns_checks::{DnsRecord, PublishedMx, StepCheck, judge_mx};
 use crate::service::domain::Domain;
+use crate::service::flow::Flow;
 use crate::service::mailboxes::{LastChange, mailboxes};
 use crate::service::{Permission, ServiceResult, Versioned, View, relay};
 
@@ -21,7 +22,7 @@ pub struct DomainChecks {
     pub done: usize,
     /// Step 1: the domain is proven.
     pub proof: StepCheck,
-    /// Step 2: the customer's mail server answered at its last check.
+    /// Step 2: the customer's mail server passed its last check, and no mail is stuck.
     pub relay: StepCheck,
     /// Step 3: the mailboxes are listed.
     pub mailboxes: StepCheck,
@@ -112,8 +113,13 @@ fn relay_step(view: &View<'_>, claim: &Domain) -> ServiceResult<StepCheck> {
     let Some(entry) = view.queue().routes().get(&claim.name) else {
         return Ok(StepCheck::new(Open, "Name the server to which we pass your mail. We check it at once."));
     };
+    let mut flow = Flow::default();
+    flow.add_domain(view, &claim.name);
     Ok(match relay::last_check(view, &claim.customer, &claim.name)? {
         _ if entry.route.is_none() => StepCheck::new(Problem, "The domain's mail is on hold. Ask support."),
+        _ if flow.domains_needing_attention > 0 => {
+            StepCheck::new(Problem, "Your mail server is not taking the mail that waits for it.")
+        }
         None => StepCheck::new(Open, "Your mail server is named, but has not been checked yet."),
         Some(check) if check.good => {
             StepCheck::new(Done, format!("Your mail server answered on {}.", check.checked_at))
@@ -172,7 +178,7 @@ fn warnings(domain: &DomainInfo, relay: &StepCheck, found: &[PublishedMx]) -> Ve
         ),
         (
             points_here && domain.has_relay && relay.state == Problem,
-            "The MX points here, but your mail server failed its check. Mail waits with us until it answers.",
+            "The MX points here, but your mail server has a problem. Mail waits with us until that is solved.",
         ),
         (
             domain.locked_down && found.iter().any(|mx| !mx.ours),

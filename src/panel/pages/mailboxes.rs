@@ -68,7 +68,7 @@ async fn list(cx: Context) -> PageResult {
         }
         @if has_list {
             (ui::card("", html! {
-                (cx.search("Search mailboxes"))
+                (cx.search("Find a mailbox"))
                 (addresses(&cx, &page.items, may_change))
                 (cx.pager(page.next.as_deref()))
             }))
@@ -231,7 +231,7 @@ async fn preview(cx: &Context, edit: Edit) -> PageResult {
     let (caller, (customer, name)) = (cx.caller()?, place(cx));
     let mode = MODES.iter().find(|(mode, ..)| *mode == edit.mode).map_or("", |(_, value, _)| value);
     let Versioned { value: planned, version } = caller.preview_mailboxes(customer, name, edit).await?;
-    let Planned { plan, addresses, cut_short, entries } = planned;
+    let Planned { plan, cut_short, entries, .. } = &planned;
     let is_outdated = cx.version().is_some_and(|seen| seen != version);
     let meanwhile = if is_outdated { load(cx, Permission::MailboxesChange).await? } else { None };
     let form = cx.form(&below(cx, "/mailboxes/confirm")).version(&version);
@@ -252,7 +252,7 @@ async fn preview(cx: &Context, edit: Edit) -> PageResult {
         @for note in &plan.notes { (ui::callout(Tone::Info, html! { p { (ui::prose(note)) } })) }
         (ui::stats(figures.map(|(label, count)| (label, ui::number(count as u64))).into()))
         (ui::grid(html! {
-            (changes("Mail will be refused for", &plan.removed, plan.removed_count))
+            (changes("Leaving the list", &plan.removed, plan.removed_count))
             (changes("New in the list", &plan.added, plan.added_count))
         }))
         @if entries.is_empty() {
@@ -260,9 +260,9 @@ async fn preview(cx: &Context, edit: Edit) -> PageResult {
         } @else {
             (form.post(html! {
                 (ui::hidden("mode", mode))
-                (ui::hidden("addresses", &addresses.join("\n")))
-                @if let Some(place) = cut_short { (ui::hidden("cut_short", &place)) }
-                (consent(cx, &plan))
+                (ui::hidden("addresses", &planned.address_lines()))
+                @if let Some(place) = cut_short { (ui::hidden("cut_short", place)) }
+                (consent(cx, plan))
             }))
         }
     };
@@ -310,13 +310,18 @@ async fn confirm(cx: Context) -> PageResult {
         if cx.checked("force") { Force::Given } else { Force::Absent("tick the box above the button") };
     match caller.edit_mailboxes(customer, name, edit.clone(), cx.version().as_ref(), force).await {
         Ok(done) => {
-            return Reply::redirect(below(&cx, "/mailboxes"))
-                .notice(format!("{}.", done.value.summary()))
-                .ok();
+            return Reply::redirect(below(&cx, "/mailboxes")).notice(confirmation(&done.value)).ok();
         }
         Err(error) => cx.reject(error)?,
     }
     preview(&cx, edit).await
+}
+
+fn confirmation(plan: &MailboxPlan) -> String {
+    match plan.before {
+        0 => format!("Added {}. Start shows your next step.", mailboxes(plan.after)),
+        _ => format!("{}.", plan.summary()),
+    }
 }
 
 async fn ask_to_delete(cx: Context) -> PageResult {

@@ -28,9 +28,17 @@ async fn start(cx: Context) -> PageResult {
     let (above, below_steps) = if checks.done == 5 { (traffic, None) } else { (None, traffic) };
     let steps = vec![
         step("Prove that the domain is yours", &checks.proof, proof(&cx, &checks)),
-        step("Tell us where to relay", &checks.relay, relay(&cx, &checks)),
-        step("Add your mailboxes", &checks.mailboxes, mailboxes(&cx, &checks.mailboxes)),
-        step("Point the MX records here", &checks.mx, mx(&cx, &checks)),
+        step(
+            "Tell us where to relay",
+            &checks.relay,
+            html! { (finding(&checks.relay)) (relay(&cx, &checks)) },
+        ),
+        step(
+            "Add your mailboxes",
+            &checks.mailboxes,
+            html! { (finding(&checks.mailboxes)) (mailboxes(&cx, &checks.mailboxes)) },
+        ),
+        step("Point the MX records here", &checks.mx, html! { (finding(&checks.mx)) (mx(&cx, &checks)) }),
         step("Take mail from us alone", &checks.lockdown, lockdown(&cx, &checks, &version)),
     ];
     let body = html! {
@@ -47,7 +55,7 @@ async fn start(cx: Context) -> PageResult {
     if waits { screen.refresh(REFRESH_S).ok() } else { screen.ok() }
 }
 
-fn step(title: &str, check: &StepCheck, instructions: Markup) -> ui::Step {
+fn step(title: &str, check: &StepCheck, body: Markup) -> ui::Step {
     let (tone, state) = match check.state {
         StepState::Done => (Tone::Good, "Done"),
         StepState::Open => (Tone::Info, "To do"),
@@ -55,12 +63,11 @@ fn step(title: &str, check: &StepCheck, instructions: Markup) -> ui::Step {
         StepState::Blocked => (Tone::Neutral, "Later"),
         StepState::Problem => (Tone::Warn, "Needs attention"),
     };
-    ui::Step {
-        title: title.into(),
-        tone,
-        state: state.into(),
-        body: html! { p { (ui::prose(&check.detail)) } (instructions) },
-    }
+    ui::Step { title: title.into(), tone, state: state.into(), body }
+}
+
+fn finding(check: &StepCheck) -> Markup {
+    html! { p { (ui::prose(&check.detail)) } }
 }
 
 /// Returns a name as DNS editors want it: relative to its zone.
@@ -71,7 +78,7 @@ fn relative<'a>(name: &'a str, zone: &str) -> &'a str {
 fn proof(cx: &Context, checks: &DomainChecks) -> Markup {
     let (record, is_found) = (&checks.domain.proof_record, checks.proof.state == StepState::Found);
     if checks.domain.proven {
-        return html! {};
+        return finding(&checks.proof);
     }
     html! {
         @if !is_found {
@@ -84,6 +91,7 @@ fn proof(cx: &Context, checks: &DomainChecks) -> Markup {
             (ui::copy("Value", &record.value))
             (ui::details("For a zone file", ui::copy("TXT record", &format!("{}. IN TXT \"{}\"", record.name, record.value))))
         }
+        (finding(&checks.proof))
         @if may(cx, Permission::DomainChange) {
             (cx.form(&below(cx, "/proof")).post(ui::actions(html! {
                 (ui::submit("Prove domain"))
@@ -97,14 +105,20 @@ fn proof(cx: &Context, checks: &DomainChecks) -> Markup {
 
 fn relay(cx: &Context, checks: &DomainChecks) -> Markup {
     let (page, may_change) = (below(cx, "/relay"), may(cx, Permission::RouteChange));
-    ui::actions(match checks.relay.state {
+    let present =
+        checks.mx_found.iter().find(|mx| !mx.ours && !mx.host.is_empty() && !checks.domain.has_relay);
+    let button = match checks.relay.state {
         StepState::Blocked => return html! {},
         _ if !may_change => ui::link_button(&page, "View the relay"),
         StepState::Done => ui::link_button(&below(cx, "/test-mail"), "Send a test mail"),
         StepState::Problem => ui::primary_link(&page, "See what is wrong"),
         _ if checks.domain.has_relay => ui::primary_link(&page, "Check your mail server"),
         _ => ui::primary_link(&page, "Name your mail server"),
-    })
+    };
+    html! {
+        @if let Some(mx) = present { (ui::copy("Usually this is your present MX", &mx.host)) }
+        (ui::actions(button))
+    }
 }
 
 fn mailboxes(cx: &Context, check: &StepCheck) -> Markup {
@@ -119,7 +133,7 @@ fn mx(cx: &Context, checks: &DomainChecks) -> Markup {
     let lines =
         checks.mx_records.iter().map(|mx| format!("{}. IN MX {MX_PREFERENCE} {}.", mx.name, mx.value));
     let zone_file = ui::copy("MX records", &lines.collect::<Vec<_>>().join("\n"));
-    if matches!(checks.mx.state, StepState::Done | StepState::Blocked) {
+    if checks.mx.is_done() || !checks.relay.is_done() {
         return ui::details("Our MX records", zone_file);
     }
     html! {
@@ -143,6 +157,7 @@ fn lockdown(cx: &Context, checks: &DomainChecks, version: &Version) -> Markup {
     let form = cx.form(&below(cx, "/lockdown")).version(version);
     let is_done = checks.lockdown.is_done();
     html! {
+        (finding(&checks.lockdown))
         @if checks.domain.proven && !is_done {
             p {
                 a href="/addresses" { "Our addresses" } " has lines to copy for Exchange Online, Postfix and a "

@@ -156,6 +156,10 @@ fn removal_loses_and_misdirects_no_mail(panel: &Panel) {
     api.put(&format!("{path}/mailboxes"), json!({ "addresses": ["early", "late"] })).assert_ok();
     panel.nodes.route(&tenant.domain, &format!("127.0.0.1:{}", free_port()));
     finish_mail(wait_rcpt(panel, "early@leaving.example", 250));
+    wait_for("Start to notice the stuck mail, and to name all nodes as MX", PATIENCE, || {
+        let checks = api.get(&format!("{path}/checks")).json();
+        checks["relay"]["state"] == "problem" && checks["mx_records"][2].is_object()
+    });
     let our_mx = api.get(&format!("{path}/checks")).string("/mx_records/0/value");
     panel.dns.set(&tenant.domain, "MX", &[&format!("10 {our_mx}")]);
     let form =

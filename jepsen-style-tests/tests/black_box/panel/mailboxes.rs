@@ -79,7 +79,7 @@ fn exports_of_other_programs_are_read(lists: &Lists) {
     let page = lists
         .admin
         .submit(page.form_with("text").set("columns", "New"))
-        .assert_text("line 3")
+        .assert_text("Line 3")
         .assert_text("tick “Skip");
     lists
         .admin
@@ -112,7 +112,7 @@ fn the_first_list_starts_refusals(lists: &Lists) {
         .set("addresses", "Info, user000001@d.example");
     let list = admin.submit(admin.submit(typed).assert_text("Already in the list").form("Confirm"));
     wait_rcpt(panel, "info@d.example", 250);
-    let preview = admin.submit(list.form("Remove")).assert_text("Mail will be refused for info@d.example");
+    let preview = admin.submit(list.form("Remove")).assert_text("Leaving the list info@d.example");
     admin.submit(preview.form("Confirm")).assert_ok();
     wait_rcpt(panel, "info@d.example", 550);
 }
@@ -142,7 +142,7 @@ fn the_second_of_two_administrators_is_asked_again(lists: &Lists) {
         .submit(preview.form("Confirm"))
         .assert_status(412)
         .assert_text("Added the mailbox new@d.example");
-    admin.submit(again.assert_text("Mail will be refused for new@d.example").form("Confirm")).assert_ok();
+    admin.submit(again.assert_text("Leaving the list new@d.example").form("Confirm")).assert_ok();
 
     let at_once = |request: &dyn Fn(u64) -> Request| {
         let sent = [1, 2, 3]

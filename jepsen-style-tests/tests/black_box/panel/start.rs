@@ -17,6 +17,8 @@ fn start_ticks_five_steps_and_warns_of_a_wrong_mx() {
     let (api, admin, path) = (panel.api(), panel.administrator(&tenant).browser, &tenant.domain_path);
     panel.dns.set(DOMAIN, "MX", &OURS);
     admin.open(path).assert_text("The MX points here too early").assert_text("0 of 5");
+    panel.dns.set(DOMAIN, "MX", &[OURS[0], "20 mail.clinic.example"]);
+    assert!(!admin.open(path).assert_text("Keep mail.clinic.example").text().contains("Replace all"));
     panel.dns.set(DOMAIN, "MX", &["10 mail.clinic.example"]);
     let page = admin.open(path).assert_text("Leave it so until steps 1 and 2 are done");
     assert!(page.header("refresh").is_some());
@@ -25,7 +27,11 @@ fn start_ticks_five_steps_and_warns_of_a_wrong_mx() {
     panel.dns.set("_holdfast.clinic.example", "TXT", &[value]);
     admin.open(path).assert_text("Record found");
     assert_eq!(api.get(path).json()["proven"], false, "GET changes nothing");
-    let page = admin.on(2).submit(page.form("Prove domain")).assert_text("1 of 5");
+    let page = admin
+        .on(2)
+        .submit(page.form("Prove domain"))
+        .assert_text("1 of 5")
+        .assert_text("present MX mail.clinic.example");
 
     let route =
         json!({ "hosts": [format!("relay.example:{}", panel.server_port())], "tls": "opportunistic" });
