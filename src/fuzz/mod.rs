@@ -83,6 +83,7 @@ readers!(
     policies,
     traces,
     mailbox_files,
+    relay_hosts,
     notices,
     http_fields,
     http_uploads

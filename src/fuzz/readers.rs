@@ -450,3 +450,17 @@ pub(super) fn traces(input: &[u8]) -> u64 {
     assert_eq!((&**recipient, &**status, &**reply), ("a@x", "deferred", &*text));
     kind((refusal.to_string().len(), events(&text).first().map(|event| std::mem::discriminant(&event.step))))
 }
+
+/// A customer's host is read back as the form shows it, and cannot imitate a destination's options.
+pub(super) fn relay_hosts(input: &[u8]) -> u64 {
+    use crate::service::relay_host::{parse, text};
+    let parsed = parse(&String::from_utf8_lossy(input));
+    if let Ok(host) = &parsed {
+        assert!(
+            host.0.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:".contains(&byte)),
+            "{host:?}"
+        );
+        assert_eq!(parse(&text(host)), parsed);
+    }
+    kind(parsed.map(|(host, port)| (host.len().min(20), host.contains(':'), port == 25)))
+}

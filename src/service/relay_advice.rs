@@ -48,6 +48,14 @@ const ADVICE: &[(&str, &str, Advice)] = &[
             "Check that it runs, that the port is right, and that your firewall allows our addresses.",
         ),
     ),
+    (
+        "4.4.1 ",
+        "network is unreachable",
+        (
+            "Our network has no way to this address.",
+            "That does no harm if another address of the server answers.",
+        ),
+    ),
     ("4.4.1 ", "", SILENT),
     ("4.4.2 ", "greeted with", ("The server turned us away.", SEE_LOG)),
     ("4.4.2 ", " answered ", ("The server turned us away.", SEE_LOG)),

@@ -11,6 +11,7 @@ use crate::queue::retry::is_expired;
 use crate::queue::tables::routes::{Protocol, Route, TlsMin, TlsPolicy};
 use crate::queue::{Message, Queue};
 use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId, append_limits};
+use crate::service::domain::Owner;
 
 /// After a route was set, mail has at least this long to go there, however old it is, ms: it may
 /// have been held for longer than its lifetime, or its route been wrong. An attempt is made at
@@ -160,7 +161,9 @@ pub fn route_may_require_tls(queue: &Queue, message: &Message) -> bool {
 pub fn needs_guarded_dsn(queue: &Queue, message: &Message) -> bool {
     let is_guarded = |to: &Recipient| {
         let route = queue.route(to.address.domain()).and_then(|(_, entry)| entry.route.as_ref());
+        // A customer's domain may also be held, or have an operator's route.
         route.is_some_and(|route| route.guarded)
+            || queue.records().get(Owner::key(to.address.domain()).as_str()).is_some()
     };
     message.envelope.extensions.guarded || message.envelope.recipients.iter().any(is_guarded)
 }

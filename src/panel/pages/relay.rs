@@ -63,7 +63,8 @@ async fn save(cx: Context) -> PageResult {
         return show(cx).await;
     }
     let notice = match caller.check_relay(customer, domain).await {
-        Ok(_) => "The relay is saved.",
+        Ok(report) if report.good => "The relay is saved.",
+        Ok(_) => "The relay is saved, but it cannot get mail yet.",
         Err(_) => "The relay is saved. It could not be checked now: check it in a moment.",
     };
     Reply::redirect(domain_page(&cx, "/relay")).notice(notice).ok()
@@ -82,7 +83,7 @@ fn form(cx: &Context, relay: &Relay, version: &Version) -> Markup {
     let form = form.with("hosts", relay.hosts.join("\n")).with("tls", relay.tls.word());
     let offered = TLS_CHOICES.iter().filter(|(tls, _)| *tls != RelayTls::None || *tls == relay.tls);
     let choices: Vec<_> = offered.map(|(tls, label)| (tls.word(), *label)).collect();
-    let hosts = form.textarea("hosts", "Mail servers").rows(3).mono().hint(
+    let hosts = form.textarea("hosts", "Mail servers").rows(relay.hosts.len().max(3) as u32).mono().hint(
         "Usually the server that your MX named before us, such as `mail.example.com`. Add `:2525` for a port \
          other than 25. Further lines name backups, which are tried in order.",
     );
@@ -124,8 +125,7 @@ fn last_check(cx: &Context, report: Option<&RelayReport>, may_change: bool) -> M
     };
     let body = html! {
         @if let Some(report) = report {
-            @let rows = report.hosts.iter().map(host_row).collect();
-            (ui::table("Result for each server", &["Server", "State", "Result"], rows))
+            @for host in &report.hosts { (host_result(host)) }
             p.muted {
                 "Checked " (ui::ago(report.checked_at.0)) " from node " (report.node) ". "
                 @if !report.good { "Your mail waits with us, and we keep trying. " }
@@ -139,18 +139,20 @@ fn last_check(cx: &Context, report: Option<&RelayReport>, may_change: bool) -> M
     ui::card(title, body)
 }
 
-fn host_row(host: &HostReport) -> Vec<Markup> {
+fn host_result(host: &HostReport) -> Markup {
     let state = match (host.good, &host.tls) {
         (true, Some(_)) => ui::badge(Tone::Good, "Ready"),
         (true, None) => ui::badge(Tone::Warn, "Unencrypted"),
         (false, _) => ui::badge(Tone::Bad, "Failed"),
     };
-    let server =
-        html! { strong { (host.host) } @if let Some(address) = &host.address { div.muted { (address) } } };
-    let result = html! {
-        (host.finding)
-        @if let Some(remedy) = &host.remedy { " " (remedy) }
-        @for detail in host.tls.iter().chain(&host.detail) { div.muted { small { (detail) } } }
-    };
-    vec![server, state, result]
+    html! {
+        h3 { (host.host) " " (state) }
+        p {
+            (host.finding)
+            @if let Some(remedy) = &host.remedy { " " (remedy) }
+            @for detail in [&host.address, &host.tls, &host.detail].into_iter().flatten() {
+                br; small.muted { " " (detail) }
+            }
+        }
+    }
 }

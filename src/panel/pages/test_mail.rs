@@ -94,7 +94,7 @@ async fn way(cx: Context) -> PageResult {
         (ui::link_button(&domain_page(&cx, "/test-mail"), "All test mails"))
     };
     let screen = Screen::new("Test mail", html! { (ui::steps(steps)) (ui::actions(buttons)) });
-    let screen = screen.lead(format!("The way of the mail to {}.", mail.to));
+    let screen = screen.lead(format!("What has happened to the mail for {}.", mail.to));
     match mail.state {
         TestMailState::Waiting => screen.refresh(REFRESH_S[usize::from(!mail.attempts.is_empty())]).ok(),
         _ => screen.ok(),

@@ -87,7 +87,7 @@ fn hosts_that_customers_name_lead_nowhere_inside() {
         ("inner.example", "loopback address"),
         ("mapped.example", "loopback address"),
         ("mixed.example", "loopback address"),
-        ("127.2", "full public name"),
+        ("127.2", "We cannot use"),
         ("10.77.0.1", "this mail service itself"),
         ("relay.example:22", "port 22 is not"),
     ] {
@@ -142,6 +142,24 @@ fn hosts_that_customers_name_lead_nowhere_inside() {
     assert!(freed.contains("no longer guarded"), "{freed}");
     send(&panel, "freed@acme.example");
     wait_for("mail by the operator's route", PATIENCE, || inside[0].count() == 1);
+    // A bounce from a customer's domain is guarded under the operator's route too.
+    send(&panel, "bounce2@acme.example");
+    wait_for("the second bounce", PATIENCE, || {
+        panel.logs().matches("non-delivery notification").count() == 2
+    });
+    wait_for("it to wait", PATIENCE, || {
+        printed(&panel, &["queue", "list"]).matches("4.7.1 host").count() == 3
+    });
+    assert_eq!(inside[0].count(), 1);
+
+    // An exception releases the invitation and both bounces.
+    for id in 1..=3 {
+        let file = panel.nodes.config(id);
+        let text = std::fs::read_to_string(&file).unwrap();
+        std::fs::write(&file, text.replace("10.77.0.0/16", "127.0.0.2")).unwrap();
+        run(dir.path(), &format!("kill -HUP {}", panel.nodes.pid(id).unwrap()));
+    }
+    wait_for("the mail that waited", PATIENCE, || inside[0].count() == 4);
     println!("{checked}{listed}{freed}");
 }
 
@@ -256,6 +274,6 @@ fn postfix_by_the_manual_takes_encrypted_mail_from_us_alone() {
     browser.open(&way).assert_text("certificate verified").assert_text("queued as");
 
     let mut stranger = Client::connect(1, &postfix.address()).unwrap();
-    assert_eq!(stranger.say("MAIL FROM:<a@stranger.example>").unwrap(), 250);
-    assert_eq!(stranger.say("RCPT TO:<it@acme.example>").unwrap(), 450);
+    assert_eq!(stranger.say("MAIL FROM:<a@stranger.example>\r\n").unwrap(), 250);
+    assert_eq!(stranger.say("RCPT TO:<it@acme.example>\r\n").unwrap(), 450);
 }
