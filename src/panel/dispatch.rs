@@ -24,6 +24,7 @@ use super::context::{Context, RequestParts};
 use super::failure::{Failure, Kind, PROBLEM_JSON};
 use super::form::{FormState, TOKEN_FIELD};
 use super::input::{self, Fields};
+use super::pace::Pace;
 use super::payload::write_json;
 use super::refusal_log::RefusalLog;
 use super::response::{add_header, secure};
@@ -39,13 +40,19 @@ struct Dispatcher {
     service: Arc<Service>,
     routes: Vec<Route>,
     bodies: BodyReader,
+    pace: Pace,
     log: Arc<RefusalLog>,
 }
 
 /// Builds the router. Each request must carry the client's `IpAddr` as an extension.
 pub(super) fn router(service: Arc<Service>, log: Arc<RefusalLog>) -> Router {
-    let dispatcher =
-        Arc::new(Dispatcher { service, routes: table::routes().all, bodies: BodyReader::new(), log });
+    let dispatcher = Arc::new(Dispatcher {
+        service,
+        routes: table::routes().all,
+        bodies: BodyReader::new(),
+        pace: Pace::new(),
+        log,
+    });
     let paths: BTreeSet<String> = dispatcher.routes.iter().map(|route| route.path.clone()).collect();
     let handler = move |request: Request| -> BoxFuture<'static, Response> {
         let dispatcher = dispatcher.clone();
@@ -64,6 +71,7 @@ impl Dispatcher {
         let method = if head.method == "HEAD" { "GET" } else { head.method.as_str() };
         let route = at_path.iter().copied().find(|route| route.method == method);
         let mut parts = self.parts(&mut head);
+        self.pace.wait(parts.client).await;
         let secret =
             [cookies::SESSION, cookies::VISITOR].iter().find_map(|name| cookies::get(&parts.headers, name));
         let (is_new_visitor, secret) =

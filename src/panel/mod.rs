@@ -5,7 +5,7 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `server`, `refusal_log` | connections, TLS and their bounds; log lines |
+//! | `server`, `pace`, `refusal_log` | connections, TLS and their bounds; log lines |
 //! | `routes`, `table`, `dispatch` | the route table; the checks before every handler |
 //! | `context`, `body`, `input`, `cookies`, `realm` | a request and its readers |
 //! | `failure`, `response` | errors and problem details; security headers |
@@ -27,6 +27,7 @@ mod frame;
 pub(crate) mod input;
 mod navigation;
 mod openapi;
+mod pace;
 mod pages;
 mod payload;
 pub mod prelude;
