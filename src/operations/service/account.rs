@@ -188,7 +188,7 @@ impl Caller {
             .ok_or(ServiceError::Unauthenticated)
     }
 
-    /// Returns whose sessions the caller handles. A key must manage the people of its maker's realm.
+    /// Returns whose sessions the caller handles. A key must be able to manage its maker.
     fn session_holder(&self) -> ServiceResult<Subject> {
         if let Some(session) = &self.principal.session {
             return Ok(session.subject.clone());

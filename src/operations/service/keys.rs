@@ -249,7 +249,8 @@ fn check_networks(typed: &[String], parent: Option<&ApiKey>) -> ServiceResult<Ve
         format!("Name at most {NETWORKS_MAX} networks.")
     } else if let Some(wrong) = typed.iter().find(is_wrong) {
         format!(
-            "\"{wrong:.NETWORK_CHARS_MAX$}\" is not an address or the start of a network. Write it like 192.0.2.7 or 192.0.2.0/24."
+            "\"{wrong:.NETWORK_CHARS_MAX$}\" is not an address or the start of a network. \
+             Write it like 192.0.2.7 or 192.0.2.0/24."
         )
     } else if !allowed.is_empty() && (typed.is_empty() || typed.iter().any(|it| !allowed.contains(it))) {
         format!("Choose from the networks of the key that you are using: {}.", allowed.join(", "))

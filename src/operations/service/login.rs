@@ -68,7 +68,7 @@ impl Service {
         })
     }
 
-    /// Sets the password and the second factor `key`, which `code` proves. Returns a session cookie.
+    /// Sets password and second factor `key`, which `code` proves. Returns a session cookie.
     pub async fn accept_invitation(
         &self,
         token: &str,
@@ -98,7 +98,7 @@ impl Service {
         Ok(accepted.await?.0)
     }
 
-    /// Checks password and code, which choose among the address's accounts. Returns a session cookie.
+    /// Checks password and code, which also select the account. Returns a session cookie.
     pub async fn log_in(
         self: &Arc<Self>,
         address: &str,
@@ -129,7 +129,8 @@ impl Service {
                     .in_background(client, Box::pin(self.clone().record_wrong_code(address, hash, client)));
                 Err(ServiceError::invalid(
                     "",
-                    "The address, password or code is wrong. A code works only once: if you have just used it, wait for the next.",
+                    "The address, password or code is wrong. A code works only once: \
+                     if you have just used it, wait for the next.",
                 ))
             }
             Err(error) => Err(error),
@@ -148,7 +149,7 @@ impl Service {
         drop(recorded.await);
     }
 
-    /// Hashes a password. The salt depends on the address alone, so one hash serves all its accounts.
+    /// Hashes a password. The salt depends on the address alone, so all its accounts cost one hash.
     pub(super) async fn hash_password(
         &self,
         address: &str,

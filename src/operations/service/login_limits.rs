@@ -80,7 +80,7 @@ impl LoginLimits {
         lock(&self.guesses).refund(guess);
     }
 
-    /// Hashes a password on a blocking thread. Networks take turns, so a flood delays mostly itself.
+    /// Hashes a password on a blocking thread. Networks take turns, so a flood blocks no other.
     ///
     /// `guess` is counted only when its turn has come. Pushing others out of the throttle's table
     /// thus costs a hash each.

@@ -64,7 +64,7 @@ pub struct NewPerson {
     /// The address to which the invitation goes.
     #[schemars(example = &"it@example.com")]
     pub address: String,
-    /// `customer_admin`, `domain_admin` or `quarantine_manager`; for staff `superuser` or `support`.
+    /// `customer_admin`, `domain_admin` or `quarantine_manager`; staff: `superuser` or `support`.
     pub role: Role,
     /// The domains of a `domain_admin` or `quarantine_manager`.
     #[serde(default)]
@@ -278,11 +278,18 @@ impl Caller {
         .await
     }
 
+    /// True if the caller is staff, and this node stores the keys of second factors unencrypted.
+    pub fn stores_readable_secrets(&self) -> bool {
+        self.principal.is_staff() && self.service.operations.cluster.at_rest().0.is_none()
+    }
+
     /// Refuses unless the caller may create and change accounts with this role and mark.
     pub fn may_handle(&self, role: Role, us_person: bool) -> ServiceResult<()> {
         if us_person && !self.principal.us_person {
             return Err(ServiceError::Forbidden(
-                "Only a superuser who is marked as a US person can set that mark or change an account that has it.".into(),
+                "Only a superuser who is marked as a US person can set that mark \
+                 or change an account that has it."
+                    .into(),
             ));
         }
         match role.permissions().into_iter().find(|it| it.is_offered() && !self.principal.has(*it)) {

@@ -6,8 +6,8 @@ use crate::panel::realm::{BASES, customer};
 use crate::service::{Page, PageRequest};
 
 const SUMMARIES: [[&str; 4]; 2] = [
-    ["List keys", "Create a key", "Read a key", "Revoke a key"],
-    ["List staff keys", "Create a staff key", "Read a staff key", "Revoke a staff key"],
+    ["List keys", "Create a key", "Get a key", "Revoke a key"],
+    ["List staff keys", "Create a staff key", "Get a staff key", "Revoke a staff key"],
 ];
 
 pub(super) fn routes(routes: &mut Routes) {

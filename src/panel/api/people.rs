@@ -12,7 +12,7 @@ const SUMMARIES: [[&str; 6]; 2] = [
     [
         "List people",
         "Invite a person",
-        "Read a person",
+        "Get a person",
         "Change a person",
         "Remove a person",
         "Reset a person",
@@ -20,7 +20,7 @@ const SUMMARIES: [[&str; 6]; 2] = [
     [
         "List staff",
         "Invite a staff member",
-        "Read a staff member",
+        "Get a staff member",
         "Change a staff member",
         "Remove a staff member",
         "Reset a staff member",

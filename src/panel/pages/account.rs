@@ -103,10 +103,10 @@ async fn mailbox(cx: Context) -> PageResult {
     let mailbox = cx.caller()?.own_mailbox()?;
     let delivery = match mailbox.is_routed {
         true => {
-            html! { "Mail that reaches us for you goes on to your organisation's server. While that server is down, we hold it and retry." }
+            html! { "We pass your mail on to your organisation's server, and retry while it is down." }
         }
         false => {
-            html! { (ui::badge(Tone::Warn, "Not set up")) " Your administrator has not named a server for your mail." }
+            html! { (ui::badge(Tone::Warn, "Not set up")) " Your administrator has not named a server." }
         }
     };
     let facts = vec![

@@ -63,13 +63,19 @@ async fn list(cx: Context) -> PageResult {
     };
     let body = html! {
         @if page.items.is_empty() {
-            (ui::empty("No keys yet", html! { "Create one for each program, so that you can revoke them separately." }))
+            (ui::empty("No keys yet", html! {
+                "Create one for each program, so that you can revoke them separately."
+            }))
         } @else {
-            (ui::table("API keys", &["Name", "Made by", "Domains", "Ends", "State"], page.items.iter().map(row).collect()))
+            (ui::table("API keys", &["Name", "Made by", "Domains", "Ends", "State"],
+                page.items.iter().map(row).collect()))
         }
         (cx.pager(page.next.as_deref()))
     };
-    let actions = html! { (ui::link_button("/api", "API reference")) (ui::primary_link(&path(&cx, "keys/new"), "Create a key")) };
+    let actions = html! {
+        (ui::link_button("/api", "API reference"))
+        (ui::primary_link(&path(&cx, "keys/new"), "Create a key"))
+    };
     Screen::new("API keys", body)
         .lead("Keys let your programs use the API, for example to keep mailboxes in sync.")
         .actions(actions)
@@ -87,11 +93,14 @@ async fn key_form(cx: Context) -> PageResult {
         (form.radios("access", "Access", &access))
         (form.checkboxes("permissions", "Permissions", &permissions))
         @if customer(&cx).is_some() {
-            (form.checkboxes("domains", "Only for these domains", &domains).optional().hint("Tick none for all domains, including future ones."))
+            (form.checkboxes("domains", "Only for these domains", &domains).optional()
+                .hint("Tick none for all domains, including future ones."))
         } @else {
-            (form.textarea("domains", "Only for these domains").optional().rows(2).mono().hint("One on each line."))
+            (form.textarea("domains", "Only for these domains").optional().rows(2).mono()
+                .hint("One on each line."))
         }
-        (form.textarea("networks", "Only from these networks").optional().rows(2).mono().hint("One on each line, such as `192.0.2.7` or `192.0.2.0/24`."))
+        (form.textarea("networks", "Only from these networks").optional().rows(2).mono()
+            .hint("One on each line, such as `192.0.2.7` or `192.0.2.0/24`."))
         (form.input("days", "Days until the key ends").numeric())
         (ui::actions(html! { (ui::submit("Create key")) (ui::link_button(&path(&cx, "keys"), "Cancel")) }))
     };
@@ -140,7 +149,9 @@ fn show_secret(cx: &Context, created: &CreatedKey) -> PageResult {
         (ui::actions(ui::primary_link(&path(cx, "keys"), "I have copied the key")))
     };
     let body = html! {
-        (ui::callout(Tone::Warn, html! { p { "Copy the key now. We store only its hash and cannot show it again." } }))
+        (ui::callout(Tone::Warn, html! {
+            p { "Copy the key now. We store only its hash and cannot show it again." }
+        }))
         (ui::card("", secret))
         (ui::card("", facts(&created.key)))
     };

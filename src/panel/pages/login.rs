@@ -151,7 +151,8 @@ fn qr_code(text: &str) -> Markup {
     let modules = (0..side).flat_map(|y| (0..side).map(move |x| (x, y)));
     let dark = modules.filter(|(x, y)| code.get_module(x - QUIET_ZONE, y - QUIET_ZONE));
     html! {
-        svg.qr viewBox={ "0 0 " (side) " " (side) } role="img" aria-label="QR code of the key below" shape-rendering="crispEdges" {
+        svg.qr viewBox={ "0 0 " (side) " " (side) } role="img" aria-label="QR code of the key below"
+            shape-rendering="crispEdges" {
             rect width=(side) height=(side) fill="#fff" {}
             path fill="#000" d={ @for (x, y) in dark { "M" (x) " " (y) "h1v1h-1z" } } {}
         }
@@ -161,8 +162,9 @@ fn qr_code(text: &str) -> Markup {
 async fn link_form(cx: Context) -> PageResult {
     if !cx.query("sent").is_empty() {
         let body = html! {
-            p { "If this mailbox may log in, a link is on its way. It works once, for " (LINK_MINUTES) " minutes." }
-            p { "No message? Look in your junk folder, and ask your administrator whether logins are switched on for your domain." }
+            p { "If this mailbox may log in, a link is on its way." }
+            p { "It works once, for " (LINK_MINUTES) " minutes." }
+            p { "No message? Look in your junk folder, or ask your administrator to allow logins." }
             (ui::actions(ui::link_button("/login/link", "Try again")))
         };
         return Screen::new("Check your inbox", ui::card("", body)).narrow().ok();
@@ -192,7 +194,10 @@ async fn request_link(cx: Context) -> PageResult {
 
 async fn link(cx: Context) -> PageResult {
     let address = cx.service().link_address(cx.param("token")).await.map_err(dead_login_link)?;
-    let body = html! { p { "Continue as " strong { (address) } " in this browser." } (ui::actions(ui::submit("Log in"))) };
+    let body = html! {
+        p { "Continue as " strong { (address) } " in this browser." }
+        (ui::actions(ui::submit("Log in")))
+    };
     Screen::new("Log in", ui::card("", cx.form(cx.path()).post(body))).narrow().ok()
 }
 

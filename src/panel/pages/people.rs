@@ -65,6 +65,12 @@ async fn list(cx: Context) -> PageResult {
             (ui::table("People", &["Address", "Role", reach, "State"], page.items.iter().map(row).collect()))
         }
         (cx.pager(page.next.as_deref()))
+        @if customer(&cx).is_none() && cx.caller()?.stores_readable_secrets() {
+            (ui::callout(Tone::Warn, html! { p {
+                "This node stores the keys of everybody's second factor unencrypted. "
+                "An operator can encrypt its data with " code { "[storage] key_file" } "."
+            } }))
+        }
     };
     Screen::new("People", body)
         .lead(lead)
@@ -96,8 +102,10 @@ fn rights_fields(cx: &Context, form: &Form, present: Role) -> Result<Markup, Fai
             (form.checkboxes("domains", "Domains", &domains).hint("Only for a domain administrator."))
         }
         @if may_mark {
-            (form.checkbox("us_person", "US person").hint("Sees restricted customers. Changing the mark ends the person's API keys."))
-            (code_field(form, "Your code").optional().hint("From your own authenticator app. Needed only to set or clear the mark."))
+            (form.checkbox("us_person", "US person")
+                .hint("Sees restricted customers. Changing the mark ends the person's API keys."))
+            (code_field(form, "Your code").optional()
+                .hint("From your own authenticator app. Needed only to set or clear the mark."))
         }
     })
 }
@@ -114,7 +122,10 @@ async fn invite_form(cx: Context) -> PageResult {
     let fields = html! {
         (form.email("address", "Email address").autocomplete("off"))
         (rights_fields(&cx, &form, role)?)
-        (ui::actions(html! { (ui::submit("Send invitation")) (ui::link_button(&path(&cx, "people"), "Cancel")) }))
+        (ui::actions(html! {
+            (ui::submit("Send invitation"))
+            (ui::link_button(&path(&cx, "people"), "Cancel"))
+        }))
     };
     let lead = "They get a link by email, and choose their own password and second factor.";
     Screen::new("Invite a person", ui::card("", form.post(fields))).lead(lead).ok()
@@ -213,7 +224,9 @@ async fn confirm_reset(cx: Context) -> PageResult {
     let consequences = html! {
         p { strong { (person.address) } " gets a new invitation by email." }
         @if person.state == PersonState::Active {
-            p { "Their password, second factor, sessions and the API keys that they made stop working at once." }
+            p {
+                "Their password, second factor, sessions and the API keys that they made stop working at once."
+            }
         } @else {
             p { "The earlier link stops working." }
         }
@@ -238,7 +251,10 @@ async fn confirm_removal(cx: Context) -> PageResult {
     let Versioned { value: person, version } = read(&cx).await?;
     cx.caller()?.may_handle(person.role, person.us_person)?;
     let consequences = html! {
-        p { strong { (person.address) } " (" (person.role.label().to_lowercase()) ") is logged out and loses all access." }
+        p {
+            strong { (person.address) }
+            " (" (person.role.label().to_lowercase()) ") is logged out and loses all access."
+        }
         p { "The API keys that they made stop working. Their entries in the activity stay." }
     };
     let form = cx.form(cx.path()).version(&version);

@@ -129,7 +129,10 @@ fn the_mark_needs_a_marked_superuser_and_a_fresh_code(panel: &Panel) {
     panel.wait_mail("oncall@people.example", 0);
     let form = root.browser.open(&path).form("Save").with("us_person", "on");
     let asked = root.browser.submit(form).assert_status(422).assert_text("Confirm this with a code");
-    root.browser.submit(asked.form("Save").set("code", &code)).assert_text("Saved");
+    root.browser
+        .submit(asked.form("Save").set("code", &code))
+        .assert_text("Saved")
+        .assert_text("second factor unencrypted");
     // The unmarked inviter knows the first link.
     panel.browser().open(&invited.string("/link")).assert_status(404);
     panel.browser().open(&panel.wait_mail("oncall@people.example", 1).link()).assert_ok();
