@@ -71,7 +71,7 @@ def longest_names(browser):
     browser.log_in(FACTS["superuser"])
     customer, domain, invitation = (FACTS["longest"][name] for name in ["customer", "domain", "invitation"])
     paths = [customer + page for page in ["/domains", "/people", "/activity", "/settings", "/settings/remove"]]
-    for path in paths + [domain + page for page in ["", "/relay", "/settings"]] + [invitation]:
+    for path in paths + [domain + page for page in ["", "/relay", "/settings"]] + [invitation, "/addresses"]:
         browser.open(path)
         browser.expect("longest names: " + path[-12:], 200)
 
@@ -100,5 +100,8 @@ def lost_quorum(browser):
 
 
 with Audit() as browser:
-    for part in checks_notice_faults, every_route, longest_names, failures, lost_quorum:
-        part(browser)
+    if "visits" in FACTS:
+        every_route(browser)
+    else:
+        for part in checks_notice_faults, longest_names, failures, lost_quorum:
+            part(browser)

@@ -73,7 +73,7 @@ class PanelBrowser(Chromium):
                 print(f"at {self.current_url}:\n{self.text()}", file=sys.stderr)
         finally:
             self.quit()
-        print(f"{self.checked} pages, {len(self.findings)} findings", *self.findings, sep="\n", file=sys.stderr)
+        print(f"{self.checked} pages, {len(self.findings)} findings", file=sys.stderr)
         if self.findings and not error:
             sys.exit(1)
 
@@ -99,7 +99,9 @@ class PanelBrowser(Chromium):
         # On a slow machine, a `Refresh` header would replace the page during the next steps.
         self.execute_script("window.stop()")
         self.checked += 1
-        self.findings += [f"{name}: {fault}" for fault in faults(self)]
+        found = faults(self)
+        self.findings += found
+        print(name, *found, sep="\n  FAULT ", file=sys.stderr)
         if folder := os.environ.get("HOLDFAST_SCREENSHOTS"):
             Path(folder).mkdir(parents=True, exist_ok=True)
             self.save_sheet(Path(folder, f"{self.checked:02}-{'-'.join(re.findall('[a-z0-9]+', name.lower()))}.png"))

@@ -25,7 +25,9 @@ const focused = document.activeElement, style = getComputedStyle(focused), box =
 const isOutlined = style.outlineStyle != 'none' && parseFloat(style.outlineWidth) > 0;
 const isInView = box.right > 0 && box.left < innerWidth && box.bottom > 0 && box.top < innerHeight;
 const isInGroup = focused.type == 'radio' && focused.name == arguments[0].name;
-return [focused == arguments[0], isInGroup, focused == document.body || isOutlined && isInView];
+const maySkip = focused.hash == '#main' && arguments[0].closest('main');
+const nextKey = isInGroup ? 'DOWN' : maySkip ? 'ENTER' : 'TAB';
+return [focused == arguments[0], nextKey, focused == document.body || isOutlined && isInView];
 """
 
 
@@ -49,8 +51,8 @@ class Mouse(PanelBrowser):
 
     def fill(self, label, text):
         self.activate(self.control(label), "")
-        keys = ActionChains(self).key_down(Keys.CONTROL).send_keys("a").key_up(Keys.CONTROL)
-        keys.perform()
+        if self.switch_to.active_element.get_property("value"):
+            ActionChains(self).key_down(Keys.CONTROL).send_keys("a").key_up(Keys.CONTROL).perform()
         self.execute_cdp_cmd("Input.insertText", {"text": text})
 
     def choose(self, label):
@@ -84,11 +86,11 @@ class Keyboard(Mouse):
 
     def activate(self, element, key):
         for _ in range(TAB_STOPS_MAX):
-            has_arrived, is_in_group, is_visible = self.execute_script(FOCUS, element)
+            has_arrived, next_key, is_visible = self.execute_script(FOCUS, element)
             assert is_visible, "the focus is invisible on " + self.switch_to.active_element.get_property("outerHTML")
             if has_arrived:
                 return ActionChains(self).send_keys(key).perform()
-            ActionChains(self).send_keys(Keys.DOWN if is_in_group else Keys.TAB).perform()
+            ActionChains(self).send_keys(getattr(Keys, next_key)).perform()
         raise AssertionError("the keyboard does not reach " + element.get_property("outerHTML"))
 
     def enter_mailboxes(self):

@@ -38,7 +38,9 @@ impl Chromium {
         facts["ports"] = (1..=3).map(|id| panel.endpoint.address(id).port()).collect();
         facts["leader"] = panel.nodes.wait_leader().into();
         facts["relay"] = format!("relay.example:{}", panel.server_port()).into();
-        let mut command = Command::new(&self.python);
+        // Chromium raises its own priority if it can, and then starves the nodes.
+        let mut command = Command::new("setpriv");
+        command.args(["--bounding-set", "-sys_nice"]).arg(&self.python);
         command.arg("-B").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("browser").join(script));
         command.env("HOLDFAST_AXE", &self.axe).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().expect("Python starts");

@@ -10,7 +10,16 @@ use super::world::World;
 const CALLERS: &str = "VARM";
 
 #[test]
-fn axe_finds_nothing_on_any_page_in_chromium() {
+fn axe_passes_the_pages_of_a_customer_in_chromium() {
+    audit_routes(true);
+}
+
+#[test]
+fn axe_passes_all_other_pages_in_chromium() {
+    audit_routes(false);
+}
+
+fn audit_routes(of_customer: bool) {
     let Some(chromium) = Chromium::find() else { return };
     let mut world = World::start(CALLERS);
     let visit = |row: &Row| {
@@ -25,12 +34,20 @@ fn axe_finds_nothing_on_any_page_in_chromium() {
             json!({ "route": row.route(), "path": call.path, "cookies": caller.cookies, "fields": fields })
         })
     };
-    let visits: Vec<Value> =
-        rows().iter().filter(|row| !row.is_api() && row.pattern != "/logout").filter_map(visit).collect();
+    let is_due =
+        |row: &&Row| !row.is_api() && row.takes("customer") == of_customer && row.pattern != "/logout";
+    let visits: Vec<Value> = rows().iter().filter(is_due).filter_map(visit).collect();
+    assert!(visits.len() > 20);
+    chromium.run(&mut world.panel, "audit.py", json!({ "visits": visits }));
+}
+
+#[test]
+fn axe_passes_long_names_and_failures_in_chromium() {
+    let Some(chromium) = Chromium::find() else { return };
+    let mut world = World::start("AR");
     let longest =
         world.panel.unproven_customer(&"W".repeat(100), &format!("{}.example", "w".repeat(50)), true);
     let facts = json!({
-        "visits": visits,
         "administrator": world.caller('A').cookies,
         "superuser": world.caller('R').cookies,
         "domain": world.tenant.domain_path,

@@ -35,10 +35,8 @@ impl Caller {
             _ => (panel.staff(&name, &["--superuser", "--us-person"]), (column == 'S').then_some("support")),
         };
         let key = panel.key(&person, &[]).key;
-        match role {
-            Some(role) => demote(panel, tenant, &person, role),
-            // A second session, for the routes that end one.
-            None => drop(person.log_in(&panel.browser()).assert_ok()),
+        if let Some(role) = role {
+            demote(panel, tenant, &person, role);
         }
         Caller { key, ..Caller::of_browser(panel, column, &person.browser) }
     }

@@ -35,36 +35,54 @@ fn each_role_may_use_exactly_its_pages() {
 }
 
 #[test]
-fn each_role_and_each_permission_may_use_exactly_its_operations() {
+fn each_role_may_use_exactly_its_operations() {
     let world = World::start(EVERYBODY);
-    let (mut with_only, mut with_all_but, mut faults) = (Vec::new(), Vec::new(), Vec::new());
-    for (maker, scope) in [(world.caller('A'), world.tenant.path.as_str()), (world.caller('R'), "/staff")] {
-        let all: Vec<String> =
-            serde_json::from_value(maker.get("/api/v1/me").json()["permissions"].take()).unwrap();
-        assert!(all.len() >= 12, "{all:?}");
-        for permission in &all {
-            let key = |name: &str, permissions: Vec<&String>| {
-                let (name, terms) = (format!("{name} {permission}"), json!({ "permissions": permissions }));
-                (permission.clone(), maker.with_key(&world.panel, scope, &name, terms))
-            };
-            with_only.push(key("only", vec![permission]));
-            with_all_but.push(key("all but", all.iter().filter(|other| *other != permission).collect()));
-            assert!(rows().iter().any(|row| row.key == *permission), "{permission} opens no route");
-        }
-    }
     // A cookie opens no operation.
     let mut browser = world.caller('R').clone();
     (browser.column, browser.key, browser.name) = ('V', String::new(), "R without a key".into());
+    let mut faults = Vec::new();
     for row in rows().iter().filter(|row| row.is_api()) {
-        let roles = world.callers.iter().chain([&browser]).map(|caller| (caller, row.allows(caller.column)));
-        let suffices = |permission: &str| row.key == permission || row.key == "any";
-        let single = with_only.iter().map(|(only, key)| (key, row.allows(key.column) && suffices(only)));
-        let lacking = with_all_but.iter().filter(|(lacks, _)| lacks == row.key.trim_end_matches('+'));
-        faults.extend(check(
-            &world,
-            row,
-            roles.chain(single).chain(lacking.map(|(_, key)| (key, false))).collect(),
-        ));
+        let cases = world.callers.iter().chain([&browser]).map(|caller| (caller, row.allows(caller.column)));
+        faults.extend(check(&world, row, cases.collect()));
+    }
+    assert_none(&faults);
+}
+
+#[test]
+fn each_permission_of_a_customers_key_opens_exactly_its_routes() {
+    let world = World::start("A");
+    check_keys(&world, world.caller('A'), &world.tenant.path);
+}
+
+#[test]
+fn each_permission_of_a_staff_key_opens_exactly_its_routes() {
+    let world = World::start("AR");
+    check_keys(&world, world.caller('R'), "/staff");
+}
+
+/// Tries each operation with each single permission, and with all but the one that it needs.
+fn check_keys(world: &World, maker: &Caller, scope: &str) {
+    let all: Vec<String> =
+        serde_json::from_value(maker.get("/api/v1/me").json()["permissions"].take()).unwrap();
+    let (rows, mut keys, mut faults) = (rows(), Vec::new(), Vec::new());
+    for permission in &all {
+        assert!(rows.iter().any(|row| row.key == *permission), "{permission} opens no route");
+        let key = |name: &str, permissions: Vec<&String>| {
+            let terms = json!({ "permissions": permissions });
+            maker.with_key(&world.panel, scope, &format!("{name} {permission}"), terms)
+        };
+        let others = all.iter().filter(|other| *other != permission).collect();
+        keys.push((permission.as_str(), key("only", vec![permission]), key("all but", others)));
+    }
+    for row in rows.iter().filter(|row| row.is_api()) {
+        let (needed, may) = (row.key.trim_end_matches('+'), row.allows(maker.column));
+        assert!(!may || needed == "any" || all.iter().any(|it| it == needed), "no key has {needed}");
+        let mut cases = Vec::new();
+        for (permission, with_only, with_all_but) in &keys {
+            cases.push((with_only, may && (row.key == *permission || needed == "any")));
+            cases.extend((needed == *permission).then_some((with_all_but, false)));
+        }
+        faults.extend(check(world, row, cases));
     }
     assert_none(&faults);
 }
@@ -83,7 +101,8 @@ fn check(world: &World, row: &Row, cases: Vec<(&Caller, bool)>) -> Vec<String> {
         let is_refused = if has_credentials { response.status == 403 } else { asks_for_login(&response) };
         (!is_refused).then(|| fault(caller, "a refusal", &response))
     });
-    if last_changes(world) != before {
+    let only_reads = row.method == "GET" && row.uses_up.is_empty();
+    if !only_reads && last_changes(world) != before {
         faults.push(format!("{}: a refused request changed something", row.route()));
     }
     for (caller, _) in cases.iter().filter(|(_, is_allowed)| *is_allowed) {
@@ -98,7 +117,7 @@ fn check(world: &World, row: &Row, cases: Vec<(&Caller, bool)>) -> Vec<String> {
         }
         world.restore(row);
     }
-    if row.method == "GET" && row.uses_up.is_empty() && last_changes(world) != before {
+    if only_reads && last_changes(world) != before {
         faults.push(format!("{}: it changed something", row.route()));
     }
     faults

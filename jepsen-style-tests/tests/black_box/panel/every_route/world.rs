@@ -24,7 +24,9 @@ pub struct World {
 impl World {
     /// Starts a cluster with the callers of these columns. `A` must come before `Q` and `D`.
     pub fn start(columns: &str) -> World {
-        let panel = Panel::start();
+        let panel = Panel::start_with(&|id, text| {
+            text.replace("[delivery]\n", &format!("[delivery]\npublic_addresses = [\"192.0.2.{id}\"]\n"))
+        });
         let tenant = panel.customer("Acme", "acme.example");
         let mut own = furnish(&panel, &tenant);
         let date = Command::new("date").args(["-d", "60 days", "+%F"]).output().unwrap().stdout;
