@@ -69,3 +69,6 @@ pub use timestamp::Timestamp;
 pub use transaction::{Effects, Transaction};
 pub use version::{Version, Versioned};
 pub use view::View;
+
+#[cfg(test)]
+mod tests;
