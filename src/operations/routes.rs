@@ -17,6 +17,7 @@ use crate::queue::MessageId;
 use crate::queue::answer::CommandResult;
 use crate::queue::command::Command;
 use crate::queue::drill_domain;
+use crate::queue::feature_level;
 use crate::queue::tables::routes::{Route, RouteChange, TlsMin, TlsPolicy, required_level};
 use crate::smtp::address::is_domain;
 use crate::sync::lock;
@@ -152,8 +153,8 @@ impl Operations {
     /// Creates a route, or changes the options that `update` names and keeps all others.
     ///
     /// A change commits only if the row is still the one that was read; otherwise it is merged
-    /// again. The log has no such condition for a missing row, so only the leader creates routes:
-    /// one at a time, and within the term in which it saw none.
+    /// again. Below feature level 10 the log has no such condition for a missing row, so only the
+    /// leader creates routes: one at a time, and within the term in which it saw none.
     ///
     /// # Errors
     /// If the route would be invalid, or the change cannot be committed from this node.
@@ -199,7 +200,11 @@ impl Operations {
             Some(entry) => (Some(entry.made_by), Fence::Any),
             // A replacement does not depend on what was read.
             None if update.replace => (None, Fence::Any),
-            None => (None, leader_fence.ok_or(OperationError::NotLeader)?),
+            None => {
+                // The panel creates routes without `route_set_lock`.
+                let has_panel = lock(&self.queue).level() >= feature_level::RECORDS;
+                (has_panel.then_some(LogIndex(0)), leader_fence.ok_or(OperationError::NotLeader)?)
+            }
         };
         let was = entry.map(|entry| DomainRoute { domain: domain.into(), route: entry.route });
         let set = RouteSet::new(domain, was, &route, update, &|route| self.has_login(route));

@@ -71,7 +71,8 @@ pub enum Command {
         domain: String,
         /// The change.
         change: RouteChange,
-        /// Log index of the route's last change; any other value is a conflict.
+        /// Log index of the route's last change; any other value is a conflict. 0 stands for no
+        /// route, and needs [`feature_level::RECORDS`].
         only_if: Option<LogIndex>,
     },
     /// Raises the cluster's feature level, once all members support it.
@@ -128,6 +129,9 @@ impl Command {
             | Command::Withdraw { .. }
             | Command::Settle { .. }
             | Command::Tick { .. } => feature_level::OLDEST,
+            Command::Route { change, only_if: Some(LogIndex(0)), .. } => {
+                routes::required_level(change).max(feature_level::RECORDS)
+            }
             Command::Route { change, .. } => routes::required_level(change),
             Command::Level { level } => *level,
             Command::Mailboxes { .. } => feature_level::MAILBOXES,

@@ -119,6 +119,17 @@ fn p4_a_repeated_change_gets_its_first_result_and_sends_no_second_notice() {
 }
 
 #[test]
+fn only_the_first_of_panel_and_operator_creates_a_route() {
+    let operator =
+        Command::Route { domain: DOMAIN.into(), change: RouteChange::Hold, only_if: Some(LogIndex(0)) };
+    assert_eq!(operator.required_level(), RECORDS);
+    let mut w = world();
+    assert_eq!([w.apply(operator.clone(), 0), commit(&mut w, 1, whole())], [CommandResult::Done, Conflict]);
+    let mut w = world();
+    assert_eq!([commit(&mut w, 1, whole()), w.apply(operator, 0)], [Recorded(LogIndex(2)), Conflict]);
+}
+
+#[test]
 fn nothing_of_level_10_is_stored_below_it() {
     let mut w = World::new();
     w.apply(Command::Level { level: RECORDS - 1 }, 0);

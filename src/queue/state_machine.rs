@@ -238,6 +238,12 @@ impl Queue {
         Ok(CommandResult::Done)
     }
 
+    /// True if the route's last change is `expected`, with 0 for no route, or nothing is expected.
+    fn route_is_at(&self, domain: &str, expected: Option<LogIndex>) -> bool {
+        let version = self.routes().get(domain).map_or(LogIndex(0), |entry| entry.made_by);
+        expected.is_none_or(|expected| expected == version)
+    }
+
     fn change_route(
         &mut self,
         at: LogPosition,
@@ -249,8 +255,7 @@ impl Queue {
         if routes::required_level(&change) > self.level() {
             return CommandResult::LevelTooLow;
         }
-        let current = self.tables.routes.get(&domain).map(|entry| entry.made_by);
-        if expected.is_some() && expected != current {
+        if !self.route_is_at(&domain, expected) {
             return CommandResult::Conflict;
         }
         if change == RouteChange::Remove {
@@ -295,12 +300,8 @@ impl Queue {
         if change.check().is_err() || self.previous_answer(change.id).is_some() {
             return Some(CommandResult::Malformed);
         }
-        let route_holds = |write: &RouteWrite| {
-            let version = self.routes().get(&write.domain).map_or(LogIndex(0), |entry| entry.made_by);
-            write.only_if.is_none_or(|expected| expected == version)
-        };
         let holds = change.seen.iter().all(|(key, version)| self.records().version(key) == *version)
-            && change.route.as_ref().is_none_or(route_holds)
+            && change.route.as_ref().is_none_or(|write| self.route_is_at(&write.domain, write.only_if))
             && change.mailboxes.iter().all(|write| self.list_version(&write.domain) == write.only_if);
         if !holds {
             return Some(CommandResult::Conflict);
