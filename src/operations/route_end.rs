@@ -25,7 +25,7 @@ impl Operations {
     pub async fn route_to_end(&self, domain: &str) -> Result<Option<RouteWrite>, OperationError> {
         let entry = lock(&self.queue).routes().get(domain).cloned();
         let Some(entry) = entry.filter(|entry| entry.route.is_some()) else { return Ok(None) };
-        let waiting = match self.waiting_under_route(domain).await.len() {
+        let waiting = match self.count_waiting(domain).await {
             0 => {
                 let only_if = Some(entry.made_by);
                 return Ok(Some(RouteWrite { domain: domain.into(), change: RouteChange::Hold, only_if }));
@@ -38,12 +38,21 @@ impl Operations {
         )))
     }
 
+    /// Counts a domain's waiting mail. Avoids a scan, whose duration shows other customers' mail.
+    async fn count_waiting(&self, domain: &str) -> u64 {
+        let counted = lock(&self.queue).messages.backlog().exact_count(domain);
+        match counted {
+            Some(count) => count,
+            None => self.waiting_under_route(domain).await.len() as u64,
+        }
+    }
+
     /// Removes the route that log entry `held_by` put on hold, if no mail waits for it.
     pub async fn finish_ending_route(&self, domain: &str, held_by: LogIndex) {
         if self.held_by(domain) != Some(held_by) {
             return;
         }
-        let is_removed = self.waiting_under_route(domain).await.is_empty()
+        let is_removed = self.count_waiting(domain).await == 0
             && self.change_route(domain, RouteChange::Remove, Some(held_by), Fence::Any).await.is_ok();
         if !is_removed {
             tracing::warn!(

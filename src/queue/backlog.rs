@@ -128,6 +128,11 @@ impl Backlog {
         self.domains.get(domain).filter(|domain| domain.recipients > 0)
     }
 
+    /// Returns the number of a domain's pending recipients; `None` if some may be uncounted.
+    pub(crate) fn exact_count(&self, domain: &str) -> Option<u64> {
+        self.overflowed_at.is_none().then(|| self.of(domain).map_or(0, |domain| domain.recipients))
+    }
+
     /// Lists the domains for which mail waits, by name.
     pub(crate) fn domains(&self) -> impl Iterator<Item = (&str, &DomainBacklog)> {
         self.domains
