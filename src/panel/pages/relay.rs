@@ -63,8 +63,7 @@ async fn save(cx: Context) -> PageResult {
         return show(cx).await;
     }
     let notice = match caller.check_relay(customer, domain).await {
-        Ok(report) if report.good => "The relay is saved.",
-        Ok(_) => "The relay is saved, but it cannot get mail yet.",
+        Ok(_) => "The relay is saved.",
         Err(_) => "The relay is saved. It could not be checked now: check it in a moment.",
     };
     Reply::redirect(domain_page(&cx, "/relay")).notice(notice).ok()
