@@ -1,7 +1,6 @@
 //! The demonstration's name server. It forwards nothing, so the nodes ask nobody outside.
 //!
 //! Every name has the address 127.0.0.1 and the nodes as MX, so a visitor can set up any domain.
-#![expect(clippy::disallowed_methods, reason = "a server of its own, on a free port")]
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};

@@ -153,6 +153,27 @@ impl Flow {
         }
     }
 
+    /// Gives a listed domain without an attempt the failure of another with the same route.
+    ///
+    /// A server that is down is probed with one message, so only one domain learns the reason.
+    pub fn share_outages(&mut self, view: &View<'_>) {
+        let route =
+            |name: &str| view.queue().route(name)?.1.route.as_ref().filter(|route| !route.hosts.is_empty());
+        let failing = self.domains.iter().filter(|it| it.code.is_some() && it.reason != WaitReason::Deferred);
+        let outages: Vec<_> =
+            failing.filter_map(|it| Some((route(&it.domain)?, it.reason, it.code.clone()))).collect();
+        for untried in self.domains.iter_mut().filter(|it| it.reason == WaitReason::Queued) {
+            if let Some((_, reason, code)) =
+                outages.iter().find(|(down, ..)| Some(*down) == route(&untried.domain))
+            {
+                self.domains_needing_attention += u64::from(!untried.needs_attention);
+                self.delivered_before_failure += recent_deliveries(view, &untried.domain);
+                (untried.reason, untried.code, untried.needs_attention) = (*reason, code.clone(), true);
+            }
+        }
+        self.domains.sort_by_key(|it| Reverse((it.needs_attention, it.recipients)));
+    }
+
     /// True if mail needs attention, and no domain whose server still works had a recent delivery.
     pub fn is_stalled(&self) -> bool {
         let delivered: u64 = self.hours.iter().rev().take(RECENT_HOURS).map(|hour| hour.delivered).sum();
@@ -178,9 +199,7 @@ impl Flow {
         let oldest_at = Timestamp(waiting.oldest_unix_s().unwrap_or_default());
         let fails = !matches!(reason, WaitReason::Queued | WaitReason::Deferred);
         if fails && route.is_some() {
-            let day = view.queue().traffic(Some(name));
-            self.delivered_before_failure +=
-                day.iter().rev().take(RECENT_HOURS).map(|hour| hour.delivered).sum::<u64>();
+            self.delivered_before_failure += recent_deliveries(view, name);
         }
         // Some notices to strangers' domains always wait, and must not raise an alarm.
         let needs_attention = route.is_some() && (fails || view.now() >= oldest_at.plus(OVERDUE_S));
@@ -204,4 +223,8 @@ impl Flow {
             self.domains.truncate(DOMAINS_SHOWN_MAX);
         }
     }
+}
+
+fn recent_deliveries(view: &View<'_>, domain: &str) -> u64 {
+    view.queue().traffic(Some(domain)).iter().rev().take(RECENT_HOURS).map(|hour| hour.delivered).sum()
 }

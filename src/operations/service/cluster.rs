@@ -84,13 +84,13 @@ impl Caller {
             if access.is_owner() {
                 flow.add_domain(view, &access.domain.name);
             }
-            self.with_customers(view, flow)
+            self.completed(view, flow)
         })
     }
 
     async fn visible_flow(&self) -> ServiceResult<Flow> {
         if self.principal.us_person {
-            return self.read(|view| self.with_customers(view, Flow::of_all_mail(view)));
+            return self.read(|view| self.completed(view, Flow::of_all_mail(view)));
         }
         let (mut flow, mut after) = (Flow::default(), None);
         loop {
@@ -110,13 +110,14 @@ impl Caller {
             }
             after = page.next;
             if after.is_none() {
-                return self.read(|view| self.with_customers(view, flow));
+                return self.read(|view| self.completed(view, flow));
             }
         }
     }
 
-    /// Names the owner of each listed domain.
-    fn with_customers(&self, view: &View<'_>, mut flow: Flow) -> ServiceResult<Flow> {
+    /// Completes the listed domains with their owners and their shared outages.
+    fn completed(&self, view: &View<'_>, mut flow: Flow) -> ServiceResult<Flow> {
+        flow.share_outages(view);
         for waiting in &mut flow.domains {
             let owner = view.get(&Owner::key(&waiting.domain))?;
             let customer =

@@ -161,14 +161,14 @@ fn drills(drills: &[DrillRecord]) -> Markup {
     html! {
         ul.entries { @for it in drills { li {
             div.tile-head {
-                span { (it.title) } " "
+                span { (it.drill) } " "
                 (match it.verdict {
                     Verdict::Kept => ui::badge(Tone::Good, "Promises kept"),
                     Verdict::Unchecked => ui::badge(Tone::Warn, "Not all checked"),
                     Verdict::Broken => ui::badge(Tone::Bad, "Promise broken"),
                 })
             }
-            div.muted.small { (ui::time(it.started_at.0)) " · " (it.drill) }
+            div.muted.small { div { "Rehearsed: " (it.title) } (ui::time(it.started_at.0)) }
         } } }
     }
 }

@@ -87,6 +87,12 @@ fn staff_see_what_waits_for_their_customers_on_any_node() {
     panel.nodes.route("clinic.example", failing.address());
     send(&panel, &["a@clinic.example"]);
     page_with(&support.browser, "Mail is accepted, but not delivered", "Delivered 2");
+
+    // A second domain on that server gets no probe of its own.
+    panel.domain(&clinic, "second.example");
+    panel.nodes.route("second.example", failing.address());
+    send(&panel, &["a@second.example"]);
+    page_with(&support.browser, "Mail is accepted, but not delivered", "and 1 other domain");
 }
 
 #[test]
