@@ -6,6 +6,8 @@
 //! HOLDFAST_BINARY=.../holdfast unshare --net sh -c \
 //!     'ip link set lo up && cargo run --offline -p jepsen-style-tests --example keep feature-N'
 //! ```
+//!
+//! Wait 30 seconds before testing a new archive, because it remembers the TOTP codes just used.
 
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
@@ -13,11 +15,14 @@ use std::time::Duration;
 
 use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::kept::{self, MAIL_OPTIONS, MESSAGES, RCPT_OPTIONS, archive, octets, rcpt, tar};
+use jepsen_style_tests::panel::{PEOPLE, Panel};
 use jepsen_style_tests::peers::knot::{Knot, certificate};
+use jepsen_style_tests::peers::zone_server::ZoneServer;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::wait_for;
+use serde_json::json;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -25,14 +30,11 @@ fn main() {
     let feature = std::env::args().nth(1).expect("the name of the archive, such as feature-8");
     let knot = Knot::start(kept::ZONE).expect("Knot is installed");
     let customer = Customer::start_at("127.0.0.1:2601");
-    let mut nodes = kept::prepare(&knot.address());
-    (1..=3).for_each(|id| nodes.start(id));
-    nodes.wait_accepting();
-    nodes.wait_level(9);
+    let mut nodes = start_with_records(&knot.address());
     nodes.route("test.example", customer.address());
     // A delivered message leaves a recent id.
     send(&nodes, ("delivered".into(), message("delivered", 1500)), &["r1"]);
-    nodes.wait_drained(TIMEOUT);
+    wait_for("all mail but the invitation", TIMEOUT, || customer.count() == 1 && nodes.queued() == Some(1));
     customer.set_down(true);
     set_routes(&nodes);
     fill_mailboxes_and_greylist(&nodes);
@@ -57,8 +59,45 @@ fn main() {
         "node-1.toml",
         "routes.txt",
         "audit.txt",
+        "panel.json",
     ];
     tar("czSf", &archive(&feature), nodes.dir(), &files);
+}
+
+/// Sets up customers, people, a key, a guarded route, traffic and a waiting invitation.
+fn start_with_records(name_server: &str) -> Nodes {
+    let dns = ZoneServer::start();
+    let first_name_server = dns.address().to_string();
+    let panel = Panel::start_archived(kept::prepare(&first_name_server), dns);
+    panel.server.set_down(false);
+    panel.nodes.route(PEOPLE, panel.server.address());
+    let acme = panel.customer("Acme", "acme.example");
+    let restricted = panel.restricted_customer("Orbital", "orbital.example");
+    let (admin, support) = (panel.administrator(&acme), panel.staff("support", &["--support"]));
+    let key = panel.key(&admin, &[]);
+    let route =
+        json!({ "hosts": [format!("relay.example:{}", panel.server_port())], "tls": "opportunistic" });
+    key.put(&format!("{}/route", acme.domain_path), route).assert_ok();
+    send(&panel.nodes, ("counted".into(), message("counted", 1500)), &["a@acme.example", "b@acme.example"]);
+    panel.wait_mail("b@acme.example", 0);
+    panel.nodes.wait_drained(TIMEOUT);
+    panel.server.set_down(true);
+    let invitation = panel.invite(&acme.path, "invited", "customer_admin", &[]).string("/link");
+    let facts = json!({
+        "customer": acme.path, "restricted": restricted.path, "key": key.key, "invitation": invitation,
+        "root": panel.superuser().totp.key, "support": support.totp.key, "admin.acme.example": admin.totp.key,
+    });
+    let mut nodes = panel.nodes;
+    std::fs::write(nodes.dir().join("panel.json"), facts.to_string()).expect("a scratch file");
+    for id in 1..=3 {
+        nodes.stop(id);
+        let text = std::fs::read_to_string(nodes.config(id)).expect("a node file");
+        std::fs::write(nodes.config(id), text.replace(&first_name_server, name_server))
+            .expect("a scratch file");
+        nodes.start(id);
+        nodes.wait_accepting();
+    }
+    nodes
 }
 
 fn connect(nodes: &Nodes) -> Client {

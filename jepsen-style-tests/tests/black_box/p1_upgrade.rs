@@ -5,6 +5,7 @@
 //! | `kept/feature-2.tar.gz` | waiting mail and plain routes |
 //! | `kept/feature-8.tar.gz` | also DSN options, all route options and every kind of table |
 //! | `kept/feature-9.tar.gz` | also route limits, the audit log and a revocation |
+//! | `kept/feature-10.tar.gz` | also customers, people, keys, a guarded route, traffic, an invitation |
 
 use std::process::Command;
 use std::time::Duration;
@@ -13,7 +14,9 @@ use jepsen_style_tests::checkers::history::{Outcome, Sent, digest};
 use jepsen_style_tests::checkers::judge;
 use jepsen_style_tests::kept::{self, MESSAGES, archive, octets, rcpt, tar};
 use jepsen_style_tests::machines::network;
+use jepsen_style_tests::panel::{PEOPLE, Panel, Person, Totp};
 use jepsen_style_tests::peers::knot::Knot;
+use jepsen_style_tests::peers::zone_server::ZoneServer;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::message;
@@ -26,7 +29,20 @@ const NO_NAME_SERVER: &str = "127.0.0.1:2653";
 
 /// Starts three nodes on an archive. Also returns the directory with the archive's other files.
 fn open(feature: &str, name_server: &str) -> (Nodes, tempfile::TempDir) {
-    let mut nodes = kept::prepare(name_server);
+    let (mut nodes, files) = unpack(feature, name_server);
+    (1..=3).for_each(|id| nodes.start(id));
+    nodes.wait_accepting();
+    (nodes, files)
+}
+
+fn open_with_panel(feature: &str) -> (Panel, tempfile::TempDir) {
+    let dns = ZoneServer::start();
+    let (nodes, files) = unpack(feature, dns.address());
+    (Panel::start_archived(nodes, dns), files)
+}
+
+fn unpack(feature: &str, name_server: &str) -> (Nodes, tempfile::TempDir) {
+    let nodes = kept::prepare(name_server);
     let aside = tempfile::tempdir().unwrap();
     tar("xzf", &archive(feature), aside.path(), &[]);
     let cluster = |file: &str| {
@@ -42,9 +58,7 @@ fn open(feature: &str, name_server: &str) -> (Nodes, tempfile::TempDir) {
         let moved =
             Command::new("mv").arg(aside.path().join(format!("data/node-{id}"))).arg(nodes.data(id)).status();
         assert!(moved.is_ok_and(|status| status.success()));
-        nodes.start(id);
     }
-    nodes.wait_accepting();
     (nodes, aside)
 }
 
@@ -108,12 +122,46 @@ fn p1_mail_and_tables_of_feature_level_9_survive_an_upgrade() {
     if !network::is_own() {
         return;
     }
-    let (nodes, files) = open("feature-9", NO_NAME_SERVER);
+    let (panel, files) = open_with_panel("feature-9");
+    let nodes = &panel.nodes;
     let records = std::fs::read_to_string(files.path().join("audit.txt")).unwrap();
     assert!(records.contains("pki revoke support"));
     assert!(nodes.insist(&["audit", "--records"]).stdout.starts_with(records.as_bytes()));
-    assert_mail_and_tables(&nodes, &files);
+    assert_mail_and_tables(nodes, &files);
     assert!(nodes.insist(&["audit", "--verify"]).status.success());
+    panel.api().on(2).get("/customers").assert_ok();
+}
+
+#[test]
+fn p1_mail_and_records_of_feature_level_10_survive_an_upgrade() {
+    if !network::is_own() {
+        return;
+    }
+    let (panel, files) = open_with_panel("feature-10");
+    let facts = std::fs::read(files.path().join("panel.json")).unwrap();
+    let facts: serde_json::Value = serde_json::from_slice(&facts).unwrap();
+    let fact = |name: &str| facts[name].as_str().unwrap();
+    let [root, support, admin] = ["root", "support", "admin.acme.example"].map(|name| {
+        let (address, totp) = (format!("{name}@{PEOPLE}"), Totp::new(fact(name)));
+        let scope = if name.starts_with("admin") { fact("customer") } else { "/staff" };
+        let person = Person { address, scope: scope.into(), totp, browser: panel.browser() };
+        person.log_in(&person.browser).assert_text("Log out");
+        person
+    });
+    root.browser.open(fact("restricted")).assert_text("Orbital");
+    support.browser.open(fact("restricted")).assert_status(404);
+    let page = |path: &str| admin.browser.open(&format!("{}/{path}", admin.scope)).assert_ok();
+    page("domains/acme.example").assert_text("Accepted 2 Delivered 2");
+    page("people").assert_text("invited@people.example");
+    // The key ends by the wall clock, some months after the archive was written.
+    let keys = page("keys").assert_text("Provisioning").text().to_lowercase();
+    let status = if keys.contains("expired") { 401 } else { 200 };
+    panel.api_with(fact("key")).get(&admin.scope).assert_status(status);
+
+    panel.server.set_down(false);
+    assert_eq!(panel.wait_mail("invited", 0).link(), fact("invitation"));
+    assert!(std::fs::read_to_string(files.path().join("routes.txt")).unwrap().contains("guarded"));
+    assert_mail_and_tables(&panel.nodes, &files);
 }
 
 fn assert_mail_and_tables(nodes: &Nodes, files: &tempfile::TempDir) {
