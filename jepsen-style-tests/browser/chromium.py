@@ -42,9 +42,12 @@ class Chromium(webdriver.Chrome):
         super().__init__(options, webdriver.ChromeService(shutil.which("chromedriver")))
         self.set_script_timeout(120)
         self.axe = Path(AXE).read_text()
+        self.view = None
         self.set_view(WIDE, "light")
 
     def set_view(self, width, scheme):
+        if self.view == (width, scheme):
+            return
         self.view = width, scheme
         metrics = {"width": width, "height": 600, "deviceScaleFactor": 1, "mobile": False}
         self.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", metrics)
@@ -61,6 +64,10 @@ class Chromium(webdriver.Chrome):
             found += [f"{width} px, {scheme}: {' '.join(fault.split())}" for fault in faults]
         self.set_view(*before)
         return found + self.policy_violations()
+
+    def quick_faults(self):
+        """Returns what is wrong with the present view, without axe."""
+        return self.overflow() + self.policy_violations()
 
     def overflow(self):
         pixels = self.execute_script(OVERFLOW)

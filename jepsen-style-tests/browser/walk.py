@@ -32,9 +32,9 @@ return [focused == arguments[0], nextKey, focused == document.body || isOutlined
 
 
 class Mouse(PanelBrowser):
-    """A person with a wide screen, who clicks. Each page is checked with axe."""
+    """A person with a wide screen, who clicks."""
 
-    page_faults = staticmethod(Chromium.faults)
+    uses_axe = True
 
     def activate(self, element, key):
         element.click()
@@ -62,9 +62,10 @@ class Mouse(PanelBrowser):
         """Returns the values that the page offers to copy under this caption."""
         return [code.text for code in self.find_elements("xpath", f'//figure[figcaption="{caption}"]//code')]
 
-    def see(self, text, status=200):
+    def see(self, text, status=200, axe=False):
+        """Checks the page. `axe` marks the states that audit.py does not reach."""
         assert text in self.text() and self.status() == status, f"expected {status} with {text!r}"
-        self.check(text, self.page_faults)
+        self.check(text, Chromium.faults if axe and self.uses_axe else Chromium.quick_faults)
 
     def enter_mailboxes(self):
         with tempfile.NamedTemporaryFile("w", suffix=".csv") as file:
@@ -76,13 +77,11 @@ class Mouse(PanelBrowser):
 class Keyboard(Mouse):
     """A person with 320 px and no mouse. The focus must be visible at every stop."""
 
+    uses_axe = False
+
     def __init__(self):
         super().__init__()
         self.set_view(NARROW, "light")
-
-    @staticmethod
-    def page_faults(browser):
-        return browser.overflow() + browser.policy_violations()
 
     def activate(self, element, key):
         for _ in range(TAB_STOPS_MAX):
@@ -119,7 +118,7 @@ def accept_invitation(person, link):
 
 def create_customer(person):
     person.press("Customers")
-    person.see("No customers yet")
+    person.see("No customers yet", axe=True)
     person.press("New customer")
     person.fill("Name", "Example Clinic")
     person.fill("First domain", "@" + DOMAIN)
@@ -135,7 +134,7 @@ def create_customer(person):
 
 def prove_domain(person):
     person.press("Prove domain")
-    person.see("0 of 5 steps", 409)
+    person.see("0 of 5 steps", 409, axe=True)
     ask("publish", f"{person.copy('Name or host')[0]}.{DOMAIN}", "TXT", *person.copy("Value"))
     person.press("Prove domain")
     person.see("1 of 5 steps")
@@ -147,7 +146,7 @@ def name_relay(person):
     person.fill("Mail servers", FACTS["relay"])
     person.press("Save and check")
     # The default asks for TLS, which this server lacks.
-    person.see("No server is ready")
+    person.see("No server is ready", axe=True)
     person.choose("If the server offers it")
     person.press("Save and check")
     person.see("Your server answers")
@@ -155,15 +154,15 @@ def name_relay(person):
 
 
 def load_mailboxes_while_the_node_dies(person):
-    person.see("2 of 5 steps")
+    person.see("2 of 5 steps", axe=True)
     person.press("Upload or paste a list")
     person.see("Import mailboxes")
     person.enter_mailboxes()
-    person.see("Review the change")
+    person.see("Review the change", axe=True)
     node = person.balancer.node
     ask("kill", node)
     person.press("Confirm")
-    person.see("4 mailboxes")
+    person.see("4 mailboxes", axe=True)
     assert person.balancer.node != node and all(address in person.text() for address in MAILBOXES)
 
 
@@ -179,11 +178,12 @@ def send_test_mail(person):
 
 def switch_mx(person):
     person.see("3 of 5 steps")
+    assert len(person.copy("Mail server")) == len(FACTS["ports"]), "each node needs an MX record"
     ask("publish", DOMAIN, "MX", *[f"10 {host}" for host in person.copy("Mail server")])
     person.press("Check again")
     person.see("4 of 5 steps")
     person.press("Mark as done")
-    person.see("All five steps are done")
+    person.see("All five steps are done", axe=True)
     assert not ask("send mail", person.balancer.node, "unlisted@" + DOMAIN)
     assert ask("send mail", person.balancer.node, MAILBOXES[0])
     ask("read mail", MAILBOXES[0])
