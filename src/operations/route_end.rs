@@ -24,8 +24,9 @@ impl Operations {
     /// [`OperationError::Refused`] while mail waits for the route.
     pub async fn route_to_end(&self, domain: &str) -> Result<Option<RouteWrite>, OperationError> {
         let entry = lock(&self.queue).routes().get(domain).cloned();
-        let Some(entry) = entry.filter(|entry| entry.route.is_some()) else { return Ok(None) };
+        let Some(entry) = entry else { return Ok(None) };
         let waiting = match self.count_waiting(domain).await {
+            0 if entry.route.is_none() => return Ok(None),
             0 => {
                 let only_if = Some(entry.made_by);
                 return Ok(Some(RouteWrite { domain: domain.into(), change: RouteChange::Hold, only_if }));

@@ -154,8 +154,8 @@ impl RouteUpdate {
             limits: self.limits.apply(kept.limits),
             guarded: kept.guarded,
         };
-        // Repeating, reordering or dropping a customer's hosts does not vouch for them.
-        route.guarded &= !route.hosts.is_empty() && route.hosts.iter().all(|host| kept.hosts.contains(host));
+        // Keeping a customer's host does not vouch for it.
+        route.guarded &= route.hosts.iter().any(|host| kept.hosts.contains(host));
         self.check(&route)?;
         Ok(route)
     }

@@ -17,6 +17,7 @@ use crate::service::{
     DomainAccess, Event, Page, PageRequest, Permission, ServiceError, ServiceResult, Timestamp, Version,
     Versioned, View, ownership,
 };
+use crate::sync::lock;
 
 /// A domain of a customer.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
@@ -306,6 +307,10 @@ impl Caller {
 
     /// True if mail waits that was accepted for an earlier route. A new owner must not get it.
     async fn has_stranded_mail(&self, name: &str) -> bool {
+        // The duration of a scan would show other customers' mail.
+        if lock(&self.service.operations.queue).messages.backlog().exact_count(name) == Some(0) {
+            return false;
+        }
         let mut pages = QueuePages::new(&self.service.operations.queue);
         while let Some(messages) = pages.next().await {
             for message in messages {

@@ -134,6 +134,8 @@ impl Caller {
         self.read(|view| access(view)?.require_owner())?;
         let hosts = parse_hosts(&change.hosts)?;
         Box::pin(self.refuse_blocked(&hosts)).await?;
+        let config = self.service.operations.delivery.config();
+        let has_login = |host: &&(String, u16)| config.dialer.credentials.of(&host.0, host.1).is_some();
         let saved = self.commit(|tx| {
             let access = access(tx)?;
             access.require_owner()?;
@@ -144,6 +146,14 @@ impl Caller {
             }
             if current.is_some() || version.is_some() {
                 route_version(tx, current)?.check(version)?;
+            }
+            // A guarded route gets no login, so such a host would refuse the domain's mail.
+            let mut free_hosts = current.iter().filter(|route| !route.guarded).flat_map(|route| &route.hosts);
+            if let Some(host) = free_hosts.find(|host| hosts.contains(host) && has_login(host)) {
+                return Err(ServiceError::Refused(format!(
+                    "Our staff set up a login for {}, which saving here would end. Ask support for the change.",
+                    relay_host::text(host)
+                )));
             }
             let route = merge(current, hosts.clone(), change.tls)?;
             if current != Some(&route) {

@@ -113,6 +113,9 @@ fn hosts_that_customers_name_lead_nowhere_inside() {
     send(&panel, "free@free.example");
     wait_deferred(&panel, "free@free.example", "4.7.8");
     let other = panel.customer("Other", "other.example");
+    panel.nodes.set_route("other.example", &["--to", "relay.example"]);
+    set(&panel, &other, "relay.example", "opportunistic").assert_status(409).assert_text("set up a login");
+    set(&panel, &other, &server(&panel), "opportunistic").assert_ok();
     for tenant in [&acme, &other] {
         set(&panel, tenant, "relay.example", "opportunistic").assert_ok();
     }
@@ -135,7 +138,7 @@ fn hosts_that_customers_name_lead_nowhere_inside() {
     assert!(panel.dns.questions().iter().any(|name| name.starts_with("mta-sts.client.test.example")));
     assert_eq!(inside.each_ref().map(Customer::connections), [0; 5]);
 
-    panel.nodes.set_route("acme.example", &["--to", "relay.example", "--lifetime", "2d"]);
+    panel.nodes.set_route("acme.example", &["--to", "relay.example,backup.example", "--lifetime", "2d"]);
     let listed = printed(&panel, &["route", "list"]);
     assert_eq!(listed.lines().filter(|line| line.ends_with("  guarded")).count(), 2, "{listed}");
     let freed = printed(&panel, &["route", "set", "acme.example", "--to", "inner.example"]);
@@ -214,6 +217,7 @@ fn administrators_set_and_check_the_relay_on_any_node() {
     panel.api().delete(&acme.domain_path).assert_status(409).assert_text("1 message still waits");
     assert!(panel.nodes.insist(&["route", "remove", "acme.example", "--hold"]).status.success());
     set(&panel, &acme, &server(&panel), "opportunistic").assert_status(409).assert_text("on hold");
+    panel.api().delete(&acme.domain_path).assert_status(409).assert_text("1 message still waits");
     panel.nodes.route("acme.example", panel.server.address());
     panel.nodes.wait_drained(PATIENCE);
     assert_eq!(panel.mails("waits@acme.example").len(), 1);
