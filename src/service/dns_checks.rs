@@ -57,7 +57,10 @@ impl DnsRecord {
         let wrong = texts.iter().filter(|text| !self.is_other_proof(unquoted(text)));
         let wrong: Vec<String> = wrong.take(VALUES_SHOWN).map(|text| shown(text)).collect();
         match wrong.is_empty() {
-            true => format!("There is no TXT record with this value at `{}` yet.", self.name),
+            true => format!(
+                "We see no TXT record with your proof at `{}` yet. A new one can take some minutes to appear.",
+                self.name
+            ),
             false => format!(
                 "Found {} at `{}` instead. Copy the whole value exactly.",
                 wrong.join(", "),
