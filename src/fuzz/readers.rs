@@ -14,6 +14,7 @@ use crate::deliver::client::envelope::Capabilities;
 use crate::deliver::tls::dane::{DaneAnchors, Tlsa};
 use crate::deliver::tls::mta_sts::{Policy, record_id};
 use crate::dns::answer::{follow, is_expansion, is_of_zone_above};
+use crate::import::address::claimed_domain;
 use crate::import::mailbox_list::{self, ImportOptions};
 use crate::panel::body::parse_form;
 use crate::panel::input::{self as http, Fields};
@@ -425,7 +426,15 @@ pub(super) fn notices(input: &[u8]) -> u64 {
 
 /// Checks that a mailbox file yields only visible names, or an error of one line.
 pub(super) fn mailbox_files(input: &[u8]) -> u64 {
-    match mailbox_list::read(input, "d.example", &ImportOptions::default()) {
+    let typed = String::from_utf8_lossy(input);
+    if let Ok(names) = mailbox_list::read_typed(&typed, "d.example") {
+        assert!(!names.contains("") || typed.contains('@'), "a catch-all that nobody typed");
+    }
+    if let Ok(domain) = claimed_domain(typed.lines().last().unwrap_or_default()) {
+        assert!(domain.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)));
+    }
+    let options = ImportOptions { reports_cut: input.len().is_multiple_of(2), ..ImportOptions::default() };
+    match mailbox_list::read(input, "d.example", &options) {
         Ok(list) => {
             let is_hidden = |c: char| c.is_control() || "\u{a0}\u{ad}\u{200b}\u{feff}".contains(c);
             assert!(!list.names.is_empty() && !list.names.iter().any(|name| name.contains(is_hidden)));

@@ -12,7 +12,7 @@ use crate::operations::context::Operations;
 use crate::operations::error::OperationError;
 use crate::operations::records::{Committed, Notice, RecordChange};
 use crate::reloadable::Reloadable;
-use crate::service::{Effects, ServiceError, ServiceResult, Transaction, View};
+use crate::service::{Effects, ServiceError, ServiceResult, Transaction, View, sentence};
 use crate::smtp::address::Mailbox;
 use crate::sync::lock;
 
@@ -153,10 +153,4 @@ impl From<OperationError> for ServiceError {
             }
         }
     }
-}
-
-/// Turns a message for the command line into a sentence.
-fn sentence(text: &str) -> String {
-    let mut chars = text.trim_end_matches('.').chars();
-    chars.next().map(|first| format!("{}{}.", first.to_uppercase(), chars.as_str())).unwrap_or_default()
 }
