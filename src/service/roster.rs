@@ -125,3 +125,6 @@ pub fn remove(tx: &mut Transaction<'_>, mut person: Person) -> ServiceResult<()>
     person.delete(tx);
     Ok(())
 }
+
+#[cfg(test)]
+mod tests;
