@@ -505,7 +505,7 @@ mod tests {
                                 writes: vec![write(&key(n / 3), None, None), write(&key(n), Some(what.into()), (n > 5).then_some(9))],
                                 route: (what > 22).then(|| RouteWrite { domain: "d.example".into(), change, only_if: None }),
                                 mailboxes: vec![],
-                                notice: (what % 2 == 0).then(notice),
+                                notice: (what.is_multiple_of(2)).then(notice),
                             };
                             records_entry(u16::from(what) * 100 + n, change)
                         }
