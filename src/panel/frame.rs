@@ -11,7 +11,6 @@ use super::reply::{Content, Reply, Screen};
 use super::response::{self, add_header};
 use super::ui::{self, Tone};
 use super::{assets, cookies};
-use crate::service::Role;
 
 const HTML: &str = "text/html; charset=utf-8";
 
@@ -140,12 +139,10 @@ fn header(cx: &Context, navigation: &Navigation) -> Markup {
             a.skip href="#main" { "Skip to the content" }
             div.bar { div.within {
                 a.brand href="/" { img src=(assets::ICON.href()) alt="" width="30" height="30"; "Holdfast" }
-                @if let Ok(caller) = cx.caller() {
+                @if cx.caller().is_ok() {
                     nav.sections aria-label="Main" { (list(sections)) }
                     nav.own aria-label="Account" { ul {
-                        @if caller.principal().role != Role::MailboxUser {
-                            li { a href="/account" aria-current=[(cx.path() == "/account").then_some("true")] { "Account" } }
-                        }
+                        li { a href="/account" aria-current=[(cx.path() == "/account").then_some("true")] { "Account" } }
                         li { (cx.form("/logout").button("Log out")) }
                     } }
                 }
