@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::customer::Customer;
+use super::domain::Owner;
 use super::error::{ServiceError, ServiceResult};
 use super::ids::Realm;
 use super::input;
@@ -50,11 +51,16 @@ impl Invited {
         format!("{url}/invitation/{}", self.token)
     }
 
-    /// Mails the link, as part of the change.
-    pub fn send(&self, tx: &mut Transaction<'_>, url: &str) -> ServiceResult<()> {
-        let organisation = match self.person.realm.customer() {
-            Some(id) => Customer::load(tx, id)?.ok_or(ServiceError::NotFound)?.name,
-            None => "Staff".into(),
+    /// Mails the link, as part of the change. Returns false if the mail is withheld.
+    ///
+    /// An unmarked superuser can redirect the mail of unrestricted customers. A link that leads to a
+    /// restricted customer therefore never goes to their domains.
+    pub fn send(&self, tx: &mut Transaction<'_>, url: &str) -> ServiceResult<bool> {
+        let (organisation, is_restricted) = match self.person.realm.customer() {
+            Some(id) => {
+                Customer::load(tx, id)?.map(|it| (it.name, it.restricted)).ok_or(ServiceError::NotFound)?
+            }
+            None => ("Staff".into(), self.person.us_person),
         };
         let text = format!(
             "You are invited to the control panel of the Holdfast mail relay.\n\n\
@@ -67,8 +73,14 @@ impl Invited {
         );
         let to = Mailbox::parse(&self.person.address)
             .map_err(|_| ServiceError::Refused("Mail cannot be sent to this address.".into()))?;
+        if is_restricted
+            && let Some(owner) = tx.get(&Owner::key(to.domain()))?
+            && Customer::find(tx, &owner.customer, false)?.is_some()
+        {
+            return Ok(false);
+        }
         tx.send(Mail { to, subject: "Your invitation to the Holdfast control panel".into(), text });
-        Ok(())
+        Ok(true)
     }
 }
 

@@ -20,6 +20,9 @@ use super::version::{Version, Versioned};
 use crate::queue::Queue;
 use crate::queue::record_change::RecordWrite;
 
+/// Records after which a page ends early, counting those that its filter reads.
+const TOUCHED_MAX: usize = 5 * SCAN_MAX;
+
 /// The records of one node, and the time.
 pub struct View<'a> {
     queue: &'a Queue,
@@ -112,6 +115,7 @@ impl<'a> View<'a> {
     ) -> ServiceResult<Page<T>> {
         let (after, limit) = (request.position()?, request.limit()?);
         let (mut items, mut last_kept) = (Vec::new(), "");
+        let touched_max = self.touched() + TOUCHED_MAX;
         for (scanned, (name, bytes)) in (1..).zip(self.scan(prefix.as_str(), after.as_deref())) {
             let item = decode(bytes)?;
             if keep(&item) {
@@ -121,7 +125,7 @@ impl<'a> View<'a> {
                 items.push(item);
                 last_kept = name;
             }
-            if SCAN_MAX == scanned {
+            if SCAN_MAX == scanned || self.touched() >= touched_max {
                 return Ok(Page { items, next: Some(cursor(name)) });
             }
         }

@@ -110,7 +110,9 @@ impl Caller {
                 me.domains.is_none() || entry.domain.as_ref().is_some_and(|name| me.covers(name));
             let texts =
                 [Some(&entry.actor.name), Some(&entry.text), entry.domain.as_ref(), entry.subject.as_ref()];
-            (entry.concerns(&me.actor) || (!scope.only_own && in_domains))
+            // Two keys may share name and maker, so the name gives a key nothing beyond its domains.
+            let is_own = entry.concerns(&me.actor) && (me.key.is_none() || in_domains);
+            (is_own || (!scope.only_own && in_domains))
                 && texts.into_iter().flatten().any(|text| request.matches(text))
         })?;
         // Customers learn which member of staff acted, but not from where.

@@ -110,6 +110,8 @@ pub struct CreatedCustomer {
     pub administrator: String,
     /// The link in the invitation. It is not shown again.
     pub link: String,
+    /// False if the link was not mailed, and you must pass it on.
+    pub mailed: bool,
     /// The end of the link.
     pub link_expires_at: Timestamp,
 }
@@ -118,15 +120,19 @@ impl Caller {
     /// Lists the customers that the caller sees.
     pub fn customers(&self, request: &PageRequest) -> ServiceResult<Page<CustomerSummary>> {
         self.principal.require(Permission::CustomersView)?;
-        self.read(|view| {
-            Ok(self.principal.customers(view, request)?.map(|customer| {
-                let mut domains = view.names(&Domain::prefix(&customer.id));
-                let domain_count = domains.len();
-                domains.sort_by_cached_key(|name| !request.matches(name));
-                domains.truncate(DOMAINS_SHOWN);
-                CustomerSummary { customer: CustomerInfo::new(view, &customer), domains, domain_count }
-            }))
-        })
+        let page = self.read(|view| self.principal.customers(view, request))?;
+        let mut items = Vec::new();
+        for customer in &page.items {
+            // One lock for each customer, because Raft waits for the queue.
+            let (customer, mut domains) = self.read(|view| {
+                Ok((CustomerInfo::new(view, customer), view.names(&Domain::prefix(&customer.id))))
+            })?;
+            let domain_count = domains.len();
+            domains.sort_by_cached_key(|name| !request.matches(name));
+            domains.truncate(DOMAINS_SHOWN);
+            items.push(CustomerSummary { customer, domains, domain_count });
+        }
+        Ok(Page { items, next: page.next })
     }
 
     /// True if the caller may restrict customers, and lift that.
@@ -149,7 +155,7 @@ impl Caller {
         let name = input::name("name", &new.name);
         ServiceError::check_all(&[
             name.as_ref().err(),
-            input::domain("domain", &new.domain).as_ref().err(),
+            domain::parse_claim("domain", &new.domain).as_ref().err(),
             input::address("administrator", &new.administrator).as_ref().err(),
         ])?;
         let (name, settings) = (name?, self.service.settings());
@@ -172,7 +178,7 @@ impl Caller {
                 us_person: false,
             };
             let invited = invitation::invite(tx, "administrator", invitee)?;
-            invited.send(tx, &settings.url)?;
+            let mailed = invited.send(tx, &settings.url)?;
             let administrator = invited.person.address.clone();
             let kind = if new.restricted { "restricted customer" } else { "customer" };
             let text = format!("Created the {kind} \"{name}\" with {domain}, and invited {administrator}");
@@ -181,6 +187,7 @@ impl Caller {
                 domain,
                 administrator,
                 link: invited.link(&settings.url),
+                mailed,
                 link_expires_at: invited.expires_at,
             };
             Ok((created, Event::customer(&customer.id, text)))

@@ -99,6 +99,8 @@ pub struct IssuedInvitation {
     pub person: PersonInfo,
     /// The link with which the person sets password and second factor.
     pub link: String,
+    /// False if the link was not mailed, and you must pass it on.
+    pub mailed: bool,
     /// The end of the link.
     pub expires_at: Timestamp,
 }
@@ -337,8 +339,8 @@ impl Caller {
 
     fn mail_invitation(&self, tx: &mut Transaction<'_>, invited: Invited) -> ServiceResult<IssuedInvitation> {
         INVITATIONS.spend(tx, &invited.person.realm.to_string())?;
-        invited.send(tx, &self.service.settings().url)?;
-        Ok(self.issued(tx, invited))
+        let mailed = invited.send(tx, &self.service.settings().url)?;
+        Ok(IssuedInvitation { mailed, ..self.issued(tx, invited) })
     }
 
     fn issued(&self, view: &View<'_>, invited: Invited) -> IssuedInvitation {
@@ -346,6 +348,7 @@ impl Caller {
         IssuedInvitation {
             person: PersonInfo::of(invited.person, view.now()),
             link,
+            mailed: false,
             expires_at: invited.expires_at,
         }
     }

@@ -84,10 +84,12 @@ async fn create(cx: Context) -> PageResult {
 }
 
 fn created_screen(created: &CreatedCustomer) -> Screen {
+    let sent = html! { p { "The invitation is on its way to " strong { (created.administrator) } "." } };
     let body = html! {
-        (ui::callout(Tone::Good, html! { p { "The invitation is on its way to " strong { (created.administrator) } "." } }))
+        @if created.mailed { (ui::callout(Tone::Good, sent)) } @else { (super::people::withheld()) }
         p {
-            "If it does not arrive, pass this link on yourself. It is shown only now, and works once until "
+            @if created.mailed { "If it does not arrive, pass the link on yourself. " }
+            "The link is shown only now, and works once until "
             (ui::time(created.link_expires_at.0)) "."
         }
         figure.copy { figcaption { "Invitation link" } pre { code id="invitation-link" { (created.link) } } }

@@ -149,17 +149,30 @@ async fn invite(cx: Context) -> PageResult {
     invite_form(cx).await
 }
 
+/// Explains why an invitation was not mailed.
+pub(super) fn withheld() -> Markup {
+    let text =
+        "The link was not mailed, because staff who are not US persons could read mail to this domain.";
+    ui::callout(Tone::Warn, html! { p { (text) " Pass it on by other means." } })
+}
+
 fn sent(cx: &Context, invitation: &IssuedInvitation) -> PageResult {
     let body = html! {
+        @if !invitation.mailed { (withheld()) }
         p {
-            "We are mailing a link to " strong { (invitation.person.address) } ". It works once, until "
+            @if invitation.mailed { "We are mailing a link to " } @else { "The link is for " }
+            strong { (invitation.person.address) } ". It works once, until "
             (ui::time(invitation.expires_at.0)) "."
         }
-        p { "You can also pass it on yourself. Treat it like a password: whoever has it gets the account." }
+        p {
+            @if invitation.mailed { "You can also pass it on yourself. " }
+            "Treat it like a password: whoever has it gets the account."
+        }
         (ui::copy("Invitation link, shown only now", &invitation.link))
         (ui::actions(ui::primary_link(&path(cx, "people"), "Back to people")))
     };
-    Screen::new("Invitation sent", ui::card("", body)).ok()
+    Screen::new(if invitation.mailed { "Invitation sent" } else { "Invitation created" }, ui::card("", body))
+        .ok()
 }
 
 fn reset_label(person: &PersonInfo) -> &'static str {
