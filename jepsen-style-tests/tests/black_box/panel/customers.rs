@@ -27,8 +27,8 @@ fn one_form_creates_all_or_nothing(panel: &Panel) {
     for (field, typed, remedy) in [
         ("name", "", "Enter a name"),
         ("name", "a\u{202e}b", "one line"),
-        ("domain", "clinic..example", "example.com"),
-        ("domain", "192.0.2.1", "example.com"),
+        ("domain", "clinic..example", "domain"),
+        ("domain", "192.0.2.1", "domain"),
         ("administrator", "first@people.example\r\nBcc: other@people.example", "one email address"),
     ] {
         let again = root.submit(form.clone().set(field, typed)).assert_status(422);

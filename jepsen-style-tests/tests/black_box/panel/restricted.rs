@@ -1,1 +1,212 @@
-//! Tests of the absence of restricted customers for unmarked staff.
+//! Non-interference: two clusters differ only in a restricted customer with traffic. Staff without
+//! the mark get the same answers from both, and each answer touches the same number of records.
+
+mod crawl;
+
+use crawl::{Crawler, Target, differences};
+use jepsen_style_tests::panel::{Api, PATIENCE, Panel, Person, Tenant};
+use jepsen_style_tests::run::sender::{Client, message};
+use jepsen_style_tests::tools::wait_for;
+use serde_json::{Value, json};
+
+const NAME: &str = "Falcon Works";
+const DOMAIN: &str = "falcon.example";
+const ADMINISTRATOR: &str = "admin.falcon.example@people.example";
+
+/// A cluster with two ordinary customers, whose names sort before and after [`NAME`].
+struct World {
+    panel: Panel,
+    clinic: Tenant,
+    /// Unmarked support and an unmarked superuser.
+    staff: [(Person, Api); 2],
+}
+
+#[test]
+fn a_restricted_customer_is_absent_for_unmarked_staff() {
+    let worlds =
+        std::thread::scope(|scope| [(); 2].map(|()| scope.spawn(World::start)).map(|it| it.join().unwrap()));
+    let hidden = worlds[0].add_restricted_customer();
+
+    for member in 0..2 {
+        let [with, without] = in_both(&worlds, &|world| world.crawl(member, &hidden));
+        let found = differences(&with, &without);
+        assert!(found.is_empty(), "{} differences:\n{}", found.len(), found.join("\n"));
+        let shown = with.answers.iter().filter(|(_, answer)| answer.starts_with("200")).count();
+        println!("{} answers are the same, {shown} of them with status 200", with.answers.len());
+        assert!(shown > 40);
+    }
+    let [with, without] = worlds.each_ref().map(World::work_for_unmarked_staff);
+    assert_eq!(with.iter().zip(&without).enumerate().find(|(_, (a, b))| a != b), None);
+    assert!(with.len() == without.len() && with.len() > 300, "{} and {} reads", with.len(), without.len());
+
+    // The control: the same comparison shows a marked person the difference.
+    for path in
+        ["/customers", "/cluster", "/staff/activity", &format!("/customers/{}/people", hidden.customer)]
+    {
+        let [with, without] = in_both(&worlds, &|World { panel, .. }| {
+            let mut marked = Crawler::new(panel, &panel.superuser().browser, panel.api());
+            marked.note("GET", marked.browser.open(path));
+            marked.note("GET", marked.api.get(path));
+            marked
+        });
+        assert_eq!(differences(&with, &without).len(), 2, "{path}");
+        assert!(with.answers.iter().all(|(_, answer)| answer.to_lowercase().contains("falcon")), "{path}");
+    }
+    // The probes have not disturbed the hidden customer.
+    worlds[0].send(&format!("design@{DOMAIN}"));
+    worlds[0].panel.wait_mail("design@", 4);
+}
+
+fn in_both(worlds: &[World; 2], crawl: &(dyn Fn(&World) -> Crawler + Sync)) -> [Crawler; 2] {
+    std::thread::scope(|scope| {
+        worlds.each_ref().map(|it| scope.spawn(move || crawl(it))).map(|it| it.join().unwrap())
+    })
+}
+
+impl World {
+    fn start() -> World {
+        let mut panel = Panel::start();
+        panel.nodes.stop(1);
+        panel.nodes.set_log_filter("holdfast=info,holdfast::operations::service=debug");
+        panel.nodes.start(1);
+        panel.nodes.wait_healthy();
+        let clinic = panel.customer("Bay Clinic", "clinic.example");
+        panel.unproven_customer("Valley Lab", "lab.example", false);
+        // Only a superuser makes keys. Support keeps one from before, with the rights of support.
+        let staff = ["unmarked-support", "unmarked-superuser"].map(|name| {
+            let person = panel.staff(name, &["--superuser"]);
+            // Keys of the same name would be listed in the order of their random ids.
+            let form = person.browser.open("/staff/keys/new").form_with("access").set("name", name);
+            let key = panel.api_with(&person.browser.submit(form.set("access", "all")).text_of("api-key"));
+            (person, key)
+        });
+        let support = panel.api().get("/staff/people?q=unmarked-support").string("/items/0/id");
+        panel.api().patch(&format!("/staff/people/{support}"), json!({ "role": "support" })).assert_ok();
+        let world = World { panel, clinic, staff };
+        world.relay(world.panel.api(), &world.clinic.domain_path, "relay.example");
+        world.send("desk@clinic.example");
+        world.panel.nodes.wait_drained(PATIENCE);
+        world
+    }
+
+    fn relay(&self, api: &Api, domain_path: &str, host: &str) {
+        let hosts = [format!("{host}:{}", self.panel.server_port())];
+        api.put(&format!("{domain_path}/route"), json!({ "hosts": hosts, "tls": "opportunistic" }))
+            .assert_ok();
+    }
+
+    fn send(&self, to: &str) {
+        let mut client = Client::connect(1, &self.panel.nodes.smtp(1)).unwrap();
+        assert!(client.transact("report", &[to], &message("report", 2000)).id.is_some(), "{to}");
+    }
+
+    /// Adds people, a key, a list, and mail that was delivered, bounced or still waits.
+    fn add_restricted_customer(&self) -> Target {
+        let panel = &self.panel;
+        let tenant = panel.restricted_customer(NAME, DOMAIN);
+        let key = panel.key(&panel.administrator(&tenant), &[]);
+        self.relay(&key, &tenant.domain_path, "relay.example");
+        key.put(&format!("{}/mailboxes", tenant.domain_path), json!({ "addresses": ["design", "bounce"] }))
+            .assert_ok();
+        let test = key.post(
+            &format!("{}/route/test-mail", tenant.domain_path),
+            json!({ "to": format!("design@{DOMAIN}") }),
+        );
+        for local in ["design", "design", "design", "bounce"] {
+            self.send(&format!("{local}@{DOMAIN}"));
+        }
+        panel.wait_mail("design@", 3);
+        let stalled = panel.domain(&tenant, "stalled.example");
+        let hosts = [format!("relay.example:{}", panel.server_port())];
+        // The test's mail server offers no TLS, so this mail waits.
+        key.put(&format!("{stalled}/route"), json!({ "hosts": hosts, "tls": "require" })).assert_ok();
+        self.send("waiting@stalled.example");
+        wait_for("a deferral", PATIENCE, || panel.logs().contains("status=deferred"));
+
+        // The customer also touches what unmarked staff do see, and marked staff work on it.
+        key.post(&format!("{}/domains", tenant.path), json!({ "name": "clinic.example" })).assert_ok();
+        key.get(&self.clinic.path).assert_status(404);
+        panel.invite(&tenant.path, "admin.clinic.example", "customer_admin", &[]);
+        let at_clinic = json!({ "address": "contractor@clinic.example", "role": "customer_admin" });
+        assert_eq!(key.post(&format!("{}/people", tenant.path), at_clinic).json()["mailed"], false);
+        panel.superuser().log_in(&panel.browser()).assert_ok();
+        panel.superuser().browser.open(&tenant.domain_path).assert_ok();
+        panel.api().delete(&panel.unproven_customer("Falcon Labs", "former.example", true).path).assert_ok();
+
+        let first = |list| key.get(&format!("{}/{list}", tenant.path)).string("/items/0/id");
+        let items = vec![first("people"), first("keys"), test.assert_ok().string("/id"), "design".into()];
+        Target { customer: tenant.id, domain: DOMAIN.into(), items }
+    }
+
+    fn crawl(&self, member: usize, hidden: &Target) -> Crawler {
+        let (person, api) = &self.staff[member];
+        let mut crawler = Crawler::new(&self.panel, &person.browser, api);
+        self.lead_from_node_1();
+        let at_clinic = |domain: &str| Target {
+            customer: self.clinic.id.clone(),
+            domain: domain.into(),
+            items: hidden.items.clone(),
+        };
+        let queries = ["q=falcon", "q=example&limit=1", "limit=2", &format!("q={}", hidden.customer)];
+        let mut searches = Vec::new();
+        for list in ["/customers", "/staff/people"] {
+            searches.extend(
+                queries
+                    .iter()
+                    .flat_map(|query| [format!("{list}?{query}"), format!("/api/v1{list}?{query}")]),
+            );
+        }
+        self.reuse_hidden_names(&mut crawler);
+        crawler.write_all(hidden);
+        crawler.read_all(&[hidden, &at_clinic("clinic.example"), &at_clinic(DOMAIN)], &searches);
+        crawler
+    }
+
+    /// Removes the one random fact of the cluster page: the winner of the election.
+    fn lead_from_node_1(&self) {
+        wait_for("node 1 to lead", PATIENCE, || {
+            self.panel.nodes.leader() == Some(1)
+                || self.panel.nodes.ask(&["cluster", "transfer", "--to", "1"]).status.success()
+        });
+        wait_for("the cluster page to settle", PATIENCE, || {
+            let cluster = self.panel.api().get("/cluster").json();
+            let is_settled = |(at, role): (usize, &&str)| {
+                cluster["nodes"][at]["role"] == *role && cluster["nodes"][at]["why_not"].is_null()
+            };
+            ["leader", "follower", "follower"].iter().enumerate().all(is_settled)
+        });
+    }
+
+    /// Uses the hidden customer's name, domain and administrator, hoping to hear "taken".
+    fn reuse_hidden_names(&self, crawler: &mut Crawler) {
+        let (api, base) = (crawler.api.clone(), &self.clinic.path);
+        let claim = format!("{base}/domains/{DOMAIN}");
+        let twin = |restricted| json!({ "name": NAME, "domain": DOMAIN, "administrator": ADMINISTRATOR, "restricted": restricted });
+        let hosts = [format!("relay.example:{}", self.panel.server_port())];
+        let created = crawler.note("POST", api.post("/customers", twin(false)));
+        for (path, body) in [
+            ("/customers".into(), twin(true)),
+            (format!("{base}/domains"), json!({ "name": DOMAIN })),
+            (format!("{base}/people"), json!({ "address": ADMINISTRATOR, "role": "customer_admin" })),
+            ("/staff/people".into(), json!({ "address": ADMINISTRATOR, "role": "support" })),
+            (format!("{claim}/proof"), Value::Null),
+            (format!("{claim}/route/check"), Value::Null),
+            (format!("{claim}/route/test-mail"), json!({ "to": format!("design@{DOMAIN}") })),
+        ] {
+            crawler.note("POST", api.post(&path, body));
+        }
+        crawler.note("PUT", api.put(&format!("{claim}/route"), json!({ "hosts": hosts })));
+        crawler.note("PUT", api.put(&format!("{claim}/mailboxes"), json!({ "addresses": ["other"] })));
+        if let Some(id) = created.json()["id"].as_str() {
+            crawler.note("DELETE", api.delete(&format!("/customers/{id}/domains/{DOMAIN}")));
+            crawler.note("DELETE", api.delete(&format!("/customers/{id}")));
+        }
+    }
+
+    /// Returns the number of records that each read for unmarked staff touched, in order.
+    fn work_for_unmarked_staff(&self) -> Vec<String> {
+        let log = self.panel.nodes.stderr(1);
+        let lines = log.lines().filter(|line| line.contains(" touched "));
+        lines.filter_map(|line| Some(line.split_once("unmarked-")?.1.into())).collect()
+    }
+}
