@@ -70,7 +70,10 @@ impl BodyReader {
                     return Err(Failure::malformed("The request was cut short. Send it again."));
                 }
                 Err(_) => {
-                    return Err(Failure::new(Kind::TooSlow, "The request arrived too slowly. Send it again."));
+                    return Err(Failure::new(
+                        Kind::TooSlow,
+                        "The request arrived too slowly. Send it again.",
+                    ));
                 }
             };
             let length = bytes.len() + data.len();

@@ -40,9 +40,12 @@ fn a_restricted_customer_is_absent_for_unmarked_staff() {
     assert!(with.len() == without.len() && with.len() > 300, "{} and {} reads", with.len(), without.len());
 
     // The control: the same comparison shows a marked person the difference.
-    for path in
-        ["/customers", "/cluster", "/staff/activity", &format!("/customers/{}/people", hidden.customer)]
-    {
+    for path in [
+        "/customers",
+        "/cluster",
+        "/staff/activity?kind=change",
+        &format!("/customers/{}/people", hidden.customer),
+    ] {
         let [with, without] = in_both(&worlds, &|World { panel, .. }| {
             let mut marked = Crawler::new(panel, &panel.superuser().browser, panel.api());
             marked.note("GET", marked.browser.open(path));
