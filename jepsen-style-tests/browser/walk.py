@@ -121,7 +121,7 @@ def create_customer(person):
     person.see("No customers yet", axe=True)
     person.press("New customer")
     person.fill("Name", "Example Clinic")
-    person.fill("First domain", "@" + DOMAIN)
+    person.fill("First domain", DOMAIN.replace(".", ","))
     person.fill("Administrator's address", ADMINISTRATOR)
     person.press("Create customer")
     person.see("There is a problem", 422)
