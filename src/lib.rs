@@ -7,6 +7,7 @@
 //! A module may name only the modules listed before it. `src/tidy` reads this list and enforces it.
 //!
 //! ```text
+//! version     the version and commit of this build
 //! sync        mutex locking
 //! clock       time and randomness
 //! reloadable  values that are replaced at run time
@@ -19,6 +20,7 @@
 //! service     customers, people and their rights
 //! trace       the journal of each message's way, and receipts
 //! maillog     the mail log
+//! counters    counters and histograms for Prometheus
 //! dns         lookups and DNSSEC
 //! receive     the SMTP server
 //! schedule    order and concurrency of deliveries
@@ -30,6 +32,7 @@
 //! node        start, reload and stop
 //! rescue      export and recovery from a surviving data directory
 //! drill       failover drills
+//! doctor      checks of a node's machine and its peers
 //! demo        a cluster on one machine
 //! cli         the command line
 //! sim         tests: simulation of a whole cluster
@@ -41,9 +44,11 @@ pub mod admin;
 pub mod cli;
 pub mod clock;
 pub mod config;
+pub mod counters;
 pub mod deliver;
 pub mod demo;
 mod dns;
+mod doctor;
 pub mod drill;
 pub mod import;
 pub mod maillog;
@@ -62,6 +67,7 @@ pub mod smtp;
 mod sync;
 pub mod tls;
 pub mod trace;
+mod version;
 
 #[cfg(test)]
 mod fuzz;

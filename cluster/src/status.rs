@@ -128,6 +128,14 @@ impl Cluster {
         }
     }
 
+    /// Returns the last index that each node has synced; empty unless this node leads.
+    pub fn matched(&self) -> BTreeMap<u64, u64> {
+        let data = self.raft().data_metrics();
+        data.borrow_watched().replication.as_ref().map_or_else(BTreeMap::new, |replication| {
+            replication.iter().filter_map(|(id, at)| Some((*id, position(at.as_ref()?).index.0))).collect()
+        })
+    }
+
     /// Returns the cluster's status. Asks all peers concurrently, waiting at most one second.
     #[inline(never)]
     pub fn report(&self) -> BoxFuture<'_, ClusterReport> {
@@ -148,10 +156,7 @@ impl Cluster {
             }
         }
         nodes.extend(futures_util::future::join_all(asks).await);
-        let data = self.raft().data_metrics();
-        let matched = data.borrow_watched().replication.as_ref().map_or_else(BTreeMap::new, |replication| {
-            replication.iter().filter_map(|(id, at)| Some((*id, position(at.as_ref()?).index.0))).collect()
-        });
+        let matched = self.matched();
         let stale = self.is_cut_off() || self.quorum_age() > Duration::from_secs(2);
         let voters = self.voters();
         ClusterReport { leader: own.leader.filter(|_| !stale), term: own.term, stale, nodes, matched, voters }

@@ -5,14 +5,16 @@
 use serde::{Deserialize, Serialize};
 
 use super::audit::AuditRequest;
+use super::config::ConfigRequest;
 use super::drill::DrillRequest;
 use super::pki::PkiRequest;
 use super::trace::TraceRequest;
 use crate::operations::error::OperationError;
 use crate::operations::members::{MemberUpdate, NewMember};
-use crate::operations::queue::Selector;
+use crate::operations::queue_change::QueueAction;
 use crate::operations::route_update::{LimitsUpdate, RouteLifetime, RouteUpdate};
 use crate::operations::routes::QueuedMail;
+use crate::operations::selector::Selector;
 use crate::queue::tables::mailboxes::ListChange;
 use crate::queue::tables::routes::{Protocol, TlsMin, TlsPolicy};
 use crate::tls::certificate::parse_key_digest;
@@ -69,6 +71,13 @@ pub enum Request {
         /// The fate of the route's waiting mail.
         waiting: QueuedMail,
     },
+    /// Pauses delivery to a domain, or resumes it.
+    RoutePause {
+        /// The domain, `.domain` or `*`.
+        domain: String,
+        /// The reason; `None` resumes.
+        because: Option<String>,
+    },
     /// Lists the mailbox lists, or the mailboxes of one list.
     MailboxList {
         /// The domain whose mailboxes to list.
@@ -94,6 +103,26 @@ pub enum Request {
         /// Only counts.
         dry_run: bool,
     },
+    /// Changes messages. Retries and removals also have their own requests, which older nodes know.
+    QueueChange {
+        /// The change.
+        action: QueueAction,
+        /// The messages to change.
+        selector: Selector,
+        /// Only counts.
+        dry_run: bool,
+    },
+    /// Describes the domains with the most waiting mail.
+    QueueShape {
+        /// The most domains to list.
+        limit: usize,
+    },
+    /// Lists the routes, lists and pauses that operators configure.
+    ConfigExport,
+    /// Changes routes, lists and pauses together.
+    ConfigApply(ConfigRequest),
+    /// Reports this node's own view of its peers. A member's certificate may ask for it too.
+    PeerView,
     /// Brings a node into the cluster.
     ClusterAdd(NewMember),
     /// Changes a member's labels or addresses.
@@ -195,6 +224,11 @@ impl Request {
             | Request::RouteCheck { .. }
             | Request::MailboxList { .. }
             | Request::QueueList(_)
+            | Request::QueueShape { .. }
+            | Request::ConfigExport
+            | Request::PeerView
+            | Request::ConfigApply(ConfigRequest { dry_run: true, .. })
+            | Request::QueueChange { dry_run: true, .. }
             | Request::QueueRemove { dry_run: true, .. } => false,
             Request::Drill(request) => request.changes(),
             Request::Trace(request) => request.changes(),

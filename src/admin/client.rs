@@ -43,7 +43,12 @@ impl AdminClient {
     /// # Errors
     /// If the files cannot be read.
     pub fn new(config: &Config, identity: &Path) -> anyhow::Result<AdminClient> {
-        AdminClient::build(config, identity, None)
+        AdminClient::build(config, Some(identity), None)
+    }
+
+    /// A client with the node's own certificate, which may only ask for [`Request::PeerView`].
+    pub(crate) fn as_node(config: &Config) -> anyhow::Result<AdminClient> {
+        AdminClient::build(config, None, None)
     }
 
     /// A client that also trusts `authorities`, and accepts a node's expired certificate.
@@ -52,20 +57,27 @@ impl AdminClient {
         identity: &Path,
         authorities: &[X509],
     ) -> anyhow::Result<AdminClient> {
-        AdminClient::build(config, identity, Some(authorities))
+        AdminClient::build(config, Some(identity), Some(authorities))
     }
 
-    fn build(config: &Config, identity: &Path, renewal: Option<&[X509]>) -> anyhow::Result<AdminClient> {
+    fn build(
+        config: &Config,
+        operator: Option<&Path>,
+        renewal: Option<&[X509]>,
+    ) -> anyhow::Result<AdminClient> {
         // On a node's machine the installed authorities count, if this user may read them.
         let installed = config.with_installed_certificates();
         let config = installed.as_ref().unwrap_or(config);
+        let (identity, key_file) =
+            operator.map_or((&*config.admin.cert, &*config.admin.key), |file| (file, file));
         let context = || format!("operator's identity {} (see --identity)", identity.display());
         let pem = std::fs::read(identity).with_context(context)?;
         let chain: Vec<CertificateDer> =
             CertificateDer::pem_slice_iter(&pem).collect::<Result<_, _>>().with_context(context)?;
-        let key = PrivateKeyDer::from_pem_slice(&pem).with_context(context)?;
-        if let Some(warning) =
-            Certificate::of("operator's identity", identity, &chain).and_then(|own| own.warning())
+        let key = PrivateKeyDer::from_pem_file(key_file).with_context(context)?;
+        if let Some(warning) = operator
+            .and_then(|file| Certificate::of("operator's identity", file, &chain))
+            .and_then(|own| own.warning())
         {
             eprintln!("holdfast: {warning} with `holdfast pki renew` on the machine that has ca.key");
         }
@@ -100,14 +112,17 @@ impl AdminClient {
     /// # Errors
     /// If no node answers, or the one that does says no.
     pub async fn ask(&self, request: &Request, each: &mut dyn FnMut(Value)) -> anyhow::Result<()> {
-        let mut last = anyhow::anyhow!("no node is configured");
+        let mut failures = Vec::new();
         for (id, address) in &self.nodes {
             match self.ask_node(*id, address, request, each).await {
-                Err(e) if e.downcast_ref::<RequestFailed>().is_none() => last = e,
+                Err(e) if e.downcast_ref::<RequestFailed>().is_none() => failures.push(format!("\n  {e:#}")),
                 answered => return answered,
             }
         }
-        Err(last)
+        bail!(
+            "no node answered:{}\na node opens this port once its cluster has formed; until then its log says why it waits",
+            failures.concat()
+        )
     }
 
     /// Asks the leader; any node if there is none.

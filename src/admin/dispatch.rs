@@ -3,24 +3,25 @@
 use std::sync::Arc;
 
 use holdfast_cluster::LogIndex;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::api::{Request, RouteOptions};
+use super::config::NAMES_PER_ITEM;
 use super::items::{Items, JsonSink, offer, send};
-use super::{audit, drill, json, metrics, panel, pki, policy, trace};
+use super::{audit, config, drill, json, panel, pki, policy, trace};
 use crate::operations::Operations;
 use crate::operations::audit_recorder::Act;
 use crate::operations::drain::DrainProgress;
 use crate::operations::error::OperationError;
-use crate::operations::node_status::NodeStatus;
+use crate::operations::queue_change::QueueAction;
 use crate::operations::route_update::RouteLifetime;
+use crate::operations::selector::Selector;
 use crate::operations::service::Service;
 use crate::queue::tables::mailboxes::MailboxList;
-use crate::receive::not_accepting::NotAccepting;
 use crate::tls::operator::{Operator, Role};
 
-/// Mailbox names in one item.
-const NAMES_PER_ITEM: usize = 1000;
+/// Most domains in the answer to `queue_shape`.
+const SHAPE_DOMAINS_MAX: usize = 20_000;
 
 /// Answers one request. A change is recorded before it is carried out, and again afterwards.
 pub(super) async fn answer(
@@ -75,7 +76,7 @@ async fn carry_out(
             return operations.set_route(&domain, &options.parse()?).await.map(drop);
         }
         Request::RouteCheck { domain } => {
-            let check = operations.check_route(&domain, &JsonSink(items, json::host_check)).await?;
+            let check = operations.check_route(&domain, &JsonSink(items, &json::host_check)).await?;
             json::route_check(&domain, check)
         }
         Request::RouteRemove { domain, waiting } => {
@@ -88,20 +89,29 @@ async fn carry_out(
             json!({ "changed_by": index.0 })
         }
         Request::QueueList(selector) => {
-            return operations.list_messages(&selector, &JsonSink(items, json::message)).await;
+            return operations.list_messages(&selector, &JsonSink(items, &json::message)).await;
         }
         Request::QueueRetry(selector) => {
-            json!({ "retried": operations.retry_messages(&selector, Act::required(act)?).await? })
+            let done = change_messages(operations, act, &QueueAction::Retry, &selector, items).await?;
+            json!({ "retried": done["retried"], "missing": done["missing"] })
         }
-        Request::QueueRemove { selector, dry_run: true } => {
-            let count = operations.count_messages(&selector).await?;
-            json!({ "removed": count, "in_transit": 0, "dry_run": true })
+        Request::QueueRemove { selector, .. } => {
+            change_messages(operations, act, &QueueAction::Remove, &selector, items).await?
         }
-        Request::QueueRemove { selector, dry_run: false } => json::removal(
-            operations
-                .remove_messages(&selector, &JsonSink(items, json::removal), Act::required(act)?)
-                .await?,
-        ),
+        Request::QueueChange { action, selector, .. } => {
+            change_messages(operations, act, &action, &selector, items).await?
+        }
+        Request::QueueShape { limit } => {
+            json::shape(&operations.delivery.shape(limit.min(SHAPE_DOMAINS_MAX)))
+        }
+        Request::RoutePause { domain, because } => {
+            json::pause_set(&operations.set_pause(&domain, because.as_deref(), &operator.name).await?)
+        }
+        Request::ConfigExport => return Box::pin(config::export(operations, items)).await,
+        Request::ConfigApply(request) => {
+            return Box::pin(config::apply(operations, request, &operator.name)).await;
+        }
+        Request::PeerView => json!(operations.peer_view().await),
         Request::ClusterAdd(new) => {
             let id = new.id;
             let progress = |at: u64, of: u64| offer(items, json!({ "id": id, "at": at, "of": of }));
@@ -142,9 +152,30 @@ async fn carry_out(
     Ok(())
 }
 
+/// Changes the selected messages. A dry run, which alone has no `act`, only counts them.
+async fn change_messages(
+    operations: &Operations,
+    act: Option<&Act>,
+    action: &QueueAction,
+    selector: &Selector,
+    items: &Items,
+) -> Result<Value, OperationError> {
+    let item = |change| json::queue_change(action, change, act.is_none());
+    Ok(item(match act {
+        Some(act) => {
+            Box::pin(operations.change_messages(action, selector, &JsonSink(items, &item), act)).await?
+        }
+        None => Box::pin(operations.count_changes(action, selector)).await?,
+    }))
+}
+
 async fn list_routes(operations: &Operations, items: &Items) -> Result<(), OperationError> {
     for route in operations.routes() {
-        send(items, json::route(&route)).await?;
+        let mut item = json::route(&route);
+        if let Some(pause) = operations.pause_covering(&route.domain) {
+            item["pause"] = json::pause(&pause.0, &pause.1);
+        }
+        send(items, item).await?;
     }
     Ok(())
 }
@@ -168,25 +199,4 @@ async fn list_mailboxes(
         send(items, json!({ "names": names })).await?;
     }
     Ok(())
-}
-
-/// Samples this node's state and returns the text of `/metrics`.
-pub(super) fn metrics_text(operations: &Operations) -> String {
-    let node = operations.cluster.own_report();
-    let status = NodeStatus::of(&node).unwrap_or_default();
-    let (totals, oldest_ms) = operations.queue_size();
-    // Full session slots concern load balancers; they are no outage.
-    let why_not = operations.readiness.why_not().filter(|why| *why != NotAccepting::TooManySessions);
-    let facts = operations.facts.get();
-    let sample = metrics::Sample {
-        why_not: why_not.as_ref().map(NotAccepting::text),
-        node: &node,
-        status: &status,
-        totals,
-        oldest_ms,
-        held: operations.delivery.held(),
-        routes_down: operations.delivery.routes_down(),
-        certificates: &facts.certificates,
-    };
-    sample.text()
 }

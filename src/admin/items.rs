@@ -21,7 +21,7 @@ pub(super) fn offer(items: &Items, item: Value) -> bool {
 }
 
 /// Converts an operation's items to JSON and sends them.
-pub(super) struct JsonSink<'a, T>(pub(super) &'a Items, pub(super) fn(T) -> Value);
+pub(super) struct JsonSink<'a, T>(pub(super) &'a Items, pub(super) &'a (dyn Fn(T) -> Value + Sync));
 
 impl<T> Sink<T> for JsonSink<'_, T> {
     fn send(&self, item: T) -> BoxFuture<'_, Result<(), OperationError>> {

@@ -4,13 +4,16 @@ use serde_json::{Value, json};
 
 use crate::deliver::host::candidate::ResolveError;
 use crate::deliver::host::next_hop::hex;
-use crate::deliver::leader_actions::operator::Removal;
+use crate::deliver::shape::{AGE_BOUNDS_S, DomainShape, QueueShape};
 use crate::operations::cluster_status::{ClusterStatus, MemberStatus};
 use crate::operations::mailboxes::ListSummary;
 use crate::operations::queue::{ListedMessage, ListedRecipient};
+use crate::operations::queue_change::{QueueAction, QueueChange};
 use crate::operations::route_check::{HostCheck, HostProbe, RouteCheck};
 use crate::operations::routes::{DomainRoute, RouteSet};
+use crate::operations::shared_config::PauseSet;
 use crate::queue::message::{Recipient, RecipientState};
+use crate::queue::tables::pauses::RoutePause;
 
 pub(super) fn route(DomainRoute { domain, route }: &DomainRoute) -> Value {
     let Some(route) = route else { return json!({ "domain": domain, "held": true }) };
@@ -60,11 +63,12 @@ pub(super) fn host_check(check: HostCheck) -> Value {
 }
 
 pub(super) fn route_check(asked_domain: &str, check: RouteCheck) -> Value {
-    let RouteCheck::Tried { domain, route, destination, verdict } = check else {
+    let RouteCheck::Tried { domain, route, destination, pause, verdict } = check else {
         let why = "its route was removed, and its mail is held";
         return json!({ "domain": asked_domain, "verdict": "held", "why": why });
     };
     let (verdict, why) = match verdict {
+        _ if pause.is_some() => ("held", pause.map(|pause| pause.to_string())),
         Ok(()) => ("good", None),
         Err(ResolveError::Failed(why)) => ("returned", Some(why.text)),
         Err(ResolveError::Temporary(why)) => ("waits", Some(why.text)),
@@ -79,12 +83,45 @@ pub(super) fn list_summary(list: &ListSummary) -> Value {
     })
 }
 
-pub(super) fn removal(removal: Removal) -> Value {
-    json!({ "removed": removal.removed, "in_transit": removal.in_transit, "dry_run": false })
+pub(super) fn queue_change(action: &QueueAction, change: QueueChange, dry_run: bool) -> Value {
+    let QueueChange { affected, missing, last } = change;
+    let mut item = json!({ "in_transit": affected.in_transit, "missing": missing, "dry_run": dry_run });
+    item[action.words().1] = affected.messages.into();
+    if dry_run {
+        item["last"] = last.map(|id| id.to_string()).into();
+    }
+    item
+}
+
+pub(super) fn pause(name: &str, pause: &RoutePause) -> Value {
+    json!({ "domain": name, "because": pause.because, "by": pause.by, "since": pause.since_unix_s })
+}
+
+pub(super) fn pause_set(set: &PauseSet) -> Value {
+    let was = set.was.as_ref().map(|was| pause(&set.name, was));
+    json!({ "domain": set.name, "was": was, "routed": set.is_routed, "paused_as": set.paused_by })
+}
+
+pub(super) fn shape(shape: &QueueShape) -> Value {
+    json!({
+        "age_bounds_s": AGE_BOUNDS_S, "recipients": shape.total.total(), "by_age": shape.total.counts,
+        "oldest_age_s": shape.total.oldest_s, "domain_count": shape.domain_count,
+        "domains": Value::from_iter(shape.domains.iter().map(domain_shape)),
+    })
+}
+
+fn domain_shape(shape: &DomainShape) -> Value {
+    json!({
+        "domain": shape.domain, "recipients": shape.ages.total(), "by_age": shape.ages.counts,
+        "oldest_age_s": shape.ages.oldest_s, "on_hold": shape.on_hold, "state": shape.state.word(),
+        "reason": shape.reason, "next_attempt_s": shape.next_try_ms.map(|ms| ms.div_ceil(1000)),
+        "destination": shape.destination,
+    })
 }
 
 pub(super) fn message(listed: ListedMessage) -> Value {
     let (message, envelope) = (&listed.message, &listed.message.envelope);
+    let submitter = envelope.extensions.submitter.as_ref();
     let recipients = envelope.recipients.iter().zip(listed.recipients);
     let recipients: Vec<Value> = recipients
         .map(|(stored, details)| listed_recipient(stored, details, listed.next_attempt_ms))
@@ -93,6 +130,7 @@ pub(super) fn message(listed: ListedMessage) -> Value {
         "id": message.id.to_string(), "sender": envelope.sender.to_string(), "size": message.size,
         "arrival_time": envelope.arrival_unix_s, "age_s": listed.age_ms / 1000,
         "expires_in_s": listed.expires_in_ms / 1000, "state": listed.state.word(), "recipients": recipients,
+        "client": submitter.map(|it| it.address), "user": submitter.and_then(|it| it.user.as_ref()),
     })
 }
 
@@ -121,9 +159,11 @@ pub(super) fn status(status: &ClusterStatus) -> Value {
         "stale": status.is_stale, "leader": status.leader, "term": status.term,
         "accepting": status.why_not.is_none(), "why_not": status.why_not,
         "feature_level": status.feature_level, "nodes": nodes, "warnings": status.warnings,
+        "pauses": Value::from_iter(status.pauses.iter().map(|(name, running)| pause(name, running))),
         "queue": {
             "messages": totals.messages, "bytes": totals.bytes, "deferred": totals.deferred,
             "held": queue.held, "oldest_age_s": queue.oldest_ms / 1000, "young": queue.young,
+            "worst": Value::from_iter(queue.worst.iter().map(domain_shape)), "totals": queue.ledger,
         },
     })
 }
@@ -143,6 +183,8 @@ fn member(node: &MemberStatus) -> Value {
     json!({
         "id": node.id, "role": report.map_or("unreachable", |r| &r.role), "healthy": node.is_healthy,
         "accepting": node.is_accepting(), "why_not": node.why_not,
+        "version": status.map(|s| &s.version).filter(|version| !version.is_empty()),
+        "feature_level": status.map(|s| s.level), "activity": status.map(|s| &s.activity),
         "drained": status.map(|s| s.drained),
         "egress": status.map(|s| &s.egress),
         "certificates": status.map(|s| &s.certificates),

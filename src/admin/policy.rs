@@ -6,8 +6,9 @@ use serde_json::{Value, json};
 
 use super::api::Request;
 use crate::operations::audit_recorder::Scope;
-use crate::operations::queue::Selector;
+use crate::operations::queue_change::QueueAction;
 use crate::operations::routes::QueuedMail;
+use crate::operations::selector::Selector;
 use crate::queue::tables::mailboxes::ListChange;
 use crate::tls::operator::Role;
 
@@ -31,7 +32,21 @@ pub(super) fn change_of(request: &Request) -> Option<Change> {
         | Request::RouteCheck { .. }
         | Request::MailboxList { .. }
         | Request::QueueList(_)
+        | Request::QueueShape { .. }
+        | Request::ConfigExport
+        | Request::PeerView
+        | Request::QueueChange { dry_run: true, .. }
         | Request::QueueRemove { dry_run: true, .. } => return None,
+        Request::QueueChange { action, selector, dry_run: false } => {
+            let because =
+                if let QueueAction::Bounce(why) = action { because(why.as_deref()) } else { String::new() };
+            (Queue, Leader, format!("queue {}{}{because}", action.words().0, selection(selector)))
+        }
+        Request::RoutePause { domain, because: why } => {
+            let verb = if why.is_some() { "pause" } else { "resume" };
+            (Queue, Quorum, format!("route {verb} {domain}{}", because(why.as_deref())))
+        }
+        Request::ConfigApply(request) => (!request.dry_run).then(|| (Admin, Quorum, request.describe()))?,
         Request::QueueRetry(selector) => (Queue, Leader, format!("queue retry{}", selection(selector))),
         Request::QueueRemove { selector, dry_run: false } => {
             (Queue, Leader, format!("queue remove{}", selection(selector)))
@@ -81,7 +96,11 @@ pub(super) fn change_of(request: &Request) -> Option<Change> {
     Some(Change { role, scope, action })
 }
 
-/// Words a selector. The sender's local part, which may be quoted and hold spaces, is left out.
+fn because(why: Option<&str>) -> String {
+    why.map(|why| format!(" --because {why:?}")).unwrap_or_default()
+}
+
+/// Words a selector. Ids are counted. Mailbox names, which may be quoted and hold spaces, are left out.
 fn selection(selector: &Selector) -> String {
     let mut fields = json!(selector);
     if let Some(from) = fields["from"].as_str() {
@@ -91,7 +110,12 @@ fn selection(selector: &Selector) -> String {
             None => "*".into(),
         };
     }
-    flags(&fields, "")
+    if let Some((_, domain)) = selector.user.as_ref().and_then(|user| user.rsplit_once('@')) {
+        fields["user"] = format!("*@{domain}").into();
+    }
+    let ids = selector.ids.as_ref().map(|ids| format!(" ({} ids)", ids.len()));
+    fields["ids"] = Value::Null;
+    ids.unwrap_or_default() + &flags(&fields, "up_to")
 }
 
 /// Words all fields but `positional` as options, so that a new field is recorded without more code.

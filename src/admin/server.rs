@@ -1,12 +1,12 @@
 //! The admin port. Requests need an operator's certificate from `[admin] ca`; `/metrics` needs any
-//! certificate from that authority that is not revoked.
+//! certificate from that authority that is not revoked. A member may also ask for `peer_view`.
 #![expect(clippy::disallowed_methods, reason = "listeners bind")]
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::PendingHandshakes;
-use serde_json::Value;
+use holdfast_cluster::{PendingHandshakes, node_name};
+use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
@@ -15,11 +15,16 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::api::{LINE_BYTES_MAX, Request, ResponseLine};
+use super::items::send;
 use super::{dispatch, metrics};
 use crate::operations::Operations;
 use crate::operations::error::OperationError;
+use crate::operations::node_status::NodeStatus;
 use crate::operations::service::Service;
+use crate::receive::not_accepting::NotAccepting;
 use crate::reloadable::Reloadable;
+use crate::sync::lock;
+use crate::tls::certificate::names;
 use crate::tls::operator::{Operator, Role};
 
 /// Connections served at once; further connections wait.
@@ -76,7 +81,12 @@ async fn serve(
     operations: Arc<Operations>,
     service: Arc<Service>,
 ) -> anyhow::Result<()> {
-    let operator = stream.get_ref().1.peer_certificates().and_then(|chain| Operator::of(chain.first()?));
+    let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first().cloned());
+    let operator = certificate.as_ref().and_then(Operator::of);
+    let is_member = || {
+        let names = certificate.as_ref().map(names).unwrap_or_default();
+        operations.cluster.members().keys().any(|id| names.contains(&node_name(*id)))
+    };
     let (reader, mut writer) = tokio::io::split(stream);
     let mut line = String::new();
     let mut reader = BufReader::new(reader.take(LINE_BYTES_MAX as u64));
@@ -94,6 +104,9 @@ async fn serve(
     let (sender, mut items) = mpsc::channel::<Value>(256);
     let answer = async {
         let result = match (&operator, serde_json::from_str::<Request>(&line)) {
+            (None, Ok(Request::PeerView)) if is_member() => {
+                send(&sender, json!(operations.peer_view().await)).await
+            }
             (None, _) => Err(OperationError::Refused("the certificate is not an operator's".into())),
             (Some(operator), Ok(request)) => {
                 Box::pin(dispatch::answer(&operations, &service, operator, request, &sender)).await
@@ -130,6 +143,37 @@ async fn serve(
 fn metrics_response(operations: &Operations, operator: Option<&Operator>, request: &str) -> String {
     match operator.map(|operator| operations.authorize(operator, Role::Read)) {
         Some(Err(why)) => format!("HTTP/1.1 403 Forbidden\r\nConnection: close\r\n\r\n{why}\n"),
-        _ => metrics::answer(request, || dispatch::metrics_text(operations)),
+        _ => metrics::answer(request, || sample(operations).text() + &operations.delivery.counters().text()),
+    }
+}
+
+/// Reads the values of this node's gauges.
+fn sample(operations: &Operations) -> metrics::Sample {
+    let Operations { cluster, delivery, readiness, .. } = operations;
+    let (node, config, members) = (cluster.own_report(), delivery.config(), cluster.members());
+    let (totals, oldest_ms) = operations.queue_size();
+    let (pauses, feature_level) = {
+        let queue = lock(&operations.queue);
+        (queue.pauses().running().len(), queue.level())
+    };
+    let (leads, matched) = (node.role == "leader", cluster.matched());
+    let peers = members.keys().filter(|id| leads && **id != node.id);
+    metrics::Sample {
+        // Full session slots concern load balancers; they are no outage.
+        is_accepting: readiness.why_not().is_none_or(|why| why == NotAccepting::TooManySessions),
+        status: NodeStatus::of(&node).unwrap_or_default(),
+        totals,
+        oldest_ms,
+        routes_down: delivery.routes_down(),
+        domains: if leads { delivery.shape(metrics::DOMAINS_MAX).domains } else { Vec::new() },
+        matched: peers.map(|id| (*id, matched.get(id).copied().unwrap_or(0))).collect(),
+        members: members.len(),
+        pauses,
+        feature_level,
+        sessions_max: readiness.sessions.max(),
+        reserve_bytes: operations.facts.get().reserve_bytes,
+        lifetime_ms: config.settings.lifetimes.mail,
+        messages_max: config.settings.messages_max,
+        node,
     }
 }

@@ -48,7 +48,7 @@ pub(super) enum OperatorCommand {
         /// The name for the audit log. Without one, write operator.pem for the admin `operator`
         #[arg(value_parser = parse_name)]
         name: Option<String>,
-        /// read: change nothing; queue: also retry and remove mail; admin: everything [default: read]
+        /// read: change nothing; queue: also change queued mail and pause domains; admin: everything [default: read]
         #[arg(long, requires = "name")]
         role: Option<Role>,
         /// The directory with ca.crt and ca.key

@@ -8,11 +8,15 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use clap::Args;
 
+use super::bundle;
 use crate::clock;
 use crate::import::address;
 use crate::smtp::address::Mailbox;
 use crate::tls::cluster_ca::{Authority, write_new};
 use panel_url::PanelUrl;
+
+/// The mail log of a node from a bundle: the file that the Debian package rotates.
+const PACKAGE_LOG: &str = "\n[log]\noutput = \"/var/log/holdfast/mail.log\"\n";
 
 /// The arguments of `init`.
 #[derive(Args, Clone, Debug)]
@@ -47,6 +51,9 @@ pub(crate) struct Options {
     /// Serve no panel
     #[arg(long, conflicts_with = "panel")]
     pub no_panel: bool,
+    /// Also write node-N.tar for each machine and operator.tar, for `holdfast install`
+    #[arg(long, requires = "node")]
+    pub bundle: bool,
 }
 
 impl Options {
@@ -176,12 +183,13 @@ fn node_file(
          # Mail to <Postmaster> goes here. An address at `hostname` needs a route.\n\
          postmaster = {postmaster}\n\
          tls_cert = \"pki/node-{id}.crt\"\ntls_key = \"pki/node-{id}.key\"\n\n\
-         [admin]\nlisten = \"{}\"\nca = \"pki/ca.crt\"\ncert = \"pki/node-{id}.crt\"\nkey = \"pki/node-{id}.key\"\n{}",
+         [admin]\nlisten = \"{}\"\nca = \"pki/ca.crt\"\ncert = \"pki/node-{id}.crt\"\nkey = \"pki/node-{id}.key\"\n{}{}",
         placement(own),
         with_port(&listen, own.peer),
         with_port(&listen, own.smtp),
         with_port(&listen, own.admin),
         panel.unwrap_or_default(),
+        if options.bundle { PACKAGE_LOG } else { "" },
     )
 }
 
@@ -221,7 +229,15 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     }
     println!("cluster {cluster}: wrote {} node files to {}", nodes.len(), options.dir.display());
     println!("keep {} safe: it signs certificates of new nodes", pki.join("ca.key").display());
-    print_next_steps(options, nodes[0].id);
+    if !options.bundle {
+        print_next_steps(options, nodes[0].id);
+        return Ok(());
+    }
+    bundle::write_all(&options.dir, &Vec::from_iter(nodes.iter().map(|n| n.id)))?;
+    println!("next, carry each bundle to its machine and run `holdfast install BUNDLE` there:");
+    let show = |name: String, place: &str| println!("  {}  {place}", options.dir.join(name).display());
+    nodes.iter().for_each(|n| show(format!("node-{}.tar", n.id), &format!("  {}", n.host)));
+    show("operator.tar".into(), "your own machine");
     Ok(())
 }
 

@@ -4,9 +4,11 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `routes`, `mailboxes`, `queue`, `members`, `panel` | commands for a running cluster |
+//! | `status`, `routes`, `mailboxes`, `members`, `upgrade`, `panel` | commands for a running cluster |
+//! | `queue`, `selection`, `shape`, `top`, `top_screen` | the queue, and its live view |
+//! | `shared_config`, `config_file`, `config_plan` | `export`, `diff` and `apply` |
 //! | `drill`, `trace`, `audit`, `pki` | drills, proof, operators and certificates |
-//! | `init`, `new_node`, `store`, `tlsa` | commands that work on local files |
+//! | `init`, `new_node`, `bundle`, `store`, `tlsa` | commands that work on local files |
 //! | `export`, `recover`, `rescue_text` | rescue from a surviving data directory |
 //! | `access` | the connection to the admin port |
 //! | `parse`, `print` | argument values and output |
@@ -18,6 +20,9 @@ macro_rules! println {
 
 mod access;
 mod audit;
+mod bundle;
+mod config_file;
+mod config_plan;
 mod drill;
 mod export;
 pub(crate) mod init;
@@ -33,28 +38,36 @@ mod queue;
 mod recover;
 mod rescue_text;
 mod routes;
+mod selection;
+mod shape;
+mod shared_config;
+mod status;
 mod store;
 mod tlsa;
+mod top;
+mod top_screen;
 mod trace;
+mod upgrade;
 
 use std::io::Read;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context;
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 
 use self::access::{Access, ask};
 use crate::admin::api::Request;
 use crate::admin::client::RequestFailed;
 use crate::config::Config;
 use crate::receive::policy::users;
-use crate::{demo, node};
+use crate::version::VERSION;
+use crate::{demo, doctor, node};
 
 /// A mail relay whose queue is a replicated log: a message is acknowledged when two nodes hold it,
 /// and erased once it is delivered
 #[derive(Parser)]
-#[command(name = "holdfast", version, arg_required_else_help = true)]
+#[command(name = "holdfast", version = VERSION, arg_required_else_help = true)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -66,6 +79,8 @@ enum Command {
     Demo(demo::Options),
     /// Write node files and certificates for a new cluster
     Init(init::Options),
+    /// Put a bundle's node file and certificates in place on this machine
+    Install(bundle::Options),
     /// Run a node in the foreground
     Run {
         /// The node file
@@ -78,6 +93,15 @@ enum Command {
         #[arg(long, env = "HOLDFAST_CONFIG")]
         config: PathBuf,
     },
+    /// Check a node's machine, its files and its peers. Exit with 1 if something fails
+    Doctor {
+        /// The node file
+        #[arg(long, env = "HOLDFAST_CONFIG", default_value = "/etc/holdfast/node.toml")]
+        config: PathBuf,
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
     /// Show the cluster, its leader, its nodes and the queue
     Status {
         /// Exit with 1 if mail is not being accepted, a node is unhealthy or a certificate has
@@ -87,21 +111,28 @@ enum Command {
         #[command(flatten)]
         access: Access,
     },
+    /// Show rates, nodes and the largest domains, live
+    Top(top::Options),
     /// Manage the routes, which decide where a domain's mail goes
     #[command(subcommand)]
     Route(routes::RouteCommand),
     /// Manage a domain's list of mailboxes, so that unknown recipients are refused at once
     #[command(subcommand)]
     Mailbox(mailboxes::MailboxCommand),
-    /// List, retry and remove queued messages, like mailq, postqueue and postsuper
+    /// List, hold, retry, return and remove queued messages, like mailq, qshape and postsuper
     #[command(subcommand)]
     Queue(queue::QueueCommand),
+    #[command(flatten)]
+    Config(shared_config::ConfigCommand),
     /// Add, update and remove nodes, transfer leadership, and recover from a lost majority
     #[command(subcommand)]
     Cluster(members::ClusterCommand),
     /// Prepare a new node, or take a node out of service and back
     #[command(subcommand)]
     Node(members::NodeCommand),
+    /// Plan a rolling upgrade
+    #[command(subcommand)]
+    Upgrade(upgrade::UpgradeCommand),
     /// Invite staff to the control panel
     #[command(subcommand)]
     Panel(panel::PanelCommand),
@@ -125,6 +156,16 @@ enum Command {
     /// Inspect a data directory or export its mail, without changing it
     #[command(subcommand)]
     Store(store::StoreCommand),
+    /// Print the script that completes these commands in a shell
+    Completions {
+        /// The shell
+        shell: clap_complete::Shell,
+    },
+    /// Write a manual page for each command
+    Man {
+        /// An existing directory
+        dir: PathBuf,
+    },
     /// A customer's server for the demonstration
     #[command(hide = true)]
     DemoCustomer(demo::customer::Options),
@@ -168,6 +209,23 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Run { config } => node::run(&config)?,
         Command::Check { config } => println!("{}", Config::load_strict(&config)?.effective().trim_end()),
         Command::Init(options) => init::run(&options)?,
+        Command::Install(options) => bundle::install(&options)?,
+        Command::Doctor { config, json } => {
+            let findings = doctor::examine(&config)?;
+            doctor::lines(&findings, json).iter().for_each(|line| println!("{line}"));
+            return Ok(ExitCode::from(u8::from(findings.iter().any(doctor::Finding::is_failure))));
+        }
+        Command::Completions { shell } => {
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Cli::command(), "holdfast", &mut script);
+            println!("{}", String::from_utf8_lossy(&script).trim_end());
+        }
+        Command::Man { dir } => {
+            clap_mangen::generate_to(Cli::command(), &dir).with_context(|| dir.display().to_string())?
+        }
+        Command::Top(options) => top::run(&options)?,
+        Command::Config(command) => return shared_config::run(command),
+        Command::Upgrade(command) => return upgrade::run(command),
         Command::Demo(options) => return demo::run(&options),
         Command::DemoCustomer(options) => demo::customer::run(&options)?,
         Command::Store(command) => store::run(command)?,
@@ -183,7 +241,10 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Status { check, access } => {
             // Ask the leader, because a node that was down may not have caught up yet.
             let status = ask(&access, &Request::Status, true)?.pop().context("no status")?;
-            print::status(&status, access.json);
+            match access.json {
+                true => println!("{status}"),
+                false => status::print(&status),
+            }
             let nodes = status["nodes"].as_array().map_or(&[][..], Vec::as_slice);
             let good = status["accepting"] == true && nodes.iter().all(|n| n["healthy"] == true);
             let code = if good { pki_status::check(&status, &access.identity_file()) } else { 1 };
@@ -213,7 +274,6 @@ mod tests {
 
     #[test]
     fn the_command_line_is_consistent() {
-        use clap::CommandFactory;
         Cli::command().debug_assert();
     }
 }

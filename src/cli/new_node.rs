@@ -2,8 +2,6 @@
 #![expect(clippy::disallowed_methods, reason = "this is the edge that writes a new node's files")]
 
 use std::collections::BTreeSet;
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
@@ -11,10 +9,10 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::access::{Access, ask};
+use super::bundle;
 use super::init::panel_url::PanelUrl;
 use super::parse::host_and_port;
 use crate::admin::api::Request;
-use crate::clock;
 use crate::config::template::Template;
 use crate::config::{Config, PeerSection, PlacementLabels};
 use crate::tls::cluster_ca::{Authority, write_new};
@@ -53,7 +51,7 @@ pub(super) fn run(new: &NewNode) -> anyhow::Result<()> {
         Err(_) => host_and_port(&new.host)?,
     };
     ensure!(port.is_none(), "--host {}: leave the port out; ports come from the node file", new.host);
-    let mut peers = members(access)?;
+    let (mut peers, leader) = members(access)?;
     let pki = new.dir.clone().unwrap_or_else(|| access.config.with_file_name("pki"));
     // Removed nodes leave their certificate, or their line in the node file.
     let issued = (1..=255).filter(|id| pki.join(format!("node-{id}.crt")).exists());
@@ -79,25 +77,26 @@ pub(super) fn run(new: &NewNode) -> anyhow::Result<()> {
     ];
     let archive =
         new.output.clone().unwrap_or_else(|| access.config.with_file_name(format!("node-{id}.tar")));
-    write_archive(&archive, &files)
+    bundle::write(&archive, &files)
         .with_context(|| format!("writing {} (see --output)", archive.display()))?;
     write_new(&pki.join(format!("node-{id}.crt")), &certificate, 0o644)?;
 
     let data_dir = config.node.data_dir.clone();
     let named = config.paths().filter(|path| **path != data_dir).map(|path| path.display().to_string());
     let missing = named.filter(|path| !files.iter().any(|(name, ..)| name == path)).collect();
-    print_steps(new, &archive, &missing, &join_commands(&own, replaced.map(|peer| peer.id)));
+    print_steps(new, &archive, &missing, &join_commands(&own, replaced.map(|peer| peer.id), leader));
     Ok(())
 }
 
-/// Asks the cluster for its members, because the node file's list may be out of date.
-fn members(access: &Access) -> anyhow::Result<Vec<PeerSection>> {
+/// Asks the cluster for its members and its leader. The node file's list may be out of date.
+fn members(access: &Access) -> anyhow::Result<(Vec<PeerSection>, Option<u64>)> {
     let status = ask(access, &Request::Status, true)?.pop().context("no status")?;
     let peer = |node: &Value| {
         let fields = ["id", "address", "admin", "placement"].map(|key| (key, node[key].clone()));
         Ok(serde_json::from_value(Value::from_iter(fields))?)
     };
-    status["nodes"].as_array().into_iter().flatten().map(peer).collect()
+    let peers: anyhow::Result<_> = status["nodes"].as_array().into_iter().flatten().map(peer).collect();
+    Ok((peers?, status["leader"].as_u64()))
 }
 
 fn placement(new: &NewNode, members: &[PeerSection]) -> anyhow::Result<PlacementLabels> {
@@ -115,31 +114,19 @@ fn placement(new: &NewNode, members: &[PeerSection]) -> anyhow::Result<Placement
     })
 }
 
-/// Writes a private tar archive of names, contents and modes. Leaves no partial file.
-fn write_archive(path: &Path, files: &[(String, String, u32)]) -> std::io::Result<()> {
-    let mut archive = tar::Builder::new(Vec::new());
-    for (name, text, mode) in files {
-        let mut header = tar::Header::new_ustar();
-        header.set_size(text.len() as u64);
-        header.set_mode(*mode);
-        header.set_uid(0);
-        header.set_gid(0);
-        header.set_mtime(clock::unix_s());
-        archive.append_data(&mut header, name, text.as_bytes())?;
-    }
-    let bytes = archive.into_inner()?;
-    let mut file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-    file.write_all(&bytes).inspect_err(|_| drop(std::fs::remove_file(path)))
-}
-
-fn join_commands(own: &PeerSection, replaced: Option<u64>) -> Vec<String> {
+fn join_commands(own: &PeerSection, replaced: Option<u64>, leader: Option<u64>) -> Vec<String> {
     let PeerSection { id, address, admin, placement: labels } = own;
     let [address, admin, power, network, datacenter] =
         [address, admin, &labels.power, &labels.network, &labels.datacenter].map(|word| shell_word(word));
     let add = format!(
         "holdfast cluster add {id} --address {address} --admin {admin} --power {power} --network {network} --datacenter {datacenter}"
     );
-    replaced.map(|id| format!("holdfast cluster remove {id}")).into_iter().chain([add]).collect()
+    let transfer = replaced.filter(|_| replaced == leader).map(|_| "holdfast cluster transfer".into());
+    transfer
+        .into_iter()
+        .chain(replaced.map(|id| format!("holdfast cluster remove {id}")))
+        .chain([add])
+        .collect()
 }
 
 fn shell_word(text: &str) -> String {
@@ -165,4 +152,5 @@ fn print_steps(new: &NewNode, archive: &Path, missing: &BTreeSet<String>, comman
     missing.iter().for_each(|file| println!("  # provide {file}, which is not in the archive"));
     println!("  holdfast run --config node-{id}.toml\n\nThen here:");
     commands.iter().for_each(|command| println!("  {command}"));
+    println!("\nWith the Debian package, use `holdfast install` and systemctl in place of `tar` and `run`.");
 }

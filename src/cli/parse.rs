@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 
 use anyhow::Context;
 
-use crate::config::Span;
+use crate::config::{Size, Span};
 use crate::operations::route_update::Limit;
 use crate::operations::routes::ascii_name;
 
@@ -14,6 +14,14 @@ pub(super) fn span_ms(text: &str) -> anyhow::Result<u64> {
     Span::parse(text)
         .map(Span::ms)
         .with_context(|| format!("`{text}` is not of the form 10s, 5m, 12h or 15d"))
+}
+
+/// Parses a size such as `10MiB` into bytes. `10M` and `10mb` mean the same.
+pub(super) fn size_bytes(text: &str) -> anyhow::Result<u64> {
+    let upper = text.replace(' ', "").to_ascii_uppercase();
+    let short = upper.strip_suffix("IB").or(upper.strip_suffix('B')).unwrap_or(&upper);
+    let size = Size::parse(short).or_else(|| Size::parse(&format!("{short}iB")));
+    size.map(|size| size.0).with_context(|| format!("`{text}` is not of the form 500, 64KiB or 10MiB"))
 }
 
 /// Parses `HOST`, `HOST:PORT`, `[V6]` or `[V6]:PORT`.

@@ -1,6 +1,7 @@
 //! Prints the answers of nodes, as text or as JSON.
 
-use std::io::Write;
+use std::fs::File;
+use std::io::{BufRead, BufReader, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use holdfast_storage::log::dump::DumpLine;
@@ -17,82 +18,12 @@ pub(super) fn line(line: std::fmt::Arguments<'_>) {
     }
 }
 
-fn text(value: &Value) -> String {
+/// Returns a value without quotes, and `-` for null.
+pub(super) fn text(value: &Value) -> String {
     match value {
         Value::Null => "-".into(),
         Value::String(s) => s.clone(),
         other => other.to_string(),
-    }
-}
-
-pub(super) fn status(status: &Value, json: bool) {
-    if json {
-        println!("{status}");
-        return;
-    }
-    let field = |name: &str| text(&status[name]);
-    println!("cluster {}  leader {}  term {}", field("cluster"), field("leader"), field("term"));
-    match status["why_not"].as_str() {
-        None => println!("accepting mail"),
-        Some(why) => println!("NOT accepting mail: {why}"),
-    }
-    if status["stale"] == true {
-        println!("stale: this node knows of no quorum; what follows is its own view");
-    }
-    for warning in status["warnings"].as_array().into_iter().flatten() {
-        println!("warning: {}", text(warning));
-    }
-    println!(
-        "{:>4} {:<12} {:<8} {:<6} {:<8} {:>12} {:>12} {:>10} {:>10}  delivers from",
-        "node", "role", "healthy", "power", "network", "last index", "matched", "free", "scrubbed"
-    );
-    for n in status["nodes"].as_array().into_iter().flatten() {
-        let egress: Vec<String> = n["egress"].as_array().into_iter().flatten().map(text).collect();
-        let free = n["disk_free_bytes"].as_u64().map_or("-".into(), |b| format!("{} MiB", b >> 20));
-        println!(
-            "{:>4} {:<12} {:<8} {:<6} {:<8} {:>12} {:>12} {:>10} {:>10}  {}",
-            text(&n["id"]),
-            text(&n["role"]),
-            if n["healthy"] == true { "yes" } else { "NO" },
-            text(&n["placement"]["power"]),
-            text(&n["placement"]["network"]),
-            text(&n["last_index"]),
-            text(&n["matched_index"]),
-            free,
-            scrubbed(&n["scrub"]),
-            egress.join(", ")
-        );
-        if n["drained"] == true {
-            println!("     drained, or stopping: it takes no mail");
-        }
-        if n["scrub"]["damaged"].as_u64() > Some(0) {
-            let (damaged, to_mend) = (text(&n["scrub"]["damaged"]), text(&n["scrub"]["to_mend"]));
-            println!("     damage was found in {damaged} places; {to_mend} bodies are still to be fetched");
-        }
-        if let Some(key) = n["at_rest"]["key"].as_str() {
-            let others = match n["at_rest"]["other_key_bytes"].as_u64() {
-                Some(bytes) if bytes > 0 => format!("; {} MiB are not yet", bytes >> 20),
-                _ => String::new(),
-            };
-            println!("     sealed with the at-rest key {key}{others}");
-        }
-    }
-    let q = &status["queue"];
-    println!(
-        "queue: {} messages, {} bytes, {} deferred, {} held, oldest {} s",
-        text(&q["messages"]),
-        text(&q["bytes"]),
-        text(&q["deferred"]),
-        text(&q["held"]),
-        text(&q["oldest_age_s"])
-    );
-}
-
-/// How often all was read again, and how much of the next time.
-fn scrubbed(scrub: &Value) -> String {
-    match (scrub["passes"].as_u64(), scrub["percent"].as_u64()) {
-        (Some(passes), Some(percent)) => format!("{passes}x+{percent}%"),
-        _ => "-".into(),
     }
 }
 
@@ -135,8 +66,11 @@ fn route_line(route: &Value) -> String {
     let greylist = if route["greylist"] == true { "  greylisted" } else { "" };
     let (domain, tls) = (text(&route["domain"]), text(&route["tls"]));
     let guarded = if route["guarded"] == true { "  guarded" } else { "" };
+    let pause =
+        route.get("pause").map(|it| format!("  PAUSED by {}: {}", text(&it["by"]), text(&it["because"])));
+    let pause = pause.unwrap_or_default();
     let limits = route_limits(&route["limits"]);
-    format!("{domain}  to {to}{protocol}  tls {tls}{floor}{pins}{lifetime}{greylist}{limits}{guarded}")
+    format!("{domain}  to {to}{protocol}  tls {tls}{floor}{pins}{lifetime}{greylist}{limits}{guarded}{pause}")
 }
 
 /// Returns a route's limits as `route set` takes them.
@@ -144,13 +78,18 @@ fn route_limits(limits: &Value) -> String {
     let parts = [
         limits["connections"].as_u64().map(|n| format!("  max-connections {n}")),
         limits["messages_per_connection"].as_u64().map(|n| format!("  max-messages-per-connection {n}")),
-        limits["messages_per_hour"].as_u64().map(|n| match n {
-            _ if n.is_multiple_of(3600) => format!("  max-rate {}/s", n / 3600),
-            _ if n.is_multiple_of(60) => format!("  max-rate {}/m", n / 60),
-            _ => format!("  max-rate {n}/h"),
-        }),
+        limits["messages_per_hour"].as_u64().map(|n| format!("  max-rate {}", hourly_rate(n))),
     ];
     parts.into_iter().flatten().collect()
+}
+
+/// Words a number of messages an hour as `--max-rate` takes it.
+pub(super) fn hourly_rate(messages: u64) -> String {
+    match messages {
+        _ if messages.is_multiple_of(3600) => format!("{}/s", messages / 3600),
+        _ if messages.is_multiple_of(60) => format!("{}/m", messages / 60),
+        _ => format!("{messages}/h"),
+    }
 }
 
 /// A host that was tried, or the verdict.
@@ -224,14 +163,22 @@ pub(super) fn message(message: &Value, json: bool) {
     }
 }
 
-pub(super) fn count(answer: &[Value], what: &str, json: bool) {
-    let Some(answer) = answer.last() else { return };
-    match json {
-        true => println!("{answer}"),
-        false => println!("{} {what}", text(&answer[what])),
-    }
-    if !json && answer["in_transit"].as_u64() > Some(0) {
-        eprintln!("{} are being delivered at this moment, and their results count", answer["in_transit"]);
+/// Puts a count before a noun whose plural ends in s.
+pub(super) fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Words a duration in its two largest units, such as `3h 20m`.
+pub(super) fn span(seconds: u64) -> String {
+    let (large, small) = match seconds {
+        ..60 => return format!("{seconds}s"),
+        60..3600 => ((seconds / 60, 'm'), (seconds % 60, 's')),
+        3600..86_400 => ((seconds / 3600, 'h'), (seconds / 60 % 60, 'm')),
+        _ => ((seconds / 86_400, 'd'), (seconds / 3600 % 24, 'h')),
+    };
+    match small.0 {
+        0 => format!("{}{}", large.0, large.1),
+        _ => format!("{}{} {}{}", large.0, large.1, small.0, small.1),
     }
 }
 
@@ -310,11 +257,17 @@ pub(super) fn record(out: &mut impl Write, line: &DumpLine, as_json: bool) -> st
     }
 }
 
-pub(super) fn confirm(question: &str) -> bool {
+/// Asks a question, and reads the answer from standard input, or from the terminal if `stdin_is_used`.
+#[expect(clippy::disallowed_methods, reason = "it reads the operator's terminal")]
+pub(super) fn confirm(question: &str, stdin_is_used: bool) -> bool {
     eprint!("{question} [y/N] ");
-    if std::io::stderr().flush().is_err() {
-        return false;
-    }
     let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer).is_ok() && matches!(answer.trim(), "y" | "Y" | "yes")
+    let read = std::io::stderr().flush().and_then(|()| match stdin_is_used {
+        true => BufReader::new(File::open("/dev/tty")?).read_line(&mut answer),
+        false => std::io::stdin().read_line(&mut answer),
+    });
+    if !answer.ends_with('\n') {
+        eprintln!();
+    }
+    read.is_ok() && matches!(answer.trim(), "y" | "Y" | "yes")
 }

@@ -67,7 +67,9 @@ pub(super) fn run(options: &RecoverOptions) -> anyhow::Result<()> {
     } else if options.dry_run {
         "Dry run: nothing was changed.".into()
     } else {
-        if !options.yes && !print::confirm(&format!("Let node {id} go on alone? This cannot be undone.")) {
+        if !options.yes
+            && !print::confirm(&format!("Let node {id} go on alone? This cannot be undone."), false)
+        {
             bail!("nothing was changed; to consent, answer yes or add --yes");
         }
         // A node may have started meanwhile.

@@ -48,6 +48,23 @@ pub(super) enum RouteCommand {
         #[command(flatten)]
         access: Access,
     },
+    /// Pause delivery to a domain: its mail is accepted, but is not tried and does not expire
+    Pause {
+        /// The domain; .example.com for its subdomains, * for all mail
+        domain: String,
+        /// The reason, for other operators
+        #[arg(long, value_name = "TEXT")]
+        because: String,
+        #[command(flatten)]
+        access: Access,
+    },
+    /// End a pause, and deliver its mail now
+    Resume {
+        /// The name under which it was paused
+        domain: String,
+        #[command(flatten)]
+        access: Access,
+    },
     /// Remove a route; needs --hold or --bounce while mail waits for it
     Remove {
         /// The domain
@@ -164,6 +181,8 @@ pub(super) fn run(command: RouteCommand) -> anyhow::Result<ExitCode> {
             })?;
             return Ok(ExitCode::from(u8::from(!is_good)));
         }
+        RouteCommand::Pause { domain, because, access } => set_pause(&domain, Some(because), &access)?,
+        RouteCommand::Resume { domain, access } => set_pause(&domain, None, &access)?,
         RouteCommand::Remove { domain, hold, bounce, access } => {
             let domain = route_name(&domain)?;
             let waiting = match (hold, bounce) {
@@ -178,6 +197,25 @@ pub(super) fn run(command: RouteCommand) -> anyhow::Result<ExitCode> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Pauses a domain, or resumes it if `because` is `None`.
+fn set_pause(domain: &str, because: Option<String>, access: &Access) -> anyhow::Result<()> {
+    let (domain, pauses) = (route_name(domain)?, because.is_some());
+    let set = ask(access, &Request::RoutePause { domain: domain.clone(), because }, true)?
+        .pop()
+        .context("no answer")?;
+    match (pauses, set["paused_as"].as_str()) {
+        _ if access.json => println!("{set}"),
+        (true, _) => println!("{domain} is paused: its mail is accepted and held until `route resume`"),
+        (false, Some(wider)) => println!("{domain} is resumed, but stays paused as part of {wider}"),
+        (false, None) if set["was"].is_null() => println!("{domain} was not paused"),
+        (false, None) => println!("{domain} is resumed"),
+    }
+    if pauses && set["routed"] == false && !domain.starts_with(['.', '*']) {
+        eprintln!("{domain}: it has no route, so only relayed mail and notices are held; is the name right?");
+    }
+    Ok(())
 }
 
 /// Sets a route, retrying across leader changes. The update is idempotent.

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `node_file`, `sections`, `smtp`, `drill`, `panel`, `pki`, `trace` | `Config`, its sections and their defaults |
 //! | `load` | reading the file |
+//! | `common` | the settings that nodes compare |
 //! | `template` | the file of a new node |
 //! | `check`, `location` | validation; the line of an invalid setting |
 //! | `quantity`, `network` | durations, sizes and CIDR networks |
@@ -11,6 +12,7 @@
 //! | `secret_file` | reading keys and passwords |
 
 pub(crate) mod check;
+pub mod common;
 pub mod drill;
 pub mod installed;
 mod load;

@@ -38,6 +38,16 @@ impl Network {
         (base & !mask == 0).then_some(Network { base, mask, v6 })
     }
 
+    /// Returns the first address and the length of the prefix.
+    pub fn prefix(&self) -> (IpAddr, u32) {
+        let first = if self.v6 {
+            IpAddr::V6(self.base.into())
+        } else {
+            IpAddr::V4(((self.base >> 96) as u32).into())
+        };
+        (first, self.mask.count_ones())
+    }
+
     /// True if `address` is in this network. An IPv4-mapped address counts as IPv4.
     pub fn contains(&self, address: IpAddr) -> bool {
         let (address, v6) = bits(address);

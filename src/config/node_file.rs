@@ -1,7 +1,7 @@
 //! Pure. The whole node file, and values derived from it.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use holdfast_cluster::Member;
 use serde::{Deserialize, Serialize};
@@ -84,12 +84,30 @@ impl Config {
         own.into_iter().chain(tls).chain(by_name).chain(listeners).chain(optional)
     }
 
-    /// Lists the files that may change while the node runs: certificates, keys, and the system's
-    /// resolver settings if they are used.
+    /// Lists the TLS keys, each with the name of its setting.
+    pub(crate) fn tls_keys(&self) -> Vec<(String, &Path)> {
+        let Config { cluster, admin, smtp, panel, .. } = self;
+        let own = [
+            ("[cluster] key", Some(&cluster.key)),
+            ("[admin] key", Some(&admin.key)),
+            ("[smtp] tls_key", smtp.tls_key.as_ref()),
+            ("[panel] tls_key", panel.tls_key.as_ref()),
+        ];
+        let by_name = smtp.certificate.iter().map(|own| ("[[smtp.certificate]] key", Some(&own.key)));
+        let listeners = smtp
+            .listener
+            .iter()
+            .map(|it| (format!("[[smtp.listener]] {} tls_key", it.name), it.tls_key.as_ref()));
+        let all = own.into_iter().chain(by_name).map(|(setting, key)| (setting.into(), key)).chain(listeners);
+        all.filter_map(|(setting, key)| Some((setting, key?.as_path()))).collect()
+    }
+
+    /// Lists the files that may change while the node runs: certificates, keys, the hosts file,
+    /// and the system's resolver settings if they are used.
     pub fn watched_files(&self) -> Vec<PathBuf> {
         let Config { cluster, smtp, admin, delivery, dns, panel, .. } = self;
-        let machines = ["/etc/resolv.conf", "/etc/hosts"].map(PathBuf::from);
-        let machines = machines.into_iter().filter(|_| dns.servers.is_empty());
+        let resolver = dns.servers.is_empty().then_some("/etc/resolv.conf");
+        let machines = resolver.into_iter().chain(["/etc/hosts"]).map(PathBuf::from);
         let own = [&cluster.ca, &cluster.cert, &cluster.key, &admin.ca, &admin.cert, &admin.key];
         let more = Some(&delivery.ca).filter(|file| !file.as_os_str().is_empty());
         let by_name = smtp.certificate.iter().flat_map(|own| [&own.cert, &own.key]);

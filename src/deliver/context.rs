@@ -12,6 +12,7 @@ use super::host::guard::Guard;
 use super::host::next_hop::NextHop;
 use super::host::own_addresses::OwnAddresses;
 use crate::clock;
+use crate::counters::Counters;
 use crate::maillog::MailLog;
 use crate::queue::Queue;
 use crate::reloadable::Reloadable;
@@ -21,6 +22,7 @@ pub(crate) struct DeliveryContext {
     pub(crate) cluster: Cluster,
     pub(crate) queue: Arc<Mutex<Queue>>,
     pub(crate) log: Arc<MailLog>,
+    pub(crate) counters: Arc<Counters>,
     pub(crate) config: Reloadable<DeliveryConfig>,
     pub(crate) started: Instant,
     pub(crate) own_addresses: OwnAddresses,

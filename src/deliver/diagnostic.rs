@@ -36,6 +36,8 @@ impl EnhancedStatus {
     pub(crate) const NULL_MX: Self = Self(5, 1, 10);
     pub(crate) const UNROUTABLE: Self = Self(5, 4, 4);
     pub(crate) const PERMANENT_LOOP: Self = Self(5, 4, 6);
+    pub(crate) const GIVEN_UP: Self = Self(5, 4, 7);
+    pub(crate) const NOT_AUTHORIZED: Self = Self(5, 7, 1);
     pub(crate) const ENCRYPTION_NEEDED: Self = Self(5, 7, 10);
     pub(crate) const REQUIRETLS_UNMET: Self = Self(5, 7, 30);
 

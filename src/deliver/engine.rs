@@ -15,7 +15,8 @@ use super::host::guard::Guard;
 use super::host::next_hop::NextHop;
 use super::in_flight::InFlight;
 use super::job_board::JobBoard;
-use super::leader_actions::operator::{Actor, OperatorActions, Removal};
+use super::leader_actions::operator::{Actor, Affected, OperatorActions};
+use super::leader_actions::operator_bounce::{OperatorBounces, Return};
 use super::leader_actions::wait_reason;
 use super::leader_loop::LeaderLoop;
 use super::leadership::{Leadership, wait_for_permit};
@@ -23,8 +24,10 @@ use super::results::dsn_tracker::DsnTracker;
 use super::results::notify::{IdSource, Notifier};
 use super::results::record::Results;
 use super::results::settle::Settler;
+use super::shape::{QueueShape, Survey};
 use super::worker::Workers;
 use crate::clock;
+use crate::counters::Counters;
 use crate::maillog::MailLog;
 use crate::queue::{Message, MessageId, Queue};
 use crate::reloadable::Reloadable;
@@ -38,6 +41,7 @@ pub struct DeliveryEngine {
     in_flight: Arc<InFlight>,
     workers: Arc<Workers>,
     operator: OperatorActions,
+    bounces: OperatorBounces,
     /// Messages that an operator wants retried now.
     retry_requests: watch::Sender<BTreeSet<MessageId>>,
     /// The current term, while this node delivers.
@@ -50,6 +54,7 @@ impl DeliveryEngine {
         cluster: Cluster,
         queue: Arc<Mutex<Queue>>,
         log: Arc<MailLog>,
+        counters: Arc<Counters>,
         new_id: IdSource,
         config: DeliveryConfig,
     ) -> DeliveryEngine {
@@ -59,6 +64,7 @@ impl DeliveryEngine {
             cluster,
             queue,
             log,
+            counters,
             config,
             started: clock::now(),
             own_addresses: Default::default(),
@@ -75,7 +81,12 @@ impl DeliveryEngine {
                 results.clone(),
                 in_flight.clone(),
             )),
-            operator: OperatorActions::new(context.clone(), jobs.clone(), results.clone()),
+            operator: OperatorActions::new(context.clone(), jobs.clone()),
+            bounces: OperatorBounces {
+                context: context.clone(),
+                jobs: jobs.clone(),
+                results: results.clone(),
+            },
             context,
             jobs,
             results,
@@ -163,8 +174,37 @@ impl DeliveryEngine {
         ids: &[MessageId],
         domain: Option<&str>,
         by: &Actor,
-    ) -> Result<Removal, ProposeError> {
+    ) -> Result<Affected, ProposeError> {
         self.operator.remove(ids, domain, by).await
+    }
+
+    /// Holds or releases pending recipients: all, or those at `domain`.
+    ///
+    /// # Errors
+    /// As [`DeliveryEngine::remove`].
+    pub async fn hold(
+        &self,
+        ids: &[MessageId],
+        domain: Option<&str>,
+        is_held: bool,
+        by: &Actor,
+    ) -> Result<Affected, ProposeError> {
+        self.operator.hold(ids, domain, is_held, by).await
+    }
+
+    /// Returns pending recipients to their senders: all, or those at `domain`. Skips claimed ones.
+    ///
+    /// # Errors
+    /// As [`DeliveryEngine::remove`].
+    pub async fn return_to_senders(
+        &self,
+        ids: &[MessageId],
+        domain: Option<&str>,
+        how: &Return,
+        by: &Actor,
+    ) -> Result<Affected, ProposeError> {
+        let leadership = self.leadership().ok_or(ProposeError::NotTaken)?;
+        self.bounces.return_selected(&leadership, ids, domain, how, by).await
     }
 
     /// Bounces the unclaimed recipients that are held under `route`, and returns their number.
@@ -172,7 +212,7 @@ impl DeliveryEngine {
     /// # Errors
     /// [`ProposeError::NotTaken`] if this node does not lead, or stops leading.
     pub async fn bounce(&self, route: &str, ids: &[MessageId], by: &Actor) -> Result<usize, ProposeError> {
-        self.operator.bounce(route, ids, by).await
+        self.bounces.bounce_route(route, ids, by).await
     }
 
     /// Writes to the mail log that an operator has put these messages of `route` on hold.
@@ -197,11 +237,19 @@ impl DeliveryEngine {
         )
     }
 
-    /// Returns the milliseconds until the first pause ends, if all pending recipients are paused.
-    pub fn pause_left_ms(&self, queue: &Queue, message: &Message) -> Option<u64> {
+    /// Returns the milliseconds until the first pause ends or probe is due, if all pending
+    /// recipients wait for one.
+    pub fn blocked_for_ms(&self, queue: &Queue, message: &Message) -> Option<u64> {
         let leadership = self.leadership()?;
-        let until_ms = |n| wait_reason::pause_of(&leadership, queue, message, n).map(|pause| pause.until_ms);
+        let until_ms = |n| wait_reason::blocked_until_ms(&leadership, queue, message, n);
         Some(message.pending().map(until_ms).min()??.saturating_sub(self.context.now_ms()))
+    }
+
+    /// Describes the waiting mail of the `max` largest domains.
+    pub fn shape(&self, max: usize) -> QueueShape {
+        let (leadership, now_ms) = (self.leadership(), self.context.now_ms());
+        Survey { leadership: leadership.as_deref(), now_ms, now_unix_s: clock::unix_s() }
+            .shape(&self.context.queue, max)
     }
 
     /// Returns the host lists of unreachable routes with the reasons; empty unless this node leads.
@@ -219,6 +267,10 @@ impl DeliveryEngine {
 
     pub(crate) fn log(&self) -> &MailLog {
         &self.context.log
+    }
+
+    pub(crate) fn counters(&self) -> &Counters {
+        &self.context.counters
     }
 
     pub(crate) fn node_id(&self) -> u64 {

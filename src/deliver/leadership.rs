@@ -35,6 +35,9 @@ pub(crate) const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Longest wait for a lapsed lease before the final dot.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Most pages of deferred jobs that are searched for the first retries of some destinations.
+const RETRY_PAGES_MAX: usize = 200;
+
 /// Waits until this node may deliver, and returns the term. By then it has applied all earlier
 /// settlements.
 pub(crate) async fn wait_for_permit(cluster: &Cluster) -> Term {
@@ -155,6 +158,22 @@ impl Leadership {
             cursor = last;
             waits.extend(page.into_iter().map(|(id, at)| (id, at.saturating_sub(now_ms))));
         }
+    }
+
+    /// Returns the time of the first retry at each of `destinations`, as far as it is found.
+    pub(crate) fn first_retries(
+        &self,
+        destinations: Vec<DestinationId>,
+    ) -> BTreeMap<DestinationId, Option<u64>> {
+        let mut wanted: BTreeMap<_, _> = destinations.into_iter().map(|key| (key, None)).collect();
+        let mut cursor = None;
+        for _ in 0..RETRY_PAGES_MAX {
+            cursor = lock(&self.scheduler).find_first_retries(&mut wanted, cursor);
+            if cursor.is_none() || wanted.values().all(Option::is_some) {
+                break;
+            }
+        }
+        wanted
     }
 
     /// Returns the host lists of unreachable routes, each with the reason.

@@ -16,6 +16,7 @@
 //! | file | responsibility |
 //! | --- | --- |
 //! | `engine.rs` | builds the parts; the interface to the rest of the node |
+//! | `shape.rs` | what waits for whom, and why |
 //! | `leader_loop.rs` | one term's loop: follows the queue, starts workers, advances cluster time |
 //! | `worker.rs` | one connection and the jobs sent over it |
 //! | `leader_actions/` | results without an attempt: expiry, delay DSNs, operator commands |
@@ -45,5 +46,6 @@ pub mod leader_actions;
 mod leader_loop;
 mod leadership;
 pub(crate) mod results;
+pub mod shape;
 pub mod tls;
 mod worker;

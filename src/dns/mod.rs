@@ -22,12 +22,12 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use hickory_resolver::TokioResolver;
 use hickory_resolver::net::xfer::FirstAnswer;
 use hickory_resolver::net::{DnsError, DnsHandle, NetError};
 use hickory_resolver::proto::dnssec::TrustAnchors;
 use hickory_resolver::proto::op::{DnsRequestOptions, DnsResponse, Query, ResponseCode};
 use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
+use hickory_resolver::{Hosts, TokioResolver};
 use tokio::time::timeout;
 
 use self::answer::{
@@ -58,7 +58,9 @@ fn first_zone(anchors: &str) -> Option<String> {
 /// Looks names up.
 pub(crate) struct Dns {
     plain: Option<CachingResolver<PlainResolver>>,
-    /// With the machine's hosts file.
+    /// The machine's hosts file.
+    hosts_file: Hosts,
+    /// With the machine's hosts file and search list.
     with_hosts: Option<TokioResolver>,
     /// Checks signatures and says of each record whether it is secure.
     validating: Option<CachingResolver<ValidatingResolver>>,
@@ -109,6 +111,7 @@ impl Dns {
         let unsigned = settings.unsigned_zones.iter();
         Ok(Dns {
             plain: servers.plain(CACHED_ANSWERS_MAX)?,
+            hosts_file: Hosts::from_system().unwrap_or_default(),
             with_hosts,
             raw_validating: servers.raw_validating(anchors.clone())?,
             uncached_validating: servers.validating(0, anchors.clone())?,
@@ -286,8 +289,15 @@ impl Dns {
         if let Ok(address) = name.parse() {
             return Ok(vec![address]);
         }
-        let resolver = self.with_hosts.as_ref().ok_or("no name server is configured")?;
         let name = Name::from_ascii(unambiguous(name)).map_err(|e| e.to_string())?;
+        // The resolver would wait for the name servers to supply the family that the file lacks.
+        let listed = interleave_families(
+            [RecordType::AAAA, RecordType::A].map(|kind| self.listed(&name, kind)).into(),
+        );
+        if !listed.is_empty() {
+            return Ok(listed);
+        }
+        let resolver = self.with_hosts.as_ref().ok_or("no name server is configured")?;
         let found = resolver.lookup_ip(name.clone()).await.map_err(|e| e.to_string())?;
         let (v4, v6) = found.iter().partition(IpAddr::is_ipv4);
         let addresses = interleave_families(vec![v6, v4]);
@@ -297,6 +307,12 @@ impl Dns {
             }
         }
         if addresses.is_empty() { Err("has no address".into()) } else { Ok(addresses) }
+    }
+
+    /// Returns the addresses of one family that the hosts file has for `name`.
+    fn listed(&self, name: &Name, kind: RecordType) -> Vec<IpAddr> {
+        let found = self.hosts_file.lookup_static_host(&Query::query(name.clone(), kind));
+        found.iter().flat_map(|found| found.answers()).filter_map(|record| address(&record.data)).collect()
     }
 
     /// The addresses that a domain publishes for a name; the machine's hosts file has no say in them.

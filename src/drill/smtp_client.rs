@@ -81,7 +81,7 @@ impl Connection {
         Ok(connection)
     }
 
-    pub(super) async fn command(&mut self, line: &str) -> io::Result<Reply> {
+    pub(crate) async fn command(&mut self, line: &str) -> io::Result<Reply> {
         self.write(format!("{line}\r\n").as_bytes()).await?;
         self.reply().await
     }

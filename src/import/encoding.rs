@@ -6,7 +6,10 @@ use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 const REMEDY: &str = "save it as CSV UTF-8";
 
 /// Returns the file's text, with LF for every line end.
-pub(super) fn decode(bytes: &[u8]) -> anyhow::Result<String> {
+///
+/// # Errors
+/// If it is no text.
+pub fn decode(bytes: &[u8]) -> anyhow::Result<String> {
     let is_workbook = bytes.starts_with(b"PK\x03\x04") || bytes.starts_with(b"\xd0\xcf\x11\xe0");
     ensure!(!is_workbook, "it is a workbook or an archive, not text; {REMEDY}");
     let (encoding, mark) = Encoding::for_bom(bytes).unwrap_or(match bytes {

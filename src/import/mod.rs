@@ -13,7 +13,7 @@
 pub mod address;
 mod cell;
 pub mod difference;
-mod encoding;
+pub mod encoding;
 pub mod export;
 pub mod mailbox_list;
 mod table;

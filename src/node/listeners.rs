@@ -6,9 +6,11 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use tokio::sync::watch;
+use tokio_rustls::TlsAcceptor;
 
 use super::settings::cluster_marker;
 use crate::config::{Config, ListenerSection, ListenerTls, parse_networks};
+use crate::counters::Counters;
 use crate::dns::reverse::ReverseDns;
 use crate::maillog::MailLog;
 use crate::receive::context::ListenerContext;
@@ -29,6 +31,7 @@ use crate::tls::certificate;
 #[derive(Clone)]
 pub(super) struct ListenerFactory {
     log: Arc<MailLog>,
+    counters: Arc<Counters>,
     intake: Arc<Intake>,
     sessions: Arc<SessionLimits>,
     admission: watch::Receiver<AdmissionState>,
@@ -38,12 +41,17 @@ pub(super) struct ListenerFactory {
 
 impl ListenerFactory {
     /// Creates the shared state and starts the task that commits greylist rows.
-    pub(super) fn start(log: Arc<MailLog>, readiness: &Readiness) -> ListenerFactory {
+    pub(super) fn start(
+        log: Arc<MailLog>,
+        counters: Arc<Counters>,
+        readiness: &Readiness,
+    ) -> ListenerFactory {
         let Readiness { admission, intake, sessions, .. } = readiness.clone();
         let greylist = Arc::new(GreylistPolicy::new(intake.clone()));
         tokio::spawn(greylist.clone().run());
         ListenerFactory {
             log,
+            counters,
             intake,
             sessions,
             admission: admission.watch(),
@@ -62,17 +70,15 @@ impl ListenerFactory {
         let block_lists = Dnsbl::new(&smtp.block_lists, &config.dns).context("[dns]")?.map(Arc::new);
         let reverse_dns = smtp.reverse_dns.then(|| ReverseDns::new(&config.dns).map(Arc::new));
         let reverse_dns = reverse_dns.transpose().context("[dns]")?;
-        let public =
-            smtp.listen.iter().map(|address| ListenerSection::public(*address, &smtp.relay_networks));
-        let all = public.chain(smtp.listener.iter().cloned());
-        all.map(|listener| {
-            Ok((
-                listener.address,
-                self.listener_context(config, &listener, &block_lists, &reverse_dns)
-                    .with_context(|| format!("listener {}", listener.name))?,
-            ))
-        })
-        .collect()
+        all_listeners(config)
+            .map(|listener| {
+                Ok((
+                    listener.address,
+                    self.listener_context(config, &listener, &block_lists, &reverse_dns)
+                        .with_context(|| format!("listener {}", listener.name))?,
+                ))
+            })
+            .collect()
     }
 
     fn listener_context(
@@ -84,15 +90,7 @@ impl ListenerFactory {
     ) -> anyhow::Result<ListenerContext> {
         let smtp = &config.smtp;
         let Ok(postmaster) = Mailbox::parse(&smtp.postmaster) else { bail!("smtp.postmaster was checked") };
-        let certificates: Vec<(&Path, &Path)> = match (&listener.tls_cert, &listener.tls_key) {
-            (Some(cert), Some(key)) => vec![(cert, key)],
-            _ => {
-                let first = smtp.tls_cert.as_deref().zip(smtp.tls_key.as_deref());
-                first.into_iter().chain(smtp.certificate.iter().map(|own| (&*own.cert, &*own.key))).collect()
-            }
-        };
-        let tls = tls::acceptor(&certificates, !listener.client_keys.is_empty(), listener.tls_min)?;
-        let users = listener.users.as_ref().map(|file| Users::read("users", file)).transpose()?;
+        let (tls, users) = read_files(config, listener)?;
         let keys = listener
             .client_keys
             .iter()
@@ -121,6 +119,7 @@ impl ListenerFactory {
             outbound_tls: listener.outbound_tls,
             intake: self.intake.clone(),
             log: self.log.clone(),
+            counters: self.counters.clone(),
             sessions: self.sessions.clone(),
             idle_timeout: smtp.idle_timeout.0,
             greet_pause: smtp.greet_pause.0,
@@ -137,4 +136,29 @@ impl ListenerFactory {
             admission: self.admission.clone(),
         })
     }
+}
+
+/// Lists the public listeners, then the named ones.
+pub(crate) fn all_listeners(config: &Config) -> impl Iterator<Item = ListenerSection> {
+    let smtp = &config.smtp;
+    let public = smtp.listen.iter().map(|address| ListenerSection::public(*address, &smtp.relay_networks));
+    public.chain(smtp.listener.iter().cloned())
+}
+
+/// Reads a listener's certificates and users.
+pub(super) fn read_files(
+    config: &Config,
+    listener: &ListenerSection,
+) -> anyhow::Result<(Option<TlsAcceptor>, Option<Users>)> {
+    let smtp = &config.smtp;
+    let certificates: Vec<(&Path, &Path)> = match (&listener.tls_cert, &listener.tls_key) {
+        (Some(cert), Some(key)) => vec![(cert, key)],
+        _ => {
+            let first = smtp.tls_cert.as_deref().zip(smtp.tls_key.as_deref());
+            first.into_iter().chain(smtp.certificate.iter().map(|own| (&*own.cert, &*own.key))).collect()
+        }
+    };
+    let tls = tls::acceptor(&certificates, !listener.client_keys.is_empty(), listener.tls_min)?;
+    let users = listener.users.as_ref().map(|file| Users::read("users", file)).transpose()?;
+    Ok((tls, users))
 }

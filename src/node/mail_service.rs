@@ -13,6 +13,7 @@ use super::status::publish_status;
 use super::{capacity, feature_level, leadership};
 use crate::clock;
 use crate::config::Config;
+use crate::counters::Counters;
 use crate::deliver::engine::DeliveryEngine;
 use crate::deliver::tls::sts_cache::StsCache;
 use crate::maillog::MailLog;
@@ -49,6 +50,7 @@ impl MailService {
     pub(crate) fn new(
         config: &Config,
         log: Arc<MailLog>,
+        counters: Arc<Counters>,
         queue: Arc<Mutex<Queue>>,
         cluster: Cluster,
         facts: Arc<Reloadable<NodeFileFacts>>,
@@ -66,20 +68,21 @@ impl MailService {
         let setup = delivery_config(config, policies, Arc::default())?;
         let ids = intake.clone();
         let new_id = Box::new(move || ids.new_id());
-        let delivery = DeliveryEngine::new(cluster.clone(), queue.clone(), log.clone(), new_id, setup);
+        let delivery =
+            DeliveryEngine::new(cluster.clone(), queue.clone(), log.clone(), counters.clone(), new_id, setup);
         let delivery = Arc::new(delivery);
         tokio::spawn(delivery.clone().run());
-        publish_status(&cluster, &delivery, &intake, admission.clone(), facts);
+        let sessions =
+            Arc::new(SessionLimits::new(config.smtp.max_sessions, config.smtp.max_sessions_per_client));
+        publish_status(&cluster, &delivery, &intake, admission.clone(), sessions.clone(), facts);
         tokio::spawn(feature_level::run(cluster.clone(), queue.clone()));
         let reserve = config.storage.reserve_bytes.0;
         let when_unfit =
             tokio::spawn(capacity::run(cluster.clone(), queue.clone(), delivery.clone(), reserve));
         let when_removed =
             tokio::spawn(leadership::hand_over_when_removed(cluster.clone(), delivery.clone()));
-        let sessions =
-            Arc::new(SessionLimits::new(config.smtp.max_sessions, config.smtp.max_sessions_per_client));
         let readiness = Readiness { admission, intake, from_peers: Arc::default(), sessions };
-        let listeners = ListenerFactory::start(log, &readiness);
+        let listeners = ListenerFactory::start(log, counters, &readiness);
         Ok(MailService {
             cluster,
             queue,

@@ -9,6 +9,8 @@
 //! | `file_system` | refusing a disk on which erasure cannot work |
 //! | `mail_service` | start and stop of intake and delivery |
 //! | `panel` | start and settings of the panel |
+//! | `preflight` | reading the files that a start needs, without starting |
+//! | `supervisor` | readiness and signs of life for systemd |
 //! | `signals`, `reload` | SIGTERM, SIGHUP and renewed certificates |
 //! | `certificate_store`, `expired` | installing certificates; waiting for one at the start |
 //! | `capacity`, `leadership` | disk space of the cluster; handing leadership over |
@@ -26,16 +28,18 @@ pub mod drill;
 mod erasure_log;
 mod expired;
 mod feature_level;
-mod file_system;
+pub(crate) mod file_system;
 mod leadership;
 mod listeners;
 mod mail_service;
 mod panel;
+pub(crate) mod preflight;
 mod reload;
 mod removal;
 mod settings;
 mod signals;
 mod status;
+mod supervisor;
 pub mod tls;
 
 use std::path::Path;
@@ -51,6 +55,8 @@ use rustix::process::{Resource, getrlimit, setrlimit, umask};
 
 use crate::admin::server as admin_server;
 use crate::config::Config;
+use crate::config::common::common_settings;
+use crate::counters::Counters;
 use crate::deliver::tls::report_sender;
 use crate::maillog::MailLog;
 use crate::node::reload::{FileStamps, Reload, stamps};
@@ -67,10 +73,12 @@ use crate::reloadable::Reloadable;
 use crate::tls::certificate;
 use crate::trace::journal::Journal;
 use crate::trace::signature::Signer;
+use crate::version::VERSION;
 
+pub(crate) use listeners::all_listeners;
 pub(crate) use mail_service::MailService;
 pub(crate) use removal::RemovedNode;
-pub(crate) use settings::{NodeStorage, cluster_settings};
+pub(crate) use settings::{NodeStorage, cluster_marker, cluster_settings};
 
 /// Open files besides the SMTP connections: log segments, the index, peers and DNS queries.
 const OTHER_OPEN_FILES: usize = 1000;
@@ -87,6 +95,7 @@ pub fn run(file: &Path) -> anyhow::Result<()> {
     umask(Mode::RWXG | Mode::RWXO);
     let config =
         Config::load_strict(file).or_else(|why| Config::load(file).inspect(|_| tracing::warn!("{why}")))?;
+    tracing::info!(node = config.node.id, "starting Holdfast {VERSION}");
     file_system::check(&config)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     // Joining may wait long for peers. Meanwhile SIGTERM exits at once, and SIGHUP does no harm.
@@ -96,16 +105,17 @@ pub fn run(file: &Path) -> anyhow::Result<()> {
         let stopping = runtime.spawn(early.exit_on_stop(config.node.name.clone()));
         (Signals::new()?, stopping)
     };
+    let (queue, counters) = (Arc::new(Mutex::new(Queue::default())), Arc::new(Counters::default()));
+    runtime.spawn(supervisor::watch(queue.clone()));
     runtime.block_on(Box::pin(expired::wait_for_renewal(&config)))?;
     // Taken before the files are read, so that no later change is missed.
     let stamps = stamps(&config);
     let (peer_tls, certificates) = tls::peer_tls(&config, &[])?;
     let log = MailLog::open(&config.node.name, &config.log.name, config.log.format, &config.log_output())
         .with_context(|| format!("[log] output = {}", config.log.output))?;
-    let queue = Arc::new(Mutex::new(Queue::default()));
     // Raised first, because the log keeps each segment open.
     raise_file_limit(&config);
-    let storage = open_storage(&config)?;
+    let storage = open_storage(&config, counters.clone())?;
     let (data_dir, reserve_bytes) = (&config.node.data_dir, config.storage.reserve_bytes.0);
     let journal =
         Journal::open(data_dir, storage.keys.clone(), config.trace.clone(), reserve_bytes).start()?;
@@ -121,12 +131,14 @@ pub fn run(file: &Path) -> anyhow::Result<()> {
         started => started?,
     };
     stopping.abort();
-    let node = JoinedNode { file, config, stamps, peer_tls, certificates, log, journal, queue, cluster };
+    let node =
+        JoinedNode { file, config, stamps, peer_tls, certificates, log, counters, journal, queue, cluster };
     runtime.block_on(node.serve(signals, &readiness))
 }
 
-fn open_storage(config: &Config) -> anyhow::Result<NodeStorage> {
+fn open_storage(config: &Config, counters: Arc<Counters>) -> anyhow::Result<NodeStorage> {
     let disk = OsDisk::open(&config.node.data_dir, config.storage.sync_delay.0)?;
+    let disk = disk.observed_by(Arc::new(move |took| counters.sync_seconds.observe(took.as_secs_f64())));
     let keys = at_rest_keys::keyring(&config.storage.key_file)?;
     let shelf = SledDirectory::within(&config.node.data_dir, keys.active_key());
     let index = EncryptedIndexStore { store: shelf, keys: keys.clone() };
@@ -147,6 +159,7 @@ struct JoinedNode<'a> {
     peer_tls: PeerTls,
     certificates: Vec<certificate::Certificate>,
     log: Arc<MailLog>,
+    counters: Arc<Counters>,
     journal: Arc<Journal>,
     queue: Arc<Mutex<Queue>>,
     cluster: Cluster,
@@ -155,11 +168,36 @@ struct JoinedNode<'a> {
 impl JoinedNode<'_> {
     /// Starts delivery, the admin port and the SMTP listeners, and stops them on a signal.
     async fn serve(self, signals: Signals, readiness: &OnceLock<Readiness>) -> anyhow::Result<()> {
-        let JoinedNode { file, config, stamps, peer_tls, certificates, log, journal, queue, cluster } = self;
-        let facts = NodeFileFacts { config_hash: config.hash(), members: config.members(), certificates };
+        let JoinedNode {
+            file,
+            config,
+            stamps,
+            peer_tls,
+            certificates,
+            log,
+            counters,
+            journal,
+            queue,
+            cluster,
+        } = self;
+        let facts = NodeFileFacts {
+            config_hash: config.hash(),
+            members: config.members(),
+            certificates,
+            settings: common_settings(config.settings()),
+            reserve_bytes: config.storage.reserve_bytes.0,
+        };
         facts.misplaced(&cluster.members()).iter().for_each(|warning| tracing::warn!("{warning}"));
         let facts = Arc::new(Reloadable::new(facts));
-        let mail = MailService::new(&config, log.clone(), queue.clone(), cluster.clone(), facts.clone())?;
+        let mail = MailService::new(
+            &config,
+            log.clone(),
+            counters.clone(),
+            queue.clone(),
+            cluster.clone(),
+            facts.clone(),
+        )?;
+        tokio::spawn(status::count_leader_changes(cluster.clone(), counters));
         tokio::spawn(cluster_readiness::run(cluster.clone(), mail.readiness.from_peers.clone()));
         let (pki, pki_jobs) = PkiHandle::channel();
         let operations = Arc::new(Operations {
@@ -191,6 +229,7 @@ impl JoinedNode<'_> {
         tokio::spawn(report_sender::run(Arc::downgrade(&mail.delivery)));
         drop(readiness.set(mail.readiness.clone()));
         tracing::info!(node = config.node.id, "serving");
+        supervisor::serving();
         let faults = drill::faults::Faults {
             operations: operations.clone(),
             file: file.into(),
@@ -220,6 +259,9 @@ impl JoinedNode<'_> {
             why = cluster.removed() => Some(why),
         };
         tracing::info!("stopping");
+        if restart.is_none() {
+            supervisor::stopping();
+        }
         mail.stop(&cluster).await;
         journal.close();
         if let Some(restart) = restart {
@@ -229,14 +271,18 @@ impl JoinedNode<'_> {
     }
 }
 
+/// Returns the number of files that the node may have open when all its limits are reached.
+pub(crate) fn open_files_needed(config: &Config) -> u64 {
+    let panel = config.panel.listen.map_or(0, |_| config.panel.max_connections);
+    (config.smtp.max_sessions + config.delivery.max_connections + panel + OTHER_OPEN_FILES) as u64
+}
+
 /// Raises the limit of open files, often 1024, to the hard limit. Each session needs one.
 fn raise_file_limit(config: &Config) {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     let raised = setrlimit(Resource::Nofile, limit).is_ok();
-    let panel = config.panel.listen.map_or(0, |_| config.panel.max_connections);
-    let wanted =
-        (config.smtp.max_sessions + config.delivery.max_connections + panel + OTHER_OPEN_FILES) as u64;
+    let wanted = open_files_needed(config);
     if !raised || limit.maximum.is_some_and(|most| most < wanted) {
         tracing::warn!(
             wanted,

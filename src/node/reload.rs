@@ -22,6 +22,7 @@ use super::signals::{SignalAction, Signals};
 use super::tls;
 use crate::clock;
 use crate::config::Config;
+use crate::config::common::common_settings;
 use crate::config::installed::Port;
 use crate::maillog::MailLog;
 use crate::operations::Operations;
@@ -78,6 +79,9 @@ const RELOADABLE: [&str; 43] = [
     "smtp.tls_networks",
     "trace.",
 ];
+
+/// Settings that the membership in the log overrides, so a restart changes nothing.
+const MEMBERSHIP: [&str; 2] = ["cluster.peers", "node.placement"];
 
 /// Pause between checks for changed certificate files.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
@@ -220,7 +224,11 @@ impl Reload {
             config_hash: effective.hash(),
             members: new.members(),
             certificates,
+            settings: common_settings(in_effect(&self.config, new)),
+            reserve_bytes: self.config.storage.reserve_bytes.0,
         });
+        let misplaced = self.operations.facts.get().misplaced(&self.operations.cluster.members());
+        misplaced.iter().for_each(|warning| tracing::warn!("{warning}"));
         let lost_name_servers = old.resolver.has_name_servers() && !setup.resolver.has_name_servers();
         if lost_name_servers {
             tracing::warn!(
@@ -291,29 +299,20 @@ pub(super) async fn until_stop(
 
 /// Settings that differ and are not reloadable.
 pub(super) fn waiting(old: &Config, new: &Config) -> Vec<String> {
-    let (old, new) = (settings(old), settings(new));
+    let (old, new) = (old.settings(), new.settings());
     let names: std::collections::BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     let differs = names.into_iter().filter(|name| old.get(*name) != new.get(*name));
-    let waits = differs.filter(|name| !RELOADABLE.iter().any(|known| name.starts_with(known)));
-    let note = |name: &String| match name.as_str() {
-        "cluster.peers" | "node.placement" => {
-            format!("{name} (of members it counts when they join: see status)")
-        }
-        _ => name.clone(),
-    };
-    waits.map(note).collect()
+    differs.filter(|name| !is_reloadable(name) && !MEMBERSHIP.contains(&name.as_str())).cloned().collect()
 }
 
-/// Every setting by its name.
-fn settings(config: &Config) -> BTreeMap<String, toml::Value> {
-    let sections: toml::Table = toml::from_str(&config.effective()).unwrap_or_default();
-    let mut all = BTreeMap::new();
-    for (section, keys) in sections {
-        if let toml::Value::Table(keys) = keys {
-            all.extend(keys.into_iter().map(|(key, value)| (format!("{section}.{key}"), value)));
-        }
-    }
-    all
+fn is_reloadable(name: &str) -> bool {
+    RELOADABLE.iter().any(|known| name.starts_with(known))
+}
+
+/// Returns the settings that are in effect on a node that started with `old` and reloaded `new`.
+fn in_effect(old: &Config, new: &Config) -> BTreeMap<String, toml::Value> {
+    let kept = old.settings().into_iter().filter(|(name, _)| !is_reloadable(name));
+    kept.chain(new.settings().into_iter().filter(|(name, _)| is_reloadable(name))).collect()
 }
 
 #[cfg(test)]
@@ -340,7 +339,7 @@ mod tests {
         );
         assert_eq!(waiting(&old, &new), ["queue.erase_within", "smtp.max_sessions"]);
         assert_eq!(waiting(&old, &old), [""; 0]);
-        let known = settings(&old);
+        let known = old.settings();
         for name in RELOADABLE {
             assert!(known.keys().any(|key| key.starts_with(name)), "{name} is no setting");
         }

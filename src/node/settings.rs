@@ -74,7 +74,7 @@ pub(crate) fn cluster_settings(
 }
 
 /// Returns the suffix of this cluster's greetings, by which delivery detects a loop under any name.
-pub(super) fn cluster_marker(config: &Config) -> String {
+pub(crate) fn cluster_marker(config: &Config) -> String {
     format!("Holdfast {:08x}", crc32fast::hash(config.cluster.id.as_bytes()))
 }
 

@@ -1,16 +1,36 @@
 //! Collects the status that this node publishes in its report to peers and operators.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_cluster::Cluster;
 use holdfast_storage::ScrubReport;
 
+use crate::counters::Counters;
 use crate::deliver::engine::DeliveryEngine;
 use crate::operations::node_file_facts::NodeFileFacts;
-use crate::operations::node_status::{AtRest, NodeStatus, Scrub};
+use crate::operations::node_status::{AtRest, NodeActivity, NodeStatus, Scrub};
 use crate::receive::intake::Intake;
 use crate::receive::limits::admission::Admission;
+use crate::receive::limits::sessions::SessionLimits;
 use crate::reloadable::Reloadable;
+use crate::version::VERSION;
+
+/// Pause between looks at the leader. An election takes longer.
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Counts the changes of leader for as long as the node runs.
+pub(super) async fn count_leader_changes(cluster: Cluster, counters: Arc<Counters>) {
+    let mut known = None;
+    loop {
+        if let Some(leader) = cluster.leader()
+            && known.replace(leader).is_some_and(|old| old != leader)
+        {
+            counters.leader_changes.inc();
+        }
+        tokio::time::sleep(LEADER_POLL_INTERVAL).await;
+    }
+}
 
 /// Makes each report of this node carry a current [`NodeStatus`].
 pub(super) fn publish_status(
@@ -18,6 +38,7 @@ pub(super) fn publish_status(
     delivery: &Arc<DeliveryEngine>,
     intake: &Arc<Intake>,
     admission: Arc<Admission>,
+    sessions: Arc<SessionLimits>,
     facts: Arc<Reloadable<NodeFileFacts>>,
 ) {
     // Weak references avoid a cycle, because both hold the cluster.
@@ -38,6 +59,13 @@ pub(super) fn publish_status(
         let facts = facts.get();
         let (certificates, config_hash) = (facts.certificates.clone(), facts.config_hash.clone());
         let level = crate::queue::feature_level::NEWEST;
+        let counters = delivery.counters();
+        let activity = NodeActivity {
+            sessions: sessions.sessions(),
+            accepted: counters.accepted_messages.get(),
+            refused: counters.refusals(),
+            deferred: counters.deferred.get(),
+        };
         let status = NodeStatus {
             egress,
             why_not,
@@ -49,6 +77,9 @@ pub(super) fn publish_status(
             certificates,
             config_hash,
             hostname,
+            version: VERSION.into(),
+            settings: facts.settings.clone(),
+            activity: Some(activity),
         };
         status.encode()
     });

@@ -3,7 +3,6 @@
 //! An expired peer certificate holds back the start. An expired SMTP certificate, or a key that
 //! everybody may read, is only a warning.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
@@ -93,22 +92,10 @@ fn add_issuers_and_renewals(named: &Config, effective: &Config, certificates: &m
 
 /// Logs each TLS key that everybody may read. Refusing the key would stop a working node's mail.
 fn warn_of_exposed_keys(config: &Config) {
-    let check = |setting: &str, path: &Path| {
-        // Loading the key reports a missing file.
-        if path.exists()
-            && let Err(why) = secret_file::read(setting, path)
-        {
+    // Loading a key reports a missing file.
+    for (setting, key) in config.tls_keys().into_iter().filter(|(_, key)| key.exists()) {
+        if let Err(why) = secret_file::read(&setting, key) {
             tracing::warn!("{why:#}");
-        }
-    };
-    check("[cluster] key", &config.cluster.key);
-    check("[admin] key", &config.admin.key);
-    config.smtp.tls_key.iter().for_each(|key| check("[smtp] tls_key", key));
-    config.panel.tls_key.iter().for_each(|key| check("[panel] tls_key", key));
-    config.smtp.certificate.iter().for_each(|own| check("[[smtp.certificate]] key", &own.key));
-    for listener in &config.smtp.listener {
-        if let Some(key) = &listener.tls_key {
-            check(&format!("[[smtp.listener]] {} tls_key", listener.name), key);
         }
     }
 }

@@ -1,19 +1,33 @@
 //! The status of the whole cluster, assembled from the reports of its members.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use holdfast_cluster::{ClusterReport, Member, NodeReport, RECOVERING};
+use rustix::process::{Resource, getrlimit};
+use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::context::Operations;
-use super::node_file_facts::{NodeFileFacts, differing_settings};
+use super::node_file_facts::{NodeFileFacts, differing_settings, drift};
 use super::node_status::NodeStatus;
+use crate::clock;
+use crate::deliver::shape::{DomainShape, DomainState};
 use crate::queue::Totals;
+use crate::queue::ledger::Ledger;
+use crate::queue::tables::pauses::RoutePause;
 use crate::receive::not_accepting::NotAccepting;
 use crate::sync::lock;
 
 /// Time that a follower scans for held messages before it reports their number as unknown.
 const COUNT_HELD_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The largest domains among which the status looks for trouble, and how many of them it names.
+const DOMAINS_SURVEYED: usize = 20;
+const WORST_MAX: usize = 3;
+/// Age from which a domain's mail is named although its destination answers.
+const OVERDUE_S: u64 = 15 * 60;
 
 /// The cluster as one node sees it.
 pub struct ClusterStatus {
@@ -37,6 +51,8 @@ pub struct ClusterStatus {
     pub warnings: Vec<String>,
     /// The queue.
     pub queue: QueueStatus,
+    /// The running pauses, by name.
+    pub pauses: BTreeMap<String, RoutePause>,
 }
 
 /// The size of the queue.
@@ -49,6 +65,10 @@ pub struct QueueStatus {
     pub oldest_ms: u64,
     /// Messages that are not yet spilled to the index.
     pub young: usize,
+    /// The largest domains whose mail does not flow.
+    pub worst: Vec<DomainShape>,
+    /// The cluster's counts of messages; `None` below their feature level.
+    pub ledger: Option<Ledger>,
 }
 
 /// One member in a [`ClusterStatus`].
@@ -96,7 +116,41 @@ impl MemberStatus {
     }
 }
 
+/// One node's own view of its peers, for `doctor`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct PeerView {
+    /// The node's wall clock, in milliseconds since 1970.
+    pub unix_ms: i64,
+    /// The members; true for those that answer this node.
+    pub members: BTreeMap<u64, bool>,
+    /// The differences between its node file and the cluster's membership.
+    pub misplaced: Vec<String>,
+    /// The settings in which the nodes that it reaches differ.
+    pub drift: Vec<String>,
+    /// The addresses from which it delivers.
+    pub egress: Vec<IpAddr>,
+    /// Its limit on open files; `None` if it has none.
+    pub open_files_max: Option<u64>,
+}
+
 impl Operations {
+    /// Asks all members for their reports, and returns this node's view of them.
+    pub async fn peer_view(&self) -> PeerView {
+        let report = self.cluster.report().await;
+        let statuses: Vec<_> =
+            report.nodes.keys().filter_map(|id| Some((*id, NodeStatus::of_member(&report, *id)?))).collect();
+        PeerView {
+            members: report.nodes.iter().map(|(id, (_, node))| (*id, node.is_some())).collect(),
+            misplaced: self.facts.get().misplaced(&self.cluster.members()),
+            drift: drift(&Vec::from_iter(statuses.iter().map(|(id, status)| (*id, status)))),
+            egress: NodeStatus::of_member(&report, self.cluster.id())
+                .map(|own| own.egress)
+                .unwrap_or_default(),
+            open_files_max: getrlimit(Resource::Nofile).current,
+            unix_ms: clock::wall().timestamp_millis(),
+        }
+    }
+
     /// Asks all members for their reports and returns the cluster's status.
     pub async fn status(&self) -> ClusterStatus {
         let report = self.cluster.report().await;
@@ -122,6 +176,7 @@ impl Operations {
             warnings: warnings(&members, &facts),
             members,
             queue,
+            pauses: lock(&self.queue).pauses().running().clone(),
         }
     }
 
@@ -134,7 +189,11 @@ impl Operations {
             None => timeout(COUNT_HELD_TIMEOUT, self.count_held()).await.ok(),
         };
         totals.deferred = totals.deferred.saturating_sub(held.map_or(0, |(_, deferred)| deferred));
-        QueueStatus { totals, held: held.map(|(held, _)| held), oldest_ms, young }
+        let mut worst = self.delivery.shape(DOMAINS_SURVEYED).domains;
+        worst.retain(|it| it.state != DomainState::Active || it.ages.oldest_s >= OVERDUE_S);
+        worst.truncate(WORST_MAX);
+        let ledger = lock(&self.queue).ledger();
+        QueueStatus { totals, held: held.map(|(held, _)| held), oldest_ms, young, worst, ledger }
     }
 }
 
@@ -144,5 +203,9 @@ fn warnings(members: &[MemberStatus], facts: &NodeFileFacts) -> Vec<String> {
         status.certificates.iter().filter_map(move |own| Some(format!("node {id}: {}", own.warning()?)))
     });
     let members = members.iter().map(|m| (m.id, m.member.clone())).collect();
-    certificates.chain(differing_settings(&statuses)).chain(facts.misplaced(&members)).collect()
+    certificates
+        .chain(differing_settings(&statuses))
+        .chain(drift(&statuses))
+        .chain(facts.misplaced(&members))
+        .collect()
 }

@@ -8,7 +8,8 @@
 //! | `route_end` | end the route of a domain that a customer gives up |
 //! | `mailboxes` | read and change the lists of valid recipients |
 //! | `records` | commit changes of records; the read barrier |
-//! | `queue` | list, retry and remove messages |
+//! | `queue`, `queue_change`, `selector` | list messages; hold, release, retry, return or remove them; select them |
+//! | `shared_config` | export and apply routes, lists and pauses; pause and resume |
 //! | `members`, `drain` | add, remove, drain and resume nodes; transfer leadership |
 //! | `audit_recorder`, `audit_spool`, `audit_chain` | record acts; keep records without a quorum; verify them |
 //! | `succession` | which node leads next |
@@ -35,12 +36,15 @@ pub mod node_file_facts;
 pub mod node_status;
 pub mod pki;
 pub mod queue;
+pub mod queue_change;
 pub mod records;
 pub mod route_check;
 mod route_end;
 pub mod route_update;
 pub mod routes;
+pub mod selector;
 pub mod service;
+pub mod shared_config;
 pub(crate) mod succession;
 pub mod trace;
 

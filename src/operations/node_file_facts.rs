@@ -16,6 +16,10 @@ pub struct NodeFileFacts {
     pub members: BTreeMap<u64, Member>,
     /// The certificates that the node file names.
     pub certificates: Vec<Certificate>,
+    /// See [`NodeStatus::settings`].
+    pub settings: String,
+    /// The value of `[storage] reserve_bytes`.
+    pub reserve_bytes: u64,
 }
 
 impl NodeFileFacts {
@@ -55,4 +59,27 @@ pub(crate) fn differing_settings(statuses: &[(u64, &NodeStatus)]) -> Option<Stri
     (groups.len() > 1).then(|| {
         format!("the node file of node {differ} in [queue], or in what [cluster] says of peers and elections")
     })
+}
+
+/// Names each setting in which the nodes differ, with each value and the nodes that have it.
+///
+/// Only the nodes that have a setting are compared. Others run another version, or lack a listener.
+pub(crate) fn drift(statuses: &[(u64, &NodeStatus)]) -> Vec<String> {
+    let mut nodes_by_value: BTreeMap<&str, BTreeMap<&str, Vec<String>>> = BTreeMap::new();
+    for (id, status) in statuses {
+        for (name, value) in status.settings.lines().filter_map(|line| line.split_once(" = ")) {
+            nodes_by_value.entry(name).or_default().entry(value).or_default().push(id.to_string());
+        }
+    }
+    let differing = nodes_by_value.into_iter().filter(|(_, values)| values.len() > 1);
+    let describe = |(name, values): (&str, BTreeMap<&str, Vec<String>>)| {
+        let mut values = Vec::from_iter(values);
+        // The odd one out comes first.
+        values.sort_by_key(|(_, ids)| (ids.len(), ids.clone()));
+        let on = |(value, ids): (&str, Vec<String>)| {
+            format!("{value} on node{} {}", if ids.len() > 1 { "s" } else { "" }, ids.join(" and "))
+        };
+        format!("{name} differs: {}", Vec::from_iter(values.into_iter().map(on)).join(", but "))
+    };
+    differing.map(describe).collect()
 }

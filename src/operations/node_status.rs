@@ -39,6 +39,28 @@ pub struct NodeStatus {
     /// The node's `[smtp] hostname`.
     #[serde(default)]
     pub hostname: String,
+    /// The program's version and commit; empty below feature level 11.
+    #[serde(default)]
+    pub version: String,
+    /// The settings in effect that all nodes should share, one `name = value` a line.
+    #[serde(default)]
+    pub settings: String,
+    /// The node's sessions and counters.
+    #[serde(default)]
+    pub activity: Option<NodeActivity>,
+}
+
+/// The present sessions of a node, and its counts since its start.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
+pub struct NodeActivity {
+    /// Open SMTP sessions.
+    pub sessions: usize,
+    /// Accepted messages.
+    pub accepted: u64,
+    /// Refusals of clients.
+    pub refused: u64,
+    /// Deferred attempts for a recipient.
+    pub deferred: u64,
 }
 
 impl NodeStatus {

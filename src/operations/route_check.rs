@@ -18,6 +18,7 @@ use crate::deliver::host::next_hop::{NextHop, next_hop_for};
 use crate::deliver::host::selection::HostAttempts;
 use crate::deliver::tls::requirement::trust_word;
 use crate::queue::message::{Recipient, TlsRequest};
+use crate::queue::tables::pauses::RoutePause;
 use crate::schedule::DestinationId;
 use crate::sync::lock;
 
@@ -70,7 +71,9 @@ pub enum RouteCheck {
         route: Option<String>,
         /// The next hop.
         destination: DestinationId,
-        /// `Ok` if mail would go now; otherwise the reason why it would wait or bounce.
+        /// The operator's pause that holds the mail, whatever the hosts say.
+        pause: Option<RoutePause>,
+        /// `Ok` if the hosts would take mail now; otherwise the reason why it would wait or bounce.
         verdict: Result<(), ResolveError>,
     },
 }
@@ -141,6 +144,7 @@ impl Operations {
             domain: mailbox.domain().into(),
             route,
             destination: target.destination,
+            pause: self.pause_covering(mailbox.domain()).map(|(_, pause)| pause),
             verdict,
         })
     }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use holdfast_cluster::LogIndex;
 
-use super::message::{Message, Recipient, RecipientState};
+use super::message::{Message, MessageId, Recipient, RecipientState};
 
 /// Domains that are counted by name. Recipients of further domains count only in the total.
 const DOMAINS_MAX: usize = if cfg!(test) { 4 } else { 20_000 };
@@ -21,12 +21,41 @@ fn code_of(recipient: &Recipient) -> Code {
     code
 }
 
+/// Returns the pending recipients of `message` with their numbers: all, or the `only` one.
+fn pending(message: &Message, only: Option<usize>) -> impl Iterator<Item = (usize, &Recipient)> {
+    let recipients = &message.envelope.recipients;
+    let numbers = only.map_or(0..recipients.len(), |only| only..only + 1);
+    numbers.map(|n| (n, &recipients[n])).filter(|(_, recipient)| recipient.state == RecipientState::Pending)
+}
+
+/// Counts of recipients by minute of arrival, in Unix time.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub(crate) struct Arrivals(BTreeMap<u64, u32>);
+
+impl Arrivals {
+    /// Lists the ages in seconds with their counts, oldest first. An age is up to a minute too low.
+    pub(crate) fn ages_s(&self, now_unix_s: u64) -> impl Iterator<Item = (u64, u32)> {
+        self.0.iter().map(move |(minute, count)| (now_unix_s.saturating_sub(minute * 60 + 59), *count))
+    }
+
+    fn add(&mut self, message: &Message) {
+        *self.0.entry(message.envelope.arrival_unix_s / 60).or_default() += 1;
+    }
+
+    fn remove(&mut self, message: &Message) {
+        decrement(&mut self.0, &(message.envelope.arrival_unix_s / 60));
+    }
+}
+
 /// The pending recipients of one domain.
 #[derive(Default)]
 pub(crate) struct DomainBacklog {
     pub(crate) recipients: u64,
-    /// Recipients by minute of arrival, in Unix time.
-    arrivals: BTreeMap<u64, u32>,
+    /// Recipients that an operator holds by `queue hold`.
+    pub(crate) on_hold: u64,
+    pub(crate) arrivals: Arrivals,
+    /// The message that was deferred last, or else came last. It may have left the queue.
+    pub(crate) sample: Option<MessageId>,
     /// Attempted recipients by the code of their last reply.
     codes: BTreeMap<Code, u32>,
     /// The value of [`Backlog::overflowed_at`] when this domain was first counted.
@@ -36,7 +65,7 @@ pub(crate) struct DomainBacklog {
 impl DomainBacklog {
     /// Returns the minute in which the oldest recipient arrived, in Unix seconds.
     pub(crate) fn oldest_unix_s(&self) -> Option<u64> {
-        self.arrivals.first_key_value().map(|(minute, _)| minute * 60)
+        self.arrivals.0.first_key_value().map(|(minute, _)| minute * 60)
     }
 
     /// Returns the most frequent code among the last replies, such as `451` or `4.4.1`.
@@ -49,17 +78,23 @@ impl DomainBacklog {
         Some(message.accepted.1) > self.counts_after
     }
 
-    fn add(&mut self, message: &Message, recipient: &Recipient) {
+    fn add(&mut self, message: &Message, (number, recipient): (usize, &Recipient)) {
+        let is_on_hold = message.envelope.is_on_hold(number as u16);
         self.recipients += 1;
-        *self.arrivals.entry(message.envelope.arrival_unix_s / 60).or_default() += 1;
+        self.on_hold += u64::from(is_on_hold);
+        self.arrivals.add(message);
+        if !is_on_hold && (!recipient.last_reply.is_empty() || self.codes.is_empty()) {
+            self.sample = Some(message.id);
+        }
         if !recipient.last_reply.is_empty() {
             *self.codes.entry(code_of(recipient)).or_default() += 1;
         }
     }
 
-    fn remove(&mut self, message: &Message, recipient: &Recipient) {
+    fn remove(&mut self, message: &Message, (number, recipient): (usize, &Recipient)) {
         self.recipients -= 1;
-        decrement(&mut self.arrivals, &(message.envelope.arrival_unix_s / 60));
+        self.on_hold -= u64::from(message.envelope.is_on_hold(number as u16));
+        self.arrivals.remove(message);
         if !recipient.last_reply.is_empty() {
             decrement(&mut self.codes, &code_of(recipient));
         }
@@ -77,6 +112,7 @@ fn decrement<K: Ord>(counts: &mut BTreeMap<K, u32>, key: &K) {
 #[derive(Default)]
 pub(crate) struct Backlog {
     pub(crate) recipients: u64,
+    pub(crate) arrivals: Arrivals,
     /// A domain stays until the next checkpoint, so that steady traffic allocates nothing.
     domains: BTreeMap<Box<str>, DomainBacklog>,
     /// The newest message whose domain found no room. Domains added later ignore it and older
@@ -85,10 +121,11 @@ pub(crate) struct Backlog {
 }
 
 impl Backlog {
-    /// Counts those of `recipients` that are pending.
-    pub(super) fn add(&mut self, message: &Message, recipients: &[Recipient]) {
-        for recipient in recipients.iter().filter(|recipient| recipient.state == RecipientState::Pending) {
+    /// Counts the pending recipients of `message`: all, or the `only` one.
+    pub(super) fn add(&mut self, message: &Message, only: Option<usize>) {
+        for (number, recipient) in pending(message, only) {
             self.recipients += 1;
+            self.arrivals.add(message);
             let (name, is_full) = (recipient.address.domain(), self.domains.len() >= DOMAINS_MAX);
             let domain = match self.domains.get_mut(name) {
                 Some(domain) => domain,
@@ -102,18 +139,19 @@ impl Backlog {
                 }
             };
             if domain.counts(message) {
-                domain.add(message, recipient);
+                domain.add(message, (number, recipient));
             }
         }
     }
 
     /// Undoes [`Backlog::add`].
-    pub(super) fn remove(&mut self, message: &Message, recipients: &[Recipient]) {
-        for recipient in recipients.iter().filter(|recipient| recipient.state == RecipientState::Pending) {
+    pub(super) fn remove(&mut self, message: &Message, only: Option<usize>) {
+        for (number, recipient) in pending(message, only) {
             self.recipients -= 1;
+            self.arrivals.remove(message);
             let domain = self.domains.get_mut(recipient.address.domain());
             if let Some(domain) = domain.filter(|domain| domain.counts(message)) {
-                domain.remove(message, recipient);
+                domain.remove(message, (number, recipient));
             }
         }
     }
@@ -141,21 +179,31 @@ impl Backlog {
             .map(|(name, domain)| (&**name, domain))
     }
 
+    /// Lists up to `max` domains with the most pending recipients, largest first.
+    pub(crate) fn largest(&self, max: usize) -> Vec<(&str, &DomainBacklog)> {
+        let mut domains: Vec<_> = self.domains().collect();
+        domains.sort_by_key(|(_, domain)| std::cmp::Reverse(domain.recipients));
+        domains.truncate(max);
+        domains
+    }
+
     /// Asserts that the counts are those of `messages`, the whole queue.
     #[cfg(test)]
     pub(super) fn check(&self, messages: &[Message]) {
         let mut recounted: BTreeMap<&str, DomainBacklog> = BTreeMap::new();
+        let mut arrivals = Arrivals::default();
         for message in messages {
-            for recipient in message.pending().map(|n| &message.envelope.recipients[n as usize]) {
+            for (number, recipient) in pending(message, None) {
+                arrivals.add(message);
                 let name = recipient.address.domain();
                 match self.domains.get(name).is_some_and(|domain| domain.counts(message)) {
-                    true => recounted.entry(name).or_default().add(message, recipient),
+                    true => recounted.entry(name).or_default().add(message, (number, recipient)),
                     false => assert!(Some(message.accepted.1) <= self.overflowed_at, "{name} is missing"),
                 }
             }
         }
-        let figures =
-            |domain: &DomainBacklog| (domain.recipients, domain.arrivals.clone(), domain.codes.clone());
+        assert_eq!(self.arrivals, arrivals);
+        let figures = |it: &DomainBacklog| (it.recipients, it.on_hold, it.arrivals.clone(), it.codes.clone());
         assert_eq!(
             Vec::from_iter(self.domains().map(|(name, domain)| (name, figures(domain)))),
             Vec::from_iter(recounted.iter().map(|(name, domain)| (*name, figures(domain))))
@@ -170,7 +218,7 @@ impl Backlog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::queue::message::{Envelope, Extensions, MessageId};
+    use crate::queue::message::{Envelope, Extensions};
     use crate::smtp::address::{Mailbox, ReversePath};
 
     fn message(index: u64, domain: u64, reply: &str) -> Message {
@@ -197,13 +245,13 @@ mod tests {
         let mut backlog = Backlog::default();
         let messages =
             [message(2, 1, "4.4.1 refused"), message(3, 1, "4.4.1 silent"), message(4, 1, "451 later")];
-        messages.iter().for_each(|m| backlog.add(m, &m.envelope.recipients));
+        messages.iter().for_each(|m| backlog.add(m, None));
         let domain = backlog.of("d1.example").unwrap();
         assert_eq!(
             (domain.recipients, domain.oldest_unix_s(), domain.usual_code()),
             (3, Some(60), Some("4.4.1"))
         );
-        messages[..2].iter().for_each(|m| backlog.remove(m, &m.envelope.recipients));
+        messages[..2].iter().for_each(|m| backlog.remove(m, None));
         let domain = backlog.of("d1.example").unwrap();
         assert_eq!(
             (domain.recipients, domain.oldest_unix_s(), domain.usual_code()),
@@ -217,11 +265,11 @@ mod tests {
         for index in 1..2000_u64 {
             let random = u64::from(crc32fast::hash(&index.to_le_bytes()));
             let new = message(index, random % 9, ["", "451 later"][random as usize % 2]);
-            backlog.add(&new, &new.envelope.recipients);
+            backlog.add(&new, None);
             queued.push(new);
             if queued.len() > 7 {
                 let old = queued.swap_remove(random as usize % 8);
-                backlog.remove(&old, &old.envelope.recipients);
+                backlog.remove(&old, None);
             }
             if index % 3 == 0 {
                 backlog.drop_empty_domains();

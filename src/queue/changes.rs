@@ -15,7 +15,7 @@ pub enum Change {
     Released(MessageId, Vec<u16>),
     /// A settled message left the queue.
     Removed(MessageId),
-    /// Routes changed, first at this time. The queue must be scanned again.
+    /// Routes, pauses or holds changed, first at this time. The queue must be scanned again.
     Routes(ClusterTime),
 }
 

@@ -5,6 +5,7 @@ use bincode::{Decode, Encode};
 use holdfast_cluster::LogIndex;
 use holdfast_storage::codec::{CodecError, decode, encode};
 
+use super::config_change::ConfigChange;
 use super::feature_level;
 use super::message::{ClusterTime, Envelope, Extensions, MessageId};
 use super::record_change::RecordsCommand;
@@ -116,6 +117,18 @@ pub enum Command {
         /// The conditions and effects.
         change: Box<RecordsCommand>,
     },
+    /// Holds or releases recipients. Needs [`feature_level::HOLDS`].
+    Hold {
+        /// The recipients, by message. Settled ones are skipped.
+        recipients: Vec<(MessageId, Vec<u16>)>,
+        /// True to hold, false to release.
+        is_held: bool,
+    },
+    /// Changes routes, lists and pauses together. Needs [`feature_level::CONFIGURE`].
+    Configure {
+        /// The conditions and effects.
+        change: ConfigChange,
+    },
 }
 
 impl Command {
@@ -138,6 +151,11 @@ impl Command {
             Command::Greylist { .. } => feature_level::GREYLIST,
             Command::Policy { .. } => feature_level::POLICIES,
             Command::Audit { .. } | Command::Revoke { .. } => feature_level::AUDIT,
+            Command::Hold { .. } => feature_level::HOLDS,
+            Command::Configure { change } => {
+                let routes = change.routes.values().map(|(_, change)| routes::required_level(change));
+                routes.fold(feature_level::CONFIGURE, u8::max)
+            }
             Command::Records { change } => {
                 let route = change.route.iter().map(|write| routes::required_level(&write.change));
                 route.fold(feature_level::RECORDS, u8::max)

@@ -18,11 +18,12 @@
 //! | 8 | replicated MTA-STS policies, in their own rows |
 //! | 9 | limits of routes; the audit log and revoked operators; the ledger |
 //! | 10 | records and traffic counts, in their own rows; guarded routes |
+//! | 11 | holds, pauses and atomic changes of the configuration; the submitter of each message |
 
 /// The oldest level that is read, and the level of a cluster that was never raised.
 pub const OLDEST: u8 = 2;
 /// The newest level that this version knows.
-pub const NEWEST: u8 = 10;
+pub const NEWEST: u8 = 11;
 /// The level that routes with pinned keys need.
 pub const PINS: u8 = 3;
 /// The level that envelope extensions and non-ASCII addresses need.
@@ -49,6 +50,12 @@ pub const RECORDS: u8 = 10;
 pub const GUARDED_ROUTES: u8 = 10;
 /// The level from which traffic is counted by hour.
 pub const TRAFFIC: u8 = 10;
+/// The level that holds of messages need.
+pub const HOLDS: u8 = 11;
+/// The level that pauses, and changes of several routes or lists at once, need.
+pub const CONFIGURE: u8 = 11;
+/// The level from which a message names its client and user.
+pub const SUBMITTER: u8 = 11;
 
 /// True if this version can read data of `level`.
 pub fn is_known(level: u8) -> bool {

@@ -6,16 +6,19 @@ use std::num::NonZeroU32;
 use holdfast_cluster::LogIndex;
 
 use super::command::Command;
+use super::config_change::ConfigChange;
 use super::ledger::Ledger;
 use super::message::{
-    ClusterTime, Envelope, Extensions, Message, MessageId, Recipient, RecipientState, TlsRequest,
+    ClusterTime, Envelope, Extensions, Hold, Message, MessageId, Recipient, RecipientState, Submitter,
+    TlsRequest,
 };
 use super::pieces::{PieceRef, Pieces};
 use super::settlement::{DeliveryStatus, Dsn, RecipientOutcome};
 use super::tables::RowTables;
 use super::tables::audit::{AuditEvent, Stage};
 use super::tables::greylist::GreylistKey;
-use super::tables::mailboxes::ListChange;
+use super::tables::mailboxes::{ListChange, ListEdit};
+use super::tables::pauses::RoutePause;
 use super::tables::revocations::Revocation;
 use super::tables::routes::{Protocol, Route, RouteChange, RouteEntry, RouteLimits, TlsMin, TlsPolicy};
 use super::tables::small_tables::SmallTables;
@@ -96,7 +99,7 @@ fn extended() -> Envelope {
         recipients: [(1, asked)].into(),
         tls: TlsRequest::Required,
         delay_reported: [1].into(),
-        guarded: false,
+        ..Extensions::default()
     };
     Envelope { extensions, ..message().envelope }
 }
@@ -105,6 +108,40 @@ fn extended() -> Envelope {
 fn encrypted() -> Envelope {
     let extensions = Extensions { tls: TlsRequest::Encrypted, ..extended().extensions };
     Envelope { extensions, ..message().envelope }
+}
+
+fn pause() -> RoutePause {
+    RoutePause { because: "migration".into(), by: "oncall".into(), since_unix_s: 1_790_000_000 }
+}
+
+#[test]
+fn golden_submitters_holds_and_changes_of_the_configuration() {
+    let Message { id, mut envelope, size, .. } = message();
+    let address = "2001:db8::1".parse().expect("an address");
+    envelope.extensions.submitter = Some(Submitter { address, user: Some("printer".into()) });
+    let edit = ListEdit { added: vec!["ann".into()], removed: vec!["bob".into()] };
+    let change = ConfigChange {
+        routes: [("a.example".into(), (LogIndex(300), RouteChange::Set(route(vec![]))))].into(),
+        mailboxes: [
+            ("a.example".into(), (LogIndex(0), Some(edit))),
+            ("b.example".into(), (LogIndex(7), None)),
+        ]
+        .into(),
+        pauses: [("a.example".into(), Some(pause())), ("b.example".into(), None)].into(),
+    };
+    for (name, command) in [
+        ("accept-11", Command::Accept { id, envelope: envelope.clone(), size, pieces: vec![] }),
+        ("hold", Command::Hold { recipients: vec![(id, vec![0, 300])], is_held: true }),
+        ("configure", Command::Configure { change }),
+    ] {
+        assert_golden(name, &command.encode());
+        assert_eq!(Command::decode(&command.encode()).expect("what was encoded"), command);
+    }
+    envelope.extensions.hold =
+        Some(Box::new(Hold { recipients: [0].into(), released_at: Some(ClusterTime(300)) }));
+    let held = Message { envelope, ..message() };
+    assert_golden("row-11", &held.row());
+    assert_eq!(Message::from_row(&held.row()).expect("what was encoded"), held);
 }
 
 #[test]
@@ -205,6 +242,7 @@ fn golden_rows_and_tables() {
     let level2 = SmallTables {
         raised_to: 0,
         ledger: None,
+        pauses: Default::default(),
         now: ClusterTime(1 << 40),
         recent_ids: BTreeMap::from([(message.id, true), (MessageId(9), false)]),
         routes: BTreeMap::from([("a.example".into(), entry(Some(route(vec![])))), ("*".into(), entry(None))]),
@@ -225,6 +263,10 @@ fn golden_rows_and_tables() {
     level9.routes.insert("d.example".into(), entry(Some(limited(vec![]))));
     let mut level10 = SmallTables { raised_to: 10, ..level9.clone() };
     level10.routes.insert("d.example".into(), entry(Some(Route { guarded: true, ..limited(vec![]) })));
+    let mut level11 = SmallTables { raised_to: 11, ..level10.clone() };
+    for (name, pause) in [("a.example", Some(pause())), ("*", Some(pause())), ("*", None)] {
+        level11.pauses.set(name.into(), pause, ClusterTime(300));
+    }
     let all = [
         ("tables-2", level2),
         ("tables-3", level3),
@@ -232,6 +274,7 @@ fn golden_rows_and_tables() {
         ("tables-6", level6),
         ("tables-9", level9),
         ("tables-10", level10),
+        ("tables-11", level11),
     ];
     for (name, tables) in all {
         assert_golden(name, &tables.encode());

@@ -13,6 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::net::IpAddr;
 
 use bincode::de::Decoder;
 use bincode::enc::Encoder;
@@ -145,8 +146,26 @@ impl TlsRequest {
     }
 }
 
-/// Envelope data from SMTP extensions. Encoded after the envelope, and only from
-/// [`feature_level::EXTENSIONS`] on.
+/// The client that submitted a message. The order of fields is part of the format.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct Submitter {
+    /// The client's address, as a trusted proxy named it if there was one.
+    pub address: IpAddr,
+    /// The user, if the client had logged in.
+    pub user: Option<String>,
+}
+
+/// An operator's hold on a message. The order of fields is part of the format.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
+pub struct Hold {
+    /// Recipients that are not tried and do not expire.
+    pub recipients: BTreeSet<u16>,
+    /// Time of the last release.
+    pub released_at: Option<ClusterTime>,
+}
+
+/// Envelope data from SMTP extensions and later feature levels. Encoded after the envelope, and
+/// only from [`feature_level::EXTENSIONS`] on.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Extensions {
     /// True for a non-ASCII header under SMTPUTF8 (RFC 6532).
@@ -162,30 +181,42 @@ pub struct Extensions {
     /// True if a customer may have chosen the recipient, so its MX hosts must pass the guard.
     /// Needs [`feature_level::GUARDED_ROUTES`].
     pub guarded: bool,
+    /// The client; `None` for DSNs and the panel's mail. Needs [`feature_level::SUBMITTER`].
+    pub submitter: Option<Submitter>,
+    /// Set once an operator has held the message. Needs [`feature_level::HOLDS`].
+    pub hold: Option<Box<Hold>>,
 }
 
 /// Bits of the first byte of encoded [`Extensions`].
 const UTF8_HEADER_FLAG: u8 = 1;
 const GUARDED_FLAG: u8 = 2;
+/// The submitter and the hold follow the other fields.
+const LEVEL_11_FLAG: u8 = 4;
 
 /// The order of fields is part of the format.
 impl Encode for Extensions {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
-        let Extensions { utf8_header, dsn, recipients, tls, delay_reported, guarded } = self;
-        let flags = u8::from(*utf8_header) * UTF8_HEADER_FLAG + u8::from(*guarded) * GUARDED_FLAG;
-        (flags, dsn, recipients, tls, delay_reported).encode(encoder)
+        let Extensions { utf8_header, dsn, recipients, tls, delay_reported, guarded, submitter, hold } = self;
+        let has_more = submitter.is_some() || hold.is_some();
+        let flags = u8::from(*utf8_header) * UTF8_HEADER_FLAG
+            + u8::from(*guarded) * GUARDED_FLAG
+            + u8::from(has_more) * LEVEL_11_FLAG;
+        (flags, dsn, recipients, tls, delay_reported).encode(encoder)?;
+        if has_more { (submitter, hold).encode(encoder) } else { Ok(()) }
     }
 }
 
 impl<Context> Decode<Context> for Extensions {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Extensions, DecodeError> {
         let flags = u8::decode(decoder)?;
-        if flags & !(UTF8_HEADER_FLAG | GUARDED_FLAG) != 0 {
+        if flags & !(UTF8_HEADER_FLAG | GUARDED_FLAG | LEVEL_11_FLAG) != 0 {
             return Err(DecodeError::Other("unknown flag of an envelope"));
         }
         let (dsn, recipients, tls, delay_reported) = Decode::decode(decoder)?;
         let (utf8_header, guarded) = (flags & UTF8_HEADER_FLAG != 0, flags & GUARDED_FLAG != 0);
-        Ok(Extensions { utf8_header, dsn, recipients, tls, delay_reported, guarded })
+        let (submitter, hold) =
+            if flags & LEVEL_11_FLAG == 0 { (None, None) } else { Decode::decode(decoder)? };
+        Ok(Extensions { utf8_header, dsn, recipients, tls, delay_reported, guarded, submitter, hold })
     }
 }
 
@@ -229,6 +260,9 @@ bincode::impl_borrow_decode!(Envelope);
 impl Envelope {
     /// Returns the lowest feature level that can express the envelope.
     pub fn required_level(&self) -> u8 {
+        if self.extensions.submitter.is_some() || self.extensions.hold.is_some() {
+            return feature_level::SUBMITTER.max(feature_level::HOLDS);
+        }
         let is_ascii = self.sender.is_ascii() && self.recipients.iter().all(|r| r.address.is_ascii());
         match is_ascii && self.extensions == Extensions::default() {
             true => feature_level::OLDEST,
@@ -238,6 +272,11 @@ impl Envelope {
             }
             false => feature_level::EXTENSIONS,
         }
+    }
+
+    /// True if an operator holds this recipient by `queue hold`.
+    pub fn is_on_hold(&self, recipient: u16) -> bool {
+        self.extensions.hold.as_ref().is_some_and(|hold| hold.recipients.contains(&recipient))
     }
 
     /// Returns a recipient's DSN options.
@@ -282,6 +321,12 @@ impl Message {
     pub fn pending(&self) -> impl Iterator<Item = u16> + '_ {
         let numbered = self.envelope.recipients.iter().enumerate();
         numbered.filter(|(_, r)| r.state == RecipientState::Pending).map(|(n, _)| n as u16)
+    }
+
+    /// Numbers of the pending recipients at `domain`, or of all if it is `None`.
+    pub fn pending_at<'a>(&'a self, domain: Option<&'a str>) -> impl Iterator<Item = u16> + 'a {
+        let domain_of = |n: &u16| self.envelope.recipients[*n as usize].address.domain();
+        self.pending().filter(move |n| domain.is_none_or(|domain| domain_of(n) == domain))
     }
 
     /// Indexes of pending recipients for which a delay DSN is wanted and not yet sent.

@@ -133,7 +133,7 @@ impl MessageStore {
     pub(crate) fn insert(&mut self, message: Message) {
         let id = message.id;
         self.count(&message);
-        self.backlog.add(&message, &message.envelope.recipients);
+        self.backlog.add(&message, None);
         self.dirty.insert(id);
         self.young.insert(id, CachedMessage { message: Arc::new(message), has_row: false });
     }
@@ -147,13 +147,13 @@ impl MessageStore {
     ) -> Arc<Message> {
         let id = message.id;
         self.discount(&message);
-        self.backlog.remove(&message, &message.envelope.recipients[recipient..=recipient]);
+        self.backlog.remove(&message, Some(recipient));
         let young = self.young.entry(id).or_insert(CachedMessage { message: message.clone(), has_row: true });
         drop(message);
         change(Arc::make_mut(&mut young.message));
         let changed = young.message.clone();
         self.count(&changed);
-        self.backlog.add(&changed, &changed.envelope.recipients[recipient..=recipient]);
+        self.backlog.add(&changed, Some(recipient));
         self.written.remove(&id);
         self.dirty.insert(id);
         changed
@@ -163,7 +163,7 @@ impl MessageStore {
     pub(crate) fn remove(&mut self, message: &Message) {
         let id = message.id;
         self.discount(message);
-        self.backlog.remove(message, &message.envelope.recipients);
+        self.backlog.remove(message, None);
         self.dirty.remove(&id);
         self.written.remove(&id);
         if self.young.remove(&id).is_none_or(|young| young.has_row) {
@@ -209,7 +209,7 @@ impl MessageStore {
             for (_, row) in rows.read(&keys).map_err(|e| e.to_string())? {
                 let message = Message::from_row(&row)?;
                 messages.count(&message);
-                messages.backlog.add(&message, &message.envelope.recipients);
+                messages.backlog.add(&message, None);
             }
         }
         Ok(messages)
@@ -222,8 +222,13 @@ impl MessageStore {
 
     /// Up to `max` messages above `after`: those in memory, and the ids of those to be read.
     pub(crate) fn page(&self, after: Option<MessageId>, max: usize) -> Page {
+        self.page_of(self.ids(after, max))
+    }
+
+    /// Makes a page of queued messages, whose `ids` must be in rising order.
+    pub(crate) fn page_of(&self, ids: impl IntoIterator<Item = MessageId>) -> Page {
         let mut page = Page { rows: self.rows.clone(), ..Page::default() };
-        for id in self.ids(after, max) {
+        for id in ids {
             page.last = Some(id);
             match self.young.get(&id) {
                 Some(young) => page.young.push(young.message.clone()),

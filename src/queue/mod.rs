@@ -10,7 +10,8 @@
 //! | `message`, `message_store` | one message; all messages, in memory or spilled |
 //! | `pieces` | parts of large messages before acceptance |
 //! | `settlement`, `dsn`, `retry` | delivery results; the text of DSNs; backoff and expiry |
-//! | `tables` | routes, mailbox lists, greylist, MTA-STS policies, records, traffic counts |
+//! | `tables` | routes, pauses, mailbox lists, greylist, MTA-STS policies, records, traffic counts |
+//! | `config_change`, `operator_commands` | an atomic change of routes, lists and pauses; its effect, and that of holds |
 //! | `record_change`, `notice` | an atomic change of records; the mail that belongs to it |
 //! | `ledger`, `drill_domain` | counters of accepted and settled mail; the domains of drills |
 //! | `backlog` | pending recipients by domain |
@@ -23,6 +24,7 @@ pub mod answer;
 pub(crate) mod backlog;
 mod changes;
 pub mod command;
+pub mod config_change;
 pub mod drill_domain;
 pub mod dsn;
 pub mod feature_level;
@@ -36,6 +38,7 @@ pub mod ledger;
 pub mod message;
 pub(crate) mod message_store;
 pub mod notice;
+mod operator_commands;
 pub mod pieces;
 pub mod record_change;
 #[cfg(test)]

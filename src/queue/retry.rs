@@ -2,6 +2,10 @@
 
 use super::message::ClusterTime;
 
+/// Least time that mail has for its delivery after a new route, a release or the end of a pause,
+/// however old it is. An attempt is made at once, and later ones at most an hour apart.
+pub const GRACE_MS: u64 = 2 * 3600 * 1000;
+
 /// How the pauses between attempts grow.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Backoff {

@@ -15,6 +15,7 @@ use super::tables::RowTables;
 use super::tables::audit::AuditLog;
 use super::tables::greylist::{GreylistDecision, GreylistKeys};
 use super::tables::mailboxes::{MailboxList, MailboxLookup};
+use super::tables::pauses::{Pauses, RoutePause};
 use super::tables::records::Records;
 use super::tables::revocations::Revocations;
 use super::tables::routes::{self, RouteEntry};
@@ -64,6 +65,11 @@ impl Queue {
         self.messages.page(after, max)
     }
 
+    /// Returns those of the messages `ids` that are queued.
+    pub fn page_of(&self, ids: &[MessageId]) -> Page {
+        self.messages.page_of(ids.iter().copied().filter(|id| self.contains(*id)))
+    }
+
     /// Up to `max` ids above `after`, in rising order.
     pub fn ids(&self, after: Option<MessageId>, max: usize) -> Vec<MessageId> {
         self.messages.ids(after, max)
@@ -107,6 +113,16 @@ impl Queue {
         // A drill's mail must never follow a wider route to somebody's real server.
         routes::lookup(&self.tables.routes, domain)
             .filter(|(name, _)| *name == domain || !drill_domain::is_reserved(domain))
+    }
+
+    /// The operators' pauses.
+    pub fn pauses(&self) -> &Pauses {
+        &self.tables.pauses
+    }
+
+    /// Returns the operator's pause that covers `domain`, with its name. None covers a drill's mail.
+    pub fn pause_covering(&self, domain: &str) -> Option<(&str, &RoutePause)> {
+        self.tables.pauses.covering(domain).filter(|_| !drill_domain::is_reserved(domain))
     }
 
     /// The lists of mailboxes, by domain.

@@ -239,12 +239,12 @@ impl Queue {
     }
 
     /// True if the route's last change is `expected`, with 0 for no route, or nothing is expected.
-    fn route_is_at(&self, domain: &str, expected: Option<LogIndex>) -> bool {
+    pub(super) fn route_is_at(&self, domain: &str, expected: Option<LogIndex>) -> bool {
         let version = self.routes().get(domain).map_or(LogIndex(0), |entry| entry.made_by);
         expected.is_none_or(|expected| expected == version)
     }
 
-    fn change_route(
+    pub(super) fn change_route(
         &mut self,
         at: LogPosition,
         domain: String,
@@ -291,7 +291,7 @@ impl Queue {
         result
     }
 
-    fn list_version(&self, domain: &str) -> LogIndex {
+    pub(super) fn list_version(&self, domain: &str) -> LogIndex {
         self.mailbox_lists().get(domain).map_or(LogIndex(0), |list| list.changed_by)
     }
 
@@ -354,6 +354,7 @@ impl Queue {
             self.drop_pieces(id, erase);
             self.tables.recent_ids.insert(id, true);
         }
+        self.tables.pauses.expire(self.tables.now);
         self.row_tables.expire(self.tables.now);
     }
 }
@@ -403,6 +404,8 @@ impl StateMachine for Queue {
                 CommandResult::LevelTooLow
             }
             Ok(Command::Records { change }) => self.change_records(at, *change, &mut erase),
+            Ok(Command::Hold { recipients, is_held }) => self.hold(recipients, is_held)?,
+            Ok(Command::Configure { change }) => self.configure(at, change),
             Ok(command) => {
                 let result = self.row_tables.apply(at.index, self.tables.now, command);
                 result.expect("every other command is listed in `row_tables!`")
@@ -446,6 +449,9 @@ impl StateMachine for Queue {
                 true
             }
             Ok(Command::Records { change }) => !self.no_room || self.admits_when_full(&change),
+            Ok(Command::Configure { change }) => {
+                !self.no_room || change.list_edits().all(|(_, edit)| edit.added.is_empty())
+            }
             Ok(command) => self.row_tables.admits(command, self.no_room),
             Err(_) => true,
         };

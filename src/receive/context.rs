@@ -21,6 +21,7 @@ use super::policy::users::Users;
 use super::session::SessionSettings;
 use crate::config::OutboundTls;
 use crate::config::network::Network;
+use crate::counters::Counters;
 use crate::dns::reverse::ReverseDns;
 use crate::maillog::MailLog;
 use crate::queue::feature_level;
@@ -56,6 +57,8 @@ pub struct ListenerContext {
     pub outbound_tls: OutboundTls,
     /// The way into the replicated queue.
     pub intake: Arc<Intake>,
+    /// The node's counters.
+    pub counters: Arc<Counters>,
     /// Session limits, shared by all listeners of the node.
     pub sessions: Arc<SessionLimits>,
     /// The mail log.
@@ -143,6 +146,11 @@ impl ListenerContext {
     /// True if the cluster's feature level stores DSN, SMTPUTF8 and REQUIRETLS parameters.
     pub(crate) fn keeps_extensions(&self) -> bool {
         self.intake.queue().level() >= feature_level::EXTENSIONS
+    }
+
+    /// True if the cluster's feature level lets a message name its client.
+    pub(crate) fn keeps_submitter(&self) -> bool {
+        self.intake.queue().level() >= feature_level::SUBMITTER
     }
 
     /// Builds the 421 for a client that exceeds the limit on `what`.

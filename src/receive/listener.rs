@@ -50,6 +50,7 @@ pub async fn run(listener: Listener, context: Arc<Reloadable<ListenerContext>>) 
             }
         };
         let context = context.get();
+        context.counters.connections.inc();
         let (number, permit) = (context.sessions.next_number(), context.sessions.acquire_permit());
         tokio::spawn(admit(context, stream, peer, number, permit));
     }
@@ -104,6 +105,7 @@ async fn reject_connection(
     let name = ClientName::cached(context, client.ip());
     let line = format!("NOQUEUE: reject: CONNECT from {name}: {} {}", reply.code(), reply.text());
     context.log.line(number, Service::Smtpd, line);
+    context.counters.count_refusal(Some(reply));
     if context.implicit_tls {
         return; // A reply would need a TLS handshake, which costs too much here.
     }

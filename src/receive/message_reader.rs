@@ -29,7 +29,7 @@ use super::transaction::{AcceptedRecipient, Transaction};
 use crate::clock;
 use crate::config::OutboundTls;
 use crate::maillog::{Service, address_for_log, sanitize};
-use crate::queue::message::{Envelope, Extensions, MessageId, Recipient, TlsRequest};
+use crate::queue::message::{Envelope, Extensions, MessageId, Recipient, Submitter, TlsRequest};
 use crate::queue::pieces::PieceRef;
 use crate::smtp::line_ends::Normalizer;
 use crate::smtp::reply::Reply;
@@ -372,7 +372,7 @@ impl IncomingMessage {
         let body = Bytes::from(std::mem::take(&mut self.buffer));
         let pieces = std::mem::take(&mut self.pieces);
         let envelope = envelope(context, client, &self.transaction, &header, self.eight_bit);
-        let arrived_at = clock::wall();
+        let (arrived_at, began) = (clock::wall(), clock::now());
         let span = tracing::debug_span!("accept", %id);
         let outcome = context.intake.accept(id, envelope, self.size, body, pieces).instrument(span).await;
         // The queue now decides about the pieces. After `NoRoom`, `drop` withdraws them.
@@ -381,6 +381,11 @@ impl IncomingMessage {
         }
         let reply = reply(&outcome, id);
         if let (AcceptOutcome::Accepted(receipt), Some(reply)) = (&outcome, &reply) {
+            let counters = &context.counters;
+            counters.accept_seconds.observe(clock::now().duration_since(began).as_secs_f64());
+            counters.accepted_messages.inc();
+            counters.accepted_recipients.inc_by(self.transaction.recipients.len() as u64);
+            counters.accepted_bytes.inc_by(self.size);
             self.log_accepted(context, client, id, &header, arrived_at);
             log_acknowledged(&context.log, client, &self.transaction, id, receipt, reply);
         } else {
@@ -568,6 +573,11 @@ fn envelope(
         tls,
         delay_reported: Default::default(),
         guarded: false,
+        hold: None,
+        submitter: context.keeps_submitter().then(|| Submitter {
+            address: transaction.forwarded_for.unwrap_or(client.peer.ip()).to_canonical(),
+            user: transaction.user.clone(),
+        }),
         utf8_header: transaction.parameters.utf8 && header.is_international,
         dsn: transaction.parameters.dsn.clone(),
         recipients: with_dsn.map(|(n, accepted)| (n as u16, accepted.dsn.clone())).collect(),

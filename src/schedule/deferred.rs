@@ -16,6 +16,9 @@ const PAGE_JOBS: usize = 5000;
 /// A job's retry time in milliseconds, and a sequence number.
 pub(super) type ReadyAt = (u64, u64);
 
+/// Destinations with the time of their first retry, once that is found.
+pub(crate) type FirstRetries = BTreeMap<DestinationId, Option<u64>>;
+
 /// The retry time, destination and deferral count of a cleared job.
 #[derive(Debug)]
 struct RememberedWait {
@@ -60,6 +63,20 @@ impl DeferredJobs {
     pub(super) fn page(&self, cursor: Option<ReadyAt>) -> impl Iterator<Item = (ReadyAt, &Job)> {
         let from = cursor.map_or(Bound::Unbounded, Bound::Excluded);
         self.jobs.range((from, Bound::Unbounded)).take(PAGE_JOBS).map(|(at, (_, job))| (*at, job))
+    }
+
+    /// Notes the first retry time of each destination in `wanted` that the page after `cursor` has.
+    /// Returns the next cursor; `None` at the end.
+    pub(super) fn find_first(&self, wanted: &mut FirstRetries, cursor: Option<ReadyAt>) -> Option<ReadyAt> {
+        let from = cursor.map_or(Bound::Unbounded, Bound::Excluded);
+        let mut last = None;
+        for (at, (key, _)) in self.jobs.range((from, Bound::Unbounded)).take(PAGE_JOBS) {
+            if let Some(first) = wanted.get_mut(key) {
+                first.get_or_insert(at.0);
+            }
+            last = Some(*at);
+        }
+        last
     }
 
     /// Takes one out.

@@ -197,6 +197,11 @@ impl Destination {
         }
     }
 
+    /// Returns the time of the next probe, unless the destination is up or is being probed.
+    pub(super) fn next_probe_at_ms(&self) -> Option<u64> {
+        self.probe_at_ms.filter(|_| self.is_down() && !self.is_probed)
+    }
+
     /// Checks that an open connection may start a transaction.
     pub(super) fn may_send(&self, now_ms: u64) -> Result<(), NoJob> {
         // Probes are opened regardless of the limit.

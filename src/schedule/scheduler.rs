@@ -15,7 +15,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::deferred::{DeferredJobs, ReadyAt};
+use super::deferred::{DeferredJobs, FirstRetries, ReadyAt};
 use super::destination::{CLASSES, ConcurrencyPolicy, Destination, DestinationClass, DownReason, NoJob};
 use super::job::{DestinationId, Job, Parties};
 use super::throttle::{Pause, Refusal};
@@ -335,6 +335,17 @@ impl Scheduler {
     /// Returns the pause for which a job of `parties` waits.
     pub fn pause_of(&self, key: &DestinationId, parties: Parties) -> Option<Pause> {
         self.destinations.get(key)?.throttle.as_ref()?.pause_of(parties).cloned()
+    }
+
+    /// Returns the time until which a job of `parties` waits for the end of a pause or for a probe.
+    pub fn blocked_until_ms(&self, key: &DestinationId, parties: Parties) -> Option<u64> {
+        let pause_end = self.pause_of(key, parties).map(|pause| pause.until_ms);
+        pause_end.max(self.destinations.get(key)?.next_probe_at_ms())
+    }
+
+    /// Looks for the first retries of the destinations in `wanted`, within one page after `cursor`.
+    pub fn find_first_retries(&self, wanted: &mut FirstRetries, cursor: Option<ReadyAt>) -> Option<ReadyAt> {
+        self.deferred.find_first(wanted, cursor)
     }
 
     fn reached(&mut self, key: &DestinationId) {

@@ -39,6 +39,8 @@ pub enum WaitReason {
     Queued,
     /// The route was removed, and its mail is kept.
     Held,
+    /// An operator has paused delivery, or holds all of the mail.
+    Paused,
     /// The server replied with a temporary error.
     Deferred,
     /// The server takes no connection, or drops it.
@@ -71,6 +73,7 @@ impl WaitReason {
         match self {
             WaitReason::Queued => "Waits for its turn",
             WaitReason::Held => "Held until a relay is set",
+            WaitReason::Paused => "Paused by our operators",
             WaitReason::Deferred => "The server asks us to try later",
             WaitReason::Unreachable => "The server cannot be reached",
             WaitReason::Dns => "The server's name does not resolve",
@@ -194,8 +197,13 @@ impl Flow {
     fn rank(&mut self, view: &View<'_>, name: &str, waiting: &DomainBacklog) {
         let route = view.queue().route(name);
         let is_held = route.is_some_and(|(_, entry)| entry.route.is_none());
-        let code = waiting.usual_code().filter(|_| !is_held);
-        let reason = if is_held { WaitReason::Held } else { WaitReason::of(code) };
+        let is_paused = view.queue().pause_covering(name).is_some() || waiting.on_hold == waiting.recipients;
+        let code = waiting.usual_code().filter(|_| !is_held && !is_paused);
+        let reason = match (is_held, is_paused) {
+            (true, _) => WaitReason::Held,
+            (_, true) => WaitReason::Paused,
+            _ => WaitReason::of(code),
+        };
         let oldest_at = Timestamp(waiting.oldest_unix_s().unwrap_or_default());
         let fails = !matches!(reason, WaitReason::Queued | WaitReason::Deferred);
         if fails && route.is_some() {

@@ -92,6 +92,7 @@ impl Files {
             postmaster: None,
             panel: None,
             no_panel: true,
+            bundle: false,
         })
         .unwrap();
         let configs = (1..=NODES).map(|id| {
@@ -150,8 +151,15 @@ impl Files {
                 Ok(Err(e)) => return lock(&shown).ended = Some(e.to_string()),
                 Err(_) => return lock(&shown).ended = Some("it did not start".into()),
             };
-            let relay =
-                MailService::new(&config, log, queue.clone(), cluster.clone(), Arc::default()).unwrap();
+            let relay = MailService::new(
+                &config,
+                log,
+                Arc::default(),
+                queue.clone(),
+                cluster.clone(),
+                Arc::default(),
+            )
+            .unwrap();
             if let Err(e) = relay.open(&config).await {
                 return lock(&shown).ended = Some(e.to_string());
             }

@@ -43,6 +43,11 @@ impl Reply {
         self.lines.first().map_or("", |line| line)
     }
 
+    /// The enhanced status code of a reply from [`Reply::new`].
+    pub fn status(&self) -> &str {
+        self.text().split(' ').next().unwrap_or_default()
+    }
+
     /// Appends the reply as it goes over the wire.
     pub fn write(&self, out: &mut String) {
         let last = self.lines.len().saturating_sub(1);

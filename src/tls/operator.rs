@@ -26,7 +26,7 @@ const ISSUED_SUFFIX: &str = ".issued.holdfast.internal";
 pub enum Role {
     /// Changes nothing.
     Read,
-    /// Retries and removes queued mail.
+    /// Changes queued mail, and pauses domains.
     Queue,
     /// Does everything.
     Admin,

@@ -29,6 +29,10 @@ read  | "route_check","domain":"no domain" |
 read  | "mailbox_list","domain":null |
 read  | "queue_list" |
 read  | "queue_remove","selector":{"all":true},"dry_run":true |
+read  | "queue_change","action":"hold","selector":{"all":true},"dry_run":true |
+read  | "queue_shape","limit":1 |
+read  | "config_export" |
+read  | "peer_view" |
 read  | "audit","action":"list","since_unix_ms":0,"records":true |
 read  | "audit","action":"revoked" |
 read  | "trace","action":"find","query":"r@a.example","limit":1 |
@@ -42,6 +46,14 @@ read  | "drill","action":"count","secret":"s" |
 read  | "drill","action":{"search":0},"secret":"s" |
 queue | "queue_retry","older_than_ms":7200000 | queue retry --older-than 2h
 queue | "queue_remove","selector":{"from":"\"canary one\"@a.example"},"dry_run":false | queue remove --from *@a.example
+queue | "queue_change","action":{"bounce":"spam"},"selector":{"ids":[]},"dry_run":false | queue bounce (0 ids) --because "spam"
+queue | "queue_change","action":"hold","selector":{"ids":[]},"dry_run":false | queue hold (0 ids)
+queue | "queue_change","action":"release","selector":{"ids":[]},"dry_run":false | queue release (0 ids)
+queue | "queue_change","action":"retry","selector":{"ids":[]},"dry_run":false | queue retry (0 ids)
+queue | "queue_change","action":"expire","selector":{"ids":[]},"dry_run":false | queue expire (0 ids)
+queue | "queue_change","action":"remove","selector":{"ids":[]},"dry_run":false | queue remove (0 ids)
+queue | "route_pause","domain":"a.example","because":null | route resume a.example
+admin | "config_apply","routes":{},"pauses":{},"mailboxes":{},"dry_run":false | apply:
 admin | "route_update","domain":"a.example","options":{"lifetime":{"ms":86400000},"to":[["127.0.0.1",1]]} | route set a.example --lifetime 1d --to 127.0.0.1:1
 admin | "route_update","domain":"a.example","options":{"limits":{"connections":"default","messages_per_hour":{"max":60}}} | route set a.example --max-connections default --max-rate 60/h
 admin | "route_set","domain":"b.example","to":[],"tls":"none","tls_min":"1.2" | route set b.example --replace --tls none --tls-min 1.2 --mx

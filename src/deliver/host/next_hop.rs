@@ -5,18 +5,15 @@
 //! | a route, its own or a wider one | goes there | goes there |
 //! | removed with `--hold` | held | held |
 //! | nothing | goes to the MX | held: its route is gone |
+//!
+//! Whatever its route, mail is also held by `queue hold` and by `route pause`.
 
 use crate::queue::message::{ClusterTime, Envelope, Recipient, TlsRequest};
-use crate::queue::retry::is_expired;
+use crate::queue::retry::{GRACE_MS, is_expired};
 use crate::queue::tables::routes::{Protocol, Route, TlsMin, TlsPolicy};
 use crate::queue::{Message, Queue};
 use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId, append_limits};
 use crate::service::domain::Owner;
-
-/// After a route was set, mail has at least this long to go there, however old it is, ms: it may
-/// have been held for longer than its lifetime, or its route been wrong. An attempt is made at
-/// once, and later ones an hour apart at the most.
-const AFTER_CHANGE_MS: u64 = 2 * 3600 * 1000;
 
 /// Marks the destinations to which the guard applies.
 const GUARDED_LABEL: &str = "/guarded";
@@ -119,12 +116,19 @@ pub fn is_backscatter(queue: &Queue, envelope: &Envelope, number: u16) -> bool {
     envelope.is_dsn(number) && envelope.recipients.get(number as usize).is_some_and(is_unknown)
 }
 
+/// True if `queue hold` or `route pause` holds the recipient.
+fn is_held_by_operator(queue: &Queue, envelope: &Envelope, number: u16) -> bool {
+    let domain = envelope.recipients[number as usize].address.domain();
+    envelope.is_on_hold(number) || queue.pause_covering(domain).is_some()
+}
+
 /// The destination of a message's recipient; `None` while it is held, or if there is none of this
 /// number. Mail without a sender to domains that no operator has said anything of has destinations
 /// of its own: strangers can have much of it made, and say where it goes.
 pub fn next_hop_of(queue: &Queue, message: &Message, number: u16) -> Option<NextHop> {
     let envelope = &message.envelope;
-    let recipient = envelope.recipients.get(number as usize)?;
+    let recipient =
+        envelope.recipients.get(number as usize).filter(|_| !is_held_by_operator(queue, envelope, number))?;
     let mut target = next_hop_for(queue, recipient, envelope.tls_request())?;
     let has_null_sender = envelope.sender.0.is_none();
     if (has_null_sender || envelope.extensions.guarded)
@@ -201,10 +205,14 @@ pub fn is_too_old(
 ) -> bool {
     let recipient = &message.envelope.recipients[number as usize];
     let lifetime = lifetime_ms(queue, &message.envelope, number, lifetimes);
-    let since = queue.route(recipient.address.domain()).map(|(_, entry)| entry.since);
+    let domain = recipient.address.domain();
+    let released_at = message.envelope.extensions.hold.as_ref().and_then(|hold| hold.released_at);
+    let routed_at = queue.route(domain).map(|(_, entry)| entry.since);
+    let since = routed_at.max(released_at).max(queue.pauses().resumed_at(domain));
     is_expired(message.id.created_at(), lifetime, now)
         && next_hop_for(queue, recipient, TlsRequest::None).is_some()
-        && since.is_none_or(|since| is_expired(since, lifetime.min(AFTER_CHANGE_MS), now))
+        && !is_held_by_operator(queue, &message.envelope, number)
+        && since.is_none_or(|since| is_expired(since, lifetime.min(GRACE_MS), now))
 }
 
 #[cfg(test)]
@@ -214,7 +222,10 @@ mod tests {
     use super::*;
     use crate::queue::Command;
     use crate::queue::MessageId;
+    use crate::queue::config_change::ConfigChange;
+    use crate::queue::feature_level;
     use crate::queue::message::Extensions;
+    use crate::queue::tables::pauses::RoutePause;
     use crate::queue::tables::routes::{Route, RouteChange};
     use crate::smtp::address::{Mailbox, ReversePath};
     use crate::smtp::dsn_options::{DsnRecipientOptions, Notify};
@@ -325,5 +336,40 @@ mod tests {
         queue.apply(at, &set.encode(), 0).unwrap();
         assert_eq!((too_old(&queue, 1_000_999), too_old(&queue, 1_001_000)), (false, true), "released");
         assert!(!too_old(&changed(&[]), 1_000_000), "its route is gone");
+    }
+
+    /// P10: neither a pause of any width nor a hold lets mail go or expire, and each leaves it time.
+    #[test]
+    fn p10_paused_mail_and_mail_on_hold_do_not_expire() {
+        let id = MessageId::new(ClusterTime(0), 1, 1, 1);
+        let pause = |name: &str, is_paused: bool| {
+            let pause = RoutePause { because: String::new(), by: String::new(), since_unix_s: 0 };
+            let pauses = [(name.into(), is_paused.then_some(pause))].into();
+            Command::Configure { change: ConfigChange { pauses, ..ConfigChange::default() } }
+        };
+        let hold = |is_held| Command::Hold { recipients: vec![(id, vec![0])], is_held };
+        let pauses = ["a.example", ".example", "*"].map(|name| (pause(name, true), pause(name, false)));
+        for (stop, go) in pauses.into_iter().chain([(hold(true), hold(false))]) {
+            let mut queue = changed(&[("a.example", to("own"))]);
+            let Message { envelope, .. } = message(id, Some("a@o.example"), false);
+            let mut after = |command: Command, now| {
+                queue.apply(LogPosition { term: Term(1), index: LogIndex(9) }, &command.encode(), 0).unwrap();
+                let (message, lifetimes) = (queue.message(id)?, Lifetimes { mail: 5000, notices: 2000 });
+                Some((
+                    is_held(&queue, &message),
+                    is_too_old(&queue, &message, 0, lifetimes, ClusterTime(now)),
+                ))
+            };
+            after(Command::Level { level: feature_level::NEWEST }, 0);
+            assert_eq!(
+                after(Command::Accept { id, envelope, size: 1, pieces: vec![] }, 0),
+                Some((false, false))
+            );
+            assert_eq!(after(pause("b.example", true), 1000), Some((false, true)), "another domain's pause");
+            assert_eq!(after(stop, 9000), Some((true, false)));
+            assert_eq!(after(Command::Tick { now: ClusterTime(9000) }, 9000), Some((true, false)));
+            assert_eq!(after(go.clone(), 9999), Some((false, false)), "{go:?}");
+            assert_eq!(after(go, 10_000), Some((false, true)));
+        }
     }
 }

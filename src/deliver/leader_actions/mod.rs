@@ -3,7 +3,8 @@
 //! | file | responsibility |
 //! | --- | --- |
 //! | `expire.rs` | bounces mail older than its lifetime |
-//! | `operator.rs` | removes or bounces mail on an operator's command |
+//! | `operator.rs` | removes, holds or releases mail on an operator's command |
+//! | `operator_bounce.rs` | returns mail on an operator's command |
 //! | `dsn_upkeep.rs` | sends delay DSNs; drops excess backscatter |
 //! | `give_up.rs` | fails claimed recipients and releases them |
 //! | `wait_reason.rs` | explains why a recipient waits |
@@ -12,4 +13,5 @@ pub(crate) mod dsn_upkeep;
 pub(crate) mod expire;
 pub(crate) mod give_up;
 pub mod operator;
+pub mod operator_bounce;
 pub(crate) mod wait_reason;

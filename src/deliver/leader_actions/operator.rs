@@ -1,25 +1,24 @@
-//! Removes or bounces queued mail on an operator's command, and names the operator in the mail log.
+//! Removes, holds or releases mail on an operator's command, and names the operator in the log.
 //!
 //! Only the leader can, because it alone knows the open transactions. Each batch runs in its own
 //! task, so its claims are released even if the operator disconnects.
 
+use std::ops::AddAssign;
 use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
 use holdfast_cluster::{Bytes, Fence, ProposeError, Term};
 
 use crate::clock;
-use crate::deliver::attempt::{AttemptResult, AttemptSource, NO_SESSION};
+use crate::deliver::attempt::NO_SESSION;
 use crate::deliver::context::DeliveryContext;
-use crate::deliver::diagnostic::{Diagnostic, EnhancedStatus};
 use crate::deliver::host::next_hop::pending_under;
 use crate::deliver::job_board::JobBoard;
-use crate::deliver::leadership::may_deliver;
-use crate::deliver::results::log::log_results;
-use crate::deliver::results::record::Results;
 use crate::maillog::{Service, address_for_log};
+use crate::queue::answer::CommandResult;
 use crate::queue::command::Command;
 use crate::queue::settlement::{DeliveryStatus, RecipientOutcome};
 use crate::queue::{Message, MessageId};
@@ -28,22 +27,39 @@ use crate::sync::lock;
 /// Removed recipients at which a log entry takes no further message.
 const REMOVALS_PER_ENTRY: usize = 200;
 /// Messages read under one lock of the queue.
-const BATCH_MESSAGES: usize = 50;
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const BATCH_MESSAGES: usize = 50;
+/// Batches that are committed at the same time.
+const BATCHES_IN_FLIGHT_MAX: usize = 8;
+pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The result of a request to remove messages.
+/// The messages that an operator's command has changed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Removal {
-    /// Messages whose selected recipients were all removed.
-    pub removed: usize,
+pub struct Affected {
+    /// Messages whose selected recipients were all changed.
+    pub messages: usize,
     /// Messages with an open transaction, whose result stands.
     pub in_transit: usize,
+}
+
+impl AddAssign for Affected {
+    fn add_assign(&mut self, more: Affected) {
+        self.messages += more.messages;
+        self.in_transit += more.in_transit;
+    }
+}
+
+impl Affected {
+    /// Counts a message by its selected recipients: those that are `free`, and those in transit.
+    pub(super) fn count(&mut self, free: &[u16], busy: &[u16]) {
+        self.in_transit += usize::from(!busy.is_empty());
+        self.messages += usize::from(busy.is_empty() && !free.is_empty());
+    }
 }
 
 /// The operator behind a command, and the messages changed so far. Clones share the count.
 #[derive(Clone)]
 pub struct Actor {
-    name: Arc<str>,
+    pub(super) name: Arc<str>,
     messages: Arc<AtomicU64>,
 }
 
@@ -72,17 +88,16 @@ impl Actor {
     }
 }
 
-/// Carries out operator commands that end queued mail.
+/// Carries out operator commands that send no DSN.
 #[derive(Clone)]
 pub(crate) struct OperatorActions {
     context: Arc<DeliveryContext>,
     jobs: Arc<JobBoard>,
-    results: Arc<Results>,
 }
 
 impl OperatorActions {
-    pub(crate) fn new(context: Arc<DeliveryContext>, jobs: Arc<JobBoard>, results: Arc<Results>) -> Self {
-        OperatorActions { context, jobs, results }
+    pub(crate) fn new(context: Arc<DeliveryContext>, jobs: Arc<JobBoard>) -> Self {
+        OperatorActions { context, jobs }
     }
 
     /// Removes free pending recipients without a DSN: all, or those at `domain`.
@@ -91,18 +106,13 @@ impl OperatorActions {
         ids: &[MessageId],
         domain: Option<&str>,
         by: &Actor,
-    ) -> Result<Removal, ProposeError> {
+    ) -> Result<Affected, ProposeError> {
         let term = self.context.cluster.leading().ok_or(ProposeError::NotTaken)?;
-        let mut total = Removal::default();
-        for ids in ids.chunks(BATCH_MESSAGES) {
-            let (this, ids, domain, by) = (self.clone(), ids.to_vec(), domain.map(str::to_owned), by.clone());
-            let task =
-                tokio::spawn(async move { this.remove_batch(term, &ids, domain.as_deref(), &by).await });
-            let batch = task.await.unwrap_or(Err(ProposeError::OutcomeUnknown))?;
-            total.removed += batch.removed;
-            total.in_transit += batch.in_transit;
-        }
-        Ok(total)
+        in_batches(ids, &|ids| {
+            let (this, domain, by) = (self.clone(), domain.map(str::to_owned), by.clone());
+            tokio::spawn(async move { this.remove_batch(term, &ids, domain.as_deref(), &by).await })
+        })
+        .await
     }
 
     async fn remove_batch(
@@ -111,8 +121,8 @@ impl OperatorActions {
         ids: &[MessageId],
         domain: Option<&str>,
         by: &Actor,
-    ) -> Result<Removal, ProposeError> {
-        let mut removal = Removal::default();
+    ) -> Result<Affected, ProposeError> {
+        let mut removal = Affected::default();
         let mut ids = ids.iter();
         loop {
             let (outcomes, lines) = self.claim_for_removal(&mut ids, domain, by, &mut removal);
@@ -141,6 +151,7 @@ impl OperatorActions {
                 }
                 return Err(error);
             }
+            self.context.counters.count_results(&DeliveryStatus::Removed, claimed.len());
             by.count(messages().count());
         }
     }
@@ -152,7 +163,7 @@ impl OperatorActions {
         ids: &mut slice::Iter<'_, MessageId>,
         domain: Option<&str>,
         by: &Actor,
-        removal: &mut Removal,
+        removal: &mut Affected,
     ) -> (Vec<RecipientOutcome>, Vec<(Service, String)>) {
         let (mut outcomes, mut lines) = (Vec::new(), Vec::new());
         let queue = lock(&self.context.queue);
@@ -160,11 +171,9 @@ impl OperatorActions {
         while outcomes.len() < REMOVALS_PER_ENTRY {
             let Some(&id) = ids.next() else { break };
             let Some(message) = queue.message(id) else { continue };
-            let domain_of = |n: &u16| message.envelope.recipients[*n as usize].address.domain();
-            let selected = message.pending().filter(|n| domain.is_none_or(|domain| domain_of(n) == domain));
-            let (free, busy): (Vec<u16>, Vec<u16>) = selected.partition(|n| claims.is_free(id, *n));
-            removal.in_transit += usize::from(!busy.is_empty());
-            removal.removed += usize::from(busy.is_empty() && !free.is_empty());
+            let (free, busy): (Vec<u16>, Vec<u16>) =
+                message.pending_at(domain).partition(|n| claims.is_free(id, *n));
+            removal.count(&free, &busy);
             claims.claim(id, &free);
             lines.extend(free.iter().map(|n| by.log_line(&message, *n, "removed")));
             outcomes.extend(free.into_iter().map(|recipient| {
@@ -191,67 +200,77 @@ impl OperatorActions {
         }
     }
 
-    /// Bounces the free recipients that are held under `route`, and returns their number.
-    pub(crate) async fn bounce(
+    /// Holds or releases pending recipients: all, or those at `domain`.
+    pub(crate) async fn hold(
         &self,
-        route: &str,
         ids: &[MessageId],
+        domain: Option<&str>,
+        is_held: bool,
         by: &Actor,
-    ) -> Result<usize, ProposeError> {
+    ) -> Result<Affected, ProposeError> {
         let term = self.context.cluster.leading().ok_or(ProposeError::NotTaken)?;
-        let mut count = 0;
-        for ids in ids.chunks(BATCH_MESSAGES) {
-            if !may_deliver(&self.context.cluster, term) {
-                return Err(ProposeError::NotTaken);
-            }
-            let claimed = self.claim_held(route, ids);
-            count += claimed.iter().map(|(_, failed)| failed.len()).sum::<usize>();
-            let (this, by) = (self.clone(), by.clone());
-            let task = tokio::spawn(async move {
-                for (message, failed) in claimed {
-                    this.bounce_claimed(term, &message, failed, &by).await;
-                }
-            });
-            task.await.map_err(|_| ProposeError::OutcomeUnknown)?;
-        }
-        Ok(count)
+        in_batches(ids, &|ids| {
+            let (this, domain, by) = (self.clone(), domain.map(str::to_owned), by.clone());
+            tokio::spawn(async move { this.hold_batch(term, &ids, domain.as_deref(), is_held, &by).await })
+        })
+        .await
     }
 
-    /// Settles and releases claimed recipients. The mail log names the operator; the DSN does not.
-    async fn bounce_claimed(&self, term: Term, message: &Message, failed: Vec<AttemptResult>, by: &Actor) {
-        let recipients: Vec<u16> = failed.iter().map(|result| result.recipient).collect();
-        let Some(mut why) = failed.first().map(|result| result.diagnostic.clone()) else { return };
-        why.text = format!("by {}: {}", by.name, why.text);
-        let (logged, source) = (
-            AttemptResult::for_all(&recipients, DeliveryStatus::Failed, &why),
-            AttemptSource::local(NO_SESSION),
-        );
-        log_results(&self.context.log, message, &logged, &source);
-        self.results.settle_and_notify(message, failed, &source, term).await;
-        self.jobs.release_and_reschedule(&mut lock(&self.context.queue), message.id, recipients);
-        by.count(1);
+    async fn hold_batch(
+        &self,
+        term: Term,
+        ids: &[MessageId],
+        domain: Option<&str>,
+        is_held: bool,
+        by: &Actor,
+    ) -> Result<Affected, ProposeError> {
+        let select = |id: &MessageId| {
+            let message = lock(&self.context.queue).message(*id)?;
+            let changes = |n: &u16| message.envelope.is_on_hold(*n) != is_held;
+            let numbers: Vec<u16> = message.pending_at(domain).filter(changes).collect();
+            (!numbers.is_empty()).then_some((message, numbers))
+        };
+        let selected: Vec<(Arc<Message>, Vec<u16>)> = ids.iter().filter_map(select).collect();
+        let recipients = selected.iter().map(|(message, numbers)| (message.id, numbers.clone())).collect();
+        let command = Command::Hold { recipients, is_held }.encode().into();
+        let (fence, deadline) = (Fence::Term(term), clock::after(COMMIT_TIMEOUT));
+        let proposed = self.context.cluster.propose(command, Bytes::new(), fence, false, deadline).await?;
+        if CommandResult::decode(&proposed.outcome) != Some(CommandResult::Done) {
+            return Err(ProposeError::NotTaken);
+        }
+        let (mut affected, mut lines) = (Affected::default(), Vec::new());
+        for (message, numbers) in &selected {
+            // A transaction that began before the hold goes on, and may have ended by now.
+            let queue = lock(&self.context.queue);
+            let (now, claims) = (queue.message(message.id), self.jobs.lock_claims());
+            let waits = |n: &u16| {
+                claims.is_free(message.id, *n) && now.iter().any(|it| it.pending().any(|m| m == *n))
+            };
+            let (free, busy): (Vec<u16>, Vec<u16>) = numbers.iter().partition(|n| !is_held || waits(n));
+            affected.count(&free, &busy);
+            lines.extend(
+                free.iter().map(|n| by.log_line(message, *n, if is_held { "held" } else { "released" })),
+            );
+        }
+        self.context.log.write(NO_SESSION, &lines);
+        by.count(selected.len());
+        Ok(affected)
     }
+}
 
-    /// Claims the free recipients that are held under `route`.
-    fn claim_held(&self, route: &str, ids: &[MessageId]) -> Vec<(Arc<Message>, Vec<AttemptResult>)> {
-        let why = format!("mail for {route} is no longer taken here");
-        let why = Diagnostic::local(EnhancedStatus::UNROUTABLE, &why);
-        let mut queue = lock(&self.context.queue);
-        let mut claims = self.jobs.lock_claims();
-        let mut claimed = Vec::new();
-        // The route may have been set again since the operator asked.
-        if queue.routes().get(route).is_none_or(|entry| entry.route.is_some()) {
-            return claimed;
-        }
-        for &id in ids {
-            let Some(message) = queue.message(id) else { continue };
-            let free: Vec<u16> =
-                pending_under(&queue, &message, route).filter(|n| claims.is_free(id, *n)).collect();
-            if !free.is_empty() && queue.mark_opened(id).is_some() {
-                claims.claim(id, &free);
-                claimed.push((message, AttemptResult::for_all(&free, DeliveryStatus::Failed, &why)));
-            }
-        }
-        claimed
+/// The task that changes one batch of messages.
+pub(super) type Batch = tokio::task::JoinHandle<Result<Affected, ProposeError>>;
+
+/// Runs a task from `start` for each batch of `ids`, a few at a time, until one fails.
+pub(super) async fn in_batches(
+    ids: &[MessageId],
+    start: &(dyn Fn(Vec<MessageId>) -> Batch + Sync),
+) -> Result<Affected, ProposeError> {
+    let batches: Vec<Vec<MessageId>> = ids.chunks(BATCH_MESSAGES).map(<[_]>::to_vec).collect();
+    let mut running = stream::iter(batches).map(start).buffered(BATCHES_IN_FLIGHT_MAX).boxed();
+    let mut total = Affected::default();
+    while let Some(batch) = running.next().await {
+        total += batch.unwrap_or(Err(ProposeError::OutcomeUnknown))?;
     }
+    Ok(total)
 }

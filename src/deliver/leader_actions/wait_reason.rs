@@ -8,13 +8,11 @@ use crate::queue::{Message, Queue};
 use crate::schedule::{DownReason, Parties, Pause};
 use crate::sync::lock;
 
+/// The reason of a recipient that `queue hold` holds.
+pub(crate) const ON_HOLD: &str = "on hold until `queue release`";
+
 /// Returns the pause for which a pending recipient waits.
-pub(crate) fn pause_of(
-    leadership: &Leadership,
-    queue: &Queue,
-    message: &Message,
-    recipient: u16,
-) -> Option<Pause> {
+fn pause_of(leadership: &Leadership, queue: &Queue, message: &Message, recipient: u16) -> Option<Pause> {
     let is_pending = message.envelope.recipients[recipient as usize].state == RecipientState::Pending;
     let next_hop = next_hop_of(queue, message, recipient).filter(|_| is_pending)?;
     lock(&leadership.scheduler).pause_of(&next_hop.destination, Parties::of(message, &[recipient]))
@@ -29,11 +27,33 @@ pub(crate) fn for_operator(
     now_ms: u64,
 ) -> Option<String> {
     let last = &message.envelope.recipients[recipient as usize].last_reply;
-    match leadership.and_then(|leadership| pause_of(leadership, queue, message, recipient)) {
-        Some(pause) if last.is_empty() => Some(pause_text(&pause, now_ms)),
-        Some(pause) => Some(format!("{}; before that: {last}", pause_text(&pause, now_ms))),
+    let throttled = || Some(pause_text(&pause_of(leadership?, queue, message, recipient)?, now_ms));
+    match hold_text(queue, message, recipient).or_else(throttled) {
+        Some(why) if last.is_empty() => Some(why),
+        Some(why) => Some(format!("{why}; before that: {last}")),
         None => outage_and_reply(leadership, queue, message, recipient),
     }
+}
+
+/// Names the operator's hold or pause for which a pending recipient waits.
+fn hold_text(queue: &Queue, message: &Message, number: u16) -> Option<String> {
+    let recipient = &message.envelope.recipients[number as usize];
+    match recipient.state {
+        RecipientState::Pending if message.envelope.is_on_hold(number) => Some(ON_HOLD.into()),
+        RecipientState::Pending => Some(queue.pause_covering(recipient.address.domain())?.1.to_string()),
+        _ => None,
+    }
+}
+
+/// Returns the time until which a pending recipient's destination is paused or not probed.
+pub(crate) fn blocked_until_ms(
+    leadership: &Leadership,
+    queue: &Queue,
+    message: &Message,
+    recipient: u16,
+) -> Option<u64> {
+    let next_hop = next_hop_of(queue, message, recipient)?;
+    lock(&leadership.scheduler).blocked_until_ms(&next_hop.destination, Parties::of(message, &[recipient]))
 }
 
 /// Returns the reason that the recipient's destination is down, and its last reply, where known.

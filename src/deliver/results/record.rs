@@ -11,6 +11,7 @@ use super::log::log_results;
 use super::notify::Notifier;
 use super::settle::{Settlement, Settler};
 use super::test_mail;
+use crate::clock;
 use crate::deliver::attempt::{AttemptResult, AttemptSource};
 use crate::deliver::context::DeliveryContext;
 use crate::deliver::host::next_hop::is_backscatter;
@@ -75,7 +76,14 @@ impl Results {
         term: Term,
     ) {
         let mut by_action: BTreeMap<Option<DsnAction>, Vec<AttemptResult>> = BTreeMap::new();
+        let counters = &self.context.counters;
         for result in results {
+            counters.count_results(&result.status, 1);
+            if result.status == DeliveryStatus::Delivered {
+                counters
+                    .queue_seconds
+                    .observe(clock::unix_s().saturating_sub(message.envelope.arrival_unix_s) as f64);
+            }
             by_action.entry(dsn_action(message, &result, source)).or_default().push(result);
         }
         for (action, mut results) in by_action {

@@ -16,10 +16,9 @@ use super::lifeline::Lifeline;
 use crate::config::Config;
 use crate::maillog::MailLog;
 use crate::node::listeners::ListenerFactory;
-use crate::node::panel::PanelSettings;
 use crate::node::settings::delivery_config;
 use crate::node::signals::Signals;
-use crate::node::{at_rest_keys, file_system, reload, tls};
+use crate::node::{file_system, preflight, reload, supervisor};
 use crate::operations::Operations;
 use crate::operations::drill::state::{Fault, FaultAction, FaultOrder};
 
@@ -103,9 +102,7 @@ impl Faults {
         );
         if matches!(fault, Fault::Crash | Fault::Restart) {
             self.load_for_start(&config).context(WOULD_NOT_START)?;
-            let mut changed = reload::waiting(&self.started_with, &config);
-            // The log's membership overrides these two.
-            changed.retain(|name| !name.starts_with("cluster.peers") && !name.starts_with("node.placement"));
+            let changed = reload::waiting(&self.started_with, &config);
             ensure!(changed.is_empty(), "has changed settings ({}): restart it first", changed.join(", "));
         }
         // The kernel appends " (deleted)" to the path of a replaced program.
@@ -123,10 +120,7 @@ impl Faults {
     /// Opens every file that a start needs, except the data directory.
     fn load_for_start(&self, config: &Config) -> anyhow::Result<()> {
         file_system::check(config)?;
-        tls::peer_tls(config, &[])?;
-        tls::admin_tls(config)?;
-        PanelSettings::load(config)?;
-        at_rest_keys::keyring(&config.storage.key_file)?;
+        preflight::read_files(config)?;
         self.listeners.contexts(config)?;
         delivery_config(config, self.operations.delivery.config().resolver.policies(), Arc::default())?;
         let log = MailLog::open(&config.node.name, &config.log.name, config.log.format, &config.log_output());
@@ -143,6 +137,9 @@ async fn cause(
     let program = std::env::current_exe()?;
     let mut helper = Command::new(&program);
     let limit_ms = limit.as_millis().to_string();
+    if matches!(fault, Fault::Crash | Fault::Freeze) {
+        supervisor::excuse(limit);
+    }
     match fault {
         Fault::Restart => return Ok(Some(Restart { program, signals: Signals::new()? })),
         // Like SIGKILL, execve(2) ends all threads and closes all sockets and files at once.
@@ -153,7 +150,9 @@ async fn cause(
         Fault::Freeze => {
             helper.args(["drill", "freeze-parent", &limit_ms, &std::process::id().to_string()]);
             helper.stdin(lifeline.into_stdin()?).process_group(0);
-            tokio::process::Command::from(helper).status().await?;
+            let ended = tokio::process::Command::from(helper).status().await;
+            supervisor::excuse(Duration::ZERO);
+            ended?;
         }
         Fault::Isolate => {
             cluster.set_isolated(true);

@@ -78,7 +78,7 @@ impl Operations {
         let mut removed = 0;
         for (domain, ids) in self.drill_mail(since).await? {
             if !lock(&self.queue).routes().contains_key(&domain) {
-                removed += self.delivery.remove(&ids, Some(&domain), by).await?.removed;
+                removed += self.delivery.remove(&ids, Some(&domain), by).await?.messages;
             }
         }
         Ok(removed)

@@ -40,6 +40,8 @@ const BUCKET_MAX: usize = 6500;
 pub const NAME_BYTES_MAX: usize = 128;
 /// Part number of a list's head row; lower numbers are buckets.
 const HEAD: u16 = 256;
+/// Most lists that one log entry edits.
+pub const EDITS_MAX: usize = 1 << 16;
 /// Rows that are read in one step.
 const READ_BATCH: usize = 16;
 
@@ -60,6 +62,16 @@ pub enum ListChange {
     Drop,
 }
 
+/// The names that a list gains and loses in one step, after which it is enforced. The order of
+/// fields is part of the log format.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode, Serialize, Deserialize)]
+pub struct ListEdit {
+    /// The new names.
+    pub added: Vec<String>,
+    /// The names that go.
+    pub removed: Vec<String>,
+}
+
 /// The result of looking a mailbox up.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MailboxLookup {
@@ -74,7 +86,8 @@ pub enum MailboxLookup {
 /// A domain's list.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MailboxList {
-    /// The log entry that created the list; part of its row keys.
+    /// Part of the row keys: the log entry that created the list. The top 16 bits tell apart the
+    /// lists of one entry.
     begun_by: LogIndex,
     /// The log entry that changed it last.
     pub changed_by: LogIndex,
@@ -270,6 +283,24 @@ impl Mailboxes {
             }
         }
         CommandResult::Done
+    }
+
+    /// True if there is room for the edits of all these lists together.
+    pub(crate) fn has_room_for_all(&self, edits: &[(&str, &ListEdit)]) -> bool {
+        let added: usize = edits.iter().map(|(_, edit)| edit.added.len()).sum();
+        edits.len() <= EDITS_MAX
+            && self.count + added <= MAILBOXES_MAX
+            && edits.iter().all(|(domain, edit)| self.has_room(domain, &edit.added))
+    }
+
+    /// Applies the edit with this `ordinal` within entry `at`. The caller has checked for room.
+    pub(crate) fn edit(&mut self, at: LogIndex, ordinal: u16, domain: &str, edit: ListEdit) {
+        let begun_by = LogIndex(at.0 | u64::from(ordinal) << 48);
+        self.lists.entry(domain.into()).or_insert_with(|| MailboxList::begin(begun_by)).changed_by = at;
+        for change in [ListChange::Add(edit.added), ListChange::Remove(edit.removed), ListChange::Enforce] {
+            let result = self.change(at, domain.into(), change, at);
+            debug_assert_eq!(result, CommandResult::Done);
+        }
     }
 
     pub(crate) fn has_room(&self, domain: &str, names: &[String]) -> bool {

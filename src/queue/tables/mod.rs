@@ -2,8 +2,8 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `small_tables` | written whole at each checkpoint: time, recent ids, routes, pieces |
-//! | `routes` | routes, their lookup and their changes |
+//! | `small_tables` | written whole at each checkpoint: time, recent ids, routes, pauses, pieces |
+//! | `routes`, `pauses` | routes, their lookup and their changes; paused domains |
 //! | `table` | `trait Table`, for tables that are checkpointed row by row |
 //! | `mailboxes`, `greylist`, `audit`, `revocations`, `sts_policies` | one such table each |
 //! | `records`, `change_results`, `traffic` | such tables that the state machine changes itself |
@@ -18,6 +18,7 @@ mod change_results;
 mod checkpointed_map;
 pub mod greylist;
 pub mod mailboxes;
+pub mod pauses;
 pub mod records;
 pub mod revocations;
 pub mod routes;

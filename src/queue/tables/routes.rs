@@ -156,18 +156,14 @@ pub(crate) fn lookup<'a>(
     routes: &'a BTreeMap<String, RouteEntry>,
     domain: &str,
 ) -> Option<(&'a str, &'a RouteEntry)> {
-    let entry = |name: &str| routes.get_key_value(name).map(|(name, entry)| (name.as_str(), entry));
-    if let Some(found) = entry(domain) {
-        return Some(found);
-    }
-    let mut rest = domain;
-    while let Some(at) = rest.find('.') {
-        if let Some(found) = entry(&rest[at..]) {
-            return Some(found);
-        }
-        rest = &rest[at + 1..];
-    }
-    entry("*")
+    let found = names_matching(domain).find_map(|name| routes.get_key_value(name));
+    found.map(|(name, entry)| (name.as_str(), entry))
+}
+
+/// Lists the names that match `domain`, narrowest first: itself, each `.parent`, and `*`.
+pub(crate) fn names_matching(domain: &str) -> impl Iterator<Item = &str> {
+    let parents = domain.match_indices('.').map(|(at, _)| &domain[at..]);
+    std::iter::once(domain).chain(parents).chain(["*"])
 }
 
 /// Applies the change of log entry `at`. Returns true if the queue must be scanned again.

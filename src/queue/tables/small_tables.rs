@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bincode::{Decode, Encode};
 use holdfast_cluster::LogIndex;
 
+use super::pauses::Pauses;
 use super::routes::{self, Protocol, Route, RouteEntry, RouteLimits, RouteV2};
 use super::row_codec::{decode_row, encode_row, row_level};
 use crate::queue::feature_level;
@@ -25,6 +26,8 @@ pub(crate) struct SmallTables {
     pub(crate) pieces: BTreeMap<MessageId, Pieces>,
     /// Set from [`feature_level::LEDGER`] on.
     pub(crate) ledger: Option<Ledger>,
+    /// Empty below [`feature_level::CONFIGURE`].
+    pub(crate) pauses: Pauses,
 }
 
 /// The encoding of a [`RouteEntry`]. Options of later feature levels are stored separately.
@@ -52,6 +55,9 @@ type Level6 = (Level5, BTreeSet<String>);
 type Level9 = (Level6, Option<Ledger>, BTreeMap<String, RouteLimits>);
 /// Level 10: the same, then the domains whose routes are guarded.
 type Level10 = (Level9, BTreeSet<String>);
+
+/// Level 11: the same, then the pauses.
+type Level11 = (Level10, Pauses);
 
 impl SmallTables {
     /// The cluster's feature level. Commands that need a higher one are refused.
@@ -93,9 +99,10 @@ impl SmallTables {
             }
             level => {
                 let level9 = ((((level2, level, pins), lmtp), greylisted), self.ledger, limits);
-                match level < feature_level::GUARDED_ROUTES {
-                    true => encode_row(level, &level9),
-                    false => encode_row(level, &(level9, guarded)),
+                match level {
+                    ..feature_level::GUARDED_ROUTES => encode_row(level, &level9),
+                    feature_level::GUARDED_ROUTES => encode_row(level, &(level9, guarded)),
+                    _ => encode_row(level, &((level9, guarded), &self.pauses)),
                 }
             }
         }
@@ -105,6 +112,7 @@ impl SmallTables {
         const WHAT: &str = "queue tables";
         let none = BTreeSet::new;
         let (mut ledger, mut limits, mut guarded) = (None, BTreeMap::new(), none());
+        let mut pauses = Pauses::default();
         let ((level3, lmtp), greylisted): Level6 = match row_level(WHAT, bytes)? {
             feature_level::OLDEST => {
                 (((decode_row::<Level2>(WHAT, bytes)?, 0, BTreeMap::new()), none()), none())
@@ -117,9 +125,14 @@ impl SmallTables {
                 (level6, ledger, limits) = decode_row::<Level9>(WHAT, bytes)?;
                 level6
             }
-            _ => {
+            level if level < feature_level::CONFIGURE => {
                 let level6;
                 ((level6, ledger, limits), guarded) = decode_row::<Level10>(WHAT, bytes)?;
+                level6
+            }
+            _ => {
+                let level6;
+                (((level6, ledger, limits), guarded), pauses) = decode_row::<Level11>(WHAT, bytes)?;
                 level6
             }
         };
@@ -134,7 +147,7 @@ impl SmallTables {
                 route.map(|route| Route { pins, protocol, greylist, limits, guarded, ..route.into() });
             (domain, RouteEntry { route, since, made_by })
         });
-        Ok(SmallTables { now, recent_ids, routes: routes.collect(), pieces, raised_to, ledger })
+        Ok(SmallTables { now, recent_ids, routes: routes.collect(), pieces, raised_to, ledger, pauses })
     }
 }
 

@@ -44,6 +44,11 @@ impl SessionLimits {
         self.max - self.total.available_permits()
     }
 
+    /// Returns the most sessions of the node.
+    pub fn max(&self) -> usize {
+        self.max
+    }
+
     /// True if three quarters of the sessions are in use.
     pub(crate) fn is_crowded(&self) -> bool {
         self.sessions() >= self.max - self.max / 4

@@ -6,18 +6,22 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::modes::{DIRECTORY_MODE, FILE_MODE, restrict_data_directory};
 use super::{Disk, DiskFile, zeros};
 use crate::error::OpenError;
 use crate::limits::BLOCK_BYTES;
 
+/// Takes the duration of each sync.
+pub type SyncObserver = Arc<dyn Fn(Duration) + Send + Sync>;
+
 /// A directory of the operating system, locked against a second process for as long as this lives.
 pub struct OsDisk {
     dir: PathBuf,
     /// Added to each sync, to measure on a fast machine what a slow disk would give (a test setting).
     sync_delay: Duration,
+    on_sync: Option<SyncObserver>,
     _lock: Option<File>,
 }
 
@@ -41,7 +45,7 @@ impl OsDisk {
         match lock.try_lock() {
             Ok(()) => {
                 restrict_data_directory(dir);
-                Ok(OsDisk { dir: dir.to_owned(), sync_delay, _lock: Some(lock) })
+                Ok(OsDisk { dir: dir.to_owned(), sync_delay, on_sync: None, _lock: Some(lock) })
             }
             Err(std::fs::TryLockError::WouldBlock) => {
                 Err(OpenError::Locked { dir: dir.display().to_string() })
@@ -55,14 +59,20 @@ impl OsDisk {
     /// # Errors
     /// If it does not exist or cannot be listed.
     pub fn open_to_read(dir: &Path) -> Result<OsDisk, OpenError> {
-        let disk = OsDisk { dir: dir.to_owned(), sync_delay: Duration::ZERO, _lock: None };
+        let disk = OsDisk { dir: dir.to_owned(), sync_delay: Duration::ZERO, on_sync: None, _lock: None };
         disk.list().map_err(|error| OpenError::Io { what: format!("listing {}", dir.display()), error })?;
         Ok(disk)
     }
 
+    /// Reports the duration of each sync of a file to `observer`.
+    #[must_use]
+    pub fn observed_by(self, observer: SyncObserver) -> OsDisk {
+        OsDisk { on_sync: Some(observer), ..self }
+    }
+
     fn file(&self, name: &str, file: File) -> Arc<dyn DiskFile> {
         let path = self.dir.join(name);
-        Arc::new(OsFile { file, path, sync_delay: self.sync_delay })
+        Arc::new(OsFile { file, path, sync_delay: self.sync_delay, on_sync: self.on_sync.clone() })
     }
 }
 
@@ -116,6 +126,7 @@ struct OsFile {
     file: File,
     path: PathBuf,
     sync_delay: Duration,
+    on_sync: Option<SyncObserver>,
 }
 
 impl DiskFile for OsFile {
@@ -148,9 +159,12 @@ impl DiskFile for OsFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        let began = Instant::now();
         if !self.sync_delay.is_zero() {
             std::thread::sleep(self.sync_delay);
         }
-        self.file.sync_data()
+        self.file.sync_data()?;
+        self.on_sync.iter().for_each(|observer| observer(began.elapsed()));
+        Ok(())
     }
 }

@@ -1,0 +1,147 @@
+//! `holdfast export`, `diff` and `apply`: the cluster's configuration as a file.
+#![expect(clippy::disallowed_methods, reason = "it reads the operator's file")]
+
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::{Context, ensure};
+use clap::Subcommand;
+use serde_json::json;
+
+use super::access::{Access, ask};
+use super::config_file::ConfigFile;
+use super::config_plan::{ClusterConfig, Plan};
+use super::print::counted;
+use crate::admin::api::{LINE_BYTES_MAX, Request};
+use crate::admin::config::ConfigRequest;
+use crate::import::encoding;
+use crate::operations::shared_config::too_large;
+
+/// Largest file: a million mailboxes of the greatest length fit.
+const FILE_BYTES_MAX: usize = 512 << 20;
+
+#[derive(Subcommand)]
+pub(super) enum ConfigCommand {
+    /// Print the routes, pauses and mailbox lists as a file for `diff` and `apply`
+    Export {
+        #[command(flatten)]
+        access: Access,
+    },
+    /// Show how a file differs from the cluster's routes, pauses and lists. Exit with 1 if it does
+    Diff {
+        /// The file; - reads standard input
+        file: PathBuf,
+        #[command(flatten)]
+        access: Access,
+    },
+    /// Make the routes, pauses and mailbox lists match a file, in one atomic step
+    Apply {
+        /// The file; - reads standard input
+        file: PathBuf,
+        /// Only show and check what would change
+        #[arg(long)]
+        dry_run: bool,
+        /// Proceed even if more than a fifth of the routes, or of a list, would be removed
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        access: Access,
+    },
+}
+
+/// Runs `export`, `diff` or `apply`.
+pub(super) fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
+    match command {
+        ConfigCommand::Export { access } => {
+            let lines = fetch(&access)?.file.lines();
+            match access.json {
+                true => println!("{}", json!(toml::from_str::<toml::Table>(&lines.join("\n"))?)),
+                false => println!("{}", lines.join("\n")),
+            }
+        }
+        ConfigCommand::Diff { file, access } => {
+            let plan = Plan::of(&fetch(&access)?, &read(&file)?)?;
+            show(&plan, None, access.json);
+            return Ok(ExitCode::from(u8::from(!plan.lines.is_empty())));
+        }
+        ConfigCommand::Apply { file, dry_run, force, access } => {
+            let wanted = read(&file)?;
+            let plan = Plan::of(&fetch(&access)?, &wanted)?;
+            let applied = apply(&plan, &wanted, dry_run, force, &access);
+            show(&plan, applied.is_ok().then_some(dry_run), access.json);
+            applied?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn read(file: &Path) -> anyhow::Result<ConfigFile> {
+    let (name, source): (String, Box<dyn Read>) = match file.display().to_string() {
+        name if name == "-" => ("standard input".into(), Box::new(std::io::stdin())),
+        name => (name.clone(), Box::new(std::fs::File::open(file).context(name)?)),
+    };
+    let mut bytes = Vec::new();
+    source.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).context(name.clone())?;
+    ensure!(bytes.len() <= FILE_BYTES_MAX, "{name}: it is larger than 512 MiB");
+    encoding::decode(&bytes).and_then(|text| ConfigFile::parse(&text)).context(name)
+}
+
+fn fetch(access: &Access) -> anyhow::Result<ClusterConfig> {
+    let mut config = ClusterConfig::default();
+    for item in ask(access, &Request::ConfigExport, true)? {
+        config
+            .add(serde_json::from_value(item).context("the leader runs another version; use its program")?)?;
+    }
+    Ok(config)
+}
+
+fn apply(
+    plan: &Plan,
+    wanted: &ConfigFile,
+    dry_run: bool,
+    force: bool,
+    access: &Access,
+) -> anyhow::Result<()> {
+    if plan.lines.is_empty() {
+        return Ok(());
+    }
+    ensure!(
+        force || plan.drastic.is_empty(),
+        "nothing was changed: {} would vanish; say --force if that is right",
+        plan.drastic.join(" and ")
+    );
+    let request = Request::ConfigApply(ConfigRequest { dry_run, ..plan.request.clone() });
+    ensure!(serde_json::to_vec(&request)?.len() < LINE_BYTES_MAX, too_large());
+    // A committed change seems to fail if its answer is lost, or its resend conflicts with it.
+    ask(access, &request, true).map(drop).or_else(|error| {
+        let has_taken_effect = !dry_run && fetch(access).is_ok_and(|now| now.file == *wanted);
+        if has_taken_effect { Ok(()) } else { Err(error) }
+    })
+}
+
+/// Prints the differences. `dry_run` is set if an `apply` has succeeded, and adds its result.
+fn show(plan: &Plan, dry_run: Option<bool>, json: bool) {
+    let ConfigRequest { routes, pauses, mailboxes, .. } = &plan.request;
+    if json {
+        let names = |names: Vec<&String>| json!(names);
+        return println!(
+            "{}",
+            json!({
+                "routes": names(routes.keys().collect()), "pauses": names(pauses.keys().collect()),
+                "mailboxes": names(mailboxes.keys().collect()), "lines": plan.lines,
+                "applied": dry_run == Some(false) && !plan.lines.is_empty(),
+            })
+        );
+    }
+    plan.lines.iter().for_each(|line| println!("{line}"));
+    let counts = [(routes.len(), "route"), (pauses.len(), "pause"), (mailboxes.len(), "mailbox list")];
+    let changed =
+        counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, noun)| counted(count as u64, noun));
+    match (dry_run, Vec::from_iter(changed).join(", ")) {
+        (None, _) => {}
+        (Some(_), changed) if changed.is_empty() => println!("nothing to change"),
+        (Some(true), changed) => println!("would change {changed}"),
+        (Some(false), changed) => println!("changed {changed}"),
+    }
+}

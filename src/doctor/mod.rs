@@ -1,0 +1,46 @@
+//! `holdfast doctor`: checks what a node file alone cannot show. It runs on the node's machine,
+//! before the first start or beside the running node, and changes nothing.
+//!
+//! | file | topics |
+//! | --- | --- |
+//! | `files` | keys and certificates, and the node's right to read them |
+//! | `disk` | file system, free space, time of a sync |
+//! | `ports` | ports in use, another mail server, an open relay |
+//! | `peers` | connections both ways, labels, settings, clocks, open files |
+//! | `names` | the node's name and address in DNS |
+//! | `finding` | results and their report |
+
+mod disk;
+mod files;
+mod finding;
+mod names;
+mod peers;
+mod ports;
+
+use std::path::Path;
+
+use self::finding::Findings;
+use crate::config::Config;
+
+pub(crate) use finding::{Finding, lines};
+
+/// Runs all checks for the node of `file`.
+///
+/// # Errors
+/// If the node file cannot be read, so that nothing else can be checked.
+pub(crate) fn examine(file: &Path) -> anyhow::Result<Vec<Finding>> {
+    let config = Config::load_strict(file)?;
+    // The loaders log warnings that are findings here.
+    let _quiet = tracing::subscriber::set_default(tracing::subscriber::NoSubscriber::default());
+    let mut findings = Findings::default();
+    files::check(&config, file, &mut findings);
+    disk::check(&config, findings.about("disk"));
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(Box::pin(async {
+        let answers = peers::ask(&config).await;
+        let own = answers.own_view(&config);
+        ports::check(&config, own.is_some(), &mut findings).await;
+        peers::check(&config, &answers, &mut findings);
+        names::check(&config, own.map(|view| &view.egress[..]), findings.about("DNS")).await;
+    }));
+    Ok(findings.all)
+}

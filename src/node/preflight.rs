@@ -1,0 +1,28 @@
+//! Reads the keys, certificates and passwords that a node file names, as a start would.
+
+use anyhow::Context;
+
+use super::listeners::{self, all_listeners};
+use super::panel::PanelSettings;
+use super::{at_rest_keys, tls};
+use crate::config::Config;
+use crate::deliver::client::credentials::HostCredentials;
+use crate::tls::certificate::Certificate;
+
+/// Returns the certificates that the node would use.
+///
+/// # Errors
+/// If a file is missing, malformed or exposed, or a key does not fit its certificate.
+pub(crate) fn read_files(config: &Config) -> anyhow::Result<Vec<Certificate>> {
+    let (_, certificates) = tls::peer_tls(config, &[])?;
+    tls::admin_tls(config)?;
+    PanelSettings::load(config)?;
+    at_rest_keys::keyring(&config.storage.key_file)?;
+    tls::delivery_authorities(config)?;
+    HostCredentials::read(&config.delivery.credentials)?;
+    let config = &config.with_installed_certificates()?;
+    for listener in all_listeners(config) {
+        listeners::read_files(config, &listener).with_context(|| format!("listener {}", listener.name))?;
+    }
+    Ok(certificates)
+}

@@ -1,0 +1,51 @@
+//! Tells systemd when this node serves, that it lives, and when it stops (sd_notify(3)).
+//!
+//! Without `NOTIFY_SOCKET` nothing is sent.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use sd_notify::NotifyState;
+
+use crate::queue::Queue;
+use crate::sync::lock;
+
+/// Signs of life within one timeout of the watchdog.
+const BEATS_PER_TIMEOUT: u32 = 4;
+
+fn notify(states: &[NotifyState<'_>]) {
+    if let Err(error) = sd_notify::notify(states) {
+        tracing::warn!(%error, "the service manager cannot be notified");
+    }
+}
+
+/// Reports a start, and sends signs of life for as long as tasks run and the queue can be locked.
+pub(super) async fn watch(queue: Arc<Mutex<Queue>>) {
+    notify(&[NotifyState::Status("reading its log and waiting for its peers")]);
+    let Some(timeout) = sd_notify::watchdog_enabled() else { return };
+    // A drill's crash keeps the process id, and with it the longer timeout.
+    excuse(Duration::ZERO);
+    loop {
+        let queue = queue.clone();
+        drop(tokio::task::spawn_blocking(move || drop(lock(&queue))).await);
+        notify(&[NotifyState::Watchdog]);
+        tokio::time::sleep(timeout / BEATS_PER_TIMEOUT).await;
+    }
+}
+
+/// Lengthens the watchdog's timeout by the `silence` of a drill's fault. Zero restores it.
+pub(super) fn excuse(silence: Duration) {
+    if let Some(timeout) = sd_notify::watchdog_enabled() {
+        notify(&[NotifyState::WatchdogUsec((timeout + silence).as_micros().try_into().unwrap_or(u32::MAX))]);
+    }
+}
+
+/// Reports that all ports are open.
+pub(super) fn serving() {
+    notify(&[NotifyState::Ready, NotifyState::Status("serving")]);
+}
+
+/// Reports that the process is about to end.
+pub(super) fn stopping() {
+    notify(&[NotifyState::Stopping, NotifyState::Status("finishing open transactions")]);
+}
