@@ -1,0 +1,124 @@
+# Alert rules for Prometheus. Each runbook is a section of the manual. Thresholds are starting points.
+groups:
+  - name: holdfast
+    rules:
+      - alert: HoldfastNotAccepting
+        expr: max by (cluster) (holdfast_accepting or up{job="holdfast"} * 0) == 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "No node of {{ $labels.cluster }} accepts mail."
+          runbook: src/docs/alerts.md#holdfastnotaccepting
+
+      - alert: HoldfastNodeDown
+        expr: up{job="holdfast"} == 0 or holdfast_accepting == 0
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.instance }} is down or accepts no mail. One more failure may stop mail."
+          runbook: src/docs/alerts.md#holdfastnodedown
+
+      - alert: HoldfastDiskLow
+        expr: holdfast_disk_free_bytes < 4 * holdfast_disk_reserve_bytes
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.instance }} has only {{ $value | humanize1024 }}B free."
+          runbook: src/docs/alerts.md#holdfastdisklow
+
+      - alert: HoldfastQueueFull
+        expr: max by (cluster) (holdfast_queue_messages / holdfast_queue_messages_max) > 0.8
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "The queue of {{ $labels.cluster }} is {{ $value | humanizePercentage }} full."
+          runbook: src/docs/alerts.md#holdfastqueuefull
+
+      - alert: HoldfastDestinationDown
+        expr: max by (cluster, hosts) (holdfast_route_down) == 1
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.hosts }} cannot be reached."
+          runbook: src/docs/alerts.md#holdfastdestinationdown
+
+      - alert: HoldfastMailOld
+        expr: max by (cluster) (holdfast_queue_oldest_age_seconds / holdfast_queue_lifetime_seconds) > 0.5
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Mail in {{ $labels.cluster }} has waited for half its lifetime."
+          runbook: src/docs/alerts.md#holdfastmailold
+
+      - alert: HoldfastMailHeld
+        expr: max by (cluster) (holdfast_queue_held_messages) > 0
+        for: 1d
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $value }} messages wait for an operator."
+          runbook: src/docs/alerts.md#holdfastmailheld
+
+      - alert: HoldfastBouncing
+        expr: sum by (cluster) (increase(holdfast_bounced_recipients_total[30m]))
+          > 20 + sum by (cluster) (increase(holdfast_delivered_recipients_total[30m])) / 4
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A fifth of the mail of {{ $labels.cluster }} bounces."
+          runbook: src/docs/alerts.md#holdfastbouncing
+
+      - alert: HoldfastSlow
+        expr: histogram_quantile(0.99, sum by (cluster, le) (rate(holdfast_accept_duration_seconds_bucket[10m]))) > 1
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Senders wait {{ $value | humanizeDuration }} for the 250."
+          runbook: src/docs/alerts.md#holdfastslow
+
+      - alert: HoldfastPeerLagging
+        expr: max by (cluster, peer) (holdfast_peer_lag_entries) > 10000
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Node {{ $labels.peer }} lacks {{ $value }} log entries."
+          runbook: src/docs/alerts.md#holdfastpeerlagging
+
+      - alert: HoldfastLeaderFlapping
+        expr: max by (cluster) (increase(holdfast_leader_changes_total[1h])) > 6
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The leader of {{ $labels.cluster }} keeps changing."
+          runbook: src/docs/alerts.md#holdfastleaderflapping
+
+      - alert: HoldfastErasureLate
+        expr: min_over_time(holdfast_erase_backlog_bodies[10m]) > 1000
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Delivered mail stays readable on {{ $labels.instance }}."
+          runbook: src/docs/alerts.md#holdfasterasurelate
+
+      - alert: HoldfastDiskDamaged
+        expr: holdfast_scrub_damaged > 0
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} has found damage in its files."
+          runbook: src/docs/alerts.md#holdfastdiskdamaged
+
+      - alert: HoldfastCertificateExpiring
+        expr: holdfast_certificates_expiring > 0
+        for: 1h
+        labels: { severity: ticket }
+        annotations:
+          summary: "A certificate of {{ $labels.instance }} expires within 30 days."
+          runbook: src/docs/alerts.md#holdfastcertificateexpiring
+
+      - alert: HoldfastSettingsDiffer
+        expr: max by (cluster) (holdfast_settings_checksum) != min by (cluster) (holdfast_settings_checksum)
+        for: 1h
+        labels: { severity: ticket }
+        annotations:
+          summary: "The node files of {{ $labels.cluster }} differ."
+          runbook: src/docs/alerts.md#holdfastsettingsdiffer
