@@ -130,11 +130,16 @@ fn set_routes(nodes: &Nodes) {
         ("listed.example", "--to 127.0.0.1:2601 --tls require"),
         ("dsn.example", "--to 127.0.0.2:2601"),
         ("held.example", "--to 127.0.0.2:2601"),
+        ("paused.example", "--to 127.0.0.3:2601"),
+        ("on-hold.example", "--to 127.0.0.3:2601"),
     ] {
         nodes.set_route(domain, &options.split(' ').collect::<Vec<_>>());
     }
     send(nodes, ("held".into(), message("held", 1500)), &["r1@held.example"]);
     run(nodes, &["route", "remove", "held.example", "--hold"]);
+    run(nodes, &["route", "pause", "paused.example", "--because", "migration"]);
+    send(nodes, ("paused".into(), message("paused", 1500)), &["r1@paused.example", "r2@on-hold.example"]);
+    run(nodes, &["queue", "hold", "--to-domain", "on-hold.example", "--yes"]);
     std::fs::write(nodes.dir().join("routes.txt"), run(nodes, &["route", "list"])).expect("a scratch file");
 }
 

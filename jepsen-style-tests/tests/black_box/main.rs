@@ -58,5 +58,6 @@ mod strangers;
 mod throttling;
 mod tls_mx;
 mod tls_policies;
+mod tools;
 mod trace;
 mod typing;

@@ -1,0 +1,118 @@
+//! Bundles, the Debian package, and the notifications that systemd waits for.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixDatagram;
+use std::path::Path;
+use std::process::{Child, Command, Output, Stdio};
+
+use jepsen_style_tests::machines::network;
+use jepsen_style_tests::run::nodes::{binary, holdfast};
+use jepsen_style_tests::tools::{program, wait_for};
+
+use super::{TIMEOUT, assert_fails, said};
+
+/// A node that is started as systemd would, and the socket on which it reports.
+struct Service(Child, UnixDatagram);
+
+impl Service {
+    fn start(dir: &Path) -> Service {
+        let socket = UnixDatagram::bind(dir.join("notify")).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+        let child = Command::new("sh")
+            .args(["-c", "WATCHDOG_PID=$$ exec \"$0\" run --config node.toml"])
+            .arg(binary().canonicalize().unwrap())
+            .current_dir(dir)
+            .env("NOTIFY_SOCKET", dir.join("notify"))
+            .env("WATCHDOG_USEC", "2000000")
+            .stdin(Stdio::null())
+            .spawn();
+        Service(child.unwrap(), socket)
+    }
+
+    /// Returns all that the node reports up to `state`.
+    fn wait(&self, state: &str) -> String {
+        let (mut all, mut message) = (String::new(), [0; 256]);
+        wait_for(state, TIMEOUT, || {
+            let length = self.1.recv(&mut message).unwrap();
+            all += &String::from_utf8_lossy(&message[..length]);
+            all.contains(state)
+        });
+        all
+    }
+}
+
+impl Drop for Service {
+    fn drop(&mut self) {
+        drop((self.0.kill(), self.0.wait()));
+    }
+}
+
+#[track_caller]
+fn succeeded(output: Output) -> String {
+    assert!(output.status.success(), "{}", said(&output));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[test]
+fn bundles_make_a_cluster_that_reports_to_systemd() {
+    if !network::is_own() {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    let nodes = [1, 2, 3].map(|id| format!("--node={id}=127.0.0.{id},power={id},network={id}"));
+    succeeded(holdfast(&["init", &path("cluster"), "--bundle", &nodes[0], &nodes[1], &nodes[2]]));
+    let install = |bundle: &str, to: &str| {
+        holdfast(&["install", &path(&format!("cluster/{bundle}.tar")), "--dir", &path(to)])
+    };
+    for name in ["node-1", "node-1", "node-2", "node-3", "operator"] {
+        succeeded(install(name, name));
+        assert!(!dir.path().join(name).join("pki/ca.key").exists());
+    }
+    assert_fails(&install("node-2", "node-1"), "nothing was changed");
+    assert_eq!(fs::metadata(path("node-1/pki/node-1.key")).unwrap().permissions().mode() & 0o777, 0o640);
+
+    let start = |id: u64| {
+        let file = path(&format!("node-{id}/node.toml"));
+        let text = fs::read_to_string(&file).unwrap().replace("/var/lib/holdfast", "data");
+        let text = text.replace("/var/log/holdfast/", "").replace("0.0.0.0", &format!("127.0.0.{id}"));
+        fs::write(file, text).unwrap();
+        Service::start(&dir.path().join(format!("node-{id}")))
+    };
+    let first = start(1);
+    assert!(!(first.wait("WATCHDOG=1") + &first.wait("WATCHDOG=1")).contains("READY"), "it has no peers yet");
+    let others = [start(2), start(3)];
+    others.iter().chain([&first]).for_each(|node| drop(node.wait("READY=1")));
+    let check = ["status", "--check", "--config", &path("operator/node.toml")];
+    wait_for("a healthy cluster", TIMEOUT, || holdfast(&check).status.success());
+    succeeded(Command::new("kill").arg(first.0.id().to_string()).output().unwrap());
+    first.wait("STOPPING=1");
+}
+
+#[test]
+fn the_package_has_a_hardened_unit_and_the_programs_help() {
+    if ["dpkg-shlibdeps", "systemd-analyze"].map(program).contains(&None) {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let build = concat!(env!("CARGO_MANIFEST_DIR"), "/../config/debian/build");
+    let package = succeeded(Command::new(build).arg(binary()).arg(dir.path()).output().unwrap());
+    let in_root = |command: &str| {
+        succeeded(Command::new("bash").args(["-ec", command]).current_dir(dir.path()).output().unwrap())
+    };
+    in_root(&format!("dpkg-deb --extract {} .", package.trim()));
+    in_root(
+        "systemd-analyze security --offline=true --threshold=19 $PWD/lib/systemd/system/holdfast.service",
+    );
+    in_root(
+        "usr/bin/holdfast --version; test -f etc/logrotate.d/holdfast -a -f usr/share/holdfast/alerts.yml",
+    );
+    assert!(in_root("zcat usr/share/man/man1/holdfast-queue-hold.1.gz").contains("on hold"));
+    let complete =
+        "COMP_WORDS=(holdfast queue sh) COMP_CWORD=2; _holdfast holdfast sh queue; echo ${COMPREPLY[@]}";
+    assert_eq!(
+        in_root(&format!(". usr/share/bash-completion/completions/holdfast; {complete}")),
+        "show shape\n"
+    );
+}

@@ -1,0 +1,174 @@
+//! Prometheus scrapes real nodes with the files of `config/monitoring`.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::run::nodes::{Nodes, holdfast};
+use jepsen_style_tests::run::sender::Client;
+use jepsen_style_tests::tools::{free_port, program, wait_for};
+use serde_json::Value;
+
+use super::{NOWHERE, TIMEOUT, run, said, send};
+
+const CONFIG: &str = include_str!("../../../../config/monitoring/prometheus.yml");
+const ALERTS: &str = include_str!("../../../../config/monitoring/alerts.yml");
+const DASHBOARD: &str = include_str!("../../../../config/monitoring/dashboard.json");
+const RUNBOOKS: &str = include_str!("../../../../src/docs/alerts.md");
+const REFERENCE: &str = include_str!("../../../../src/docs/metrics.md");
+
+struct Prometheus {
+    process: Child,
+    port: u16,
+}
+
+impl Prometheus {
+    /// Starts with the project's files, but scrapes every second and alerts without a delay.
+    fn start(nodes: &Nodes, admins: &[String]) -> Prometheus {
+        let targets = CONFIG.lines().find(|line| line.contains("targets")).unwrap();
+        let config = CONFIG.replace("15s", "1s").replace(targets, &format!("      - targets: {admins:?}"));
+        fs::write(nodes.dir().join("prometheus.yml"), config).unwrap();
+        fs::write(nodes.dir().join("alerts.yml"), ALERTS).unwrap();
+        promtool(nodes.dir(), "promtool check config prometheus.yml");
+        let at_once = Vec::from_iter(ALERTS.lines().filter(|line| !line.trim().starts_with("for:")));
+        fs::write(nodes.dir().join("alerts.yml"), at_once.join("\n")).unwrap();
+        let port = free_port();
+        let process = Command::new("prometheus")
+            .args(["--config.file=prometheus.yml", "--storage.tsdb.path=series"])
+            .arg(format!("--web.listen-address=127.0.0.1:{port}"))
+            .current_dir(nodes.dir())
+            .stderr(Stdio::null())
+            .spawn();
+        Prometheus { process: process.unwrap(), port }
+    }
+
+    fn query(&self, expression: &str) -> Vec<Value> {
+        let url = format!("http://127.0.0.1:{}/api/v1/query", self.port);
+        let form = format!("query={expression}");
+        let output =
+            Command::new("curl").args(["--silent", "--data-urlencode", &form, &url]).output().unwrap();
+        let answer: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        answer["data"]["result"].as_array().cloned().unwrap_or_default()
+    }
+
+    fn wait(&self, expression: &str) {
+        wait_for(expression, TIMEOUT, || !self.query(expression).is_empty());
+    }
+
+    /// Returns the alerts that fire, except those that a busy machine can cause.
+    fn alerts(&self) -> BTreeSet<String> {
+        let firing = self.query("ALERTS{alertname!~'Holdfast(Slow|LeaderFlapping)'}");
+        firing.iter().map(|alert| alert["metric"]["alertname"].as_str().unwrap().into()).collect()
+    }
+
+    fn wait_alerts(&self, names: &str) {
+        let expected = names.split_whitespace().map(|name| format!("Holdfast{name}")).collect();
+        wait_for(&format!("exactly these alerts: {names}"), TIMEOUT, || self.alerts() == expected);
+    }
+}
+
+impl Drop for Prometheus {
+    fn drop(&mut self) {
+        drop((self.process.kill(), self.process.wait()));
+    }
+}
+
+#[track_caller]
+fn promtool(dir: &Path, command: &str) {
+    let output =
+        Command::new("bash").args(["-eo", "pipefail", "-c", command]).current_dir(dir).output().unwrap();
+    assert!(output.status.success(), "{}", said(&output));
+}
+
+#[test]
+fn each_alert_has_a_runbook() {
+    let after = |prefix| ALERTS.lines().filter_map(move |line| line.trim().strip_prefix(prefix));
+    let headings = Vec::from_iter(RUNBOOKS.lines().filter_map(|line| line.strip_prefix("### ")));
+    assert_eq!(Vec::from_iter(after("- alert: ")), headings);
+    assert!(after("runbook: src/docs/alerts.md#").eq(headings.iter().map(|name| name.to_lowercase())));
+}
+
+#[test]
+fn prometheus_counts_the_mail_and_raises_alerts() {
+    if ["prometheus", "promtool", "curl"].map(program).contains(&None) {
+        return;
+    }
+    let customer = Customer::start();
+    let mut nodes = Nodes::start_all(customer.address());
+    let pki = nodes.dir().join("pki").display().to_string();
+    assert!(holdfast(&["pki", "operator", "prometheus", "--role", "read", "--dir", &pki]).status.success());
+    let members = nodes.wait_healthy()["nodes"].as_array().unwrap().clone();
+    let admins = Vec::from_iter(members.iter().map(|node| node["admin"].as_str().unwrap().to_owned()));
+    let prometheus = Prometheus::start(&nodes, &admins);
+    prometheus.wait("sum(holdfast_accepting) == 3");
+    prometheus.wait_alerts("");
+
+    nodes.route("client.test.example", customer.address());
+    nodes.route("down.example", NOWHERE);
+    nodes.route("paused.example", NOWHERE);
+    run(&nodes, "route pause paused.example --because test");
+    send(&nodes, "app", "waits", &["a", "b", "a@down.example"], 900);
+    for verb in ["bounce", "expire", "remove"] {
+        send(&nodes, "app", verb, &["r@paused.example"], 900);
+        run(&nodes, &format!("queue {verb} --to-domain paused.example --yes"));
+    }
+    send(&nodes, "app", "held", &["r@paused.example"], 900);
+    let stranger = Client::connect(1, &nodes.smtp(1)).unwrap().open("no", &["r@strange.example"], b"x\r\n");
+    assert!(stranger.is_err());
+    for (series, condition) in [
+        ("accepted_messages_total", "== 5"),
+        ("accepted_recipients_total", "== 7"),
+        ("accept_duration_seconds_count", "== 5"),
+        ("delivered_recipients_total", ">= 4"),
+        ("queue_duration_seconds_count", ">= 4"),
+        ("deferred_recipients_total", ">= 1"),
+        ("bounced_recipients_total", "== 1"),
+        ("expired_recipients_total", "== 1"),
+        ("removed_recipients_total", "== 1"),
+        ("refusals_total{reason='relay_denied'}", "== 1"),
+        ("domain_waiting_recipients{domain='down.example'}", "== 1"),
+    ] {
+        prometheus.wait(&format!("sum(holdfast_{series}) {condition}"));
+    }
+    prometheus.wait_alerts("DestinationDown MailHeld");
+    assert_dashboard_and_manual(&prometheus);
+    let identity = "--cacert pki/ca.crt --cert pki/operator-prometheus.pem";
+    for admin in &admins {
+        promtool(
+            nodes.dir(),
+            &format!("curl -fsS {identity} https://{admin}/metrics | promtool check metrics"),
+        );
+    }
+
+    nodes.kill(3);
+    prometheus.wait_alerts("DestinationDown MailHeld NodeDown");
+    nodes.kill(2);
+    prometheus.wait("ALERTS{alertname='HoldfastNotAccepting'}");
+}
+
+/// Checks that each panel has data, that alerts use only real metrics, and that all are described.
+fn assert_dashboard_and_manual(prometheus: &Prometheus) {
+    let dashboard: Value = serde_json::from_str(DASHBOARD).unwrap();
+    for target in
+        dashboard["panels"].as_array().unwrap().iter().flat_map(|it| it["targets"].as_array().unwrap())
+    {
+        let expression = target["expr"].as_str().unwrap();
+        prometheus.wait(&expression.replace("$cluster", "dc1").replace("$__rate_interval", "5m"));
+    }
+    let names = |text: &'static str| {
+        let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+        words.filter(|word| word.starts_with("holdfast_")).map(family).collect::<BTreeSet<_>>()
+    };
+    let series = prometheus.query("last_over_time({__name__=~'holdfast_.+'}[5m])");
+    let served =
+        BTreeSet::from_iter(series.iter().map(|it| family(it["metric"]["__name__"].as_str().unwrap())));
+    assert_eq!(served, names(REFERENCE));
+    assert!(names(ALERTS).is_subset(&served));
+}
+
+/// Strips the suffix of a histogram's series.
+fn family(name: &str) -> &str {
+    ["_bucket", "_count", "_sum"].iter().find_map(|end| name.strip_suffix(end)).unwrap_or(name)
+}
