@@ -140,7 +140,10 @@ impl ListEntry {
     /// # Errors
     /// If `text` is no address, or hides a character that no sender would type.
     pub fn parse(text: &str) -> anyhow::Result<ListEntry> {
-        let address = bare(text);
+        let address = &match text.to_ascii_lowercase().contains("mailto:") {
+            true => percent_encoding::percent_decode_str(bare(text)).decode_utf8_lossy(),
+            false => bare(text).into(),
+        };
         if let Some((c, name)) = address.chars().find_map(|c| Some((c, invisible(c)?))) {
             bail!(
                 "{} contains the invisible character U+{:04X} {name}; retype the address",

@@ -9,7 +9,7 @@ use anyhow::{Context, bail, ensure};
 use super::address::{after, name_in, shown, trim};
 use super::cell::{entries, has_addresses, is_proxy_list, split};
 use super::encoding::decode;
-use super::table::{Table, heading_key};
+use super::table::{Table, heading_key, is_address_heading};
 use crate::queue::tables::mailboxes::address;
 
 /// Largest file.
@@ -128,6 +128,8 @@ pub fn read(bytes: &[u8], domain: &str, options: &ImportOptions) -> anyhow::Resu
         true => find_columns(&table, domain, options.interface, &mut list.notes)?,
         false => options.columns.iter().map(|name| named_column(&table, name)).collect::<Result<_, _>>()?,
     };
+    check_headings(&table, &columns, domain)?;
+    list.cut_short = open_line.and_then(|line| short_last_row(&table, line));
     let aliases: BTreeSet<_> =
         columns.iter().copied().filter(|at| is_headed(&table, *at, &ALIAS_HEADINGS)).collect();
     let (mut skipped, mut example) = (0, None);
@@ -208,6 +210,27 @@ fn check_customer_bounds(text: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Refuses a header that is a first address without its `@`.
+fn check_headings(table: &Table, columns: &BTreeSet<usize>, domain: &str) -> anyhow::Result<()> {
+    for heading in columns.iter().map(|at| table.heading(*at)) {
+        let name = heading.to_lowercase().strip_suffix(domain).map(str::len);
+        ensure!(
+            name.is_none_or(|length| length == 0) || heading.contains(' '),
+            "line {}: {} has no @; write it like name@{domain}, or delete the line",
+            table.header.as_ref().map_or(1, |header| header.line),
+            shown(heading)
+        );
+    }
+    Ok(())
+}
+
+/// Describes a last row that has fewer cells than each row between it and the header.
+fn short_last_row(table: &Table, line: u64) -> Option<String> {
+    let (last, above) = table.rows.split_last()?;
+    let is_short = table.header.is_some() && above.iter().all(|row| row.cells.len() > last.cells.len());
+    (is_short && !above.is_empty()).then(|| format!("line {line} ends before its last column"))
+}
+
 /// True if the cell stops before the `@` of an address, or within `domain`.
 fn is_incomplete(cell: &str, domain: &str) -> bool {
     match cell.rsplit_once('@') {
@@ -234,7 +257,7 @@ fn address_columns(table: &Table, domain: &str) -> BTreeMap<usize, Column> {
                 found.into_iter().filter(|entry| entry.domain == domain).map(|entry| entry.name).collect()
             }
             // Counting a flawed address gets its column read, and the flaw reported.
-            Err(_) if has_addresses(cell) || is_proxy_list(cell) => vec![cell.into()],
+            Err(_) if table.is_one_line() || has_addresses(cell) || is_proxy_list(cell) => vec![cell.into()],
             Err(_) => continue,
         };
         if !names.is_empty() {
@@ -259,7 +282,7 @@ fn find_columns(
         let first = table.rows.iter().find_map(|row| row.cells.iter().position(|cell| cell.contains('@')));
         return Ok(first.into_iter().collect());
     }
-    let is_one_line = table.header.is_none() && table.rows.len() == 1;
+    let is_one_line = table.is_one_line();
     let own =
         columns.keys().copied().filter(|at| columns.len() == 1 || !is_headed(table, *at, &CONTACT_HEADINGS));
     let (mut chosen, plain): (BTreeSet<usize>, BTreeSet<usize>) = own
@@ -273,7 +296,8 @@ fn find_columns(
             .collect()
     };
     // Comma-separated with the addresses first is Holdfast's own format, whatever follows.
-    if table.separator == b',' && plain.contains(&0) {
+    let mut headed = plain.iter().filter(|at| is_address_heading(table.heading(**at)));
+    if table.separator == b',' && plain.contains(&0) && headed.next().is_none_or(|at| *at == 0) {
         chosen.insert(0);
     } else {
         chosen.extend(plain.iter().rev().max_by_key(|at| columns[at].names.len()));

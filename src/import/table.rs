@@ -56,6 +56,8 @@ pub(super) struct Table {
 
 impl Table {
     pub(super) fn parse(text: &str) -> anyhow::Result<Table> {
+        let with_tabs = aligned_to_tabs(text);
+        let text = with_tabs.as_deref().unwrap_or(text);
         let first_line = text.lines().next().unwrap_or_default().trim_matches('"');
         let declared = after(first_line, "sep=").and_then(|rest| rest.bytes().next()).filter(u8::is_ascii);
         let separator = declared.unwrap_or_else(|| find_separator(text));
@@ -82,9 +84,7 @@ impl Table {
     fn below_titles(mut rows: Vec<Row>, separator: u8) -> Table {
         rows.retain(|row| !row.is_filler());
         let top = &rows[..rows.iter().position(Row::has_addresses).unwrap_or(rows.len())];
-        let is_known =
-            |row: &Row| row.cells.iter().any(|cell| HEADINGS.contains(&heading_key(cell).as_str()));
-        let at = top.iter().rposition(is_known);
+        let at = top.iter().rposition(|row| row.cells.iter().any(is_address_heading));
         let at = at.or_else(|| top.iter().rposition(|row| !row.cells.as_slice().contains('@')));
         let header = at.and_then(|at| rows.drain(..=at).next_back());
         if let Some(header) = &header {
@@ -92,6 +92,11 @@ impl Table {
             rows.retain(|row| !row.cells.iter().map(trim).eq(header.cells.iter().map(trim)));
         }
         Table { separator, header, rows }
+    }
+
+    /// True for a single row without a header, in which each cell is an entry.
+    pub(super) fn is_one_line(&self) -> bool {
+        self.header.is_none() && self.rows.len() == 1
     }
 
     /// Returns a column's heading, which is empty without a header.
@@ -110,6 +115,45 @@ pub(super) fn heading_key(heading: &str) -> String {
         .collect()
 }
 
+/// True for a heading such as `Email`.
+pub(super) fn is_address_heading(heading: &str) -> bool {
+    HEADINGS.contains(&heading_key(heading).as_str())
+}
+
+/// Puts tabs between columns that are aligned under a rule of dashes, as PowerShell prints them.
+fn aligned_to_tabs(text: &str) -> Option<String> {
+    let is_rule = |line: &&str| line.contains("- ") && line.bytes().all(|b| matches!(b, b'-' | b' '));
+    let rule = text.lines().take_while(|line| !line.contains('@')).find(is_rule)?;
+    let starts: Vec<usize> = rule.match_indices(" -").map(|(at, _)| at + 1).collect();
+    if starts.is_empty() || text.contains('\t') {
+        return None;
+    }
+    let mut table = String::with_capacity(text.len());
+    for line in text.lines() {
+        let (mut column, mut end) = (0, 0);
+        for word in line.split(' ') {
+            // A word belongs to the column in which it ends, because numbers are aligned right.
+            end += word.chars().count() + 1;
+            while !word.is_empty() && starts.get(column).is_some_and(|start| *start < end - 1) {
+                table.push('\t');
+                column += 1;
+            }
+            table.extend([word, " "]);
+        }
+        table.push('\n');
+    }
+    Some(table)
+}
+
+/// True for addresses as mail programs copy them: `Doe, Jane <a>; Roe, Ann <b>`.
+fn is_address_list(sample: &str) -> bool {
+    let (lists, titles): (Vec<&str>, Vec<&str>) = sample.lines().partition(|line| line.contains('@'));
+    let has_several = |line: &&str| line.matches('>').count().min(line.matches('@').count()) > 1;
+    let has_columns = sample.contains(['\t', '|']) || titles.iter().any(|line| line.contains([',', ';']));
+    let has_only_addresses = || sample.contains('<') && lists.iter().all(|line| has_addresses(line));
+    !has_columns && (lists.iter().any(has_several) || has_only_addresses())
+}
+
 fn find_separator(text: &str) -> u8 {
     let mut seen = 0;
     let lines = text.split_inclusive('\n').take_while(|line| {
@@ -117,6 +161,9 @@ fn find_separator(text: &str) -> u8 {
         seen <= SAMPLE_LINES
     });
     let sample = &text[..lines.map(str::len).sum()];
+    if is_address_list(sample) {
+        return b'\t'; // It has none, so each line is one cell.
+    }
     let merit = |&separator: &u8| {
         let Table { header, rows, .. } = Table::below_titles(rows(sample, separator), separator);
         if separator == b' ' {

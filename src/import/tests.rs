@@ -57,6 +57,12 @@ fn files_as_directories_export_them() {
         "a@d.example, b@d.example, c@d.example",
         "A, X <a@d.example>; B <b@d.example>; c@d.example",
         "Email\nA X <a@d.example>\n\"X, B\" <b@d.example>\nMAILTO:c@d.example?subject=x\n",
+        "Doe, A <a@d.example>; Roe, B <b@d.example>; Poe, C <c@d.example>",
+        "Doe, A <a@d.example>; Roe, B <b@d.example>;\nC <c@d.example>\n",
+        "Doe, A <a@d.example>\nB Roe <b@d.example>\nc@d.example\n",
+        "mailto:a@d.example\nmailto:%62@d.example\nmailto:%63@d.example\n",
+        "\nName     Size PrimarySmtpAddress\n----     ---- ------------------\nÄ Doe       1 a@d.example\n\
+         Roe, B 123456 b@d.example\n              c@d.example\n",
         "'a@d.example'\n<b@d.example>\n c@D.EXAMPLE. \n",
         "# recipients\na@d.example OK\nb@d.example\tOK\n#old@d.example OK\nc@d.example    x\n",
         "\nPrimarySmtpAddress\n------------------\na@d.example   \nb@d.example\nc@d.example\n\n",
@@ -109,6 +115,10 @@ fn doubt_is_an_error_or_a_note() {
         ("{SMTP:a@d.example, smtp:b@d.example...}", "error: line 1"),
         ("a@d.example,\"A\nb@d.example,B\n", "error: line 1: a field goes on over several lines"),
         ("a@d.example,\"\nb@d.example,B\n", "error: line 1: a field goes on over several lines"),
+        ("a.d.example\nb@d.example\n", "error: line 1: `a.d.example` has no @"),
+        ("a@d.example, b@@d.example, c@d.example", "error: line 1"),
+        ("Doe, A <a@d.example>; Roe, B <b@@d.example>; Poe, C <c@d.example>", "error: line 1"),
+        ("UserPrincipalName,PrimarySmtpAddress\na@d.example,b@d.example\n", "error: two columns have"),
         ("Address\n", "error: it has no addresses"),
         ("", "error: it has no addresses"),
         ("PK\x03\x04", "error: it is a workbook"),
@@ -159,6 +169,8 @@ fn a_cut_anywhere_in_the_last_address_is_reported() {
             assert_eq!((list.cut_short.is_none(), list.names.len() == 2), (is_whole, is_whole), "{file:?}");
         }
     }
+    let cut_in_a_name = read(b"Name;Mail\nA;a@d.example\nB", "d.example", &options).unwrap();
+    assert_eq!(cut_in_a_name.cut_short.unwrap(), "line 3 ends before its last column");
 }
 
 #[test]
