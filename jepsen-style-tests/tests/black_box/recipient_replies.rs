@@ -163,6 +163,18 @@ fn a_break_at_one_recipient_delays_no_other() {
 }
 
 #[test]
+fn a_break_that_swallows_pipelined_replies_delays_no_other_recipient() {
+    let (nodes, transactions) = (patient_nodes(), AtomicUsize::new(0));
+    // A host that buffers its replies seems to hang up at MAIL.
+    let case = Case::new(&nodes, PIPELINING, move |line, _| {
+        let is_first = line.starts_with("MAIL") && transactions.fetch_add(1, Ordering::SeqCst) == 0;
+        (is_first || line.contains("<bad")).then_some("!")
+    });
+    case.send("a@x bad@x b@x c@x");
+    case.expect("a b c", 0);
+}
+
+#[test]
 fn domains_are_separated_for_a_host_that_asks() {
     let nodes = patient_nodes();
     for reply in [

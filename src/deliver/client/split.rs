@@ -5,6 +5,7 @@
 //! | finds some recipients too many, or of another domain | those, together |
 //! | says so of all, or of the message | each half |
 //! | breaks off at one RCPT | those accepted before it, then those after it |
+//! | breaks off with all pipelined replies unsent | each half |
 //!
 //! Each part is smaller than its transaction, so splitting ends. A sole recipient is never in
 //! excess: its reply counts as it stands.
@@ -85,6 +86,13 @@ impl Split {
     /// Takes the recipients around a RCPT that ended the connection. That one waits for its retry.
     pub(super) fn on_break(&mut self, accepted: &[u16], unasked: &[u16]) {
         self.parts.extend([accepted.to_vec(), unasked.to_vec()]);
+    }
+
+    /// Takes the recipients of an envelope that got no reply. Any of them may be the cause.
+    pub(super) fn on_break_without_reply(&mut self, recipients: &[u16]) {
+        if recipients.len() > 1 {
+            self.add_halves(recipients);
+        }
     }
 
     /// Returns the parts in the order of sending.

@@ -220,10 +220,14 @@ impl OutboundTransaction<'_> {
         let mut replies = Vec::with_capacity(commands.len());
         // A disconnect can swallow pipelined replies, which hides the recipient that caused it.
         let seeks_culprit = recipients.len() > 1 && self.connection.failed_recently();
-        let sent = match self.connection.offered.pipelining && !seeks_culprit {
+        let is_pipelined = self.connection.offered.pipelining && !seeks_culprit;
+        let sent = match is_pipelined {
             true => self.send_pipelined(&commands, &mut replies).await,
             false => self.send_one_by_one(&commands, &mut replies).await,
         };
+        if is_pipelined && replies.is_empty() {
+            self.split.on_break_without_reply(&recipients);
+        }
         EnvelopeReplies { recipients, replies, lost: sent.err() }
     }
 
