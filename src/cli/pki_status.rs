@@ -135,7 +135,7 @@ fn node_rows(id: u64, node: &NodePki, issuers: &[X509]) -> Vec<Row> {
         rows.push(Row {
             node: Some(id),
             renews_unix_s,
-            state: Expiry::of(validity.until, renews_unix_s),
+            state: Expiry::of(validity.until, own.lasting_renewal()),
             ..row
         });
     }

@@ -76,7 +76,7 @@ fn add_issuers_and_renewals(named: &Config, effective: &Config, certificates: &m
     for own in certificate_store::ports(named).iter().flatten().filter(|own| !own.is_shared) {
         let (files, section) = (effective.port_files(own.port), own.port.section());
         for used in certificates.iter_mut().filter(|used| used.path == files.cert) {
-            used.renews_unix_s = own.renews_until.map(|_| own.certificate.validity().renewal_due());
+            used.renews_unix_s = own.lasting_renewal();
         }
         if named.pki.self_renew && own.renews_until.is_none() {
             tracing::warn!(

@@ -87,6 +87,12 @@ pub struct PortPki {
 }
 
 impl PortPki {
+    /// Returns the time of the next self-renewal; `None` if the successors are about to run out.
+    pub fn lasting_renewal(&self) -> Option<i64> {
+        let lasts = self.renews_until.is_some_and(|end| !crate::tls::certificate::Expiry::is_near(end));
+        lasts.then(|| self.certificate.validity().renewal_due())
+    }
+
     /// Returns true if the port trusts the key of `authority`.
     pub fn trusts(&self, authority: &X509) -> bool {
         self.authorities.iter().any(|trusted| trusted.public_key() == authority.public_key())

@@ -62,13 +62,18 @@ pub enum Expiry {
 }
 
 impl Expiry {
+    /// True if `unix_s` is so near that an operator should hear of it.
+    pub fn is_near(unix_s: i64) -> bool {
+        unix_s - (clock::unix_s() as i64) < WARN_DAYS * 86_400
+    }
+
     /// Returns the present state of a certificate with these times of expiry and self-renewal.
     pub fn of(expires_unix_s: i64, renews_unix_s: Option<i64>) -> Expiry {
         let now = clock::unix_s() as i64;
         let will_renew = renews_unix_s.is_some_and(|due| now < due + RENEWAL_GRACE_S);
         match expires_unix_s - now {
             ..0 => Expiry::Expired,
-            left_s if left_s < WARN_DAYS * 86_400 && !will_renew => Expiry::Expiring,
+            _ if Expiry::is_near(expires_unix_s) && !will_renew => Expiry::Expiring,
             _ => Expiry::Valid,
         }
     }
