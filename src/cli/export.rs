@@ -118,7 +118,7 @@ pub(super) fn run(options: &ExportOptions) -> anyhow::Result<()> {
     }
     if counts.damaged + counts.fragments + extent.damaged_places > 0 {
         bail!(
-            "{}: damaged; all whole messages were exported, and the rest is named above; try another node's directory too",
+            "{}: damaged; all whole messages were exported, but more than those named above may be lost; try another node's directory too",
             options.dir.display()
         );
     }

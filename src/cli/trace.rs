@@ -107,6 +107,11 @@ fn trace(options: TraceOptions) -> anyhow::Result<()> {
     if let Some(file) = files.iter().find(|file| file.exists()) {
         bail!("{} exists, and a receipt is never overwritten: choose another name", file.display());
     }
+    if let Some(file) =
+        files.iter().find(|file| file.extension().is_some_and(|end| end.eq_ignore_ascii_case("pdf")))
+    {
+        bail!("{}: a receipt is .json or .html; for a PDF, print the page from a browser", file.display());
+    }
     let peers = Config::load(&access.config)?.cluster.peers.into_iter().map(|peer| (peer.id, peer.admin));
     let search = Search { query, since, limit: limit.into(), sign: !files.is_empty() };
     let client = client(&access)?;
@@ -132,7 +137,11 @@ fn present(receipt: &Receipt, files: &[PathBuf], json: bool) -> anyhow::Result<(
     }
     if stories.is_empty() {
         let since = inquiry.since.map(|time| format!(" since {time}")).unwrap_or_default();
-        bail!("no record of {}{since} on {}", inquiry.query, wording::nodes(&inquiry.nodes));
+        let absent = match inquiry.absent.is_empty() {
+            true => "",
+            false => "; only the node that received a message knows its Message-ID, so try its recipient",
+        };
+        bail!("no record of {}{since} on {}{absent}", inquiry.query, wording::nodes(&inquiry.nodes));
     }
     for path in files {
         let is_page = path

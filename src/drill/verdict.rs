@@ -394,6 +394,21 @@ mod tests {
     }
 
     #[test]
+    fn the_longest_wait_counts_only_living_nodes() {
+        let mut case = Case::good();
+        for (node, ended_ms) in [(1, 14_000), (2, 12_400)] {
+            case.history.sent.push(Sent {
+                number: 9,
+                node,
+                begun_ms: 11_000,
+                ended_ms,
+                answer: Answer::Accepted,
+            });
+        }
+        assert_eq!(case.judge().figures().longest_wait_ms, Some(1400));
+    }
+
+    #[test]
     fn each_forged_history_fails_exactly_its_promise() {
         #[track_caller]
         fn check(expected: &str, forge: fn(&mut Case)) {

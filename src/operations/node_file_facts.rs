@@ -55,10 +55,12 @@ pub(crate) fn differing_settings(statuses: &[(u64, &NodeStatus)]) -> Option<Stri
         by_hash.entry(&status.config_hash).or_default().push(id.to_string());
     }
     let groups: Vec<String> = by_hash.values().map(|ids| ids.join(" and ")).collect();
-    let differ = groups.join(" differs from that of node ");
-    (groups.len() > 1).then(|| {
-        format!("the node file of node {differ} in [queue], or in what [cluster] says of peers and elections")
-    })
+    let (first, others) = groups.split_first().filter(|(_, others)| !others.is_empty())?;
+    Some(format!(
+        "the node file of node {first} differs from that of node {} in [queue], or in what [cluster] says of \
+         peers and elections",
+        others.join(", and from that of node ")
+    ))
 }
 
 /// Names each setting in which the nodes differ, with each value and the nodes that have it.

@@ -1,6 +1,6 @@
 //! Accepts and authenticates peer connections, and runs their append and request loops.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
@@ -86,8 +86,15 @@ async fn serve_connection(
         return Err(format!("node {} speaks protocol {}", hello.from, hello.protocol));
     }
     if hello.cluster != local.cluster || hello.to != local.id {
+        static WARNED: Once = Once::new();
         let Hello { cluster, from, to, .. } = hello;
-        return Err(format!("node {from} of cluster {cluster} looks for node {to}"));
+        let why = format!("node {from} of cluster {cluster} looks for node {to}");
+        // The peer tries again several times a second.
+        WARNED.call_once(|| {
+            let (id, own) = (local.id, &local.cluster);
+            tracing::warn!("{why}, but this is node {id} of cluster {own}; compare [cluster] id and peers");
+        });
+        return Err(why);
     }
     if !is_node(certificates.as_deref(), hello.from) {
         return Err(format!("the certificate is not that of node {}", hello.from));

@@ -39,6 +39,12 @@ fn formation_names_missing_nodes_and_differing_settings() {
     let mut nodes = Nodes::prepare(|_, text| text);
     (1..=2).for_each(|id| nodes.start(id));
     wait_log(&nodes, 1, "still missing: node 3 (");
+    edit(&nodes, 3, "id = \"dc1-", "id = \"other-");
+    nodes.start(3);
+    wait_log(&nodes, 3, "but this is node 3 of cluster other-");
+    nodes.kill(3);
+    std::fs::remove_dir_all(nodes.data(3)).unwrap();
+    edit(&nodes, 3, "id = \"other-", "id = \"dc1-");
     for (right, wrong, setting) in [
         ("[queue]\n", "[queue]\nlifetime = \"3d\"\n", "queue.lifetime is \"15d\" here and \"3d\" on node 3"),
         ("[cluster]\n", "[cluster]\nelection_max = \"2s\"\n", "cluster.election_max is"),
