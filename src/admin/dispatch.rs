@@ -39,7 +39,11 @@ pub(super) async fn answer(
         Some(change) => Some(operations.audit.begin(operator, &change.action, change.scope).await?),
         None => None,
     };
+    let for_customers = panel::activity_of(&request);
     let result = Box::pin(carry_out(operations, service, operator, act.as_ref(), request, items)).await;
+    if result.is_ok() {
+        Box::pin(panel::record_activity(service, &operator.name, for_customers)).await;
+    }
     if let Some(act) = act {
         act.finish(result.as_ref().err()).await;
     }

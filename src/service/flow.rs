@@ -179,8 +179,13 @@ impl Flow {
 
     /// True if mail needs attention, and no domain whose server still works had a recent delivery.
     pub fn is_stalled(&self) -> bool {
-        let delivered: u64 = self.hours.iter().rev().take(RECENT_HOURS).map(|hour| hour.delivered).sum();
-        self.domains_needing_attention > 0 && delivered <= self.delivered_before_failure
+        self.domains_needing_attention > 0
+            && self.recent(|hour| hour.delivered) <= self.delivered_before_failure
+    }
+
+    /// Sums a count over this hour and the one before.
+    pub fn recent(&self, count: fn(&MailCounts) -> u64) -> u64 {
+        self.hours.iter().rev().take(RECENT_HOURS).map(count).sum()
     }
 
     fn add_day(&mut self, day: &Day) {

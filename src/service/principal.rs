@@ -164,7 +164,11 @@ impl Principal {
             maker.visible_customer(view, customer.as_str()).or(Err(Unauthenticated))?;
             role = if role == Role::Superuser { Role::CustomerAdmin } else { role };
         }
-        let name = format!("key \"{}\" of {}", key.name, maker.actor.name);
+        // Unmarked staff read some acts of such a key, and its name may be that of a restricted customer.
+        let name = match maker.us_person && key.realm == Realm::Staff {
+            true => format!("key {} of {}", key.id, maker.actor.name),
+            false => format!("key \"{}\" of {}", key.name, maker.actor.name),
+        };
         let actor = Actor { kind: ActorKind::Key, name, ..maker.actor.clone() };
         let mut principal = Self::with_role(view, actor, key.realm.clone(), role)?;
         let domains = match key.domains.is_empty() {

@@ -11,7 +11,9 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::caller::Caller;
+use super::context::Service;
 use crate::service::activity::{Activity, ActivityKind, Excerpt};
+use crate::service::ownership;
 use crate::service::paging::SCAN_MAX;
 use crate::service::{Event, Page, PageRequest, Permission, Realm, Role, ServiceResult};
 
@@ -50,7 +52,20 @@ struct Scope {
     only_own: bool,
 }
 
+impl Service {
+    /// True if a customer has proven `domain`.
+    pub fn has_owner(&self, domain: &str) -> bool {
+        self.read(|view| ownership::owner(view, domain)).is_ok_and(|owner| owner.is_some())
+    }
+}
+
 impl Caller {
+    /// Records an operator's change to `domain` for its customer, if it has one.
+    pub async fn record_for_owner(&self, domain: &str, text: &str) -> ServiceResult<()> {
+        let Some(owner) = self.read(|view| ownership::owner(view, domain))? else { return Ok(()) };
+        self.change(|_| Ok(((), Event::customer(&owner.id, text).in_domain(domain)))).await
+    }
+
     /// Returns a page of a customer's activity, or of the staff's for `None`.
     pub async fn activity(
         &self,

@@ -16,6 +16,9 @@ use crate::service::Timestamp;
 use crate::service::flow::Flow;
 use crate::tls::certificate::Expiry;
 
+/// Recent bounces below which their share means nothing.
+const BOUNCES_MIN: u64 = 10;
+
 /// The answer to "does mail flow?".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -176,6 +179,7 @@ impl<'a> Members<'a> {
             });
         }
         findings.extend(flow.and_then(waiting_finding));
+        findings.extend(flow.and_then(bouncing_finding));
         for certificate in self.certificates().iter().filter(|it| it.state != Expiry::Valid) {
             let verb = if certificate.state == Expiry::Expired { "expired" } else { "expires" };
             findings.push(format!("A certificate {verb} on {}.", certificate.expires_at));
@@ -228,6 +232,12 @@ fn waiting_finding(flow: &Flow) -> Option<String> {
     })
 }
 
+fn bouncing_finding(flow: &Flow) -> Option<String> {
+    let (bounced, delivered) = (flow.recent(|hour| hour.bounced), flow.recent(|hour| hour.delivered));
+    (bounced >= BOUNCES_MIN && bounced > delivered)
+        .then(|| format!("Most mail bounces: {bounced} of the last {} recipients.", bounced + delivered))
+}
+
 #[cfg(test)]
 mod tests {
     use holdfast_cluster::{Member, NodeReport, Placement};
@@ -257,6 +267,16 @@ mod tests {
             DrillRecord { drill: "freeze".into(), title: String::new(), started_at: Timestamp(0), verdict };
         let (health, findings) = Members::of(&report).judge(Some(&Flow::default()), Some(&drill));
         (health, findings.concat())
+    }
+
+    #[test]
+    fn bounces_are_a_finding_once_they_are_many_and_the_majority() {
+        for (bounced, delivered, is_finding) in [(9, 0, false), (10, 9, true), (50, 50, false)] {
+            let mut flow = Flow::default();
+            let hour = flow.hours.last_mut().unwrap();
+            (hour.bounced, hour.delivered) = (bounced, delivered);
+            assert_eq!(bouncing_finding(&flow).is_some(), is_finding, "{bounced} to {delivered}");
+        }
     }
 
     #[test]

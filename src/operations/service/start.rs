@@ -120,6 +120,9 @@ fn relay_step(view: &View<'_>, claim: &Domain) -> ServiceResult<StepCheck> {
         _ if flow.domains_needing_attention > 0 => {
             StepCheck::new(Problem, "Your mail server is not taking the mail that waits for it.")
         }
+        _ if flow.recent(|hour| hour.bounced) > 0 && flow.last_day.delivered == 0 => {
+            StepCheck::new(Problem, "Your mail server has rejected all mail. A test mail shows its reply.")
+        }
         None => StepCheck::new(Open, "Your mail server is named, but has not been checked yet."),
         Some(check) if check.good => {
             StepCheck::new(Done, format!("Your mail server answered on {}.", check.checked_at))

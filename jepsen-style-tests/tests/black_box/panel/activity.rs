@@ -13,6 +13,29 @@ fn everybody_sees_who_looked_at_and_changed_what() {
     pages_and_export_have_every_entry(&panel, &tenant, &admin);
 }
 
+#[test]
+fn a_customer_sees_what_operators_change() {
+    let panel = Panel::start();
+    let tenant = panel.customer("Harbour Clinic", "clinic.example");
+    for command in
+        ["route set Clinic.Example --to 127.0.0.1:1", "route pause clinic.example --because internal"]
+    {
+        assert!(panel.nodes.insist(&Vec::from_iter(command.split(' '))).status.success());
+    }
+    let found = entries(panel.api(), &tenant, "kind=change&q=operator");
+    assert_eq!(Vec::from_iter(found.iter().map(|it| &it["text"])), ["Paused delivery", "Changed the relay"]);
+}
+
+#[test]
+fn the_name_of_a_marked_key_stays_with_marked_staff() {
+    let panel = Panel::start();
+    let tenant = panel.customer("Harbour Clinic", "clinic.example");
+    let key = panel.key(panel.superuser(), &[]);
+    key.patch(&tenant.path, json!({ "name": "Bay Clinic" })).assert_ok();
+    let actor = entries(panel.api(), &tenant, "kind=change")[0]["actor"]["name"].to_string();
+    assert!(actor.contains("key ") && !actor.contains("Provisioning"), "{actor}");
+}
+
 /// Reads all pages of a customer's activity.
 fn entries(api: &Api, tenant: &Tenant, query: &str) -> Vec<Value> {
     let (mut all, mut after) = (Vec::new(), Some(String::new()));
