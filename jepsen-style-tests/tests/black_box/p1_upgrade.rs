@@ -6,6 +6,7 @@
 //! | `kept/feature-8.tar.gz` | also DSN options, all route options and every kind of table |
 //! | `kept/feature-9.tar.gz` | also route limits, the audit log and a revocation |
 //! | `kept/feature-10.tar.gz` | also customers, people, keys, a guarded route, traffic, an invitation |
+//! | `kept/feature-11.tar.gz` | also a pause, a hold and each message's client |
 
 use std::process::Command;
 use std::time::Duration;
@@ -162,6 +163,26 @@ fn p1_mail_and_records_of_feature_level_10_survive_an_upgrade() {
     assert_eq!(panel.wait_mail("invited", 0).link(), fact("invitation"));
     assert!(std::fs::read_to_string(files.path().join("routes.txt")).unwrap().contains("guarded"));
     assert_mail_and_tables(&panel.nodes, &files);
+}
+
+#[test]
+fn p1_pauses_and_holds_of_feature_level_11_survive_an_upgrade() {
+    if !network::is_own() {
+        return;
+    }
+    let (panel, files) = open_with_panel("feature-11");
+    let (nodes, customer) = (&panel.nodes, Customer::start_at("127.0.0.3:2601"));
+    let run =
+        |command: &str| String::from_utf8(nodes.insist(&Vec::from_iter(command.split(' '))).stdout).unwrap();
+    let held = run("queue list --client 127.0.0.1 --to-domain paused.example");
+    assert!(held.contains("paused by operator: migration") && held.contains("on hold until"), "{held}");
+    run("route resume paused.example");
+    wait_for("the paused recipient", TIMEOUT, || customer.count() == 1);
+    assert_eq!(run("queue release --to-domain on-hold.example"), "1 released\n");
+    wait_for("the recipient on hold", TIMEOUT, || customer.count() == 2);
+    run("route pause paused.example --because migration");
+    panel.server.set_down(false);
+    assert_mail_and_tables(nodes, &files);
 }
 
 fn assert_mail_and_tables(nodes: &Nodes, files: &tempfile::TempDir) {
