@@ -221,7 +221,8 @@ fn every_role_gets_exactly_its_requests_and_every_change_is_recorded() {
             expected.extend((is_allowed && !action.is_empty()).then(|| format!("{role}: {action}")));
         }
         assert!(ask("revoked", request).contains("was revoked by operator"), "{line}");
-        assert!(ask("node", request).contains("not an operator's"), "{line}");
+        // `doctor` asks for views with the node's own certificate.
+        assert_eq!(ask("node", request).contains("not an operator's"), !line.contains("peer_view"), "{line}");
     }
     wait_for_act(&nodes, "admin: node resume: done 0");
     wait_for_act(&nodes, "admin: cluster transfer --to 9: failed 0");

@@ -303,7 +303,7 @@ fn only_nodes_that_are_allowed_to_renew_themselves_do() {
     wait_for("node 1 to renew itself", PATIENCE, || nodes.stderr(1).contains("renewed itself"));
     wait_for("node 3 to expire", PATIENCE, || {
         std::thread::sleep(Duration::from_secs(1));
-        column(&nodes, "cluster", "state") == ["valid", "expired"]
+        column(&nodes, "cluster", "state") == ["expiring", "expired"]
     });
     // Node 2 was down when its time came.
     nodes.start(2);
@@ -311,6 +311,11 @@ fn only_nodes_that_are_allowed_to_renew_themselves_do() {
     assert!(nodes.stderr(2).contains("renewed itself"));
     run(&nodes, "pki status", 0);
     run(&nodes, "status --check", 1);
+    run(&nodes, "pki renew --node 3", 0);
+    // The successors of the others run out within the hour, until they get longer ones.
+    wait_check(&nodes, 2);
+    run(&nodes, "pki renew --all --lifetime 20d", 0);
+    assert_eq!(column(&nodes, "cluster", "state"), ["valid", "valid", "expiring"]);
     run(&nodes, "pki renew --node 3", 0);
     wait_check(&nodes, 0);
     assert_eq!(shell(nodes.dir(), "cat data/*/pki/*").matches("PRIVATE KEY").count(), 0);
