@@ -17,6 +17,21 @@ fn wait_state(api: &Api, path: &str, state: &str) -> Value {
 }
 
 #[test]
+fn start_names_a_server_that_rejects_all_mail() {
+    let panel = Panel::start();
+    let (acme, api) = (panel.customer("Acme", "acme.example"), panel.api());
+    let [mails, check, steps] =
+        ["route/test-mail", "route/check", "checks"].map(|path| format!("{}/{path}", acme.domain_path));
+    set(&panel, &acme, &server(&panel), "opportunistic").assert_ok();
+    api.post(&check, Value::Null).assert_ok();
+    for (to, result, step) in [("bounce", "rejected", "problem"), ("it", "delivered", "done")] {
+        let id = api.post(&mails, json!({ "to": to })).assert_status(201).string("/id");
+        wait_state(api, &format!("{mails}/{id}"), result);
+        wait_for(step, PATIENCE, || api.get(&steps).string("/relay/state") == step);
+    }
+}
+
+#[test]
 fn the_way_of_a_test_mail_outlives_the_node_that_sent_it() {
     let mut panel = Panel::start();
     let acme = panel.customer("Acme", "acme.example");
