@@ -184,8 +184,12 @@ impl Cluster {
         placed: bool,
         left: std::time::Duration,
     ) -> LocalProposal {
-        if let Err(refusal) = self.admit(&proposal.command) {
-            return LocalProposal::Refused(refusal.outcome);
+        // Only a leader with all earlier commits may refuse. Another node's state can be old or empty.
+        let may_refuse = self.leading().is_some_and(|term| self.applied_term() == Some(term));
+        match self.admit(&proposal.command) {
+            Ok(()) => {}
+            Err(refusal) if may_refuse => return LocalProposal::Refused(refusal.outcome),
+            Err(_) => return LocalProposal::NotLeader(None),
         }
         let frees_space = self.frees_space(&proposal.command);
         let began = clock::now();

@@ -501,3 +501,27 @@ fn p9_tails_that_are_ambiguous_everywhere_end_no_service() {
     });
     deliver_all(&nodes, &customer, &history);
 }
+
+/// Until the election, the others send their mail to the old leader, whose state knows no feature level.
+#[test]
+fn p5_a_leader_that_restarts_without_its_state_refuses_no_mail() {
+    let mut nodes = Nodes::start_with(|_, text| {
+        text.replace("[cluster]\n", "[cluster]\nelection_min = \"3s\"\nelection_max = \"4s\"\n")
+            .replace("accept_timeout = \"5s\"", "accept_timeout = \"40s\"")
+    });
+    nodes.route("test.example", "127.0.0.1:1");
+    let leader = nodes.wait_leader();
+    let other = leader % 3 + 1;
+    let mut client = Client::connect(other, &nodes.smtp(other)).unwrap();
+    let mut send = |name: &str| client.transact(name, &["r"], &message(name, 50_000)).outcome;
+    assert_eq!(["first", "second"].map(&mut send), [Outcome::Ok, Outcome::Ok]);
+    wait_for("its copy", Duration::from_secs(20), || files_contain(&nodes.data(leader), &canary("second")));
+    nodes.kill(leader);
+    let (path, at) = place(&nodes.data(leader), "first");
+    edit(&path, |octets| {
+        let header = header(octets, at);
+        octets[header + 20] ^= 1;
+    });
+    nodes.start(leader);
+    assert_eq!(send("third"), Outcome::Ok);
+}
