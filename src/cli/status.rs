@@ -65,7 +65,7 @@ fn print_versions(status: &Value) {
     let mut nodes: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for node in status["nodes"].as_array().into_iter().flatten().filter(|node| node["role"] != "unreachable")
     {
-        let version = node["version"].as_str().unwrap_or("an earlier one");
+        let version = node["version"].as_str().unwrap_or("not reported");
         nodes.entry(version.into()).or_default().push(text(&node["id"]));
     }
     let on = |(version, ids): (String, Vec<String>)| {

@@ -7,7 +7,7 @@ use clap::Subcommand;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::access::{Access, ask};
+use super::access::{Access, ask, block_on, client};
 use super::print::text;
 use crate::admin::api::Request;
 use crate::queue::feature_level::NEWEST;
@@ -67,9 +67,27 @@ impl Plan {
     }
 }
 
+/// Asks the nodes themselves, because a leader from before feature level 11 reports no versions.
+fn add_missing_versions(access: &Access, status: &mut Value) -> anyhow::Result<()> {
+    let client = client(access)?;
+    block_on(Box::pin(async {
+        let nodes = status["nodes"].as_array_mut().into_iter().flatten();
+        for node in nodes.filter(|node| node["version"].is_null() && node["role"] != "unreachable") {
+            let (id, admin) = (node["id"].as_u64().context("a node has no id")?, text(&node["admin"]));
+            let mut take = |own: Value| {
+                let itself = own["nodes"].as_array().into_iter().flatten().find(|it| it["id"] == id);
+                node["version"] = itself.map_or(Value::Null, |it| it["version"].clone());
+            };
+            client.ask_node(id, &admin, &Request::Status, &mut take).await?;
+        }
+        Ok(())
+    }))
+}
+
 /// Runs `upgrade plan`.
 pub(super) fn run(UpgradeCommand::Plan { access }: UpgradeCommand) -> anyhow::Result<ExitCode> {
-    let status = ask(&access, &Request::Status, true)?.pop().context("no status")?;
+    let mut status = ask(&access, &Request::Status, true)?.pop().context("no status")?;
+    add_missing_versions(&access, &mut status)?;
     let plan = Plan::of(&status, VERSION, NEWEST.into());
     if access.json {
         let next = plan.remaining.first().filter(|_| plan.wait_for.is_none());
