@@ -32,6 +32,7 @@
 //! node        start, reload and stop
 //! rescue      export and recovery from a surviving data directory
 //! drill       failover drills
+//! bench       a load generator and its sink
 //! doctor      checks of a node's machine and its peers
 //! demo        a cluster on one machine
 //! cli         the command line
@@ -41,6 +42,7 @@
 //! ```
 
 pub mod admin;
+mod bench;
 pub mod cli;
 pub mod clock;
 pub mod config;

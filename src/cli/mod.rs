@@ -8,6 +8,7 @@
 //! | `queue`, `selection`, `shape`, `top`, `top_screen` | the queue, and its live view |
 //! | `shared_config`, `config_file`, `config_plan` | `export`, `diff` and `apply` |
 //! | `drill`, `trace`, `audit`, `pki` | drills, proof, operators and certificates |
+//! | `bench` | load tests |
 //! | `init`, `new_node`, `bundle`, `store`, `tlsa` | commands that work on local files |
 //! | `export`, `recover`, `rescue_text` | rescue from a surviving data directory |
 //! | `access` | the connection to the admin port |
@@ -20,6 +21,7 @@ macro_rules! println {
 
 mod access;
 mod audit;
+mod bench;
 mod bundle;
 mod config_file;
 mod config_plan;
@@ -146,6 +148,9 @@ enum Command {
     Pki(pki::PkiCommand),
     #[command(flatten)]
     Drill(drill::DrillCommand),
+    /// Measure how fast an SMTP server, Holdfast or another, takes and relays mail
+    #[command(subcommand)]
+    Bench(bench::BenchCommand),
     #[command(flatten)]
     Trace(trace::TraceCommand),
     #[command(flatten)]
@@ -262,6 +267,7 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Panel(command) => panel::run(command)?,
         Command::Pki(command) => return pki::run(command),
         Command::Drill(command) => return drill::run(command),
+        Command::Bench(command) => return bench::run(command),
         Command::Trace(command) => return trace::run(command),
         Command::Audit(command) => return audit::run(command),
     }

@@ -19,6 +19,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(15);
 /// Time for one read or write: more than twice the longest `[queue] accept_timeout`.
 pub(super) const IO_TIMEOUT: Duration = Duration::from_secs(130);
+const READ_BYTES: usize = 32 << 10;
 const LINE_BYTES_MAX: u64 = 2048;
 const REPLY_LINES_MAX: usize = 100;
 const EHLO: &str = "EHLO client.holdfast.invalid";
@@ -27,7 +28,7 @@ pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
 /// Either end of an SMTP connection, with or without TLS.
-pub(crate) struct Connection(pub(super) BufReader<Box<dyn Stream>>);
+pub(crate) struct Connection(pub(crate) BufReader<Box<dyn Stream>>);
 
 /// A server's reply.
 pub(crate) struct Reply {
@@ -40,7 +41,7 @@ pub(crate) struct Reply {
 
 impl Connection {
     pub(crate) fn new(stream: Box<dyn Stream>) -> Connection {
-        Connection(BufReader::new(stream))
+        Connection(BufReader::with_capacity(READ_BYTES, stream))
     }
 
     pub(super) async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -61,6 +62,11 @@ impl Connection {
 
     /// Connects and greets. With `starttls`, uses TLS if it is offered.
     pub(crate) async fn open(address: &str, starttls: bool) -> io::Result<Connection> {
+        Connection::greet(address, starttls).await.map(|(connection, _)| connection)
+    }
+
+    /// Opens like [`Connection::open`], and also returns the reply to the first EHLO.
+    pub(crate) async fn greet(address: &str, starttls: bool) -> io::Result<(Connection, String)> {
         let stream = timeout(CONNECT_TIMEOUT, net::connect(address)).await??;
         stream.set_nodelay()?;
         stream.set_user_timeout(UNACKNOWLEDGED_MAX)?;
@@ -68,7 +74,8 @@ impl Connection {
             |reply: Reply| if reply.code < 400 { Ok(reply.text) } else { Err(io::Error::other(reply.text)) };
         let mut connection = Connection::new(Box::new(stream));
         good(connection.reply().await?)?;
-        if good(connection.command(EHLO).await?)?.contains("STARTTLS") && starttls {
+        let offers = good(connection.command(EHLO).await?)?;
+        if offers.contains("STARTTLS") && starttls {
             good(connection.command("STARTTLS").await?)?;
             let tls = ClientTls::new(Vec::new())
                 .and_then(|tls| tls.config(&CertificateCheck::Any, TlsMin::default()));
@@ -78,7 +85,7 @@ impl Connection {
             connection = Connection::new(Box::new(timeout(IO_TIMEOUT, Box::pin(handshake)).await??));
             good(connection.command(EHLO).await?)?;
         }
-        Ok(connection)
+        Ok((connection, offers))
     }
 
     pub(crate) async fn command(&mut self, line: &str) -> io::Result<Reply> {

@@ -11,6 +11,7 @@ use crate::node::drill::lifeline;
 use crate::smtp::data::Decoder;
 
 const RECIPIENTS_MAX: usize = 100;
+const REPLY_BYTES_MAX: usize = 4096;
 const DOWN: &[u8] = b"421 4.3.2 Down for a drill\r\n";
 
 /// The owner of a server.
@@ -34,10 +35,13 @@ pub(crate) async fn serve(
         return client.write(DOWN).await.map(|()| None);
     }
     client.write(b"220 sink.holdfast.invalid\r\n").await?;
-    let mut mailboxes = Vec::new();
+    let (mut mailboxes, mut replies) = (Vec::new(), Vec::new());
     loop {
         let line = client.read_line().await?;
         let (verb, argument) = line.split_once(' ').unwrap_or((&line, ""));
+        if !replies.is_empty() && !["MAIL", "RCPT", "DATA"].contains(&verb) {
+            client.write(&std::mem::take(&mut replies)).await?;
+        }
         let reply: &[u8] = match (verb.to_ascii_uppercase().as_str(), tls) {
             ("EHLO", None) => b"250-sink.holdfast.invalid\r\n250 PIPELINING\r\n",
             ("EHLO", Some(_)) => b"250-sink.holdfast.invalid\r\n250-STARTTLS\r\n250 PIPELINING\r\n",
@@ -47,7 +51,7 @@ pub(crate) async fn serve(
                 client = Connection::new(Box::new(timeout(IO_TIMEOUT, handshake).await??));
                 continue;
             }
-            ("MAIL", _) if inbox.is_down() => return client.write(DOWN).await.map(|()| None),
+            ("MAIL", _) if inbox.is_down() => break replies.extend(DOWN),
             ("MAIL" | "RSET", _) => {
                 mailboxes.clear();
                 b"250 Ok\r\n"
@@ -57,10 +61,11 @@ pub(crate) async fn serve(
                     mailboxes.push(local.to_owned());
                     b"250 Ok\r\n"
                 }
-                _ => return client.write(b"550 5.1.1 No such mailbox\r\n").await.map(|()| None),
+                _ => break replies.extend(b"550 5.1.1 No such mailbox\r\n"),
             },
             ("DATA", _) if !mailboxes.is_empty() => {
-                client.write(b"354 Go ahead\r\n").await?;
+                replies.extend(b"354 Go ahead\r\n");
+                client.write(&std::mem::take(&mut replies)).await?;
                 let message =
                     timeout(IO_TIMEOUT, read_data(&mut client, inbox.message_bytes_max())).await??;
                 inbox.deliver(&std::mem::take(&mut mailboxes), &message);
@@ -68,11 +73,16 @@ pub(crate) async fn serve(
             }
             ("NOOP", _) => b"250 Ok\r\n",
             (lifeline::VERB, _) if inbox.has_mailbox(argument) => return Ok(Some(client)),
-            ("QUIT", _) => return client.write(b"221 Bye\r\n").await.map(|()| None),
-            _ => return client.write(b"421 4.5.1 Unexpected command\r\n").await.map(|()| None),
+            ("QUIT", _) => break replies.extend(b"221 Bye\r\n"),
+            _ => break replies.extend(b"421 4.5.1 Unexpected command\r\n"),
         };
-        client.write(reply).await?;
+        replies.extend(reply);
+        // Pipelined commands get their replies in one write.
+        if !client.0.buffer().contains(&b'\n') || replies.len() > REPLY_BYTES_MAX {
+            client.write(&std::mem::take(&mut replies)).await?;
+        }
     }
+    client.write(&replies).await.map(|()| None)
 }
 
 async fn read_data(client: &mut Connection, bytes_max: usize) -> io::Result<Vec<u8>> {
