@@ -5,6 +5,7 @@
 //! `nodes` runs the cluster, `sender` is a strict client, `customer` a scripted destination; `history` is what happened and
 //! `checkers` what it means. A test breaks something and asks the checkers.
 
+pub mod bench;
 pub mod checkers;
 pub mod folder;
 pub mod kept;

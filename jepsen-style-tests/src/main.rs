@@ -14,7 +14,7 @@ use jepsen_style_tests::random::Random;
 use jepsen_style_tests::run::nemesis::{self, Needs, Nemesis};
 use jepsen_style_tests::run::nodes;
 use jepsen_style_tests::run::workload::{self, Workload};
-use jepsen_style_tests::{checkers, run, scratch, tools};
+use jepsen_style_tests::{bench, checkers, run, scratch, tools};
 
 /// Breaks a cluster of three nodes under load, and judges from outside whether it kept its promises.
 #[derive(Parser)]
@@ -43,6 +43,10 @@ enum Command {
     },
     /// Run after run with other seeds, workloads and nemeses, until the time is over or a promise is broken; unknown if one of them was
     Soak(Soak),
+    /// Measure Holdfast and the installed Postfix, NATS and etcd by turns; needs root
+    Compare(bench::compare::Options),
+    /// Fill a queue step by step, and measure at each step what its length costs
+    Scale(bench::scale::Options),
 }
 
 #[derive(Args)]
@@ -149,12 +153,22 @@ fn main() -> ExitCode {
             one(&options, workload, &nemeses, &dir).report()
         }
         Command::Soak(soak) => soak.until_broken(),
+        Command::Compare(_) | Command::Scale(_) if !build() => usage("the program could not be built"),
+        Command::Compare(options) => {
+            bench::compare::run(&options).map_or_else(|why| usage(&why), |()| ExitCode::SUCCESS)
+        }
+        Command::Scale(options) => {
+            bench::scale::run(&options).map_or_else(|why| usage(&why), |()| ExitCode::SUCCESS)
+        }
     }
 }
 
 /// Under `cargo run` the program that is tested is built as well: only this one was. In a test it has been.
 fn build() -> bool {
     let Some(cargo) = std::env::var_os("CARGO") else { return true };
+    if std::env::var_os("HOLDFAST_BINARY").is_some() {
+        return true;
+    }
     let is_release = std::env::current_exe().is_ok_and(|own| own.iter().any(|part| part == "release"));
     let profile = if is_release { "release" } else { "dev" };
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new("."));

@@ -82,9 +82,15 @@ impl Postfix {
     /// # Panics
     /// See [`Postfix::start`].
     pub fn start_with(port: u16, settings: &str) -> Option<Postfix> {
+        Postfix::start_within(&std::env::temp_dir(), port, settings)
+    }
+
+    /// Starts like [`Postfix::start_with`], with its spool and log below `parent`.
+    pub(crate) fn start_within(parent: &Path, port: u16, settings: &str) -> Option<Postfix> {
         let postfix = program("postfix")?;
         crate::tools::root()?;
-        let dir = tempfile::Builder::new().prefix("holdfast-postfix-").tempdir().expect("a directory");
+        let dir =
+            tempfile::Builder::new().prefix("holdfast-postfix-").tempdir_in(parent).expect("a directory");
         let at = |name: &str| dir.path().join(name).display().to_string();
         for name in ["", "etc", "spool", "data"] {
             std::fs::create_dir_all(dir.path().join(name)).expect("the directory is ours");
@@ -115,6 +121,11 @@ impl Postfix {
     /// Where it takes mail.
     pub fn address(&self) -> String {
         format!("127.0.0.1:{}", self.port)
+    }
+
+    /// Returns the process id of its master.
+    pub(crate) fn pid(&self) -> Option<u32> {
+        std::fs::read_to_string(self.dir.path().join("spool/pid/master.pid")).ok()?.trim().parse().ok()
     }
 
     /// Its log.

@@ -1,5 +1,6 @@
-//! The operators' tools: the queue, configuration as code, monitoring, `doctor` and installation.
+//! The operators' tools: the queue, configuration as code, monitoring, `doctor`, `bench`, installation.
 
+mod bench;
 mod configuration;
 mod doctor;
 mod installation;

@@ -1,0 +1,18 @@
+//! Benchmarks of real processes, driven by `holdfast bench`. `src/docs/performance.md` has results.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `compare`, `plot` | Holdfast beside other systems, by turns |
+//! | `scale` | the cost of a long queue |
+//! | `cluster`, `load` | three nodes in a given directory; the load generator |
+//! | `stores` | NATS and etcd, with their clients |
+//! | `disk`, `meter` | a file system with a journal; processor time, memory and medians |
+
+mod cluster;
+pub mod compare;
+mod disk;
+mod load;
+mod meter;
+mod plot;
+pub mod scale;
+mod stores;

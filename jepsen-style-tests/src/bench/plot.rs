@@ -1,0 +1,53 @@
+//! Draws groups of bars, each with the range of its runs, as SVG.
+
+use super::meter::{figure, median};
+
+const WIDTH: f64 = 760.0;
+/// Room for the names on the left, and for the figures on the right.
+const LEFT: f64 = 250.0;
+const RIGHT: f64 = 70.0;
+const ROW: f64 = 22.0;
+
+/// A title, and each system's name with its runs. The first system is highlighted.
+pub(super) type Group<'a> = (&'a str, Vec<(&'a str, &'a [f64])>);
+
+/// Draws `groups` on one scale.
+pub(super) fn bars(groups: &[Group], caption: &str) -> String {
+    let all = groups.iter().flat_map(|(_, systems)| systems).flat_map(|(_, runs)| *runs);
+    let most = all.copied().fold(1.0, f64::max);
+    let x = |value: f64| LEFT + value / most * (WIDTH - LEFT - RIGHT);
+    let (mut marks, mut y) = (String::new(), 0.0);
+    for (title, systems) in groups {
+        y += 1.5 * ROW;
+        marks += &format!(r#"<text x="16" y="{y}" font-weight="bold">{title}</text>"#);
+        for (n, (name, runs)) in systems.iter().enumerate() {
+            y += ROW;
+            let (middle, fill) = (median(runs), if n == 0 { "#1f6feb" } else { "#9aa4b2" });
+            let (low, high) =
+                (runs.iter().copied().fold(middle, f64::min), runs.iter().copied().fold(middle, f64::max));
+            marks += &format!(
+                r##"<text x="{:.0}" y="{y}" text-anchor="end">{name}</text>
+<rect x="{LEFT}" y="{}" width="{:.1}" height="16" fill="{fill}"/>
+<path d="M{:.1} {}H{:.1}" stroke="#1f2328"/><text x="{:.1}" y="{y}">{}</text>
+"##,
+                LEFT - 8.0,
+                y - 13.0,
+                x(middle) - LEFT,
+                x(low),
+                y - 5.0,
+                x(high),
+                x(high) + 6.0,
+                figure(middle)
+            );
+        }
+    }
+    let height = y + 2.5 * ROW;
+    format!(
+        r##"<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" font-family="sans-serif" font-size="13" fill="#1f2328">
+<rect width="100%" height="100%" fill="#fff"/>
+{marks}<text x="16" y="{}" font-size="11" fill="#59636e">{caption}</text>
+</svg>
+"##,
+        height - 0.8 * ROW
+    )
+}
