@@ -6,7 +6,8 @@
 //! 4. Start Raft and apply the entries known to be committed.
 //! 5. Fetch missing bodies and erase settled ones.
 //!
-//! Only then may the node serve clients and campaign.
+//! Only then may the node serve clients and campaign. A large log that shows no damage serves
+//! before step 5, which reads the whole queue.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -96,6 +97,7 @@ fn run_boxed(
             let why = tokio::select! {
                 biased;
                 why = supervision::core_stopped(cluster.raft()) => why,
+                Err(why) = check_bodies(&cluster) => why,
                 why = housekeeping::run(cluster.clone(), keep_entries, checkpoint_after) => why,
             };
             on_fatal(&why);
@@ -114,11 +116,16 @@ async fn boot(
     let config = raft_config(&settings);
     let mut node = StartingNode::new(settings, machine, began)?;
     let (log, recovered) = node.open_log().await?;
-    let Recovered { pristine, ambiguous_tail, .. } = recovered;
+    let Recovered { pristine, ambiguous_tail, summarized, .. } = recovered;
+    if summarized > 0 {
+        let took_ms = clock::now().duration_since(began).as_millis() as u64;
+        tracing::info!(segments = summarized, took_ms, "the log was opened from summaries");
+    }
     let found = FoundLog {
         pristine,
         ambiguous_tail,
         was_salvaged: recovered.kept.is_some(),
+        is_summarized: summarized > 0 && recovered.doubt.is_none(),
         committed: log.committed(),
     };
     let (cluster, addresses) = node.restore(Arc::new(log), recovered).await?;
@@ -138,6 +145,8 @@ struct FoundLog {
     pristine: bool,
     ambiguous_tail: bool,
     was_salvaged: bool,
+    /// True if the log is large, and has no trace of a loss.
+    is_summarized: bool,
     committed: Option<LogPosition>,
 }
 
@@ -148,7 +157,7 @@ async fn join(
     addresses: BTreeMap<u64, String>,
     found: FoundLog,
 ) -> Result<(), StartError> {
-    let FoundLog { pristine, ambiguous_tail, was_salvaged, committed } = found;
+    let FoundLog { pristine, ambiguous_tail, was_salvaged, is_summarized, committed } = found;
     let inner = &cluster.inner;
     if !pristine {
         let peers = RecoveryPeers::new(inner.local.clone(), inner.startup_members.clone(), cluster.peers());
@@ -176,7 +185,7 @@ async fn join(
     if lost_entries {
         repair::catch_up(cluster).await;
     }
-    finish_recovery(cluster).await?;
+    finish_recovery(cluster, is_summarized && !lost_entries).await.map_err(StartError::State)?;
     schedule_elections(cluster);
     Ok(())
 }
@@ -294,6 +303,7 @@ impl StartingNode {
             prepared: Mutex::new(!recovered.pristine),
             starts: recovered.boots,
             has_recovered: AtomicBool::new(false),
+            has_checked_bodies: AtomicBool::new(false),
             read_index: Mutex::default(),
             status_extension: OnceLock::new(),
             reserve_bytes,
@@ -379,22 +389,36 @@ async fn wait_until_applied(cluster: &Cluster, index: LogIndex) -> Result<(), St
     Ok(())
 }
 
-/// Fetches missing bodies, marks the node as recovered, and waits until settled bodies are erased.
-async fn finish_recovery(cluster: &Cluster) -> Result<(), StartError> {
+/// Marks the node as recovered. Unless it `checks_later`, it first checks its bodies, and then waits
+/// until the settled ones are erased.
+async fn finish_recovery(cluster: &Cluster, checks_later: bool) -> Result<(), String> {
     let inner = &cluster.inner;
-    let StartupBodies { erased, applied, needed } =
-        inner.state_machine.started().await.map_err(|e| StartError::State(e.to_string()))?;
-    repair::repair_state_bodies(cluster, applied, &needed).await.map_err(StartError::State)?;
+    inner.state_machine.started();
+    let erased = if checks_later { 0 } else { check_bodies(cluster).await? };
     inner.has_recovered.store(true, Ordering::Relaxed);
-    tokio::spawn(repair::watch(cluster.clone()));
     tokio::spawn(read_index_task::poll_leader(cluster.clone()));
-    if erased > 0 {
-        tracing::info!(bodies = erased, "erasing what settled while this node was down");
-        while inner.log.erase_backlog() > 0 {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+    while erased > 0 && inner.log.erase_backlog() > 0 {
+        tokio::time::sleep(Duration::from_millis(20)).await;
     }
     Ok(())
+}
+
+/// Compares the stored bodies with the state, once per start: fetches missing ones and erases
+/// settled ones. Returns the number of those.
+async fn check_bodies(cluster: &Cluster) -> Result<usize, String> {
+    let inner = &cluster.inner;
+    if inner.has_checked_bodies.load(Ordering::Relaxed) {
+        return Ok(0);
+    }
+    let StartupBodies { erased, applied, needed } =
+        inner.state_machine.erase_unneeded_bodies().await.map_err(|e| e.to_string())?;
+    repair::repair_state_bodies(cluster, applied, needed).await?;
+    inner.has_checked_bodies.store(true, Ordering::Relaxed);
+    tokio::spawn(repair::watch(cluster.clone()));
+    if erased > 0 {
+        tracing::info!(bodies = erased, "erasing what settled while this node was down");
+    }
+    Ok(erased)
 }
 
 /// Lets this node campaign once any lease that it granted before the restart has expired.

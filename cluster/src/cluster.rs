@@ -66,6 +66,8 @@ pub(crate) struct ClusterShared {
     pub(crate) starts: u64,
     /// True once start-up has replayed and repaired the log.
     pub(crate) has_recovered: AtomicBool,
+    /// True once this start has found every needed body. From then on a missing one was erased.
+    pub(crate) has_checked_bodies: AtomicBool,
     /// Freshness of the applied state.
     pub(crate) read_index: Mutex<ReadIndex>,
     /// Source of the upper layers' status.

@@ -93,6 +93,7 @@ pub(crate) fn open(disk: &SimDisk) -> Result<(Log, Recovered), OpenError> {
         segment_bytes: 4 << 20,
         move_below_percent: 60,
         scrub_bytes_per_second: 0,
+        full_read_bytes_max: u64::MAX,
         keys: Default::default(),
         on_erased: Arc::new(|_| {}),
         on_failure: Arc::new(|why| panic!("{why}")),
@@ -117,7 +118,7 @@ impl Builder {
 impl StoreBuilder<TypeConfig, LogStore, StateMachineAdapter> for Builder {
     async fn build(&self) -> Result<((), LogStore, StateMachineAdapter), StorageError<TypeConfig>> {
         let (log, state_machine) = Builder::starting(&SimDisk::new(1));
-        state_machine.started().await.unwrap();
+        state_machine.started();
         Ok(((), log, state_machine))
     }
 }
@@ -141,7 +142,7 @@ fn p1_what_a_start_applies_again_is_in_no_checkpoint() {
         assert_eq!(state_machine.applied_state().await.unwrap().0, Some(at));
         assert!(state_machine.get_current_snapshot().await.unwrap().is_none(), "there is no checkpoint");
         state_machine.build_snapshot().await.unwrap();
-        state_machine.started().await.unwrap();
+        state_machine.started();
         let snapshot = state_machine.get_current_snapshot().await.unwrap();
         assert_eq!(snapshot.unwrap().meta.last_log_id, Some(at));
     });

@@ -25,6 +25,9 @@ pub trait RowSource: Send + Sync {
 
     /// Up to `max` keys of rows above `after`, in rising order. Never blocks.
     fn keys(&self, after: Option<u128>, max: usize) -> Vec<u128>;
+
+    /// Counts the rows whose keys are below `key`; `None` if damage may have taken some.
+    fn count_below(&self, key: u128) -> Option<usize>;
 }
 
 impl RowSource for holdfast_storage::Rows {
@@ -42,6 +45,10 @@ impl RowSource for holdfast_storage::Rows {
 
     fn keys(&self, after: Option<u128>, max: usize) -> Vec<u128> {
         holdfast_storage::Rows::keys(self, after, max)
+    }
+
+    fn count_below(&self, key: u128) -> Option<usize> {
+        Some(holdfast_storage::Rows::count_below(self, key))
     }
 }
 

@@ -204,6 +204,8 @@ pub struct StorageSection {
     pub young_horizon: Span,
     /// Scrubbing rate in bytes per second; 0 turns it off.
     pub scrub_rate: Size,
+    /// Size up to which a start reads and verifies the whole log. A larger one starts from summaries.
+    pub full_read_max: Size,
     /// The file with the at-rest keys; none if empty.
     pub key_file: PathBuf,
     /// Allows a file system that keeps overwritten data.
@@ -313,6 +315,7 @@ impl Default for StorageSection {
             keep_entries: 500_000,
             young_horizon: seconds(10),
             scrub_rate: Size(4 << 20),
+            full_read_max: Size(512 << 20),
             key_file: PathBuf::new(),
             accept_copy_on_write: false,
             sync_delay: seconds(0),

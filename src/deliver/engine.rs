@@ -220,10 +220,10 @@ impl DeliveryEngine {
         self.operator.log_held(route, ids, by).await;
     }
 
-    /// Returns the milliseconds until each deferred message is retried.
-    pub fn waits(&self) -> BTreeMap<MessageId, u64> {
-        let now_ms = self.context.now_ms();
-        self.leadership().map(|leadership| leadership.waits(now_ms)).unwrap_or_default()
+    /// Returns the milliseconds until a deferred message is retried.
+    pub fn wait_ms(&self, id: MessageId) -> Option<u64> {
+        let at_ms = lock(&self.leadership()?.scheduler).waits_until_ms(id)?;
+        Some(at_ms.saturating_sub(self.context.now_ms()))
     }
 
     /// Explains a recipient's wait: the reason its destination is paused or down, and its last reply.

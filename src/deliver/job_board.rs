@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use holdfast_cluster::LogIndex;
+use holdfast_storage::packed::PackedMap;
 
 use super::attempt::NO_SESSION;
 use super::context::DeliveryContext;
@@ -54,8 +55,30 @@ pub(crate) struct JobBoard {
     dsns: Arc<DsnTracker>,
     /// Claims outlive the term, because its workers may still wait for replies.
     claimed: Mutex<BTreeSet<(MessageId, u16)>>,
-    /// Messages with a held recipient; true if the message would otherwise count as deferred.
-    held: Mutex<BTreeMap<MessageId, bool>>,
+    held: Mutex<HeldMessages>,
+}
+
+/// The messages with a held recipient.
+#[derive(Default)]
+struct HeldMessages {
+    /// True if the message would otherwise count as deferred.
+    all: PackedMap<MessageId, bool>,
+    deferred: usize,
+}
+
+impl HeldMessages {
+    fn insert(&mut self, id: MessageId, is_deferred: bool) {
+        self.deferred += usize::from(is_deferred);
+        self.deferred -= usize::from(self.all.insert(id, is_deferred) == Some(true));
+    }
+
+    fn remove(&mut self, id: MessageId) {
+        self.deferred -= usize::from(self.all.remove(&id) == Some(true));
+    }
+
+    fn clear(&mut self) {
+        *self = HeldMessages::default();
+    }
 }
 
 /// The locked set of claimed recipients.
@@ -96,7 +119,7 @@ impl JobBoard {
     /// Counts the messages with a held recipient, and the deferred ones among them.
     pub(crate) fn held_counts(&self) -> (usize, usize) {
         let held = lock(&self.held);
-        (held.len(), held.values().filter(|is_deferred| **is_deferred).count())
+        (held.all.len(), held.deferred)
     }
 
     pub(crate) fn lock_claims(&self) -> Claims<'_> {
@@ -213,9 +236,6 @@ impl JobBoard {
     /// Schedules the next page of the queue scan, read without the queue's lock. Returns true if
     /// there may be more to do.
     pub(crate) async fn scan_queue(&self, leadership: &Leadership, unplaced: &mut Unplaced) -> bool {
-        if lock(&leadership.scheduler).index_cleared_waits() {
-            return true;
-        }
         let (page, claimed) = {
             let mut queue = lock(&self.context.queue);
             let Some(page) = queue.next_scan_page(SCAN_PAGE) else {
@@ -287,7 +307,7 @@ impl JobBoard {
                         }
                     }
                     Change::Removed(id) => {
-                        lock(&self.held).remove(&id);
+                        lock(&self.held).remove(id);
                         self.dsns.forget(id);
                         removed.push((Service::Qmgr, format!("{id}: removed")));
                     }

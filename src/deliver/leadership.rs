@@ -135,28 +135,11 @@ impl Leadership {
         since.0 >= self.routes_changed_at.load(Ordering::Relaxed)
     }
 
-    /// Makes the deferred jobs of `ids` ready, unlocking the scheduler between pages.
+    /// Makes the deferred jobs of `ids` ready, unlocking the scheduler between messages.
     pub(crate) async fn end_waits(&self, ids: &BTreeSet<MessageId>) {
-        let mut cursor = None;
-        loop {
-            cursor = lock(&self.scheduler).retry_now(ids, cursor);
-            if cursor.is_none() {
-                return;
-            }
-            tokio::task::yield_now().await;
-        }
-    }
-
-    /// Returns the milliseconds until each deferred message is retried.
-    pub(crate) fn waits(&self, now_ms: u64) -> BTreeMap<MessageId, u64> {
-        let (mut waits, mut cursor) = (BTreeMap::new(), None);
-        loop {
-            let (page, last) = lock(&self.scheduler).waits_until_ms(cursor);
-            if last.is_none() {
-                return waits;
-            }
-            cursor = last;
-            waits.extend(page.into_iter().map(|(id, at)| (id, at.saturating_sub(now_ms))));
+        for id in ids {
+            lock(&self.scheduler).retry_now(*id);
+            tokio::task::consume_budget().await;
         }
     }
 

@@ -61,6 +61,7 @@ pub(crate) fn cluster_settings(
             segment_bytes: config.storage.segment_bytes.0,
             move_below_percent: holdfast_storage::limits::MOVE_BELOW_PERCENT,
             scrub_bytes_per_second: config.storage.scrub_rate.0,
+            full_read_bytes_max: config.storage.full_read_max.0,
             keys,
             on_erased: Arc::new(move |erased| erasures.record(erased)),
             on_failure: Arc::new(move |why| failed(&format!("the log has stopped: {why}"))),

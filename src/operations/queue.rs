@@ -84,7 +84,6 @@ impl Operations {
         sink: &dyn Sink<ListedMessage>,
     ) -> Result<(), OperationError> {
         let selector = &selector.normalized()?;
-        let waits = self.delivery.waits();
         let mut left = selector.limit.unwrap_or(usize::MAX);
         let mut pages = QueuePages::of(&self.queue, selector);
         while let Some(messages) = pages.next().await {
@@ -95,8 +94,7 @@ impl Operations {
                 // Lock per message: some have a thousand recipients, and Raft waits for the queue.
                 let listed = {
                     let queue = lock(&self.queue);
-                    let wait_ms = waits.get(&message.id).copied();
-                    selector.matches(&queue, &message).then(|| self.describe(&queue, message, wait_ms))
+                    selector.matches(&queue, &message).then(|| self.describe(&queue, message))
                 };
                 if let Some(listed) = listed {
                     sink.send(listed).await?;
@@ -107,7 +105,7 @@ impl Operations {
         Ok(())
     }
 
-    fn describe(&self, queue: &Queue, message: Arc<Message>, next_attempt_ms: Option<u64>) -> ListedMessage {
+    fn describe(&self, queue: &Queue, message: Arc<Message>) -> ListedMessage {
         let age_ms = age_ms(queue, message.id);
         let recipient = |(_, number)| ListedRecipient {
             destination: next_hop_of(queue, &message, number).map(|next_hop| next_hop.destination),
@@ -118,7 +116,8 @@ impl Operations {
         let lifetime = message.pending().map(|n| lifetime_ms(queue, &message.envelope, n, defaults)).min();
         let expires_in_ms = lifetime.unwrap_or(defaults.mail).saturating_sub(age_ms);
         let state = MessageState::of(queue, &message);
-        let next_attempt_ms = next_attempt_ms.max(self.delivery.blocked_for_ms(queue, &message));
+        let next_attempt_ms =
+            self.delivery.wait_ms(message.id).max(self.delivery.blocked_for_ms(queue, &message));
         ListedMessage { message, state, age_ms, expires_in_ms, next_attempt_ms, recipients }
     }
 

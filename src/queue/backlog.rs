@@ -1,9 +1,11 @@
 //! Pure. Counts the pending recipients of each domain, so that nobody must scan the queue for them.
 //!
-//! Each node derives the counts from its messages. They are not stored, and no command reads them.
+//! Each node derives the counts from its messages. No command reads them. The checkpoints of a
+//! long queue store them, so the order of fields is part of the format.
 
 use std::collections::BTreeMap;
 
+use bincode::{Decode, Encode};
 use holdfast_cluster::LogIndex;
 
 use super::message::{Message, MessageId, Recipient, RecipientState};
@@ -29,7 +31,7 @@ fn pending(message: &Message, only: Option<usize>) -> impl Iterator<Item = (usiz
 }
 
 /// Counts of recipients by minute of arrival, in Unix time.
-#[derive(Clone, Default, PartialEq, Eq, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, Debug, Encode, Decode)]
 pub(crate) struct Arrivals(BTreeMap<u64, u32>);
 
 impl Arrivals {
@@ -48,7 +50,7 @@ impl Arrivals {
 }
 
 /// The pending recipients of one domain.
-#[derive(Default)]
+#[derive(Default, Encode, Decode)]
 pub(crate) struct DomainBacklog {
     pub(crate) recipients: u64,
     /// Recipients that an operator holds by `queue hold`.
@@ -109,7 +111,7 @@ fn decrement<K: Ord>(counts: &mut BTreeMap<K, u32>, key: &K) {
 }
 
 /// The pending recipients of the whole queue.
-#[derive(Default)]
+#[derive(Default, Encode, Decode)]
 pub(crate) struct Backlog {
     pub(crate) recipients: u64,
     pub(crate) arrivals: Arrivals,
@@ -154,6 +156,11 @@ impl Backlog {
                 domain.remove(message, (number, recipient));
             }
         }
+    }
+
+    /// Counts the numbers that are kept, as a measure of the encoded size.
+    pub(super) fn size(&self) -> usize {
+        self.domains.values().map(|domain| 10 + domain.arrivals.0.len() + domain.codes.len()).sum()
     }
 
     /// Forgets the domains for which nothing waits.

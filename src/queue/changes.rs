@@ -19,15 +19,50 @@ pub enum Change {
     Routes(ClusterTime),
 }
 
+/// Fewest messages at which a scan begins with the recent ones.
+const LONG_QUEUE: usize = if cfg!(test) { 5 } else { 100_000 };
+/// Age up to which a message is recent.
+const RECENT_MS: u64 = 10_000;
+
 /// A paged scan of the queue. It skips messages added since its start: the feed announces those at
 /// once, so new mail does not wait for the scan.
+///
+/// In a long queue the recent messages come first, because the others are mostly a backlog.
 #[derive(Default)]
 struct QueueScan {
     seen: Option<MessageId>,
+    /// The ids up to this one wait until all later ones were seen.
+    postponed: Option<MessageId>,
+    /// The ids above this one were seen.
+    last: Option<MessageId>,
     announced: BTreeSet<MessageId>,
     /// Time of the first route change during the scan. Reported at its end, because restarts could
     /// keep a long scan from ever finishing.
     routes: Option<ClusterTime>,
+}
+
+impl QueueScan {
+    fn new(messages: &MessageStore, now: ClusterTime) -> QueueScan {
+        let recent_from = MessageId::new(ClusterTime(now.0.saturating_sub(RECENT_MS)), 0, 0, 0);
+        let postponed = Some(recent_from).filter(|_| messages.totals().messages >= LONG_QUEUE);
+        QueueScan { seen: postponed, postponed, ..QueueScan::default() }
+    }
+
+    /// True if a later page covers the place of `id`.
+    fn is_ahead(&self, id: MessageId) -> bool {
+        Some(id) <= self.postponed || Some(id) > self.seen && self.last.is_none_or(|last| id <= last)
+    }
+
+    fn next_ids(&mut self, messages: &MessageStore, max: usize) -> Vec<MessageId> {
+        let mut ids = messages.ids(self.seen, max);
+        if ids.is_empty() && self.postponed.is_some() {
+            (self.seen, self.last) = (None, self.postponed.take());
+            ids = messages.ids(None, max);
+        }
+        ids.retain(|id| self.last.is_none_or(|last| *id <= last));
+        self.seen = ids.last().copied();
+        ids
+    }
 }
 
 /// Pending changes and the position of the scan.
@@ -39,8 +74,8 @@ pub(crate) struct ChangeFeed {
 
 impl ChangeFeed {
     /// Creates an empty feed with a scan at its start.
-    pub(crate) fn new() -> ChangeFeed {
-        ChangeFeed { changes: Vec::new(), scan: Some(QueueScan::default()) }
+    pub(crate) fn new(messages: &MessageStore, now: ClusterTime) -> ChangeFeed {
+        ChangeFeed { changes: Vec::new(), scan: Some(QueueScan::new(messages, now)) }
     }
 
     pub(crate) fn push(&mut self, change: Change) {
@@ -48,7 +83,7 @@ impl ChangeFeed {
             (Some(scan), Change::Routes(since)) => drop(scan.routes.get_or_insert(since)),
             (scan, change) => {
                 if let (Some(scan), Change::Added(id)) = (scan, &change)
-                    && scan.seen.is_none_or(|seen| *id > seen)
+                    && scan.is_ahead(*id)
                 {
                     scan.announced.insert(*id);
                 }
@@ -66,26 +101,23 @@ impl ChangeFeed {
         !self.changes.is_empty()
     }
 
-    pub(crate) fn restart_scan(&mut self) {
-        self.scan = Some(QueueScan::default());
+    pub(crate) fn restart_scan(&mut self, messages: &MessageStore, now: ClusterTime) {
+        self.scan = Some(QueueScan::new(messages, now));
     }
 
     /// Returns the scan's next page of up to `max` messages; `None` once the scan is complete.
     pub(crate) fn next_page(&mut self, messages: &MessageStore, max: usize) -> Option<Page> {
         let scan = self.scan.as_mut()?;
-        let page = messages.page(scan.seen, max);
+        let page = messages.page_of(scan.next_ids(messages, max));
         if page.last.is_none() {
             let routes = self.scan.take().and_then(|scan| scan.routes);
             self.changes.extend(routes.map(Change::Routes));
             return None;
         }
-        scan.seen = page.last;
         Some(page.without(&scan.announced))
     }
 
     pub(crate) fn scan_will_reach(&self, id: MessageId) -> bool {
-        let is_ahead =
-            |scan: &QueueScan| scan.seen.is_none_or(|seen| id > seen) && !scan.announced.contains(&id);
-        self.scan.as_ref().is_some_and(is_ahead)
+        self.scan.as_ref().is_some_and(|scan| scan.is_ahead(id) && !scan.announced.contains(&id))
     }
 }

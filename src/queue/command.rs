@@ -188,13 +188,19 @@ impl Command {
     /// Encodes the command. From [`feature_level::EXTENSIONS`] on, envelope extensions follow it.
     pub fn encode(&self) -> Vec<u8> {
         let level = self.required_level();
-        let mut bytes = vec![level];
-        bytes.extend_from_slice(&encode(self));
-        if level >= feature_level::EXTENSIONS {
-            let extensions = self.envelope().map(|envelope| &envelope.extensions);
-            bytes.extend_from_slice(&encode(extensions.unwrap_or(&Extensions::default())));
+        match self.envelope() {
+            _ if level < feature_level::EXTENSIONS => encode(&(level, self)),
+            Some(envelope) => encode(&(level, self, &envelope.extensions)),
+            None => encode(&(level, self, Extensions::default())),
         }
-        bytes
+    }
+
+    /// Returns the feature level and message id of an encoded `Accept` or `Piece`, and decodes no
+    /// more than that.
+    pub fn peek_new_mail(bytes: &[u8]) -> Option<(u8, MessageId)> {
+        let [level, 0 | 1, rest @ ..] = bytes else { return None };
+        let (id, _) = bincode::decode_from_slice(rest, bincode::config::standard()).ok()?;
+        feature_level::is_known(*level).then_some((*level, id))
     }
 
     /// Reads a command.

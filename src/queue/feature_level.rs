@@ -19,11 +19,12 @@
 //! | 9 | limits of routes; the audit log and revoked operators; the ledger |
 //! | 10 | records and traffic counts, in their own rows; guarded routes |
 //! | 11 | holds, pauses and atomic changes of the configuration; the submitter of each message |
+//! | 12 | in the small tables: the counts of a long queue, and the recent ids in packed pages |
 
 /// The oldest level that is read, and the level of a cluster that was never raised.
 pub const OLDEST: u8 = 2;
 /// The newest level that this version knows.
-pub const NEWEST: u8 = 11;
+pub const NEWEST: u8 = 12;
 /// The level that routes with pinned keys need.
 pub const PINS: u8 = 3;
 /// The level that envelope extensions and non-ASCII addresses need.
@@ -56,6 +57,8 @@ pub const HOLDS: u8 = 11;
 pub const CONFIGURE: u8 = 11;
 /// The level from which a message names its client and user.
 pub const SUBMITTER: u8 = 11;
+/// The level from which checkpoints store the counts of a long queue.
+pub const COUNTS: u8 = 12;
 
 /// True if this version can read data of `level`.
 pub fn is_known(level: u8) -> bool {

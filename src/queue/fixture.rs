@@ -64,6 +64,10 @@ impl RowSource for Checkpointed {
         let from = after.map_or(0, |after| after + 1);
         self.0.lock().unwrap().range(from..).take(max).map(|(key, _)| *key).collect()
     }
+
+    fn count_below(&self, key: u128) -> Option<usize> {
+        Some(self.0.lock().unwrap().range(..key).count())
+    }
 }
 
 pub(super) fn all(queue: &Queue) -> BTreeMap<MessageId, Message> {

@@ -27,7 +27,7 @@ use crate::smtp::address::{Mailbox, ReversePath};
 use crate::smtp::dsn_options::{DsnOptions, DsnRecipientOptions, Notify, Ret};
 
 /// Compares an encoding with its line in the golden file.
-fn assert_golden(name: &str, octets: &[u8]) {
+pub(super) fn assert_golden(name: &str, octets: &[u8]) {
     let golden = include_str!("testdata/golden.txt")
         .lines()
         .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
@@ -114,6 +114,13 @@ fn pause() -> RoutePause {
     RoutePause { because: "migration".into(), by: "oncall".into(), since_unix_s: 1_790_000_000 }
 }
 
+fn new_mail(command: &Command) -> Option<(u8, MessageId)> {
+    match command {
+        Command::Accept { id, .. } | Command::Piece { id, .. } => Some((command.required_level(), *id)),
+        _ => None,
+    }
+}
+
 #[test]
 fn golden_submitters_holds_and_changes_of_the_configuration() {
     let Message { id, mut envelope, size, .. } = message();
@@ -136,6 +143,7 @@ fn golden_submitters_holds_and_changes_of_the_configuration() {
     ] {
         assert_golden(name, &command.encode());
         assert_eq!(Command::decode(&command.encode()).expect("what was encoded"), command);
+        assert_eq!(Command::peek_new_mail(&command.encode()), new_mail(&command));
     }
     envelope.extensions.hold =
         Some(Box::new(Hold { recipients: [0].into(), released_at: Some(ClusterTime(300)) }));
@@ -218,6 +226,7 @@ fn golden_commands() {
     ] {
         assert_golden(name, &command.encode());
         assert_eq!(Command::decode(&command.encode()).expect("what was encoded"), command);
+        assert_eq!(Command::peek_new_mail(&command.encode()), new_mail(&command));
     }
 }
 
@@ -244,7 +253,7 @@ fn golden_rows_and_tables() {
         ledger: None,
         pauses: Default::default(),
         now: ClusterTime(1 << 40),
-        recent_ids: BTreeMap::from([(message.id, true), (MessageId(9), false)]),
+        recent_ids: BTreeMap::from([(message.id, true), (MessageId(9), false)]).into(),
         routes: BTreeMap::from([("a.example".into(), entry(Some(route(vec![])))), ("*".into(), entry(None))]),
         pieces: BTreeMap::from([(MessageId(11), pieces)]),
     };
@@ -274,6 +283,7 @@ fn golden_rows_and_tables() {
         ("tables-6", level6),
         ("tables-9", level9),
         ("tables-10", level10),
+        ("tables-12", SmallTables { raised_to: 12, ..level11.clone() }),
         ("tables-11", level11),
     ];
     for (name, tables) in all {
@@ -294,6 +304,7 @@ fn golden_audit_records_and_revocations() {
     ] {
         assert_golden(name, &command.encode());
         assert_eq!(Command::decode(&command.encode()).expect("what was encoded"), command);
+        assert_eq!(Command::peek_new_mail(&command.encode()), new_mail(&command));
         let mut tables = RowTables::default();
         tables.apply(LogIndex(1), ClusterTime(0), command);
         let (key, row) = tables.snapshot().flat_map(|chunk| chunk.rows).last().expect("a row");

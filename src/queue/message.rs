@@ -35,6 +35,8 @@ pub struct ClusterTime(pub u64);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct MessageId(pub u128);
 
+holdfast_storage::columns!(MessageId { 0: u128 });
+
 const DIGITS: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
 
 impl MessageId {

@@ -14,7 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use bincode::{Decode, Encode};
 use holdfast_cluster::{Bytes, ReadError, RowSource};
+use holdfast_storage::codec;
 
 use super::backlog::Backlog;
 use super::message::{Message, MessageId};
@@ -23,8 +25,13 @@ use super::tables::table::TABLE_ROWS_FROM;
 /// Messages that are read in one step. One may have a row of a megabyte.
 const READ_BATCH: usize = 100;
 
-/// What a queue amounts to.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// Fewest messages whose counts a checkpoint stores. Fewer are quickly counted at a start.
+const STORED_COUNTS_FROM: usize = if cfg!(test) { 2 } else { 50_000 };
+/// Largest [`Backlog::size`] that is stored, because every checkpoint writes it whole.
+const STORED_COUNTS_MAX: usize = 250_000;
+
+/// What a queue amounts to. The order of fields is part of the format.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Totals {
     /// Messages.
     pub messages: usize,
@@ -98,23 +105,27 @@ impl MessageStore {
     pub(crate) fn ids(&self, after: Option<MessageId>, max: usize) -> Vec<MessageId> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let young = self.young.range((from, Bound::Unbounded)).take(max);
-        let mut ids: BTreeSet<MessageId> = young.map(|(id, _)| *id).collect();
-        let Some(rows) = &self.rows else { return ids.into_iter().collect() };
+        let mut ids: Vec<MessageId> = young.map(|(id, _)| *id).collect();
+        let Some(rows) = &self.rows else { return ids };
         let mut cursor = after.map(|id| id.0);
-        let mut found = 0;
+        let (mut found, mut step) = (0, max);
         while found < max {
-            let keys = rows.keys(cursor, max);
+            let keys = rows.keys(cursor, step);
             let visible = keys.iter().map(|key| MessageId(*key));
             let visible = visible.filter(|id| !self.left.contains(id) && !self.leaving.contains(id));
             let before = ids.len();
             ids.extend(visible);
             found += ids.len() - before;
-            if keys.len() < max {
+            if keys.len() < step {
                 break;
             }
-            cursor = keys.last().copied();
+            // Thousands of removed messages may come first.
+            (cursor, step) = (keys.last().copied(), step.max(READ_BATCH));
         }
-        ids.into_iter().take(max).collect()
+        ids.sort();
+        ids.dedup();
+        ids.truncate(max);
+        ids
     }
 
     fn count(&mut self, message: &Message) {
@@ -198,8 +209,20 @@ impl MessageStore {
         spilled.into_iter().filter_map(|id| self.young.remove(&id).map(|_| id.0)).collect()
     }
 
-    /// The messages of the newest checkpoint.
-    pub(crate) fn load(rows: Option<Arc<dyn RowSource>>) -> Result<MessageStore, String> {
+    /// Encodes the counts for a checkpoint. Returns nothing if a start should count the rows.
+    pub(crate) fn encode_counts(&self) -> Vec<u8> {
+        let is_worthwhile =
+            self.totals.messages >= STORED_COUNTS_FROM && self.backlog.size() <= STORED_COUNTS_MAX;
+        if is_worthwhile { codec::encode(&(self.totals, &self.backlog)) } else { Vec::new() }
+    }
+
+    /// The messages of the newest checkpoint. They are read only if its `counts` do not cover them.
+    pub(crate) fn load(rows: Option<Arc<dyn RowSource>>, counts: &[u8]) -> Result<MessageStore, String> {
+        if let Ok((totals, backlog)) = codec::decode_large::<(Totals, Backlog)>("counts", counts)
+            && rows.as_ref().and_then(|rows| rows.count_below(TABLE_ROWS_FROM)) == Some(totals.messages)
+        {
+            return Ok(MessageStore { rows, totals, backlog, ..MessageStore::default() });
+        }
         let mut messages = MessageStore { rows, ..MessageStore::default() };
         let mut after = None;
         while let Some(rows) = messages.rows.clone() {
@@ -358,5 +381,9 @@ impl RowSource for MessageRows {
         let mut keys = self.0.keys(after, max);
         keys.retain(|key| *key < TABLE_ROWS_FROM);
         keys
+    }
+
+    fn count_below(&self, key: u128) -> Option<usize> {
+        self.0.count_below(key.min(TABLE_ROWS_FROM))
     }
 }

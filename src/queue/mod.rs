@@ -18,7 +18,7 @@
 //! | `changes` | the feed for the leader's scheduler |
 //! | `ids`, `trace_ids` | new message ids; ids found in damaged data |
 //! | `feature_level` | compatibility between versions |
-//! | `invariants`, `golden`, `record_tests`, `fixture` | checks of the state and of its encodings |
+//! | `invariants`, `golden`, `*_tests`, `fixture` | checks of the state and of its encodings |
 
 pub mod answer;
 pub(crate) mod backlog;
@@ -35,6 +35,8 @@ mod golden;
 pub mod ids;
 mod invariants;
 pub mod ledger;
+#[cfg(test)]
+mod long_queue_tests;
 pub mod message;
 pub(crate) mod message_store;
 pub mod notice;

@@ -173,7 +173,7 @@ impl Queue {
 
     /// Starts the change feed when this node becomes leader.
     pub fn begin_change_feed(&mut self) {
-        self.feed = Some(ChangeFeed::new());
+        self.feed = Some(ChangeFeed::new(&self.messages, self.now()));
         self.opened.clear();
         self.withdrawing.clear();
     }
@@ -233,7 +233,7 @@ impl Queue {
 
     /// Restarts the scan of the whole queue.
     pub fn restart_scan(&mut self) {
-        self.feed.iter_mut().for_each(ChangeFeed::restart_scan);
+        self.feed.iter_mut().for_each(|feed| feed.restart_scan(&self.messages, self.tables.now));
     }
 
     /// Returns the scan's next page of up to `max` messages; `None` once the scan is complete.

@@ -342,7 +342,7 @@ impl Queue {
         self.tables.now = self.tables.now.max(now);
         let horizon = self.tables.now.0.saturating_sub(RECENT_IDS_MS);
         let oldest = MessageId::new(ClusterTime(horizon), 0, 0, 0);
-        self.tables.recent_ids = self.tables.recent_ids.split_off(&oldest);
+        self.tables.recent_ids.remove_below(oldest);
         let orphaned: Vec<MessageId> = self
             .tables
             .pieces
@@ -367,9 +367,11 @@ impl StateMachine for Queue {
     }
 
     fn frees_space(&self, command: &[u8]) -> bool {
+        // The body of a repeated proposal is erased at once.
+        if let Some((_, id)) = Command::peek_new_mail(command) {
+            return self.previous_answer(id).is_some();
+        }
         match Command::decode(command) {
-            // The body of a repeated proposal is erased at once.
-            Ok(Command::Accept { id, .. } | Command::Piece { id, .. }) => self.previous_answer(id).is_some(),
             Ok(Command::Records { change }) => self.change_result(change.id).is_some(),
             _ => true,
         }
@@ -424,6 +426,15 @@ impl StateMachine for Queue {
     }
 
     fn admit(&mut self, command: &[u8]) -> Result<(), AdmissionRefused> {
+        let refuse = |result: CommandResult| Err(AdmissionRefused { outcome: result.encode() });
+        match Command::peek_new_mail(command) {
+            Some((level, _)) if level > self.level() => return refuse(CommandResult::LevelTooLow),
+            Some((_, id)) if self.no_room && self.previous_answer(id).is_none() => {
+                return refuse(CommandResult::NoRoom);
+            }
+            Some(_) => return Ok(()),
+            None => {}
+        }
         let decoded = Command::decode(command);
         let needed = match &decoded {
             // `Level` is what raises the level, and delivery results are never refused.
@@ -433,14 +444,10 @@ impl StateMachine for Queue {
             Err(_) if command.first().is_some_and(|level| !feature_level::is_known(*level)) => u8::MAX,
             Err(_) => feature_level::OLDEST,
         };
-        let refuse = |result: CommandResult| Err(AdmissionRefused { outcome: result.encode() });
         if needed > self.level() {
             return refuse(CommandResult::LevelTooLow);
         }
         let has_room = match decoded {
-            Ok(Command::Accept { id, .. } | Command::Piece { id, .. }) => {
-                !self.no_room || self.previous_answer(id).is_some()
-            }
             Ok(Command::Withdraw { id }) => {
                 if self.opened.contains(&id) {
                     return refuse(CommandResult::NotWithdrawn);
@@ -466,7 +473,7 @@ impl StateMachine for Queue {
 
     fn delta(&mut self) -> Delta {
         let (rows, gone) = self.messages.delta();
-        let mut delta = Delta { rows, gone, tables: self.tables.encode() };
+        let mut delta = Delta { rows, gone, tables: self.tables.encode_with(self.messages.encode_counts()) };
         self.row_tables.delta(&mut delta);
         delta
     }
@@ -535,9 +542,10 @@ impl StateMachine for Queue {
     fn loader(&self) -> StateLoader {
         let (message_rows, all) = (self.messages.rows(), self.rows.clone());
         Box::new(move |tables| {
-            let messages = MessageStore::load(message_rows)?;
+            let (tables, counts) = SmallTables::decode_with_counts(tables)?;
+            let messages = MessageStore::load(message_rows, &counts)?;
             let row_tables = RowTables::load(all.as_deref())?;
-            Ok(Box::new((SmallTables::decode(tables)?, messages, row_tables)))
+            Ok(Box::new((tables, messages, row_tables)))
         })
     }
 

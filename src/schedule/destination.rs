@@ -15,10 +15,10 @@
 //! a sender. After a failure within a transaction it must complete one; until then each accepted
 //! sender allows one more probe.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::job::{BACKSCATTER_SUFFIX, DestinationId, Job, Parties, limits_of};
+use super::job::{BACKSCATTER_SUFFIX, DestinationId, Parties, limits_of};
+use super::job_list::JobList;
 use super::rate::RateLimit;
 use super::throttle::{Pause, Refusal, Throttle};
 use crate::queue::retry::Backoff;
@@ -85,7 +85,7 @@ pub enum NoJob {
 /// A destination's jobs and its state.
 #[derive(Debug)]
 pub(super) struct Destination {
-    pub(super) ready: VecDeque<Job>,
+    pub(super) ready: JobList,
     /// Connections that are open or being opened.
     pub(super) open: usize,
     /// Open connections that wait for a job.
@@ -134,7 +134,7 @@ impl Destination {
         let limits = limits_of(key);
         let route_connections_max = limits.connections.map(|max| max.get() as usize);
         Destination {
-            ready: VecDeque::new(),
+            ready: JobList::default(),
             open: 0,
             idle: 0,
             open_unresponsive: 0,
@@ -172,7 +172,7 @@ impl Destination {
     }
 
     /// Returns the list in which a job of `parties` waits for its turn.
-    pub(super) fn jobs_for(&mut self, parties: Parties) -> &mut VecDeque<Job> {
+    pub(super) fn jobs_for(&mut self, parties: Parties) -> &mut JobList {
         match &mut self.throttle {
             Some(throttle) if throttle.pause_of(parties).is_some() => &mut throttle.parked,
             _ => &mut self.ready,

@@ -54,6 +54,8 @@ pub struct Parties {
     pub(super) recipient: u16,
 }
 
+holdfast_storage::columns!(Parties { sender: u16, recipient: u16 });
+
 impl Parties {
     /// Returns the parties of a job for `recipients` of `message`.
     pub fn of(message: &Message, recipients: &[u16]) -> Parties {

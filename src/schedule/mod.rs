@@ -10,11 +10,13 @@
 //! | `throttle.rs` | pauses of a destination that throttles |
 //! | `rate.rs` | a route's limit on messages per second |
 //! | `deferred.rs` | jobs that wait for their retry time |
+//! | `job_list.rs` | jobs that wait for their turn |
 //! | `job.rs` | jobs and destination names |
 
 mod deferred;
 mod destination;
 mod job;
+mod job_list;
 mod rate;
 mod scheduler;
 mod throttle;

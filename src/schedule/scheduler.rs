@@ -23,6 +23,8 @@ use crate::queue::MessageId;
 
 /// Fewest known destinations at which the idle ones are dropped.
 const CLEANUP_MIN: usize = 1000;
+/// Most deferred jobs that become ready under one lock. The rest is still due afterwards.
+const READIED_MAX: usize = 5000;
 /// Largest retry request whose jobs are moved to the front.
 const PRIORITIZED_MAX: usize = 1000;
 
@@ -88,16 +90,22 @@ impl Scheduler {
 
     fn destination(&mut self, key: &DestinationId) -> &mut Destination {
         let policy = self.limits.per_destination;
-        self.destinations.entry(key.clone()).or_insert_with(|| Destination::new(key, policy))
+        if !self.destinations.contains_key(key) {
+            self.destinations.insert(key.clone(), Destination::new(key, policy));
+        }
+        self.destinations.get_mut(key).expect("it was just added")
     }
 
     /// Puts a changed destination into the ready ring or among the probes, as its state requires.
     fn enqueue(&mut self, key: &DestinationId) {
         let Some(destination) = self.destinations.get_mut(key) else { return };
+        let class = destination.class();
+        if destination.due.is_some() && destination.due == destination.wakes_at_ms().map(|at| (class, at)) {
+            return;
+        }
         if let Some((class, at)) = destination.due.take() {
             self.probes[class as usize].remove(&(at, key.clone()));
         }
-        let class = destination.class();
         if let Some(at) = destination.wakes_at_ms() {
             destination.due = Some((class, at));
             self.probes[class as usize].insert((at, key.clone()));
@@ -116,6 +124,9 @@ impl Scheduler {
     /// Adds a job found in the queue. Recipients keep a remembered retry time if their destination
     /// is unchanged.
     pub fn add_from_scan(&mut self, key: &DestinationId, job: Job) {
+        if !self.deferred.remembers_any() {
+            return self.add(key, job);
+        }
         let mut by_wait: BTreeMap<Option<(u64, u32)>, Vec<u16>> = BTreeMap::new();
         for recipient in job.recipients {
             by_wait.entry(self.deferred.take_wait(key, job.id, recipient)).or_default().push(recipient);
@@ -145,7 +156,7 @@ impl Scheduler {
 
     /// Adds a job that is ready at a later time.
     pub fn add_later(&mut self, key: &DestinationId, job: Job, at_ms: u64) {
-        self.deferred.add(key, job, at_ms);
+        self.deferred.add(key, &job, at_ms);
     }
 
     /// Makes the due jobs ready. Returns true if there were any.
@@ -162,7 +173,8 @@ impl Scheduler {
                 any = true;
             }
         }
-        while let Some((key, job)) = self.deferred.next_ready(now_ms) {
+        for _ in 0..READIED_MAX {
+            let Some((key, job)) = self.deferred.next_ready(now_ms) else { break };
             self.add(&key, job);
             any = true;
         }
@@ -170,7 +182,6 @@ impl Scheduler {
     }
 
     /// Clears all jobs, keeping their retry times, the connections and the destinations' state.
-    /// [`Scheduler::index_cleared_waits`] must finish before the scan adds jobs.
     pub fn clear_jobs(&mut self) {
         self.deferred.clear();
         (self.ready_ring, self.probes) = Default::default();
@@ -181,11 +192,6 @@ impl Scheduler {
             }
             (destination.is_in_ready_ring, destination.due) = (false, None);
         }
-    }
-
-    /// Remembers the retry times of one page of cleared jobs. Returns true if more may remain.
-    pub fn index_cleared_waits(&mut self) -> bool {
-        self.deferred.index_cleared()
     }
 
     /// Records that a connection starts or stops waiting for a job.
@@ -441,11 +447,10 @@ impl Scheduler {
         if about.len().max(self.destinations.len()) < self.cleanup_at {
             return;
         }
-        let waited_for = self.deferred.keys();
         self.destinations.retain(|key, destination| {
-            !destination.is_idle(now_ms) || destination.is_down() && waited_for.contains(key)
+            !destination.is_idle(now_ms) || destination.is_down() && self.deferred.waits_for(key)
         });
-        about.retain(|key, _| self.destinations.contains_key(key) || waited_for.contains(key));
+        about.retain(|key, _| self.destinations.contains_key(key) || self.deferred.waits_for(key));
         self.cleanup_at = CLEANUP_MIN.max(2 * about.len().max(self.destinations.len()));
     }
 
@@ -473,39 +478,33 @@ impl Scheduler {
         }
     }
 
-    /// Makes the jobs of `ids` ready within the page of deferred jobs after `cursor`. Returns the
-    /// next cursor; `None` at the end.
-    pub fn retry_now(&mut self, ids: &BTreeSet<MessageId>, cursor: Option<ReadyAt>) -> Option<ReadyAt> {
-        let next: Vec<_> = self.deferred.page(cursor).map(|(at, job)| (at, ids.contains(&job.id))).collect();
-        for (at, _) in next.iter().filter(|(_, is_wanted)| *is_wanted) {
-            if let Some((key, job)) = self.deferred.take(*at) {
-                self.add(&key, job);
-            }
+    /// Makes the deferred jobs of message `id` ready, and forgets its remembered retry times.
+    pub fn retry_now(&mut self, id: MessageId) {
+        self.deferred.forget(id);
+        for (key, job) in self.deferred.take_of(id) {
+            self.add(&key, job);
         }
-        next.last().map(|(at, _)| *at)
     }
 
     /// Moves the ready jobs of `ids` to the front, ends their pauses, and probes their destinations
     /// at once if those are down.
     pub fn prioritize(&mut self, ids: &BTreeSet<MessageId>, now_ms: u64) {
-        let wanted = |job: &Job| ids.contains(&job.id);
-        while self.index_cleared_waits() {}
-        self.deferred.forget(ids);
         let mut sooner = Vec::new();
         for (key, destination) in &mut self.destinations {
             if let Some(throttle) = &mut destination.throttle
-                && throttle.parked.iter().any(wanted)
+                && throttle.parked.has_any(ids)
             {
                 throttle.resume(&mut destination.ready);
             }
-            if !destination.ready.iter().any(wanted) {
+            if !destination.ready.has_any(ids) {
                 continue;
             }
             destination.probe_now(now_ms);
             sooner.push(key.clone());
             if ids.len() <= PRIORITIZED_MAX {
-                let (first, rest): (Vec<Job>, Vec<Job>) = destination.ready.drain(..).partition(wanted);
-                destination.ready.extend(first.into_iter().chain(rest));
+                let first = destination.ready.take_of(ids);
+                let rest = std::mem::replace(&mut destination.ready, first);
+                destination.ready.append(rest);
             }
         }
         sooner.iter().for_each(|key| self.enqueue(key));
@@ -523,10 +522,9 @@ impl Scheduler {
         self.deferred.first_at_ms().into_iter().chain(probes).chain(pause_end).min()
     }
 
-    /// Returns the retry times in the page of deferred jobs after `cursor`, and the next cursor.
-    pub fn waits_until_ms(&self, cursor: Option<ReadyAt>) -> (Vec<(MessageId, u64)>, Option<ReadyAt>) {
-        let next = self.deferred.page(cursor).map(|(at, job)| (job.id, at.0)).collect();
-        (next, self.deferred.page(cursor).last().map(|(at, _)| at))
+    /// Returns the time at which the last deferred job of message `id` is ready.
+    pub fn waits_until_ms(&self, id: MessageId) -> Option<u64> {
+        self.deferred.last_at_ms(id)
     }
 }
 

@@ -13,7 +13,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::job::{Job, Parties};
+use super::job::Parties;
+use super::job_list::JobList;
 use crate::queue::retry::Backoff;
 
 /// Consecutive refusals that start a pause.
@@ -90,7 +91,7 @@ impl Pause {
 #[derive(Debug, Default)]
 pub(super) struct Throttle {
     /// Jobs that the running pause covers; empty at other times.
-    pub(super) parked: VecDeque<Job>,
+    pub(super) parked: JobList,
     /// True from the first pause on.
     pub(super) has_paused: bool,
     /// Number and scope of the refusals since the last delivery or pause.
@@ -120,7 +121,7 @@ impl Throttle {
     pub(super) fn refused(
         &mut self,
         refusal: Refusal,
-        ready: &mut VecDeque<Job>,
+        ready: &mut JobList,
         now_ms: u64,
         random: u32,
     ) -> Option<Pause> {
@@ -137,9 +138,10 @@ impl Throttle {
         *count = count.saturating_add(1);
         let until_ms = now_ms + backoff.pause_ms(*count, random);
         (self.has_paused, self.forget_at_ms) = (true, until_ms + MEMORY_MS);
-        for job in std::mem::take(ready) {
-            if scope.covers(job.parties) { self.parked.push_back(job) } else { ready.push_back(job) }
-        }
+        self.parked.append(match scope {
+            Scope { sender: None, recipient: None } => std::mem::take(ready),
+            _ => ready.take_by_parties(&|parties| scope.covers(parties), scope.recipient.is_none()),
+        });
         self.pause = Some(Pause { why, until_ms, scope, counts, is_over: false });
         self.pause.clone()
     }
@@ -161,13 +163,13 @@ impl Throttle {
     }
 
     /// Ends the pause. Refused senders go last, or their backlog would use up each attempt.
-    pub(super) fn resume(&mut self, ready: &mut VecDeque<Job>) {
+    pub(super) fn resume(&mut self, ready: &mut JobList) {
         if let Some(pause) = &mut self.pause {
             pause.is_over = true;
         }
-        let was_refused = |job: &Job| self.refused_senders.contains(&job.parties.sender);
-        let (last, first): (Vec<Job>, Vec<Job>) =
-            std::mem::take(&mut self.parked).into_iter().partition(was_refused);
-        ready.extend(first.into_iter().chain(last));
+        let last =
+            self.parked.take_by_parties(&|parties| self.refused_senders.contains(&parties.sender), true);
+        ready.append(std::mem::take(&mut self.parked));
+        ready.append(last);
     }
 }

@@ -75,6 +75,7 @@ fn open(dir: &Path, delay: Duration, segment_bytes: u64) -> Log {
         segment_bytes,
         move_below_percent: MOVE_BELOW_PERCENT,
         scrub_bytes_per_second: 0,
+        full_read_bytes_max: u64::MAX,
         keys: keys(),
         on_erased: Arc::new(|_| {}),
         on_failure: Arc::new(|why| panic!("{why}")),

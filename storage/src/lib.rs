@@ -16,6 +16,7 @@
 //! | `scrub` | background search for damage |
 //! | [`index`] | rebuildable index of checkpoint rows |
 //! | [`record`], [`codec`], [`encryption`] | formats on disk |
+//! | [`packed`] | collections for millions of items |
 //! | [`position`], [`limits`], `error` | basic types and bounds |
 //! | [`disk`], `clock`, `threading` | edges that tests replace |
 
@@ -28,6 +29,7 @@ mod error;
 pub mod index;
 pub mod limits;
 pub mod log;
+pub mod packed;
 pub mod position;
 pub mod record;
 mod scrub;
@@ -38,8 +40,8 @@ pub use encryption::Keyring;
 pub use error::{Damage, OpenError, ReadError, StoreFailed};
 pub use index::{IndexStore, Rows};
 pub use log::{
-    Checkpoint, Completion, Entry, Identity, Log, LostBody, Options, Recovered, Replacement, ScrubReport,
-    SpaceReport,
+    BodySet, Checkpoint, Completion, Entry, Identity, Log, LostBody, Options, Recovered, Replacement,
+    ScrubReport, SpaceReport,
 };
 pub use position::{LogIndex, LogPosition, Offset, SegmentId, Term};
 #[cfg(all(any(test, feature = "sim"), not(feature = "shuttle")))]

@@ -56,6 +56,9 @@ pub const READ_BYTES_MAX: usize = 2 << 20;
 /// Rows that the index is given or asked for in one go.
 pub const INDEX_BATCH_ROWS: usize = 1000;
 
+/// Rows above which there is no index, because its memory grows with them. Scans then read the log.
+pub const INDEX_ROWS_MAX: usize = 250_000;
+
 /// Events that may wait for the index thread. On overflow, the index is reconciled with the log.
 pub const INDEX_EVENTS_MAX: usize = 64;
 

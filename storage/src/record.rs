@@ -81,7 +81,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    fn parse(byte: u8) -> Option<Kind> {
+    pub(crate) fn parse(byte: u8) -> Option<Kind> {
         use Kind::*;
         [
             SegmentHead,

@@ -220,7 +220,7 @@ fn digest(cluster: &Cluster, index: LogIndex, from: u64) -> Response {
 
 /// True if this node knows whether the body of committed entry `index` is still needed.
 fn has_applied(cluster: &Cluster, index: LogIndex) -> bool {
-    cluster.inner.has_recovered.load(Ordering::Relaxed) && *cluster.inner.applied.borrow() > index.0
+    cluster.inner.has_checked_bodies.load(Ordering::Relaxed) && *cluster.inner.applied.borrow() > index.0
 }
 
 async fn vote(cluster: &Cluster, raft: &Raft, r: frame::VoteRequest, pre: bool) -> Response {

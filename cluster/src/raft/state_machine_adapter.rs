@@ -9,7 +9,9 @@ use std::sync::{Arc, Mutex};
 
 use futures_util::{Stream, StreamExt};
 use holdfast_storage::codec::{decode_large, encode};
-use holdfast_storage::{Checkpoint, Completion, Log, LogIndex, LogPosition, ReadError, Replacement, Rows};
+use holdfast_storage::{
+    BodySet, Checkpoint, Completion, Log, LogIndex, LogPosition, ReadError, Replacement, Rows,
+};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::vote::leader_id_std::CommittedLeaderId;
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
@@ -30,7 +32,7 @@ pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachineAdapter>;
 pub(crate) struct ReceivedSnapshot {
     pub(crate) tables: CheckpointTables,
     pub(crate) incoming: IncomingRows,
-    pub(crate) bodies: BTreeSet<LogIndex>,
+    pub(crate) bodies: BodySet,
 }
 
 /// openraft's snapshot data. The state is read when a snapshot is sent, not when it is taken.
@@ -71,7 +73,7 @@ pub(crate) struct StartupBodies {
     /// The position of the state.
     pub(crate) applied: Option<LogPosition>,
     /// Bodies that the state needs.
-    pub(crate) needed: BTreeSet<LogIndex>,
+    pub(crate) needed: BodySet,
 }
 
 /// Clones share the machine.
@@ -134,18 +136,23 @@ impl StateMachineAdapter {
         Ok((state_machine, watch))
     }
 
-    /// Ends start-up: erases bodies that the state does not need, and allows sending snapshots.
+    /// Ends start-up, which allows sending snapshots.
+    pub(crate) fn started(&self) {
+        *lock(&self.starting) = None;
+    }
+
+    /// Reads all of the state, and erases the bodies that it does not need.
     ///
     /// # Errors
     /// If the state cannot be read.
-    pub(crate) async fn started(&self) -> Result<StartupBodies, io::Error> {
+    pub(crate) async fn erase_unneeded_bodies(&self) -> Result<StartupBodies, io::Error> {
         let (_guard, progress, snapshot) = self.read_state().await;
         let needed = blocking(move || needed(snapshot.chunks)).await?.map_err(io::Error::other)?;
-        *lock(&self.starting) = None;
         let Some(applied) = progress.applied.as_ref().map(position) else {
             return Ok(StartupBodies::default());
         };
-        let erased = self.log.erase_all_but(&needed, applied.index);
+        let log = self.log.clone();
+        let (erased, needed) = blocking(move || (log.erase_all_but(&needed, applied.index), needed)).await?;
         Ok(StartupBodies { erased, applied: Some(applied), needed })
     }
 
@@ -268,8 +275,8 @@ async fn durable(ask: impl FnOnce(Completion)) -> Result<(), io::Error> {
 }
 
 /// Bodies that a state needs.
-fn needed(steps: SnapshotChunks) -> Result<BTreeSet<LogIndex>, ReadError> {
-    let mut needed = BTreeSet::new();
+fn needed(steps: SnapshotChunks) -> Result<BodySet, ReadError> {
+    let mut needed = BodySet::default();
     for chunk in steps {
         needed.extend(chunk?.bodies);
     }

@@ -78,6 +78,10 @@ impl RowSource for OfflineLog {
     fn keys(&self, after: Option<u128>, max: usize) -> Vec<u128> {
         self.current_keys(after, max)
     }
+
+    fn count_below(&self, _: u128) -> Option<usize> {
+        None
+    }
 }
 
 /// Returns the position for a forced recovery: above every term and index that `log` knows.
@@ -110,6 +114,7 @@ pub fn force_sole_member(
         segment_bytes: 0, // The directory exists and has its own.
         move_below_percent: 0,
         scrub_bytes_per_second: 0,
+        full_read_bytes_max: u64::MAX,
         keys,
         on_erased: Arc::new(|_| {}),
         on_failure: Arc::new(|_| {}), // The completions report it.

@@ -21,11 +21,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use holdfast_storage::codec::{SalvageReset, Vote};
-use holdfast_storage::{Bytes, Damage, Entry as StoredEntry, LogIndex, LogPosition, LostBody};
+use holdfast_storage::{BodySet, Bytes, Damage, Entry as StoredEntry, LogIndex, LogPosition, LostBody};
 use openraft::EntryPayload;
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::oneshot;
 
+use crate::blocking::blocking;
 use crate::clock;
 use crate::cluster::Cluster;
 use crate::limits::REQUEST_TIMEOUT;
@@ -270,12 +271,12 @@ pub(crate) async fn repair_entry_bodies(cluster: &Cluster) -> Result<(), String>
 pub(crate) async fn repair_state_bodies(
     cluster: &Cluster,
     applied: Option<LogPosition>,
-    needed: &BTreeSet<LogIndex>,
+    needed: BodySet,
 ) -> Result<(), String> {
     let log = &cluster.inner.log;
     let mut wanted = Vec::new();
     for lost in log.lost() {
-        match applied.is_some_and(|at| lost.index <= at.index) && !needed.contains(&lost.index) {
+        match applied.is_some_and(|at| lost.index <= at.index) && !needed.contains_key(&lost.index) {
             true => log.erase(lost.index),
             false if may_be_needed(cluster, lost.index) => wanted.push(lost),
             false => {}
@@ -283,8 +284,13 @@ pub(crate) async fn repair_state_bodies(
     }
     // Behind damage that was dealt with before there may have been more: what the state needs and the log does not have.
     let known: BTreeSet<LogIndex> = wanted.iter().map(|lost| lost.index).collect();
-    let missing = needed.iter().filter(|index| !known.contains(index) && !log.has_body(**index));
-    wanted.extend(missing.map(|index| LostBody { index: *index, bytes: 0, crc: None }));
+    let stored = log.clone();
+    let missing = blocking(move || {
+        let needed = needed.iter().map(|(index, ())| index);
+        Vec::from_iter(needed.filter(|index| !known.contains(index) && !stored.has_body(*index)))
+    });
+    let missing = missing.await.map_err(|e| e.to_string())?;
+    wanted.extend(missing.into_iter().map(|index| LostBody { index, bytes: 0, crc: None }));
     let mut holders = Holders::now(cluster).await;
     for lost in wanted {
         repair_body(cluster, &mut holders, lost).await?;

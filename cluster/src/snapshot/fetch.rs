@@ -67,13 +67,14 @@ pub(crate) async fn receive<'c>(
     let is_known =
         |index: &LogIndex| known.is_some_and(|known| index.0 <= known) && cluster.inner.log.has_body(*index);
     let mut wanted: Vec<LogIndex> =
-        received.bodies.iter().copied().filter(|index| !is_known(index)).collect();
+        received.bodies.iter().map(|(index, ())| index).filter(|index| !is_known(index)).collect();
     if last <= cluster.inner.state_machine.position() {
         wanted.clear(); // Raft will not install an outdated snapshot.
     }
     let began = clock::now();
     let last_entry = cluster.inner.log.last().map(|at| at.index);
-    let fetches = futures_util::stream::iter(wanted.clone()).map(|index| {
+    let fetches = futures_util::stream::iter(0..wanted.len()).map(|n| {
+        let index = wanted[n];
         let (cluster, peer) = (cluster.clone(), peer.clone());
         async move {
             fetch_body(&cluster, &peer, LogPosition { term, index }, is_beyond_log(index, last_entry)).await

@@ -4,11 +4,9 @@
 //! sends them. The follower logs the rows, fetches missing bodies, and installs. A crash of either
 //! only causes repeated work.
 
-use std::collections::BTreeSet;
-
 use bincode::{Decode, Encode};
 use holdfast_storage::codec::{decode_large, encode};
-use holdfast_storage::{Bytes, LogIndex, LogPosition, ReadError};
+use holdfast_storage::{BodySet, Bytes, LogIndex, LogPosition, ReadError};
 
 use crate::limits::{SNAPSHOT_BYTES_MAX, SNAPSHOT_PART_BYTES};
 use crate::machine::SnapshotChunks;
@@ -68,7 +66,7 @@ pub(crate) struct SnapshotAssembler {
     next: u32,
     bytes: usize,
     tables: Vec<u8>,
-    bodies: BTreeSet<LogIndex>,
+    bodies: BodySet,
 }
 
 impl SnapshotAssembler {
@@ -107,7 +105,7 @@ impl SnapshotAssembler {
         &mut self,
         of: (u64, Option<LogPosition>),
         parts: u32,
-    ) -> Result<(CheckpointTables, BTreeSet<LogIndex>), String> {
+    ) -> Result<(CheckpointTables, BodySet), String> {
         let found = std::mem::take(self);
         if found.of != Some(of) || found.next != parts {
             return Err(format!("{} of {parts} parts of the snapshot have come", found.next));
@@ -127,7 +125,7 @@ mod tests {
     #[test]
     fn p1_a_snapshot_in_parts_is_the_same_or_none() {
         let rows: Vec<(u128, Vec<u8>)> = (0..40_000).map(|key| (key, vec![key as u8; 300])).collect();
-        let bodies: BTreeSet<LogIndex> = (0..900_000).map(LogIndex).collect();
+        let bodies: Vec<LogIndex> = (0..900_000).map(LogIndex).collect();
         let chunk = |n: usize| {
             let rows = rows[n * 400..(n + 1) * 400].to_vec();
             SnapshotChunk { rows, bodies: bodies.iter().skip(n * 9000).take(9000).copied().collect() }
@@ -159,7 +157,9 @@ mod tests {
         }
         assert_eq!(found, rows);
         assert!(SnapshotAssembler::default().complete(at(7), count).is_err(), "a node that was restarted");
-        assert_eq!(assembler.complete(at(7), count).unwrap(), (tables, bodies));
+        let (found_tables, found_bodies) = assembler.complete(at(7), count).unwrap();
+        assert_eq!(found_tables, tables);
+        assert!(found_bodies.iter().map(|(index, ())| index).eq(bodies));
         assert!(assembler.complete(at(7), count).is_err(), "it is installed once");
     }
 }

@@ -27,6 +27,7 @@ mod p1_leader_killed;
 mod p1_power_cuts;
 mod p1_replaced_node;
 mod p1_spilled;
+mod p1_summaries;
 mod p1_upgrade;
 mod p2_durable_before_reply;
 mod p3_at_rest;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bincode::{Decode, Encode};
 use holdfast_cluster::LogIndex;
+use holdfast_storage::packed::PackedMap;
 
 use super::pauses::Pauses;
 use super::routes::{self, Protocol, Route, RouteEntry, RouteLimits, RouteV2};
@@ -21,7 +22,7 @@ pub(crate) struct SmallTables {
     /// Cluster time.
     pub(crate) now: ClusterTime,
     /// Ids that recently left the queue; true if withdrawn.
-    pub(crate) recent_ids: BTreeMap<MessageId, bool>,
+    pub(crate) recent_ids: PackedMap<MessageId, bool>,
     pub(crate) routes: BTreeMap<String, RouteEntry>,
     pub(crate) pieces: BTreeMap<MessageId, Pieces>,
     /// Set from [`feature_level::LEDGER`] on.
@@ -58,6 +59,9 @@ type Level10 = (Level9, BTreeSet<String>);
 
 /// Level 11: the same, then the pauses.
 type Level11 = (Level10, Pauses);
+/// Level 12: the same without its recent ids, then those in pages, then the encoded counts of the
+/// messages or nothing.
+type Level12 = (Level11, PackedMap<MessageId, bool>, Vec<u8>);
 
 impl SmallTables {
     /// The cluster's feature level. Commands that need a higher one are refused.
@@ -66,6 +70,11 @@ impl SmallTables {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
+        self.encode_with(Vec::new())
+    }
+
+    /// Encodes the tables, and from [`feature_level::COUNTS`] on this node's `counts` of messages.
+    pub(crate) fn encode_with(&self, counts: Vec<u8>) -> Vec<u8> {
         let (mut routes, mut limits, mut guarded) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
         let (mut pins, mut lmtp, mut greylisted) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
         for (domain, RouteEntry { route, since, made_by }) in &self.routes {
@@ -88,7 +97,8 @@ impl SmallTables {
                 pins.insert(domain, own);
             }
         }
-        let level2 = (&self.now, &self.recent_ids, &routes, &self.pieces);
+        let plain_ids = self.recent_ids.iter().take_while(|_| self.level() < feature_level::COUNTS);
+        let level2 = (&self.now, Vec::from_iter(plain_ids), &routes, &self.pieces);
         match self.level() {
             feature_level::OLDEST => encode_row(feature_level::OLDEST, &level2),
             // Level 4 has the layout of level 3.
@@ -102,17 +112,23 @@ impl SmallTables {
                 match level {
                     ..feature_level::GUARDED_ROUTES => encode_row(level, &level9),
                     feature_level::GUARDED_ROUTES => encode_row(level, &(level9, guarded)),
-                    _ => encode_row(level, &((level9, guarded), &self.pauses)),
+                    feature_level::CONFIGURE => encode_row(level, &((level9, guarded), &self.pauses)),
+                    _ => encode_row(level, &(((level9, guarded), &self.pauses), &self.recent_ids, counts)),
                 }
             }
         }
     }
 
+    #[cfg(test)]
     pub(crate) fn decode(bytes: &[u8]) -> Result<SmallTables, String> {
+        SmallTables::decode_with_counts(bytes).map(|(tables, _)| tables)
+    }
+
+    pub(crate) fn decode_with_counts(bytes: &[u8]) -> Result<(SmallTables, Vec<u8>), String> {
         const WHAT: &str = "queue tables";
         let none = BTreeSet::new;
         let (mut ledger, mut limits, mut guarded) = (None, BTreeMap::new(), none());
-        let mut pauses = Pauses::default();
+        let (mut pauses, mut packed_ids, mut counts) = (Pauses::default(), PackedMap::default(), Vec::new());
         let ((level3, lmtp), greylisted): Level6 = match row_level(WHAT, bytes)? {
             feature_level::OLDEST => {
                 (((decode_row::<Level2>(WHAT, bytes)?, 0, BTreeMap::new()), none()), none())
@@ -130,13 +146,20 @@ impl SmallTables {
                 ((level6, ledger, limits), guarded) = decode_row::<Level10>(WHAT, bytes)?;
                 level6
             }
-            _ => {
+            level if level < feature_level::COUNTS => {
                 let level6;
                 (((level6, ledger, limits), guarded), pauses) = decode_row::<Level11>(WHAT, bytes)?;
                 level6
             }
+            _ => {
+                let level6;
+                ((((level6, ledger, limits), guarded), pauses), packed_ids, counts) =
+                    decode_row::<Level12>(WHAT, bytes)?;
+                level6
+            }
         };
         let ((now, recent_ids, routes, pieces), raised_to, mut pins) = level3;
+        let recent_ids = if recent_ids.is_empty() { packed_ids } else { recent_ids.into() };
         let routes = routes.into_iter().map(|(domain, EncodedRouteEntry { route, since, made_by })| {
             let pins = pins.remove(&domain).unwrap_or_default();
             let protocol = if lmtp.contains(&domain) { Protocol::Lmtp } else { Protocol::Smtp };
@@ -147,7 +170,10 @@ impl SmallTables {
                 route.map(|route| Route { pins, protocol, greylist, limits, guarded, ..route.into() });
             (domain, RouteEntry { route, since, made_by })
         });
-        Ok(SmallTables { now, recent_ids, routes: routes.collect(), pieces, raised_to, ledger, pauses })
+        Ok((
+            SmallTables { now, recent_ids, routes: routes.collect(), pieces, raised_to, ledger, pauses },
+            counts,
+        ))
     }
 }
 
@@ -158,7 +184,7 @@ mod tests {
     /// P1: the largest window of recent ids is read back: four minutes at 12,000 messages a second.
     #[test]
     fn p1_a_long_window_is_read_back() {
-        let recent_ids = (0..3_000_000).map(|n| (MessageId(n), n % 2 == 0)).collect();
+        let recent_ids = BTreeMap::from_iter((0..3_000_000).map(|n| (MessageId(n), n % 2 == 0))).into();
         let tables = SmallTables { recent_ids, ..SmallTables::default() };
         assert!(SmallTables::decode(&tables.encode()).unwrap() == tables);
     }

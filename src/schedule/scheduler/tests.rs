@@ -258,9 +258,8 @@ fn what_waits_goes_on_waiting_unless_its_destination_changes() {
     s.add_later(&here, of_five(&[4, 1]), 2000);
     s.add_later(&here, of_five(&[2]), 3000);
     s.clear_jobs();
-    assert!(!s.index_cleared_waits());
     s.forget_wait(job(5).id, 2);
-    s.prioritize(&[job(3).id].into(), 0);
+    s.retry_now(job(3).id);
     s.add_from_scan(&here, job(1));
     s.add_from_scan(&there, job(2));
     s.add_from_scan(&here, job(3));
@@ -335,8 +334,7 @@ fn what_an_operator_wants_tried_is_next_and_the_rest_waits() {
     s.add_later(&slow, job(3), 5000);
     s.add_later(&slow, job(4), 6000);
     let retry = |s: &mut Scheduler, ids: BTreeSet<MessageId>| {
-        let seen = s.retry_now(&ids, None);
-        assert!(seen.is_none_or(|seen| s.retry_now(&ids, Some(seen)).is_none()));
+        ids.iter().for_each(|id| s.retry_now(*id));
         s.prioritize(&ids, 10);
     };
     retry(&mut s, [job(9).id].into());

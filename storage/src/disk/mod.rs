@@ -58,6 +58,8 @@ pub trait DiskFile: Send + Sync {
     fn read_from_medium(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
         self.read_at(buf, offset)
     }
+    /// Announces that `from..to` is needed soon, so that the system may read it ahead.
+    fn prefetch(&self, _from: u64, _to: u64) {}
     /// Writes all of `bytes`. Not durable before [`DiskFile::sync_data`].
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
     /// Writes zeros to many whole blocks, past the cache where that can be done: what is zeroed is not read soon. Not durable

@@ -5,13 +5,18 @@ use std::fs::{DirBuilder, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::modes::{DIRECTORY_MODE, FILE_MODE, restrict_data_directory};
 use super::{Disk, DiskFile, zeros};
 use crate::error::OpenError;
 use crate::limits::BLOCK_BYTES;
+
+/// The most that Linux reads ahead for one request, unless the device is tuned.
+const PREFETCH_BYTES: u64 = 128 << 10;
+/// Time for which the free space is not asked for again. Changes of the directory end it early.
+const FREE_BYTES_LIFETIME: Duration = Duration::from_millis(20);
 
 /// Takes the duration of each sync.
 pub type SyncObserver = Arc<dyn Fn(Duration) + Send + Sync>;
@@ -22,6 +27,8 @@ pub struct OsDisk {
     /// Added to each sync, to measure on a fast machine what a slow disk would give (a test setting).
     sync_delay: Duration,
     on_sync: Option<SyncObserver>,
+    /// The free bytes, with the time until which they count.
+    free: Mutex<Option<(u64, Instant)>>,
     _lock: Option<File>,
 }
 
@@ -45,7 +52,13 @@ impl OsDisk {
         match lock.try_lock() {
             Ok(()) => {
                 restrict_data_directory(dir);
-                Ok(OsDisk { dir: dir.to_owned(), sync_delay, on_sync: None, _lock: Some(lock) })
+                Ok(OsDisk {
+                    dir: dir.to_owned(),
+                    sync_delay,
+                    on_sync: None,
+                    free: Mutex::default(),
+                    _lock: Some(lock),
+                })
             }
             Err(std::fs::TryLockError::WouldBlock) => {
                 Err(OpenError::Locked { dir: dir.display().to_string() })
@@ -59,7 +72,13 @@ impl OsDisk {
     /// # Errors
     /// If it does not exist or cannot be listed.
     pub fn open_to_read(dir: &Path) -> Result<OsDisk, OpenError> {
-        let disk = OsDisk { dir: dir.to_owned(), sync_delay: Duration::ZERO, on_sync: None, _lock: None };
+        let disk = OsDisk {
+            dir: dir.to_owned(),
+            sync_delay: Duration::ZERO,
+            on_sync: None,
+            free: Mutex::default(),
+            _lock: None,
+        };
         disk.list().map_err(|error| OpenError::Io { what: format!("listing {}", dir.display()), error })?;
         Ok(disk)
     }
@@ -110,12 +129,18 @@ impl Disk for OsDisk {
     }
 
     fn sync_dir(&self) -> io::Result<()> {
-        File::open(&self.dir)?.sync_all()
+        let synced = File::open(&self.dir)?.sync_all();
+        *self.free.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        synced
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
+        let (mut free, now) = (self.free.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        if let Some((bytes, _)) = free.filter(|(_, until)| now < *until) {
+            return Ok(bytes);
+        }
         let stat = rustix::fs::statvfs(&self.dir)?;
-        Ok(stat.f_bavail * stat.f_frsize)
+        Ok(free.insert((stat.f_bavail * stat.f_frsize, now + FREE_BYTES_LIFETIME)).0)
     }
 }
 
@@ -139,6 +164,13 @@ impl DiskFile for OsFile {
         let length = std::num::NonZeroU64::new(buf.len() as u64);
         let _ = rustix::fs::fadvise(&self.file, offset, length, rustix::fs::Advice::DontNeed);
         self.read_at(buf, offset)
+    }
+
+    fn prefetch(&self, from: u64, to: u64) {
+        for at in (from..to).step_by(PREFETCH_BYTES as usize) {
+            let length = std::num::NonZeroU64::new(PREFETCH_BYTES.min(to - at));
+            let _ = rustix::fs::fadvise(&self.file, at, length, rustix::fs::Advice::WillNeed);
+        }
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {

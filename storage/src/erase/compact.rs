@@ -14,10 +14,11 @@ use bytes::Bytes;
 
 use crate::disk::DiskFile;
 use crate::error::ReadError;
-use crate::limits::{BODY_BYTES_MAX, MOVE_ROUND_BYTES, SCRUB_WINDOW_BYTES};
+use crate::limits::{BODY_BYTES_MAX, MOVE_ROUND_BYTES};
 use crate::log::record_io::{body_crc_at, header_at, read};
-use crate::log::recovery::{self, FoundRecord};
+use crate::log::recovery::FoundRecord;
 use crate::log::request::WriteEffect;
+use crate::log::scan::read_records;
 use crate::log::shared::LogShared;
 use crate::log::state::LogState;
 use crate::position::{Location, LogIndex, SegmentId};
@@ -75,22 +76,11 @@ impl Compaction {
             }
             (id, file, state.segments[&id].end)
         };
-        let keys = inner.options.keys.of_segment(segment);
-        let mut left = VecDeque::new();
-        let mut window = vec![0; SCRUB_WINDOW_BYTES.min(end as usize)];
-        let mut base = 0;
-        while base < end {
-            let bytes = window.len().min((end - base) as usize);
-            if file.read_at(&mut window[..bytes], base as u64).is_err() {
-                // Its file was cut short, or it has a bad sector, where nobody missed anything or has asked the others for it.
-                return Ok(Some(Compaction { segment, file, left: known(&inner.state(), segment) }));
-            }
-            let scan = recovery::scan_part(&keys, base, &window[..bytes]);
-            let next = scan.next_window(base, base + bytes as u32, end);
-            let whole = scan.records.into_iter().filter(|found| found.location.offset < next);
-            left.extend(whole.filter_map(LiveRecord::of));
-            base = next;
-        }
+        let left = match read_records(&*file, &inner.options.keys.of_segment(segment), end) {
+            Ok((records, _)) => records.into_iter().filter_map(LiveRecord::of).collect(),
+            // The file is short or has a bad sector, where nothing is live or all was fetched again.
+            Err(_) => known(&inner.state(), segment),
+        };
         Ok(Some(Compaction { segment, file, left }))
     }
 
@@ -126,7 +116,7 @@ impl Compaction {
         location: Location,
     ) -> Result<Option<(Record, WriteEffect)>, ReadError> {
         let live = |inner: &LogShared| match inner.state().bodies.get(&index) {
-            Some((ticket, place)) if *place == Some(location) => Some(*ticket),
+            Some((ticket, place)) if place == Some(location) => Some(ticket),
             _ => None,
         };
         let Some(ticket) = live(inner) else { return Ok(None) };

@@ -9,9 +9,11 @@
 //! | --- | --- |
 //! | `plan` | selection of the ranges for one round |
 //! | `compact` | compaction of sparse segments |
+//! | `summarize` | upkeep of the segments' summaries |
 
 mod compact;
 pub(crate) mod plan;
+mod summarize;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,6 +29,7 @@ use crate::record::{Kind, Record};
 use crate::threading::mpsc::{SyncSender, channel};
 use compact::Compaction;
 use plan::Range;
+use summarize::Summarizer;
 
 /// Pause between rounds: what dies within it is erased together.
 const ROUND_INTERVAL: Duration = Duration::from_millis(100);
@@ -46,6 +49,9 @@ struct CompactionProgress {
     rounds: u64,
 }
 
+/// Bytes between two bodies up to which both are read ahead in one piece.
+const PREFETCH_GAP_BYTES_MAX: u32 = 64 << 10;
+
 /// Ranges that one intent record names at the most.
 const INTENT_RANGES_MAX: usize = 50_000;
 
@@ -59,6 +65,7 @@ impl Eraser {
     pub(crate) fn run(self, unused: Vec<u32>) {
         let mut result = self.inner.adopt(unused).map_err(|e| format!("zeroing a spare segment: {e}"));
         let (mut progress, mut end_stored_at) = (CompactionProgress::default(), clock::now());
+        let mut summarizer = Summarizer::default();
         while result.is_ok() {
             self.inner.fill_pool();
             if self.inner.pause(ROUND_INTERVAL) || self.inner.state().failed.is_some() {
@@ -66,6 +73,7 @@ impl Eraser {
             }
             result = self.erase_and_recycle(&mut end_stored_at).and_then(|()| self.compact(&mut progress));
             result = result.and_then(|()| self.store_synced_end(&mut end_stored_at));
+            result = result.and_then(|()| summarizer.round(&self.inner, &|| self.sync_everything()));
             self.request_roll_for_key();
         }
         if let Err(why) = result {
@@ -92,6 +100,12 @@ impl Eraser {
             Ok(Err(e)) => Err(e.to_string()),
             Err(_) => Err("the log has closed".into()),
         }
+    }
+
+    /// Waits until all earlier requests are durable, and records that in the superblock.
+    fn sync_everything(&self) -> Result<(), String> {
+        self.write(Vec::new())?;
+        self.inner.store_synced_end().map_err(|e| format!("superblock: {e}"))
     }
 
     /// Overwrites what a salvage found that nobody can read, which may be octets of mail, and then takes the salvage for done. Until that is
@@ -166,8 +180,11 @@ impl Eraser {
                 let mut state = self.inner.state();
                 state.being_erased = 0;
                 // One that was moved lives on in another place, or dies there later.
-                let dying: BTreeSet<LogIndex> = state.dying.iter().map(|dying| dying.index).collect();
-                erased.retain(|index, _| !state.bodies.contains_key(index) && !dying.contains(index));
+                let span = erased.keys().next().copied()..=erased.keys().next_back().copied();
+                for dying in state.dying.iter().filter(|dying| span.contains(&Some(dying.index))) {
+                    erased.remove(&dying.index);
+                }
+                erased.retain(|index, _| !state.bodies.contains_key(index));
                 for dying in &taken {
                     state.body_erased(dying);
                 }
@@ -234,7 +251,7 @@ impl Eraser {
                     }
                 }
                 let keys: Vec<u128> =
-                    segment.gone_keys.iter().filter(|k| state.gone.get(k) == Some(id)).copied().collect();
+                    segment.gone_keys.iter().filter(|k| state.gone.get(k) == Some(*id)).collect();
                 for keys in keys.chunks(10_000) {
                     let head = codec::encode(&DeletedKeys { keys: keys.to_vec() });
                     // Rows up to the newest complete checkpoint are meant: a later one may bring a key again.
@@ -277,6 +294,12 @@ fn intents(ranges: &BTreeMap<SegmentId, Vec<Range>>) -> Vec<(Record, WriteEffect
 pub(crate) fn overwrite(file: &dyn crate::disk::DiskFile, ranges: &[Range]) -> std::io::Result<()> {
     let longest = ranges.iter().map(|(_, len)| *len).max().unwrap_or(0);
     let zeros = vec![0; longest as usize];
+    // Writing part of a page that is not cached first reads it, one page at a time.
+    for run in ranges.chunk_by(|(start, len), (next, _)| *next <= start + len + PREFETCH_GAP_BYTES_MAX) {
+        if let [(from, _), .., (last, len)] = *run {
+            file.prefetch(from.into(), u64::from(last + len));
+        }
+    }
     for (start, len) in ranges {
         file.write_at(&zeros[..*len as usize], *start as u64)?;
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::log::state::PendingErase;
-use crate::position::SegmentId;
+use crate::position::{Location, SegmentId};
 
 /// A range of a segment, bytes.
 pub(crate) type Range = (u32, u32);
@@ -48,6 +48,11 @@ pub(crate) fn merge(list: &mut Vec<Range>) {
         }
     }
     *list = merged;
+}
+
+/// True if `list`, merged, covers the body at `location`.
+pub(crate) fn covers_body(list: &[Range], location: Location) -> bool {
+    covers(list, (location.body_offset() as u32, location.body_bytes))
 }
 
 /// Whether `list`, merged, covers the range.

@@ -34,7 +34,7 @@ use bytes::Bytes;
 
 use crate::clock;
 use crate::error::ReadError;
-use crate::limits::{INDEX_BATCH_ROWS, INDEX_EVENTS_MAX};
+use crate::limits::{INDEX_BATCH_ROWS, INDEX_EVENTS_MAX, INDEX_ROWS_MAX};
 use crate::log::Log;
 use crate::log::record_io::row_crc;
 use crate::threading::plain::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
@@ -72,7 +72,7 @@ pub enum IndexState {
     Rebuilding,
     /// It agrees with the log as far as it was told.
     Ready,
-    /// It failed and was set aside, or there is no room for it; a new one is folded soon.
+    /// It failed, has no room, or would have too many rows. A new one is tried soon.
     Aside,
 }
 
@@ -163,6 +163,11 @@ impl Rows {
         self.shared.log.row_keys(after, max).into_iter().map(|(key, _)| key).collect()
     }
 
+    /// Counts the rows whose keys are below `key`.
+    pub fn count_below(&self, key: u128) -> usize {
+        self.shared.log.rows_below(key)
+    }
+
     /// The row of `key`, from the log: one read of a place that is known.
     ///
     /// # Errors
@@ -181,6 +186,9 @@ impl Rows {
     /// # Errors
     /// As [`Rows::get`].
     pub fn read(&self, keys: &[u128]) -> Result<Vec<(u128, Bytes)>, ReadError> {
+        if lock(&self.shared.index).is_none() {
+            return self.shared.log.rows(keys).inspect_err(|error| self.shared.log.fail_reading(error));
+        }
         let mut rows = Vec::with_capacity(keys.len());
         for key in keys {
             let row = match self.indexed(*key) {
@@ -245,6 +253,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 enum IndexAbandoned {
     Failed(IndexFailed),
     NoRoom,
+    TooManyRows,
 }
 
 impl From<IndexFailed> for IndexAbandoned {
@@ -278,6 +287,7 @@ impl IndexMaintainer {
                     tracing::warn!("no room for the index; rows are read from the log");
                     self.store.discard()
                 }
+                IndexAbandoned::TooManyRows => self.store.discard(),
             };
             if let Err(e) = moved {
                 tracing::warn!(error = %e, "the index could not be moved");
@@ -317,7 +327,10 @@ impl IndexMaintainer {
     }
 
     fn room(&self) -> Result<(), IndexAbandoned> {
-        let enough = self.shared.log.space().free_bytes >= self.reserve_bytes;
+        if self.shared.log.rows_below(u128::MAX) > INDEX_ROWS_MAX {
+            return Err(IndexAbandoned::TooManyRows);
+        }
+        let enough = self.shared.log.free_bytes() >= self.reserve_bytes;
         if enough { Ok(()) } else { Err(IndexAbandoned::NoRoom) }
     }
 

@@ -5,6 +5,7 @@
 
 use crate::codec::{self, CheckpointEnd, TablePart};
 use crate::error::StoreFailed;
+use crate::packed::PackedMap;
 use crate::position::{LogIndex, LogPosition};
 use crate::record::{Kind, Record};
 
@@ -28,7 +29,7 @@ pub struct Checkpoint {
 #[derive(Debug)]
 pub struct Replacement {
     number: u64,
-    keys: Vec<u128>,
+    keys: PackedMap<u128, ()>,
 }
 
 impl Replacement {
@@ -96,7 +97,7 @@ impl Log {
         let mut state = self.inner.state();
         let number = state.begin_checkpoint();
         state.replacement = Some(number);
-        Replacement { number, keys: Vec::new() }
+        Replacement { number, keys: PackedMap::default() }
     }
 
     /// Adds rows, within the bounds of [`Checkpoint::rows`] and each key once. Whoever awaits `done` keeps memory bounded.
@@ -109,16 +110,17 @@ impl Log {
     /// Ends it: every other row is void. `done` runs when a restart would fold from it. If another checkpoint was begun meanwhile, this one
     /// does not count.
     pub fn end_replacement(&self, ended: Replacement, applied: LogPosition, tables: &[u8], done: Completion) {
-        let Replacement { number, mut keys } = ended;
-        keys.sort_unstable();
+        let Replacement { number, keys } = ended;
         let (gone, void): (Vec<u128>, Vec<u64>) = {
             let mut state = self.inner.state();
             if state.replacement.take_if(|begun| *begun == number).is_none() {
                 drop(state);
                 return done(Err(StoreFailed("another checkpoint was begun, and this one is void".into())));
             }
-            let others = state.row_copies.keys().filter(|key| keys.binary_search(key).is_err());
-            (others.copied().collect(), state.void.iter().copied().collect())
+            let current = state.rows.iter().map(|(key, _)| key);
+            let former = state.other_copies.iter().map(|(key, _)| key);
+            let all = current.chain(former.filter(|key| !state.rows.contains_key(key)));
+            (all.filter(|key| !keys.contains_key(key)).collect(), state.void.iter().copied().collect())
         };
         let records = end(number, applied, &gone, tables, void);
         self.send(WriteRequest { records, done: Some(done) });

@@ -10,10 +10,10 @@
 //! | `request`, `writer`, `batch`, `heads` | group commit |
 //! | `checkpoint` | writing checkpoints |
 //! | `reader`, `record_io` | verified reads |
-//! | `segment`, `superblock` | files of the data directory |
+//! | `segment`, `superblock`, `summary` | files of the data directory |
 //! | `open`, `salvage` | start from an intact or a damaged directory |
 //! | `recovery`, `scan` | first step of a start: parse one segment, classify the faults of all |
-//! | `replay`, `opened` | last steps of a start: rebuild the state, update the superblock |
+//! | `replay`, `replay_rows`, `opened` | last steps of a start: rebuild the state, update the superblock |
 //! | `dump`, `forensics`, `offline` | read-only inspection |
 
 mod batch;
@@ -28,16 +28,17 @@ mod reader;
 pub(crate) mod record_io;
 pub mod recovery;
 mod replay;
+mod replay_rows;
 pub(crate) mod request;
 mod salvage;
-mod scan;
+pub(crate) mod scan;
 mod segment;
 pub(crate) mod shared;
 pub(crate) mod state;
+pub(crate) mod summary;
 mod superblock;
 mod writer;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -48,6 +49,7 @@ use crate::encryption::KeyId;
 use crate::erase::Eraser;
 use crate::error::{OpenError, StoreFailed};
 use crate::limits::{HEAD_BYTES_MAX, WRITER_QUEUE_MAX};
+use crate::packed::PackedMap;
 use crate::position::{LogIndex, LogPosition, Term};
 use crate::record::{Kind, Record};
 use crate::scrub::Scrubber;
@@ -60,11 +62,18 @@ use writer::Writer;
 
 pub use checkpoint::{Checkpoint, Replacement};
 pub use open::{StoreReport, survey};
-pub use replay::{Recovered, RecoveredCheckpoint};
+pub use replay::Recovered;
+pub use replay_rows::RecoveredCheckpoint;
 pub use request::Completion;
 pub use segment::SpaceReport;
 pub use shared::{Identity, OnErased, Options, ScrubReport};
 pub use state::Entry;
+
+/// Bodies checked under one lock of the state.
+const SWEEP_BODIES: usize = 1000;
+
+/// Indexes of bodies.
+pub type BodySet = PackedMap<LogIndex, ()>;
 
 /// A body that is damaged on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -302,12 +311,20 @@ impl Log {
     /// Erases every body up to `applied` that is not in `live`, and returns their count.
     ///
     /// A restarted node calls this before serving, because it may have missed their settlement.
-    pub fn erase_all_but(&self, live: &BTreeSet<LogIndex>, applied: LogIndex) -> usize {
-        let mut state = self.inner.state();
-        let dead: Vec<LogIndex> =
-            state.bodies.range(..=applied).map(|(i, _)| *i).filter(|i| !live.contains(i)).collect();
-        dead.iter().for_each(|index| state.mark_body_dead(*index));
-        dead.len()
+    pub fn erase_all_but(&self, live: &BodySet, applied: LogIndex) -> usize {
+        let (mut after, mut count) = (None, 0);
+        loop {
+            let mut state = self.inner.state();
+            let stored = state.bodies.after(after).map(|(index, _)| index);
+            let step: Vec<LogIndex> =
+                stored.take_while(|index| *index <= applied).take(SWEEP_BODIES).collect();
+            let Some(last) = step.last() else { return count };
+            after = Some(*last);
+            for index in step.into_iter().filter(|index| !live.contains_key(index)) {
+                state.mark_body_dead(index);
+                count += 1;
+            }
+        }
     }
 
     /// Counts the dead bodies that are not yet overwritten.
@@ -441,6 +458,7 @@ fn open_for_test(disk: &crate::disk::sim::SimDisk) -> Log {
         move_below_percent: 0,
         keys: Default::default(),
         scrub_bytes_per_second: 0,
+        full_read_bytes_max: u64::MAX,
         on_erased: Arc::new(|_| {}),
         on_failure: Arc::new(|_| {}),
     };

@@ -176,13 +176,12 @@ impl OfflineLog {
 
     /// Lists up to `max` keys of that checkpoint above `after`, in rising order.
     pub fn current_keys(&self, after: Option<u128>, max: usize) -> Vec<u128> {
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        self.state.rows.range((from, Bound::Unbounded)).take(max).map(|(key, _)| *key).collect()
+        self.state.rows.after(after).take(max).map(|(key, _)| key).collect()
     }
 
     /// Lists the intact bodies that are not erased, in rising order.
     pub fn bodies(&self) -> impl Iterator<Item = LogIndex> {
-        self.state.bodies.keys().copied()
+        self.state.bodies.iter().map(|(index, _)| index)
     }
 
     /// True if the body of entry `index` is damaged.
@@ -197,8 +196,8 @@ impl OfflineLog {
 
     /// Returns the highest index of any entry or body in the files.
     pub fn highest_index(&self) -> Option<LogIndex> {
-        let bodies = self.state.bodies.keys().next_back().max(self.state.lost.keys().next_back());
-        bodies.max(self.entry_records.keys().next_back()).copied()
+        let bodies = self.state.bodies.last_key().max(self.state.lost.keys().next_back().copied());
+        bodies.max(self.entry_records.keys().next_back().copied())
     }
 
     /// Reads the head of the entry at `location`.
@@ -223,7 +222,7 @@ impl OfflineLog {
     /// [`ReadError::Absent`] if it was erased or has no record. Other errors are damage.
     pub fn body(&self, index: LogIndex) -> Result<Bytes, ReadError> {
         match (self.state.bodies.get(&index), self.state.lost.get(&index)) {
-            (Some((_, Some(at))), _) => Ok(read(self.file(*at)?, &self.keys, *at, Some(index), true)?.1),
+            (Some((_, Some(at))), _) => Ok(read(self.file(at)?, &self.keys, at, Some(index), true)?.1),
             (_, Some((at, _))) => Err(damaged(*at, "the body's CRC is wrong")),
             _ => Err(ReadError::Absent(index)),
         }

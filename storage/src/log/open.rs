@@ -1,6 +1,7 @@
 //! Opens a data directory: loads the superblock, scans all segments and repairs the tail.
 //!
 //! No segment changes until the scan has checked the whole log.
+//! A large log trusts the summaries of its segments, unless anything is amiss.
 //! [`verdict`](super::recovery::verdict) tells a torn tail from damage.
 //!
 //! | finding | result |
@@ -13,7 +14,7 @@ use super::batch;
 use super::opened::{OpenedLog, check_owner, finish, io, rewrite, segment_of};
 use super::replay::replay;
 use super::salvage::salvage;
-use super::scan::{Scanned, scan_all};
+use super::scan::{Scanned, scan_all, scan_with_summaries};
 use super::segment::{create, file_name, slot_of, zero_from};
 use super::shared::{Identity, Options};
 use super::state::LogState;
@@ -63,14 +64,14 @@ pub fn survey(disk: &dyn Disk, keys: &Keyring) -> Result<StoreReport, OpenError>
     let lost_bodies = scanned.lost.len() as u64;
     let records = scanned.records.len() as u64;
     let (torn_tail, ambiguous_tail) = (scanned.cut.is_some() && !scanned.ambiguous, scanned.ambiguous);
-    replay(scanned.records, &mut state)?;
+    replay(scanned.records, Vec::new(), &mut state)?;
     Ok(StoreReport {
         segments: state.segments.len(),
         records,
         entries: state.slots.len() as u64,
         bodies: (
             state.bodies.len() as u64,
-            state.bodies.values().filter_map(|(_, l)| l.map(|l| l.body_bytes as u64)).sum(),
+            state.bodies.iter().filter_map(|(_, (_, l))| l.map(|l| l.body_bytes as u64)).sum(),
         ),
         torn_tail,
         ambiguous_tail,
@@ -81,6 +82,9 @@ pub fn survey(disk: &dyn Disk, keys: &Keyring) -> Result<StoreReport, OpenError>
 
 /// Opens or creates the log of `identity`, and resumes an interrupted salvage.
 pub(super) fn open(disk: &dyn Disk, identity: &Identity, options: &Options) -> Result<OpenedLog, OpenError> {
+    if let Some(opened) = open_with_summaries(disk, identity, options)? {
+        return Ok(opened);
+    }
     let mut superblock = match Superblock::load(disk)? {
         Some(superblock) => superblock,
         None => create_directory(disk, identity, options.segment_bytes)?,
@@ -107,6 +111,37 @@ pub(super) fn open(disk: &dyn Disk, identity: &Identity, options: &Options) -> R
     zero_torn_tail(&state, &scanned, &options.keys, size)?;
     resync_tail(&state, &scanned, size)?;
     finish(disk, superblock, state, scanned)
+}
+
+/// Opens a large log without reading the summarized segments. Returns `None` for a small log, and
+/// at any sign of damage, whose extent only a full read shows.
+fn open_with_summaries(
+    disk: &dyn Disk,
+    identity: &Identity,
+    options: &Options,
+) -> Result<Option<OpenedLog>, OpenError> {
+    let Some(superblock) = Superblock::load(disk)? else { return Ok(None) };
+    let Superblock { contents, ends, .. } = &superblock;
+    let size = contents.segment_bytes;
+    if contents.segments.len() as u64 * size <= options.full_read_bytes_max || contents.pending.is_some() {
+        return Ok(None);
+    }
+    check_owner(disk, identity, contents)?;
+    disk.sync_dir().map_err(io("syncing the directory"))?;
+    let mut state = LogState::default();
+    let Some(mut scanned) = scan_with_summaries(disk, &options.keys, contents, ends, &mut state)? else {
+        return Ok(None);
+    };
+    detect_stale_superblock(disk, contents, &mut scanned)?;
+    if !scanned.is_sound() {
+        return Ok(None);
+    }
+    zero_torn_tail(&state, &scanned, &options.keys, size)?;
+    resync_tail(&state, &scanned, size)?;
+    match finish(disk, superblock, state, scanned) {
+        Err(OpenError::Lost(_)) => Ok(None),
+        opened => opened.map(Some),
+    }
 }
 
 /// Shortens a torn batch to its intact records, then zeroes the rest of the segment.

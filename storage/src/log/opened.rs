@@ -47,7 +47,7 @@ pub(super) fn finish(
     let ambiguous_tail = scanned.ambiguous;
     let synced = scanned.end;
     let mut damage = scanned.damage_report();
-    let (heads, mut recovered) = match replay(scanned.records, &mut state) {
+    let (heads, mut recovered) = match replay(scanned.records, scanned.summaries, &mut state) {
         // Valid records that do not fit together mean that records between them are lost.
         Err(OpenError::Damaged { at, why }) => {
             damage.note(at, why);
@@ -60,7 +60,9 @@ pub(super) fn finish(
     superblock.store().map_err(io("writing the superblock"))?;
     recovered.boots = superblock.contents.boots;
     recovered.ambiguous_tail = ambiguous_tail;
-    state.check();
+    if cfg!(debug_assertions) {
+        state.check();
+    }
     let slots: BTreeSet<u32> = superblock.contents.segments.iter().map(|(_, slot)| *slot).collect();
     let on_disk: Vec<u32> =
         disk.list().map_err(io("listing the directory"))?.iter().filter_map(|name| slot_of(name)).collect();

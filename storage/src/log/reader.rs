@@ -1,18 +1,21 @@
 //! Reads entries, bodies and rows. Every disk read is verified against the record header, so damage
 //! yields an error and never a wrong message.
 
-use std::ops::{Bound, Range};
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::Log;
-use super::record_io::{body_crc_at, damaged, read, row_crc};
+use super::record_io::{body_crc_at, damaged, read, row_crc, rows_in_run};
 use super::recovery::ROW_KEY_BYTES;
 use super::state::{Entry, RowPlace};
 use crate::disk::DiskFile;
 use crate::error::ReadError;
 use crate::position::{Location, LogIndex, LogPosition, Term};
+
+/// Bytes between two rows up to which one read takes both.
+const ROW_GAP_BYTES_MAX: u64 = 4096;
 
 enum EntrySource {
     Memory(Bytes, Bytes),
@@ -73,8 +76,8 @@ impl Log {
                         }
                         let body = match state.bodies.get(&index) {
                             // A body fetched for a committed index can only be this entry's.
-                            Some((ticket, Some(place))) if *ticket == slot.ticket || is_committed(index) => {
-                                state.segments.get(&place.segment).map(|s| (s.file.clone(), *place))
+                            Some((ticket, Some(place))) if ticket == slot.ticket || is_committed(index) => {
+                                state.segments.get(&place.segment).map(|s| (s.file.clone(), place))
                             }
                             _ => None,
                         };
@@ -155,7 +158,7 @@ impl Log {
     pub fn digest(&self, index: LogIndex) -> Result<(u32, u32), ReadError> {
         let (file, location) = {
             let state = self.inner.state();
-            match state.bodies.get(&index).copied() {
+            match state.bodies.get(&index) {
                 Some((_, Some(location))) => match state.segments.get(&location.segment) {
                     Some(segment) => (segment.file.clone(), location),
                     None => return Err(damaged(location, "its segment is gone")),
@@ -218,7 +221,7 @@ impl Log {
     fn body_once(&self, index: LogIndex) -> Result<Option<Bytes>, ReadError> {
         let (file, location) = {
             let state = self.inner.state();
-            let Some((ticket, location)) = state.bodies.get(&index).copied() else {
+            let Some((ticket, location)) = state.bodies.get(&index) else {
                 return Err(match state.lost.get(&index) {
                     Some((location, _)) => damaged(*location, "the body's CRC is wrong"),
                     None => ReadError::Absent(index),
@@ -259,7 +262,7 @@ impl Log {
         loop {
             let (file, place) = {
                 let state = self.inner.state();
-                let Some(place) = state.rows.get(&key).copied() else { return Ok(None) };
+                let Some(place) = state.rows.get(&key) else { return Ok(None) };
                 let Some(segment) = state.segments.get(&place.location.segment) else {
                     return Err(damaged(place.location, "its segment is gone"));
                 };
@@ -279,8 +282,40 @@ impl Log {
         }
     }
 
+    /// Reads the rows of those `keys` that have one, sorted by key. Neighbours in the log share a
+    /// read.
+    ///
+    /// # Errors
+    /// As [`Log::row`].
+    pub fn rows(&self, keys: &[u128]) -> Result<Vec<(u128, Bytes)>, ReadError> {
+        let mut places: Vec<(u128, RowPlace)> = {
+            let state = self.inner.state();
+            keys.iter().filter_map(|key| Some((*key, state.rows.get(key)?))).collect()
+        };
+        places.sort_by_key(|(_, place)| place.location);
+        let mut rows = Vec::with_capacity(places.len());
+        for run in places.chunk_by(|(_, one), (_, next)| {
+            one.location.segment == next.location.segment
+                && u64::from(next.location.offset) <= one.location.body_offset() + ROW_GAP_BYTES_MAX
+        }) {
+            let id = run[0].1.location.segment;
+            let file = self.inner.state().segments.get(&id).map(|segment| segment.file.clone());
+            match file.and_then(|file| rows_in_run(&*file, &self.inner.options.keys, run)) {
+                Some(found) => rows.extend(found),
+                // A row was replaced meanwhile, or is damaged. Single reads tell which.
+                None => {
+                    for (key, _) in run {
+                        rows.extend(self.row(*key)?.map(|row| (*key, row)));
+                    }
+                }
+            }
+        }
+        rows.sort_by_key(|(key, _)| *key);
+        Ok(rows)
+    }
+
     fn row_place(&self, key: u128) -> Option<RowPlace> {
-        self.inner.state().rows.get(&key).copied()
+        self.inner.state().rows.get(&key)
     }
 
     /// The CRC-32 of the key and row that the newest complete checkpoint has for `key`, key first.
@@ -290,9 +325,12 @@ impl Log {
 
     /// Up to `max` keys above `after` that have a row, in rising order, with the CRC-32 of each.
     pub fn row_keys(&self, after: Option<u128>, max: usize) -> Vec<(u128, u32)> {
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let state = self.inner.state();
-        state.rows.range((from, Bound::Unbounded)).take(max).map(|(key, place)| (*key, place.crc)).collect()
+        self.inner.state().rows.after(after).take(max).map(|(key, place)| (key, place.crc)).collect()
+    }
+
+    /// Counts the keys below `key` that have a row.
+    pub fn rows_below(&self, key: u128) -> usize {
+        self.inner.state().rows.count_below(key)
     }
 
     /// Stops the log because a needed row is unreadable.
@@ -302,6 +340,6 @@ impl Log {
 
     /// True if the live body of `index` is still at `location`.
     fn is_live(&self, index: LogIndex, location: Location) -> bool {
-        self.inner.state().bodies.get(&index).is_some_and(|(_, place)| *place == Some(location))
+        self.inner.state().stands_at(index, location)
     }
 }

@@ -1,9 +1,11 @@
-//! Reads and verifies a single record at a known location.
+//! Reads and verifies records at known locations.
 
 use std::borrow::Cow;
 
 use bytes::Bytes;
 
+use super::recovery::ROW_KEY_BYTES;
+use super::state::RowPlace;
 use crate::disk::DiskFile;
 use crate::encryption::Keyring;
 use crate::error::ReadError;
@@ -75,4 +77,28 @@ pub(crate) fn read(
         Ok((text, body))
     };
     open().map_err(|invalid: Invalid| damaged(location, &invalid.to_string()))
+}
+
+/// Reads rows that follow each other in one segment. Returns `None` unless all are as expected.
+pub(super) fn rows_in_run(
+    file: &dyn DiskFile,
+    keys: &Keyring,
+    run: &[(u128, RowPlace)],
+) -> Option<Vec<(u128, Bytes)>> {
+    let (first, last) = (run.first()?.1.location, run.last()?.1.location);
+    let mut bytes = vec![0; (last.body_offset() - u64::from(first.offset)) as usize];
+    file.read_at(&mut bytes, first.offset.into()).ok()?;
+    let (bytes, keys) = (Bytes::from(bytes), keys.of_segment(first.segment));
+    let row = |(key, RowPlace { location, crc, .. }): &(u128, RowPlace)| {
+        let at = (location.offset - first.offset) as usize;
+        let header = record::read_header(&bytes[at..], location.segment, location.offset).ok()?;
+        let stored = &bytes[at + HEADER_BYTES..][..location.head_bytes as usize];
+        let head = header.decrypt_head(stored, &keys).ok()?;
+        let is_expected = head.head_crc == *crc && head.text.starts_with(&key.to_le_bytes());
+        is_expected.then(|| match head.text {
+            Cow::Borrowed(text) => (*key, bytes.slice_ref(&text[ROW_KEY_BYTES..])),
+            Cow::Owned(text) => (*key, Bytes::from(text).slice(ROW_KEY_BYTES..)),
+        })
+    };
+    run.iter().map(row).collect()
 }

@@ -5,8 +5,10 @@
 
 use bytes::Bytes;
 
+use super::state::RowPlace;
 use crate::codec;
 use crate::encryption::{KeyId, SegmentKeys};
+use crate::erase::plan;
 use crate::error::OpenError;
 use crate::limits::BLOCK_BYTES;
 use crate::position::{Location, LogPosition, SegmentId};
@@ -43,6 +45,49 @@ impl FoundRecord {
     pub(crate) fn end(&self) -> usize {
         let l = self.location;
         l.offset as usize + record::stored_bytes(l.head_bytes as usize, l.body_bytes as usize)
+    }
+
+    /// End of the record's batch, if the record is its last.
+    pub(crate) fn batch_end(&self) -> u32 {
+        self.end().next_multiple_of(BLOCK) as u32
+    }
+
+    /// A record that was not read from its segment.
+    pub(crate) fn without_body(
+        kind: Kind,
+        at: LogPosition,
+        location: Location,
+        head: Vec<u8>,
+    ) -> FoundRecord {
+        FoundRecord {
+            kind,
+            at,
+            location,
+            head: head.into(),
+            key: None,
+            head_crc: 0,
+            body_crc: 0,
+            body_intact: true,
+            body_zeroed: true,
+            zero_block: false,
+        }
+    }
+
+    /// A reset that stands nowhere yet.
+    pub(crate) fn of_reset(segment: SegmentId, reset: &codec::SalvageReset) -> FoundRecord {
+        let location = Location { segment, ..Location::default() };
+        FoundRecord::without_body(Kind::Reset, LogPosition::default(), location, codec::encode(reset))
+    }
+
+    /// True if the record never had a body, or the `erased` ranges cover it.
+    pub(crate) fn has_no_body(&self, erased: &[plan::Range]) -> bool {
+        self.location.body_bytes == 0 || plan::covers_body(erased, self.location)
+    }
+
+    /// Returns the key and place of a row; `None` if its head is too short.
+    pub(crate) fn row(&self) -> Option<(u128, RowPlace)> {
+        let place = RowPlace { location: self.location, crc: self.head_crc, checkpoint: self.at.index.0 };
+        Some((u128::from_le_bytes(*self.head.first_chunk()?), place))
     }
 }
 
@@ -111,24 +156,6 @@ impl Scan {
     }
 }
 
-impl FoundRecord {
-    /// A reset that stands nowhere yet.
-    pub(crate) fn of_reset(segment: SegmentId, reset: &codec::SalvageReset) -> FoundRecord {
-        FoundRecord {
-            kind: Kind::Reset,
-            at: LogPosition::default(),
-            location: Location { segment, offset: 0, head_bytes: 0, body_bytes: 0 },
-            head: codec::encode(reset).into(),
-            key: None,
-            head_crc: 0,
-            body_crc: 0,
-            body_intact: true,
-            body_zeroed: true,
-            zero_block: false,
-        }
-    }
-}
-
 /// The verdict on the first bad record at `bad`, given how far the log is known to have been synced (`mark`).
 pub fn verdict(
     newest_segment: bool,
@@ -159,7 +186,9 @@ pub(crate) fn scan_part(keys: &SegmentKeys, base: u32, bytes: &[u8]) -> Scan {
     let mut records: Vec<FoundRecord> = Vec::new();
     let mut at = 0usize;
     let mut holes = Vec::new();
-    let last_written = bytes.iter().rposition(|b| *b != 0).map_or(0, |p| p + 1);
+    let used_blocks = bytes.chunks(BLOCK).rposition(|block| !is_zeroed(block)).map_or(0, |last| last + 1);
+    let used = &bytes[..bytes.len().min(used_blocks * BLOCK)];
+    let last_written = used.iter().rposition(|b| *b != 0).map_or(0, |p| p + 1);
     // Where the records of the batch end that is being read, as its mark says.
     let mut batch_end = 0;
     // A block that a crash took may be the last that was written, so the whole of a bad record is looked at.
@@ -174,7 +203,7 @@ pub(crate) fn scan_part(keys: &SegmentKeys, base: u32, bytes: &[u8]) -> Scan {
         // The rest of a batch's last block is zeros, perhaps too few for a header; the next batch begins at the next block. Zeros
         // where its records are yet to come are no padding, but a block that was lost.
         let block_end = at.next_multiple_of(BLOCK).min(bytes.len());
-        if at >= batch_end && at < block_end && bytes[at..block_end].iter().all(|b| *b == 0) {
+        if at >= batch_end && at < block_end && is_zeroed(&bytes[at..block_end]) {
             at = block_end;
             continue;
         }
@@ -198,7 +227,7 @@ pub(crate) fn scan_part(keys: &SegmentKeys, base: u32, bytes: &[u8]) -> Scan {
                     break;
                 };
                 // A build that knows of no lengths has cut this batch and gone on behind it.
-                let is_cut = at < batch_end && bytes[at..next].iter().all(|b| *b == 0);
+                let is_cut = at < batch_end && is_zeroed(&bytes[at..next]);
                 if is_cut && batch_length(id, base, bytes, next) == Some(0) {
                     at = next;
                     continue;
@@ -242,7 +271,7 @@ pub(crate) fn scan_part(keys: &SegmentKeys, base: u32, bytes: &[u8]) -> Scan {
             head_crc: head.head_crc,
             body_crc: head.body_crc,
             body_intact,
-            body_zeroed: body.iter().all(|b| *b == 0),
+            body_zeroed: is_zeroed(body),
             zero_block: !body_intact && has_zero_block(bytes, at, end),
         });
         at = end;
@@ -268,9 +297,13 @@ fn next_batch(id: SegmentId, base: u32, bytes: &[u8], from: usize) -> Option<usi
     (from.next_multiple_of(BLOCK)..bytes.len()).step_by(BLOCK).find(|o| begins_batch(id, base, bytes, *o))
 }
 
+pub(super) fn is_zeroed(bytes: &[u8]) -> bool {
+    bytes.chunks(BLOCK).all(|block| *block == [0; BLOCK][..block.len()])
+}
+
 fn has_zero_block(bytes: &[u8], from: usize, to: usize) -> bool {
     let to = to.next_multiple_of(BLOCK).min(bytes.len());
-    bytes[from / BLOCK * BLOCK..to].chunks(BLOCK).any(|block| block.iter().all(|b| *b == 0))
+    bytes[from / BLOCK * BLOCK..to].chunks(BLOCK).any(is_zeroed)
 }
 
 /// The highest position that any mark among `records` declares synced.

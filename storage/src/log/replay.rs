@@ -2,14 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
-
 use super::heads::LogHeads;
 use super::recovery::{FoundRecord, decode};
-use super::state::{EntrySlot, LogState, RowPlace};
-use crate::codec::{CheckpointEnd, DeletedKeys, Intent, SalvageReset, TablePart, Vote};
+use super::replay_rows::{CheckpointRecords, RecoveredCheckpoint};
+use super::state::{EntrySlot, LogState};
+use super::summary::{Locations, SUMMARY_TICKET, bytes_of};
+use crate::codec::{DeletedKeys, Intent, SalvageReset, TablePart, Vote};
 use crate::erase::plan;
 use crate::error::{Damage, OpenError};
+use crate::packed::Page;
 use crate::position::{Location, LogIndex, LogPosition, SegmentId, Term};
 use crate::record::Kind;
 
@@ -33,27 +34,21 @@ pub struct Recovered {
     pub doubt: Option<LogPosition>,
     /// Index up to which a salvage kept bodies. Set only while the log has no entry.
     pub kept: Option<LogIndex>,
+    /// Number of segments that were not read, because they have a summary.
+    pub summarized: usize,
 }
 
-/// A checkpoint recovered from the log.
-#[derive(Debug, Default, Clone)]
-pub struct RecoveredCheckpoint {
-    /// The state's position.
-    pub applied: LogPosition,
-    /// The small tables. [`Log::row`](super::Log::row) reads the rows by key.
-    pub tables: Bytes,
-}
-
-/// Replays `records` in order into `state`, which already lists their segments.
+/// Replays `records` in order, and `summaries`, into `state`, which already lists their segments.
 pub(super) fn replay(
     records: Vec<FoundRecord>,
+    summaries: Vec<Locations>,
     state: &mut LogState,
 ) -> Result<(LogHeads, Recovered), OpenError> {
     let mut replay = Replay { pristine: true, ..Replay::default() };
     for found in records {
         replay.apply(&found, state)?;
     }
-    replay.restore(state)
+    replay.restore(summaries, state)
 }
 
 /// The result of [`replay_remains`].
@@ -83,7 +78,7 @@ pub(super) fn replay_remains(
         checkpoints.tables.remove(number);
         end.parts = 0;
     }
-    let checkpoint = checkpoints.restore(state)?;
+    let checkpoint = checkpoints.restore(Vec::new(), state)?;
     let applied = checkpoint.as_ref().map(|checkpoint| checkpoint.applied);
     let mut next = applied.map_or(0, |at| at.index.0 + 1);
     for (index, _) in entries.range(LogIndex(next)..) {
@@ -203,10 +198,7 @@ impl Replay {
             self.entries.insert(index, (found.at, place));
             self.heads.next = index.0 + 1;
         }
-        let range = (location.body_offset() as u32, location.body_bytes);
-        let erased =
-            location.body_bytes == 0 || plan::covers(&state.segments[&location.segment].erased, range);
-        if !erased {
+        if !found.has_no_body(&state.segments[&location.segment].erased) {
             let older = self.bodies.remove(&index).or(self.lost.remove(&index));
             self.dead.extend(older.map(|older| (index, older.location)));
             let found_in = if found.body_intact { &mut self.bodies } else { &mut self.lost };
@@ -233,14 +225,21 @@ impl Replay {
     }
 
     /// Moves the result of the replay into `state`.
-    fn restore(mut self, state: &mut LogState) -> Result<(LogHeads, Recovered), OpenError> {
+    fn restore(
+        mut self,
+        mut summaries: Vec<Locations>,
+        state: &mut LogState,
+    ) -> Result<(LogHeads, Recovered), OpenError> {
+        let summarized = summaries.len();
+        state.next_ticket = SUMMARY_TICKET;
         self.restore_entries(state)?;
+        summaries.iter_mut().for_each(|summary| adopt_bodies(summary, state));
         self.restore_bodies(state);
         state.floor = self.heads.floor;
         state.vote = self.heads.vote;
         self.heads.committed = self.committed.into_iter().rev().find(|at| state.has(*at));
         state.committed = self.heads.committed;
-        let checkpoint = self.checkpoints.restore(state)?;
+        let checkpoint = self.checkpoints.restore(summaries, state)?;
         let recovered = Recovered {
             boots: 0,
             pristine: self.pristine,
@@ -250,6 +249,7 @@ impl Replay {
             ambiguous_tail: false,
             doubt: state.may_have_acknowledged,
             kept: if state.slots.is_empty() && state.floor.is_none() { self.kept } else { None },
+            summarized,
         };
         Ok((self.heads, recovered))
     }
@@ -287,12 +287,7 @@ impl Replay {
     /// Restores the bodies that no restored entry owns, and the lost and dead ones.
     fn restore_bodies(&mut self, state: &mut LogState) {
         for (index, BodyPlace { location, .. }) in std::mem::take(&mut self.bodies) {
-            if !state.bodies.contains_key(&index) {
-                state.next_ticket += 1;
-                let ticket = state.next_ticket;
-                state.bodies.insert(index, (ticket, None));
-                state.body_written(index, ticket, location);
-            }
+            restore_body(index, location, state);
         }
         for (index, BodyPlace { location, crc, .. }) in std::mem::take(&mut self.lost) {
             state.body_lost(index, location, Some(crc));
@@ -304,88 +299,45 @@ impl Replay {
     }
 }
 
-/// Rows, tombstones, table parts and ends, each with its checkpoint number.
-#[derive(Default)]
-struct CheckpointRecords {
-    rows: Vec<(u64, u128, RowPlace)>,
-    gone: Vec<(u64, u128, SegmentId)>,
-    tables: BTreeMap<u64, BTreeMap<u32, (Vec<u8>, SegmentId)>>,
-    ends: BTreeMap<u64, (CheckpointEnd, SegmentId)>,
+/// Makes the body at `location` live, unless a later record holds that index. The other one dies.
+fn restore_body(index: LogIndex, location: Location, state: &mut LogState) {
+    match state.bodies.get(&index) {
+        Some((_, Some(known))) if known == location => {}
+        Some((_, Some(known))) if known > location => state.body_written(index, 0, location),
+        _ => {
+            state.mark_body_dead(index);
+            state.next_ticket += 1;
+            let ticket = state.next_ticket;
+            state.bodies.insert(index, (ticket, None));
+            state.body_written(index, ticket, location);
+        }
+    }
 }
 
-impl CheckpointRecords {
-    fn add_row(&mut self, found: &FoundRecord) -> Result<(), OpenError> {
-        let (index, location) = (found.at.index, found.location);
-        let Some(key) = found.head.first_chunk() else {
-            let why = "a row without a key".into();
-            return Err(OpenError::Damaged { at: location.to_string(), why });
-        };
-        let place = RowPlace { location, crc: found.head_crc };
-        self.rows.push((index.0, u128::from_le_bytes(*key), place));
-        Ok(())
+/// Moves the bodies of `summary` that are not erased by now into `state`, by the page if possible.
+fn adopt_bodies(summary: &mut Locations, state: &mut LogState) {
+    let erased = state.segments[&summary.segment].erased.clone();
+    let is_unchanged = bytes_of(&erased) == summary.erased_bytes;
+    let (mut adopted, mut adopted_bytes) = (0, 0);
+    for (mut page, mut bytes) in std::mem::take(&mut summary.bodies) {
+        if !is_unchanged {
+            let is_left = |at: Location| !plan::covers_body(&erased, at);
+            let left = Vec::from_iter(page.iter().filter(|(_, (_, at))| at.is_some_and(is_left)));
+            bytes = left.iter().filter_map(|(_, (_, at))| *at).map(|at| u64::from(at.body_bytes)).sum();
+            page = Page::of(&left);
+        }
+        let count = page.len() as u64;
+        match state.bodies.adopt(page) {
+            Ok(()) => (adopted, adopted_bytes) = (adopted + count, adopted_bytes + bytes),
+            Err(page) => {
+                let bodies = page.iter().filter_map(|(index, (_, at))| Some((index, at?)));
+                bodies.for_each(|(index, location)| restore_body(index, location, state));
+            }
+        }
     }
-
-    /// Restores the newest complete checkpoint and marks unfinished ones as void.
-    fn restore(self, state: &mut LogState) -> Result<Option<RecoveredCheckpoint>, OpenError> {
-        let CheckpointRecords { rows, gone, mut tables, ends } = self;
-        let newest = ends.last_key_value().map(|(number, (end, segment))| (*number, end.clone(), *segment));
-        let declared: BTreeSet<u64> =
-            newest.iter().flat_map(|(_, end, _)| end.void.iter().copied()).collect();
-        let limit = newest.as_ref().map_or(0, |(number, _, _)| *number);
-        let counts = |number: u64| number <= limit && !declared.contains(&number);
-        let mut highest = limit;
-        let mut current: BTreeMap<u128, (u64, RowPlace)> = BTreeMap::new();
-        for (number, key, place) in rows {
-            highest = highest.max(number);
-            state.row_written(key, number, place.location.segment);
-            if !counts(number) {
-                state.void.insert(number);
-            } else if current.get(&key).is_none_or(|(n, _)| *n <= number) {
-                current.insert(key, (number, place));
-            }
-        }
-        let mut void_keys = Vec::new();
-        for (number, key, segment) in gone {
-            highest = highest.max(number);
-            if let Some(s) = state.segments.get_mut(&segment) {
-                s.checkpoints.insert(number);
-            }
-            if !counts(number) {
-                state.void.insert(number);
-                continue;
-            }
-            // Earlier versions repeat a tombstone without a number. It covers all rows of its key.
-            let upto = if number == 0 { u64::MAX } else { number };
-            if current.get(&key).is_none_or(|(row, _)| *row <= upto) {
-                current.remove(&key);
-                void_keys.push((key, segment));
-            }
-        }
-        for (number, parts) in &tables {
-            highest = highest.max(*number);
-            if !counts(*number) {
-                state.void.insert(*number);
-            }
-            for (_, segment) in parts.values() {
-                if let Some(s) = state.segments.get_mut(segment) {
-                    s.checkpoints.insert(*number);
-                }
-            }
-        }
-        state.checkpoint = highest;
-        let Some((number, end, end_segment)) = newest else { return Ok(None) };
-        let parts = tables.remove(&number).unwrap_or_default();
-        if parts.len() != end.parts as usize {
-            let why = format!("checkpoint {number} has {} of {} table parts", parts.len(), end.parts);
-            return Err(OpenError::Damaged { at: format!("segment {end_segment}"), why });
-        }
-        let mut places: Vec<SegmentId> = parts.values().map(|(_, segment)| *segment).collect();
-        places.push(end_segment);
-        let mut bytes = Vec::new();
-        parts.values().for_each(|(part, _)| bytes.extend_from_slice(part));
-        let row_places: Vec<(u128, RowPlace)> =
-            current.into_iter().map(|(k, (_, place))| (k, place)).collect();
-        state.checkpoint_complete(number, &row_places, &void_keys, places);
-        Ok(Some(RecoveredCheckpoint { applied: end.applied, tables: bytes.into() }))
+    if let Some(segment) = state.segments.get_mut(&summary.segment) {
+        segment.live += adopted;
+        segment.live_bytes += adopted_bytes;
+        segment.live_body_bytes += adopted_bytes;
     }
 }

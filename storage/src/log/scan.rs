@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use super::recovery::{self, FoundRecord, Scan, TailVerdict, decode};
 use super::state::{LogState, Segment};
+use super::summary::{Locations, Summary};
 use super::superblock::{SuperblockContents, SyncedEnds};
 use crate::codec::{self, Intent, SalvageReset, SegmentHead, Vote};
 use crate::disk::{Disk, DiskFile};
-use crate::encryption::Keyring;
+use crate::encryption::{Keyring, SegmentKeys};
 use crate::erase::plan;
 use crate::error::{Damage, OpenError};
-use crate::limits::BLOCK_BYTES;
+use crate::limits::{BLOCK_BYTES, SCRUB_WINDOW_BYTES};
 use crate::position::{LogIndex, SegmentId};
 use crate::record::{Invalid, Kind, VERSION};
 
@@ -20,6 +21,8 @@ const UNREADABLE_STEP_BYTES: usize = BLOCK_BYTES as usize;
 /// The records of all segments in order, and the faults found among them.
 pub(super) struct Scanned {
     pub(super) records: Vec<FoundRecord>,
+    /// The bodies and rows of the segments that were not read. `records` has their other records.
+    pub(super) summaries: Vec<Locations>,
     /// End of the log: the newest segment and its next free block.
     pub(super) end: (SegmentId, u32),
     /// Position up to which the log is known to be synced.
@@ -47,6 +50,11 @@ impl Scanned {
         let mut damage = self.damage_report();
         damage.places.iter_mut().for_each(|place| *place = format!("{}: {place}", disk.name()));
         Err(OpenError::Lost(Box::new(damage)))
+    }
+
+    /// True if nothing was found but what a crash leaves.
+    pub(super) fn is_sound(&self) -> bool {
+        self.damage.count == 0 && !self.ambiguous && self.holes.is_empty() && self.lost.is_empty()
     }
 
     /// Returns the damage, with the surviving vote and positions.
@@ -93,6 +101,25 @@ pub(super) fn read_segment(file: &dyn DiskFile, size: u64) -> (Vec<u8>, Vec<(u32
     (bytes, unreadable)
 }
 
+/// Reads the records of a sealed segment that ends at `end`, a window at a time.
+pub(crate) fn read_records(
+    file: &dyn DiskFile,
+    keys: &SegmentKeys,
+    end: u32,
+) -> std::io::Result<(Vec<FoundRecord>, Vec<recovery::Gap>)> {
+    let (mut records, mut holes, mut base) = (Vec::new(), Vec::new(), 0);
+    let mut window = vec![0; SCRUB_WINDOW_BYTES.min(end as usize)];
+    while base < end {
+        let bytes = window.len().min((end - base) as usize);
+        file.read_at(&mut window[..bytes], base as u64)?;
+        let scan = recovery::scan_part(keys, base, &window[..bytes]);
+        base = scan.next_window(base, base + bytes as u32, end);
+        records.extend(scan.records.into_iter().filter(|found| found.location.offset < base));
+        holes.extend(scan.holes.into_iter().filter(|hole| hole.from < base));
+    }
+    Ok((records, holes))
+}
+
 /// Scans all segments, adds them to `state` and classifies their faults. Writes nothing.
 pub(super) fn scan_all(
     disk: &dyn Disk,
@@ -101,7 +128,31 @@ pub(super) fn scan_all(
     ends: &SyncedEnds,
     state: &mut LogState,
 ) -> Result<Scanned, OpenError> {
-    let mut scans = scan_segments(disk, keys, contents, state)?;
+    let (scans, _) = scan_segments(disk, keys, contents, &SyncedEnds::new(), state)?;
+    classify(scans, ends, state)
+}
+
+/// Scans like [`scan_all`], but skips the segments that have a summary. Returns `None` if the log
+/// has been salvaged, because summaries do not show what a salvage has voided.
+pub(super) fn scan_with_summaries(
+    disk: &dyn Disk,
+    keys: &Keyring,
+    contents: &SuperblockContents,
+    ends: &SyncedEnds,
+    state: &mut LogState,
+) -> Result<Option<Scanned>, OpenError> {
+    let (scans, summaries) = scan_segments(disk, keys, contents, ends, state)?;
+    if last_salvage(&scans)? != SegmentId(0) && !summaries.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(Scanned { summaries, ..classify(scans, ends, state)? }))
+}
+
+fn classify(
+    mut scans: Vec<(SegmentId, Scan)>,
+    ends: &SyncedEnds,
+    state: &mut LogState,
+) -> Result<Scanned, OpenError> {
     // A rebuilt superblock is empty if no segment could be identified.
     let newest = scans.last().map_or(SegmentId(0), |(id, _)| *id);
     let mark = scans.iter().map(|(_, scan)| recovery::highest_mark(&scan.records)).max().unwrap_or_default();
@@ -116,6 +167,7 @@ pub(super) fn scan_all(
     let counts_from = last_salvage(&scans)?;
     let mut scanned = Scanned {
         records: Vec::new(),
+        summaries: Vec::new(),
         end: (newest, 0),
         mark,
         cut: cut.map(|(at, _)| at),
@@ -161,6 +213,9 @@ pub(super) fn scan_all(
         if let Some(segment) = state.segments.get_mut(&id) {
             segment.end = scan.end;
             segment.erased = erased.clone();
+            if let Some(ranges) = again.get(&id).filter(|_| segment.has_summary) {
+                scanned.redo.insert(id, ranges.clone());
+            }
         }
         scanned.end = (id, scan.end);
         scanned.records.extend(scan.records);
@@ -168,28 +223,31 @@ pub(super) fn scan_all(
     Ok(scanned)
 }
 
-/// Scans each segment that the superblock lists, and adds those with a file to `state`.
+/// Each segment with its id, and the locations of those that were not read.
+type Scans = (Vec<(SegmentId, Scan)>, Vec<Locations>);
+
+/// Scans each segment that the superblock lists, and adds those with a file to `state`. A summary
+/// stands in for its segment if that ends where `summarized` says.
 fn scan_segments(
     disk: &dyn Disk,
     keys: &Keyring,
     contents: &SuperblockContents,
+    summarized: &SyncedEnds,
     state: &mut LogState,
-) -> Result<Vec<(SegmentId, Scan)>, OpenError> {
-    let mut scans: Vec<(SegmentId, Scan)> = Vec::new();
+) -> Result<Scans, OpenError> {
+    let (mut scans, mut summaries) = Scans::default();
     for (id, slot) in &contents.segments {
         let name = super::segment::file_name(*slot);
         let scan = match disk.open(&name) {
             Ok(file) => {
-                let (bytes, unreadable) = read_segment(&*file, contents.segment_bytes);
-                let mut scan = recovery::scan(&keys.of_segment(*id), &bytes);
-                scan.holes.extend(unreadable.into_iter().map(|(from, to)| recovery::Gap {
-                    from,
-                    to,
-                    why: Invalid::Bad("it cannot be read"),
-                    by_crash: false,
-                    zero_block: false,
-                }));
+                let own_keys = keys.of_segment(*id);
+                let end = summarized.get(id).filter(|_| *id != contents.newest);
+                let (scan, summary) =
+                    end.and_then(|end| Summary::load(disk, &own_keys, &*file, *end)).unzip();
+                let scan = scan.unwrap_or_else(|| scan_file(&*file, &own_keys, contents.segment_bytes));
                 let mut segment = Segment::new(*slot, file);
+                segment.has_summary = summary.is_some();
+                summaries.extend(summary);
                 segment.end = scan.end;
                 segment.other_key = scan.records.iter().any(|found| found.key != keys.active_key());
                 state.segments.insert(*id, segment);
@@ -204,7 +262,20 @@ fn scan_segments(
         };
         scans.push((*id, scan));
     }
-    Ok(scans)
+    Ok((scans, summaries))
+}
+
+fn scan_file(file: &dyn DiskFile, keys: &SegmentKeys, segment_bytes: u64) -> Scan {
+    let (bytes, unreadable) = read_segment(file, segment_bytes);
+    let mut scan = recovery::scan(keys, &bytes);
+    scan.holes.extend(unreadable.into_iter().map(|(from, to)| recovery::Gap {
+        from,
+        to,
+        why: Invalid::Bad("it cannot be read"),
+        by_crash: false,
+        zero_block: false,
+    }));
+    scan
 }
 
 /// Fails on a missing key or a newer format, which must not be mistaken for a torn tail.
@@ -382,7 +453,8 @@ mod tests {
         log.append(vec![entry(0)], Box::new(|_| {}));
         drop(log);
         let log = open(&disk);
-        let place = log.inner.state().bodies[&LogIndex(0)].1.expect("it is on disk");
+        let place =
+            log.inner.state().bodies.get(&LogIndex(0)).and_then(|(_, place)| place).expect("it is on disk");
         let (segment, start) = log.inner.state().synced;
         drop(log);
         let mut batch = Vec::new();

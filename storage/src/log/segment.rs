@@ -167,7 +167,7 @@ impl LogShared {
     }
 
     /// Whether a segment can be opened, and another one.
-    fn has_spare_room(&self) -> bool {
+    pub(crate) fn has_spare_room(&self) -> bool {
         self.free_bytes() >= 2 * self.segment_bytes
     }
 

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use super::state::LogState;
+use super::summary;
 use super::superblock::Superblock;
 use crate::disk::{Disk, DiskFile};
 use crate::encryption::Keyring;
@@ -32,6 +33,8 @@ pub struct Options {
     pub move_below_percent: u64,
     /// Read rate of the scrub over sealed segments. 0 disables the scrub.
     pub scrub_bytes_per_second: u64,
+    /// Size up to which a start reads the whole log. A larger one keeps summaries of its segments.
+    pub full_read_bytes_max: u64,
     /// At-rest keys.
     pub keys: Keyring,
     /// Called after bodies are overwritten and synced.
@@ -125,6 +128,8 @@ impl LogShared {
         let first = self.state().failed.replace(why.to_owned()).is_none();
         if first {
             tracing::error!(why, "the log has stopped");
+            // The next start must find the damage.
+            summary::remove_all_but(&*self.disk, &|_| false);
             (self.options.on_failure)(why);
         }
     }

@@ -15,6 +15,7 @@ use crate::codec::Vote;
 use crate::disk::DiskFile;
 use crate::encryption::ENCRYPTION_OVERHEAD;
 use crate::limits::CACHE_BYTES_MAX;
+use crate::packed::{PackedList, PackedMap};
 use crate::position::{Location, LogIndex, LogPosition, SegmentId, Term};
 use crate::record::HEADER_BYTES;
 
@@ -60,11 +61,13 @@ pub(crate) struct Segment {
     /// Segments that intents in this one name.
     pub(crate) intents_for: BTreeSet<SegmentId>,
     /// Keys with a row record here, current or not.
-    pub(crate) row_keys: Vec<u128>,
+    pub(crate) row_keys: PackedList<u128>,
     /// Keys with a `Gone` record here.
-    pub(crate) gone_keys: Vec<u128>,
+    pub(crate) gone_keys: PackedList<u128>,
     /// Numbers of checkpoints that have a row, table part or end here.
     pub(crate) checkpoints: BTreeSet<u64>,
+    /// True if a valid summary file describes it.
+    pub(crate) has_summary: bool,
 }
 
 impl Segment {
@@ -80,8 +83,9 @@ impl Segment {
             other_key: false,
             erased: Vec::new(),
             intents_for: BTreeSet::new(),
-            row_keys: Vec::new(),
-            gone_keys: Vec::new(),
+            row_keys: PackedList::default(),
+            gone_keys: PackedList::default(),
+            has_summary: false,
             checkpoints: BTreeSet::new(),
         }
     }
@@ -93,7 +97,14 @@ impl Segment {
 pub(crate) struct RowPlace {
     pub(crate) location: Location,
     pub(crate) crc: u32,
+    /// Number of the checkpoint that wrote the row.
+    pub(crate) checkpoint: u64,
 }
+
+crate::columns!(RowPlace { location: Location, crc: u32, checkpoint: u64 });
+
+/// A live body: its ticket, and its location once it is written.
+pub(crate) type LiveBody = (Ticket, Option<Location>);
 
 /// Overhead of a record in bytes: header, encryption and alignment.
 const RECORD_BYTES: u64 = (HEADER_BYTES + ENCRYPTION_OVERHEAD + 8) as u64;
@@ -116,14 +127,14 @@ pub(crate) struct LogState {
     pub(crate) vote: Option<Vote>,
     pub(crate) committed: Option<LogPosition>,
     /// Bodies that are not erased, above and below the floor.
-    pub(crate) bodies: BTreeMap<LogIndex, (Ticket, Option<Location>)>,
+    pub(crate) bodies: PackedMap<LogIndex, LiveBody>,
     pub(crate) segments: BTreeMap<SegmentId, Segment>,
     /// The current row of each key: that of the newest complete checkpoint.
-    pub(crate) rows: BTreeMap<u128, RowPlace>,
-    /// How many row records each key has in all segments.
-    pub(crate) row_copies: BTreeMap<u128, u32>,
+    pub(crate) rows: PackedMap<u128, RowPlace>,
+    /// How many row records each key has in all segments, not counting the current one.
+    pub(crate) other_copies: PackedMap<u128, u32>,
     /// Keys whose rows are void, and the segment of the record that says so.
-    pub(crate) gone: BTreeMap<u128, SegmentId>,
+    pub(crate) gone: PackedMap<u128, SegmentId>,
     /// Segments of the newest checkpoint's tables and end.
     pub(crate) tables: Vec<SegmentId>,
     /// Number of the newest checkpoint that was begun.
@@ -268,15 +279,10 @@ impl LogState {
 
     /// A body is on disk. If it died meanwhile it goes to the erase plan.
     pub(crate) fn body_written(&mut self, index: LogIndex, ticket: Ticket, location: Location) {
-        match self.bodies.get_mut(&index) {
-            Some((t, place)) if *t == ticket => {
-                *place = Some(location);
-                self.add_live(location.segment, location.body_bytes);
-            }
-            _ => {
-                self.add_live(location.segment, location.body_bytes);
-                self.dying.push(PendingErase { index, location, since: clock::now() });
-            }
+        self.add_live(location.segment, location.body_bytes);
+        match self.bodies.get(&index) {
+            Some((live, _)) if live == ticket => drop(self.bodies.insert(index, (ticket, Some(location)))),
+            _ => self.dying.push(PendingErase { index, location, since: clock::now() }),
         }
     }
 
@@ -291,12 +297,12 @@ impl LogState {
 
     /// Whether a live body stands at this place and nowhere else on the disk.
     pub(crate) fn stands_at(&self, index: LogIndex, location: Location) -> bool {
-        matches!(self.bodies.get(&index), Some((_, Some(place))) if *place == location)
+        matches!(self.bodies.get(&index), Some((_, Some(place))) if place == location)
     }
 
     /// Whether a live body is this one and stands there.
     pub(crate) fn is_body(&self, index: LogIndex, ticket: Ticket, location: Location) -> bool {
-        self.bodies.get(&index) == Some(&(ticket, Some(location)))
+        self.bodies.get(&index) == Some((ticket, Some(location)))
     }
 
     /// A body as it is in memory, if it is still there, to be written to another place as well.
@@ -304,7 +310,7 @@ impl LogState {
         let slot = self.slot(index)?;
         let body = slot.cached.as_ref().map(|(_, body)| body.clone()).filter(|body| !body.is_empty())?;
         let (ticket, _) = self.bodies.get(&index).filter(|(ticket, _)| *ticket == slot.ticket)?;
-        Some((LogPosition { term: slot.term, index }, *ticket, body))
+        Some((LogPosition { term: slot.term, index }, ticket, body))
     }
 
     /// A body that was lost, or of which nothing was left, is on disk. If its story has ended meanwhile, or another mending was begun, it
@@ -324,13 +330,13 @@ impl LogState {
 
     /// Live bodies that stand in a segment.
     pub(crate) fn bodies_in(&self, id: SegmentId) -> impl Iterator<Item = (LogIndex, Location)> {
-        let bodies = self.bodies.iter().filter_map(|(index, (_, place))| Some((*index, (*place)?)));
+        let bodies = self.bodies.iter().filter_map(|(index, (_, place))| Some((index, place?)));
         bodies.filter(move |(_, place)| place.segment == id)
     }
 
     /// Current rows that stand in a segment.
     pub(crate) fn rows_in(&self, id: SegmentId) -> impl Iterator<Item = (u128, Location)> {
-        let rows = self.rows.iter().map(|(key, place)| (*key, place.location));
+        let rows = self.rows.iter().map(|(key, place)| (key, place.location));
         rows.filter(move |(_, place)| place.segment == id)
     }
 
@@ -369,7 +375,7 @@ impl LogState {
             let place = self.slots.back().and_then(|slot| slot.location);
             self.mending.remove(&index);
             let lost = self.lost.get(&index).is_some_and(|(location, _)| Some(*location) == place);
-            if lost || self.bodies.get(&index).map(|(ticket, _)| *ticket) == own {
+            if lost || self.bodies.get(&index).map(|(ticket, _)| ticket) == own {
                 self.mark_body_dead(index);
             }
             let slot = self.slots.pop_back().expect("not empty");
@@ -428,37 +434,60 @@ impl LogState {
     }
 
     /// A row's record is on disk; it counts once its checkpoint is complete.
-    pub(crate) fn row_written(&mut self, key: u128, number: u64, segment: SegmentId) {
-        *self.row_copies.entry(key).or_default() += 1;
-        if let Some(s) = self.segments.get_mut(&segment) {
+    pub(crate) fn row_written(&mut self, key: u128, place: RowPlace) {
+        self.add_other_copy(key);
+        if let Some(s) = self.segments.get_mut(&place.location.segment) {
             s.row_keys.push(key);
-            s.checkpoints.insert(number);
+            s.checkpoints.insert(place.checkpoint);
         }
+    }
+
+    pub(crate) fn add_other_copy(&mut self, key: u128) {
+        if let Some(copies) = self.other_copies.insert(key, 1) {
+            self.other_copies.insert(key, copies + 1);
+        }
+    }
+
+    /// Returns true if that was the last one.
+    fn drop_other_copy(&mut self, key: u128) -> bool {
+        let left = self.other_copies.remove(&key).map_or(0, |copies| copies - 1);
+        if left > 0 {
+            self.other_copies.insert(key, left);
+        }
+        left == 0
+    }
+
+    /// Makes `place` the current row of `key`. The previous one becomes another copy.
+    pub(crate) fn set_row(&mut self, key: u128, place: RowPlace) {
+        if let Some(old) = self.rows.insert(key, place) {
+            self.drop_row(old.location);
+            self.add_other_copy(key);
+        }
+        self.add_row(place.location);
     }
 
     /// A checkpoint is complete: its rows replace older ones, its tables the older tables.
     pub(crate) fn checkpoint_complete(
         &mut self,
         number: u64,
-        rows: &[(u128, RowPlace)],
-        gone: &[(u128, SegmentId)],
+        rows: &PackedList<(u128, RowPlace)>,
+        gone: &PackedList<(u128, SegmentId)>,
         tables: Vec<SegmentId>,
     ) {
-        for (key, place) in rows {
-            if let Some(old) = self.rows.insert(*key, *place) {
-                self.drop_row(old.location);
-            }
-            self.add_row(place.location);
-            self.gone.remove(key);
+        for (key, place) in rows.iter() {
+            self.set_row(key, place);
+            self.drop_other_copy(key);
+            self.gone.remove(&key);
         }
-        for (key, segment) in gone {
-            if let Some(old) = self.rows.remove(key) {
+        for (key, segment) in gone.iter() {
+            if let Some(old) = self.rows.remove(&key) {
                 self.drop_row(old.location);
+                self.add_other_copy(key);
             }
-            if self.row_copies.contains_key(key) {
-                self.gone.insert(*key, *segment);
-                if let Some(s) = self.segments.get_mut(segment) {
-                    s.gone_keys.push(*key);
+            if self.other_copies.contains_key(&key) {
+                self.gone.insert(key, segment);
+                if let Some(s) = self.segments.get_mut(&segment) {
+                    s.gone_keys.push(key);
                 }
             }
         }
@@ -475,23 +504,21 @@ impl LogState {
     /// A body stands in another place as well. If it is still live that is its place, and the old one dies; if not, the new one.
     pub(crate) fn body_moved(&mut self, index: LogIndex, ticket: Ticket, from: Location, to: Location) {
         self.add_live(to.segment, to.body_bytes);
-        let dead = match self.bodies.get_mut(&index) {
-            Some((t, place)) if *t == ticket && *place == Some(from) => {
-                *place = Some(to);
-                from
-            }
-            _ => to,
+        let dead = if self.is_body(index, ticket, from) {
+            self.bodies.insert(index, (ticket, Some(to)));
+            from
+        } else {
+            to
         };
         self.dying.push(PendingErase { index, location: dead, since: clock::now() });
     }
 
     /// A row stands in another place as well, which counts if the old one still did.
-    pub(crate) fn row_moved(&mut self, key: u128, number: u64, from: Location, to: RowPlace) {
-        self.row_written(key, number, to.location.segment);
-        if let Some(place) = self.rows.get_mut(&key).filter(|place| place.location == from) {
-            *place = to;
-            self.add_row(to.location);
-            self.drop_row(from);
+    pub(crate) fn row_moved(&mut self, key: u128, from: Location, to: RowPlace) {
+        self.row_written(key, to);
+        if self.rows.get(&key).is_some_and(|place| place.location == from) {
+            self.set_row(key, to);
+            self.drop_other_copy(key);
         }
     }
 
@@ -540,8 +567,8 @@ impl LogState {
     /// Tombstones stand in another segment now.
     pub(crate) fn gone_again(&mut self, keys: Vec<u128>, segment: SegmentId) {
         for key in keys {
-            if let Some(place) = self.gone.get_mut(&key) {
-                *place = segment;
+            if self.gone.contains_key(&key) {
+                self.gone.insert(key, segment);
                 if let Some(s) = self.segments.get_mut(&segment) {
                     s.gone_keys.push(key);
                 }
@@ -568,13 +595,9 @@ impl LogState {
     pub(crate) fn remove_segment(&mut self, id: SegmentId) -> Option<Segment> {
         let segment = self.segments.remove(&id)?;
         self.damaged.remove(&id);
-        for key in &segment.row_keys {
-            if let Some(copies) = self.row_copies.get_mut(key) {
-                *copies -= 1;
-                if *copies == 0 {
-                    self.row_copies.remove(key);
-                    self.gone.remove(key);
-                }
+        for key in segment.row_keys.iter() {
+            if self.drop_other_copy(key) {
+                self.gone.remove(&key);
             }
         }
         for other in self.segments.values_mut() {
@@ -599,12 +622,13 @@ impl LogState {
                 *live.entry(l.segment).or_default() += 1;
             }
         }
-        let places = self.bodies.values().filter_map(|(_, l)| *l).chain(self.lost.values().map(|(l, _)| *l));
+        let places =
+            self.bodies.iter().filter_map(|(_, (_, l))| l).chain(self.lost.values().map(|(l, _)| *l));
         for l in places.chain(self.dying.iter().map(|d| d.location)) {
             *live.entry(l.segment).or_default() += 1;
         }
-        for segment in self.rows.values().map(|row| &row.location.segment).chain(&self.tables) {
-            *live.entry(*segment).or_default() += 1;
+        for segment in self.rows.iter().map(|(_, row)| row.location.segment).chain(self.tables.clone()) {
+            *live.entry(segment).or_default() += 1;
         }
         for (id, segment) in &self.segments {
             // Bodies being erased still count in their segment but have left `dying`.

@@ -19,6 +19,7 @@ use crate::disk::DiskFile;
 use crate::encryption::SegmentKeys;
 use crate::error::StoreFailed;
 use crate::limits::{BATCH_BYTES_MAX, SPACE_POLL_INTERVAL};
+use crate::packed::PackedList;
 use crate::position::{Location, LogIndex, LogPosition, SegmentId};
 use crate::record::{Kind, Record};
 use crate::threading::mpsc::{Receiver, RecvTimeoutError};
@@ -36,8 +37,8 @@ struct QueuedRecord {
 /// The rows, tombstones and table parts of a checkpoint that is being written.
 #[derive(Default)]
 struct OpenCheckpoint {
-    rows: Vec<(u128, RowPlace)>,
-    gone: Vec<(u128, SegmentId)>,
+    rows: PackedList<(u128, RowPlace)>,
+    gone: PackedList<(u128, SegmentId)>,
     tables: Vec<SegmentId>,
 }
 
@@ -323,7 +324,7 @@ fn apply_effect(
         WriteEffect::MendedBody(ticket, mend) => state.body_mended(at.index, ticket, mend, location),
         WriteEffect::MovedRow { key, from } => {
             let crc = crc32fast::hash(&record.head);
-            state.row_moved(key, at.index.0, from, RowPlace { location, crc });
+            state.row_moved(key, from, RowPlace { location, crc, checkpoint: at.index.0 });
         }
         WriteEffect::Intent(named) => {
             if let Some(segment) = state.segments.get_mut(&location.segment) {
@@ -332,9 +333,9 @@ fn apply_effect(
         }
         WriteEffect::Row { key, number } => {
             state.pending.insert(location.segment);
-            state.row_written(key, number, location.segment);
-            let crc = crc32fast::hash(&record.head);
-            checkpoints.entry(number).or_default().rows.push((key, RowPlace { location, crc }));
+            let place = RowPlace { location, crc: crc32fast::hash(&record.head), checkpoint: number };
+            state.row_written(key, place);
+            checkpoints.entry(number).or_default().rows.push((key, place));
         }
         WriteEffect::Gone(keys) => {
             state.pending.insert(location.segment);
@@ -409,7 +410,7 @@ mod tests {
         let (tell, told) = channel();
         log.append(vec![], Box::new(move |result| drop(tell.send(result))));
         told.recv().expect("told").expect("durable");
-        let (ticket, place) = log.inner.state().bodies[&LogIndex(0)];
+        let (ticket, place) = log.inner.state().bodies.get(&LogIndex(0)).expect("it is live");
         log.truncate_from(LogIndex(0));
         log.append(vec![entry(2, b"of the second leader")], Box::new(|_| {}));
         let Entry { at, body, .. } = entry(1, b"of the first leader");

@@ -30,6 +30,7 @@ pub(crate) fn options() -> Options {
         segment_bytes: SEGMENT,
         move_below_percent: 0,
         scrub_bytes_per_second: 0,
+        full_read_bytes_max: u64::MAX,
         keys: keys(),
         on_erased: Arc::new(|_| {}),
         on_failure: Arc::new(|_| {}),

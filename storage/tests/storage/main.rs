@@ -11,3 +11,4 @@ mod model;
 mod schedules;
 mod scrub;
 mod space;
+mod summaries;

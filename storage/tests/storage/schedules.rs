@@ -194,7 +194,7 @@ fn p3_an_erased_body_stays_erased_wherever_power_goes() {
         disk.crash();
         let log = open(&disk);
         // A node that was down erases what it finds dead before it serves.
-        let live = [0, 1, 3].map(LogIndex).into();
+        let live = [0, 1, 3].map(LogIndex).into_iter().collect();
         log.erase_all_but(&live, LogIndex(3));
         let deadline = 400;
         for n in 0.. {
