@@ -7,6 +7,7 @@
 //! | `kept/feature-9.tar.gz` | also route limits, the audit log and a revocation |
 //! | `kept/feature-10.tar.gz` | also customers, people, keys, a guarded route, traffic, an invitation |
 //! | `kept/feature-11.tar.gz` | also a pause, a hold and each message's client |
+//! | `kept/feature-12.tar.gz` | the same, with the recent ids in packed pages |
 
 use std::process::Command;
 use std::time::Duration;
@@ -167,10 +168,20 @@ fn p1_mail_and_records_of_feature_level_10_survive_an_upgrade() {
 
 #[test]
 fn p1_pauses_and_holds_of_feature_level_11_survive_an_upgrade() {
-    if !network::is_own() {
-        return;
+    if network::is_own() {
+        assert_pauses_and_holds("feature-11");
     }
-    let (panel, files) = open_with_panel("feature-11");
+}
+
+#[test]
+fn p1_the_tables_of_feature_level_12_survive_an_upgrade() {
+    if network::is_own() {
+        assert_pauses_and_holds("feature-12");
+    }
+}
+
+fn assert_pauses_and_holds(archive: &str) {
+    let (panel, files) = open_with_panel(archive);
     let (nodes, customer) = (&panel.nodes, Customer::start_at("127.0.0.3:2601"));
     let run =
         |command: &str| String::from_utf8(nodes.insist(&Vec::from_iter(command.split(' '))).stdout).unwrap();
