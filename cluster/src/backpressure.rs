@@ -7,9 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use holdfast_storage::Log;
-use holdfast_storage::limits::CACHE_BYTES_MAX;
 
-use crate::limits::RETRY_PAUSE;
+use crate::limits::{RETRY_PAUSE, UNWRITTEN_BYTES_MAX};
 use crate::sync::lock;
 
 /// Octets of proposals that were let in and are not applied yet: the log may not have them. Those that it has count twice for a moment, so
@@ -28,7 +27,7 @@ pub(crate) struct ProposalPermit {
 }
 
 impl ProposalBackpressure {
-    /// Waits until what waits for the disk leaves room for more: it stays in memory, and has the bound of all entries that do. `None` if
+    /// Waits until what waits for the disk leaves room for more: it stays in memory. `None` if
     /// there was none for so long, or this node does not lead any more.
     pub(crate) async fn acquire(
         self: &Arc<Self>,
@@ -52,7 +51,7 @@ impl ProposalBackpressure {
 
     fn try_reserve(&self, unwritten: u64, bytes: u64) -> bool {
         let mut reserved = lock(&self.reserved);
-        let has_room = unwritten + *reserved < CACHE_BYTES_MAX as u64;
+        let has_room = unwritten + *reserved < UNWRITTEN_BYTES_MAX;
         *reserved += if has_room { bytes } else { 0 };
         has_room
     }
@@ -72,7 +71,7 @@ mod tests {
     #[test]
     fn p8_who_is_let_in_counts_before_the_log_has_it() {
         let backpressure = Arc::new(ProposalBackpressure::default());
-        let (max, piece) = (CACHE_BYTES_MAX as u64, 256 << 10);
+        let (max, piece) = (UNWRITTEN_BYTES_MAX, 256 << 10);
         assert!(!backpressure.try_reserve(max, piece), "the disk is behind");
         let reserved =
             |unwritten| (0..1000).take_while(|_| backpressure.try_reserve(unwritten, piece)).count() as u64;

@@ -18,6 +18,7 @@ use futures_util::TryFutureExt;
 use futures_util::future::{BoxFuture, try_join};
 use holdfast_storage::{Identity, Log, LogIndex, LogPosition, OpenError, Recovered, Rows};
 use openraft::{Config, SnapshotPolicy};
+use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::cluster::{Cluster, ClusterShared};
 use crate::limits::APPEND_ENTRIES_MAX;
@@ -44,6 +45,8 @@ use crate::{clock, formation, housekeeping, leadership, lease, membership, read_
 
 /// Time allowed for applying the committed entries after the checkpoint.
 const REPLAY_TIMEOUT: Duration = Duration::from_secs(600);
+/// With fewer cores, a thread for forwarded mail costs more in wake-ups than it gains.
+const FORWARDED_THREAD_CORES_MIN: usize = 4;
 
 /// Starts consensus on its own thread and runtime. Returns when the node may serve.
 ///
@@ -55,7 +58,8 @@ pub fn start(
 ) -> Result<Cluster, StartError> {
     let (tell, told) = std::sync::mpsc::channel();
     let failed = |e: std::io::Error| StartError::State(format!("starting the consensus thread: {e}"));
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
+    let runtime = Builder::new_current_thread().enable_all().build().map_err(failed)?;
+    let forwarded = forwarded_runtime().transpose().map_err(failed)?;
     let on_fatal = OnFatal::from(settings.on_fatal);
     let on_panic = on_fatal.clone();
     settings.on_fatal = Box::new(move |why| on_fatal(why));
@@ -63,10 +67,21 @@ pub fn start(
         .name("consensus".into())
         .spawn(move || {
             supervision::report_panics(on_panic);
-            runtime.block_on(run(settings, machine, move |started| drop(tell.send(started))));
+            let forwarded = forwarded.as_ref().map(|runtime| runtime.handle().clone());
+            let started = Box::new(move |started| drop(tell.send(started)));
+            runtime.block_on(run_boxed(settings, machine, forwarded, started));
         })
         .map_err(failed)?;
     told.recv().map_err(|_| StartError::State("the consensus thread ended".into()))?
+}
+
+/// Creates the thread that takes forwarded mail off the consensus thread, if there are cores for it.
+/// Test builds always have it, so that small machines test it too.
+fn forwarded_runtime() -> Option<std::io::Result<Runtime>> {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let build =
+        || Builder::new_multi_thread().worker_threads(1).thread_name("forwarded").enable_all().build();
+    (cores >= FORWARDED_THREAD_CORES_MIN || cfg!(debug_assertions)).then(build)
 }
 
 /// Runs consensus on the caller's runtime until Raft stops. Calls `started` once, when the node may
@@ -76,7 +91,7 @@ pub fn run(
     machine: Arc<Mutex<dyn StateMachine>>,
     started: impl FnOnce(Result<Cluster, StartError>) + Send + 'static,
 ) -> BoxFuture<'static, ()> {
-    run_boxed(settings, machine, Box::new(started))
+    run_boxed(settings, machine, None, Box::new(started))
 }
 
 type OnStarted = Box<dyn FnOnce(Result<Cluster, StartError>) + Send>;
@@ -85,12 +100,13 @@ type OnStarted = Box<dyn FnOnce(Result<Cluster, StartError>) + Send>;
 fn run_boxed(
     mut settings: ClusterSettings,
     machine: Arc<Mutex<dyn StateMachine>>,
+    forwarded: Option<Handle>,
     started: OnStarted,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let (keep_entries, checkpoint_after) = (settings.keep_entries, settings.checkpoint_after);
         let on_fatal = std::mem::replace(&mut settings.on_fatal, Box::new(|_| {}));
-        let booted = boot(settings, machine).await;
+        let booted = boot(settings, machine, forwarded.unwrap_or_else(Handle::current)).await;
         let keep = booted.as_ref().ok().cloned();
         started(booted);
         if let Some(cluster) = keep {
@@ -108,6 +124,7 @@ fn run_boxed(
 async fn boot(
     settings: ClusterSettings,
     machine: Arc<Mutex<dyn StateMachine>>,
+    forwarded: Handle,
 ) -> Result<Cluster, StartError> {
     let began = clock::now();
     let listener = Listener::bind(&settings.listen)
@@ -129,7 +146,7 @@ async fn boot(
         committed: log.committed(),
     };
     let (cluster, addresses) = node.restore(Arc::new(log), recovered).await?;
-    tokio::spawn(serve(listener, cluster.inner.local.clone(), cluster.clone()));
+    tokio::spawn(serve(listener, cluster.clone(), forwarded));
     tokio::spawn(fetch::expire_stalled_snapshots(cluster.clone()));
     // Must follow `serve`, or two nodes that lost entries would wait for each other.
     tokio::select! {

@@ -14,6 +14,7 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 
 use crate::backpressure::ProposalBackpressure;
+use crate::clock;
 use crate::machine::{AdmissionRefused, StateMachine};
 use crate::peer::client::{LocalNode, Peer};
 use crate::peer::frame::KnownMembers;
@@ -167,11 +168,6 @@ impl Cluster {
         if members.is_empty() { self.inner.configured.clone() } else { members }
     }
 
-    pub(crate) fn members_of(&self, ids: &[u64]) -> Vec<(u64, Member)> {
-        let members = self.members();
-        ids.iter().filter_map(|id| Some((*id, members.get(id)?.clone()))).collect()
-    }
-
     /// A channel that tells how many entries this node has applied.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.inner.applied.clone()
@@ -195,6 +191,11 @@ impl Cluster {
     /// True if the cluster has a single voter, as after a forced recovery.
     pub fn has_one_voter(&self) -> bool {
         self.inner.has_one_voter.load(Ordering::Relaxed)
+    }
+
+    /// True once this node has recovered, and any promise from before its start has ended.
+    pub(crate) fn may_campaign(&self) -> bool {
+        self.inner.has_recovered.load(Ordering::Relaxed) && clock::now() >= self.inner.votes_from
     }
 
     /// Members that vote.
@@ -232,6 +233,16 @@ impl Cluster {
     /// True if entry `index` is on this node's disk. An entry can be applied before that.
     pub fn is_written(&self, index: LogIndex) -> bool {
         self.inner.log.is_written(index)
+    }
+
+    /// Free bytes on this node's disk; quicker than [`Cluster::space`].
+    pub fn free_bytes(&self) -> u64 {
+        self.inner.log.free_bytes()
+    }
+
+    /// Counts the settled bodies that this node has yet to overwrite.
+    pub fn erase_backlog(&self) -> usize {
+        self.inner.log.erase_backlog()
     }
 
     /// Room on this node's disk.

@@ -15,6 +15,7 @@
 //! | `supervision` | exit when consensus fails |
 //! | `proposal`, `backpressure`, `placement` | from a command to its receipt |
 //! | `lease`, `leadership`, `hand_over` | the right to deliver, and its transfer |
+//! | `early_election` | a quick campaign after the leader's process has ended |
 //! | `quorum_contact`, `read_index`, `read_index_task` | freshness of this node's view |
 //! | `membership`, `removal` | adding and removing nodes; how a removed node finds out |
 //! | `housekeeping`, `retention`, `snapshot` | checkpoints, purging, catching up |
@@ -32,6 +33,7 @@ mod boot;
 pub mod clock;
 mod cluster;
 mod drill;
+mod early_election;
 mod formation;
 mod hand_over;
 mod housekeeping;

@@ -7,6 +7,9 @@ pub const BODY_BYTES_MAX: usize = holdfast_storage::limits::BODY_BYTES_MAX;
 /// The longest command of one proposal. A longer one is refused before it is sent.
 pub const COMMAND_BYTES_MAX: usize = holdfast_storage::limits::HEAD_BYTES_MAX - 1;
 
+/// Bytes of entries that may wait in a leader's memory for its own disk.
+pub(crate) const UNWRITTEN_BYTES_MAX: u64 = 64 << 20;
+
 /// Entries in one append message, and their octets.
 pub(crate) const APPEND_ENTRIES_MAX: u64 = 256;
 pub(crate) const APPEND_BYTES_MAX: usize = 1 << 20;

@@ -153,8 +153,8 @@ impl Cluster {
         let request = PeerRequest::Propose { command: proposal.command.len() as u32, term, placed, left_ms };
         match peer.ask(request, vec![proposal.command.clone(), proposal.body.clone()], left).await {
             Ok((PeerResponse::Proposed { at, nodes }, outcome)) => {
-                let nodes = self.members_of(&nodes);
-                let receipt = placed.then(|| Receipt::new(at.index, nodes));
+                let members = || self.raft().server_metrics().borrow_watched().membership_config.clone();
+                let receipt = placed.then(|| Receipt::new(at.index, nodes, members()));
                 ProposalAttempt::Done(Proposed { at, outcome: outcome.to_vec(), receipt })
             }
             Ok((PeerResponse::Refused, outcome)) => ProposalAttempt::Refused(outcome.to_vec()),

@@ -13,6 +13,8 @@ use crate::lease::{self, SentAppend};
 pub(crate) struct QuorumContact {
     /// When a leader last spoke to this node; its own start until then.
     leader: Instant,
+    /// True if this node has campaigned early since then.
+    has_campaigned: bool,
     /// When each member last followed this node: granted it a vote or took its entries.
     followed: BTreeMap<u64, Instant>,
     /// The newest append that each member acknowledged.
@@ -22,12 +24,27 @@ pub(crate) struct QuorumContact {
 impl QuorumContact {
     /// A node that starts gets the benefit of the doubt.
     pub(crate) fn new(began: Instant) -> QuorumContact {
-        QuorumContact { leader: began, followed: BTreeMap::new(), acknowledged: BTreeMap::new() }
+        QuorumContact {
+            leader: began,
+            has_campaigned: false,
+            followed: BTreeMap::new(),
+            acknowledged: BTreeMap::new(),
+        }
     }
 
     /// A leader spoke.
     pub(crate) fn heard_from_leader(&mut self, now: Instant) {
-        self.leader = now;
+        (self.leader, self.has_campaigned) = (now, false);
+    }
+
+    /// Returns when a leader last spoke.
+    pub(crate) fn leader_heard(&self) -> Instant {
+        self.leader
+    }
+
+    /// Returns true once for each silence of the leader.
+    pub(crate) fn begin_campaign(&mut self) -> bool {
+        !std::mem::replace(&mut self.has_campaigned, true)
     }
 
     /// Member `id` followed this node.

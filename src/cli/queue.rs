@@ -159,7 +159,13 @@ fn change(action: &QueueAction, options: &ChangeOptions) -> anyhow::Result<()> {
     let mut selectors = options.selection.selectors()?;
     // A retry is harmless, and scripts rely on its not asking.
     if options.dry_run || *action != QueueAction::Retry {
-        let counted = send(action, &selectors, true, access)?;
+        // Without a question, one match is enough, which spares a second scan of the whole queue.
+        let first = |selector: &Selector| Selector {
+            limit: Some(selector.limit.unwrap_or(1).min(1)),
+            ..selector.clone()
+        };
+        let probes = (options.yes && !options.dry_run).then(|| Vec::from_iter(selectors.iter().map(first)));
+        let counted = send(action, probes.as_ref().unwrap_or(&selectors), true, access)?;
         if options.dry_run || counted.messages == 0 {
             return report(&counted, participle, options, true);
         }

@@ -58,6 +58,9 @@ impl Service {
     }
 }
 
+/// The lines of one event, each with the service that writes it.
+pub type Lines = [(Service, String)];
+
 /// The log of a node.
 pub struct MailLog {
     node: String,
@@ -100,39 +103,55 @@ impl MailLog {
 
     /// Writes the lines of an event that happened at `time`.
     pub fn write_of(&self, time: DateTime<Utc>, number: u64, lines: &[(Service, String)]) {
+        self.write_events(number, &[(time, lines)]);
+    }
+
+    /// Writes the lines of several events of one session together.
+    pub fn write_events(&self, number: u64, events: &[(DateTime<Utc>, &Lines)]) {
         if let Some(journal) = &self.journal {
-            journal.add(time.into(), &mut lines.iter().map(|(_, line)| line.as_str()));
+            for (time, lines) in events {
+                journal.add((*time).into(), &mut lines.iter().map(|(_, line)| line.as_str()));
+            }
         }
-        let time = time.to_rfc3339_opts(SecondsFormat::Millis, false);
-        let mut text = String::with_capacity(lines.len() * 120);
+        let mut text = String::with_capacity(events.iter().map(|(_, lines)| lines.len() * 160).sum());
         let mut sink = lock(&self.sink);
-        let LogSink { name, format, to_syslog, out } = &mut *sink;
-        for (service, line) in lines.iter().filter(|(service, _)| *service != Service::Trace) {
-            let service = service.word();
-            let written = match format {
-                // syslog adds time and host itself.
-                LogFormat::Postfix if *to_syslog => {
-                    writeln!(text, "{name}/{service}[{number}]: {line}")
-                }
-                LogFormat::Postfix => {
-                    writeln!(text, "{time} {} {name}/{service}[{number}]: {line}", self.node)
-                }
-                LogFormat::Json => {
-                    let mut value = fields(line);
-                    value.insert("time".into(), time.clone().into());
-                    value.insert("node".into(), self.node.clone().into());
-                    value.insert("name".into(), name.clone().into());
-                    value.insert("service".into(), service.into());
-                    value.insert("pid".into(), number.into());
-                    writeln!(text, "{}", serde_json::Value::Object(value))
-                }
-            };
-            written.expect("writing to a String does not fail");
+        for (time, lines) in events {
+            self.format(&sink, (*time, number), lines, &mut text);
         }
-        if let Err(e) = out.write_all(text.as_bytes())
+        if let Err(e) = sink.out.write_all(text.as_bytes())
             && !self.failed.swap(true, Ordering::Relaxed)
         {
             tracing::error!(error = %e, "the mail log cannot be written; mail goes on without it");
+        }
+    }
+
+    /// Appends `lines` to `text` in the form that `sink` wants.
+    fn format(
+        &self,
+        LogSink { name, format, to_syslog, .. }: &LogSink,
+        (time, number): (DateTime<Utc>, u64),
+        lines: &[(Service, String)],
+        text: &mut String,
+    ) {
+        let (time, session) = (time.to_rfc3339_opts(SecondsFormat::Millis, false), number.to_string());
+        for (service, line) in lines.iter().filter(|(service, _)| *service != Service::Trace) {
+            let service = service.word();
+            if *format == LogFormat::Json {
+                let mut value = fields(line);
+                value.insert("time".into(), time.clone().into());
+                value.insert("node".into(), self.node.clone().into());
+                value.insert("name".into(), name.clone().into());
+                value.insert("service".into(), service.into());
+                value.insert("pid".into(), number.into());
+                writeln!(text, "{}", serde_json::Value::Object(value))
+                    .expect("writing to a String does not fail");
+                continue;
+            }
+            // syslog adds time and host itself.
+            if !to_syslog {
+                text.extend([&time, " ", &self.node, " "]);
+            }
+            text.extend([name, "/", service, "[", &session, "]: ", line, "\n"]);
         }
     }
 
@@ -239,7 +258,8 @@ pub fn sanitize(text: &str) -> String {
 /// Formats an address so that a quoted local part (RFC 5321 §4.1.2) cannot imitate later fields.
 pub fn address_for_log(address: impl std::fmt::Display) -> String {
     let is_plain = |c: char| !matches!(c, '<' | '>' | '(' | ')') && !c.is_whitespace() && !c.is_control();
-    address.to_string().chars().map(|c| if is_plain(c) { c } else { '?' }).collect()
+    let address = address.to_string();
+    if address.chars().all(is_plain) { address } else { address.replace(|c| !is_plain(c), "?") }
 }
 
 #[cfg(test)]

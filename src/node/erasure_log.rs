@@ -21,13 +21,18 @@ impl ErasureLog {
     /// Logs erased bodies, each given by its log index and the time since its settlement.
     pub(super) fn record(&self, erased: &[(LogIndex, Duration)]) {
         let mut lines = Vec::with_capacity(erased.len());
+        let mut late = Vec::new();
         for (body, lag) in erased {
             let id = lock(&self.queue).erased(*body);
             let Some(id) = id else { continue };
             if *lag > self.within {
-                tracing::error!(%id, lag_s = lag.as_secs(), "erased later than erase_within allows");
+                late.push((*lag, id));
             }
             lines.push((Service::Erase, format!("{id}: erased, lag={:.1}", lag.as_secs_f64())));
+        }
+        if let Some((lag, id)) = late.iter().max() {
+            let others = late.len() - 1;
+            tracing::error!(%id, lag_s = lag.as_secs(), others, "erased later than erase_within allows");
         }
         if !lines.is_empty() {
             self.log.write(0, &lines);

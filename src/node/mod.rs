@@ -97,7 +97,8 @@ pub fn run(file: &Path) -> anyhow::Result<()> {
         Config::load_strict(file).or_else(|why| Config::load(file).inspect(|_| tracing::warn!("{why}")))?;
     tracing::info!(node = config.node.id, "starting Holdfast {VERSION}");
     file_system::check(&config)?;
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(worker_threads()).enable_all().build()?;
     // Joining may wait long for peers. Meanwhile SIGTERM exits at once, and SIGHUP does no harm.
     let (signals, stopping) = {
         let _within = runtime.enter();
@@ -134,6 +135,11 @@ pub fn run(file: &Path) -> anyhow::Result<()> {
     let node =
         JoinedNode { file, config, stamps, peer_tls, certificates, log, counters, journal, queue, cluster };
     runtime.block_on(node.serve(signals, &readiness))
+}
+
+/// Returns the number of threads for SMTP and the panel. The other cores serve consensus and the log.
+fn worker_threads() -> usize {
+    std::thread::available_parallelism().map_or(2, |cores| (cores.get() / 2).clamp(2, 8))
 }
 
 fn open_storage(config: &Config, counters: Arc<Counters>) -> anyhow::Result<NodeStorage> {

@@ -2,6 +2,8 @@
 //!
 //! With `to_domain`, every action but a retry changes only the recipients at that domain.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use super::audit_recorder::Act;
@@ -9,6 +11,7 @@ use super::context::{Operations, Sink};
 use super::error::OperationError;
 use super::queue::QueuePages;
 use super::selector::Selector;
+use crate::clock;
 use crate::deliver::host::next_hop::next_hop_of;
 use crate::deliver::leader_actions::operator::Affected;
 use crate::deliver::leader_actions::operator_bounce::Return;
@@ -18,6 +21,10 @@ use crate::sync::lock;
 
 /// Messages that are changed between two progress reports.
 const PROGRESS_MESSAGES: usize = 4000;
+/// Bodies awaiting erasure above which a change pauses, so that `erase_within` holds.
+const ERASE_BACKLOG_MAX: usize = 20_000;
+/// Longest such pause between two progress reports.
+const ERASE_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The reason in the DSN of `queue bounce`, unless the operator gives one.
 const BOUNCE_REASON: &str = "returned by the operator of this relay";
 
@@ -111,6 +118,7 @@ impl Operations {
         for (number, ids) in ids.chunks(batch).enumerate() {
             if number > 0 {
                 progress.send(total).await?;
+                self.wait_for_erasure().await;
             }
             total.affected += match action {
                 QueueAction::Hold => delivery.hold(ids, domain, true, by).await?,
@@ -129,6 +137,13 @@ impl Operations {
             };
         }
         Ok(total)
+    }
+
+    async fn wait_for_erasure(&self) {
+        let deadline = clock::after(ERASE_PAUSE_MAX);
+        while self.cluster.erase_backlog() > ERASE_BACKLOG_MAX && clock::now() < deadline {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
     }
 
     /// Refuses an action that cannot be carried out, whatever it selects.

@@ -98,7 +98,7 @@ pub(crate) async fn commit(
     if let Some(notice) = &notice {
         log_notice(delivery.log(), created, id, hostname, notice, receipt.as_ref());
     }
-    let stored_on = receipt.iter().flat_map(Receipt::nodes).map(|(node, _)| *node).collect();
+    let stored_on = receipt.iter().flat_map(Receipt::nodes).map(|(node, _)| node).collect();
     Ok(Committed { index, message_id: notice.map(|_| id), stored_on })
 }
 

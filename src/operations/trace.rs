@@ -117,8 +117,8 @@ impl Operations {
         let asked = clock::now();
         let is_current = wait_until(&|| self.cluster.complete_as_of() >= Some(asked)).await;
         let queued: Vec<_> = ids.iter().map(|id| self.queued_account(*id)).collect();
-        let is_erased = queued.iter().all(Option::is_some)
-            || wait_until(&|| self.cluster.own_report().erase_backlog == 0).await;
+        let is_erased =
+            queued.iter().all(Option::is_some) || wait_until(&|| self.cluster.erase_backlog() == 0).await;
         let (node, members) = (self.cluster.id(), self.cluster.members());
         self.note_members().await;
         let journal = self.journal.clone();

@@ -12,27 +12,25 @@ use crate::queue::MessageId;
 use crate::queue::message::Envelope;
 use crate::smtp::reply::Reply;
 
-/// Logs the placement and `reply`, before the reply is sent.
-pub(super) fn log_acknowledged(
-    log: &MailLog,
+/// Words the placement and `reply`, which are logged before the reply is sent.
+pub(super) fn acknowledged_lines(
     client: &Client,
     transaction: &Transaction,
     id: MessageId,
     receipt: &Receipt,
     reply: &Reply,
-) {
+) -> [(Service, String); 3] {
     let (helo, tls) = (address_for_log(&transaction.helo.0), client.tls.as_deref().unwrap_or("none"));
     let mut envelope = format!("{id}: envelope, helo=<{helo}>, tls={tls}");
     for recipient in &transaction.recipients {
         write!(envelope, ", to=<{}>", address_for_log(&recipient.mailbox))
             .expect("writing to a String does not fail");
     }
-    let lines = [
+    [
         (Service::Cluster, durable_line(id, receipt)),
         (Service::Smtpd, format!("{id}: acknowledged, reply={0} ({0} {1})", reply.code(), reply.text())),
         (Service::Trace, envelope),
-    ];
-    log.write(client.number, &lines);
+    ]
 }
 
 /// Logs a notice that a change of records has queued, given its envelope and size.
@@ -61,11 +59,11 @@ pub(crate) fn log_notice(
 /// Formats the log line that names the nodes on which a message is stored.
 fn durable_line(id: MessageId, receipt: &Receipt) -> String {
     let join = |label: fn(&Member) -> &str| {
-        let mut labels: Vec<&str> = receipt.nodes().iter().map(|(_, member)| label(member)).collect();
+        let mut labels: Vec<&str> = receipt.nodes().map(|(_, member)| label(member)).collect();
         labels.dedup();
         labels.join("+")
     };
-    let nodes: Vec<String> = receipt.nodes().iter().map(|(node, _)| node.to_string()).collect();
+    let nodes: Vec<String> = receipt.nodes().map(|(node, _)| node.to_string()).collect();
     format!(
         "{id}: durable, nodes={}, power={}, network={}, index={}",
         nodes.join("+"),

@@ -191,7 +191,7 @@ impl Client {
         if replies.is_empty() {
             return Ok(());
         }
-        let mut out = String::new();
+        let mut out = String::with_capacity(128);
         replies.iter().for_each(|reply| reply.write(&mut out));
         let sent = async {
             self.stream.write_all(out.as_bytes()).await?;

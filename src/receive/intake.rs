@@ -115,7 +115,7 @@ impl Intake {
 
     /// Returns true if free disk space is below `[storage] reserve_bytes`.
     pub(super) fn is_below_reserve(&self) -> bool {
-        self.cluster.space().free_bytes < self.reserve_bytes
+        self.cluster.free_bytes() < self.reserve_bytes
     }
 
     /// True if the cluster has no second voter to store a copy.

@@ -7,8 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use chrono::{DateTime, Utc};
+use bytes::{Buf, Bytes, BytesMut};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use tokio::sync::OwnedSemaphorePermit;
@@ -16,7 +15,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tracing::Instrument;
 
-use super::accept_log::log_acknowledged;
+use super::accept_log::acknowledged_lines;
 use super::client::{Client, SessionResult};
 use super::context::ListenerContext;
 use super::intake::{AcceptOutcome, Intake, reply};
@@ -37,6 +36,8 @@ use crate::smtp::{chunk, data};
 
 /// Most message bytes in one log entry. A longer message is cut into pieces.
 const PIECE_BYTES: usize = holdfast_cluster::BODY_BYTES_MAX;
+/// Room that a buffer keeps for the trace header.
+const TRACE_BYTES: usize = 256;
 /// Pieces of one message that are being replicated at the same time.
 const PIECES_IN_FLIGHT_MAX: usize = 4;
 /// Total wait for memory without progress, before 452. A timeout per step would let messages that
@@ -94,11 +95,14 @@ impl Framing {
     }
 
     fn read(&mut self, buffer: &mut BytesMut, out: &mut Vec<u8>) -> bool {
+        if out.is_empty() && !buffer.is_empty() {
+            out.reserve(buffer.len() + TRACE_BYTES);
+        }
         let (is_over, used) = match self {
             Framing::Dot(decoder) => decoder.read(buffer, out),
             Framing::Chunks(reader) => reader.read(buffer, out),
         };
-        drop(buffer.split_to(used));
+        buffer.advance(used);
         is_over
     }
 
@@ -219,7 +223,7 @@ impl IncomingMessage {
             id: None,
             trace_header: Box::new(trace_header),
             client_host: None,
-            buffer: Vec::with_capacity(declared + 512),
+            buffer: Vec::with_capacity(if declared > 0 { declared + TRACE_BYTES } else { 0 }),
             size: 0,
             trace_bytes: 0,
             eight_bit: false,
@@ -245,7 +249,10 @@ impl IncomingMessage {
         }
         self.trace_bytes = header.len() as u64;
         self.size += self.trace_bytes;
-        self.buffer.splice(0..0, header.bytes());
+        let (added, before) = (header.len(), self.buffer.len());
+        self.buffer.extend_from_slice(header.as_bytes());
+        self.buffer.copy_within(..before, added);
+        self.buffer[..added].copy_from_slice(header.as_bytes());
         self.id = Some(id);
         id
     }
@@ -386,8 +393,12 @@ impl IncomingMessage {
             counters.accepted_messages.inc();
             counters.accepted_recipients.inc_by(self.transaction.recipients.len() as u64);
             counters.accepted_bytes.inc_by(self.size);
-            self.log_accepted(context, client, id, &header, arrived_at);
-            log_acknowledged(&context.log, client, &self.transaction, id, receipt, reply);
+            // The leader may have delivered it by now, and log summaries need the arrival first.
+            let arrival = self.arrival_lines(client, id, &header);
+            let acknowledged = acknowledged_lines(client, &self.transaction, id, receipt, reply);
+            context
+                .log
+                .write_events(client.number, &[(arrived_at, &arrival), (clock::wall(), &acknowledged)]);
         } else {
             self.log_refused(context, client, "END-OF-MESSAGE", reply.as_ref()).await;
         }
@@ -520,27 +531,23 @@ impl IncomingMessage {
         client.log_refusal(context, stage, reply, &envelope_text).await;
     }
 
-    /// Logs the message under the time `arrived_at`. The leader may have delivered it by now, and
-    /// log summaries need the arrival to come first.
-    fn log_accepted(
+    /// Words the message's arrival for the mail log.
+    fn arrival_lines(
         &self,
-        context: &ListenerContext,
         client: &Client,
         id: MessageId,
         header: &MessageHeader,
-        arrived_at: DateTime<Utc>,
-    ) {
+    ) -> [(Service, String); 3] {
         let Transaction { sender, recipients, user, forwarded_for, .. } = &self.transaction;
         let user = user.as_ref().map(|name| format!(", sasl_username={}", sanitize(name)));
         let original = forwarded_for.map(|client| format!(", orig_client=unknown[{client}]"));
         let origin = user.unwrap_or_default() + &original.unwrap_or_default();
         let (sender, size, count) = (address_for_log(sender), self.size, recipients.len());
-        let lines = [
+        [
             (Service::Smtpd, format!("{id}: client={}{origin}", client.name())),
             (Service::Cleanup, format!("{id}: message-id={}", header.message_id)),
             (Service::Qmgr, format!("{id}: from=<{sender}>, size={size}, nrcpt={count} (queue active)")),
-        ];
-        context.log.write_of(arrived_at, client.number, &lines);
+        ]
     }
 }
 

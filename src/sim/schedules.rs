@@ -65,6 +65,26 @@ fn p4_who_hands_over_delivers_no_more() {
     });
 }
 
+/// The followers of a killed leader campaign when their promise ends, not a timeout later.
+#[test]
+fn p5_a_leader_whose_connections_close_is_replaced_right_after_its_lease() {
+    const LEASE_AND_ELECTION: Duration = Duration::from_millis(1050);
+    schedule(4, |world| {
+        let mut times = Vec::new();
+        for _ in 0..7 {
+            world.go_on(Duration::from_secs(2))?;
+            let (old, killed_at) = (wait_leader(world)?, world.now());
+            world.kill(old, true);
+            wait_leader(world)?;
+            times.push(world.now() - killed_at);
+            world.boot(old);
+            world.wait_until(Duration::from_secs(30), "all of them", judge::is_ready)?;
+        }
+        times.sort();
+        if times[3] < LEASE_AND_ELECTION { Ok(()) } else { Err(format!("elections took {times:?}")) }
+    });
+}
+
 /// An entry's first answer commits it, and an empty request that announces the commit is lost. The
 /// second answer must not count for that request. One lease later the node reports no leader.
 #[test]

@@ -17,6 +17,19 @@ enum LineState {
     DotCr,
 }
 
+/// Returns the length of the first lines of `input` that end with CR LF, have no other CR or LF,
+/// and do not begin with a dot. These pass unchanged.
+fn plain_lines(input: &[u8]) -> usize {
+    let mut end = 0;
+    while input.get(end).is_some_and(|first| *first != b'.')
+        && let Some(at) = memchr::memchr2(b'\r', b'\n', &input[end..])
+        && input[end + at..].starts_with(b"\r\n")
+    {
+        end += at + 2;
+    }
+    end
+}
+
 /// Reads message data.
 #[derive(Clone, Debug)]
 pub struct Decoder {
@@ -37,6 +50,15 @@ impl Decoder {
     pub fn read(&mut self, input: &[u8], out: &mut Vec<u8>) -> (bool, usize) {
         let mut n = 0;
         while n < input.len() {
+            if self.at == LineState::LineStart {
+                let lines = &input[n..n + plain_lines(&input[n..])];
+                self.nul |= memchr::memchr(0, lines).is_some();
+                out.extend_from_slice(lines);
+                n += lines.len();
+                if n == input.len() {
+                    break;
+                }
+            }
             // The inside of a line is copied as a whole.
             if self.at == LineState::InLine {
                 let run = memchr::memchr2(b'\r', b'\n', &input[n..]).unwrap_or(input.len() - n);
@@ -107,33 +129,35 @@ impl Decoder {
 /// Writes message data: adds a dot to each line that begins with one, and CR LF if the last line has none.
 #[derive(Clone, Debug)]
 pub struct Encoder {
-    line_start: bool,
     last: [u8; 2],
 }
 
 impl Default for Encoder {
     fn default() -> Encoder {
-        Encoder { line_start: true, last: *b"\r\n" }
+        Encoder { last: *b"\r\n" }
     }
 }
 
 impl Encoder {
     /// Appends a piece of the message as it goes over the wire.
     pub fn write(&mut self, piece: &[u8], out: &mut Vec<u8>) {
-        let mut rest = piece;
-        while !rest.is_empty() {
-            if self.line_start && rest[0] == b'.' {
-                out.push(b'.');
+        let mut from = 0;
+        for dot in memchr::memchr_iter(b'.', piece) {
+            if self.ends_of(&piece[..dot]) == *b"\r\n" {
+                out.extend_from_slice(&piece[from..=dot]);
+                from = dot;
             }
-            let line = memchr::memchr(b'\n', rest).map_or(rest.len(), |at| at + 1);
-            let (now, later) = rest.split_at(line);
-            out.extend_from_slice(now);
-            for b in &now[now.len().saturating_sub(2)..] {
-                self.last = [self.last[1], *b];
-            }
-            // Queued mail holds no bare LF, so each LF here ends a line.
-            self.line_start = self.last == *b"\r\n";
-            rest = later;
+        }
+        out.extend_from_slice(&piece[from..]);
+        self.last = self.ends_of(piece);
+    }
+
+    /// Returns the last two bytes of the message once `more` is added.
+    fn ends_of(&self, more: &[u8]) -> [u8; 2] {
+        match *more {
+            [] => self.last,
+            [only] => [self.last[1], only],
+            [.., before, last] => [before, last],
         }
     }
 

@@ -24,8 +24,10 @@ impl Reply {
     /// replies are not.
     pub fn new(code: u16, enhanced: &str, text: &str) -> Reply {
         debug_assert_eq!((code / 100).to_string(), enhanced[..1]);
-        let text: String = text.chars().map(|c| if matches!(c, ' '..='~') { c } else { '?' }).collect();
-        Reply { code, lines: vec![format!("{enhanced} {text}")] }
+        let mut line = String::with_capacity(enhanced.len() + 1 + text.len());
+        line.extend([enhanced, " "]);
+        line.extend(text.chars().map(|c| if matches!(c, ' '..='~') { c } else { '?' }));
+        Reply { code, lines: vec![line] }
     }
 
     /// A reply without one: greeting, EHLO, 354 (RFC 2034 §3).

@@ -1,7 +1,6 @@
 //! The buffer between the mail log and the journal. Adding a line copies it and makes no system
 //! call. A full buffer drops lines, so mail never waits for the journal.
 
-use std::fmt::Write as _;
 use std::sync::Mutex;
 
 use super::lines::split_id;
@@ -29,7 +28,7 @@ impl Feed {
         if lines.peek().is_none() {
             return;
         }
-        let mut pending = lock(&self.0);
+        let (stamp, mut pending) = (time.0.to_string(), lock(&self.0));
         for line in lines {
             if pending.records.len() + line.len() > BUFFER_BYTES_MAX {
                 pending.dropped_from.get_or_insert(time);
@@ -37,7 +36,7 @@ impl Feed {
             }
             // Text after a line break could pass for a record of its own.
             let line = &line[..memchr::memchr(b'\n', line.as_bytes()).unwrap_or(line.len())];
-            writeln!(pending.records, "{} {line}", time.0).expect("writing to a String does not fail");
+            pending.records.extend([&stamp, " ", line, "\n"]);
         }
     }
 

@@ -48,7 +48,7 @@ pub const SCRUB_WINDOW_BYTES: usize = 4 << 20;
 pub const POOL_SEGMENTS_MAX: usize = 2;
 
 /// Bytes of recent entries that stay in memory so that replication and apply need not read the disk.
-pub const CACHE_BYTES_MAX: usize = 64 << 20;
+pub const CACHE_BYTES_MAX: usize = 16 << 20;
 
 /// What one read of a range of entries returns at the most (never less than one entry).
 pub const READ_BYTES_MAX: usize = 2 << 20;

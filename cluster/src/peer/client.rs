@@ -78,7 +78,9 @@ impl<R: tokio::io::AsyncRead + Unpin> FrameReader<R> {
             if let Some(frame) = frame::take(&mut self.buffer).map_err(|e| e.to_string())? {
                 return Ok(frame);
             }
-            self.buffer.reserve(64 << 10);
+            if self.buffer.capacity() - self.buffer.len() < 16 << 10 {
+                self.buffer.reserve(64 << 10);
+            }
             match self.stream.read_buf(&mut self.buffer).await {
                 Ok(0) => return Err("connection closed".into()),
                 Ok(_) => {}
@@ -211,7 +213,10 @@ async fn run_connection(
                 Err(_) => break "sending made no progress".into(),
             }
         }
-        waiting.retain(|_, answer: &mut oneshot::Sender<_>| !answer.is_closed());
+        // Askers that gave up must not take the room of others.
+        if waiting.len() >= REQUESTS_IN_FLIGHT_MAX / 2 {
+            waiting.retain(|_, answer: &mut oneshot::Sender<_>| !answer.is_closed());
+        }
         tokio::select! {
             biased;
             frame = reader.next() => match frame {

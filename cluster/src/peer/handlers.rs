@@ -34,7 +34,7 @@ fn failed(why: &dyn Display) -> Response {
     plain(PeerResponse::Failed(why.to_string()))
 }
 
-/// Answers one request of node `from`.
+/// Answers one request of node `from`. Rare ones are boxed, because each proposal moves this future.
 pub(super) async fn respond(cluster: &Cluster, request: PeerRequest, raw: Bytes, from: u64) -> Response {
     if !access_of(cluster, from, request.term()).allows(&request) {
         tracing::debug!(from, ?request, "refused a request of a node that is not a member");
@@ -61,11 +61,11 @@ pub(super) async fn respond(cluster: &Cluster, request: PeerRequest, raw: Bytes,
             plain(PeerResponse::Seen(repair::peer_view_before_raft(cluster)))
         }
         (_, None) => failed(&"this node is not part of the cluster yet"),
-        (PeerRequest::PreVote(request), Some(raft)) => vote(cluster, raft, request, true).await,
-        (PeerRequest::Vote(request), Some(raft)) => vote(cluster, raft, request, false).await,
+        (PeerRequest::PreVote(request), Some(raft)) => Box::pin(vote(cluster, raft, request, true)).await,
+        (PeerRequest::Vote(request), Some(raft)) => Box::pin(vote(cluster, raft, request, false)).await,
         (PeerRequest::TransferLeader { from, to, last }, Some(raft)) => {
             let request = TransferLeaderRequest::new(raft_vote(&from), to, last.map(log_id));
-            transfer_leader(cluster, raft, request).await
+            Box::pin(transfer_leader(cluster, raft, request)).await
         }
         (PeerRequest::Propose { command, term, placed, left_ms }, Some(_)) => {
             let Some(proposal) = parse_proposal(raw, command as usize) else {
@@ -77,10 +77,10 @@ pub(super) async fn respond(cluster: &Cluster, request: PeerRequest, raw: Bytes,
         }
         (PeerRequest::Digest(index), Some(_)) => digest(cluster, index, from),
         (PeerRequest::SnapshotPart { last, number }, Some(_)) => {
-            snapshot_part(cluster, last, number, raw, from).await
+            Box::pin(snapshot_part(cluster, last, number, raw, from)).await
         }
         (PeerRequest::Snapshot { vote, last, parts }, Some(raft)) => {
-            install_snapshot(cluster, raft, vote, last, parts, from).await
+            Box::pin(install_snapshot(cluster, raft, vote, last, parts, from)).await
         }
         (PeerRequest::Status, Some(_)) => (PeerResponse::Status, encode(&cluster.own_report()).into()),
         (PeerRequest::Seen, Some(raft)) => plain(PeerResponse::Seen(repair::peer_view(cluster, raft, from))),
@@ -130,7 +130,7 @@ fn parse_proposal(raw: Bytes, command_bytes: usize) -> Option<Proposal> {
 fn proposal_response(result: LocalProposal) -> Response {
     match result {
         LocalProposal::Done(proposed) => {
-            let nodes = proposed.receipt.iter().flat_map(|r| r.nodes()).map(|(id, _)| *id).collect();
+            let nodes = proposed.receipt.iter().flat_map(|r| r.nodes()).map(|(id, _)| id).collect();
             (PeerResponse::Proposed { at: proposed.at, nodes }, proposed.outcome.into())
         }
         LocalProposal::Refused(outcome) => (PeerResponse::Refused, outcome.into()),

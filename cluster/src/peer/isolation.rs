@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
 
 use crate::net::Stream;
 
@@ -23,13 +23,17 @@ impl Isolation {
     }
 
     pub(crate) fn wrap(&self, stream: Stream) -> PeerStream {
+        let stream = BufReader::with_capacity(READ_BYTES, stream);
         PeerStream { stream, isolation: self.clone(), has_lost_bytes: false }
     }
 }
 
+/// Bytes of one read from the socket. rustls would ask for 4 KiB at a time.
+const READ_BYTES: usize = 128 << 10;
+
 /// A connection to a peer, below TLS.
 pub(crate) struct PeerStream {
-    stream: Stream,
+    stream: BufReader<Stream>,
     isolation: Isolation,
     has_lost_bytes: bool,
 }
@@ -65,6 +69,21 @@ impl AsyncWrite for PeerStream {
             true => Poll::Ready(Ok(buf.len())),
             false => Pin::new(&mut self.stream).poll_write(cx, buf),
         }
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        match self.discards()? {
+            true => Poll::Ready(Ok(bufs.iter().map(|buf| buf.len()).sum())),
+            false => Pin::new(&mut self.stream).poll_write_vectored(cx, bufs),
+        }
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -20,14 +20,16 @@ use openraft::raft::{
     VoteResponse,
 };
 use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse};
-use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
+use openraft::{EntryPayload, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 
 use super::append_connection::AppendConnection;
 use super::client::{LocalNode, Peer, PeerError};
 use super::frame::{self, PeerRequest, PeerResponse};
 use super::heartbeat::HeartbeatSender;
 use crate::clock;
-use crate::limits::{APPENDS_IN_FLIGHT_MAX, REQUEST_TIMEOUT, SNAPSHOT_PART_TIMEOUT};
+use crate::limits::{
+    APPEND_BYTES_MAX, APPEND_ENTRIES_MAX, APPENDS_IN_FLIGHT_MAX, REQUEST_TIMEOUT, SNAPSHOT_PART_TIMEOUT,
+};
 use crate::placement::Member;
 use crate::raft::state_machine_adapter::{Snapshot, SnapshotSource};
 use crate::raft::types::{TypeConfig, Vote, log_id, position, raft_vote, stored_vote};
@@ -105,10 +107,21 @@ impl StalledStream {
     }
 }
 
+/// True if waiting for more entries would make `request` no cheaper per entry.
+fn is_large(request: &AppendEntriesRequest<TypeConfig>) -> bool {
+    let bytes = request.entries.iter().map(|entry| match &entry.payload {
+        EntryPayload::Normal(proposal) => proposal.command.len() + proposal.body.len(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+    });
+    request.entries.len() as u64 >= APPEND_ENTRIES_MAX / 2 || bytes.sum::<usize>() >= APPEND_BYTES_MAX / 4
+}
+
 /// A stream of appends under way.
 struct AppendStream<'s, S> {
     input: S,
     input_ended: bool,
+    /// True if the last append was large. After a small one, entries gather until its answer.
+    is_catching_up: bool,
     connection: AppendConnection,
     stall: StalledStream,
     spare: &'s mut Option<AppendConnection>,
@@ -122,7 +135,8 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> AppendStream<'_
                 *self.spare = Some(self.connection);
                 return None;
             }
-            let room = !self.input_ended && in_flight < APPENDS_IN_FLIGHT_MAX;
+            let in_flight_max = if self.is_catching_up { APPENDS_IN_FLIGHT_MAX } else { 1 };
+            let room = !self.input_ended && in_flight < in_flight_max;
             tokio::select! {
                 biased;
                 received = self.connection.receive(), if in_flight > 0 => {
@@ -139,6 +153,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> AppendStream<'_
                         if self.stall.is_stalled(previous, commit, request.entries.is_empty()) {
                             return Some((Err(broken("what it reads was given up, or is being mended")), None));
                         }
+                        self.is_catching_up = is_large(&request);
                         if let Err(why) = self.connection.send(request).await {
                             return Some((Err(broken(why)), None));
                         }
@@ -223,8 +238,14 @@ impl RaftNetworkV2<TypeConfig> for Link {
                     .map_err(unreachable)?,
             };
             let stall = StalledStream::default();
-            let appends =
-                AppendStream { input, input_ended: false, connection, stall, spare: &mut self.spare };
+            let appends = AppendStream {
+                input,
+                input_ended: false,
+                is_catching_up: false,
+                connection,
+                stall,
+                spare: &mut self.spare,
+            };
             let stream =
                 futures_util::stream::unfold(Some(appends), |state| async move { state?.next().await });
             let stream: BoxStream<'s, _> = Box::pin(stream);

@@ -3,17 +3,18 @@
 use std::sync::{Arc, Once};
 
 use bytes::{Bytes, BytesMut};
-use futures_util::StreamExt;
+use futures_util::{FutureExt, StreamExt};
 use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError};
 use tokio::io::AsyncWriteExt;
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::access;
-use super::client::{FrameReader, LocalNode};
+use super::client::FrameReader;
 use super::frame::{
     self, AppendAnswer, AppendHead, Frame, Hello, PROTOCOL, PeerRequest, PeerResponse, Purpose,
 };
@@ -21,7 +22,6 @@ use super::handlers::{access_of, respond};
 use super::isolation::PeerStream;
 use super::pending_handshakes::{HandshakeSlot, PendingHandshakes};
 use super::tls::is_node;
-use crate::clock;
 use crate::cluster::{Cluster, ClusterShared};
 use crate::limits::{
     APPENDS_IN_FLIGHT_MAX, CONNECT_TIMEOUT, REQUEST_TIMEOUT, REQUESTS_IN_FLIGHT_MAX, TCP_USER_TIMEOUT,
@@ -30,23 +30,25 @@ use crate::net::{Listener, Stream};
 use crate::raft::codec::entry_from_stored;
 use crate::raft::types::{TypeConfig, log_id, position, raft_vote, stored_vote};
 use crate::sync::lock;
+use crate::{clock, early_election};
 
 /// Limit on authenticated connections. Each peer has a handful.
 const CONNECTIONS_MAX: usize = 256;
 /// Limit on unauthenticated connections.
 const HANDSHAKES_MAX: usize = 256;
 
-/// Accepts peer connections until the node stops.
-pub(crate) async fn serve(listener: Listener, local: Arc<LocalNode>, cluster: Cluster) {
+/// Accepts peer connections until the node stops. Requests are read, and proposals answered, on the
+/// runtime `forwarded`.
+pub(crate) async fn serve(listener: Listener, cluster: Cluster, forwarded: Handle) {
     let (slots, handshakes) =
         (Arc::new(Semaphore::new(CONNECTIONS_MAX)), PendingHandshakes::new(HANDSHAKES_MAX));
     loop {
         match listener.accept().await {
             Ok((stream, from)) => {
-                let (local, cluster, slots) = (local.clone(), cluster.clone(), slots.clone());
+                let (cluster, slots, forwarded) = (cluster.clone(), slots.clone(), forwarded.clone());
                 let handshake = handshakes.enter();
                 tokio::spawn(async move {
-                    if let Err(why) = serve_connection(stream, handshake, slots, local, cluster).await {
+                    if let Err(why) = serve_connection(stream, handshake, slots, cluster, forwarded).await {
                         tracing::debug!(%from, why, "peer connection ended");
                     }
                 });
@@ -63,9 +65,10 @@ async fn serve_connection(
     stream: Stream,
     handshake: HandshakeSlot,
     slots: Arc<Semaphore>,
-    local: Arc<LocalNode>,
     cluster: Cluster,
+    forwarded: Handle,
 ) -> Result<(), String> {
+    let local = cluster.inner.local.clone();
     let open = async {
         stream.set_nodelay().map_err(|e| e.to_string())?;
         stream.set_user_timeout(TCP_USER_TIMEOUT).map_err(|e| e.to_string())?;
@@ -103,7 +106,10 @@ async fn serve_connection(
     let _permit = slots.map_err(|e| e.to_string())?;
     match hello.purpose {
         Purpose::Append => serve_appends(reader, writer, cluster, hello.from).await,
-        Purpose::Request => serve_requests(reader, writer, cluster, hello.from).await,
+        Purpose::Request => {
+            let requests = serve_requests(reader, writer, cluster, hello.from, Handle::current());
+            forwarded.spawn(requests).await.map_err(|e| e.to_string())?
+        }
     }
 }
 
@@ -137,6 +143,13 @@ fn parse_append(frame: Frame) -> Result<AppendEntriesRequest<TypeConfig>, String
 
 /// True if the disk has room for an append. Entries that are already in the log need none.
 fn has_room(inner: &ClusterShared, request: &AppendEntriesRequest<TypeConfig>) -> bool {
+    let bodies = request.entries.iter().filter_map(|entry| match &entry.payload {
+        EntryPayload::Normal(proposal) => Some(proposal.body.len() as u64),
+        EntryPayload::Blank | EntryPayload::Membership(_) => None,
+    });
+    if inner.has_room_for(bodies.sum(), 0) {
+        return true;
+    }
     let (mut more, mut draining) = (0, 0);
     for entry in &request.entries {
         let at = position(&entry.log_id);
@@ -165,7 +178,10 @@ async fn serve_appends(
     let read = async move {
         let mut reader = reader;
         loop {
-            let request = parse_append(reader.next().await?)?;
+            let frame = reader.next().await.inspect_err(|_| {
+                tokio::spawn(early_election::after_disconnect(receiver.clone(), from));
+            });
+            let request = parse_append(frame?)?;
             if !access_of(&receiver, from, Some(stored_vote(&request.vote).term)).may_lead() {
                 return Err(access::not_a_member(from));
             }
@@ -182,7 +198,7 @@ async fn serve_appends(
     let input = futures_util::stream::unfold(fed, |mut fed| async move { Some((fed.recv().await?, fed)) });
     let answer = async move {
         let mut out = BytesMut::new();
-        let mut answers = std::pin::pin!(raft.stream_append(input));
+        let mut answers = std::pin::pin!(raft.stream_append(input).peekable());
         while let Some(answer) = answers.next().await {
             let answer = match answer.map_err(|e| e.to_string())? {
                 Ok(at) => {
@@ -193,22 +209,27 @@ async fn serve_appends(
                 Err(StreamAppendError::HigherVote(vote)) => AppendAnswer::HigherVote(stored_vote(&vote)),
             };
             frame::put(&mut out, 0, &answer, &[]);
-            send(&mut writer, &mut out).await?;
+            // One sync completes several appends, whose answers share a write.
+            if answers.as_mut().peek().now_or_never().flatten().is_none_or(Result::is_err) {
+                send(&mut writer, &mut out).await?;
+            }
         }
         Ok(())
     };
     tokio::select! { result = read => result, result = answer => result }
 }
 
-/// Answers requests, many at a time.
+/// Answers requests, many at a time. All but proposals run on the runtime `consensus`.
 async fn serve_requests(
     mut reader: Reader,
     mut writer: Writer,
     cluster: Cluster,
     from: u64,
+    consensus: Handle,
 ) -> Result<(), String> {
     let (responses, mut answers) = mpsc::channel::<(u64, PeerResponse, Bytes)>(REQUESTS_IN_FLIGHT_MAX);
     let slots = Arc::new(Semaphore::new(REQUESTS_IN_FLIGHT_MAX));
+    let own = Handle::current();
     let read = async {
         loop {
             let frame = reader.next().await?;
@@ -222,7 +243,8 @@ async fn serve_requests(
                     continue;
                 }
             };
-            tokio::spawn(async move {
+            let runtime = if matches!(request, PeerRequest::Propose { .. }) { &own } else { &consensus };
+            runtime.spawn(async move {
                 let (answer, raw) = respond(&cluster, request, frame.raw, from).await;
                 drop(responses.send((frame.id, answer, raw)).await);
                 drop(permit);

@@ -1,21 +1,26 @@
 //! Proof of placement. Only the placement check creates a receipt, and a 250 to end-of-data
 //! requires one.
 
+use std::sync::Arc;
+
 use holdfast_storage::LogIndex;
 
 use crate::placement::Member;
+use crate::raft::types::StoredMembership;
 
 /// The entry at `index`, and all before it, was durable on these nodes when the receipt was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receipt {
     index: LogIndex,
-    nodes: Vec<(u64, Member)>,
+    nodes: Arc<[u64]>,
+    /// The membership that gives the nodes' labels.
+    members: Arc<StoredMembership>,
 }
 
 impl Receipt {
     /// Creates a receipt, in the placement waiter or from the leader's answer.
-    pub(crate) fn new(index: LogIndex, nodes: Vec<(u64, Member)>) -> Receipt {
-        Receipt { index, nodes }
+    pub(crate) fn new(index: LogIndex, nodes: Vec<u64>, members: Arc<StoredMembership>) -> Receipt {
+        Receipt { index, nodes: nodes.into(), members }
     }
 
     /// Index of the entry that was placed.
@@ -24,7 +29,7 @@ impl Receipt {
     }
 
     /// The nodes that hold it, with where they stand.
-    pub fn nodes(&self) -> &[(u64, Member)] {
-        &self.nodes
+    pub fn nodes(&self) -> impl Iterator<Item = (u64, &Member)> {
+        self.nodes.iter().filter_map(|id| Some((*id, self.members.get_node(id)?)))
     }
 }

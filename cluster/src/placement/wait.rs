@@ -2,6 +2,7 @@
 //! wakes the waiters at or below the placed index.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
 
 use holdfast_storage::{LogIndex, LogPosition, Term};
 use openraft::async_runtime::WatchReceiver;
@@ -11,12 +12,16 @@ use crate::placement::receipt::Receipt;
 use crate::placement::{Member, placed_index};
 use crate::raft::state_machine_adapter::Raft;
 use crate::raft::types::position;
+use crate::sync::lock;
 
 /// The leader that was to place the entry leads no more. The entry may be placed by the next one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LeadershipLost;
 
 type Waiters = BTreeMap<LogIndex, Vec<oneshot::Sender<Result<Receipt, LeadershipLost>>>>;
+
+/// The term that this node leads, and the receipt for its placed index.
+type NewestReceipt = Arc<Mutex<Option<(Term, Receipt)>>>;
 
 struct PlacementRequest {
     at: LogPosition,
@@ -36,6 +41,7 @@ pub(crate) struct PlacedIndex {
 #[derive(Clone)]
 pub(crate) struct PlacementWaiter {
     waits: mpsc::Sender<PlacementRequest>,
+    newest: NewestReceipt,
     pub(crate) placed_index: watch::Receiver<PlacedIndex>,
 }
 
@@ -48,12 +54,20 @@ impl PlacementWaiter {
     pub(crate) fn new(raft: Raft) -> PlacementWaiter {
         let (waits, receiver) = mpsc::channel(WAITS_MAX);
         let (tell, placed_index) = watch::channel(PlacedIndex::default());
-        tokio::spawn(run(raft, receiver, tell));
-        PlacementWaiter { waits, placed_index }
+        let newest = NewestReceipt::default();
+        tokio::spawn(run(raft, receiver, tell, newest.clone()));
+        PlacementWaiter { waits, newest, placed_index }
     }
 
     /// Waits until the entry that this node proposed at `at` is placed.
     pub(crate) async fn placed(&self, at: LogPosition) -> Result<Receipt, LeadershipLost> {
+        // Most entries are placed by the time that they are applied.
+        if let Some((term, receipt)) = &*lock(&self.newest)
+            && *term == at.term
+            && at.index <= receipt.index()
+        {
+            return Ok(receipt.clone());
+        }
         let (tell, told) = oneshot::channel();
         self.waits.send(PlacementRequest { at, tell }).await.map_err(|_| LeadershipLost)?;
         told.await.unwrap_or(Err(LeadershipLost))
@@ -72,11 +86,16 @@ fn voters_and_term(raft: &Raft) -> (BTreeMap<u64, Member>, Term) {
     (members, Term(server.vote.leader_id().term))
 }
 
-async fn run(raft: Raft, mut waits: mpsc::Receiver<PlacementRequest>, tell: watch::Sender<PlacedIndex>) {
+async fn run(
+    raft: Raft,
+    mut waits: mpsc::Receiver<PlacementRequest>,
+    tell: watch::Sender<PlacedIndex>,
+    newest: NewestReceipt,
+) {
     let mut data = raft.data_metrics();
     let mut server = raft.server_metrics();
     let mut waiting = Waiters::new();
-    let mut known: Option<(LogIndex, Vec<u64>)> = None;
+    let mut known: Option<Receipt> = None;
     let mut leading: Option<Term> = None;
     let (mut members, mut term) = voters_and_term(&raft);
     let mut prune_at = PRUNE_MIN;
@@ -120,8 +139,9 @@ async fn run(raft: Raft, mut waits: mpsc::Receiver<PlacementRequest>, tell: watc
                     if let Some(committed) = data.cluster_committed.as_ref().map(|id| position(id).index) {
                         let now = placed_index(&durable, &members, committed);
                         // The frontier never goes back within a term: what was durable stays durable.
-                        if now.as_ref().map(|(i, _)| *i) > known.as_ref().map(|(i, _)| *i) {
-                            known = now;
+                        if now.as_ref().map(|(i, _)| *i) > known.as_ref().map(Receipt::index) {
+                            let members = server.borrow_watched().membership_config.clone();
+                            known = now.map(|(index, nodes)| Receipt::new(index, nodes, members));
                         }
                     }
                 }
@@ -132,19 +152,16 @@ async fn run(raft: Raft, mut waits: mpsc::Receiver<PlacementRequest>, tell: watc
                     }
                 }
             }
+            *lock(&newest) = leading.zip(known.clone());
             tell.send_if_modified(|old| {
-                let new = PlacedIndex { term: leading, index: known.as_ref().map(|(i, _)| *i) };
+                let new = PlacedIndex { term: leading, index: known.as_ref().map(Receipt::index) };
                 std::mem::replace(old, new) != new
             });
         }
-        if let Some((index, nodes)) = &known {
-            let later = waiting.split_off(&LogIndex(index.0 + 1));
-            for (_, waiters) in std::mem::replace(&mut waiting, later) {
-                for waiter in waiters {
-                    let nodes = nodes.iter().filter_map(|id| Some((*id, members.get(id)?.clone())));
-                    drop(waiter.send(Ok(Receipt::new(*index, nodes.collect()))));
-                }
-            }
+        while let Some(receipt) = &known
+            && let Some(waiters) = waiting.first_entry().filter(|first| *first.key() <= receipt.index())
+        {
+            waiters.remove().into_iter().for_each(|waiter| drop(waiter.send(Ok(receipt.clone()))));
         }
     }
 }

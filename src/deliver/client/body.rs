@@ -18,6 +18,10 @@ use crate::smtp::reply::ReceivedReply;
 /// Bytes gathered for one write.
 const CHUNK_BYTES: usize = 64 << 10;
 
+/// Largest message that goes out in one write with its final dot. It fits into an idle socket's
+/// buffer and TCP's initial window, so the dot leaves as soon as it would alone.
+const SMALL_BYTES: u64 = 8 << 10;
+
 /// The result of sending the content.
 pub(super) enum BodySent {
     /// Only these bytes are unsent. Without them the host keeps nothing.
@@ -35,7 +39,7 @@ pub(super) async fn send_data(
     message: &Message,
 ) -> Result<BodySent, TransactionError> {
     let mut encoder = Encoder::default();
-    let mut out = Vec::with_capacity(CHUNK_BYTES + 4096);
+    let mut out = Vec::with_capacity(CHUNK_BYTES.min(message.size as usize) + 256);
     for index in &message.bodies {
         for part in read_piece(cluster, message, *index)?.chunks(CHUNK_BYTES) {
             encoder.write(part, &mut out);
@@ -46,6 +50,10 @@ pub(super) async fn send_data(
         }
     }
     out.extend_from_slice(encoder.end());
+    if message.size <= SMALL_BYTES {
+        out.extend_from_slice(b".\r\n");
+        return Ok(BodySent::AllButTheEnd(out));
+    }
     connection.send(&out).await?;
     Ok(BodySent::AllButTheEnd(b".\r\n".to_vec()))
 }

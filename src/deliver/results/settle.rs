@@ -159,8 +159,12 @@ async fn gather(
                         Err(e) => tracing::warn!(error = %e, results = names.len(), "settling; trying again"),
                     }
                 }
-                let is_open = |name: &(MessageId, u16)| names.binary_search(name).is_err();
-                lock(&uncommitted).retain(is_open);
+                {
+                    let mut uncommitted = lock(&uncommitted);
+                    for name in &names {
+                        uncommitted.remove(name);
+                    }
+                }
                 if fence != Fence::Any {
                     // A decision that was not committed leaves recipients that nobody tries.
                     let mut queue = lock(&queue);

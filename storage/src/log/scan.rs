@@ -15,6 +15,8 @@ use crate::limits::{BLOCK_BYTES, SCRUB_WINDOW_BYTES};
 use crate::position::{LogIndex, SegmentId};
 use crate::record::{Invalid, Kind, VERSION};
 
+/// Bytes of a segment that a start reads at once.
+const READ_STEP_BYTES: usize = 256 << 10;
 /// Granularity in bytes of the search for unreadable ranges.
 const UNREADABLE_STEP_BYTES: usize = BLOCK_BYTES as usize;
 
@@ -83,18 +85,26 @@ impl Scanned {
 
 /// Reads a segment file. Unreadable ranges are zeroed in the result and listed beside it.
 pub(super) fn read_segment(file: &dyn DiskFile, size: u64) -> (Vec<u8>, Vec<(u32, u32)>) {
-    let mut bytes = vec![0; size as usize];
-    if file.read_at(&mut bytes, 0).is_ok() {
-        return (bytes, Vec::new());
-    }
+    let (mut bytes, mut window) = (vec![0; size as usize], vec![0; READ_STEP_BYTES]);
     let mut unreadable: Vec<(u32, u32)> = Vec::new();
-    for (n, part) in bytes.chunks_mut(UNREADABLE_STEP_BYTES).enumerate() {
-        let from = (n * UNREADABLE_STEP_BYTES) as u32;
-        if file.read_at(part, from as u64).is_err() {
-            part.fill(0);
-            match unreadable.last_mut() {
-                Some((_, to)) if *to == from => *to = from + part.len() as u32,
-                _ => unreadable.push((from, from + part.len() as u32)),
+    for (base, part) in (0u32..).step_by(READ_STEP_BYTES).zip(bytes.chunks_mut(READ_STEP_BYTES)) {
+        let window = &mut window[..part.len()];
+        if file.read_at(window, u64::from(base)).is_ok() {
+            // Pages that are never written take no memory.
+            if !recovery::is_zeroed(window) {
+                part.copy_from_slice(window);
+            }
+            continue;
+        }
+        for (from, block) in
+            (base..).step_by(UNREADABLE_STEP_BYTES).zip(part.chunks_mut(UNREADABLE_STEP_BYTES))
+        {
+            if file.read_at(block, u64::from(from)).is_err() {
+                block.fill(0);
+                match unreadable.last_mut() {
+                    Some((_, to)) if *to == from => *to = from + block.len() as u32,
+                    _ => unreadable.push((from, from + block.len() as u32)),
+                }
             }
         }
     }
