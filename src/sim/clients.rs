@@ -69,7 +69,7 @@ pub(super) fn send_to(world: &World, node: u64, least: u64) -> Result<u64, Strin
     spawned.map(|()| number).ok_or_else(|| "the clients' host is down".into())
 }
 
-async fn greet(door: SocketAddr) -> Option<BufReader<Stream>> {
+pub(super) async fn greet(door: SocketAddr) -> Option<BufReader<Stream>> {
     let mut c = BufReader::new(connect_from(None, door).await.ok()?);
     let is_greeted =
         reply(&mut c).await == Some(220) && command(&mut c, "EHLO client.test").await == Some(250);
@@ -153,7 +153,7 @@ async fn reply(c: &mut BufReader<Stream>) -> Option<u16> {
     }
 }
 
-async fn command(c: &mut BufReader<Stream>, text: &str) -> Option<u16> {
+pub(super) async fn command(c: &mut BufReader<Stream>, text: &str) -> Option<u16> {
     timeout(PATIENCE, c.write_all(format!("{text}\r\n").as_bytes())).await.ok()?.ok()?;
     reply(c).await
 }

@@ -7,10 +7,12 @@
 //! | `relay`, `clients`, `customers`, `record_writers`, `sites` | the processes and their addresses |
 //! | `nemesis`, `schedules`, `handoffs`, `hold` | random faults and fixed scenarios |
 //! | `mail`, `watch`, `succession`, `judge` | the evidence and its checks |
+//! | `cost` | the instructions that accepting a message takes |
 #![expect(clippy::disallowed_methods, reason = "the test reads its environment and runs itself")]
 
 mod chance;
 mod clients;
+mod cost;
 mod customers;
 mod handoffs;
 mod hold;
