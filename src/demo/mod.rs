@@ -239,7 +239,7 @@ async fn send_and_kill_leader(
         tokio::time::sleep(Duration::from_millis(50)).await;
         if killed.is_none() && lock(&history).len() * 2 >= options.messages {
             let victim = nodes.wait_for_leader(Duration::from_secs(5)).await?;
-            nodes.kill(victim)?;
+            nodes.kill(victim).await?;
             killed = Some((victim, clock::now()));
             say(quiet, &format!("  SIGKILL to node {victim}, the leader"));
         }

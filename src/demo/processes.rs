@@ -104,11 +104,10 @@ impl Nodes {
         Ok(())
     }
 
-    /// SIGKILL.
-    pub(super) fn kill(&mut self, id: u64) -> anyhow::Result<()> {
+    /// Sends SIGKILL, and waits until the process has released its data directory.
+    pub(super) async fn kill(&mut self, id: u64) -> anyhow::Result<()> {
         let child = self.running.get_mut(&id).context("the node is not running")?;
-        child.start_kill()?;
-        Ok(())
+        Ok(child.kill().await?)
     }
 
     fn ask(&self, args: &[&str]) -> anyhow::Result<Option<Value>> {
