@@ -96,6 +96,22 @@ fn who_logs_in_may_send_anywhere() {
     assert!(!done && said.contains("530 5.7.0"), "{said}");
     wait_for("its copy", Duration::from_secs(20), || customer.count() == 3);
 
+    // Operators find a user's mail among that of others.
+    far.wait_drained(Duration::from_secs(30));
+    far.route("parked.example", "127.0.0.1:1");
+    assert!(
+        send("u@parked.example", &right).0
+            && send(
+                "v@parked.example",
+                &["--tls-cert", &file("node-2.crt"), "--tls-key", &file("node-2.key")]
+            )
+            .0
+    );
+    for (selector, expected) in [(&["--user", "ann"][..], "1 removed\n"), (&["--all"], "1 removed\n")] {
+        let output = far.insist(&[&["queue", "remove", "--yes"], selector].concat());
+        assert_eq!(String::from_utf8_lossy(&output.stdout), expected);
+    }
+
     // Another cluster has it as its way out, and says its password to no host that it does not know.
     let Some(digest) = key_digest(&far.dir().join("pki/node-1.crt")) else { return };
     let credentials = "[delivery]\ncredentials = \"passwords\"\n";
