@@ -9,7 +9,6 @@ use anyhow::Context;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use serde::Serialize;
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 
 use super::latency::{Durations, Latency};
@@ -70,26 +69,14 @@ impl Sink {
         let tls = starttls.then(self_signed).transpose()?;
         let listener = TcpListener::bind(address).await.with_context(|| format!("listening at {address}"))?;
         let sink = Arc::new(Sink { address: listener.local_addr()?, run, arrivals: Mutex::default() });
-        tokio::spawn(sink.clone().accept(listener, tls));
+        let server = sink.clone();
+        let session = move |client| server.clone().serve(client, tls.clone());
+        tokio::spawn(smtp_server::accept(listener, CONNECTIONS_MAX, session));
         Ok(sink)
     }
 
-    async fn accept(self: Arc<Self>, listener: TcpListener, tls: Option<TlsAcceptor>) {
-        let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        loop {
-            let Ok((stream, _)) = listener.accept().await else {
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                continue;
-            };
-            let (Ok(slot), Ok(())) = (slots.clone().try_acquire_owned(), stream.set_nodelay(true)) else {
-                continue;
-            };
-            let (sink, tls) = (self.clone(), tls.clone());
-            tokio::spawn(async move {
-                drop(smtp_server::serve(Connection::new(Box::new(stream)), tls.as_ref(), &*sink).await);
-                drop(slot);
-            });
-        }
+    async fn serve(self: Arc<Self>, client: Connection, tls: Option<TlsAcceptor>) {
+        drop(smtp_server::serve(client, tls.as_ref(), &*self).await);
     }
 
     /// Counts all messages so far.

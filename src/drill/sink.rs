@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use tokio::net::{TcpListener, UdpSocket, lookup_host};
-use tokio::sync::{Mutex, Semaphore, mpsc, watch};
+use tokio::sync::{Mutex, mpsc, watch};
 
 use super::history::{Received, Record};
 use super::journal::Journal;
@@ -67,7 +67,9 @@ impl Sink {
             lifelines: Mutex::new(lifelines),
             journal,
         });
-        tokio::spawn(sink.clone().accept(listener, found));
+        let server = sink.clone();
+        let session = move |client| server.clone().serve(client, found.clone());
+        tokio::spawn(smtp_server::accept(listener, CONNECTIONS_MAX, session));
         Ok(sink)
     }
 
@@ -81,26 +83,10 @@ impl Sink {
         lifeline.ok().flatten().context("the node did not connect its dead man's switch")
     }
 
-    async fn accept(self: Arc<Self>, listener: TcpListener, lifelines: mpsc::Sender<Connection>) {
-        let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        loop {
-            let Ok((stream, _)) = listener.accept().await else {
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                continue;
-            };
-            let (Ok(slot), Ok(())) = (slots.clone().try_acquire_owned(), stream.set_nodelay(true)) else {
-                continue;
-            };
-            let (sink, lifelines) = (self.clone(), lifelines.clone());
-            tokio::spawn(async move {
-                drop(sink.mode.subscribe().wait_for(|mode| *mode != SinkMode::Paused).await);
-                if let Ok(Some(lifeline)) =
-                    smtp_server::serve(Connection::new(Box::new(stream)), None, &*sink).await
-                {
-                    drop(lifelines.try_send(lifeline));
-                }
-                drop(slot);
-            });
+    async fn serve(self: Arc<Self>, client: Connection, lifelines: mpsc::Sender<Connection>) {
+        drop(self.mode.subscribe().wait_for(|mode| *mode != SinkMode::Paused).await);
+        if let Ok(Some(lifeline)) = smtp_server::serve(client, None, &*self).await {
+            drop(lifelines.try_send(lifeline));
         }
     }
 }

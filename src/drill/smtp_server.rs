@@ -1,8 +1,12 @@
 //! A plain SMTP server for test mail.
 
 use std::io;
+use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::io::AsyncBufReadExt;
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
@@ -12,6 +16,7 @@ use crate::smtp::data::Decoder;
 
 const RECIPIENTS_MAX: usize = 100;
 const REPLY_BYTES_MAX: usize = 4096;
+const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(100);
 const DOWN: &[u8] = b"421 4.3.2 Down for a drill\r\n";
 
 /// The owner of a server.
@@ -23,6 +28,30 @@ pub(crate) trait Inbox: Sync {
     fn has_mailbox(&self, local: &str) -> bool;
     /// Takes a message for these local parts, before the 250.
     fn deliver(&self, mailboxes: &[String], message: &[u8]);
+}
+
+/// Runs `session` for each client of `listener`. Clients beyond `connections_max` are closed.
+pub(crate) async fn accept<F>(
+    listener: TcpListener,
+    connections_max: usize,
+    session: impl Fn(Connection) -> F,
+) where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let slots = Arc::new(Semaphore::new(connections_max));
+    loop {
+        let Ok((stream, _)) = listener.accept().await else {
+            tokio::time::sleep(ACCEPT_RETRY_PAUSE).await;
+            continue;
+        };
+        if let (Ok(slot), Ok(())) = (slots.clone().try_acquire_owned(), stream.set_nodelay(true)) {
+            let session = session(Connection::new(Box::new(stream)));
+            tokio::spawn(async move {
+                session.await;
+                drop(slot);
+            });
+        }
+    }
 }
 
 /// Serves one client. Returns the connection if the client asks for a lifeline.
