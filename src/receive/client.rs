@@ -235,7 +235,9 @@ impl Client {
     ) {
         let why =
             reply.map_or("closed without a reply".into(), |r| format!("{} {}", r.code(), sanitize(r.text())));
-        context.counters.count_refusal(reply);
+        if !reply.is_some_and(super::reject_replies::repeats_rejection) {
+            context.counters.count_refusal(reply);
+        }
         let name = self.wait_for_name().await;
         let text = format!("NOQUEUE: reject: {stage} from {name}: {why}{fields}");
         context.log.line(self.number, Service::Smtpd, text);

@@ -30,7 +30,16 @@ pub(crate) fn to_recipient(why: RejectReason, mailbox: &Mailbox) -> Reply {
 
 /// Answers DATA or BDAT after all recipients were rejected.
 pub(crate) fn no_valid_recipients(why: &RejectReason) -> Reply {
-    match why.is_temporary() {
+    all_rejected(why.is_temporary())
+}
+
+/// True if `reply` only repeats that the recipients were rejected.
+pub(super) fn repeats_rejection(reply: &Reply) -> bool {
+    [false, true].map(all_rejected).contains(reply)
+}
+
+fn all_rejected(is_temporary: bool) -> Reply {
+    match is_temporary {
         false => Reply::new(554, "5.5.1", "Error: no valid recipients"),
         true => Reply::new(451, "4.3.0", "Error: no valid recipients, try again later"),
     }

@@ -7,9 +7,8 @@ use std::process::{Child, Command, Stdio};
 
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::{Nodes, holdfast};
-use jepsen_style_tests::run::sender::Client;
 use jepsen_style_tests::tools::{free_port, program, wait_for};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{NOWHERE, TIMEOUT, run, said, send};
 
@@ -90,6 +89,59 @@ fn each_alert_has_a_runbook() {
     assert!(after("runbook: src/docs/alerts.md#").eq(headings.iter().map(|name| name.to_lowercase())));
 }
 
+/// For each alert, the minutes until it fires, and a series with its healthy and its bad values.
+/// `A+B` starts at A and grows by B each minute.
+const CAUSES: [(&str, u32, &str, &str, &str); 15] = [
+    ("NotAccepting", 1, "accepting", "1+0", "0+0"),
+    ("NodeDown", 5, "accepting{instance='b'}", "1+0", "0+0"),
+    ("DiskLow", 5, "disk_free_bytes", "400+0", "399+0"),
+    ("QueueFull", 5, "queue_messages", "80+0", "81+0"),
+    ("DestinationDown", 15, "route_down{hosts='h'}", "0+0", "1+0"),
+    ("MailOld", 15, "queue_oldest_age_seconds", "50+0", "51+0"),
+    ("MailHeld", 1440, "queue_held_messages", "0+0", "1+0"),
+    ("Bouncing", 16, "bounced_recipients_total", "0+25", "0+50"),
+    ("Slow", 16, "accept_duration_seconds_bucket{le='1'}", "0+100", "0+98"),
+    ("PeerLagging", 10, "peer_lag_entries{peer='2'}", "10000+0", "10001+0"),
+    ("LeaderFlapping", 12, "leader_changes_total", "9+0", "0+1"),
+    ("ErasureLate", 5, "erase_backlog_bodies", "1000+0", "1001+0"),
+    ("DiskDamaged", 1, "scrub_damaged", "0+0", "1+0"),
+    ("CertificateExpiring", 60, "certificates_expiring", "0+0", "1+0"),
+    ("SettingsDiffer", 60, "settings_checksum{instance='b'}", "100+0", "7+0"),
+];
+
+/// The series with which the alerts compare their causes.
+const REFERENCES: [(&str, &str); 7] = [
+    ("disk_reserve_bytes", "100+0"),
+    ("queue_messages_max", "100+0"),
+    ("queue_lifetime_seconds", "100+0"),
+    ("settings_checksum", "100+0"),
+    ("delivered_recipients_total", "0+100"),
+    ("accept_duration_seconds_bucket{le='5'}", "0+100"),
+    ("accept_duration_seconds_bucket{le='+Inf'}", "0+100"),
+];
+
+#[test]
+fn each_alert_fires_for_its_cause_and_not_sooner() {
+    let Some(_) = program("promtool") else { return };
+    assert_eq!(CAUSES.len(), ALERTS.matches("- alert: ").count());
+    let tests = CAUSES.iter().flat_map(|&(alert, minutes, series, healthy, bad)| {
+        [(healthy, minutes, false), (bad, minutes - 1, false), (bad, minutes, true)].map(|(values, at, fires)| {
+            let inputs = REFERENCES.into_iter().chain([(series, values)]).map(|(series, values)| {
+                json!({ "series": format!("holdfast_{series}"), "values": format!("{values}x{minutes}") })
+            });
+            let expr = format!("count(ALERTS{{alertname='Holdfast{alert}', alertstate='firing'}})");
+            let samples = Vec::from_iter(fires.then(|| json!({ "labels": "{}", "value": 1 })));
+            let check = json!({ "expr": expr, "eval_time": format!("{at}m"), "exp_samples": samples });
+            json!({ "interval": "1m", "input_series": Vec::from_iter(inputs), "promql_expr_test": [check] })
+        })
+    });
+    let dir = tempfile::tempdir().unwrap();
+    let file = json!({ "rule_files": ["alerts.yml"], "tests": Vec::from_iter(tests) });
+    fs::write(dir.path().join("tests.json"), file.to_string()).unwrap();
+    fs::write(dir.path().join("alerts.yml"), ALERTS).unwrap();
+    promtool(dir.path(), "promtool test rules tests.json");
+}
+
 #[test]
 fn prometheus_counts_the_mail_and_raises_alerts() {
     if ["prometheus", "promtool", "curl"].map(program).contains(&None) {
@@ -115,8 +167,10 @@ fn prometheus_counts_the_mail_and_raises_alerts() {
         run(&nodes, &format!("queue {verb} --to-domain paused.example --yes"));
     }
     send(&nodes, "app", "held", &["r@paused.example"], 900);
-    let stranger = Client::connect(1, &nodes.smtp(1)).unwrap().open("no", &["r@strange.example"], b"x\r\n");
-    assert!(stranger.is_err());
+    // The stranger pipelines, so his DATA is refused too.
+    let stranger =
+        ["bench", "send", "--to", &nodes.smtp(1), "--domain", "strange.example", "--messages", "1"];
+    assert!(!holdfast(&stranger).status.success());
     for (series, condition) in [
         ("accepted_messages_total", "== 5"),
         ("accepted_recipients_total", "== 7"),
@@ -128,6 +182,7 @@ fn prometheus_counts_the_mail_and_raises_alerts() {
         ("expired_recipients_total", "== 1"),
         ("removed_recipients_total", "== 1"),
         ("refusals_total{reason='relay_denied'}", "== 1"),
+        ("refusals_total{reason='protocol'}", "== 0"),
         ("domain_waiting_recipients{domain='down.example'}", "== 1"),
     ] {
         prometheus.wait(&format!("sum(holdfast_{series}) {condition}"));
