@@ -6,7 +6,7 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `shared`, `state` | settings, locks and in-memory state |
+//! | `shared`, `state`, `row_state` | settings, locks and in-memory state |
 //! | `request`, `writer`, `batch`, `heads` | group commit |
 //! | `checkpoint` | writing checkpoints |
 //! | `reader`, `record_io` | verified reads |
@@ -30,6 +30,7 @@ pub mod recovery;
 mod replay;
 mod replay_rows;
 pub(crate) mod request;
+mod row_state;
 mod salvage;
 pub(crate) mod scan;
 mod segment;

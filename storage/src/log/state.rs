@@ -203,7 +203,7 @@ impl LogState {
         self.slots.get_mut(usize::try_from(index.0.checked_sub(self.first)?).ok()?)
     }
 
-    fn add_live(&mut self, segment: SegmentId, body_bytes: u32) {
+    pub(super) fn add_live(&mut self, segment: SegmentId, body_bytes: u32) {
         if let Some(s) = self.segments.get_mut(&segment) {
             s.live += 1;
             s.live_bytes += body_bytes as u64;
@@ -211,21 +211,7 @@ impl LogState {
         }
     }
 
-    fn add_row(&mut self, row: Location) {
-        self.add_live(row.segment, 0);
-        if let Some(s) = self.segments.get_mut(&row.segment) {
-            s.live_bytes += row.head_bytes as u64;
-        }
-    }
-
-    fn drop_row(&mut self, row: Location) {
-        self.drop_live(row.segment, 0);
-        if let Some(s) = self.segments.get_mut(&row.segment) {
-            s.live_bytes = s.live_bytes.saturating_sub(row.head_bytes as u64);
-        }
-    }
-
-    fn drop_live(&mut self, segment: SegmentId, body_bytes: u32) {
+    pub(super) fn drop_live(&mut self, segment: SegmentId, body_bytes: u32) {
         if let Some(s) = self.segments.get_mut(&segment) {
             debug_assert!(s.live > 0, "segment {segment} has fewer live things than were dropped");
             s.live = s.live.saturating_sub(1);
@@ -334,12 +320,6 @@ impl LogState {
         bodies.filter(move |(_, place)| place.segment == id)
     }
 
-    /// Current rows that stand in a segment.
-    pub(crate) fn rows_in(&self, id: SegmentId) -> impl Iterator<Item = (u128, Location)> {
-        let rows = self.rows.iter().map(|(key, place)| (key, place.location));
-        rows.filter(move |(_, place)| place.segment == id)
-    }
-
     /// Ends a body's story. Its octets go to the erase plan as soon as their place is known.
     pub(crate) fn mark_body_dead(&mut self, index: LogIndex) {
         self.mending.remove(&index);
@@ -423,84 +403,6 @@ impl LogState {
         }
     }
 
-    /// The number of a new checkpoint. A replacement that is not ended will never be.
-    pub(crate) fn begin_checkpoint(&mut self) -> u64 {
-        if let Some(given_up) = self.replacement.take() {
-            self.void.insert(given_up);
-            self.pending.clear();
-        }
-        self.checkpoint += 1;
-        self.checkpoint
-    }
-
-    /// A row's record is on disk; it counts once its checkpoint is complete.
-    pub(crate) fn row_written(&mut self, key: u128, place: RowPlace) {
-        self.add_other_copy(key);
-        if let Some(s) = self.segments.get_mut(&place.location.segment) {
-            s.row_keys.push(key);
-            s.checkpoints.insert(place.checkpoint);
-        }
-    }
-
-    pub(crate) fn add_other_copy(&mut self, key: u128) {
-        if let Some(copies) = self.other_copies.insert(key, 1) {
-            self.other_copies.insert(key, copies + 1);
-        }
-    }
-
-    /// Returns true if that was the last one.
-    fn drop_other_copy(&mut self, key: u128) -> bool {
-        let left = self.other_copies.remove(&key).map_or(0, |copies| copies - 1);
-        if left > 0 {
-            self.other_copies.insert(key, left);
-        }
-        left == 0
-    }
-
-    /// Makes `place` the current row of `key`. The previous one becomes another copy.
-    pub(crate) fn set_row(&mut self, key: u128, place: RowPlace) {
-        if let Some(old) = self.rows.insert(key, place) {
-            self.drop_row(old.location);
-            self.add_other_copy(key);
-        }
-        self.add_row(place.location);
-    }
-
-    /// A checkpoint is complete: its rows replace older ones, its tables the older tables.
-    pub(crate) fn checkpoint_complete(
-        &mut self,
-        number: u64,
-        rows: &PackedList<(u128, RowPlace)>,
-        gone: &PackedList<(u128, SegmentId)>,
-        tables: Vec<SegmentId>,
-    ) {
-        for (key, place) in rows.iter() {
-            self.set_row(key, place);
-            self.drop_other_copy(key);
-            self.gone.remove(&key);
-        }
-        for (key, segment) in gone.iter() {
-            if let Some(old) = self.rows.remove(&key) {
-                self.drop_row(old.location);
-                self.add_other_copy(key);
-            }
-            if self.other_copies.contains_key(&key) {
-                self.gone.insert(key, segment);
-                if let Some(s) = self.segments.get_mut(&segment) {
-                    s.gone_keys.push(key);
-                }
-            }
-        }
-        for segment in &tables {
-            self.add_live(*segment, 0);
-        }
-        for old in std::mem::replace(&mut self.tables, tables) {
-            self.drop_live(old, 0);
-        }
-        self.pending.clear();
-        self.complete = number;
-    }
-
     /// A body stands in another place as well. If it is still live that is its place, and the old one dies; if not, the new one.
     pub(crate) fn body_moved(&mut self, index: LogIndex, ticket: Ticket, from: Location, to: Location) {
         self.add_live(to.segment, to.body_bytes);
@@ -511,15 +413,6 @@ impl LogState {
             to
         };
         self.dying.push(PendingErase { index, location: dead, since: clock::now() });
-    }
-
-    /// A row stands in another place as well, which counts if the old one still did.
-    pub(crate) fn row_moved(&mut self, key: u128, from: Location, to: RowPlace) {
-        self.row_written(key, to);
-        if self.rows.get(&key).is_some_and(|place| place.location == from) {
-            self.set_row(key, to);
-            self.drop_other_copy(key);
-        }
     }
 
     /// Whether what is live in a segment takes no more than so many octets where it is moved to. It comes back as a spare one then.
@@ -564,18 +457,6 @@ impl LogState {
         count.checked_sub(1).map(|n| LogIndex(self.first + n))
     }
 
-    /// Tombstones stand in another segment now.
-    pub(crate) fn gone_again(&mut self, keys: Vec<u128>, segment: SegmentId) {
-        for key in keys {
-            if self.gone.contains_key(&key) {
-                self.gone.insert(key, segment);
-                if let Some(s) = self.segments.get_mut(&segment) {
-                    s.gone_keys.push(key);
-                }
-            }
-        }
-    }
-
     /// Segments that hold nothing live and never will again: all but the newest, which is written or about to be, whatever the
     /// writer has told of it yet.
     pub(crate) fn idle_segments(&self) -> impl Iterator<Item = (&SegmentId, &Segment)> {
@@ -595,11 +476,7 @@ impl LogState {
     pub(crate) fn remove_segment(&mut self, id: SegmentId) -> Option<Segment> {
         let segment = self.segments.remove(&id)?;
         self.damaged.remove(&id);
-        for key in segment.row_keys.iter() {
-            if self.drop_other_copy(key) {
-                self.gone.remove(&key);
-            }
-        }
+        self.forget_row_records(&segment.row_keys);
         for other in self.segments.values_mut() {
             other.intents_for.remove(&id);
         }
