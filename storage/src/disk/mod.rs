@@ -12,7 +12,9 @@ pub mod os;
 pub mod sim;
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
+
+use crate::limits::BLOCK_BYTES;
 
 /// A data directory.
 pub trait Disk: Send + Sync + 'static {
@@ -34,17 +36,22 @@ pub trait Disk: Send + Sync + 'static {
     fn free_bytes(&self) -> io::Result<u64>;
 }
 
-/// Zeros to write, aligned as direct I/O wants memory.
-#[repr(align(4096))]
-struct Zeros([u8; 1 << 20]);
-static ZEROS: Zeros = Zeros([0; 1 << 20]);
+/// Zeros in one write.
+const ZEROS_BYTES: usize = 1 << 20;
+
+/// Zeros to write, aligned to a block for direct I/O. A constant would enlarge the program's file.
+static ZEROS: LazyLock<&[u8]> = LazyLock::new(|| {
+    let zeros = vec![0; ZEROS_BYTES + BLOCK_BYTES as usize].leak();
+    let address = zeros.as_ptr().addr();
+    &zeros[address.next_multiple_of(BLOCK_BYTES as usize) - address..][..ZEROS_BYTES]
+});
 
 /// Calls `write` with zeros and their offset until `from..to` is covered.
 fn zeros(from: u64, to: u64, mut write: impl FnMut(&[u8], u64) -> io::Result<()>) -> io::Result<()> {
     let mut at = from;
     while at < to {
-        let n = (to - at).min(ZEROS.0.len() as u64);
-        write(&ZEROS.0[..n as usize], at)?;
+        let n = (to - at).min(ZEROS_BYTES as u64);
+        write(&ZEROS[..n as usize], at)?;
         at += n;
     }
     Ok(())
@@ -60,6 +67,8 @@ pub trait DiskFile: Send + Sync {
     }
     /// Announces that `from..to` is needed soon, so that the system may read it ahead.
     fn prefetch(&self, _from: u64, _to: u64) {}
+    /// Announces that the file is not read soon, so that the system may reuse its cached pages.
+    fn evict(&self) {}
     /// Writes all of `bytes`. Not durable before [`DiskFile::sync_data`].
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
     /// Writes zeros to many whole blocks, past the cache where that can be done: what is zeroed is not read soon. Not durable

@@ -176,6 +176,7 @@ impl Eraser {
                 let lag = now.saturating_duration_since(dying.since);
                 erased.entry(dying.index).and_modify(|longest| *longest = lag.max(*longest)).or_insert(lag);
             }
+            let mut emptied = Vec::new();
             {
                 let mut state = self.inner.state();
                 state.being_erased = 0;
@@ -188,13 +189,18 @@ impl Eraser {
                 for dying in &taken {
                     state.body_erased(dying);
                 }
+                let active = state.segments.keys().next_back().copied();
                 for (id, list) in ranges {
-                    if let Some(segment) = state.segments.get_mut(&id) {
-                        segment.erased.extend(list);
-                        plan::merge(&mut segment.erased);
+                    let Some(segment) = state.segments.get_mut(&id) else { continue };
+                    segment.erased.extend(list);
+                    plan::merge(&mut segment.erased);
+                    if segment.live_body_bytes == 0 && Some(id) != active {
+                        emptied.push(segment.file.clone());
                     }
                 }
             }
+            // Their zeros would fill the page cache until the segments are recycled.
+            emptied.iter().for_each(|file| file.evict());
             let erased: Vec<(LogIndex, Duration)> = erased.into_iter().collect();
             (self.inner.options.on_erased)(&erased);
         }
