@@ -8,7 +8,7 @@
 //! | leader | all followers are close | those that the slowest lacks |
 //! | leader | a follower lags far or is unreachable | the newest `keep_entries` |
 //! | leader | a snapshot is being sent | also all after the snapshot |
-//! | follower | most stored bytes are live | some, in case it leads; none under an old key |
+//! | follower | most stored bytes are live | a few new ones, to lead with; none under an old key |
 //! | follower | most stored bytes are dead | none |
 
 use std::collections::BTreeMap;
@@ -53,7 +53,9 @@ impl Retention {
                 return log.checkpoint;
             }
             let some = log.checkpoint.saturating_sub(FOLLOWER_KEEP_ENTRIES.min(self.keep_entries));
-            return log.checkpoint.min(some.max(space.other_key_upto.map_or(0, |upto| upto.0 + 1)));
+            // A segment with entries gets no summary, so each start would read it.
+            let unwanted = space.other_key_upto.max(space.old_upto);
+            return log.checkpoint.min(some.max(unwanted.map_or(0, |upto| upto.0 + 1)));
         };
         outgoing_snapshots.forget_caught_up(followers, newest);
         let needed_next = outgoing_snapshots.needed_from(now).unwrap_or(u64::MAX);
@@ -143,6 +145,16 @@ mod tests {
         assert_eq!(
             thrifty.kept_from(&follower(), &roomy(), &OutgoingSnapshots::default(), clock::now()),
             87_000
+        );
+    }
+
+    /// An idle cluster writes few entries, and a compaction many segments between them.
+    #[test]
+    fn a_follower_keeps_no_entries_in_old_segments() {
+        let spread = |upto| SpaceReport { old_upto: Some(LogIndex(upto)), ..roomy() };
+        assert_eq!(
+            [500, 87_899, 89_000].map(|upto| kept(&follower(), &spread(upto))),
+            [86_000, 87_900, 88_000]
         );
     }
 

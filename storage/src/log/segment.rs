@@ -15,6 +15,9 @@ use crate::limits::POOL_SEGMENTS_MAX;
 use crate::position::{LogIndex, SegmentId};
 use crate::threading::lock;
 
+/// The end of the log that a start can read without a noticeable delay.
+const RECENT_BYTES: u64 = 256 << 20;
+
 /// Room on the disk, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SpaceReport {
@@ -32,6 +35,8 @@ pub struct SpaceReport {
     pub other_key_bytes: u64,
     /// The last entry that is kept in one of them.
     pub other_key_upto: Option<LogIndex>,
+    /// The last entry that is kept in a segment before the newest `RECENT_BYTES`.
+    pub old_upto: Option<LogIndex>,
     /// Size of a segment.
     pub segment_bytes: u64,
 }
@@ -249,6 +254,7 @@ impl LogShared {
             other_key_bytes: state.segments.values().filter(|s| s.other_key).count() as u64
                 * self.segment_bytes,
             other_key_upto: state.other_key_upto(),
+            old_upto: state.last_entry_before(RECENT_BYTES.div_ceil(self.segment_bytes).max(2) as usize),
             segment_bytes: self.segment_bytes,
         }
     }

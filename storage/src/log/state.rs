@@ -452,6 +452,15 @@ impl LogState {
     pub(crate) fn other_key_upto(&self) -> Option<LogIndex> {
         let last =
             self.segments.iter().rev().find(|(_, s)| s.other_key && s.entries > 0).map(|(id, _)| *id)?;
+        self.last_entry_upto(last)
+    }
+
+    /// Returns the last entry that is kept in a segment before the `newest` ones.
+    pub(crate) fn last_entry_before(&self, newest: usize) -> Option<LogIndex> {
+        self.last_entry_upto(*self.segments.keys().nth_back(newest)?)
+    }
+
+    fn last_entry_upto(&self, last: SegmentId) -> Option<LogIndex> {
         let is_up_to = |slot: &EntrySlot| slot.location.is_some_and(|location| location.segment <= last);
         let count = self.slots.partition_point(is_up_to) as u64;
         count.checked_sub(1).map(|n| LogIndex(self.first + n))
@@ -548,6 +557,21 @@ mod tests {
         state.truncate_from(LogIndex(10));
         (10..400).for_each(|index| append(&mut state, 2, index));
         assert!(state.cached_bytes <= CACHE_BYTES_MAX, "{} MiB", state.cached_bytes >> 20);
+    }
+
+    #[test]
+    fn the_entries_of_old_segments_are_found() {
+        let file = SimDisk::new(1).create("segment-000000").unwrap();
+        let mut state = LogState::default();
+        for (index, segment) in (0..).zip([1, 1, 2, 4].map(SegmentId)) {
+            state.segments.entry(segment).or_insert_with(|| Segment::new(0, file.clone()));
+            let at = LogPosition { term: Term(1), index: LogIndex(index) };
+            let ticket = state.push(&Entry { at, head: Bytes::new(), body: Bytes::new() });
+            let location = Location { segment, offset: 0, head_bytes: 0, body_bytes: 0 };
+            state.entry_written(at.index, ticket, location);
+        }
+        let found = [1, 2, 3].map(|newest| state.last_entry_before(newest));
+        assert_eq!(found, [Some(LogIndex(2)), Some(LogIndex(1)), None]);
     }
 
     /// P1: a segment that was just opened holds nothing yet and is no spare one, though the writer has not said that it is active.
