@@ -290,7 +290,11 @@ pub fn run(options: &Options) -> Result<(), String> {
     let table = format!("{}\n{caption}\n", results.table());
     let json =
         serde_json::json!({ "hardware": hardware(), "runs": BTreeMap::from_iter(results.rows.clone()) });
-    let files = [("md", table.clone()), ("json", format!("{json:#}\n")), ("svg", results.plot(&caption))];
+    let files = [
+        ("md", table.clone()),
+        ("json", format!("{json:#}\n")),
+        ("svg", results.plot(&format!("{caption} Lines span the turns."))),
+    ];
     let write = |(end, text): (&str, String)| std::fs::write(dir.join("compare").with_extension(end), text);
     let written = std::fs::create_dir_all(dir).and_then(|()| files.into_iter().try_for_each(write));
     print!("{table}");

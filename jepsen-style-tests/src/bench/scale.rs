@@ -27,11 +27,11 @@ pub struct Options {
     /// The lengths of the queue; ten million take 30 GB of disk
     #[arg(long, value_delimiter = ',', default_value = "10000,100000,1000000,10000000")]
     steps: Vec<u64>,
-    /// Turns of each comparison with the empty queue
-    #[arg(long, default_value_t = 5)]
+    /// Turns of each comparison with the empty queue; many short ones even out a noisy machine
+    #[arg(long, default_value_t = 20)]
     runs: usize,
     /// Messages of each turn
-    #[arg(long, default_value_t = 20_000)]
+    #[arg(long, default_value_t = 5000)]
     messages: u64,
     /// The first of the ports, of which 100 are used
     #[arg(long, default_value_t = 4600)]
