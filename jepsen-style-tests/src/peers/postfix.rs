@@ -101,15 +101,17 @@ impl Postfix {
             "compatibility_level = 3.6\nqueue_directory = {}\ndata_directory = {}\nmaillog_file = {}\n\
              maillog_file_prefixes = {}\ninet_interfaces = 127.0.0.1\ninet_protocols = ipv4\n\
              myhostname = sender.example\nmydestination =\nlocal_recipient_maps =\nalias_maps =\nalias_database =\n\
-             mynetworks = 127.0.0.0/8\nsmtp_dns_support_level = disabled\nsmtp_host_lookup = native\n{settings}\
+             mynetworks = 127.0.0.0/8\nsmtp_dns_support_level = disabled\nsmtp_host_lookup = native\n\
              smtpd_peername_lookup = no\nminimal_backoff_time = 1s\nmaximal_backoff_time = 2s\nqueue_run_delay = 1s\n",
             at("spool"),
             at("data"),
             at("maillog"),
             dir.path().display(),
         );
-        std::fs::write(dir.path().join("etc/main.cf"), main).expect("the directory is ours");
+        std::fs::write(dir.path().join("etc/main.cf"), overridden(&main, settings))
+            .expect("the directory is ours");
         std::fs::write(dir.path().join("etc/master.cf"), master(port)).expect("the directory is ours");
+        assert_no_warnings(&at("etc"));
         run(Command::new(postfix).args(["-c", &at("etc"), "start"]));
         let postfix = Postfix { dir, port };
         wait_for("Postfix to listen", Duration::from_secs(20), || {
@@ -146,6 +148,21 @@ impl Drop for Postfix {
             .status();
         drop(stop);
     }
+}
+
+/// Returns `settings` after those of the `defaults` that they do not name.
+fn overridden(defaults: &str, settings: &str) -> String {
+    let is_named = |name: &str| settings.lines().any(|line| line.split([' ', '=']).next() == Some(name));
+    let kept = defaults.split_inclusive('\n').filter(|line| !line.split(' ').next().is_some_and(is_named));
+    kept.chain([settings]).collect()
+}
+
+/// Refuses a configuration that draws warnings. The log service sends them to its own socket, and
+/// deadlocks if ten datagrams wait there.
+fn assert_no_warnings(etc: &str) {
+    let postconf = program("postconf").expect("Debian's package has it");
+    let output = Command::new(postconf).args(["-c", etc, "-n"]).output().expect("postconf starts");
+    assert!(output.stderr.is_empty(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 /// Debian's master.cf with nothing chrooted, on our port, with the log service.
