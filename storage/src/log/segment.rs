@@ -29,7 +29,7 @@ pub struct SpaceReport {
     pub live_body_bytes: u64,
     /// Held by all of them but the one that is being written.
     pub sealed_bytes: u64,
-    /// Octets of live bodies and current rows in those.
+    /// Bytes of live bodies and current rows in those, with their headers.
     pub sealed_live_bytes: u64,
     /// Bytes of segments with records that the active at-rest key did not encrypt.
     pub other_key_bytes: u64,
@@ -247,7 +247,7 @@ impl LogShared {
         let sealed = state.segments.values().rev().skip(1);
         SpaceReport {
             sealed_bytes: sealed.clone().count() as u64 * self.segment_bytes,
-            sealed_live_bytes: sealed.map(|s| s.live_bytes).sum(),
+            sealed_live_bytes: sealed.map(Segment::needed_bytes).sum(),
             free_bytes,
             held_bytes: state.segments.len() as u64 * self.segment_bytes,
             live_body_bytes: state.segments.values().map(|s| s.live_body_bytes).sum(),

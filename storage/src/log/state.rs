@@ -89,6 +89,11 @@ impl Segment {
             checkpoints: BTreeSet::new(),
         }
     }
+
+    /// Returns the bytes that compaction would write again: live bodies and rows, with their headers.
+    pub(crate) fn needed_bytes(&self) -> u64 {
+        self.live_bytes + self.live.saturating_sub(self.entries) * HEADER_BYTES as u64
+    }
 }
 
 /// Where the current row of a key stands, and the CRC-32 of its record's head (key and row): whatever claims to be this
@@ -440,11 +445,15 @@ impl LogState {
                 && self.fits(*id, room)
                 && !self.pending.contains(id)
                 && !self.tables.contains(id)
-                && (s.live_bytes * 100 < s.end as u64 * percent || s.other_key || self.damaged.contains(id))
+                && (s.needed_bytes() * 100 < s.end as u64 * percent
+                    || s.other_key
+                    || self.damaged.contains(id))
         };
         let sparse = self.segments.iter().filter(|(id, s)| can_be_moved(id, s));
         sparse
-            .min_by_key(|(id, s)| (!self.damaged.contains(id), s.live_bytes * 1000 / (s.end as u64).max(1)))
+            .min_by_key(|(id, s)| {
+                (!self.damaged.contains(id), s.needed_bytes() * 1000 / (s.end as u64).max(1))
+            })
             .map(|(id, _)| *id)
     }
 
@@ -557,6 +566,21 @@ mod tests {
         state.truncate_from(LogIndex(10));
         (10..400).for_each(|index| append(&mut state, 2, index));
         assert!(state.cached_bytes <= CACHE_BYTES_MAX, "{} MiB", state.cached_bytes >> 20);
+    }
+
+    #[test]
+    fn a_segment_is_sparse_by_its_dead_share_whatever_the_size_of_its_records() {
+        let file = SimDisk::new(1).create("segment-000000").unwrap();
+        for (body_bytes, live) in [10, 100, 9000].into_iter().flat_map(|n| [(n, 59), (n, 61), (n, 100)]) {
+            let mut state = LogState::default();
+            let end = 100 * (HEADER_BYTES as u32 + body_bytes);
+            state
+                .segments
+                .extend((1..=3).map(|id| (SegmentId(id), Segment { end, ..Segment::new(0, file.clone()) })));
+            (0..live).for_each(|_| state.add_live(SegmentId(1), body_bytes));
+            let sparse = state.sparse_segment(60, &BTreeSet::new(), u64::MAX);
+            assert_eq!(sparse.is_some(), live < 60, "{live} % live, in bodies of {body_bytes} bytes");
+        }
     }
 
     #[test]
