@@ -49,8 +49,9 @@ struct CompactionProgress {
     rounds: u64,
 }
 
-/// Bytes between two bodies up to which both are read ahead in one piece.
-const PREFETCH_GAP_BYTES_MAX: u32 = 64 << 10;
+/// Bytes between two bodies up to which both are read ahead in one piece. Wider gaps would read
+/// pages that are not overwritten.
+const PREFETCH_GAP_BYTES_MAX: u32 = 4096;
 
 /// Ranges that one intent record names at the most.
 const INTENT_RANGES_MAX: usize = 50_000;
@@ -302,9 +303,8 @@ pub(crate) fn overwrite(file: &dyn crate::disk::DiskFile, ranges: &[Range]) -> s
     let zeros = vec![0; longest as usize];
     // Writing part of a page that is not cached first reads it, one page at a time.
     for run in ranges.chunk_by(|(start, len), (next, _)| *next <= start + len + PREFETCH_GAP_BYTES_MAX) {
-        if let [(from, _), .., (last, len)] = *run {
-            file.prefetch(from.into(), u64::from(last + len));
-        }
+        let ((from, _), (last, len)) = (run[0], run[run.len() - 1]);
+        file.prefetch(from.into(), u64::from(last + len));
     }
     for (start, len) in ranges {
         file.write_at(&zeros[..*len as usize], *start as u64)?;
