@@ -43,16 +43,19 @@ pub(super) struct QueuePages<'a> {
     after: Option<MessageId>,
     /// The only messages to return, in rising order.
     only: Option<Vec<MessageId>>,
+    /// A domain that each wanted message names, or empty.
+    domain: String,
 }
 
 impl<'a> QueuePages<'a> {
     pub(super) fn new(queue: &'a Mutex<Queue>) -> QueuePages<'a> {
-        QueuePages { queue, after: None, only: None }
+        QueuePages { queue, after: None, only: None, domain: String::new() }
     }
 
     /// Scans the messages that `selector` can match: only the named ones, if it names any.
     pub(super) fn of(queue: &'a Mutex<Queue>, selector: &Selector) -> QueuePages<'a> {
-        QueuePages { only: selector.named(), ..QueuePages::new(queue) }
+        let domain = selector.domain().unwrap_or_default().into();
+        QueuePages { only: selector.named(), domain, ..QueuePages::new(queue) }
     }
 
     pub(super) async fn next(&mut self) -> Option<Vec<Arc<Message>>> {
@@ -69,7 +72,8 @@ impl<'a> QueuePages<'a> {
             }
         };
         self.after = Some(last?);
-        holdfast_cluster::blocking(|| page.read()).await.ok()
+        let domain = self.domain.clone();
+        holdfast_cluster::blocking(move || page.read_naming(&domain)).await.ok()
     }
 }
 

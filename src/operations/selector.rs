@@ -90,6 +90,11 @@ impl Selector {
         Some(ids)
     }
 
+    /// Returns a domain that each match of a normalized selector has in its sender or a recipient.
+    pub(super) fn domain(&self) -> Option<&str> {
+        self.to_domain.as_deref().or_else(|| self.from.as_deref()?.strip_prefix('@'))
+    }
+
     /// Tests the conditions of a normalized selector, except for its ids and its limit.
     pub(super) fn matches(&self, queue: &Queue, message: &Message) -> bool {
         let (age_ms, submitter) = (age_ms(queue, message.id), message.envelope.extensions.submitter.as_ref());

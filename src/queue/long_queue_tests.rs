@@ -104,3 +104,15 @@ fn counts_are_stored_only_from_their_feature_level_on() {
     assert!(checkpoint_at(feature_level::COUNTS - 1).2.is_empty());
     super::golden::assert_golden("counts-12", &checkpoint_at(feature_level::COUNTS).2);
 }
+
+#[test]
+fn a_scan_for_a_domain_skips_only_the_rows_that_lack_it() {
+    let (_, rows, counts) = checkpoint_at(feature_level::COUNTS);
+    let store = MessageStore::load(Some(Arc::new(rows)), &counts).unwrap();
+    let found = |domain: &str| store.page(None, 10).read_naming(domain).len();
+    let envelope = envelope(2);
+    for address in envelope.recipients.iter().map(|it| &it.address).chain(&envelope.sender.0) {
+        assert_eq!(found(address.domain()), 3, "{address}");
+    }
+    assert_eq!((found(""), found("elsewhere.example")), (3, 0));
+}

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 use holdfast_cluster::{Bytes, ReadError, RowSource};
 use holdfast_storage::codec;
+use memchr::memmem;
 
 use super::backlog::Backlog;
 use super::message::{Message, MessageId};
@@ -304,9 +305,17 @@ impl Page {
 
     /// The messages in order of their ids, as they were when the page was made or a little later. May block: not to be called
     /// with the queue locked. What cannot be read is left out, as its node is ending.
-    pub fn read(mut self) -> Vec<Arc<Message>> {
+    pub fn read(self) -> Vec<Arc<Message>> {
+        self.read_naming("")
+    }
+
+    /// Reads like [`Page::read`], but may skip the messages that have no address at `domain`.
+    pub(crate) fn read_naming(mut self, domain: &str) -> Vec<Arc<Message>> {
         if let Some(rows) = self.rows.filter(|_| !self.spilled.is_empty()) {
-            let rows = rows.read(&self.spilled).unwrap_or_default();
+            let mut rows = rows.read(&self.spilled).unwrap_or_default();
+            // A row holds its domains verbatim, and a search costs far less than decoding.
+            let domain = memmem::Finder::new(domain);
+            rows.retain(|(_, row)| domain.find(row).is_some());
             self.young.extend(rows.iter().filter_map(|(_, row)| Message::from_row(row).ok()).map(Arc::new));
             self.young.sort_by_key(|message| message.id);
         }
