@@ -50,6 +50,12 @@ pub(crate) fn merge(list: &mut Vec<Range>) {
     *list = merged;
 }
 
+/// Returns the ranges of `list`, merged, that hold an offset from `first` to `last`.
+pub(crate) fn between(list: &[Range], first: u32, last: u32) -> &[Range] {
+    let list = &list[..list.partition_point(|(start, _)| *start <= last)];
+    &list[list.partition_point(|(start, len)| start + len <= first)..]
+}
+
 /// True if `list`, merged, covers the body at `location`.
 pub(crate) fn covers_body(list: &[Range], location: Location) -> bool {
     covers(list, (location.body_offset() as u32, location.body_bytes))
@@ -76,5 +82,7 @@ mod tests {
         assert!(covers(&list, (0, 115)) && covers(&list, (30, 5)) && covers(&list, (200, 5)));
         assert!(!covers(&list, (110, 10)) && !covers(&list, (199, 2)) && !covers(&list, (300, 1)));
         assert!(!covers(&[], (0, 1)));
+        assert_eq!(between(&list, 114, 200), list);
+        assert_eq!((between(&list, 115, 199), between(&list, 204, 300)), (&[][..], &list[1..]));
     }
 }

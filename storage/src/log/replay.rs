@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::heads::LogHeads;
 use super::recovery::{FoundRecord, decode};
 use super::replay_rows::{CheckpointRecords, RecoveredCheckpoint};
-use super::state::{EntrySlot, LogState};
+use super::state::{EntrySlot, LiveBody, LogState};
 use super::summary::{Locations, SUMMARY_TICKET, bytes_of};
 use crate::codec::{DeletedKeys, Intent, SalvageReset, TablePart, Vote};
 use crate::erase::plan;
@@ -321,10 +321,7 @@ fn adopt_bodies(summary: &mut Locations, state: &mut LogState) {
     let (mut adopted, mut adopted_bytes) = (0, 0);
     for (mut page, mut bytes) in std::mem::take(&mut summary.bodies) {
         if !is_unchanged {
-            let is_left = |at: Location| !plan::covers_body(&erased, at);
-            let left = Vec::from_iter(page.iter().filter(|(_, (_, at))| at.is_some_and(is_left)));
-            bytes = left.iter().filter_map(|(_, (_, at))| *at).map(|at| u64::from(at.body_bytes)).sum();
-            page = Page::of(&left);
+            bytes -= remove_erased(&mut page, &erased);
         }
         let count = page.len() as u64;
         match state.bodies.adopt(page) {
@@ -340,4 +337,18 @@ fn adopt_bodies(summary: &mut Locations, state: &mut LogState) {
         segment.live_bytes += adopted_bytes;
         segment.live_body_bytes += adopted_bytes;
     }
+}
+
+/// Removes the bodies that `erased` covers from `page`, and returns the sum of their bytes.
+fn remove_erased(page: &mut Page<(LogIndex, LiveBody)>, erased: &[plan::Range]) -> u64 {
+    let mut places = Vec::with_capacity(page.len());
+    places.extend(page.iter().enumerate().filter_map(|(n, (_, (_, at)))| Some((n, at?))));
+    let starts = || places.iter().map(|(_, at)| at.body_offset() as u32);
+    let nearby = plan::between(erased, starts().min().unwrap_or(0), starts().max().unwrap_or(0));
+    let mut bytes = 0;
+    for (n, at) in places.into_iter().rev().filter(|(_, at)| plan::covers_body(nearby, *at)) {
+        page.remove(n);
+        bytes += u64::from(at.body_bytes);
+    }
+    bytes
 }

@@ -1,6 +1,6 @@
 //! Pure. A sorted map whose pages are packed, except for those that changed last.
 //!
-//! A lookup searches a packed page in place. A change unpacks its page, so changes of neighbouring
+//! A lookup searches a packed page in place. An insertion unpacks its page, so those of neighbouring
 //! keys are quick, and scattered ones cost a few microseconds each.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -189,6 +189,15 @@ impl<K: Columns + Ord, V: Columns> PackedMap<K, V> {
     pub fn remove(&mut self, key: &K) -> Option<V> {
         let (&bound, run) = self.runs.range_mut(..=key).next_back()?;
         let n = run.find(*key)?;
+        self.len -= 1;
+        // A page that is half empty is opened, so that it can join its neighbour.
+        if let Run::Packed(page) = run
+            && page.len() > ITEMS_MAX / 2
+        {
+            let (_, value): (K, V) = page.prefix(n);
+            page.remove(n);
+            return Some(value);
+        }
         if matches!(run, Run::Packed(_)) {
             self.opened.push_back(bound);
         }
@@ -196,7 +205,6 @@ impl<K: Columns + Ord, V: Columns> PackedMap<K, V> {
         if run.len() == 0 {
             self.runs.remove(&bound);
         }
-        self.len -= 1;
         self.pack_oldest();
         Some(value)
     }

@@ -1,4 +1,4 @@
-//! Pure. An immutable run of items, each readable on its own.
+//! Pure. A run of items, each readable and removable on its own.
 //!
 //! | bytes | content |
 //! | --- | --- |
@@ -100,6 +100,15 @@ impl<T: Columns> Page<T> {
         P::read(&row)
     }
 
+    /// Removes item `n` without unpacking the others.
+    pub fn remove(&mut self, n: usize) {
+        assert!(n < self.len(), "the page has that item");
+        let (mut bytes, stride) = (std::mem::take(&mut self.bytes).into_vec(), self.stride as usize);
+        let at = Self::HEAD_BYTES + n * stride;
+        bytes.drain(at..at + stride);
+        (self.bytes, self.len) = (bytes.into(), self.len - 1);
+    }
+
     /// Lists the items.
     pub fn iter(&self) -> impl Iterator<Item = T> + '_ {
         (0..self.len()).map(|n| self.prefix(n))
@@ -152,6 +161,16 @@ mod tests {
         fn a_page_returns_its_items(items: Vec<Item>, shift in 0..64u32) {
             let items: Vec<Item> = items.into_iter().map(|(key, (a, b))| (key, (a, b >> shift))).collect();
             let page: Page<Item> = decode("page", &encode(&Page::of(&items))).expect("it was just encoded");
+            prop_assert_eq!(page.iter().collect::<Vec<_>>(), items);
+        }
+
+        #[test]
+        fn a_removal_keeps_the_other_items(mut items: Vec<Item>, last: Item, at: prop::sample::Index) {
+            items.push(last);
+            let (mut page, n) = (Page::of(&items), at.index(items.len()));
+            page.remove(n);
+            items.remove(n);
+            let page: Page<Item> = decode("page", &encode(&page)).expect("it was just encoded");
             prop_assert_eq!(page.iter().collect::<Vec<_>>(), items);
         }
 
