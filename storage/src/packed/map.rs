@@ -1,7 +1,7 @@
 //! Pure. A sorted map whose pages are packed, except for those that changed last.
 //!
-//! A lookup searches a packed page in place. An insertion unpacks its page, so those of neighbouring
-//! keys are quick, and scattered ones cost a few microseconds each.
+//! A lookup searches a packed page in place. An insertion unpacks its page, so those of
+//! neighbouring keys are quick, and scattered ones cost a few microseconds each.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
