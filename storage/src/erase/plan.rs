@@ -39,7 +39,8 @@ pub(crate) fn round(
 
 /// Sorts ranges and joins those that touch or overlap.
 pub(crate) fn merge(list: &mut Vec<Range>) {
-    list.sort_unstable();
+    // The stable sort merges sorted runs in linear time, and most lists consist of a few.
+    list.sort();
     let mut merged: Vec<Range> = Vec::with_capacity(list.len());
     for (start, len) in list.drain(..) {
         match merged.last_mut() {

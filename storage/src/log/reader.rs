@@ -290,7 +290,8 @@ impl Log {
     pub fn rows(&self, keys: &[u128]) -> Result<Vec<(u128, Bytes)>, ReadError> {
         let mut places: Vec<(u128, RowPlace)> = {
             let state = self.inner.state();
-            keys.iter().filter_map(|key| Some((*key, state.rows.get(key)?))).collect()
+            let mut find = state.rows.finder();
+            keys.iter().filter_map(|key| Some((*key, find(*key)?))).collect()
         };
         places.sort_by_key(|(_, place)| place.location);
         let mut rows = Vec::with_capacity(places.len());

@@ -65,7 +65,9 @@ impl CheckpointRecords {
             }
         };
         rows.iter().for_each(|(key, place)| note(place.checkpoint, place.location.segment, Some(*key)));
-        gone.iter().for_each(|(number, _, segment)| note(*number, *segment, None));
+        for record in gone.chunk_by(|one, next| (one.0, one.2) == (next.0, next.2)) {
+            note(record[0].0, record[0].2, None);
+        }
         for (number, parts) in &tables {
             parts.values().for_each(|(_, segment)| note(*number, *segment, None));
         }
@@ -78,14 +80,12 @@ impl CheckpointRecords {
         state.checkpoint = numbers().fold(limit, u64::max);
         state.void = numbers().filter(|number| !counts(*number)).collect();
         gone.sort_by_key(|(_, key, _)| *key);
-        let mut void_keys = PackedList::default();
-        for (number, key, segment) in gone.into_iter().filter(|(number, _, _)| counts(*number)) {
+        let mut find = state.rows.finder();
+        gone.retain(move |(number, key, _)| {
             // Earlier versions repeat a tombstone without a number. It covers all rows of its key.
-            let upto = if number == 0 { u64::MAX } else { number };
-            if state.rows.get(&key).is_none_or(|row| row.checkpoint <= upto) {
-                void_keys.push((key, segment));
-            }
-        }
+            let upto = if *number == 0 { u64::MAX } else { *number };
+            counts(*number) && find(*key).is_none_or(|row| row.checkpoint <= upto)
+        });
         let Some((number, end, end_segment)) = newest else { return Ok(None) };
         let parts = tables.remove(&number).unwrap_or_default();
         if parts.len() != end.parts as usize {
@@ -96,7 +96,8 @@ impl CheckpointRecords {
         places.push(end_segment);
         let mut bytes = Vec::new();
         parts.values().for_each(|(part, _)| bytes.extend_from_slice(part));
-        state.checkpoint_complete(number, &PackedList::default(), &void_keys, places);
+        gone.into_iter().for_each(|(_, key, segment)| state.delete_row(key, segment));
+        state.checkpoint_complete(number, &PackedList::default(), &PackedList::default(), places);
         Ok(Some(RecoveredCheckpoint { applied: end.applied, tables: bytes.into() }))
     }
 }

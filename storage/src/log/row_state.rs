@@ -68,6 +68,20 @@ impl LogState {
         self.add_row(place.location);
     }
 
+    /// Applies a tombstone in `segment`. It is needed as long as any row record of `key` exists.
+    pub(super) fn delete_row(&mut self, key: u128, segment: SegmentId) {
+        if let Some(old) = self.rows.remove(&key) {
+            self.drop_row(old.location);
+            self.add_other_copy(key);
+        } else if !self.other_copies.contains_key(&key) {
+            return;
+        }
+        self.gone.insert(key, segment);
+        if let Some(s) = self.segments.get_mut(&segment) {
+            s.gone_keys.push(key);
+        }
+    }
+
     /// A checkpoint is complete: its rows replace older ones, its tables the older tables.
     pub(crate) fn checkpoint_complete(
         &mut self,
@@ -81,18 +95,7 @@ impl LogState {
             self.drop_other_copy(key);
             self.gone.remove(&key);
         }
-        for (key, segment) in gone.iter() {
-            if let Some(old) = self.rows.remove(&key) {
-                self.drop_row(old.location);
-                self.add_other_copy(key);
-            }
-            if self.other_copies.contains_key(&key) {
-                self.gone.insert(key, segment);
-                if let Some(s) = self.segments.get_mut(&segment) {
-                    s.gone_keys.push(key);
-                }
-            }
-        }
+        gone.iter().for_each(|(key, segment)| self.delete_row(key, segment));
         for segment in &tables {
             self.add_live(*segment, 0);
         }

@@ -76,6 +76,14 @@ impl<K: Columns + Ord, V: Columns> Run<K, V> {
     }
 }
 
+/// Returns the run in which `key` would stand, with its bound. Most keys belong in the last one.
+fn run_mut<K: Columns + Ord, V>(runs: &mut BTreeMap<K, Run<K, V>>, key: K) -> Option<(K, &mut Run<K, V>)> {
+    if runs.last_key_value().is_some_and(|(bound, _)| *bound <= key) {
+        return runs.last_entry().map(|last| (*last.key(), last.into_mut()));
+    }
+    runs.range_mut(..=key).next_back().map(|(bound, run)| (*bound, run))
+}
+
 /// A map like [`BTreeMap`], which returns copies.
 #[derive(Clone, Debug)]
 pub struct PackedMap<K, V> {
@@ -105,13 +113,28 @@ impl<K: Columns + Ord, V: Columns> PackedMap<K, V> {
 
     /// Returns the run in which `key` would stand, with its bound.
     fn run_of(&self, key: K) -> Option<(K, &Run<K, V>)> {
-        self.runs.range(..=key).next_back().map(|(bound, run)| (*bound, run))
+        let last = self.runs.last_key_value().filter(|(bound, _)| **bound <= key);
+        last.or_else(|| self.runs.range(..=key).next_back()).map(|(bound, run)| (*bound, run))
     }
 
     /// Returns the value of `key`.
     pub fn get(&self, key: &K) -> Option<V> {
         let (_, run) = self.run_of(*key)?;
         run.find(*key).map(|n| run.item(n).1)
+    }
+
+    /// Returns a function like [`PackedMap::get`] that is quicker for keys in rising order.
+    pub fn finder(&self) -> impl FnMut(K) -> Option<V> {
+        let mut next: Option<(&Run<K, V>, usize)> = None;
+        move |key| {
+            let (run, n) = match next.filter(|(run, n)| *n < run.len()) {
+                Some((run, n)) if run.key(n) == key => (run, n),
+                Some((run, n)) if run.key(n) < key && key <= run.key(run.len() - 1) => (run, run.find(key)?),
+                _ => self.run_of(key).and_then(|(_, run)| Some((run, run.find(key)?)))?,
+            };
+            next = Some((run, n + 1));
+            Some(run.item(n).1)
+        }
     }
 
     /// True if `key` has a value.
@@ -156,14 +179,14 @@ impl<K: Columns + Ord, V: Columns> PackedMap<K, V> {
 
     /// Sets the value of `key`, and returns its previous one.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
-        let Some((bound, run)) = self.runs.range_mut(..=key).next_back() else {
+        let Some((bound, run)) = run_mut(&mut self.runs, key) else {
             self.len += 1;
             self.add_run(vec![(key, value)]);
             self.pack_oldest();
             return None;
         };
         if matches!(run, Run::Packed(_)) {
-            self.opened.push_back(*bound);
+            self.opened.push_back(bound);
         }
         let items = run.open();
         let found = match items.last() {
@@ -187,7 +210,7 @@ impl<K: Columns + Ord, V: Columns> PackedMap<K, V> {
 
     /// Removes `key`, and returns its value.
     pub fn remove(&mut self, key: &K) -> Option<V> {
-        let (&bound, run) = self.runs.range_mut(..=key).next_back()?;
+        let (bound, run) = run_mut(&mut self.runs, *key)?;
         let n = run.find(*key)?;
         self.len -= 1;
         // A page that is half empty is opened, so that it can join its neighbour.
@@ -226,11 +249,14 @@ impl<K: Columns + Ord, V: Columns> PackedMap<K, V> {
     pub fn adopt(&mut self, page: Page<(K, V)>) -> Result<(), Page<(K, V)>> {
         let Some(last) = page.len().checked_sub(1) else { return Ok(()) };
         let (first, last): (K, K) = (page.prefix(0), page.prefix(last));
-        if self.iter_from(Bound::Included(first)).next().is_some_and(|(key, _)| key <= last) {
+        let around = self.run_of(last).filter(|(_, run)| run.key(run.len() - 1) >= first);
+        let around = around.map(|(bound, _)| bound);
+        if around.is_some()
+            && self.iter_from(Bound::Included(first)).next().is_some_and(|(key, _)| key <= last)
+        {
             return Err(page);
         }
-        let around = self.run_of(last).filter(|(_, run)| run.key(run.len() - 1) > last);
-        let around = around.map(|(bound, _)| bound).and_then(|bound| self.runs.remove(&bound));
+        let around = around.and_then(|bound| self.runs.remove(&bound));
         self.len += page.len();
         self.runs.insert(first, Run::Packed(page));
         if let Some(run) = around {
@@ -377,6 +403,10 @@ mod tests {
                 }
                 let open = map.runs.values().filter(|run| matches!(run, Run::Open(_)));
                 prop_assert!(open.count() <= OPEN_PAGES_MAX);
+            }
+            let mut find = map.finder();
+            for key in (0..150).chain((0..150).step_by(2)).chain((0..150).rev()) {
+                prop_assert_eq!(find(key), plain.get(&key).copied());
             }
             prop_assert_eq!(decode("map", &encode(&map)), Ok(PackedMap::from(plain)));
         }

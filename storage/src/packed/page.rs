@@ -34,7 +34,7 @@ pub struct Page<T> {
     items: PhantomData<T>,
 }
 
-#[inline]
+#[inline(always)]
 fn number_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(*bytes[at..].first_chunk().expect("a page ends with padding"))
 }
@@ -87,17 +87,32 @@ impl<T: Columns> Page<T> {
         self.len == 0
     }
 
+    /// Returns the smallest number of `column`, and the mask and width of its differences.
+    #[inline(always)]
+    fn column(&self, column: usize) -> (u64, u64, usize) {
+        let at = column * COLUMN_HEAD_BYTES;
+        let width = self.bytes[at + 8];
+        (number_at(&self.bytes, at), u64::MAX.unbounded_shr(64 - 8 * u32::from(width)), width.into())
+    }
+
+    /// Reads item `n` as a `P`, given the results of [`Page::column`].
+    #[inline(always)]
+    fn unpack<P: Columns>(&self, n: usize, column: impl Fn(usize) -> (u64, u64, usize)) -> P {
+        let (mut row, mut done) = ([0; COLUMNS_MAX], 0);
+        let mut at = Self::HEAD_BYTES + n * self.stride as usize;
+        // No iterator: builds that are optimised for size would call it for each number.
+        while done < P::COUNT {
+            let (lowest, mask, width) = column(done);
+            row[done] = lowest.wrapping_add(number_at(&self.bytes, at) & mask);
+            (at, done) = (at + width, done + 1);
+        }
+        P::read(&row)
+    }
+
     /// Reads the first columns of item `n` as a `P`: the item itself, or the first of a pair.
     #[inline]
     pub(super) fn prefix<P: Columns>(&self, n: usize) -> P {
-        let mut row = [0; COLUMNS_MAX];
-        let mut at = Self::HEAD_BYTES + n * self.stride as usize;
-        for (number, head) in row[..P::COUNT].iter_mut().zip(self.bytes.chunks_exact(COLUMN_HEAD_BYTES)) {
-            let mask = u64::MAX.unbounded_shr(64 - 8 * u32::from(head[8]));
-            *number = number_at(head, 0).wrapping_add(number_at(&self.bytes, at) & mask);
-            at += usize::from(head[8]);
-        }
-        P::read(&row)
+        self.unpack(n, |column| self.column(column))
     }
 
     /// Removes item `n` without unpacking the others.
@@ -111,7 +126,9 @@ impl<T: Columns> Page<T> {
 
     /// Lists the items.
     pub fn iter(&self) -> impl Iterator<Item = T> + '_ {
-        (0..self.len()).map(|n| self.prefix(n))
+        let mut columns = [(0, 0, 0); COLUMNS_MAX];
+        (0..T::COUNT).for_each(|column| columns[column] = self.column(column));
+        (0..self.len()).map(move |n| self.unpack(n, |column| columns[column]))
     }
 }
 
