@@ -11,6 +11,7 @@
 //! | `checkpoint` | writing checkpoints |
 //! | `reader`, `record_io` | verified reads |
 //! | `segment`, `superblock`, `summary` | files of the data directory |
+//! | `zeroing` | clearing spare segments in the background |
 //! | `open`, `salvage` | start from an intact or a damaged directory |
 //! | `recovery`, `scan` | first step of a start: parse one segment, classify the faults of all |
 //! | `replay`, `replay_rows`, `opened` | last steps of a start: rebuild the state, update the superblock |
@@ -39,6 +40,7 @@ pub(crate) mod state;
 pub(crate) mod summary;
 mod superblock;
 mod writer;
+mod zeroing;
 
 use std::sync::Arc;
 

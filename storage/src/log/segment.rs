@@ -49,11 +49,6 @@ pub(super) fn slot_of(name: &str) -> Option<u32> {
     name.strip_prefix("segment-")?.parse().ok()
 }
 
-/// Overwrites a file with zeros and syncs it.
-pub(crate) fn zero(file: &dyn DiskFile, bytes: u64) -> std::io::Result<()> {
-    zero_from(file, 0, bytes)
-}
-
 /// Overwrites a file with zeros from an offset on and syncs it.
 pub(super) fn zero_from(file: &dyn DiskFile, from: u64, bytes: u64) -> std::io::Result<()> {
     file.write_zeros(from, bytes)?;
@@ -66,8 +61,15 @@ pub(super) fn is_disk_full(error: &std::io::Error) -> bool {
 }
 
 pub(super) fn create(disk: &dyn Disk, slot: u32, bytes: u64) -> std::io::Result<Arc<dyn DiskFile>> {
+    create_with(disk, slot, &|file| zero_from(file, 0, bytes))
+}
+
+/// A way to fill a new file with zeros and to sync it.
+type Zero<'a> = &'a dyn Fn(&dyn DiskFile) -> std::io::Result<()>;
+
+fn create_with(disk: &dyn Disk, slot: u32, zero: Zero) -> std::io::Result<Arc<dyn DiskFile>> {
     let file = disk.create(&file_name(slot))?;
-    zero(&*file, bytes)?;
+    zero(&*file)?;
     disk.sync_dir()?;
     Ok(file)
 }
@@ -79,16 +81,16 @@ impl LogShared {
             self.wake.notify_all();
             return Ok(spare);
         }
-        self.create_segment_file()
+        self.create_segment_file(&|file| zero_from(file, 0, self.segment_bytes))
     }
 
-    fn create_segment_file(&self) -> std::io::Result<(u32, Arc<dyn DiskFile>)> {
+    fn create_segment_file(&self, zero: Zero) -> std::io::Result<(u32, Arc<dyn DiskFile>)> {
         let slot = {
             let mut next = lock(&self.next_slot);
             *next += 1;
             *next - 1
         };
-        let made = create(&*self.disk, slot, self.segment_bytes);
+        let made = create_with(&*self.disk, slot, zero);
         if made.is_err() {
             // A file that could not be filled only takes room.
             if let Err(e) = self.disk.remove(&file_name(slot)) {
@@ -113,7 +115,7 @@ impl LogShared {
         let made = if free < 2 * self.segment_bytes {
             Err(std::io::ErrorKind::StorageFull.into())
         } else {
-            self.create_segment_file()
+            self.create_segment_file(&|file| self.zero_in_steps(file))
         };
         match made {
             Ok(spare) => {
@@ -138,7 +140,7 @@ impl LogShared {
         let is_wanted = lock(&self.pool).len() < POOL_SEGMENTS_MAX;
         let mut is_whole = true;
         if is_wanted || in_the_clear {
-            match zero(&*file, self.segment_bytes) {
+            match self.zero_in_steps(&*file) {
                 // One that was cut short while it was made, and there is no room for the rest; what it has is zeros now.
                 Err(e) if is_disk_full(&e) => {
                     file.sync_data()?;

@@ -300,3 +300,18 @@ fn p6_a_spare_file_that_finds_no_room_goes() {
     });
     common::wait(&log, |done| log.append(vec![common::entry(at(1), common::body(1, 1000))], done));
 }
+
+/// P9: a torn batch is told by the zeros around it.
+#[test]
+fn p9_a_recycled_segment_is_zeros_to_its_last_byte() {
+    let (disk, segment_bytes) = (SimDisk::new(1), SEGMENT + 3 * 4096);
+    let log = open_with(&disk, Options { segment_bytes, ..options() }).unwrap();
+    let count = segment_bytes * 3 / 2 / 3000;
+    let entries = (0..count).map(|index| common::entry(at(index), common::body(index, 3000)));
+    common::wait(&log, |done| log.append(entries.collect(), done));
+    let first = || disk.medium("segment-000000");
+    assert!(first()[SEGMENT as usize..].iter().any(|byte| *byte != 0), "its last blocks are used");
+    (0..count).for_each(|index| log.erase(LogIndex(index)));
+    log.purge(at(count - 1));
+    common::until("the first segment is zeros", || first() == vec![0; segment_bytes as usize]);
+}

@@ -1,0 +1,60 @@
+//! Zeroes spare segment files in the background.
+//!
+//! A burst of zeros delays the writer's syncs, so a busy log gets them in steps with pauses.
+
+use std::time::{Duration, Instant};
+
+use super::shared::LogShared;
+use super::state::LogState;
+use crate::clock;
+use crate::disk::DiskFile;
+use crate::threading::lock;
+
+/// Bytes that are written between two pauses.
+const STEP_BYTES: u64 = 1 << 20;
+const STEP_PAUSE: Duration = Duration::from_millis(15);
+/// Wait of a dead body after which the pauses end, because the same thread erases it.
+const ERASE_DELAY_MAX: Duration = Duration::from_millis(500);
+
+/// True if the writer needs the file soon, or a dead body has waited long.
+fn is_urgent(state: &LogState, has_spare: bool, segment_bytes: u64, now: Instant) -> bool {
+    !has_spare && u64::from(state.synced.1) >= segment_bytes / 2
+        || state.dying.first().is_some_and(|dying| now >= dying.since + ERASE_DELAY_MAX)
+}
+
+impl LogShared {
+    /// Zeroes and syncs a segment file on the eraser's thread. A nearly full disk gets no pauses.
+    pub(super) fn zero_in_steps(&self, file: &dyn DiskFile) -> std::io::Result<()> {
+        let mut synced = self.state().synced;
+        for from in (0..self.segment_bytes).step_by(STEP_BYTES as usize) {
+            let before = std::mem::replace(&mut synced, self.state().synced);
+            if synced != before && self.has_spare_room() {
+                let has_spare = !lock(&self.pool).is_empty();
+                if !is_urgent(&self.state(), has_spare, self.segment_bytes, clock::now()) {
+                    self.pause(STEP_PAUSE);
+                }
+            }
+            file.write_zeros(from, self.segment_bytes.min(from + STEP_BYTES))?;
+        }
+        file.sync_data()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::state::PendingErase;
+    use crate::position::{Location, LogIndex};
+
+    #[test]
+    fn neither_the_writer_nor_an_erasure_waits_for_pauses() {
+        let (mut state, since) = (LogState::default(), clock::now());
+        state.synced.1 = 49;
+        assert!(!is_urgent(&state, false, 100, since));
+        state.synced.1 = 50;
+        assert!(is_urgent(&state, false, 100, since));
+        state.dying.push(PendingErase { index: LogIndex(0), location: Location::default(), since });
+        assert!(!is_urgent(&state, true, 100, since));
+        assert!(is_urgent(&state, true, 100, since + ERASE_DELAY_MAX));
+    }
+}
