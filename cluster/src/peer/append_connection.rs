@@ -6,13 +6,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::BytesMut;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
-use tokio::io::AsyncWriteExt;
 use tokio::time::{timeout, timeout_at};
 
 use super::client::{LocalNode, Reader, Writer, connect};
 use super::frame::{self, AppendAnswer, Purpose};
+use super::outbox::Outbox;
 use crate::clock;
 use crate::lease::{SentAppend, UnansweredAppends};
 use crate::limits::APPEND_TIMEOUT;
@@ -25,7 +24,7 @@ pub(super) struct AppendConnection {
     target: u64,
     reader: Reader,
     writer: Writer,
-    out: BytesMut,
+    out: Outbox,
     unanswered: UnansweredAppends,
     /// Start of the wait for the next answer.
     waiting_since: Instant,
@@ -39,7 +38,7 @@ impl AppendConnection {
             target,
             reader,
             writer,
-            out: BytesMut::new(),
+            out: Outbox::default(),
             unanswered: UnansweredAppends::default(),
             waiting_since: clock::now(),
         })
@@ -65,13 +64,9 @@ impl AppendConnection {
         let entries: Vec<_> = request.entries.into_iter().map(entry_to_stored).collect();
         let previous = request.prev_log_id.as_ref().map(position);
         let commit = request.leader_commit.as_ref().map(position);
-        self.out.clear();
-        frame::put_append(&mut self.out, vote, previous, commit, &entries);
-        let sent = async {
-            self.writer.write_all(&self.out).await?;
-            self.writer.flush().await
-        };
-        timeout(APPEND_TIMEOUT, sent)
+        let (head, raw) = frame::append(vote, previous, commit, entries);
+        self.out.put(0, &head, raw);
+        timeout(APPEND_TIMEOUT, self.out.send(&mut self.writer))
             .await
             .map_err(|_| "sending made no progress")?
             .map_err(|e| e.to_string())

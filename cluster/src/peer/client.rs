@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use rustls::pki_types::ServerName;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::io::{AsyncReadExt, ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -14,6 +14,7 @@ use tokio_rustls::client::TlsStream;
 
 use super::frame::{self, Frame, Hello, PROTOCOL, PeerRequest, PeerResponse, Purpose};
 use super::isolation::{Isolation, PeerStream};
+use super::outbox::Outbox;
 use super::tls::{PeerTls, node_name};
 use crate::limits::{CONNECT_TIMEOUT, REQUESTS_IN_FLIGHT_MAX, TCP_USER_TIMEOUT};
 use crate::net;
@@ -113,10 +114,9 @@ pub(crate) async fn connect(
         let stream = connector.connect(name, stream).await.map_err(|e| format!("{address}: TLS: {e}"))?;
         let (reader, mut writer) = tokio::io::split(stream);
         let hello = Hello { protocol: PROTOCOL, cluster: local.cluster.clone(), from: local.id, to, purpose };
-        let mut bytes = BytesMut::new();
-        frame::put(&mut bytes, 0, &hello, &[]);
-        writer.write_all(&bytes).await.map_err(|e| format!("{address}: {e}"))?;
-        writer.flush().await.map_err(|e| format!("{address}: {e}"))?;
+        let mut out = Outbox::default();
+        out.put(0, &hello, Vec::new());
+        out.send(&mut writer).await.map_err(|e| format!("{address}: {e}"))?;
         Ok((FrameReader::new(reader), writer))
     };
     timeout(CONNECT_TIMEOUT, open).await.unwrap_or_else(|_| Err(format!("{address}: connecting timed out")))
@@ -190,25 +190,20 @@ async fn run_connection(
     let (mut reader, mut writer) = connection;
     let mut waiting = BTreeMap::new();
     let mut next_id = 0u64;
-    let mut out = BytesMut::new();
+    let mut out = Outbox::default();
     let mut todo = Some(first);
     let why = loop {
         while let Some(asked) = todo.take() {
             next_id += 1;
-            let raw: Vec<&[u8]> = asked.raw.iter().map(|b| &b[..]).collect();
-            frame::put(&mut out, next_id, &asked.request, &raw);
+            out.put(next_id, &asked.request, asked.raw);
             waiting.insert(next_id, asked.answer);
-            if out.len() < (1 << 20) && waiting.len() < REQUESTS_IN_FLIGHT_MAX {
+            if out.bytes() < (1 << 20) && waiting.len() < REQUESTS_IN_FLIGHT_MAX {
                 todo = requests.try_recv().ok();
             }
         }
-        if !out.is_empty() {
-            let sent = async {
-                writer.write_all(&out).await?;
-                writer.flush().await
-            };
-            match timeout(crate::limits::REQUEST_TIMEOUT, sent).await {
-                Ok(Ok(())) => out.clear(),
+        if out.bytes() > 0 {
+            match timeout(crate::limits::REQUEST_TIMEOUT, out.send(&mut writer)).await {
+                Ok(Ok(())) => {}
                 Ok(Err(e)) => break e.to_string(),
                 Err(_) => break "sending made no progress".into(),
             }

@@ -234,17 +234,13 @@ impl KnownMembers {
 #[error("{0}")]
 pub(crate) struct BadFrame(pub(crate) String);
 
-/// Puts a frame of structured `head` and raw octets to the end of `out`.
-pub(crate) fn put<T: Encode>(out: &mut BytesMut, id: u64, head: &T, raw: &[&[u8]]) {
+/// Appends the start of a frame to `out`. Its `raw_bytes` must follow.
+pub(crate) fn put_head<T: Encode>(out: &mut BytesMut, id: u64, head: &T, raw_bytes: usize) {
     let head = encode(head);
-    let raw_bytes: usize = raw.iter().map(|r| r.len()).sum();
-    let bytes = 8 + 4 + head.len() + raw_bytes;
-    out.reserve(4 + bytes);
-    out.put_u32_le(bytes as u32);
+    out.put_u32_le((8 + 4 + head.len() + raw_bytes) as u32);
     out.put_u64_le(id);
     out.put_u32_le(head.len() as u32);
     out.extend_from_slice(&head);
-    raw.iter().for_each(|r| out.extend_from_slice(r));
 }
 
 /// A frame as it was read: its number, the structured head, the raw octets.
@@ -282,18 +278,16 @@ pub(crate) fn take(bytes: &mut BytesMut) -> Result<Option<Frame>, BadFrame> {
     Ok(Some(Frame { id, head, raw: frame }))
 }
 
-/// Puts an append with its entries.
-pub(crate) fn put_append(
-    out: &mut BytesMut,
+/// Returns the head and the raw parts of an append's frame.
+pub(crate) fn append(
     vote: Vote,
     previous: Option<LogPosition>,
     commit: Option<LogPosition>,
-    entries: &[Entry],
-) {
+    entries: Vec<Entry>,
+) -> (AppendHead, Vec<Bytes>) {
     let lengths = entries.iter().map(|e| (e.at, e.head.len() as u32, e.body.len() as u32)).collect();
-    let head = AppendHead { vote, previous, commit, entries: lengths };
-    let raw: Vec<&[u8]> = entries.iter().flat_map(|e| [&e.head[..], &e.body[..]]).collect();
-    put(out, 0, &head, &raw);
+    let raw = entries.into_iter().flat_map(|e| [e.head, e.body]).collect();
+    (AppendHead { vote, previous, commit, entries: lengths }, raw)
 }
 
 /// The entries of an append: each follows the one before, and the first what it says was before. Consensus takes that for granted, and an
@@ -320,6 +314,14 @@ pub(crate) fn entries(head: &AppendHead, mut raw: Bytes) -> Result<Vec<Entry>, B
 mod tests {
     use super::*;
 
+    fn framed(previous: Option<LogPosition>, entries: Vec<Entry>) -> BytesMut {
+        let (head, raw) = append(Vote::default(), previous, previous, entries);
+        let (mut out, raw) = (BytesMut::new(), raw.concat());
+        put_head(&mut out, 0, &head, raw.len());
+        out.extend(raw);
+        out
+    }
+
     #[test]
     fn a_frame_survives_any_split_and_nonsense_is_refused() {
         let entry = Entry {
@@ -327,9 +329,8 @@ mod tests {
             head: Bytes::from_static(b"head"),
             body: Bytes::from_static(b"body"),
         };
-        let mut whole = BytesMut::new();
         let previous = LogPosition { index: LogIndex(4), ..entry.at };
-        put_append(&mut whole, Vote::default(), Some(previous), Some(entry.at), std::slice::from_ref(&entry));
+        let whole = framed(Some(previous), vec![entry.clone()]);
         for split in 0..whole.len() {
             let mut part = BytesMut::from(&whole[..split]);
             assert!(take(&mut part).unwrap().is_none(), "{split}");
@@ -348,8 +349,7 @@ mod tests {
         let taken = |previous: Option<u64>, indices: &[u64]| {
             let entry = |index| Entry { at: at(index), head: Bytes::new(), body: Bytes::new() };
             let all: Vec<Entry> = indices.iter().copied().map(entry).collect();
-            let mut out = BytesMut::new();
-            put_append(&mut out, Vote::default(), previous.map(at), None, &all);
+            let mut out = framed(previous.map(at), all);
             let frame = take(&mut out).unwrap().unwrap();
             entries(&frame.head("append").unwrap(), frame.raw).map(|entries| entries.len())
         };

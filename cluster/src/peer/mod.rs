@@ -7,6 +7,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | `frame` | wire format |
+//! | `outbox` | frames that wait to be sent |
 //! | `tls` | authentication |
 //! | `access` | authorization by membership |
 //! | `client`, `network` | outgoing requests, and openraft's network on top |
@@ -23,6 +24,7 @@ mod handlers;
 mod heartbeat;
 pub(crate) mod isolation;
 pub(crate) mod network;
+mod outbox;
 pub(crate) mod pending_handshakes;
 pub(crate) mod server;
 pub(crate) mod tls;

@@ -2,11 +2,10 @@
 
 use std::sync::{Arc, Once};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt};
 use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError};
-use tokio::io::AsyncWriteExt;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
@@ -20,6 +19,7 @@ use super::frame::{
 };
 use super::handlers::{access_of, respond};
 use super::isolation::PeerStream;
+use super::outbox::Outbox;
 use super::pending_handshakes::{HandshakeSlot, PendingHandshakes};
 use super::tls::is_node;
 use crate::cluster::{Cluster, ClusterShared};
@@ -116,17 +116,9 @@ async fn serve_connection(
 type Reader = FrameReader<tokio::io::ReadHalf<TlsStream<PeerStream>>>;
 type Writer = tokio::io::WriteHalf<TlsStream<PeerStream>>;
 
-async fn send(writer: &mut Writer, out: &mut BytesMut) -> Result<(), String> {
-    let sent = async {
-        writer.write_all(out).await?;
-        writer.flush().await
-    };
-    timeout(REQUEST_TIMEOUT, sent)
-        .await
-        .map_err(|_| "sending made no progress")?
-        .map_err(|e| e.to_string())?;
-    out.clear();
-    Ok(())
+async fn send(writer: &mut Writer, out: &mut Outbox) -> Result<(), String> {
+    let sent = timeout(REQUEST_TIMEOUT, out.send(writer)).await;
+    sent.map_err(|_| "sending made no progress")?.map_err(|e| e.to_string())
 }
 
 fn parse_append(frame: Frame) -> Result<AppendEntriesRequest<TypeConfig>, String> {
@@ -197,7 +189,7 @@ async fn serve_appends(
     };
     let input = futures_util::stream::unfold(fed, |mut fed| async move { Some((fed.recv().await?, fed)) });
     let answer = async move {
-        let mut out = BytesMut::new();
+        let mut out = Outbox::default();
         let mut answers = std::pin::pin!(raft.stream_append(input).peekable());
         while let Some(answer) = answers.next().await {
             let answer = match answer.map_err(|e| e.to_string())? {
@@ -208,7 +200,7 @@ async fn serve_appends(
                 Err(StreamAppendError::Conflict(at)) => AppendAnswer::Conflict(position(&at)),
                 Err(StreamAppendError::HigherVote(vote)) => AppendAnswer::HigherVote(stored_vote(&vote)),
             };
-            frame::put(&mut out, 0, &answer, &[]);
+            out.put(0, &answer, Vec::new());
             // One sync completes several appends, whose answers share a write.
             if answers.as_mut().peek().now_or_never().flatten().is_none_or(Result::is_err) {
                 send(&mut writer, &mut out).await?;
@@ -252,13 +244,13 @@ async fn serve_requests(
         }
     };
     let write = async {
-        let mut out = BytesMut::new();
+        let mut out = Outbox::default();
         while let Some((id, answer, raw)) = answers.recv().await {
-            frame::put(&mut out, id, &answer, &[&raw]);
-            while out.len() < (1 << 20)
+            out.put(id, &answer, vec![raw]);
+            while out.bytes() < (1 << 20)
                 && let Ok((id, answer, raw)) = answers.try_recv()
             {
-                frame::put(&mut out, id, &answer, &[&raw]);
+                out.put(id, &answer, vec![raw]);
             }
             send(&mut writer, &mut out).await?;
         }
