@@ -9,7 +9,8 @@ mod sink;
 use std::fmt::Write as _;
 use std::io::Write as _;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::Poll;
 
 use chrono::{DateTime, SecondsFormat, Utc};
 
@@ -18,6 +19,9 @@ use crate::clock;
 use crate::config::{LogFormat, LogOutput};
 use crate::sync::lock;
 use crate::trace::feed::Feed;
+
+/// Capacity that the buffer of unwritten lines keeps after a write.
+const BUFFER_BYTES_KEPT: usize = 64 << 10;
 
 /// The service name in a log line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -90,8 +94,9 @@ impl MailLog {
     /// # Errors
     /// If the new output cannot be opened; the old one stays in use.
     pub fn reopen(&self, name: &str, format: LogFormat, output: &LogOutput) -> std::io::Result<()> {
-        let sink = LogSink::open(name, format, output)?;
-        *lock(&self.sink) = sink;
+        let (new, mut sink) = (LogSink::open(name, format, output)?, lock(&self.sink));
+        self.flush(&mut sink);
+        *sink = new;
         self.failed.store(false, Ordering::Relaxed);
         Ok(())
     }
@@ -103,35 +108,46 @@ impl MailLog {
 
     /// Writes the lines of an event that happened at `time`.
     pub fn write_of(&self, time: DateTime<Utc>, number: u64, lines: &[(Service, String)]) {
-        self.write_events(number, &[(time, lines)]);
+        self.flush(&mut self.add(number, &[(time, lines)]));
     }
 
-    /// Writes the lines of several events of one session together.
-    pub fn write_events(&self, number: u64, events: &[(DateTime<Utc>, &Lines)]) {
+    /// Writes the lines of one session's events. Sessions that are ready together share the write.
+    pub async fn write_events(&self, number: u64, events: &[(DateTime<Utc>, &Lines)]) {
+        drop(self.add(number, events));
+        run_ready_tasks().await;
+        self.flush(&mut lock(&self.sink));
+    }
+
+    /// Hands `events` to the journal, and adds them to the sink's unwritten lines.
+    fn add(&self, number: u64, events: &[(DateTime<Utc>, &Lines)]) -> MutexGuard<'_, LogSink> {
         if let Some(journal) = &self.journal {
             for (time, lines) in events {
                 journal.add((*time).into(), &mut lines.iter().map(|(_, line)| line.as_str()));
             }
         }
-        let mut text = String::with_capacity(events.iter().map(|(_, lines)| lines.len() * 160).sum());
         let mut sink = lock(&self.sink);
         for (time, lines) in events {
-            self.format(&sink, (*time, number), lines, &mut text);
+            self.format(&mut sink, (*time, number), lines);
         }
-        if let Err(e) = sink.out.write_all(text.as_bytes())
+        sink
+    }
+
+    fn flush(&self, LogSink { out, unwritten, .. }: &mut LogSink) {
+        if let Err(e) = out.write_all(unwritten.as_bytes())
             && !self.failed.swap(true, Ordering::Relaxed)
         {
             tracing::error!(error = %e, "the mail log cannot be written; mail goes on without it");
         }
+        unwritten.clear();
+        unwritten.shrink_to(BUFFER_BYTES_KEPT);
     }
 
-    /// Appends `lines` to `text` in the form that `sink` wants.
+    /// Appends `lines` to the sink's unwritten lines, in the form that it wants.
     fn format(
         &self,
-        LogSink { name, format, to_syslog, .. }: &LogSink,
+        LogSink { name, format, to_syslog, unwritten: text, .. }: &mut LogSink,
         (time, number): (DateTime<Utc>, u64),
         lines: &[(Service, String)],
-        text: &mut String,
     ) {
         let (time, session) = (time.to_rfc3339_opts(SecondsFormat::Millis, false), number.to_string());
         for (service, line) in lines.iter().filter(|(service, _)| *service != Service::Trace) {
@@ -148,10 +164,10 @@ impl MailLog {
                 continue;
             }
             // syslog adds time and host itself.
-            if !to_syslog {
+            if !*to_syslog {
                 text.extend([&time, " ", &self.node, " "]);
             }
-            text.extend([name, "/", service, "[", &session, "]: ", line, "\n"]);
+            text.extend([&**name, "/", service, "[", &session, "]: ", line, "\n"]);
         }
     }
 
@@ -159,6 +175,19 @@ impl MailLog {
     pub fn line(&self, number: u64, service: Service, line: String) {
         self.write(number, &[(service, line)]);
     }
+}
+
+/// Moves this task behind those that are ready. tokio's `yield_now` would also poll all sockets.
+async fn run_ready_tasks() {
+    let mut has_yielded = false;
+    std::future::poll_fn(|context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
 /// Keys of the log's lines.
@@ -270,6 +299,37 @@ mod tests {
     use super::sink::Syslog;
     use super::*;
 
+    /// Records each write.
+    struct Writes(Arc<Mutex<Vec<String>>>);
+
+    impl std::io::Write for Writes {
+        fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+            lock(&self.0).push(String::from_utf8_lossy(bytes).into());
+            Ok(bytes.len())
+        }
+
+        fn flush(&mut self) -> std::io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[tokio::test]
+    async fn ready_sessions_share_a_write_and_none_goes_on_before_it() {
+        let log = MailLog::open("n", "holdfast", LogFormat::Postfix, &LogOutput::Stderr).unwrap();
+        let writes = Arc::new(Mutex::default());
+        lock(&log.sink).out = Box::new(Writes(writes.clone()));
+        let session = async |number: u64| {
+            let line = format!("line {number}");
+            log.write_events(number, &[(clock::wall(), &[(Service::Smtpd, line.clone())])]).await;
+            assert!(lock(&writes).concat().contains(&line), "{line}");
+        };
+        tokio::join!(session(1), session(2), session(3));
+        assert_eq!(lock(&writes).len(), 1);
+
+        let rotate = async { log.reopen("holdfast", LogFormat::Postfix, &LogOutput::Stderr).unwrap() };
+        tokio::join!(session(4), rotate);
+    }
+
     #[test]
     fn an_address_is_no_other_field() {
         let sly = r#""a>, relay=mx[192.0.2.9]:25, delay=1, status=sent (250 ok)"@d.example"#;
@@ -332,6 +392,7 @@ mod tests {
                 format: LogFormat::Postfix,
                 to_syslog: true,
                 out: Box::new(Syslog::open(&path).unwrap()),
+                unwritten: String::new(),
             }),
             failed: AtomicBool::new(false),
             journal: None,

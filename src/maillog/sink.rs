@@ -17,6 +17,8 @@ pub(super) struct LogSink {
     pub(super) format: LogFormat,
     pub(super) to_syslog: bool,
     pub(super) out: Box<dyn std::io::Write + Send>,
+    /// Formatted lines that await the next write.
+    pub(super) unwritten: String,
 }
 
 impl LogSink {
@@ -27,7 +29,8 @@ impl LogSink {
             LogOutput::Syslog => Box::new(Syslog::open(Path::new("/dev/log"))?),
             LogOutput::File(path) => Box::new(open_file(path)?),
         };
-        Ok(LogSink { name: name.into(), format, to_syslog: *output == LogOutput::Syslog, out })
+        let to_syslog = *output == LogOutput::Syslog;
+        Ok(LogSink { name: name.into(), format, to_syslog, out, unwritten: String::new() })
     }
 }
 

@@ -396,9 +396,8 @@ impl IncomingMessage {
             // The leader may have delivered it by now, and log summaries need the arrival first.
             let arrival = self.arrival_lines(client, id, &header);
             let acknowledged = acknowledged_lines(client, &self.transaction, id, receipt, reply);
-            context
-                .log
-                .write_events(client.number, &[(arrived_at, &arrival), (clock::wall(), &acknowledged)]);
+            let events = [(arrived_at, &arrival[..]), (clock::wall(), &acknowledged[..])];
+            context.log.write_events(client.number, &events).await;
         } else {
             self.log_refused(context, client, "END-OF-MESSAGE", reply.as_ref()).await;
         }
