@@ -41,6 +41,10 @@ pub const MOVE_BELOW_PERCENT: u64 = 60;
 /// What one round of moving live records copies at the most: with ten rounds a second, 10 MiB/s.
 pub const MOVE_ROUND_BYTES: usize = 1 << 20;
 
+/// Live records up to which compaction finds a segment's own in memory, under the log's lock. With
+/// more, it reads the segment.
+pub const SEARCH_RECORDS_MAX: usize = if SMALL { 8 } else { 20_000 };
+
 /// What the scrub reads at once: more than a batch, so that each window but the last ends where a batch begins.
 pub const SCRUB_WINDOW_BYTES: usize = 4 << 20;
 

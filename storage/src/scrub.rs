@@ -135,6 +135,10 @@ impl Scrubber {
 
     /// A record whose body is not what was written: it matters if it is live, and nobody has erased it since it was read.
     fn body(&self, file: &dyn DiskFile, index: LogIndex, location: Location, crc: Option<u32>) {
+        // Erased bodies fail their CRC too, and need no second read.
+        if !self.inner.state().stands_at(index, location) {
+            return;
+        }
         let again = read(file, &self.inner.options.keys, location, Some(index), true);
         if !matches!(again, Err(ReadError::Damaged { .. } | ReadError::Io { .. })) {
             return;

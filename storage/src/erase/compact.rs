@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use crate::disk::DiskFile;
 use crate::error::ReadError;
-use crate::limits::{BODY_BYTES_MAX, MOVE_ROUND_BYTES};
+use crate::limits::{BODY_BYTES_MAX, MOVE_ROUND_BYTES, SEARCH_RECORDS_MAX};
 use crate::log::record_io::{body_crc_at, header_at, read};
 use crate::log::recovery::FoundRecord;
 use crate::log::request::WriteEffect;
@@ -70,8 +70,8 @@ impl Compaction {
             let state = inner.state();
             let Some(id) = state.sparse_segment(percent, tried, room) else { return Ok(None) };
             let file = state.segments[&id].file.clone();
-            if state.damaged.contains(&id) {
-                // Its records cannot all be found by reading it.
+            // Reading cannot find all records of a damaged segment.
+            if state.damaged.contains(&id) || state.bodies.len() + state.rows.len() <= SEARCH_RECORDS_MAX {
                 return Ok(Some(Compaction { segment: id, file, left: known(&state, id) }));
             }
             (id, file, state.segments[&id].end)

@@ -16,6 +16,7 @@ use crate::common::{self, SEGMENT, open_with, options};
 use holdfast_storage::disk::Disk;
 use holdfast_storage::disk::os::OsDisk;
 use holdfast_storage::disk::sim::SimDisk;
+use holdfast_storage::limits::SEARCH_RECORDS_MAX;
 use holdfast_storage::{Bytes, Checkpoint, Entry, Log, LogIndex, LogPosition, OpenError, Options, Term};
 
 fn open(disk: &SimDisk) -> Result<Log, OpenError> {
@@ -77,9 +78,13 @@ fn ratio(log: &Log) -> f64 {
 
 #[test]
 fn p1_what_is_held_stays_below_twice_what_is_live() {
-    for (one_in, count) in [(2, 3000), (1000, 4000)] {
+    // With many other rows, compaction finds the live records by reading their segment.
+    for (one_in, count, others) in [(2, 3000, 0), (1000, 4000, 0), (10, 4000, SEARCH_RECORDS_MAX as u128)] {
         let disk = SimDisk::new(one_in);
         let log = open(&disk).unwrap();
+        let rows = (0..others).map(|n| (u128::from(count) + n, vec![1])).collect();
+        let first = Checkpoint { applied: at(0), rows, gone: Vec::new(), tables: Vec::new() };
+        log.checkpoint(first, Box::new(|_| {}));
         let stuck = traffic(&log, count, one_in);
         assert_eq!(stuck.len() as u64, count / one_in);
         let until = Instant::now() + Duration::from_secs(60);
