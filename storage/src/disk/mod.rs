@@ -76,6 +76,11 @@ pub trait DiskFile: Send + Sync {
     fn write_zeros(&self, from: u64, to: u64) -> io::Result<()> {
         zeros(from, to, |zeros, at| self.write_at(zeros, at))
     }
+    /// Reserves `bytes` for an empty file, which then reads as zeros. Not durable before
+    /// [`DiskFile::sync_data`].
+    fn allocate(&self, bytes: u64) -> io::Result<()> {
+        self.write_zeros(0, bytes)
+    }
     /// fdatasync(2). A failure is final: what was written since the last success is unknown.
     fn sync_data(&self) -> io::Result<()>;
 }

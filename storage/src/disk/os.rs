@@ -8,6 +8,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use rustix::fs::FallocateFlags;
+use rustix::io::Errno;
+
 use super::modes::{DIRECTORY_MODE, FILE_MODE, restrict_data_directory};
 use super::{Disk, DiskFile, zeros};
 use crate::error::OpenError;
@@ -194,6 +197,13 @@ impl DiskFile for OsFile {
         zeros(from, to, |zeros, at| self.file.write_all_at(zeros, at))
     }
 
+    fn allocate(&self, bytes: u64) -> io::Result<()> {
+        match rustix::fs::fallocate(&self.file, FallocateFlags::empty(), 0, bytes) {
+            Err(Errno::OPNOTSUPP | Errno::INTR) => self.write_zeros(0, bytes),
+            allocated => Ok(allocated?),
+        }
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         let began = Instant::now();
         if !self.sync_delay.is_zero() {
@@ -202,5 +212,27 @@ impl DiskFile for OsFile {
         self.file.sync_data()?;
         self.on_sync.iter().for_each(|observer| observer(began.elapsed()));
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt;
+
+    use super::*;
+
+    #[test]
+    fn an_allocated_file_holds_its_room_and_reads_as_zeros_around_a_write() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = OsDisk::open(dir.path(), Duration::ZERO).unwrap().create("spare").unwrap();
+        let mut expected = vec![0; 4 << 20];
+        file.allocate(expected.len() as u64).unwrap();
+        expected[5000..5004].copy_from_slice(b"mail");
+        file.write_at(b"mail", 5000).unwrap();
+        file.sync_data().unwrap();
+        file.evict();
+        let path = dir.path().join("spare");
+        assert!(path.metadata().unwrap().blocks() * 512 >= expected.len() as u64);
+        assert!(std::fs::read(path).unwrap() == expected);
     }
 }

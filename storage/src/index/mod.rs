@@ -6,7 +6,7 @@
 //!
 //! The index may block, so its own thread opens, reconciles and writes it, off the accept path.
 //! Only scans read it ([`Rows::read`]), holding no lock while they wait. Single rows come from the
-//! log ([`Rows::get`]).
+//! log ([`Rows::get`]). New rows are added when the log is not busy.
 //!
 //! A crash may leave the index outdated or unopenable. It is then updated, or set aside and rebuilt
 //! from the log.
@@ -24,7 +24,7 @@ pub mod sled;
 
 pub use encrypted::EncryptedIndexStore;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -340,13 +340,10 @@ impl IndexMaintainer {
         *lock(&self.shared.failed) = None;
         *lock(&self.shared.index) = Some(index.clone());
         *lock(&self.shared.state) = IndexState::Ready;
+        let mut spilled = VecDeque::new();
         loop {
             match events.recv_timeout(POLL_INTERVAL) {
-                Ok(IndexEvent::Spilled(keys)) => {
-                    for keys in keys.chunks(INDEX_BATCH_ROWS) {
-                        self.put(&**index, keys, &[])?;
-                    }
-                }
+                Ok(IndexEvent::Spilled(keys)) => spilled.extend(keys),
                 Ok(IndexEvent::Gone(keys)) => {
                     for keys in keys.chunks(INDEX_BATCH_ROWS) {
                         guarded(|| index.write(&[], keys))?;
@@ -355,6 +352,7 @@ impl IndexMaintainer {
                 Ok(IndexEvent::Look) | Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
             }
+            self.put_spilled(&**index, &mut spilled)?;
             if let Some(failed) = lock(&self.shared.failed).take() {
                 return Err(failed.into());
             }
@@ -362,6 +360,15 @@ impl IndexMaintainer {
                 self.compare(&**index)?;
             }
         }
+    }
+
+    /// Puts the `spilled` rows. While the log is busy, as many as an index may hold wait.
+    fn put_spilled(&self, index: &dyn Index, spilled: &mut VecDeque<u128>) -> Result<(), IndexAbandoned> {
+        while spilled.len() > if self.shared.log.is_busy() { INDEX_ROWS_MAX } else { 0 } {
+            let keys = Vec::from_iter(spilled.drain(..spilled.len().min(INDEX_BATCH_ROWS)));
+            self.put(index, &keys, &[])?;
+        }
+        Ok(())
     }
 
     /// Puts rows as the log has them now.
@@ -417,5 +424,39 @@ impl IndexMaintainer {
         }
         tracing::info!(put, removed, "the index agrees with the log");
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::sim::SimIndexStore;
+    use super::*;
+    use crate::disk::sim::SimDisk;
+    use crate::log::load::WriteLoad;
+    use crate::log::open_for_test;
+    use crate::{Checkpoint, LogPosition};
+
+    #[test]
+    fn new_rows_wait_while_the_log_is_busy_but_only_so_many() {
+        let (log, store) = (Arc::new(open_for_test(&SimDisk::new(1))), SimIndexStore::default());
+        let (tell, told) = std::sync::mpsc::channel();
+        let last = INDEX_ROWS_MAX as u128;
+        let rows = vec![(0, b"first".to_vec()), (last, b"last".to_vec())];
+        let checkpoint = Checkpoint { applied: LogPosition::default(), rows, gone: vec![], tables: vec![] };
+        log.checkpoint(checkpoint, Box::new(move |done| drop(tell.send(done))));
+        told.recv().unwrap().unwrap();
+        let (shared, index) = (Rows::new(log.clone(), None, 0).shared.clone(), store.open().unwrap());
+        let maintainer = IndexMaintainer { shared, store: Box::new(store.clone()), reserve_bytes: 0 };
+        let mut spilled = VecDeque::new();
+        let mut indexed_after = |keys: std::ops::Range<u128>| {
+            spilled.extend(keys);
+            assert!(maintainer.put_spilled(&*index, &mut spilled).is_ok());
+            store.keys()
+        };
+        log.set_load(WriteLoad::heavy(clock::now()));
+        assert_eq!(indexed_after(0..last), []);
+        assert_eq!(indexed_after(last..last + 1), [0]);
+        log.set_load(WriteLoad::default());
+        assert_eq!(indexed_after(0..0), [0, last]);
     }
 }

@@ -12,7 +12,7 @@ use crate::codec::{self, BatchMark};
 use crate::encryption::SegmentKeys;
 use crate::limits::{BATCH_BYTES_MAX, BLOCK_BYTES};
 use crate::position::{Location, LogIndex, LogPosition, SegmentId};
-use crate::record::{self, Kind, Record};
+use crate::record::{self, HEADER_BYTES, Kind, Record};
 
 /// A record's place in a batch that was laid out.
 pub(crate) struct Placed<T> {
@@ -42,7 +42,7 @@ pub(crate) fn lay_out<T>(
     debug_assert!((start as u64).is_multiple_of(BLOCK_BYTES));
     bytes.clear();
     let room = (segment_bytes - start as u64).min(BATCH_BYTES_MAX as u64) as usize;
-    let mut placed = Vec::new();
+    let mut placed = Vec::with_capacity(waiting.len().min(room / HEADER_BYTES));
     let mut mark = Record::of(Kind::Mark, codec::encode(&BatchMark { synced }));
     let before = opening.iter().map(|record| record.stored_bytes(keys));
     let mut length = mark.stored_bytes(keys) + before.sum::<usize>();

@@ -11,6 +11,7 @@
 //! | `checkpoint` | writing checkpoints |
 //! | `reader`, `record_io` | verified reads |
 //! | `segment`, `superblock`, `summary` | files of the data directory |
+//! | `load` | the writer's load, to which background work gives way |
 //! | `zeroing` | clearing spare segments in the background |
 //! | `open`, `salvage` | start from an intact or a damaged directory |
 //! | `recovery`, `scan` | first step of a start: parse one segment, classify the faults of all |
@@ -22,6 +23,7 @@ mod checkpoint;
 pub mod dump;
 pub mod forensics;
 mod heads;
+pub(crate) mod load;
 pub mod offline;
 mod open;
 mod opened;
@@ -410,6 +412,16 @@ impl Log {
         self.inner.free_bytes()
     }
 
+    /// True while so many entries arrive that background work should wait.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.inner.state().load.is_busy(crate::clock::now())
+    }
+
+    #[cfg(test)]
+    pub(crate) fn set_load(&self, load: load::WriteLoad) {
+        self.inner.state().load = load;
+    }
+
     /// Starts or stops reporting no free space, for drills. Writes still succeed.
     pub fn set_disk_full(&self, is_full: bool) {
         self.inner.reports_full.store(is_full, std::sync::atomic::Ordering::Relaxed);
@@ -455,7 +467,7 @@ impl Drop for Log {
 
 /// Opens a log on a simulated disk, without compaction or scrub.
 #[cfg(test)]
-fn open_for_test(disk: &crate::disk::sim::SimDisk) -> Log {
+pub(crate) fn open_for_test(disk: &crate::disk::sim::SimDisk) -> Log {
     let options = Options {
         segment_bytes: crate::limits::SEGMENT_BYTES_MIN,
         move_below_percent: 0,

@@ -1,8 +1,8 @@
 //! Segment files: creation, the pool of spares, and free space.
 //!
 //! Files are named `segment-NNNNNN`. The superblock maps segments to files; unlisted files are
-//! spare. A file is zeroed and synced before it enters the pool, so that a torn batch shows as zero
-//! blocks.
+//! spare. A file reads as zeros and is synced before it enters the pool, so that a torn batch shows
+//! as zero blocks.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -90,7 +90,8 @@ impl LogShared {
             *next += 1;
             *next - 1
         };
-        let made = create_with(&*self.disk, slot, zero);
+        let allocate: Zero = &|file| file.allocate(self.segment_bytes).and_then(|()| file.sync_data());
+        let made = create_with(&*self.disk, slot, if self.skips_zeroing() { allocate } else { zero });
         if made.is_err() {
             // A file that could not be filled only takes room.
             if let Err(e) = self.disk.remove(&file_name(slot)) {
@@ -129,15 +130,15 @@ impl LogShared {
         }
     }
 
-    /// Zeroes a file for the pool, or removes it if the pool is full. A file that is `in_the_clear`
-    /// is zeroed before removal too.
+    /// Zeroes a file for the pool, or removes it if the pool is full or the log is streaming. A file
+    /// that is `in_the_clear` is zeroed before removal too.
     pub(crate) fn recycle_file(
         &self,
         slot: u32,
         file: Arc<dyn DiskFile>,
         in_the_clear: bool,
     ) -> std::io::Result<()> {
-        let is_wanted = lock(&self.pool).len() < POOL_SEGMENTS_MAX;
+        let is_wanted = !self.skips_zeroing() && lock(&self.pool).len() < POOL_SEGMENTS_MAX;
         let mut is_whole = true;
         if is_wanted || in_the_clear {
             match self.zero_in_steps(&*file) {
@@ -264,23 +265,58 @@ impl LogShared {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
+    use super::super::load::WriteLoad;
     use super::super::superblock::Superblock;
-    use super::super::{Entry, open_for_test as open};
+    use super::super::{Entry, Log, open_for_test as open};
+    use super::*;
+    use crate::clock;
     use crate::disk::sim::SimDisk;
-    use crate::position::{LogIndex, LogPosition, Term};
+    use crate::position::{LogPosition, Term};
+
+    /// Appends 6 MB, which fills the first segment. Returns the body of each entry.
+    fn fill_a_segment(log: &Log) -> Bytes {
+        let body = Bytes::from(vec![b'x'; 200_000]);
+        for index in 0..30 {
+            let (tell, told) = std::sync::mpsc::channel();
+            let at = LogPosition { term: Term(1), index: LogIndex(index) };
+            let entry = Entry { at, head: "head".into(), body: body.clone() };
+            log.append(vec![entry], Box::new(move |done| drop(tell.send(done))));
+            told.recv().expect("an answer").expect("a sound disk");
+        }
+        body
+    }
+
+    #[test]
+    fn a_streaming_log_allocates_its_spares_and_zeroes_only_what_was_in_the_clear() {
+        let disk = SimDisk::new(1);
+        let log = open(&disk);
+        log.set_load(WriteLoad::heavy(clock::now()));
+        let body = fill_a_segment(&log);
+        log.inner.create_segment_file(&|_| unreachable!("it is allocated")).expect("a sound disk");
+        for in_the_clear in [false, true] {
+            let file = disk.create(&file_name(99)).expect("a sound disk");
+            file.write_at(b"old", 0).expect("a sound disk");
+            log.inner.recycle_file(99, file.clone(), in_the_clear).expect("a sound disk");
+            assert!(!disk.list().expect("a sound disk").contains(&file_name(99)));
+            let mut found = [0; 3];
+            file.read_at(&mut found, 0).expect("it is still open");
+            assert_eq!(found == [0; 3], in_the_clear);
+        }
+        log.inner.reports_full.store(true, Ordering::Relaxed);
+        assert!(!log.inner.skips_zeroing(), "the disk is nearly full");
+        drop(log);
+        disk.crash();
+        assert_eq!(open(&disk).body(LogIndex(29)).ok(), Some(body));
+    }
 
     /// A segment goes on the strength of what stands at the log's end. If the disk has lost that, the superblock knows how far it went.
     #[test]
     fn p9_whoever_gives_a_segment_back_says_how_far_the_log_is() {
         let disk = SimDisk::new(1);
         let log = open(&disk);
-        for index in 0..30 {
-            let (tell, told) = std::sync::mpsc::channel();
-            let at = LogPosition { term: Term(1), index: LogIndex(index) };
-            let entry = Entry { at, head: "head".into(), body: vec![b'x'; 200_000].into() };
-            log.append(vec![entry], Box::new(move |done| drop(tell.send(done))));
-            told.recv().expect("an answer").expect("a sound disk");
-        }
+        fill_a_segment(&log);
         let (first, synced) = {
             let state = log.inner.state();
             (*state.segments.keys().next().expect("there is one"), state.synced)

@@ -10,6 +10,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 
+use super::load::WriteLoad;
 use crate::clock;
 use crate::codec::Vote;
 use crate::disk::DiskFile;
@@ -169,6 +170,7 @@ pub(crate) struct LogState {
     pub(crate) next_ticket: Ticket,
     /// The log is synced up to here.
     pub(crate) synced: (SegmentId, u32),
+    pub(crate) load: WriteLoad,
     cached_bytes: usize,
     evicted_to: u64,
     /// Octets of entries that were appended and are not on disk yet, truncated ones included: they are in memory for as long.

@@ -14,6 +14,7 @@ use super::request::{Completion, WriteEffect, WriteRequest};
 use super::segment::is_disk_full;
 use super::shared::LogShared;
 use super::state::{LogState, RowPlace, Segment};
+use crate::clock;
 use crate::codec::{self, SalvageReset, SegmentHead};
 use crate::disk::DiskFile;
 use crate::encryption::SegmentKeys;
@@ -188,8 +189,10 @@ impl Writer {
     /// without the state lock.
     fn publish(&mut self, batch: Batch<QueuedRecord>) -> Vec<Completion> {
         let mut completions = Vec::new();
+        let entries = batch.placed.iter().filter(|placed| placed.record.kind == Kind::Entry).count();
         let mut state = self.inner.state();
         state.synced = self.synced;
+        state.load.add(entries as u64, self.buffer.len() as u64, clock::now());
         if let Some(segment) = state.segments.get_mut(&self.active) {
             segment.end = batch.end;
         }
@@ -367,6 +370,7 @@ fn apply_effect(
 fn push_request(waiting: &mut VecDeque<(Record, QueuedRecord)>, request: WriteRequest) {
     let count = request.records.len();
     let mut done = request.done;
+    waiting.reserve(count);
     for (n, (record, effect)) in request.records.into_iter().enumerate() {
         let done = if n + 1 == count { done.take() } else { None };
         waiting.push_back((record, QueuedRecord { effect, done }));

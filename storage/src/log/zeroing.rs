@@ -1,6 +1,8 @@
 //! Zeroes spare segment files in the background.
 //!
-//! A burst of zeros delays the writer's syncs, so a busy log gets them in steps with pauses.
+//! A burst of zeros delays the writer's syncs, so they go in steps with pauses while it writes.
+//! A streaming log gets files that are only allocated. Each sync of such a file also commits the
+//! file system's journal, which costs less than a large batch's worth of zeros.
 
 use std::time::{Duration, Instant};
 
@@ -23,6 +25,11 @@ fn is_urgent(state: &LogState, has_spare: bool, segment_bytes: u64, now: Instant
 }
 
 impl LogShared {
+    /// True if spare files are allocated anew instead of zeroed. A nearly full disk keeps its files.
+    pub(super) fn skips_zeroing(&self) -> bool {
+        self.has_spare_room() && self.state().load.is_streaming(clock::now())
+    }
+
     /// Zeroes and syncs a segment file on the eraser's thread. A nearly full disk gets no pauses.
     pub(super) fn zero_in_steps(&self, file: &dyn DiskFile) -> std::io::Result<()> {
         let mut synced = self.state().synced;
