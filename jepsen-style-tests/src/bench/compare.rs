@@ -163,8 +163,8 @@ impl Bench<'_> {
         Load::run(servers, &self.load_of(case, messages / 10))?;
         let before = cpu_seconds(pids);
         let report = Load::run(servers, &self.load_of(case, messages))?;
-        // Erasing and unlinking count too.
-        std::thread::sleep(Duration::from_millis(400));
+        // Erasing, indexing and unlinking count too.
+        std::thread::sleep(Duration::from_secs(2));
         self.results.add_load(system, case, &report, cpu_seconds(pids) - before);
         Ok(())
     }
