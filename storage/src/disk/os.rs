@@ -214,25 +214,3 @@ impl DiskFile for OsFile {
         Ok(())
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use std::os::unix::fs::MetadataExt;
-
-    use super::*;
-
-    #[test]
-    fn an_allocated_file_holds_its_room_and_reads_as_zeros_around_a_write() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = OsDisk::open(dir.path(), Duration::ZERO).unwrap().create("spare").unwrap();
-        let mut expected = vec![0; 4 << 20];
-        file.allocate(expected.len() as u64).unwrap();
-        expected[5000..5004].copy_from_slice(b"mail");
-        file.write_at(b"mail", 5000).unwrap();
-        file.sync_data().unwrap();
-        file.evict();
-        let path = dir.path().join("spare");
-        assert!(path.metadata().unwrap().blocks() * 512 >= expected.len() as u64);
-        assert!(std::fs::read(path).unwrap() == expected);
-    }
-}

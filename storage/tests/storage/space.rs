@@ -7,6 +7,7 @@
 )]
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
@@ -319,4 +320,19 @@ fn p9_a_recycled_segment_is_zeros_to_its_last_byte() {
     (0..count).for_each(|index| log.erase(LogIndex(index)));
     log.purge(at(count - 1));
     common::until("the first segment is zeros", || first() == vec![0; segment_bytes as usize]);
+}
+
+#[test]
+fn an_allocated_file_holds_its_room_and_reads_as_zeros_around_a_write() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = OsDisk::open(dir.path(), Duration::ZERO).unwrap().create("spare").unwrap();
+    let mut expected = vec![0; 4 << 20];
+    file.allocate(expected.len() as u64).unwrap();
+    expected[5000..5004].copy_from_slice(b"mail");
+    file.write_at(b"mail", 5000).unwrap();
+    file.sync_data().unwrap();
+    file.evict();
+    let path = dir.path().join("spare");
+    assert!(path.metadata().unwrap().blocks() * 512 >= expected.len() as u64);
+    assert!(std::fs::read(path).unwrap() == expected);
 }
