@@ -3,6 +3,9 @@
 use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
+use holdfast_storage::Term;
+use openraft::async_runtime::WatchReceiver;
+
 use crate::clock;
 use crate::cluster::Cluster;
 use crate::limits::RETRY_PAUSE;
@@ -39,6 +42,12 @@ impl Cluster {
             Some(_) => Some(now),
             None => self.read_index().complete_as_of(*self.inner.applied.borrow()),
         }
+    }
+
+    /// True if this node has applied every commit from before its start and before the current term.
+    pub fn has_earlier_commits(&self) -> bool {
+        let term = Term(self.raft().server_metrics().borrow_watched().vote.leader_id().term);
+        self.applied_term() == Some(term) && self.complete_as_of().is_some()
     }
 
     /// Waits until this node has applied all that a leader had applied before the call.

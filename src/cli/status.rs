@@ -15,7 +15,9 @@ pub(super) fn print(status: &Value) {
         None => println!("accepting mail"),
         Some(why) => println!("NOT accepting mail: {why}"),
     }
-    if status["stale"] == true {
+    if status["stale"] == true && status["leader"].is_u64() {
+        println!("stale: this node is catching up after a start or an election; its counts may be short");
+    } else if status["stale"] == true {
         println!("stale: this node knows of no quorum; what follows is its own view");
     }
     for warning in status["warnings"].as_array().into_iter().flatten() {

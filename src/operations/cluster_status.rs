@@ -35,7 +35,7 @@ pub struct ClusterStatus {
     pub cluster_id: String,
     /// Hash of this node's shared settings.
     pub config_hash: String,
-    /// True if this node has no contact with a quorum.
+    /// True if this node knows no leader with a quorum, or may lack acknowledged mail.
     pub is_stale: bool,
     /// The leader, if one is known.
     pub leader: Option<u64>,
@@ -154,6 +154,8 @@ impl Operations {
     /// Asks all members for their reports and returns the cluster's status.
     pub async fn status(&self) -> ClusterStatus {
         let report = self.cluster.report().await;
+        // Decided before anything is counted, because the state only gains commits.
+        let is_stale = report.leader.is_none() || !self.cluster.has_earlier_commits();
         let facts = self.facts.get();
         let feature_level = lock(&self.queue).level();
         let leader = report.leader.and_then(|leader| NodeStatus::of_member(&report, leader));
@@ -168,7 +170,7 @@ impl Operations {
         ClusterStatus {
             cluster_id: self.cluster_id.clone(),
             config_hash: facts.config_hash.clone(),
-            is_stale: report.stale,
+            is_stale,
             leader: report.leader,
             term: report.term,
             why_not: why_not.or(none_accepts.then_some(NotAccepting::NoNodeAccepts)),

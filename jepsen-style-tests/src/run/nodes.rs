@@ -398,7 +398,8 @@ impl Nodes {
     /// Waits until mail is accepted, and each node that runs takes connections.
     pub fn wait_accepting(&self) {
         wait_for_status("mail to be accepted", Duration::from_secs(30), || {
-            self.status().is_some_and(|s| s["accepting"] == true && s["leader"].is_u64())
+            self.status()
+                .is_some_and(|s| s["accepting"] == true && s["leader"].is_u64() && s["stale"] == false)
         });
         self.running.keys().for_each(|id| self.wait_open(*id));
     }
@@ -477,9 +478,14 @@ impl Nodes {
         stat.is_some_and(|stat| stat.rsplit(") ").next().is_some_and(|rest| rest.starts_with('T')))
     }
 
-    /// Messages in the queue.
+    /// Counts the messages in the queue. Waits while the status is stale, because it may count too few.
     pub fn queued(&self) -> Option<u64> {
-        self.status()?["queue"]["messages"].as_u64()
+        let mut status = None;
+        waited(PATIENCE, || {
+            status = self.status().filter(|status| status["stale"] == false);
+            status.is_some()
+        });
+        status?["queue"]["messages"].as_u64()
     }
 
     /// Waits until the queue is empty.

@@ -7,6 +7,7 @@ mod installation;
 mod manual;
 mod monitoring;
 mod queue;
+mod status;
 
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
