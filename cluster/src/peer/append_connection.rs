@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
-use tokio::time::{timeout, timeout_at};
+use tokio::time::timeout_at;
 
 use super::client::{LocalNode, Reader, Writer, connect};
 use super::frame::{self, AppendAnswer, Purpose};
@@ -66,10 +66,7 @@ impl AppendConnection {
         let commit = request.leader_commit.as_ref().map(position);
         let (head, raw) = frame::append(vote, previous, commit, entries);
         self.out.put(0, &head, raw);
-        timeout(APPEND_TIMEOUT, self.out.send(&mut self.writer))
-            .await
-            .map_err(|_| "sending made no progress")?
-            .map_err(|e| e.to_string())
+        self.out.send(&mut self.writer, APPEND_TIMEOUT).await
     }
 
     /// Returns the answer to the oldest request, and its round-trip time. Safe to cancel.

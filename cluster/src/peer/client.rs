@@ -16,7 +16,7 @@ use super::frame::{self, Frame, Hello, PROTOCOL, PeerRequest, PeerResponse, Purp
 use super::isolation::{Isolation, PeerStream};
 use super::outbox::Outbox;
 use super::tls::{PeerTls, node_name};
-use crate::limits::{CONNECT_TIMEOUT, REQUESTS_IN_FLIGHT_MAX, TCP_USER_TIMEOUT};
+use crate::limits::{CONNECT_TIMEOUT, REQUEST_TIMEOUT, REQUESTS_IN_FLIGHT_MAX, TCP_USER_TIMEOUT};
 use crate::net;
 use crate::quorum_contact::QuorumContact;
 use crate::snapshot::transfer::OutgoingSnapshots;
@@ -116,7 +116,7 @@ pub(crate) async fn connect(
         let hello = Hello { protocol: PROTOCOL, cluster: local.cluster.clone(), from: local.id, to, purpose };
         let mut out = Outbox::default();
         out.put(0, &hello, Vec::new());
-        out.send(&mut writer).await.map_err(|e| format!("{address}: {e}"))?;
+        out.send(&mut writer, CONNECT_TIMEOUT).await.map_err(|e| format!("{address}: {e}"))?;
         Ok((FrameReader::new(reader), writer))
     };
     timeout(CONNECT_TIMEOUT, open).await.unwrap_or_else(|_| Err(format!("{address}: connecting timed out")))
@@ -201,12 +201,10 @@ async fn run_connection(
                 todo = requests.try_recv().ok();
             }
         }
-        if out.bytes() > 0 {
-            match timeout(crate::limits::REQUEST_TIMEOUT, out.send(&mut writer)).await {
-                Ok(Ok(())) => {}
-                Ok(Err(e)) => break e.to_string(),
-                Err(_) => break "sending made no progress".into(),
-            }
+        if out.bytes() > 0
+            && let Err(why) = out.send(&mut writer, REQUEST_TIMEOUT).await
+        {
+            break why;
         }
         // Askers that gave up must not take the room of others.
         if waiting.len() >= REQUESTS_IN_FLIGHT_MAX / 2 {

@@ -3,10 +3,12 @@
 //! Long parts, such as bodies, reach TLS without a copy.
 
 use std::io::{self, IoSlice};
+use std::time::Duration;
 
 use bincode::Encode;
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
+use tokio::time::timeout;
 
 use super::frame;
 
@@ -42,8 +44,17 @@ impl Outbox {
         self.part_bytes + self.tail.len()
     }
 
-    /// Sends all frames. Cancelling this call leaves the connection unusable.
-    pub(crate) async fn send(&mut self, writer: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
+    /// Sends all frames. An error, or cancelling this call, leaves the connection unusable.
+    pub(crate) async fn send(
+        &mut self,
+        writer: &mut (impl AsyncWrite + Unpin),
+        time_limit: Duration,
+    ) -> Result<(), String> {
+        let written = timeout(time_limit, self.write(writer)).await;
+        written.map_err(|_| "sending made no progress")?.map_err(|e| e.to_string())
+    }
+
+    async fn write(&mut self, writer: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
         let parts = self.parts.iter().map(|part| &part[..]).chain([&self.tail[..]]);
         let mut slices = Vec::from_iter(parts.filter(|part| !part.is_empty()).map(IoSlice::new));
         let mut left = &mut slices[..];
@@ -82,9 +93,17 @@ mod tests {
                         assert_eq!(frame.raw, parts[..n].concat());
                     }
                 };
-                tokio::join!(outbox.send(&mut writer), receive).0.unwrap();
+                tokio::join!(outbox.write(&mut writer), receive).0.unwrap();
                 assert_eq!(outbox.bytes(), 0);
             }
         }
+    }
+
+    #[tokio::test]
+    async fn a_peer_that_reads_nothing_ends_the_send() {
+        let ((mut writer, _reader), mut outbox) = (tokio::io::duplex(1), Outbox::default());
+        outbox.put(0, &"head", Vec::new());
+        let sent = outbox.send(&mut writer, Duration::from_millis(1)).await;
+        assert_eq!(sent, Err("sending made no progress".into()));
     }
 }

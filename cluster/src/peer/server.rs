@@ -116,11 +116,6 @@ async fn serve_connection(
 type Reader = FrameReader<tokio::io::ReadHalf<TlsStream<PeerStream>>>;
 type Writer = tokio::io::WriteHalf<TlsStream<PeerStream>>;
 
-async fn send(writer: &mut Writer, out: &mut Outbox) -> Result<(), String> {
-    let sent = timeout(REQUEST_TIMEOUT, out.send(writer)).await;
-    sent.map_err(|_| "sending made no progress")?.map_err(|e| e.to_string())
-}
-
 fn parse_append(frame: Frame) -> Result<AppendEntriesRequest<TypeConfig>, String> {
     let head: AppendHead = frame.head("append").map_err(|e| e.to_string())?;
     let entries = frame::entries(&head, frame.raw).map_err(|e| e.to_string())?;
@@ -203,7 +198,7 @@ async fn serve_appends(
             out.put(0, &answer, Vec::new());
             // One sync completes several appends, whose answers share a write.
             if answers.as_mut().peek().now_or_never().flatten().is_none_or(Result::is_err) {
-                send(&mut writer, &mut out).await?;
+                out.send(&mut writer, REQUEST_TIMEOUT).await?;
             }
         }
         Ok(())
@@ -252,7 +247,7 @@ async fn serve_requests(
             {
                 out.put(id, &answer, vec![raw]);
             }
-            send(&mut writer, &mut out).await?;
+            out.send(&mut writer, REQUEST_TIMEOUT).await?;
         }
         Ok(())
     };
