@@ -21,6 +21,7 @@ mod odd_tls;
 mod operators;
 mod p10_routes_removed;
 mod p10_wall_clock;
+mod p1_allocated_segments;
 mod p1_catch_up;
 mod p1_five_nodes;
 mod p1_leader_killed;

@@ -84,6 +84,7 @@ impl LogShared {
         self.create_segment_file(&|file| zero_from(file, 0, self.segment_bytes))
     }
 
+    /// Creates the next file, and fills it by `zero`. A streaming log only allocates it.
     fn create_segment_file(&self, zero: Zero) -> std::io::Result<(u32, Arc<dyn DiskFile>)> {
         let slot = {
             let mut next = lock(&self.next_slot);
