@@ -15,14 +15,14 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use futures_util::TryStreamExt;
 use futures_util::stream::FuturesUnordered;
+use holdfast_relay::clock;
 use serde::Serialize;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::latency::{Durations, Latency};
 use super::mail::{Stamp, Template};
-use crate::clock;
-use crate::drill::smtp_client::Connection;
+use crate::testmail::smtp_client::Connection;
 
 /// Time without any accepted message after which the clients give up.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);

@@ -6,6 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use holdfast_relay::clock;
+use holdfast_relay::sync::lock;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use serde::Serialize;
 use tokio::net::TcpListener;
@@ -14,10 +16,8 @@ use tokio_rustls::TlsAcceptor;
 use super::latency::{Durations, Latency};
 use super::load::Run;
 use super::mail::Stamp;
-use crate::clock;
-use crate::drill::smtp_client::Connection;
-use crate::drill::smtp_server::{self, Inbox};
-use crate::sync::lock;
+use crate::testmail::smtp_client::Connection;
+use crate::testmail::smtp_server::{self, Inbox};
 
 /// Connections served at once; further ones are closed.
 const CONNECTIONS_MAX: usize = 4096;

@@ -4,11 +4,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 use futures_util::future::LocalBoxFuture;
+use holdfast_control::admin::api::Request;
+use holdfast_control::admin::client::AdminClient;
+use holdfast_relay::config::Config;
 use serde_json::Value;
-
-use crate::admin::api::Request;
-use crate::admin::client::AdminClient;
-use crate::config::Config;
 
 /// The options of every command that talks to a running cluster.
 #[derive(Args, Clone)]

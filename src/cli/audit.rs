@@ -6,18 +6,18 @@ use std::process::ExitCode;
 use anyhow::{Context, bail};
 use chrono::DateTime;
 use clap::Subcommand;
+use holdfast_control::admin::api::Request;
+use holdfast_control::admin::audit::AuditRequest;
+use holdfast_control::operations::audit_chain::{ChainVerifier, Head};
+use holdfast_control::operations::audit_recorder::unix_ms;
+use holdfast_control::operations::error::OperationError;
+use holdfast_core::queue::tables::audit::AuditRecord;
+use holdfast_relay::tls::cluster_ca::{Authority, VALID_DAYS, write_new};
+use holdfast_relay::tls::operator::{Operator, Role, UNNAMED, parse_name};
 use serde_json::{Value, json};
 
 use super::access::{Access, ask, ask_each, ask_member};
 use super::parse::span_ms;
-use crate::admin::api::Request;
-use crate::admin::audit::AuditRequest;
-use crate::operations::audit_chain::{ChainVerifier, Head};
-use crate::operations::audit_recorder::unix_ms;
-use crate::operations::error::OperationError;
-use crate::queue::tables::audit::AuditRecord;
-use crate::tls::cluster_ca::{Authority, VALID_DAYS, write_new};
-use crate::tls::operator::{Operator, Role, UNNAMED, parse_name};
 
 #[derive(Subcommand)]
 pub(super) enum AuditCommand {

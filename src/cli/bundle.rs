@@ -14,9 +14,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use clap::Args;
-
-use crate::clock;
-use crate::config::Config;
+use holdfast_relay::clock;
+use holdfast_relay::config::Config;
 
 /// The directory of a node's files, as the Debian package's unit expects it.
 const NODE_DIR: &str = "/etc/holdfast";

@@ -8,19 +8,19 @@ use std::num::NonZeroU32;
 use std::ops::Range;
 
 use anyhow::{Context, anyhow, bail, ensure};
+use holdfast_control::operations::route_update::{Limit, LimitsUpdate, RouteLifetime, RouteUpdate};
+use holdfast_control::operations::routes::route_name;
+use holdfast_core::queue::tables::mailboxes;
+use holdfast_core::queue::tables::routes::{Protocol, Route, TlsMin, TlsPolicy};
+use holdfast_core::text::hex;
+use holdfast_relay::config::Span;
+use holdfast_relay::import::address::{self, ListEntry};
+use holdfast_relay::tls::certificate::parse_key_digest;
 use serde::Deserialize;
 use toml::{Spanned, Value};
 
 use super::parse::{rate_limit, route_host};
 use super::print::hourly_rate;
-use crate::config::Span;
-use crate::deliver::host::next_hop::hex;
-use crate::import::address::{self, ListEntry};
-use crate::operations::route_update::{Limit, LimitsUpdate, RouteLifetime, RouteUpdate};
-use crate::operations::routes::route_name;
-use crate::queue::tables::mailboxes;
-use crate::queue::tables::routes::{Protocol, Route, TlsMin, TlsPolicy};
-use crate::tls::certificate::parse_key_digest;
 
 const HEAD: &str = "# The configuration of a Holdfast cluster. `holdfast apply` makes the cluster match this file,\n\
                     # and removes what it lacks. The domains of customers are set up in the panel instead.\n";

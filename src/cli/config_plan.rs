@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::ensure;
+use holdfast_control::admin::config::{ConfigItem, ConfigRequest, RouteEdit};
+use holdfast_core::queue::tables::mailboxes::{ListEdit, address};
+use holdfast_core::queue::tables::routes::Route;
+use holdfast_relay::import::difference::Difference;
 
 use super::config_file::{ConfigFile, quoted, route_lines};
-use crate::admin::config::{ConfigItem, ConfigRequest, RouteEdit};
-use crate::import::difference::Difference;
-use crate::queue::tables::mailboxes::{ListEdit, address};
-use crate::queue::tables::routes::Route;
 
 /// A cluster's configuration, with the versions on which a change depends.
 #[derive(Default)]

@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
+use holdfast_control::admin::api::Request;
+use holdfast_control::admin::drill::{DrillAction, DrillRequest};
+use holdfast_control::operations::drill::search::MESSAGE_BYTES_MAX;
+use holdfast_relay::config::Size;
 use serde_json::{Value, json};
 
 use super::access::{Access, client};
 use super::parse::{host_and_port, span_ms};
-use crate::admin::api::Request;
-use crate::admin::drill::{DrillAction, DrillRequest};
-use crate::config::Size;
 use crate::drill::catalog::{self, Cause, Drill, Scenario};
 use crate::drill::journal::Printer;
 use crate::drill::run::Plan;
@@ -25,7 +26,6 @@ use crate::drill::traffic::Load;
 use crate::drill::verdict::Verdict;
 use crate::drill::{own, page, timer};
 use crate::node::drill::helpers;
-use crate::operations::drill::search::MESSAGE_BYTES_MAX;
 
 /// Time for the cluster to record a verdict.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(15);

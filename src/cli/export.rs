@@ -4,21 +4,21 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{anyhow, bail};
 use clap::{ArgGroup, Args, ValueEnum};
+use holdfast_core::smtp::address::is_domain;
+use holdfast_relay::deliver::tls::client::CertificateCheck;
+use holdfast_relay::deliver::tls::requirement::TlsRequirement;
+use holdfast_relay::maillog::sanitize;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::parse::host_and_port;
 use super::rescue_text::{counted, loss, may_be_missing, print_extent, print_uncommitted};
-use crate::deliver::tls::client::CertificateCheck;
-use crate::deliver::tls::requirement::TlsRequirement;
-use crate::maillog::sanitize;
 use crate::node::at_rest_keys;
 use crate::rescue::folder::Folder;
 use crate::rescue::inventory::{self, Finding};
 use crate::rescue::journal::Journal;
 use crate::rescue::relay::{Relay, RelayCounts, RelaySettings};
 use crate::rescue::survivor::Survivor;
-use crate::smtp::address::is_domain;
 
 #[derive(Args)]
 #[command(group = ArgGroup::new("target").args(["to", "send_to"]).required(true).multiple(true))]

@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use clap::Args;
+use holdfast_core::smtp::address::Mailbox;
+use holdfast_relay::clock;
+use holdfast_relay::import::address;
+use holdfast_relay::tls::cluster_ca::{Authority, write_new};
+use panel_url::PanelUrl;
 
 use super::bundle;
-use crate::clock;
-use crate::import::address;
-use crate::smtp::address::Mailbox;
-use crate::tls::cluster_ca::{Authority, write_new};
-use panel_url::PanelUrl;
 
 /// The mail log of a node from a bundle: the file that the Debian package rotates.
 const PACKAGE_LOG: &str = "\n[log]\noutput = \"/var/log/holdfast/mail.log\"\n";

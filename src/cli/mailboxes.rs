@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use clap::Subcommand;
+use holdfast_control::admin::api::Request;
+use holdfast_core::queue::tables::mailboxes::{ListChange, MAILBOXES_MAX, address};
+use holdfast_relay::import::address::{self as typed, ListEntry};
+use holdfast_relay::import::difference::Difference;
+use holdfast_relay::import::mailbox_list::{self, FILE_BYTES_MAX, ImportOptions};
 use serde_json::{Value, json};
 
 use super::access::{Access, ask};
-use crate::admin::api::Request;
-use crate::import::address::{self as typed, ListEntry};
-use crate::import::difference::Difference;
-use crate::import::mailbox_list::{self, FILE_BYTES_MAX, ImportOptions};
-use crate::queue::tables::mailboxes::{ListChange, MAILBOXES_MAX, address};
 
 /// Names that are shown of what is to change.
 const SHOWN: usize = 10;

@@ -1,13 +1,13 @@
 //! `holdfast cluster` and `holdfast node`: membership, leadership and maintenance.
 
 use clap::{ArgGroup, Subcommand};
+use holdfast_control::admin::api::Request;
+use holdfast_control::operations::members::{MemberUpdate, NewMember};
 use serde_json::Value;
 
 use super::access::{Access, ask, ask_each, ask_member};
 use super::parse::host_and_port;
 use super::{new_node, print, recover};
-use crate::admin::api::Request;
-use crate::operations::members::{MemberUpdate, NewMember};
 
 #[derive(Subcommand)]
 pub(super) enum ClusterCommand {

@@ -28,6 +28,7 @@ mod config_plan;
 mod drill;
 mod export;
 pub(crate) mod init;
+mod log_filter;
 mod mailboxes;
 mod members;
 mod new_node;
@@ -57,12 +58,12 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::{CommandFactory, Parser, Subcommand};
+use holdfast_control::admin::api::Request;
+use holdfast_control::admin::client::RequestFailed;
+use holdfast_relay::config::Config;
+use holdfast_relay::receive::policy::users;
 
 use self::access::{Access, ask};
-use crate::admin::api::Request;
-use crate::admin::client::RequestFailed;
-use crate::config::Config;
-use crate::receive::policy::users;
 use crate::version::VERSION;
 use crate::{demo, doctor, node};
 
@@ -192,9 +193,7 @@ enum TlsCommand {
 
 /// Runs the command line.
 pub fn main() -> ExitCode {
-    let filter = tracing_subscriber::EnvFilter::try_from_env("HOLDFAST_LOG").unwrap_or_else(|_| {
-        tracing_subscriber::EnvFilter::new("holdfast=info,warn,openraft=error,hickory_net=off")
-    });
+    let filter = log_filter::from_env();
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_target(false).init();
     match dispatch(Cli::parse().command) {
         Ok(code) => code,

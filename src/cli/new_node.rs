@@ -6,16 +6,16 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use clap::Args;
+use holdfast_control::admin::api::Request;
+use holdfast_relay::config::template::Template;
+use holdfast_relay::config::{Config, PeerSection, PlacementLabels};
+use holdfast_relay::tls::cluster_ca::{Authority, write_new};
 use serde_json::{Value, json};
 
 use super::access::{Access, ask};
 use super::bundle;
 use super::init::panel_url::PanelUrl;
 use super::parse::host_and_port;
-use crate::admin::api::Request;
-use crate::config::template::Template;
-use crate::config::{Config, PeerSection, PlacementLabels};
-use crate::tls::cluster_ca::{Authority, write_new};
 
 #[derive(Args)]
 pub(super) struct NewNode {

@@ -2,9 +2,9 @@
 
 use anyhow::Context;
 use clap::{ArgGroup, Subcommand};
+use holdfast_control::admin::api::Request;
 
 use super::access::{Access, ask};
-use crate::admin::api::Request;
 
 #[derive(Subcommand)]
 pub(super) enum PanelCommand {

@@ -4,10 +4,9 @@ use std::net::Ipv6Addr;
 use std::num::NonZeroU32;
 
 use anyhow::Context;
-
-use crate::config::{Size, Span};
-use crate::operations::route_update::Limit;
-use crate::operations::routes::ascii_name;
+use holdfast_control::operations::route_update::Limit;
+use holdfast_control::operations::routes::ascii_name;
+use holdfast_relay::config::{Size, Span};
 
 /// Parses a duration such as `15d` into milliseconds.
 pub(super) fn span_ms(text: &str) -> anyhow::Result<u64> {
@@ -35,7 +34,8 @@ pub(super) fn host_and_port(text: &str) -> anyhow::Result<(String, Option<u16>)>
         }
         None => text.rsplit_once(':').map_or((text, None), |(host, port)| (host, Some(port))),
     };
-    let host_is_good = host.parse::<std::net::IpAddr>().is_ok() || crate::smtp::address::is_domain(host);
+    let host_is_good =
+        host.parse::<std::net::IpAddr>().is_ok() || holdfast_core::smtp::address::is_domain(host);
     if !host_is_good {
         anyhow::bail!(bad());
     }

@@ -4,16 +4,16 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use holdfast_relay::config::{Config, Span};
+use holdfast_relay::tls::cluster_ca::{Authority, VALID_DAYS};
 
 use super::access::Access;
 use super::audit::{OperatorCommand, run_operator};
 use super::pki_status;
-use crate::config::{Config, Span};
 use crate::pki::directory::Directory;
 use crate::pki::event::Event;
 use crate::pki::renewal::{self, Terms};
 use crate::pki::rotation;
-use crate::tls::cluster_ca::{Authority, VALID_DAYS};
 
 /// Shortest lifetime of a node's certificate.
 const LIFETIME_S_MIN: i64 = 10;

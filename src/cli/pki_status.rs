@@ -2,18 +2,18 @@
 
 use std::path::Path;
 
+use holdfast_control::operations::pki::NodePki;
+use holdfast_relay::clock;
+use holdfast_relay::config::installed::Port;
+use holdfast_relay::tls::certificate::{Certificate, Expiry, date};
+use holdfast_relay::tls::cluster_ca::RETIRED_FILE;
+use holdfast_relay::tls::x509::X509;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::clock;
-use crate::config::installed::Port;
-use crate::operations::pki::NodePki;
 use crate::pki::directory::Directory;
 use crate::pki::rotation::NEXT_FILE;
 use crate::pki::survey::Members;
-use crate::tls::certificate::{Certificate, Expiry, date};
-use crate::tls::cluster_ca::RETIRED_FILE;
-use crate::tls::x509::X509;
 
 /// One certificate. Scripts depend on the serialized names.
 #[derive(Serialize)]

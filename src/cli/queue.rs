@@ -5,14 +5,14 @@ use std::sync::atomic::Ordering;
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
+use holdfast_control::admin::api::Request;
+use holdfast_control::operations::queue_change::QueueAction;
+use holdfast_control::operations::selector::Selector;
 use serde_json::{Value, json};
 
 use super::access::{Access, ask, ask_each};
 use super::selection::MessageSelection;
 use super::{print, shape};
-use crate::admin::api::Request;
-use crate::operations::queue_change::QueueAction;
-use crate::operations::selector::Selector;
 
 /// The options of every command that changes messages.
 #[derive(Args)]

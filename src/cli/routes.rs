@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
+use holdfast_control::admin::api::{Request, RequestError, RouteOptions};
+use holdfast_control::admin::client::RequestFailed;
+use holdfast_control::admin::route_fallback;
+use holdfast_control::operations::error::OperationError;
+use holdfast_control::operations::route_update::{Limit, LimitsUpdate, RouteLifetime};
+use holdfast_control::operations::routes::{LIMITS_NEED_UPGRADE, QueuedMail, route_name};
+use holdfast_core::queue::tables::routes::Protocol;
+use holdfast_relay::clock;
 use serde_json::Value;
 
 use super::access::{Access, ask, ask_each, ask_member};
 use super::parse::{count_limit, rate_limit, route_host, span_ms};
 use super::print;
-use crate::admin::api::{Request, RequestError, RouteOptions};
-use crate::admin::client::RequestFailed;
-use crate::admin::route_fallback;
-use crate::clock;
-use crate::operations::error::OperationError;
-use crate::operations::route_update::{Limit, LimitsUpdate, RouteLifetime};
-use crate::operations::routes::{LIMITS_NEED_UPGRADE, QueuedMail, route_name};
-use crate::queue::tables::routes::Protocol;
 
 /// Time after which `route set` starts no further attempt.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(15);

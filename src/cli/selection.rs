@@ -5,11 +5,11 @@ use std::io::Read;
 
 use anyhow::{Context, ensure};
 use clap::Args;
+use holdfast_control::operations::selector::Selector;
+use holdfast_core::queue::MessageId;
+use holdfast_relay::import::{address, encoding};
 
 use super::parse::{size_bytes, span_ms};
-use crate::import::{address, encoding};
-use crate::operations::selector::Selector;
-use crate::queue::MessageId;
 
 /// Most bytes on standard input: ten million bare ids, or some millions of listed messages.
 const INPUT_BYTES_MAX: usize = 1 << 30;

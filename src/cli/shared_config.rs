@@ -7,16 +7,16 @@ use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
 use clap::Subcommand;
+use holdfast_control::admin::api::{LINE_BYTES_MAX, Request};
+use holdfast_control::admin::config::ConfigRequest;
+use holdfast_control::operations::shared_config::too_large;
+use holdfast_relay::import::encoding;
 use serde_json::json;
 
 use super::access::{Access, ask};
 use super::config_file::ConfigFile;
 use super::config_plan::{ClusterConfig, Plan};
 use super::print::counted;
-use crate::admin::api::{LINE_BYTES_MAX, Request};
-use crate::admin::config::ConfigRequest;
-use crate::import::encoding;
-use crate::operations::shared_config::too_large;
 
 /// Largest file: a million mailboxes of the greatest length fit.
 const FILE_BYTES_MAX: usize = 512 << 20;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_relay::clock;
 use serde_json::Value;
 
 use super::print::{span, text};
 use super::shape;
-use crate::clock;
 
 pub(super) fn print(status: &Value) {
     let field = |name: &str| text(&status[name]);

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use holdfast_cluster::recovery::affected_messages;
+use holdfast_core::queue::Queue;
 use holdfast_storage::OpenError;
 
 use super::{export, print};
 use crate::node::at_rest_keys;
-use crate::queue::Queue;
 
 #[derive(Subcommand)]
 pub(super) enum StoreCommand {

@@ -7,14 +7,13 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use holdfast_core::text::hex;
+use holdfast_relay::config::Config;
+use holdfast_relay::deliver::host::resolve::published;
+use holdfast_relay::deliver::tls::dane::DaneAnchors;
+use holdfast_relay::receive::tls::is_for;
+use holdfast_relay::tls::certificate;
 use rustls::pki_types::CertificateDer;
-
-use crate::config::Config;
-use crate::deliver::host::next_hop::hex;
-use crate::deliver::host::resolve::published;
-use crate::deliver::tls::dane::DaneAnchors;
-use crate::receive::tls::is_for;
-use crate::tls::certificate;
 
 /// A certificate that clients see, or are to see.
 struct PresentedCertificate {

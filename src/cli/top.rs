@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::Args;
+use holdfast_control::admin::api::Request;
+use holdfast_relay::clock;
 use serde_json::{Value, json};
 
 use super::access::{Access, ask, client};
 use super::parse::span_ms;
 use super::print;
 use super::top_screen::{History, Screen, Tone};
-use crate::admin::api::Request;
-use crate::clock;
 
 /// Columns and rows of a screen that is no terminal.
 const DEFAULT_SIZE: (usize, usize) = (110, 40);

@@ -8,20 +8,20 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
+use holdfast_control::admin::trace_client::{Search, gather};
+use holdfast_relay::clock;
+use holdfast_relay::config::{Config, Span};
+use holdfast_relay::tls::certificate;
+use holdfast_relay::tls::cluster_ca::RETIRED_FILE;
+use holdfast_relay::trace::receipt::{AbsenceCause, Receipt};
+use holdfast_relay::trace::search::{MESSAGES_MAX, Query};
+use holdfast_relay::trace::statement::Time;
+use holdfast_relay::trace::story::{self, Story};
+use holdfast_relay::trace::verify::{Trust, Verified, verify};
+use holdfast_relay::trace::{page, wording};
 use serde_json::{Value, json};
 
 use super::access::{Access, block_on, client};
-use crate::admin::trace_client::{Search, gather};
-use crate::clock;
-use crate::config::{Config, Span};
-use crate::tls::certificate;
-use crate::tls::cluster_ca::RETIRED_FILE;
-use crate::trace::receipt::{AbsenceCause, Receipt};
-use crate::trace::search::{MESSAGES_MAX, Query};
-use crate::trace::statement::Time;
-use crate::trace::story::{self, Story};
-use crate::trace::verify::{Trust, Verified, verify};
-use crate::trace::{page, wording};
 
 /// Largest file that `receipt verify` reads.
 const RECEIPT_BYTES_MAX: u64 = 512 << 20;

@@ -4,13 +4,13 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::Subcommand;
+use holdfast_control::admin::api::Request;
+use holdfast_core::queue::feature_level::NEWEST;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::access::{Access, ask, block_on, client};
 use super::print::text;
-use crate::admin::api::Request;
-use crate::queue::feature_level::NEWEST;
 use crate::version::VERSION;
 
 /// Log entries that a node may lack and still count as caught up.

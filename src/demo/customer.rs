@@ -5,14 +5,14 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use holdfast_core::queue::tables::routes::TlsMin;
+use holdfast_relay::receive::tls::acceptor;
 use tokio::net::TcpListener;
 
 use super::sender::RUN_ID;
-use crate::drill::mail;
-use crate::drill::smtp_client::Connection;
-use crate::drill::smtp_server::{Inbox, serve};
-use crate::queue::tables::routes::TlsMin;
-use crate::receive::tls::acceptor;
+use crate::testmail::mail;
+use crate::testmail::smtp_client::Connection;
+use crate::testmail::smtp_server::{Inbox, serve};
 
 /// More than the demonstration's nodes accept.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;

@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
+use holdfast_relay::clock;
+use holdfast_relay::tenancy::totp::TotpKey;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -20,8 +22,6 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio_rustls::TlsAcceptor;
 
 use super::panel_client::{PanelClient, text_of};
-use crate::clock;
-use crate::service::totp::TotpKey;
 
 const CONNECTIONS_MAX: usize = 32;
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(90);

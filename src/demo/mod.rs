@@ -32,17 +32,17 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use clap::Args;
-use serde_json::{Value, json};
-use tokio::signal::unix::{SignalKind, signal};
-
-use crate::clock;
-use crate::drill::session::stop_signal;
-use crate::operations::drill::search::{BodySearch, canary};
-use crate::sync::lock;
+use holdfast_control::operations::drill::search::{BodySearch, canary};
+use holdfast_relay::clock;
+use holdfast_relay::sync::lock;
 use name_server::NameServer;
 use processes::{Customer, Nodes};
 use sender::{SendOutcome, SentMessage};
+use serde_json::{Value, json};
+use tokio::signal::unix::{SignalKind, signal};
 use tour::Tour;
+
+use crate::drill::session::stop_signal;
 
 /// The arguments of `demo`.
 #[derive(Args, Clone, Debug)]

@@ -9,8 +9,7 @@ use std::sync::{Arc, Mutex};
 use hickory_resolver::proto::op::Message;
 use hickory_resolver::proto::rr::rdata::{A, MX, TXT};
 use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
-
-use crate::sync::lock;
+use holdfast_relay::sync::lock;
 
 /// TXT records as names, without the final dot, and texts.
 pub(super) type TxtRecords = BTreeSet<(String, String)>;

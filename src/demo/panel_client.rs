@@ -6,15 +6,14 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use holdfast_cluster::net;
+use holdfast_core::queue::tables::routes::TlsMin;
+use holdfast_relay::deliver::tls::client::{CertificateCheck, ClientTls};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use serde_json::Value;
 use tokio_rustls::TlsConnector;
-
-use crate::deliver::tls::client::{CertificateCheck, ClientTls};
-use crate::queue::tables::routes::TlsMin;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 const RESPONSE_BYTES_MAX: usize = 4 << 20;

@@ -10,14 +10,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use holdfast_relay::clock;
+use holdfast_relay::sync::lock;
+use holdfast_relay::tls::cluster_ca::{Authority, VALID_DAYS, write_new};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
 use super::customer::{MAILED_LINK, ReceivedCopy};
-use crate::clock;
-use crate::sync::lock;
-use crate::tls::cluster_ca::{Authority, VALID_DAYS, write_new};
 
 /// The address of the first member of staff.
 pub(super) const SUPERUSER: &str = "oncall@demo.example";

@@ -5,10 +5,11 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::clock;
-use crate::drill::mail::compose;
-use crate::drill::smtp_client::Connection;
-use crate::sync::lock;
+use holdfast_relay::clock;
+use holdfast_relay::sync::lock;
+
+use crate::testmail::mail::compose;
+use crate::testmail::smtp_client::Connection;
 
 /// The id in the demonstration's messages and their canaries.
 pub(super) const RUN_ID: &str = "demo";

@@ -5,6 +5,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::Context;
+use holdfast_core::queue::tables::routes::TlsMin;
+use holdfast_relay::receive::tls::acceptor;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
@@ -13,10 +15,8 @@ use super::name_server::{NameServer, TxtRecords};
 use super::panel_client::{PanelClient, text_of};
 use super::processes::{Customer, Nodes, RELAY_HOST, SUPERUSER};
 use super::sender::RUN_ID;
-use crate::drill::mail::compose;
-use crate::drill::smtp_client::Connection;
-use crate::queue::tables::routes::TlsMin;
-use crate::receive::tls::acceptor;
+use crate::testmail::mail::compose;
+use crate::testmail::smtp_client::Connection;
 
 /// Name, domain and restriction of each customer.
 const CUSTOMERS: [(&str, &str, bool); 2] =

@@ -6,11 +6,11 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
+use holdfast_relay::clock;
+use holdfast_relay::config::Config;
 use rustix::fs::{Mode, OFlags, open, statfs, statvfs};
 
 use super::finding::Findings;
-use crate::clock;
-use crate::config::Config;
 use crate::node::file_system;
 
 /// statfs(2) magic numbers of tmpfs and ramfs.

@@ -4,10 +4,11 @@ use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use holdfast_relay::config::{Config, secret_file};
+use holdfast_relay::tls::certificate::{Certificate, Expiry};
+
 use super::finding::Findings;
-use crate::config::{Config, secret_file};
 use crate::node::preflight;
-use crate::tls::certificate::{Certificate, Expiry};
 
 const READ: u32 = 0o4;
 const SEARCH: u32 = 0o1;

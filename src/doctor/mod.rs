@@ -19,8 +19,9 @@ mod ports;
 
 use std::path::Path;
 
+use holdfast_relay::config::Config;
+
 use self::finding::Findings;
-use crate::config::Config;
 
 pub(crate) use finding::{Finding, lines};
 

@@ -3,13 +3,13 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use holdfast_relay::config::Config;
+use holdfast_relay::deliver::host::guard::Guard;
+use holdfast_relay::dns::Dns;
+use holdfast_relay::dns::reverse::{ReverseDns, ReverseName};
 use tokio::time::timeout;
 
 use super::finding::Findings;
-use crate::config::Config;
-use crate::deliver::host::guard::Guard;
-use crate::dns::Dns;
-use crate::dns::reverse::{ReverseDns, ReverseName};
 use crate::node::all_listeners;
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);

@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use holdfast_control::admin::api::Request;
+use holdfast_control::admin::client::AdminClient;
+use holdfast_control::operations::cluster_status::PeerView;
+use holdfast_relay::clock;
+use holdfast_relay::config::{Config, PeerSection};
 use rustix::process::{Resource, getrlimit};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::finding::Findings;
-use crate::admin::api::Request;
-use crate::admin::client::AdminClient;
-use crate::clock;
-use crate::config::{Config, PeerSection};
 use crate::node::open_files_needed;
-use crate::operations::cluster_status::PeerView;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time for a node's view, which includes a second for its own silent peers.

@@ -5,17 +5,17 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::time::Duration;
 
+use holdfast_relay::config::network::Network;
+use holdfast_relay::config::{Config, ListenerSection, ListenerTls};
+use holdfast_relay::deliver::host::guard::Guard;
+use holdfast_relay::maillog::sanitize;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::finding::Findings;
-use crate::config::network::Network;
-use crate::config::{Config, ListenerSection, ListenerTls};
-use crate::deliver::host::guard::Guard;
-use crate::drill::smtp_client::Connection;
-use crate::maillog::sanitize;
 use crate::node::{all_listeners, cluster_marker};
+use crate::testmail::smtp_client::Connection;
 
 /// Time for one conversation with a listener, besides its `greet_pause`.
 const TALK_TIMEOUT: Duration = Duration::from_secs(5);

@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, ensure};
-
-use crate::operations::drill::inspect::{DrillMember, Survey};
-use crate::operations::drill::state::Fault;
+use holdfast_control::operations::drill::inspect::{DrillMember, Survey};
+use holdfast_control::operations::drill::state::Fault;
 
 /// The way in which a drill's fault comes about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use futures_util::future::join_all;
+use holdfast_control::admin::drill::DrillAction;
+use holdfast_control::operations::drill::inspect::NodeView;
+use holdfast_control::operations::drill::search::SearchResult;
+use holdfast_relay::clock;
 use tokio::time::sleep;
 
 use super::history::{Balance, Evidence};
 use super::journal::Journal;
 use super::link::{Link, POLL_INTERVAL};
-use crate::admin::drill::DrillAction;
-use crate::clock;
-use crate::operations::drill::inspect::NodeView;
-use crate::operations::drill::search::SearchResult;
 
 /// First pause between two searches. It doubles, because a search reads whole files.
 const SEARCH_PAUSE: Duration = Duration::from_secs(1);

@@ -7,17 +7,17 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
+use holdfast_control::admin::api::Request;
+use holdfast_control::admin::drill::DrillAction;
+use holdfast_control::operations::drill::state::Fault;
+use holdfast_relay::clock;
 use tokio::time::{sleep, timeout};
 
 use super::history::FaultRecord;
 use super::session::{Session, wait_until};
 use super::sink::SinkMode;
-use super::smtp_client::Connection;
-use crate::admin::api::Request;
-use crate::admin::drill::DrillAction;
-use crate::clock;
 use crate::node::drill::lifeline::BEAT;
-use crate::operations::drill::state::Fault;
+use crate::testmail::smtp_client::Connection;
 
 /// Time for a fault to show, and again for the other nodes to relay mail without its nodes.
 const EFFECT_TIMEOUT: Duration = Duration::from_secs(30);

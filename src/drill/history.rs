@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_control::operations::drill::inspect::{DrillMember, NodeView};
+use holdfast_control::operations::drill::search::SearchResult;
+use holdfast_core::queue::ledger::Ledger;
 use serde::{Deserialize, Serialize};
-
-use crate::operations::drill::inspect::{DrillMember, NodeView};
-use crate::operations::drill::search::SearchResult;
-use crate::queue::ledger::Ledger;
 
 /// The facts that are settled before the first numbered message.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -5,9 +5,10 @@ use std::io::Write;
 use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Instant;
 
+use holdfast_relay::clock;
+use holdfast_relay::sync::lock;
+
 use super::history::{Event, History, Record};
-use crate::clock;
-use crate::sync::lock;
 
 /// Records at which a drill is cut short, to bound its memory.
 const RECORDS_MAX: usize = 4_000_000;

@@ -5,15 +5,14 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use futures_util::future::join_all;
+use holdfast_control::admin::api::Request;
+use holdfast_control::admin::client::AdminClient;
+use holdfast_control::admin::drill::{DrillAction, DrillRequest};
+use holdfast_control::operations::drill::inspect::{DrillMember, NodeView, Survey};
+use holdfast_control::operations::drill::search::SearchResult;
+use holdfast_relay::clock;
 use serde_json::{Value, from_value};
 use tokio::time::timeout;
-
-use crate::admin::api::Request;
-use crate::admin::client::AdminClient;
-use crate::admin::drill::{DrillAction, DrillRequest};
-use crate::clock;
-use crate::operations::drill::inspect::{DrillMember, NodeView, Survey};
-use crate::operations::drill::search::SearchResult;
 
 /// Time after which a polled node counts as silent.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);

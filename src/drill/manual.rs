@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures_util::future::LocalBoxFuture;
+use holdfast_control::operations::drill::inspect::name_nodes;
+use holdfast_relay::clock;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 use super::catalog::Feed;
 use super::faults::Step;
 use super::session::wait_until;
-use crate::clock;
-use crate::operations::drill::inspect::name_nodes;
 
 /// Time after Enter at which the operator is told that nothing has been seen yet.
 const REMINDER_DELAY: Duration = Duration::from_secs(4);

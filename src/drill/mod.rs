@@ -10,7 +10,6 @@
 //! | `session`, `link` | pre-flight checks and polling; requests to the nodes |
 //! | `faults`, `manual` | causing, confirming and healing a fault; faults that the operator causes |
 //! | `traffic`, `sink` | the drill's clients and its destination |
-//! | `mail`, `smtp_client`, `smtp_server` | test messages and SMTP, shared with the demo |
 //! | `history`, `journal`, `evidence` | the record; its writer; the nodes' final state |
 //! | `verdict`, `summary` | the judgement; the result as JSON and text |
 //! | `page`, `plot` | the HTML report |
@@ -22,7 +21,6 @@ mod faults;
 mod history;
 pub(crate) mod journal;
 mod link;
-pub(crate) mod mail;
 mod manual;
 pub(crate) mod own;
 pub(crate) mod page;
@@ -30,8 +28,6 @@ mod plot;
 pub(crate) mod run;
 pub(crate) mod session;
 mod sink;
-pub(crate) mod smtp_client;
-pub(crate) mod smtp_server;
 pub(crate) mod summary;
 pub(crate) mod timer;
 pub(crate) mod traffic;

@@ -8,6 +8,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use holdfast_control::admin::client::AdminClient;
+use holdfast_control::admin::drill::DrillAction;
 use serde_json::Value;
 
 use super::evidence;
@@ -17,8 +19,6 @@ use super::link::Link;
 use super::session::{Addresses, Session, stop_signal, wait_until};
 use super::summary::Summary;
 use super::traffic::{Load, Traffic};
-use crate::admin::client::AdminClient;
-use crate::admin::drill::DrillAction;
 
 /// Holds the [`Setup`] with the drill's secret. `send` and `judge` lock it.
 const SETUP_FILE: &str = "drill.json";

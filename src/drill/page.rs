@@ -1,12 +1,12 @@
 //! Pure. A drill's HTML report: the verdict first, then the evidence, then the method.
 
+use holdfast_relay::report;
 use maud::{Markup, html};
 
 use super::history::Balance;
 use super::plot;
 use super::summary::Summary;
 use super::verdict::{Verdict, time};
-use crate::report;
 
 /// Returns a verdict's CSS class, symbol and word.
 fn look(verdict: Verdict) -> (&'static str, &'static str, &'static str) {

@@ -4,6 +4,9 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use holdfast_control::admin::client::AdminClient;
+use holdfast_control::admin::drill::DrillAction;
+use holdfast_control::operations::drill::state::Fault;
 use tokio::time::sleep;
 
 use super::catalog::{Cause, Scenario};
@@ -14,9 +17,6 @@ use super::session::{Addresses, Session, stop_signal, wait_until};
 use super::summary::Summary;
 use super::traffic::{Load, Traffic};
 use super::{evidence, manual};
-use crate::admin::client::AdminClient;
-use crate::admin::drill::DrillAction;
-use crate::operations::drill::state::Fault;
 
 /// Longest time of undisturbed traffic before and after the fault.
 const BASELINE: Duration = Duration::from_secs(3);

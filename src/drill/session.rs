@@ -9,6 +9,12 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures_util::future::try_join_all;
+use holdfast_control::admin::client::AdminClient;
+use holdfast_control::admin::drill::DrillAction;
+use holdfast_control::operations::drill::inspect::{DrillMember, NodeView, Survey};
+use holdfast_control::operations::drill::state::Fault;
+use holdfast_core::queue::drill_domain;
+use holdfast_relay::clock;
 use serde_json::from_value;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
@@ -19,14 +25,8 @@ use super::history::{Balance, NodeState, Record, Sample, Setup};
 use super::journal::Journal;
 use super::link::{Link, POLL_INTERVAL, leader_among};
 use super::sink::{Sink, SinkMode};
-use super::smtp_client::Connection;
 use super::traffic;
-use crate::admin::client::AdminClient;
-use crate::admin::drill::DrillAction;
-use crate::clock;
-use crate::operations::drill::inspect::{DrillMember, NodeView, Survey};
-use crate::operations::drill::state::Fault;
-use crate::queue::drill_domain;
+use crate::testmail::smtp_client::Connection;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Time for the control messages to be delivered.

@@ -7,16 +7,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
+use holdfast_control::operations::drill::search::MESSAGE_BYTES_MAX;
+use holdfast_core::queue::drill_domain;
 use tokio::net::{TcpListener, UdpSocket, lookup_host};
 use tokio::sync::{Mutex, mpsc, watch};
 
 use super::history::{Received, Record};
 use super::journal::Journal;
-use super::mail;
-use super::smtp_client::Connection;
-use super::smtp_server::{self, Inbox};
-use crate::operations::drill::search::MESSAGE_BYTES_MAX;
-use crate::queue::drill_domain;
+use crate::testmail::mail;
+use crate::testmail::smtp_client::Connection;
+use crate::testmail::smtp_server::{self, Inbox};
 
 /// Connections served at once; further ones are closed.
 const CONNECTIONS_MAX: usize = 512;

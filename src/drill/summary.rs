@@ -1,14 +1,14 @@
 //! Pure. The result of a drill. Its field names are the JSON output, on which scripts depend.
 
 use chrono::{DateTime, SecondsFormat};
+use holdfast_control::operations::drill::record::DrillRecord;
+use holdfast_control::operations::drill::search::SearchResult;
+use holdfast_core::queue::drill_domain;
 use serde::Serialize;
 
 use super::catalog::Scenario;
 use super::history::{Answer, Balance, Event, Evidence, FaultRecord, History, NodeState, Setup};
 use super::verdict::{Check, Figures, Judge, Verdict, time};
-use crate::operations::drill::record::DrillRecord;
-use crate::operations::drill::search::SearchResult;
-use crate::queue::drill_domain;
 
 /// Most points of a plot.
 const POINTS_MAX: u64 = 240;

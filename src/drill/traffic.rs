@@ -7,14 +7,14 @@ use std::io;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use holdfast_core::queue::drill_domain;
+use holdfast_relay::clock;
 use tokio::sync::watch;
 
 use super::history::{Answer, Record, Sent, Setup};
 use super::journal::Journal;
-use super::mail;
-use super::smtp_client::{Connection, Reply};
-use crate::clock;
-use crate::queue::drill_domain;
+use crate::testmail::mail;
+use crate::testmail::smtp_client::{Connection, Reply};
 
 /// Messages a second that one client is given, at most.
 const RATE_PER_CLIENT: u32 = 5;

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_control::operations::drill::inspect::name_nodes;
 use serde::Serialize;
 
 use super::history::{Answer, Balance, Evidence, History, Setup};
-use crate::operations::drill::inspect::name_nodes;
-pub(crate) use crate::operations::drill::record::Verdict;
+pub(crate) use holdfast_control::operations::drill::record::Verdict;
 
 /// Time around a change of leader in which a delivery's result may have been lost.
 const SETTLE_MARGIN_MS: u64 = 3000;
@@ -310,11 +310,12 @@ impl<'a> Judge<'a> {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_control::operations::drill::inspect::DrillMember;
+    use holdfast_control::operations::drill::search::SearchResult;
+    use holdfast_core::queue::ledger::Ledger;
+
     use super::*;
     use crate::drill::history::{FaultRecord, NodeState, Received, Sample, Sent};
-    use crate::operations::drill::inspect::DrillMember;
-    use crate::operations::drill::search::SearchResult;
-    use crate::queue::ledger::Ledger;
 
     struct Case {
         setup: Setup,

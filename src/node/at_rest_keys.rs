@@ -3,9 +3,8 @@
 use std::path::Path;
 
 use anyhow::Context;
+use holdfast_relay::config::secret_file;
 use holdfast_storage::Keyring;
-
-use crate::config::secret_file;
 
 /// Reads the keys; without a file there are none.
 ///

@@ -20,14 +20,14 @@ use std::time::{Duration, Instant};
 
 use holdfast_cluster::placement::is_placed;
 use holdfast_cluster::{Cluster, LogIndex};
+use holdfast_control::operations::route_check::note_egress;
+use holdfast_control::operations::succession::{self, Voter};
+use holdfast_core::queue::Queue;
+use holdfast_relay::clock;
+use holdfast_relay::deliver::engine::DeliveryEngine;
+use holdfast_relay::sync::lock;
 
 use super::leadership::{StepDown, Unfitness};
-use crate::clock;
-use crate::deliver::engine::DeliveryEngine;
-use crate::operations::route_check::note_egress;
-use crate::operations::succession::{self, Voter};
-use crate::queue::Queue;
-use crate::sync::lock;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time after its commit by which an entry must be on the leader's own disk.

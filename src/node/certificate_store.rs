@@ -12,17 +12,16 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use holdfast_cluster::node_name;
+use holdfast_control::operations::pki::{NodePki, PkiRequest, PortPki, SUCCESSORS_MAX};
+use holdfast_relay::clock;
+use holdfast_relay::config::Config;
+use holdfast_relay::config::installed::{Port, header};
+use holdfast_relay::tls::certificate::date;
+use holdfast_relay::tls::cluster_ca::is_endorsed;
+use holdfast_relay::tls::pem_file;
+use holdfast_relay::tls::x509::{Validity, X509, bundle};
 use rcgen::{KeyPair, PublicKeyData};
 use rustls::pki_types::UnixTime;
-
-use crate::clock;
-use crate::config::Config;
-use crate::config::installed::{Port, header};
-use crate::operations::pki::{NodePki, PkiRequest, PortPki, SUCCESSORS_MAX};
-use crate::tls::certificate::date;
-use crate::tls::cluster_ca::is_endorsed;
-use crate::tls::pem_file;
-use crate::tls::x509::{Validity, X509, bundle};
 
 /// Carries out operators' requests on the files of one node.
 #[derive(Default)]

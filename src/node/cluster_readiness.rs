@@ -6,11 +6,10 @@ use std::time::{Duration, Instant};
 
 use holdfast_cluster::placement::is_placed;
 use holdfast_cluster::{Cluster, NodeReport};
-
-use crate::clock;
-use crate::operations::node_status::NodeStatus;
-use crate::receive::not_accepting::NotAccepting;
-use crate::reloadable::Reloadable;
+use holdfast_control::operations::node_status::NodeStatus;
+use holdfast_relay::clock;
+use holdfast_relay::receive::not_accepting::NotAccepting;
+use holdfast_relay::reloadable::Reloadable;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// Log entries that a node may lack and still count for the placement of new mail.

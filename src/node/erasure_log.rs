@@ -4,10 +4,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use holdfast_cluster::LogIndex;
-
-use crate::maillog::{MailLog, Service};
-use crate::queue::Queue;
-use crate::sync::lock;
+use holdfast_core::queue::Queue;
+use holdfast_relay::maillog::{MailLog, Service};
+use holdfast_relay::sync::lock;
 
 /// Turns erased bodies into `erased` lines of the mail log.
 pub(super) struct ErasureLog {

@@ -5,14 +5,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_control::admin::{renewal_server, server};
+use holdfast_control::operations::audit_recorder::StartupRecorder;
+use holdfast_control::operations::error::OperationError;
+use holdfast_control::operations::pki::{NodePki, PkiHandle};
+use holdfast_relay::config::Config;
+use holdfast_relay::reloadable::Reloadable;
+
 use super::certificate_store::{CertificateStore, self_renew};
 use super::tls;
-use crate::admin::{renewal_server, server};
-use crate::config::Config;
-use crate::operations::audit_recorder::StartupRecorder;
-use crate::operations::error::OperationError;
-use crate::operations::pki::{NodePki, PkiHandle};
-use crate::reloadable::Reloadable;
 
 /// Pause between checks for files that were copied to the node.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);

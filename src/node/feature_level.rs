@@ -1,15 +1,14 @@
-//! Raises the cluster's [feature level](crate::queue::feature_level) once every member knows it.
+//! Raises the cluster's [feature level](holdfast_core::queue::feature_level) once every member knows it.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use holdfast_cluster::{Bytes, Cluster, Fence};
-
-use crate::clock;
-use crate::operations::node_status::NodeStatus;
-use crate::queue::feature_level::{NEWEST, OLDEST};
-use crate::queue::{Command, Queue};
-use crate::sync::lock;
+use holdfast_control::operations::node_status::NodeStatus;
+use holdfast_core::queue::feature_level::{NEWEST, OLDEST};
+use holdfast_core::queue::{Command, Queue};
+use holdfast_relay::clock;
+use holdfast_relay::sync::lock;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval while a new cluster waits for its first level.

@@ -5,9 +5,8 @@ use std::fs::{self, File};
 use std::path::Path;
 
 use anyhow::ensure;
+use holdfast_relay::config::Config;
 use rustix::fs::{IFlags, ioctl_getflags, major, minor, stat, statfs};
-
-use crate::config::Config;
 
 const EXT4_MAGIC: u32 = 0xEF53;
 /// File systems that write changes to new blocks, by their statfs(2) magic number.

@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_cluster::Cluster;
-
-use crate::clock;
-use crate::deliver::engine::DeliveryEngine;
-use crate::operations::succession::successor;
+use holdfast_control::operations::succession::successor;
+use holdfast_relay::clock;
+use holdfast_relay::deliver::engine::DeliveryEngine;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for the next leader to take over.

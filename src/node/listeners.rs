@@ -5,27 +5,27 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
+use holdfast_core::smtp::address::Mailbox;
+use holdfast_relay::config::{Config, ListenerSection, ListenerTls, parse_networks};
+use holdfast_relay::counters::Counters;
+use holdfast_relay::dns::reverse::ReverseDns;
+use holdfast_relay::maillog::MailLog;
+use holdfast_relay::receive::context::ListenerContext;
+use holdfast_relay::receive::intake::Intake;
+use holdfast_relay::receive::limits::admission::AdmissionState;
+use holdfast_relay::receive::limits::client_rates::{ClientRates, PerMinute};
+use holdfast_relay::receive::limits::sessions::SessionLimits;
+use holdfast_relay::receive::not_accepting::Readiness;
+use holdfast_relay::receive::policy::dnsbl::Dnsbl;
+use holdfast_relay::receive::policy::greylist::GreylistPolicy;
+use holdfast_relay::receive::policy::users::Users;
+use holdfast_relay::receive::session::SessionSettings;
+use holdfast_relay::receive::tls;
+use holdfast_relay::tls::certificate;
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
 use super::settings::cluster_marker;
-use crate::config::{Config, ListenerSection, ListenerTls, parse_networks};
-use crate::counters::Counters;
-use crate::dns::reverse::ReverseDns;
-use crate::maillog::MailLog;
-use crate::receive::context::ListenerContext;
-use crate::receive::intake::Intake;
-use crate::receive::limits::admission::AdmissionState;
-use crate::receive::limits::client_rates::{ClientRates, PerMinute};
-use crate::receive::limits::sessions::SessionLimits;
-use crate::receive::not_accepting::Readiness;
-use crate::receive::policy::dnsbl::Dnsbl;
-use crate::receive::policy::greylist::GreylistPolicy;
-use crate::receive::policy::users::Users;
-use crate::receive::session::SessionSettings;
-use crate::receive::tls;
-use crate::smtp::address::Mailbox;
-use crate::tls::certificate;
 
 /// The state that all SMTP listeners share and that survives a reload.
 #[derive(Clone)]

@@ -6,27 +6,27 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use holdfast_cluster::Cluster;
+use holdfast_control::operations::node_file_facts::NodeFileFacts;
+use holdfast_control::operations::succession::successor;
+use holdfast_core::queue::Queue;
+use holdfast_relay::clock;
+use holdfast_relay::config::Config;
+use holdfast_relay::counters::Counters;
+use holdfast_relay::deliver::engine::DeliveryEngine;
+use holdfast_relay::deliver::tls::sts_cache::StsCache;
+use holdfast_relay::maillog::MailLog;
+use holdfast_relay::receive::context::ListenerContext;
+use holdfast_relay::receive::intake::Intake;
+use holdfast_relay::receive::limits::admission::Admission;
+use holdfast_relay::receive::limits::sessions::SessionLimits;
+use holdfast_relay::receive::listener::{self};
+use holdfast_relay::receive::not_accepting::Readiness;
+use holdfast_relay::reloadable::Reloadable;
 
 use super::listeners::ListenerFactory;
 use super::settings::delivery_config;
 use super::status::publish_status;
 use super::{capacity, feature_level, leadership};
-use crate::clock;
-use crate::config::Config;
-use crate::counters::Counters;
-use crate::deliver::engine::DeliveryEngine;
-use crate::deliver::tls::sts_cache::StsCache;
-use crate::maillog::MailLog;
-use crate::operations::node_file_facts::NodeFileFacts;
-use crate::operations::succession::successor;
-use crate::queue::Queue;
-use crate::receive::context::ListenerContext;
-use crate::receive::intake::Intake;
-use crate::receive::limits::admission::Admission;
-use crate::receive::limits::sessions::SessionLimits;
-use crate::receive::listener::{self};
-use crate::receive::not_accepting::Readiness;
-use crate::reloadable::Reloadable;
 
 /// Time for a node to exit after SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(28);
@@ -71,7 +71,7 @@ impl MailService {
         let delivery =
             DeliveryEngine::new(cluster.clone(), queue.clone(), log.clone(), counters.clone(), new_id, setup);
         let delivery = Arc::new(delivery);
-        tokio::spawn(delivery.clone().run());
+        delivery.clone().spawn();
         let sessions =
             Arc::new(SessionLimits::new(config.smtp.max_sessions, config.smtp.max_sessions_per_client));
         publish_status(&cluster, &delivery, &intake, admission.clone(), sessions.clone(), facts);
@@ -111,7 +111,7 @@ impl MailService {
         let mut listeners = BTreeMap::new();
         for (address, listener, context) in bound {
             let context = Arc::new(Reloadable::new(context));
-            tokio::spawn(listener::run(listener, context.clone()));
+            listener::spawn(listener, context.clone());
             listeners.insert(address, context);
         }
         Ok(listeners)

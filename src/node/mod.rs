@@ -47,33 +47,33 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use anyhow::Context;
 use holdfast_cluster::{Cluster, PeerTls, StartError};
+use holdfast_control::admin::server as admin_server;
+use holdfast_control::operations::Operations;
+use holdfast_control::operations::audit_recorder::AuditRecorder;
+use holdfast_control::operations::drill::state::DrillState;
+use holdfast_control::operations::node_file_facts::NodeFileFacts;
+use holdfast_control::operations::pki::PkiHandle;
+use holdfast_core::queue::Queue;
+use holdfast_relay::config::Config;
+use holdfast_relay::config::common::common_settings;
+use holdfast_relay::counters::Counters;
+use holdfast_relay::deliver::tls::report_sender;
+use holdfast_relay::maillog::MailLog;
+use holdfast_relay::receive::not_accepting::Readiness;
+use holdfast_relay::receive::{health, listener};
+use holdfast_relay::reloadable::Reloadable;
+use holdfast_relay::tls::certificate;
+use holdfast_relay::trace::journal::Journal;
+use holdfast_relay::trace::signature::Signer;
 use holdfast_storage::disk::os::OsDisk;
 use holdfast_storage::index::EncryptedIndexStore;
 use holdfast_storage::index::sled::SledDirectory;
 use rustix::fs::Mode;
 use rustix::process::{Resource, getrlimit, setrlimit, umask};
 
-use crate::admin::server as admin_server;
-use crate::config::Config;
-use crate::config::common::common_settings;
-use crate::counters::Counters;
-use crate::deliver::tls::report_sender;
-use crate::maillog::MailLog;
 use crate::node::reload::{FileStamps, Reload, stamps};
 use crate::node::signals::Signals;
-use crate::operations::Operations;
-use crate::operations::audit_recorder::AuditRecorder;
-use crate::operations::drill::state::DrillState;
-use crate::operations::node_file_facts::NodeFileFacts;
-use crate::operations::pki::PkiHandle;
-use crate::queue::Queue;
-use crate::receive::not_accepting::Readiness;
-use crate::receive::{health, listener};
-use crate::reloadable::Reloadable;
-use crate::tls::certificate;
-use crate::trace::journal::Journal;
-use crate::trace::signature::Signer;
-use crate::version::VERSION;
+use crate::version::{COMMIT, VERSION};
 
 pub(crate) use listeners::all_listeners;
 pub(crate) use mail_service::MailService;
@@ -218,6 +218,7 @@ impl JoinedNode<'_> {
             journal: journal.clone(),
             signer: Reloadable::new(Signer::of(&config.with_installed_certificates()?)),
             cluster_id: config.cluster.id.clone(),
+            commit: COMMIT,
             facts,
         });
         let admin_listener = admin_server::bind(config.admin.listen).await.map_err(anyhow::Error::msg)?;

@@ -4,16 +4,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context;
-
-use crate::config::{Config, parse_networks};
-use crate::operations::Operations;
-use crate::operations::service::{Service, ServiceSettings};
-use crate::panel::server::{self, ListenerSettings};
-use crate::queue::tables::routes::TlsMin;
-use crate::receive::limits::sessions::SessionLimits;
-use crate::receive::tls;
-use crate::reloadable::Reloadable;
-use crate::smtp::address::Mailbox;
+use holdfast_control::customers::{Service, ServiceSettings};
+use holdfast_control::operations::Operations;
+use holdfast_control::panel::server::{self, ListenerSettings};
+use holdfast_core::queue::tables::routes::TlsMin;
+use holdfast_core::smtp::address::Mailbox;
+use holdfast_relay::config::{Config, parse_networks};
+use holdfast_relay::receive::limits::sessions::SessionLimits;
+use holdfast_relay::receive::tls;
+use holdfast_relay::reloadable::Reloadable;
 
 /// The reloadable settings of the panel.
 pub(super) struct PanelSettings {

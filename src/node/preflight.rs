@@ -1,13 +1,13 @@
 //! Reads the keys, certificates and passwords that a node file names, as a start would.
 
 use anyhow::Context;
+use holdfast_relay::config::Config;
+use holdfast_relay::deliver::client::credentials::HostCredentials;
+use holdfast_relay::tls::certificate::Certificate;
 
 use super::listeners::{self, all_listeners};
 use super::panel::PanelSettings;
 use super::{at_rest_keys, tls};
-use crate::config::Config;
-use crate::deliver::client::credentials::HostCredentials;
-use crate::tls::certificate::Certificate;
 
 /// Returns the certificates that the node would use.
 ///

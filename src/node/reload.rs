@@ -11,6 +11,18 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
 use holdfast_cluster::PeerTls;
+use holdfast_control::operations::Operations;
+use holdfast_control::operations::error::OperationError;
+use holdfast_control::operations::node_file_facts::NodeFileFacts;
+use holdfast_control::operations::pki::{NodePki, PkiJob, PkiRequest};
+use holdfast_relay::clock;
+use holdfast_relay::config::Config;
+use holdfast_relay::config::common::common_settings;
+use holdfast_relay::config::installed::Port;
+use holdfast_relay::maillog::MailLog;
+use holdfast_relay::receive::context::ListenerContext;
+use holdfast_relay::reloadable::Reloadable;
+use holdfast_relay::trace::signature::Signer;
 use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
 
@@ -20,18 +32,6 @@ use super::panel::{Panel, PanelSettings};
 use super::settings::delivery_config;
 use super::signals::{SignalAction, Signals};
 use super::tls;
-use crate::clock;
-use crate::config::Config;
-use crate::config::common::common_settings;
-use crate::config::installed::Port;
-use crate::maillog::MailLog;
-use crate::operations::Operations;
-use crate::operations::error::OperationError;
-use crate::operations::node_file_facts::NodeFileFacts;
-use crate::operations::pki::{NodePki, PkiJob, PkiRequest};
-use crate::receive::context::ListenerContext;
-use crate::reloadable::Reloadable;
-use crate::trace::signature::Signer;
 
 /// Prefixes of the settings that a reload applies. All others wait for the next start.
 const RELOADABLE: [&str; 43] = [

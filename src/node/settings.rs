@@ -4,25 +4,25 @@ use std::sync::{Arc, Mutex};
 
 use anyhow::Context;
 use holdfast_cluster::PeerTls;
+use holdfast_core::queue::Queue;
+use holdfast_core::queue::retry::Backoff;
+use holdfast_relay::config::Config;
+use holdfast_relay::deliver::client::connection::Dialer;
+use holdfast_relay::deliver::client::credentials::HostCredentials;
+use holdfast_relay::deliver::config::{DeliveryConfig, DeliverySettings};
+use holdfast_relay::deliver::host::guard::Guard;
+use holdfast_relay::deliver::host::next_hop::Lifetimes;
+use holdfast_relay::deliver::host::resolve::HostResolver;
+use holdfast_relay::deliver::tls::client::ClientTls;
+use holdfast_relay::deliver::tls::report_counts::TlsReportCounts;
+use holdfast_relay::deliver::tls::sts_cache::StsCache;
+use holdfast_relay::maillog::MailLog;
+use holdfast_relay::schedule;
 use holdfast_storage::disk::Disk;
 use holdfast_storage::{IndexStore, Keyring, Options};
 
 use super::erasure_log::ErasureLog;
 use super::tls::delivery_authorities;
-use crate::config::Config;
-use crate::deliver::client::connection::Dialer;
-use crate::deliver::client::credentials::HostCredentials;
-use crate::deliver::config::{DeliveryConfig, DeliverySettings};
-use crate::deliver::host::guard::Guard;
-use crate::deliver::host::next_hop::Lifetimes;
-use crate::deliver::host::resolve::HostResolver;
-use crate::deliver::tls::client::ClientTls;
-use crate::deliver::tls::report_counts::TlsReportCounts;
-use crate::deliver::tls::sts_cache::StsCache;
-use crate::maillog::MailLog;
-use crate::queue::Queue;
-use crate::queue::retry::Backoff;
-use crate::schedule;
 
 /// The storage of a node, real or simulated.
 pub(crate) struct NodeStorage {

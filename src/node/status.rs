@@ -4,16 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::Cluster;
+use holdfast_control::operations::node_file_facts::NodeFileFacts;
+use holdfast_control::operations::node_status::{AtRest, NodeActivity, NodeStatus, Scrub};
+use holdfast_relay::counters::Counters;
+use holdfast_relay::deliver::engine::DeliveryEngine;
+use holdfast_relay::receive::intake::Intake;
+use holdfast_relay::receive::limits::admission::Admission;
+use holdfast_relay::receive::limits::sessions::SessionLimits;
+use holdfast_relay::reloadable::Reloadable;
 use holdfast_storage::ScrubReport;
 
-use crate::counters::Counters;
-use crate::deliver::engine::DeliveryEngine;
-use crate::operations::node_file_facts::NodeFileFacts;
-use crate::operations::node_status::{AtRest, NodeActivity, NodeStatus, Scrub};
-use crate::receive::intake::Intake;
-use crate::receive::limits::admission::Admission;
-use crate::receive::limits::sessions::SessionLimits;
-use crate::reloadable::Reloadable;
 use crate::version::VERSION;
 
 /// Pause between looks at the leader. An election takes longer.
@@ -58,7 +58,7 @@ pub(super) fn publish_status(
         let drained = !admission.state().is_in_service();
         let facts = facts.get();
         let (certificates, config_hash) = (facts.certificates.clone(), facts.config_hash.clone());
-        let level = crate::queue::feature_level::NEWEST;
+        let level = holdfast_core::queue::feature_level::NEWEST;
         let counters = delivery.counters();
         let activity = NodeActivity {
             sessions: sessions.sessions(),

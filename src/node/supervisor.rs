@@ -5,10 +5,9 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use holdfast_core::queue::Queue;
+use holdfast_relay::sync::lock;
 use sd_notify::NotifyState;
-
-use crate::queue::Queue;
-use crate::sync::lock;
 
 /// Signs of life within one timeout of the watchdog.
 const BEATS_PER_TIMEOUT: u32 = 4;

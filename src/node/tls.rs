@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use holdfast_cluster::{PeerTls, node_name};
+use holdfast_relay::clock;
+use holdfast_relay::config::{Config, secret_file};
+use holdfast_relay::tls::certificate::{Certificate, chain, key};
 use rustls::pki_types::CertificateDer;
 use rustls::server::WebPkiClientVerifier;
 use tokio_rustls::TlsAcceptor;
 
 use super::certificate_store;
-use crate::clock;
-use crate::config::{Config, secret_file};
-use crate::tls::certificate::{Certificate, chain, key};
 
 /// Loads this node's identity on the peer port, and lists all of its certificates.
 ///
@@ -156,9 +156,10 @@ pub fn delivery_authorities(config: &Config) -> anyhow::Result<Vec<CertificateDe
 #[cfg(test)]
 #[expect(clippy::disallowed_methods, reason = "files of the test's own")]
 mod tests {
+    use holdfast_core::queue::tables::routes::TlsMin;
+    use holdfast_relay::tls::cluster_ca::{Authority, write_new};
+
     use super::*;
-    use crate::queue::tables::routes::TlsMin;
-    use crate::tls::cluster_ca::{Authority, write_new};
 
     /// Returns the warnings of node 1 with a certificate that is valid for `days`.
     fn load(days: i64) -> anyhow::Result<Vec<String>> {
@@ -236,7 +237,7 @@ mod tests {
             peer_tls(&config, &[]).unwrap().1.iter().filter_map(Certificate::warning).collect();
         assert!(warnings.len() == 1 && warnings[0].contains("mail.crt: has expired"), "{warnings:?}");
         let files = (config.smtp.tls_cert.as_deref().unwrap(), config.smtp.tls_key.as_deref().unwrap());
-        assert!(crate::receive::tls::acceptor(&[files], false, TlsMin::Tls12).unwrap().is_some());
+        assert!(holdfast_relay::receive::tls::acceptor(&[files], false, TlsMin::Tls12).unwrap().is_some());
     }
 
     /// Peers would refuse it, but only when they connect again.

@@ -3,15 +3,15 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, bail};
+use holdfast_control::operations::pki::NodePki;
+use holdfast_relay::clock;
+use holdfast_relay::config::Config;
+use holdfast_relay::tls::cluster_ca::{Authority, RETIRED_FILE, VALID_DAYS};
+use holdfast_relay::tls::operator::Operator;
+use holdfast_relay::tls::pem_file;
+use holdfast_relay::tls::x509::X509;
 
 use super::event::{Event, Progress};
-use crate::clock;
-use crate::config::Config;
-use crate::operations::pki::NodePki;
-use crate::tls::cluster_ca::{Authority, RETIRED_FILE, VALID_DAYS};
-use crate::tls::operator::Operator;
-use crate::tls::pem_file;
-use crate::tls::x509::X509;
 
 /// The local files that the `pki` commands work with.
 pub(crate) struct Directory {

@@ -3,10 +3,9 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use holdfast_relay::config::installed::Port;
+use holdfast_relay::tls::certificate::date;
 use serde::Serialize;
-
-use crate::config::installed::Port;
-use crate::tls::certificate::date;
 
 /// Receives events as they happen.
 pub(crate) type Progress<'a> = &'a dyn Fn(Event);

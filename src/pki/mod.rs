@@ -1,7 +1,7 @@
 //! Renews certificates and replaces the authority, from the machine that has `ca.key`.
 //!
 //! Only certificates and public keys cross the network. The nodes' side is in
-//! [`crate::operations::pki`].
+//! [`holdfast_control::operations::pki`].
 //!
 //! | file | content |
 //! | --- | --- |

@@ -2,16 +2,16 @@
 
 use anyhow::{Context, anyhow, bail, ensure};
 use holdfast_cluster::node_name;
+use holdfast_control::operations::pki::{NodePki, PkiRequest, PortPki, SUCCESSORS_MAX};
+use holdfast_relay::clock;
+use holdfast_relay::config::installed::Port;
+use holdfast_relay::tls::cluster_ca::spread;
+use holdfast_relay::tls::pem_file;
+use holdfast_relay::tls::x509::Validity;
 
 use super::directory::{Directory, Signer};
 use super::event::{Event, Progress};
 use super::survey::{Members, Survey};
-use crate::clock;
-use crate::config::installed::Port;
-use crate::operations::pki::{NodePki, PkiRequest, PortPki, SUCCESSORS_MAX};
-use crate::tls::cluster_ca::spread;
-use crate::tls::pem_file;
-use crate::tls::x509::Validity;
 
 /// The properties of new node certificates.
 #[derive(Clone, Copy)]

@@ -15,16 +15,16 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use holdfast_control::operations::pki::{NodePki, PkiRequest};
+use holdfast_relay::clock;
+use holdfast_relay::tls::cluster_ca::{Authority, RETIRED_FILE};
+use holdfast_relay::tls::pem_file;
+use holdfast_relay::tls::x509::{X509, bundle};
 
 use super::directory::Directory;
 use super::event::{Event, Progress};
 use super::renewal::{Renewal, Terms, each_node};
 use super::survey::{Members, Survey};
-use crate::clock;
-use crate::operations::pki::{NodePki, PkiRequest};
-use crate::tls::cluster_ca::{Authority, RETIRED_FILE};
-use crate::tls::pem_file;
-use crate::tls::x509::{X509, bundle};
 
 /// Holds the old certificate, the new one, the endorsement and the new key during a rotation.
 pub(crate) const NEXT_FILE: &str = "next-ca.pem";

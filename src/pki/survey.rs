@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, anyhow};
 use futures_util::future::join_all;
+use holdfast_control::admin::api::Request;
+use holdfast_control::admin::client::AdminClient;
+use holdfast_control::operations::pki::{NodePki, PkiRequest};
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
 use super::directory::Directory;
-use crate::admin::api::Request;
-use crate::admin::client::AdminClient;
-use crate::operations::pki::{NodePki, PkiRequest};
 
 /// Rounds of questions. Each may reveal members that the node file does not name.
 const ROUNDS_MAX: usize = 4;

@@ -17,11 +17,11 @@ use anyhow::{Context, bail};
 use aws_lc_rs::digest;
 use chrono::{DateTime, SecondsFormat};
 use holdfast_cluster::LogIndex;
+use holdfast_core::queue::Message;
+use holdfast_core::queue::message::{RecipientState, TlsRequest};
 use serde_json::{Value, json};
 
 use super::survivor::Survivor;
-use crate::queue::Message;
-use crate::queue::message::{RecipientState, TlsRequest};
 
 /// The target of an export, locked against a second export.
 pub struct Folder<'a> {

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_cluster::recovery::offline::{EntryContent, decode_entry};
 use holdfast_cluster::{LogIndex, ReadError};
+use holdfast_core::queue::settlement::Dsn;
+use holdfast_core::queue::{Command, Message, MessageId, ids_in};
 
 use super::survivor::Survivor;
-use crate::queue::settlement::Dsn;
-use crate::queue::{Command, Message, MessageId, ids_in};
 
 /// One result of the inventory.
 pub enum Finding<'a> {
@@ -38,7 +38,7 @@ pub fn each(survivor: &Survivor, report: &mut OnFinding<'_>) -> anyhow::Result<(
     let strays = survivor.log.bodies().filter(|index| survivor.is_damaged() || is_unapplied(index));
     let strays = strays.filter(|index| !survivor.released.contains(index)).collect();
     let mut inventory = Inventory { survivor, report, strays, found: BTreeSet::new() };
-    for messages in survivor.queue.messages.all() {
+    for messages in survivor.queue.all_messages() {
         messages?.iter().try_for_each(|message| inventory.verify_and_report(message))?;
     }
     if !inventory.strays.is_empty() || survivor.is_damaged() {
@@ -74,7 +74,7 @@ impl Inventory<'_, '_> {
     }
 
     fn is_settled(&self, id: MessageId) -> bool {
-        self.survivor.queue.tables.recent_ids.contains_key(&id)
+        self.survivor.queue.has_left(id)
     }
 
     /// True once for each message that is neither queued nor known to be settled.

@@ -13,11 +13,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use chrono::SecondsFormat;
+use holdfast_core::queue::MessageId;
+use holdfast_relay::clock;
+use holdfast_relay::maillog::sanitize;
 
 use super::survivor::Survivor;
-use crate::clock;
-use crate::maillog::sanitize;
-use crate::queue::MessageId;
 
 /// Longest line that is read. Written lines stay below half of it.
 const LINE_BYTES_MAX: u64 = 4096;

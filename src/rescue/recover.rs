@@ -17,6 +17,11 @@ use futures_util::future::{join, join_all};
 use holdfast_cluster::recovery::fencing::{RecoveryFence, is_marked_removed};
 use holdfast_cluster::recovery::offline::{force_sole_member, recovery_position};
 use holdfast_cluster::{Member, StateMachine, net};
+use holdfast_core::queue::settlement::{DeliveryStatus, RecipientOutcome};
+use holdfast_core::queue::tables::audit::{AuditEvent, Stage};
+use holdfast_core::queue::{Command, Message};
+use holdfast_relay::clock;
+use holdfast_relay::config::Config;
 use holdfast_storage::disk::Disk;
 use holdfast_storage::disk::os::OsDisk;
 use holdfast_storage::log::offline::AmbiguousTail;
@@ -24,12 +29,7 @@ use holdfast_storage::{Keyring, OpenError};
 
 use super::inventory::{self, Finding, OnFinding};
 use super::survivor::{Extent, Survivor};
-use crate::clock;
-use crate::config::Config;
 use crate::node::at_rest_keys;
-use crate::queue::settlement::{DeliveryStatus, RecipientOutcome};
-use crate::queue::tables::audit::{AuditEvent, Stage};
-use crate::queue::{Command, Message};
 
 /// Time for a connection to another member.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -170,7 +170,7 @@ impl<'a> Recovery<'a> {
     /// As [`inventory::each`].
     pub fn plan(&self, report: &mut OnFinding<'_>) -> anyhow::Result<Plan> {
         let queue = &self.survivor.queue;
-        let unfinished = queue.tables.pieces.keys().map(|id| Command::Withdraw { id: *id });
+        let unfinished = queue.unfinished().map(|id| Command::Withdraw { id });
         let mut plan = Plan { removals: unfinished.collect(), ..Plan::default() };
         inventory::each(&self.survivor, &mut |finding| {
             match finding {
@@ -204,12 +204,7 @@ impl<'a> Recovery<'a> {
         for command in plan.removals.into_iter().chain([audit]) {
             queue.apply(at, &command.encode(), 0)?;
         }
-        for message in plan.additions {
-            // Its first pieces may just have been withdrawn as unfinished.
-            queue.tables.recent_ids.remove(&message.id);
-            queue.tables.ledger.iter_mut().for_each(|ledger| ledger.accepted += 1);
-            queue.messages.insert(message);
-        }
+        plan.additions.into_iter().for_each(|message| queue.adopt(message));
         let (dir, delta) = (disk.name(), survivor.queue.delta());
         force_sole_member(disk, &survivor.log, keys, member, dropped, delta).map_err(|error| {
             anyhow!("{dir}: the recovery did not finish: {error}; fix that and run it again")

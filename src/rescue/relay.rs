@@ -9,23 +9,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use holdfast_core::queue::message::TlsRequest;
+use holdfast_core::queue::tables::routes::{Protocol, TlsMin};
+use holdfast_core::queue::{Message, drill_domain};
+use holdfast_core::smtp::data::Encoder;
+use holdfast_core::smtp::reply::ReceivedReply;
+use holdfast_relay::config::EightBit;
+use holdfast_relay::deliver::client::connection::{Connection, ConnectionError, Dialer};
+use holdfast_relay::deliver::client::credentials::HostCredentials;
+use holdfast_relay::deliver::client::envelope::{EnvelopeCommands, envelope_commands};
+use holdfast_relay::deliver::host::candidate::Host;
+use holdfast_relay::deliver::tls::client::{CertificateCheck, ClientTls};
+use holdfast_relay::deliver::tls::requirement::TlsRequirement;
+use holdfast_relay::tls::certificate;
 use serde::Serialize;
 
 use super::journal::Journal;
 use super::survivor::Survivor;
-use crate::config::EightBit;
-use crate::deliver::client::connection::{Connection, ConnectionError, Dialer};
-use crate::deliver::client::credentials::HostCredentials;
-use crate::deliver::client::envelope::{EnvelopeCommands, envelope_commands};
-use crate::deliver::host::candidate::Host;
-use crate::deliver::tls::client::{CertificateCheck, ClientTls};
-use crate::deliver::tls::requirement::TlsRequirement;
-use crate::queue::message::TlsRequest;
-use crate::queue::tables::routes::{Protocol, TlsMin};
-use crate::queue::{Message, drill_domain};
-use crate::smtp::data::Encoder;
-use crate::smtp::reply::ReceivedReply;
-use crate::tls::certificate;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for any reply; that of the final dot needs the most (RFC 5321 §4.5.3.2.6).

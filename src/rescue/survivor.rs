@@ -13,16 +13,15 @@ use std::sync::Arc;
 use anyhow::{Context, anyhow, bail};
 use holdfast_cluster::recovery::offline::{EntryContent, decode_entry, decode_tables};
 use holdfast_cluster::{LogIndex, LogPosition, Member, StateMachine};
+use holdfast_core::queue::answer::CommandResult;
+use holdfast_core::queue::message_store::MessageRows;
+use holdfast_core::queue::{Command, Queue};
 use holdfast_storage::disk::Disk;
 use holdfast_storage::disk::os::OsDisk;
 use holdfast_storage::log::offline::{AmbiguousTail, OfflineLog};
 use holdfast_storage::{Keyring, OpenError};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use serde::Serialize;
-
-use crate::queue::answer::CommandResult;
-use crate::queue::message_store::MessageRows;
-use crate::queue::{Command, Queue, feature_level};
 
 /// The extent of a survivor's knowledge.
 #[derive(Debug, Serialize)]
@@ -116,7 +115,7 @@ impl Survivor {
     }
 
     fn load_checkpoint(&mut self) -> anyhow::Result<()> {
-        let mut tables = self.queue.tables.encode();
+        let mut tables = self.queue.encoded_tables();
         if let Some(checkpoint) = &self.log.recovered.checkpoint {
             self.last = Some(checkpoint.applied);
             if !checkpoint.tables.is_empty() {
@@ -131,9 +130,7 @@ impl Survivor {
         let state = self.queue.loader()(&tables);
         self.queue.restore(state.map_err(anyhow::Error::msg)?);
         if self.is_damaged() {
-            // The entry that raised the level may be lost, and lost rows unbalance the ledger.
-            self.queue.tables.ledger = None;
-            self.queue.tables.raised_to = feature_level::NEWEST;
+            self.queue.expect_gaps();
         }
         Ok(())
     }
@@ -166,7 +163,7 @@ impl Survivor {
             (Ok(Command::Accept { id, .. }), Some(CommandResult::PiecesMissing | CommandResult::TooOld))
                 if self.is_damaged() =>
             {
-                self.queue.tables.recent_ids.remove(&id);
+                self.queue.forget(id);
             }
             // The records of a damaged log are not loaded, so the change may have taken effect.
             (Ok(Command::Records { .. }), Some(CommandResult::Conflict)) if self.is_damaged() => {}

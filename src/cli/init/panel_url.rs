@@ -7,9 +7,8 @@
 //! | any other | nothing, because no public port opens unasked |
 
 use anyhow::{Context, ensure};
+use holdfast_core::smtp::address::is_domain;
 use hyper::Uri;
-
-use crate::smtp::address::is_domain;
 
 /// Distance of node 1's panel from `--base-port`. It is far from the cluster's other ports, so
 /// that clusters with neighbouring base ports do not collide.

@@ -1,9 +1,10 @@
 //! Tests of a node's checks on certificates, and of its files after each write.
 #![expect(clippy::disallowed_methods, reason = "files of the test's own")]
 
+use holdfast_relay::tls::cluster_ca::Authority;
+
 use super::*;
 use crate::node::tls::{admin_tls, peer_tls};
-use crate::tls::cluster_ca::Authority;
 
 const DAY_S: i64 = 86_400;
 

@@ -10,17 +10,17 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use futures_util::FutureExt;
 use holdfast_cluster::Cluster;
+use holdfast_control::operations::Operations;
+use holdfast_control::operations::drill::state::{Fault, FaultAction, FaultOrder};
+use holdfast_relay::config::Config;
+use holdfast_relay::maillog::MailLog;
 
 use super::helpers::{exec_node, stop_signal};
 use super::lifeline::Lifeline;
-use crate::config::Config;
-use crate::maillog::MailLog;
 use crate::node::listeners::ListenerFactory;
 use crate::node::settings::delivery_config;
 use crate::node::signals::Signals;
 use crate::node::{file_system, preflight, reload, supervisor};
-use crate::operations::Operations;
-use crate::operations::drill::state::{Fault, FaultAction, FaultOrder};
 
 /// A drill's demand that the node stop in good order and start again.
 pub(crate) struct Restart {

@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 use holdfast_cluster::lease::Lease;
 use holdfast_cluster::placement::{Placement, is_placed};
 use holdfast_cluster::{LogIndex, LogPosition, StateMachine, Term};
-use holdfast_models::queue::answer::CommandResult;
-use holdfast_models::queue::message::{ClusterTime, Envelope, Recipient};
-use holdfast_models::queue::settlement::{DeliveryStatus, Dsn, RecipientOutcome};
-use holdfast_models::queue::{Command, MessageId, Queue};
-use holdfast_models::smtp::address::{Mailbox, ReversePath};
+use holdfast_core::queue::answer::CommandResult;
+use holdfast_core::queue::message::{ClusterTime, Envelope, Recipient};
+use holdfast_core::queue::settlement::{DeliveryStatus, Dsn, RecipientOutcome};
+use holdfast_core::queue::{Command, MessageId, Queue};
+use holdfast_core::smtp::address::{Mailbox, ReversePath};
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
 /// For so many ticks a follower keeps its promise to a leader it has heard.

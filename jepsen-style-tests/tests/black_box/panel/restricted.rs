@@ -70,7 +70,7 @@ impl World {
     fn start() -> World {
         let mut panel = Panel::start();
         panel.nodes.stop(1);
-        panel.nodes.set_log_filter("holdfast=info,holdfast::operations::service=debug");
+        panel.nodes.set_log_filter("holdfast=info,holdfast::customers=debug");
         panel.nodes.start(1);
         panel.nodes.wait_healthy();
         let clinic = panel.customer("Bay Clinic", "clinic.example");

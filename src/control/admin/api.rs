@@ -1,0 +1,262 @@
+//! Pure. The protocol of the admin port: one JSON object per line, over mutual TLS.
+//!
+//! The client sends one request. The node answers with any number of items and an end line.
+
+use holdfast_core::queue::tables::mailboxes::ListChange;
+use holdfast_core::queue::tables::routes::{Protocol, TlsMin, TlsPolicy};
+use holdfast_relay::tls::certificate::parse_key_digest;
+use serde::{Deserialize, Serialize};
+
+use super::audit::AuditRequest;
+use super::config::ConfigRequest;
+use super::drill::DrillRequest;
+use super::pki::PkiRequest;
+use super::trace::TraceRequest;
+use crate::operations::error::OperationError;
+use crate::operations::members::{MemberUpdate, NewMember};
+use crate::operations::queue_change::QueueAction;
+use crate::operations::route_update::{LimitsUpdate, RouteLifetime, RouteUpdate};
+use crate::operations::routes::QueuedMail;
+use crate::operations::selector::Selector;
+
+/// Longest line.
+pub const LINE_BYTES_MAX: usize = 1 << 20;
+
+/// An operator's request.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(tag = "request", rename_all = "snake_case", deny_unknown_fields)]
+pub enum Request {
+    /// Reports the cluster's status.
+    Status,
+    /// Creates a route, or changes the named options of an existing route.
+    RouteUpdate {
+        /// The domain, `.domain` or `*`.
+        domain: String,
+        /// The options to change.
+        options: RouteOptions,
+    },
+    /// Replaces a route with all its options.
+    RouteSet {
+        /// The domain, `.domain` or `*`.
+        domain: String,
+        /// Hosts with ports; empty for the MX.
+        to: Vec<(String, u16)>,
+        /// Word of the TLS policy.
+        tls: String,
+        /// The oldest TLS version, `1.2` or `1.3`.
+        tls_min: TlsMin,
+        /// Own lifetime.
+        lifetime_ms: Option<u64>,
+        /// SHA-256 of pinned keys, in hexadecimal.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pins: Vec<String>,
+        /// The protocol of the hosts.
+        #[serde(default, skip_serializing_if = "Protocol::is_smtp")]
+        protocol: Protocol,
+        /// Greylisting of untrusted clients.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        greylist: bool,
+    },
+    /// Lists routes.
+    RouteList,
+    /// Tries a domain's hosts without sending mail.
+    RouteCheck {
+        /// The domain.
+        domain: String,
+    },
+    /// Removes a route.
+    RouteRemove {
+        /// The domain.
+        domain: String,
+        /// The fate of the route's waiting mail.
+        waiting: QueuedMail,
+    },
+    /// Pauses delivery to a domain, or resumes it.
+    RoutePause {
+        /// The domain, `.domain` or `*`.
+        domain: String,
+        /// The reason; `None` resumes.
+        because: Option<String>,
+    },
+    /// Lists the mailbox lists, or the mailboxes of one list.
+    MailboxList {
+        /// The domain whose mailboxes to list.
+        domain: Option<String>,
+    },
+    /// Changes a list of mailboxes.
+    MailboxChange {
+        /// Its domain.
+        domain: String,
+        /// The change.
+        change: ListChange,
+        /// The log entry that changed it last; 0 if there is to be no list yet.
+        only_if: u64,
+    },
+    /// Lists messages.
+    QueueList(Selector),
+    /// Retries waiting messages now.
+    QueueRetry(Selector),
+    /// Removes messages without a notice.
+    QueueRemove {
+        /// The messages to remove.
+        selector: Selector,
+        /// Only counts.
+        dry_run: bool,
+    },
+    /// Changes messages. Retries and removals also have their own requests, which older nodes know.
+    QueueChange {
+        /// The change.
+        action: QueueAction,
+        /// The messages to change.
+        selector: Selector,
+        /// Only counts.
+        dry_run: bool,
+    },
+    /// Describes the domains with the most waiting mail.
+    QueueShape {
+        /// The most domains to list.
+        limit: usize,
+    },
+    /// Lists the routes, lists and pauses that operators configure.
+    ConfigExport,
+    /// Changes routes, lists and pauses together.
+    ConfigApply(ConfigRequest),
+    /// Reports this node's own view of its peers. A member's certificate may ask for it too.
+    PeerView,
+    /// Brings a node into the cluster.
+    ClusterAdd(NewMember),
+    /// Changes a member's labels or addresses.
+    ClusterUpdate(MemberUpdate),
+    /// Takes a node out of the cluster.
+    ClusterRemove {
+        /// Its id.
+        id: u64,
+        /// Removes the node even if too few nodes would answer to take mail.
+        force: bool,
+    },
+    /// Makes this node refuse clients and give up leadership.
+    NodeDrain {
+        /// Drains the node even if the others could not take mail without it.
+        force: bool,
+    },
+    /// Ends this node's drain.
+    NodeResume,
+    /// Hands leadership over.
+    ClusterTransfer {
+        /// The next leader; by default the node with the longest log.
+        to: Option<u64>,
+    },
+    /// Invites a member of staff to the panel, or resets their account.
+    PanelInvite {
+        /// The person's mail address.
+        address: String,
+        /// True for a superuser, false for support.
+        superuser: bool,
+        /// Lets the person see restricted customers.
+        us_person: bool,
+    },
+    /// A request for failover drills.
+    Drill(DrillRequest),
+    /// A request for message traces.
+    Trace(TraceRequest),
+    /// A request for operators and the audit log.
+    Audit(AuditRequest),
+    /// A request for the cluster's certificates.
+    Pki(PkiRequest),
+}
+
+/// The wire form of a [`RouteUpdate`]. A missing option keeps its value.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields, default)]
+pub struct RouteOptions {
+    /// Resets the missing options to their defaults.
+    pub replace: bool,
+    /// Hosts with optional ports; empty for the MX.
+    pub to: Option<Vec<(String, Option<u16>)>>,
+    /// Name of the TLS policy.
+    pub tls: Option<String>,
+    /// The oldest TLS version.
+    pub tls_min: Option<TlsMin>,
+    /// The lifetime of waiting mail.
+    pub lifetime: Option<RouteLifetime>,
+    /// SHA-256 of the pinned keys, in hexadecimal.
+    pub pins: Option<Vec<String>>,
+    /// The protocol of the hosts.
+    pub protocol: Option<Protocol>,
+    /// Greylisting of untrusted clients.
+    pub greylist: Option<bool>,
+    /// The limits on delivery. Left out if none is named, because older nodes refuse the field.
+    #[serde(skip_serializing_if = "LimitsUpdate::is_empty")]
+    pub limits: LimitsUpdate,
+}
+
+impl RouteOptions {
+    pub(super) fn parse(self) -> Result<RouteUpdate, OperationError> {
+        let RouteOptions { replace, to: hosts, tls, tls_min, lifetime, pins, protocol, greylist, limits } =
+            self;
+        let tls = tls.map(|word| TlsPolicy::parse(&word).ok_or_else(|| format!("`{word}` is no TLS policy")));
+        let tls = tls.transpose().map_err(OperationError::Invalid)?;
+        let pins = pins.map(|pins| pins.iter().map(|pin| parse_key_digest(pin)).collect::<Result<_, _>>());
+        let pins = pins.transpose().map_err(OperationError::Invalid)?;
+        Ok(RouteUpdate { replace, hosts, tls, tls_min, lifetime, pins, protocol, greylist, limits })
+    }
+}
+
+/// A line of an answer.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ResponseLine {
+    /// A result or a progress report.
+    Item(serde_json::Value),
+    /// Nothing follows.
+    End {
+        /// The failure, if the request failed.
+        error: Option<RequestError>,
+    },
+}
+
+impl Request {
+    /// Returns true if the request may change state, so that a lost answer leaves its outcome open.
+    pub fn changes(&self) -> bool {
+        match self {
+            Request::Status
+            | Request::RouteList
+            | Request::RouteCheck { .. }
+            | Request::MailboxList { .. }
+            | Request::QueueList(_)
+            | Request::QueueShape { .. }
+            | Request::ConfigExport
+            | Request::PeerView
+            | Request::ConfigApply(ConfigRequest { dry_run: true, .. })
+            | Request::QueueChange { dry_run: true, .. }
+            | Request::QueueRemove { dry_run: true, .. } => false,
+            Request::Drill(request) => request.changes(),
+            Request::Trace(request) => request.changes(),
+            Request::Audit(request) => request.changes(),
+            Request::Pki(request) => request.changes(),
+            _ => true,
+        }
+    }
+}
+
+/// The wire form of an [`OperationError`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RequestError {
+    /// The message for the operator.
+    pub text: String,
+    /// The outcome is unknown: exit status 3.
+    pub unknown: bool,
+    /// Nothing was done, and the request should go to the leader.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub not_leader: bool,
+}
+
+impl From<OperationError> for RequestError {
+    fn from(error: OperationError) -> RequestError {
+        RequestError {
+            text: error.to_string(),
+            unknown: matches!(error, OperationError::OutcomeUnknown(_)),
+            not_leader: error == OperationError::NotLeader,
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! The requests of `export` and `apply`, and the wire form of routes that both use.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+
+use holdfast_cluster::LogIndex;
+use holdfast_core::queue::config_change::ConfigChange;
+use holdfast_core::queue::tables::mailboxes::ListEdit;
+use holdfast_core::queue::tables::routes::{Protocol, Route, RouteChange, TlsMin, TlsPolicy};
+use holdfast_core::text::hex;
+use holdfast_relay::config::Span;
+use holdfast_relay::tls::certificate::parse_key_digest;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::items::{Items, send};
+use crate::operations::Operations;
+use crate::operations::error::OperationError;
+use crate::operations::route_update::{Limit, LimitsUpdate, RouteLifetime, RouteUpdate};
+use crate::operations::shared_config::new_pause;
+
+/// Mailbox names in one item.
+pub(super) const NAMES_PER_ITEM: usize = 1000;
+/// Names of one kind that the audit log spells out.
+const NAMES_RECORDED_MAX: usize = 5;
+
+/// A route with all its options.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
+pub struct WholeRoute {
+    hosts: Vec<(String, u16)>,
+    tls: String,
+    tls_min: TlsMin,
+    lifetime: Option<Span>,
+    pins: Vec<String>,
+    protocol: Protocol,
+    greylist: bool,
+    limits: [Option<NonZeroU32>; 3],
+}
+
+impl From<&Route> for WholeRoute {
+    fn from(route: &Route) -> WholeRoute {
+        let Route { hosts, tls, tls_min, lifetime_ms, pins, protocol, greylist, limits, guarded: _ } =
+            route.clone();
+        WholeRoute {
+            hosts,
+            tls: tls.word().into(),
+            tls_min,
+            lifetime: lifetime_ms.map(|ms| Span(std::time::Duration::from_millis(ms))),
+            pins: pins.iter().map(|pin| hex(pin)).collect(),
+            protocol,
+            greylist,
+            limits: [limits.connections, limits.messages_per_connection, limits.messages_per_hour],
+        }
+    }
+}
+
+impl TryFrom<WholeRoute> for Route {
+    type Error = String;
+
+    /// Applies the checks of `route set`.
+    fn try_from(whole: WholeRoute) -> Result<Route, String> {
+        let [connections, messages_per_connection, messages_per_hour] =
+            whole.limits.map(|max| max.map(Limit::Max));
+        let update = RouteUpdate {
+            replace: true,
+            hosts: Some(whole.hosts.into_iter().map(|(host, port)| (host, Some(port))).collect()),
+            tls: Some(TlsPolicy::parse(&whole.tls).ok_or("no TLS policy")?),
+            tls_min: Some(whole.tls_min),
+            lifetime: whole.lifetime.map(|span| RouteLifetime::Ms(span.ms())),
+            pins: Some(whole.pins.iter().map(|pin| parse_key_digest(pin)).collect::<Result<_, _>>()?),
+            protocol: Some(whole.protocol),
+            greylist: Some(whole.greylist),
+            limits: LimitsUpdate { connections, messages_per_connection, messages_per_hour },
+        };
+        update.apply(None).map_err(|why| why.to_string())
+    }
+}
+
+/// The wire form of a [`RouteChange`].
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "snake_case")]
+pub enum RouteEdit {
+    /// Sets the route.
+    Set(WholeRoute),
+    /// Holds the domain's mail.
+    Hold,
+    /// Removes the route.
+    Remove,
+}
+
+/// An item of the answer to `config_export`.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ConfigItem {
+    /// A route's name, version and options; no options if its mail is held.
+    Route(String, u64, Option<WholeRoute>),
+    /// A list's domain and version, and whether it is enforced.
+    List(String, u64, bool),
+    /// A list's domain and some of its names.
+    Names(String, Vec<String>),
+    /// A pause's name and reason.
+    Pause(String, String),
+}
+
+/// The wire form of a [`ConfigChange`]. Each number is the version that was read, or 0 for none.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields, default)]
+pub struct ConfigRequest {
+    /// Changes to routes.
+    pub routes: BTreeMap<String, (u64, RouteEdit)>,
+    /// Changes to lists; `None` drops one.
+    pub mailboxes: BTreeMap<String, (u64, Option<ListEdit>)>,
+    /// The reasons of new pauses; `None` resumes.
+    pub pauses: BTreeMap<String, Option<String>>,
+    /// Only checks the change.
+    pub dry_run: bool,
+}
+
+impl ConfigRequest {
+    /// Words the request for the audit log.
+    pub(super) fn describe(&self) -> String {
+        let part = |kind: &str, names: Vec<&String>| {
+            let listed: Vec<&str> = names.iter().take(NAMES_RECORDED_MAX).map(|name| name.as_str()).collect();
+            let more = names.len() - listed.len();
+            let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+            (!names.is_empty()).then(|| format!("{kind} {}{more}", listed.join(", ")))
+        };
+        let parts = [
+            part("routes", self.routes.keys().collect()),
+            part("mailboxes", self.mailboxes.keys().collect()),
+            part("pauses", self.pauses.keys().collect()),
+        ];
+        format!("apply: {}", Vec::from_iter(parts.into_iter().flatten()).join("; "))
+    }
+
+    fn parse(self, by: &str) -> Result<ConfigChange, OperationError> {
+        let mut change = ConfigChange::default();
+        for (name, (version, edit)) in self.routes {
+            let route = match edit {
+                RouteEdit::Set(whole) => RouteChange::Set(
+                    whole.try_into().map_err(|why| OperationError::Invalid(format!("{name}: {why}")))?,
+                ),
+                RouteEdit::Hold => RouteChange::Hold,
+                RouteEdit::Remove => RouteChange::Remove,
+            };
+            change.routes.insert(name, (LogIndex(version), route));
+        }
+        for (domain, (version, edit)) in self.mailboxes {
+            change.mailboxes.insert(domain, (LogIndex(version), edit));
+        }
+        for (name, because) in self.pauses {
+            change.pauses.insert(name, because.map(|because| new_pause(&because, by)).transpose()?);
+        }
+        Ok(change)
+    }
+}
+
+/// Sends the configuration as [`ConfigItem`]s.
+pub(super) async fn export(operations: &Operations, items: &Items) -> Result<(), OperationError> {
+    let config = operations.shared_config().await?;
+    for (name, entry) in config.routes {
+        let route = entry.route.as_ref().map(WholeRoute::from);
+        send(items, json!(ConfigItem::Route(name, entry.made_by.0, route))).await?;
+    }
+    for (domain, list) in config.lists {
+        send(items, json!(ConfigItem::List(domain.clone(), list.changed_by.0, list.is_enforced))).await?;
+        let names: Vec<String> = list.names().map(String::from).collect();
+        for names in names.chunks(NAMES_PER_ITEM) {
+            send(items, json!(ConfigItem::Names(domain.clone(), names.to_vec()))).await?;
+        }
+    }
+    for (name, pause) in config.pauses {
+        send(items, json!(ConfigItem::Pause(name, pause.because))).await?;
+    }
+    Ok(())
+}
+
+/// Checks and commits a change of the operator `by`.
+pub(super) async fn apply(
+    operations: &Operations,
+    request: ConfigRequest,
+    by: &str,
+) -> Result<(), OperationError> {
+    let dry_run = request.dry_run;
+    operations.configure(request.parse(by)?, dry_run).await
+}

@@ -1,0 +1,206 @@
+//! Authorises and records a request, calls its operation, and sends the results as JSON items.
+
+use std::sync::Arc;
+
+use holdfast_cluster::LogIndex;
+use holdfast_core::queue::tables::mailboxes::MailboxList;
+use holdfast_relay::tls::operator::{Operator, Role};
+use serde_json::{Value, json};
+
+use super::api::{Request, RouteOptions};
+use super::config::NAMES_PER_ITEM;
+use super::items::{Items, JsonSink, offer, send};
+use super::{audit, config, drill, json, panel, pki, policy, trace};
+use crate::customers::Service;
+use crate::operations::Operations;
+use crate::operations::audit_recorder::Act;
+use crate::operations::drain::DrainProgress;
+use crate::operations::error::OperationError;
+use crate::operations::queue_change::QueueAction;
+use crate::operations::route_update::RouteLifetime;
+use crate::operations::selector::Selector;
+
+/// Most domains in the answer to `queue_shape`.
+const SHAPE_DOMAINS_MAX: usize = 20_000;
+
+/// Answers one request. A change is recorded before it is carried out, and again afterwards.
+pub(super) async fn answer(
+    operations: &Operations,
+    service: &Arc<Service>,
+    operator: &Operator,
+    request: Request,
+    items: &Items,
+) -> Result<(), OperationError> {
+    let change = policy::change_of(&request);
+    // Refusals stay out of the audit log, or anybody could push its records out.
+    let authorized = operations.authorize(operator, change.as_ref().map_or(Role::Read, |change| change.role));
+    authorized.inspect_err(|why| tracing::warn!("a request was refused: {why}"))?;
+    let act = match change {
+        Some(change) => Some(operations.audit.begin(operator, &change.action, change.scope).await?),
+        None => None,
+    };
+    let for_customers = panel::activity_of(&request);
+    let result = Box::pin(carry_out(operations, service, operator, act.as_ref(), request, items)).await;
+    if result.is_ok() {
+        Box::pin(panel::record_activity(service, &operator.name, for_customers)).await;
+    }
+    if let Some(act) = act {
+        act.finish(result.as_ref().err()).await;
+    }
+    result
+}
+
+async fn carry_out(
+    operations: &Operations,
+    service: &Arc<Service>,
+    operator: &Operator,
+    act: Option<&Act>,
+    request: Request,
+    items: &Items,
+) -> Result<(), OperationError> {
+    let own_id = operations.cluster.id();
+    let result = match request {
+        Request::Status => json::status(&operations.status().await),
+        Request::RouteList => return list_routes(operations, items).await,
+        Request::RouteUpdate { domain, options } => {
+            json::route_set(&operations.set_route(&domain, &options.parse()?).await?)
+        }
+        Request::RouteSet { domain, to, tls, tls_min, lifetime_ms, pins, protocol, greylist } => {
+            let options = RouteOptions {
+                replace: true,
+                to: Some(to.into_iter().map(|(host, port)| (host, Some(port))).collect()),
+                tls: Some(tls),
+                tls_min: Some(tls_min),
+                lifetime: lifetime_ms.map(RouteLifetime::Ms),
+                pins: Some(pins),
+                protocol: Some(protocol),
+                greylist: Some(greylist),
+                ..RouteOptions::default()
+            };
+            return operations.set_route(&domain, &options.parse()?).await.map(drop);
+        }
+        Request::RouteCheck { domain } => {
+            let check = operations.check_route(&domain, &JsonSink(items, &json::host_check)).await?;
+            json::route_check(&domain, check)
+        }
+        Request::RouteRemove { domain, waiting } => {
+            let removed = operations.remove_route(&domain, waiting, Act::required(act)?).await?;
+            json!({ "domain": removed.domain, "held": removed.held, "bounced": removed.bounced })
+        }
+        Request::MailboxList { domain } => return list_mailboxes(operations, domain, items).await,
+        Request::MailboxChange { domain, change, only_if } => {
+            let index = operations.change_mailboxes(&domain, change, LogIndex(only_if)).await?;
+            json!({ "changed_by": index.0 })
+        }
+        Request::QueueList(selector) => {
+            return operations.list_messages(&selector, &JsonSink(items, &json::message)).await;
+        }
+        Request::QueueRetry(selector) => {
+            let done = change_messages(operations, act, &QueueAction::Retry, &selector, items).await?;
+            json!({ "retried": done["retried"], "missing": done["missing"] })
+        }
+        Request::QueueRemove { selector, .. } => {
+            change_messages(operations, act, &QueueAction::Remove, &selector, items).await?
+        }
+        Request::QueueChange { action, selector, .. } => {
+            change_messages(operations, act, &action, &selector, items).await?
+        }
+        Request::QueueShape { limit } => {
+            json::shape(&operations.delivery.shape(limit.min(SHAPE_DOMAINS_MAX)))
+        }
+        Request::RoutePause { domain, because } => {
+            json::pause_set(&operations.set_pause(&domain, because.as_deref(), &operator.name).await?)
+        }
+        Request::ConfigExport => return Box::pin(config::export(operations, items)).await,
+        Request::ConfigApply(request) => {
+            return Box::pin(config::apply(operations, request, &operator.name)).await;
+        }
+        Request::PeerView => json!(operations.peer_view().await),
+        Request::ClusterAdd(new) => {
+            let id = new.id;
+            let progress = |at: u64, of: u64| offer(items, json!({ "id": id, "at": at, "of": of }));
+            operations.add_member(new, &progress).await?;
+            json!({ "added": id })
+        }
+        Request::ClusterUpdate(update) => {
+            json::member_update(update.id, operations.update_member(update).await?)
+        }
+        Request::ClusterRemove { id, force } => {
+            operations.remove_member(id, force).await?;
+            json!({ "removed": id })
+        }
+        Request::ClusterTransfer { to } => json!({ "leader": operations.transfer_leadership(to).await? }),
+        Request::NodeDrain { force } => {
+            let progress = |DrainProgress { sessions, leads }| {
+                offer(items, json!({ "id": own_id, "sessions": sessions, "leads": leads }));
+            };
+            operations.drain(force, &progress).await?;
+            json!({ "drained": own_id })
+        }
+        Request::NodeResume => {
+            operations.resume()?;
+            json!({ "resumed": own_id })
+        }
+        Request::PanelInvite { address, superuser, us_person } => {
+            Box::pin(panel::invite(service, &operator.name, &address, superuser, us_person)).await?
+        }
+        Request::Drill(request) => return Box::pin(drill::answer(operations, act, request, items)).await,
+        Request::Trace(request) => return Box::pin(trace::answer(operations, request, items)).await,
+        Request::Audit(request) => {
+            return Box::pin(audit::answer(operations, operator, request, items)).await;
+        }
+        Request::Pki(request) => return Box::pin(pki::answer(operations, request, items)).await,
+    };
+    // The operation is done, even if the operator has gone.
+    drop(send(items, result).await);
+    Ok(())
+}
+
+/// Changes the selected messages. A dry run, which alone has no `act`, only counts them.
+async fn change_messages(
+    operations: &Operations,
+    act: Option<&Act>,
+    action: &QueueAction,
+    selector: &Selector,
+    items: &Items,
+) -> Result<Value, OperationError> {
+    let item = |change| json::queue_change(action, change, act.is_none());
+    Ok(item(match act {
+        Some(act) => {
+            Box::pin(operations.change_messages(action, selector, &JsonSink(items, &item), act)).await?
+        }
+        None => Box::pin(operations.count_changes(action, selector)).await?,
+    }))
+}
+
+async fn list_routes(operations: &Operations, items: &Items) -> Result<(), OperationError> {
+    for route in operations.routes() {
+        let mut item = json::route(&route);
+        if let Some(pause) = operations.pause_covering(&route.domain) {
+            item["pause"] = json::pause(&pause.0, &pause.1);
+        }
+        send(items, item).await?;
+    }
+    Ok(())
+}
+
+/// Sends the summaries of all lists, or the summary and the names of one domain's list.
+async fn list_mailboxes(
+    operations: &Operations,
+    domain: Option<String>,
+    items: &Items,
+) -> Result<(), OperationError> {
+    let Some(domain) = domain else {
+        for summary in operations.mailbox_lists() {
+            send(items, json::list_summary(&summary)).await?;
+        }
+        return Ok(());
+    };
+    let (summary, list) = operations.mailbox_list(&domain)?;
+    send(items, json::list_summary(&summary)).await?;
+    let names: Vec<&str> = list.iter().flat_map(MailboxList::names).collect();
+    for names in names.chunks(NAMES_PER_ITEM) {
+        send(items, json!({ "names": names })).await?;
+    }
+    Ok(())
+}

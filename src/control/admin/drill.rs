@@ -1,0 +1,133 @@
+//! Requests for failover drills. Each is answered by one item.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use holdfast_core::queue::drill_domain;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::items::{Items, send};
+use crate::operations::Operations;
+use crate::operations::audit_recorder::Act;
+use crate::operations::drill::record::DrillRecord;
+use crate::operations::drill::state::{Fault, FaultAction};
+use crate::operations::error::OperationError;
+
+/// Pause between the null items that keep the client waiting for a long answer.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A request for failover drills.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
+pub struct DrillRequest {
+    /// The drill's secret, which proves that the request comes from its command.
+    pub secret: String,
+    /// The step to take.
+    pub action: DrillAction,
+}
+
+/// One step of a drill.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "snake_case")]
+pub enum DrillAction {
+    /// Lists the members.
+    Survey,
+    /// Checks that the cluster can bear the loss of each of these sets of nodes.
+    CheckCluster(Vec<BTreeSet<u64>>),
+    /// Begins the drill of this name, with its sink at this address.
+    Begin(String, SocketAddr),
+    /// Reads this node's state, and keeps the drill alive.
+    Poll,
+    /// Checks that this node reaches the sink and could cause the fault.
+    CheckNode(Option<Fault>),
+    /// Arms a fault that lasts so many milliseconds at most.
+    Arm(Fault, u64),
+    /// Counts the drill's waiting messages.
+    Count,
+    /// Searches for the drill's bodies in the files of the last so many milliseconds.
+    Search(u64),
+    /// Ends this drill.
+    End,
+    /// Ends any drill.
+    Clean,
+    /// Keeps a drill's verdict for the panel.
+    Record(DrillRecord),
+}
+
+impl DrillRequest {
+    /// Returns true if the request may change state.
+    pub fn changes(&self) -> bool {
+        matches!(
+            self.action,
+            DrillAction::Begin(..)
+                | DrillAction::Arm(..)
+                | DrillAction::End
+                | DrillAction::Clean
+                | DrillAction::Record(_)
+        )
+    }
+
+    /// Names the act for the audit log, in the words of the command line.
+    pub fn describe(&self) -> String {
+        let id = drill_domain::id(&self.secret);
+        match &self.action {
+            DrillAction::Begin(name, sink) => format!("drill {name} --sink {sink} (drill {id})"),
+            DrillAction::Arm(fault, _) => format!("drill {id}: fault {}", fault.word()),
+            DrillAction::End => format!("drill {id}: end"),
+            DrillAction::Clean => "drill clean".into(),
+            DrillAction::Record(record) => {
+                format!("drill {}: verdict {}", record.drill, json!(record.verdict))
+            }
+            _ => format!("drill {id}"),
+        }
+    }
+}
+
+/// Carries out one request.
+pub(super) async fn answer(
+    operations: &Operations,
+    act: Option<&Act>,
+    request: DrillRequest,
+    items: &Items,
+) -> Result<(), OperationError> {
+    let mut result = Box::pin(result_of(operations, act, request));
+    loop {
+        match tokio::time::timeout(PROGRESS_INTERVAL, &mut result).await {
+            Ok(result) => return send(items, result?).await,
+            Err(_) => send(items, Value::Null).await?,
+        }
+    }
+}
+
+async fn result_of(
+    operations: &Operations,
+    act: Option<&Act>,
+    request: DrillRequest,
+) -> Result<Value, OperationError> {
+    let (secret, id) = (&request.secret, drill_domain::id(&request.secret));
+    let done = |()| Value::Null;
+    match request.action {
+        DrillAction::Survey => Ok(json!(operations.survey().await)),
+        DrillAction::CheckCluster(losses) => operations.check_drill(&losses).await.map(done),
+        DrillAction::Begin(_, sink) => operations.begin_drill(secret, sink).await.map(done),
+        DrillAction::Poll => Ok(json!(operations.poll_drill(secret))),
+        DrillAction::CheckNode(fault) => {
+            operations.order_fault(secret, FaultAction::Check(fault)).await.map(done)
+        }
+        DrillAction::Arm(fault, ms) => {
+            operations.order_fault(secret, FaultAction::Arm(fault, Duration::from_millis(ms))).await.map(done)
+        }
+        DrillAction::Record(record) => operations.record_drill(&record).await.map(done),
+        DrillAction::Count => Ok(json!(operations.count_drill_mail(secret).await?)),
+        DrillAction::Search(ms) => {
+            Ok(json!(operations.search_drill_bodies(&id, Duration::from_millis(ms)).await?))
+        }
+        DrillAction::End | DrillAction::Clean => {
+            let only = (request.action == DrillAction::End).then_some(id.as_str());
+            let (drills, removed) = operations.end_drill(only, Act::required(act)?).await?;
+            Ok(json!({ "drills": drills, "removed": removed }))
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! Requests for the control panel, and operators' changes in customers' activity.
+
+use std::sync::Arc;
+
+use holdfast_core::queue::tables::mailboxes::ListChange;
+use holdfast_relay::import::address;
+use holdfast_relay::tenancy::{Role, ServiceError};
+use serde_json::{Value, json};
+
+use super::api::Request;
+use crate::customers::Service;
+use crate::operations::error::OperationError;
+use crate::operations::selector::Selector;
+
+/// Invites a member of staff in the name of `operator`.
+pub(super) async fn invite(
+    service: &Arc<Service>,
+    operator: &str,
+    address: &str,
+    superuser: bool,
+    us_person: bool,
+) -> Result<Value, OperationError> {
+    if service.settings().url.is_empty() {
+        let remedy =
+            "the node that answered has no panel: set `listen` in [panel] of its node file, and restart it";
+        return Err(OperationError::Refused(remedy.into()));
+    }
+    let unknown = || OperationError::OutcomeUnknown("the outcome is unknown: repeat the command".into());
+    let role = if superuser { Role::Superuser } else { Role::Support };
+    let invited =
+        async { service.operator_caller(operator).await?.invite_staff(address, role, us_person).await };
+    let (invitation, reset) = invited.await.map_err(|error| match error {
+        ServiceError::Invalid(_) => {
+            OperationError::Invalid(format!("{address:?} is not an address like oncall@example.com"))
+        }
+        ServiceError::Unavailable(_) if error == ServiceError::from(unknown()) => unknown(),
+        ServiceError::Unavailable(text) => OperationError::Incomplete(text),
+        other => OperationError::Refused(other.to_string()),
+    })?;
+    Ok(json!({
+        "address": invitation.person.address,
+        "role": role,
+        "us_person": us_person,
+        "reset": reset,
+        "link": invitation.link,
+        "expires_at": invitation.expires_at,
+    }))
+}
+
+/// Returns each domain that `request` changes, with the words for its customer.
+pub(super) fn activity_of(request: &Request) -> Vec<(String, String)> {
+    let one = |domain: &String, text: &str| vec![(domain.clone(), text.into())];
+    let pause =
+        |because: &Option<String>| if because.is_some() { "Paused delivery" } else { "Resumed delivery" };
+    let mail = |selector: &Selector, verb: &str| {
+        let text = format!("Ran \"queue {verb}\" on waiting mail");
+        selector.to_domain.iter().flat_map(|domain| one(domain, &text)).collect()
+    };
+    match request {
+        Request::RouteUpdate { domain, .. } | Request::RouteSet { domain, .. } => {
+            one(domain, "Changed the relay")
+        }
+        Request::RouteRemove { domain, .. } => one(domain, "Removed the relay"),
+        Request::RoutePause { domain, because } => one(domain, pause(because)),
+        Request::MailboxChange { domain, change: ListChange::Drop, .. } => {
+            one(domain, "Removed the mailbox list")
+        }
+        Request::MailboxChange { domain, .. } => one(domain, "Changed the mailbox list"),
+        Request::QueueChange { action, selector, dry_run: false } => mail(selector, action.words().0),
+        Request::QueueRemove { selector, dry_run: false } => mail(selector, "remove"),
+        Request::ConfigApply(change) if !change.dry_run => {
+            change.pauses.iter().flat_map(|(domain, because)| one(domain, pause(because))).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Adds entries to the activity of the domains' customers. The change stands even if that fails.
+pub(super) async fn record_activity(service: &Arc<Service>, operator: &str, entries: Vec<(String, String)>) {
+    for (typed, text) in entries {
+        let Some(domain) = address::domain(&typed).ok().filter(|domain| service.has_owner(domain)) else {
+            continue;
+        };
+        let recorded =
+            async { service.operator_caller(operator).await?.record_for_owner(&domain, &text).await };
+        if let Err(error) = recorded.await {
+            return tracing::warn!(%error, operator, "a change is in the audit log, but not in its customer's activity");
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! Pure. The role that each request needs, and its wording in the audit log.
+//!
+//! The match has no catch-all arm, so a new request does not compile until it is classified.
+
+use holdfast_core::queue::tables::mailboxes::ListChange;
+use holdfast_relay::tls::operator::Role;
+use serde_json::{Value, json};
+
+use super::api::Request;
+use crate::operations::audit_recorder::Scope;
+use crate::operations::queue_change::QueueAction;
+use crate::operations::routes::QueuedMail;
+use crate::operations::selector::Selector;
+
+/// The rule for a request that changes something.
+pub(super) struct Change {
+    /// The lowest role that may send the request.
+    pub(super) role: Role,
+    pub(super) scope: Scope,
+    /// The request in the words of the command line.
+    pub(super) action: String,
+}
+
+/// Classifies a request. `None` means that it only reads: every role may send it, unrecorded.
+pub(super) fn change_of(request: &Request) -> Option<Change> {
+    use Role::{Admin, Queue};
+    use Scope::{Leader, Node, Quorum};
+    let options = |positional| flags(&json!(request), positional);
+    let (role, scope, action) = match request {
+        Request::Status
+        | Request::RouteList
+        | Request::RouteCheck { .. }
+        | Request::MailboxList { .. }
+        | Request::QueueList(_)
+        | Request::QueueShape { .. }
+        | Request::ConfigExport
+        | Request::PeerView
+        | Request::QueueChange { dry_run: true, .. }
+        | Request::QueueRemove { dry_run: true, .. } => return None,
+        Request::QueueChange { action, selector, dry_run: false } => {
+            let because =
+                if let QueueAction::Bounce(why) = action { because(why.as_deref()) } else { String::new() };
+            (Queue, Leader, format!("queue {}{}{because}", action.words().0, selection(selector)))
+        }
+        Request::RoutePause { domain, because: why } => {
+            let verb = if why.is_some() { "pause" } else { "resume" };
+            (Queue, Quorum, format!("route {verb} {domain}{}", because(why.as_deref())))
+        }
+        Request::ConfigApply(request) => (!request.dry_run).then(|| (Admin, Quorum, request.describe()))?,
+        Request::QueueRetry(selector) => (Queue, Leader, format!("queue retry{}", selection(selector))),
+        Request::QueueRemove { selector, dry_run: false } => {
+            (Queue, Leader, format!("queue remove{}", selection(selector)))
+        }
+        Request::RouteUpdate { domain, options } => {
+            (Admin, Quorum, format!("route set {domain}{}", flags(&json!(options), "")))
+        }
+        Request::RouteSet { domain, .. } => {
+            (Admin, Quorum, format!("route set {domain} --replace{}", options("domain")))
+        }
+        Request::RouteRemove { domain, waiting } => {
+            let flag = match waiting {
+                QueuedMail::Refuse => "",
+                QueuedMail::Hold => " --hold",
+                QueuedMail::Bounce => " --bounce",
+            };
+            (Admin, Leader, format!("route remove {domain}{flag}"))
+        }
+        Request::MailboxChange { domain, change, .. } => {
+            let action = match change {
+                ListChange::Add(names) => format!("mailbox add {} at {domain}", names.len()),
+                ListChange::Remove(names) => format!("mailbox remove {} at {domain}", names.len()),
+                ListChange::Enforce => format!("mailbox enforce {domain}"),
+                ListChange::Drop => format!("mailbox drop {domain}"),
+            };
+            (Admin, Quorum, action)
+        }
+        Request::ClusterAdd(new) => (Admin, Quorum, format!("cluster add {}{}", new.id, options("id"))),
+        Request::ClusterUpdate(update) => {
+            (Admin, Quorum, format!("cluster update {}{}", update.id, options("id")))
+        }
+        Request::ClusterRemove { id, .. } => (Admin, Quorum, format!("cluster remove {id}{}", options("id"))),
+        Request::ClusterTransfer { .. } => (Admin, Leader, format!("cluster transfer{}", options(""))),
+        Request::NodeDrain { .. } => (Admin, Node, format!("node drain{}", options(""))),
+        Request::NodeResume => (Admin, Node, "node resume".into()),
+        Request::PanelInvite { address, superuser, us_person } => {
+            let role = if *superuser { "superuser" } else { "support" };
+            let mark = if *us_person { " --us-person" } else { "" };
+            (Admin, Quorum, format!("panel invite {} --{role}{mark}", address.escape_debug()))
+        }
+        Request::Audit(request) => request.changes().then(|| (Admin, Quorum, request.describe()))?,
+        Request::Trace(request) => request.changes().then(|| (Admin, Quorum, request.describe()))?,
+        // These may be the means to get a quorum back.
+        Request::Drill(request) => request.changes().then(|| (Admin, Node, request.describe()))?,
+        Request::Pki(request) => request.changes().then(|| (Admin, Node, request.describe()))?,
+    };
+    Some(Change { role, scope, action })
+}
+
+fn because(why: Option<&str>) -> String {
+    why.map(|why| format!(" --because {why:?}")).unwrap_or_default()
+}
+
+/// Words a selector. Ids are counted. Mailbox names, which may be quoted and hold spaces, are left out.
+fn selection(selector: &Selector) -> String {
+    let mut fields = json!(selector);
+    if let Some(from) = fields["from"].as_str() {
+        fields["from"] = match from.rsplit_once('@') {
+            Some((_, domain)) => format!("*@{}", domain.trim_end_matches('>')).into(),
+            None if matches!(from, "" | "<>") => "<>".into(),
+            None => "*".into(),
+        };
+    }
+    if let Some((_, domain)) = selector.user.as_ref().and_then(|user| user.rsplit_once('@')) {
+        fields["user"] = format!("*@{domain}").into();
+    }
+    let ids = selector.ids.as_ref().map(|ids| format!(" ({} ids)", ids.len()));
+    fields["ids"] = Value::Null;
+    ids.unwrap_or_default() + &flags(&fields, "up_to")
+}
+
+/// Words all fields but `positional` as options, so that a new field is recorded without more code.
+fn flags(fields: &Value, positional: &str) -> String {
+    let flag = |(key, value): (&String, &Value)| {
+        let name = key.trim_end_matches("_ms").replace('_', "-");
+        Some(match (key.as_str(), value) {
+            ("request", _) | (_, Value::Null) | ("all" | "force" | "replace", Value::Bool(false)) => {
+                return None;
+            }
+            _ if key == positional => return None,
+            ("to", Value::Array(hosts)) if hosts.is_empty() => " --mx".into(),
+            ("pins", Value::Array(pins)) if pins.is_empty() => " --no-pin".into(),
+            ("limits", _) => flags(value, "").replace(" --", " --max-"),
+            ("messages_per_hour", Value::Object(_)) => format!(" --rate {}/h", argument(key, value, ",")),
+            ("messages_per_hour", _) => " --rate default".into(),
+            (_, Value::Bool(true)) => format!(" --{name}"),
+            (_, Value::Bool(false)) => format!(" --no-{name}"),
+            _ => format!(" --{name} {}", argument(key, value, ",")),
+        })
+    };
+    fields.as_object().into_iter().flatten().filter_map(flag).collect()
+}
+
+/// Words a value. A list within a list is a host and its port.
+fn argument(key: &str, value: &Value, separator: &str) -> String {
+    let parts: Vec<String> = match value {
+        Value::String(text) => return text.clone(),
+        Value::Number(ms) if key == "ms" || key.ends_with("_ms") => return span(ms.as_u64().unwrap_or(0)),
+        Value::Array(items) => {
+            items.iter().filter(|item| !item.is_null()).map(|item| argument("", item, ":")).collect()
+        }
+        Value::Object(variant) if variant.len() == 1 => {
+            variant.iter().map(|(key, value)| argument(key, value, ",")).collect()
+        }
+        other => return other.to_string(),
+    };
+    parts.join(separator)
+}
+
+fn span(ms: u64) -> String {
+    let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1000, "s")];
+    let (size, unit) = units.into_iter().find(|(size, _)| ms.is_multiple_of(*size)).unwrap_or((1, "ms"));
+    format!("{}{unit}", ms / size)
+}

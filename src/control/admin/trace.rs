@@ -1,0 +1,59 @@
+//! Requests for message traces. Each node answers from its own records.
+
+use holdfast_relay::trace::receipt::Inquiry;
+use holdfast_relay::trace::statement::Time;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::items::{Items, send};
+use crate::operations::Operations;
+use crate::operations::error::OperationError;
+
+/// A request for message traces.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(tag = "action", rename_all = "snake_case", deny_unknown_fields)]
+pub enum TraceRequest {
+    /// Finds the queue ids of matching messages.
+    Find {
+        /// A queue id, Message-ID or recipient.
+        query: String,
+        /// The beginning of the searched period.
+        since: Option<Time>,
+        /// Most ids to return.
+        limit: usize,
+    },
+    /// Returns the node's statement.
+    State {
+        /// The messages, and the search that found them.
+        inquiry: Inquiry,
+        /// True for a receipt.
+        sign: bool,
+    },
+}
+
+impl TraceRequest {
+    /// Returns true if the request may change state.
+    pub fn changes(&self) -> bool {
+        false
+    }
+
+    /// Names the act for the audit log, in the words of the command line.
+    pub fn describe(&self) -> String {
+        "trace".into()
+    }
+}
+
+/// Carries out one request.
+pub(super) async fn answer(
+    operations: &Operations,
+    request: TraceRequest,
+    items: &Items,
+) -> Result<(), OperationError> {
+    let item = match request {
+        TraceRequest::Find { query, since, limit } => {
+            json!(operations.find_traces(&query, since, limit).await?)
+        }
+        TraceRequest::State { inquiry, sign } => json!(operations.state_traces(inquiry, sign).await?),
+    };
+    send(items, item).await
+}

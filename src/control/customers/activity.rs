@@ -1,0 +1,186 @@
+//! Reads and exports the activity. Each reader gets the part that concerns them:
+//!
+//! | reader | entries |
+//! | --- | --- |
+//! | anybody | their own acts, and those about their account or mailbox |
+//! | limited to some domains | also those of these domains |
+//! | customer's administrator, superuser, support with consent | all of the customer |
+//! | superuser | also those of staff |
+
+use holdfast_relay::tenancy::activity::{Activity, ActivityKind, Excerpt};
+use holdfast_relay::tenancy::ownership;
+use holdfast_relay::tenancy::paging::SCAN_MAX;
+use holdfast_relay::tenancy::{Event, Page, PageRequest, Permission, Realm, Role, ServiceResult};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::caller::Caller;
+use super::context::Service;
+
+/// The entries to return, newest first.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
+pub struct ActivityQuery {
+    /// The `next` of the previous page.
+    pub after: Option<String>,
+    /// Most entries to return; 100 by default.
+    #[schemars(range(min = 1, max = 500))]
+    pub limit: Option<usize>,
+    /// Text to search for in the actor, the domain and the act.
+    pub q: Option<String>,
+    /// The only kind to return.
+    pub kind: Option<ActivityKind>,
+}
+
+impl ActivityQuery {
+    fn page(&self) -> PageRequest {
+        PageRequest { after: self.after.clone(), limit: self.limit, q: self.q.clone() }
+    }
+}
+
+/// The entries to export.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+pub struct ActivityFilter {
+    /// Text to search for in the actor, the domain and the act.
+    pub q: Option<String>,
+    /// The only kind to export.
+    pub kind: Option<ActivityKind>,
+}
+
+/// The log to read, and the part of it.
+struct Scope {
+    realm: Realm,
+    only_own: bool,
+}
+
+impl Service {
+    /// True if a customer has proven `domain`.
+    pub fn has_owner(&self, domain: &str) -> bool {
+        self.read(|view| ownership::owner(view, domain)).is_ok_and(|owner| owner.is_some())
+    }
+}
+
+impl Caller {
+    /// Records an operator's change to `domain` for its customer, if it has one.
+    pub async fn record_for_owner(&self, domain: &str, text: &str) -> ServiceResult<()> {
+        let Some(owner) = self.read(|view| ownership::owner(view, domain))? else { return Ok(()) };
+        self.change(|_| Ok(((), Event::customer(&owner.id, text).in_domain(domain)))).await
+    }
+
+    /// Returns a page of a customer's activity, or of the staff's for `None`.
+    pub async fn activity(
+        &self,
+        customer: Option<&str>,
+        query: &ActivityQuery,
+    ) -> ServiceResult<Page<Activity>> {
+        let scope = self.activity_scope(customer)?;
+        let limit = query.page().limit()?;
+        self.look(Event::new(&scope.realm, "Looked at the activity")).await?;
+        self.activity_page(&scope, query, limit)
+    }
+
+    /// Returns a page of the caller's own acts, and of those about their account or mailbox.
+    pub fn own_activity(&self, query: &ActivityQuery) -> ServiceResult<Page<Activity>> {
+        let scope = Scope { realm: self.principal.realm.clone(), only_own: true };
+        self.activity_page(&scope, query, query.page().limit()?)
+    }
+
+    /// Returns as CSV all entries that [`Caller::activity`] would list. The rings bound their number.
+    pub async fn export_activity(
+        &self,
+        customer: Option<&str>,
+        filter: ActivityFilter,
+    ) -> ServiceResult<String> {
+        let scope = self.activity_scope(customer)?;
+        self.look(Event::new(&scope.realm, "Exported the activity")).await?;
+        let mut query = ActivityQuery { after: None, limit: None, q: filter.q, kind: filter.kind };
+        // The byte order mark makes Excel read UTF-8.
+        let mut csv = String::from("\u{feff}Time,Kind,Actor,Staff,Client,Domain,Concerns,Act\r\n");
+        loop {
+            let page = self.activity_page(&scope, &query, SCAN_MAX)?;
+            csv.extend(page.items.iter().map(csv_row));
+            query.after = page.next;
+            if query.after.is_none() {
+                return Ok(csv);
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    fn activity_scope(&self, customer: Option<&str>) -> ServiceResult<Scope> {
+        let realm = self.read(|view| self.principal.realm(view, customer, Permission::ActivityView))?;
+        Ok(Scope { only_own: realm == Realm::Staff && self.principal.role != Role::Superuser, realm })
+    }
+
+    fn activity_page(
+        &self,
+        scope: &Scope,
+        query: &ActivityQuery,
+        limit: usize,
+    ) -> ServiceResult<Page<Activity>> {
+        let (me, request) = (&*self.principal, query.page());
+        let excerpt =
+            self.read(|view| Excerpt::read(view, &scope.realm, me.us_person, query.kind, &request))?;
+        let page = excerpt.page(limit, &|entry| {
+            let in_domains =
+                me.domains.is_none() || entry.domain.as_ref().is_some_and(|name| me.covers(name));
+            let texts =
+                [Some(&entry.actor.name), Some(&entry.text), entry.domain.as_ref(), entry.subject.as_ref()];
+            // Two keys may share name and maker, so the name gives a key nothing beyond its domains.
+            let is_own = entry.concerns(&me.actor) && (me.key.is_none() || in_domains);
+            (is_own || (!scope.only_own && in_domains))
+                && texts.into_iter().flatten().any(|text| request.matches(text))
+        })?;
+        // Customers learn which member of staff acted, but not from where.
+        Ok(page.map(|entry| Activity {
+            client: entry.client.filter(|_| me.is_staff() || !entry.actor.is_staff),
+            ..entry
+        }))
+    }
+}
+
+fn csv_row(entry: &Activity) -> String {
+    let cells: [&str; 8] = [
+        &entry.at.rfc3339(),
+        entry.kind.word(),
+        &entry.actor.name,
+        if entry.actor.is_staff { "yes" } else { "no" },
+        &entry.client.map(|client| client.to_string()).unwrap_or_default(),
+        entry.domain.as_deref().unwrap_or_default(),
+        entry.subject.as_deref().unwrap_or_default(),
+        &entry.text,
+    ];
+    cells.map(csv_cell).join(",") + "\r\n"
+}
+
+/// Quotes a cell, and puts an apostrophe before each sign that could begin a formula.
+///
+/// That includes signs after a semicolon, where spreadsheets of many locales begin a new cell.
+fn csv_cell(text: &str) -> String {
+    let (mut cell, mut at_start) = (String::new(), true);
+    for c in text.chars() {
+        if at_start && "=+-@＝＋－＠".contains(c) {
+            cell.push('\'');
+        }
+        at_start = c == ';' || (at_start && (c == '"' || c.is_whitespace()));
+        cell.push(c);
+    }
+    format!("\"{}\"", cell.replace('"', "\"\""))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_exported_cell_begins_a_formula() {
+        for (text, cell) in [
+            ("it@a-b.example", r#""it@a-b.example""#),
+            ("=1+1", r#""'=1+1""#),
+            (" -2", r#"" '-2""#),
+            ("a;@SUM(1)", r#""a;'@SUM(1)""#),
+            (r#"a;"+1"#, r#""a;""'+1""#),
+        ] {
+            assert_eq!(csv_cell(text), cell);
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! The state of nodes and certificates, and the verdict on whether mail flows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use holdfast_cluster::placement::is_placed;
+use holdfast_cluster::{ClusterReport, RECOVERING};
+use holdfast_relay::receive::not_accepting::NotAccepting;
+use holdfast_relay::tenancy::Timestamp;
+use holdfast_relay::tenancy::flow::Flow;
+use holdfast_relay::tls::certificate::Expiry;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::operations::cluster_status::MemberStatus;
+use crate::operations::drill::record::{DrillRecord, Verdict};
+use crate::operations::node_file_facts::differing_settings;
+
+/// Recent bounces below which their share means nothing.
+const BOUNCES_MIN: u64 = 10;
+
+/// The answer to "does mail flow?".
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Health {
+    /// Mail flows, and nothing needs attention.
+    Flowing,
+    /// Mail flows, but something needs attention.
+    Degraded,
+    /// Mail is accepted and waits, and no server that still works has taken any in the last hour.
+    NotDelivering,
+    /// No mail is accepted.
+    NotAccepting,
+    /// The answering node has no contact with a majority.
+    NoQuorum,
+}
+
+/// One member of the cluster.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct ClusterNode {
+    /// The node's id.
+    pub id: u64,
+    /// `leader`, `follower`, `learner`, `recovering` or `unreachable`.
+    pub role: String,
+    /// The reason why it accepts no mail; null if it does.
+    pub why_not: Option<String>,
+    /// Its host within the cluster.
+    pub host: String,
+    /// The label of its datacenter.
+    pub datacenter: String,
+    /// The label of its power feed.
+    pub power: String,
+    /// The label of its network.
+    pub network: String,
+    /// The addresses from which it delivers when it leads.
+    pub egress: Vec<IpAddr>,
+    /// Free disk space. Null for staff who are not marked as US persons.
+    pub disk_free_bytes: Option<u64>,
+}
+
+/// The certificates that expire on one day.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct CertificateInUse {
+    /// The nodes that use them.
+    pub nodes: BTreeSet<u64>,
+    /// The settings that name them.
+    pub settings: BTreeSet<String>,
+    /// The first expiry.
+    pub expires_at: Timestamp,
+    /// Their state.
+    pub state: Expiry,
+}
+
+/// The members according to one poll.
+pub(super) struct Members<'a> {
+    report: &'a ClusterReport,
+    all: Vec<MemberStatus>,
+}
+
+impl<'a> Members<'a> {
+    pub(super) fn of(report: &'a ClusterReport) -> Members<'a> {
+        let all =
+            report.nodes.iter().map(|(id, node)| MemberStatus::new(report, *id, node.clone())).collect();
+        Members { report, all }
+    }
+
+    /// Describes the nodes. Disk space depends on all customers' mail, so it needs `with_disk`.
+    pub(super) fn nodes(
+        &self,
+        egress: &BTreeMap<u64, BTreeSet<IpAddr>>,
+        with_disk: bool,
+    ) -> Vec<ClusterNode> {
+        let describe = |it: &MemberStatus| ClusterNode {
+            id: it.id,
+            role: it.report.as_ref().map_or("unreachable".into(), |report| report.role.clone()),
+            why_not: why_not(it).map(String::from),
+            host: it.member.address.rsplit_once(':').map_or("", |(host, _)| host).into(),
+            datacenter: it.member.placement.datacenter.clone(),
+            power: it.member.placement.power.clone(),
+            network: it.member.placement.network.clone(),
+            egress: egress.get(&it.id).into_iter().flatten().copied().collect(),
+            disk_free_bytes: it.report.as_ref().filter(|_| with_disk).map(|report| report.disk_free_bytes),
+        };
+        self.all.iter().map(describe).collect()
+    }
+
+    /// Lists the certificates of the nodes that answer, the first to expire first.
+    pub(super) fn certificates(&self) -> Vec<CertificateInUse> {
+        let mut found = BTreeMap::new();
+        for member in &self.all {
+            for own in member.status.iter().flat_map(|status| &status.certificates) {
+                let expires_at = Timestamp(own.expires_unix_s.max(0) as u64);
+                let state = Expiry::of(own.expires_unix_s, own.renews_unix_s);
+                let new =
+                    CertificateInUse { nodes: BTreeSet::new(), settings: BTreeSet::new(), expires_at, state };
+                let certificate = found.entry((expires_at.0 / 86_400, state)).or_insert(new);
+                certificate.expires_at = certificate.expires_at.min(expires_at);
+                certificate.nodes.insert(member.id);
+                certificate.settings.insert(own.setting.clone());
+            }
+        }
+        found.into_values().collect()
+    }
+
+    /// True if the healthy voters that `remains` keeps are a majority and a placement.
+    fn can_store(&self, remains: &dyn Fn(&MemberStatus) -> bool) -> bool {
+        let voters = &self.report.voters;
+        let left = || self.all.iter().filter(|it| it.is_healthy && voters.contains(&it.id) && remains(it));
+        2 * left().count() > voters.len() && is_placed(left().map(|it| &it.member.placement))
+    }
+
+    /// Names each node, shared power feed and shared network whose loss would stop new mail.
+    pub(super) fn single_points_of_failure(&self) -> Vec<String> {
+        let parts = |it: &MemberStatus| {
+            let labels = &it.member.placement;
+            [
+                format!("node {}", it.id),
+                format!("power feed {}", labels.power),
+                format!("network {}", labels.network),
+            ]
+        };
+        let mut found = Vec::new();
+        for kind in (0..3).filter(|_| self.can_store(&|_| true)) {
+            let names: Vec<String> = self.all.iter().map(|it| parts(it)[kind].clone()).collect();
+            for name in BTreeSet::from_iter(&names) {
+                let is_distinct = kind == 0 || names.iter().filter(|other| *other == name).count() > 1;
+                if is_distinct && !self.can_store(&|it| parts(it)[kind] != *name) {
+                    found.push(name.clone());
+                }
+            }
+        }
+        found
+    }
+
+    /// Returns the reason why a cluster with a leader accepts no mail.
+    fn refusal(&self) -> Option<NotAccepting> {
+        let leader = self.all.iter().find(|it| Some(it.id) == self.report.leader);
+        let at_leader = leader.and_then(|leader| leader.status.as_ref()?.why_not.clone());
+        let is_closed = !self.all.iter().any(MemberStatus::is_accepting);
+        at_leader
+            .or((!self.can_store(&|_| true)).then_some(NotAccepting::NoPlacement))
+            .or(is_closed.then_some(NotAccepting::NoNodeAccepts))
+    }
+
+    /// Returns the verdict and its findings, the gravest first. `flow` is `None` without a quorum.
+    pub(super) fn judge(
+        &self,
+        flow: Option<&Flow>,
+        last_drill: Option<&DrillRecord>,
+    ) -> (Health, Vec<String>) {
+        let refusal = self.refusal().filter(|_| flow.is_some());
+        let mut findings =
+            Vec::from_iter(refusal.as_ref().map(|why| format!("New mail is refused: {}.", explain(why))));
+        for member in &self.all {
+            findings.extend(match why_not(member) {
+                _ if member.report.is_none() => Some(format!("Node {} does not answer.", member.id)),
+                _ if flow.is_none() => None,
+                why => why.map(|why| format!("Node {} accepts no mail: {why}.", member.id)),
+            });
+        }
+        findings.extend(flow.and_then(waiting_finding));
+        findings.extend(flow.and_then(bouncing_finding));
+        for certificate in self.certificates().iter().filter(|it| it.state != Expiry::Valid) {
+            let verb = if certificate.state == Expiry::Expired { "expired" } else { "expires" };
+            findings.push(format!("A certificate {verb} on {}.", certificate.expires_at));
+        }
+        let statuses: Vec<_> = self.all.iter().filter_map(|it| Some((it.id, it.status.as_ref()?))).collect();
+        if differing_settings(&statuses).is_some() {
+            findings
+                .push("The node files differ in settings that all must share. See `holdfast status`.".into());
+        }
+        if let Some(drill) = last_drill.filter(|drill| drill.verdict == Verdict::Broken) {
+            findings.push(format!("The last drill, {}, broke a promise.", drill.drill));
+        }
+        let health = match flow {
+            None => Health::NoQuorum,
+            Some(_) if refusal.is_some() => Health::NotAccepting,
+            Some(flow) if flow.is_stalled() => Health::NotDelivering,
+            Some(_) if findings.is_empty() => Health::Flowing,
+            Some(_) => Health::Degraded,
+        };
+        (health, findings)
+    }
+}
+
+fn why_not(member: &MemberStatus) -> Option<&str> {
+    match &member.why_not {
+        _ if member.report.as_ref().is_some_and(|report| report.role == RECOVERING) => {
+            Some("it is repairing its log")
+        }
+        Some(why) => Some(explain(why)),
+        None => (!member.is_healthy).then_some("no leader"),
+    }
+}
+
+fn explain(why: &NotAccepting) -> &str {
+    match why {
+        NotAccepting::NoPlacement => "no two working nodes differ in both power feed and network",
+        NotAccepting::NoNodeAccepts => "every node is out of service",
+        NotAccepting::DiskFull => "too little disk space",
+        NotAccepting::ClusterFull => "the queue or the disks are full",
+        other => other.text(),
+    }
+}
+
+fn waiting_finding(flow: &Flow) -> Option<String> {
+    let first = flow.domains.first().filter(|first| first.needs_attention)?;
+    Some(match flow.domains_needing_attention - 1 {
+        0 => format!("Mail waits for {}. {}.", first.domain, first.reason.label()),
+        1 => format!("Mail waits for {} and 1 other domain.", first.domain),
+        others => format!("Mail waits for {} and {others} other domains.", first.domain),
+    })
+}
+
+fn bouncing_finding(flow: &Flow) -> Option<String> {
+    let (bounced, delivered) = (flow.recent(|hour| hour.bounced), flow.recent(|hour| hour.delivered));
+    (bounced >= BOUNCES_MIN && bounced > delivered)
+        .then(|| format!("Most mail bounces: {bounced} of the last {} recipients.", bounced + delivered))
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_cluster::{Member, NodeReport, Placement};
+    use holdfast_relay::tls::certificate::Certificate;
+
+    use super::*;
+    use crate::operations::node_status::NodeStatus;
+
+    /// Judges three healthy nodes, after `edit` has changed the leader's status.
+    fn judge(edit: fn(&mut NodeStatus), verdict: Verdict) -> (Health, String) {
+        let mut report =
+            ClusterReport { leader: Some(1), voters: [1, 2, 3].into(), ..ClusterReport::default() };
+        for id in 1..=3_u64 {
+            let mut status = NodeStatus { config_hash: "same".into(), ..NodeStatus::default() };
+            if id == 1 {
+                edit(&mut status);
+            }
+            let placement =
+                Placement { datacenter: "dc".into(), power: id.to_string(), network: id.to_string() };
+            let node =
+                NodeReport { leader: Some(1), status_extension: status.encode(), ..NodeReport::default() };
+            report
+                .nodes
+                .insert(id, (Member { address: String::new(), admin: String::new(), placement }, Some(node)));
+        }
+        let drill =
+            DrillRecord { drill: "freeze".into(), title: String::new(), started_at: Timestamp(0), verdict };
+        let (health, findings) = Members::of(&report).judge(Some(&Flow::default()), Some(&drill));
+        (health, findings.concat())
+    }
+
+    #[test]
+    fn bounces_are_a_finding_once_they_are_many_and_the_majority() {
+        for (bounced, delivered, is_finding) in [(9, 0, false), (10, 9, true), (50, 50, false)] {
+            let mut flow = Flow::default();
+            let hour = flow.hours.last_mut().unwrap();
+            (hour.bounced, hour.delivered) = (bounced, delivered);
+            assert_eq!(bouncing_finding(&flow).is_some(), is_finding, "{bounced} to {delivered}");
+        }
+    }
+
+    #[test]
+    fn each_trouble_shows_in_the_verdict() {
+        let expire = |status: &mut NodeStatus| {
+            let (setting, path) = Default::default();
+            status.certificates.push(Certificate { setting, path, expires_unix_s: 0, renews_unix_s: None });
+        };
+        let fill = |status: &mut NodeStatus| status.why_not = Some(NotAccepting::ClusterFull);
+        for ((health, findings), expected, text) in [
+            (judge(|_| {}, Verdict::Unchecked), Health::Flowing, ""),
+            (judge(|_| {}, Verdict::Broken), Health::Degraded, "freeze, broke a promise"),
+            (judge(expire, Verdict::Kept), Health::Degraded, "A certificate expired on 1970"),
+            (
+                judge(|it| it.drained = true, Verdict::Kept),
+                Health::Degraded,
+                "Node 1 accepts no mail: drained",
+            ),
+            (judge(|it| it.config_hash.push('x'), Verdict::Kept), Health::Degraded, "node files differ"),
+            (judge(fill, Verdict::Kept), Health::NotAccepting, "refused: the queue or the disks are full"),
+        ] {
+            assert!(health == expected && findings.contains(text), "{health:?}: {findings}");
+        }
+    }
+}

@@ -1,0 +1,354 @@
+//! Creates, lists, changes and removes customers.
+
+use std::collections::BTreeSet;
+
+use holdfast_relay::tenancy::api_key::ApiKey;
+use holdfast_relay::tenancy::customer::Customer;
+use holdfast_relay::tenancy::domain::{self, Domain};
+use holdfast_relay::tenancy::invitation::{self, Invitee};
+use holdfast_relay::tenancy::person::Person;
+use holdfast_relay::tenancy::{
+    CustomerId, Event, Page, PageRequest, Permission, Realm, Role, ServiceError, ServiceResult, Timestamp,
+    Transaction, Version, Versioned, View, activity, input,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::caller::Caller;
+
+/// Longest consent to support, in days.
+const SUPPORT_DAYS_MAX: u32 = 30;
+/// Domains that a list or a message names for one customer.
+const DOMAINS_SHOWN: usize = 3;
+
+/// A customer to create.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewCustomer {
+    /// The organisation's name.
+    #[schemars(length(min = 1, max = 100), example = &"Example Clinic")]
+    pub name: String,
+    /// Its first domain.
+    #[schemars(example = &"clinic.example")]
+    pub domain: String,
+    /// The address to which the first administrator's invitation is sent.
+    #[schemars(example = &"it@clinic.example")]
+    pub administrator: String,
+    /// True to hide the customer from staff who are not marked as US persons.
+    #[serde(default)]
+    pub restricted: bool,
+}
+
+/// A change of a customer's settings. A missing field stays as it is.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CustomerChange {
+    /// The organisation's name.
+    #[schemars(length(min = 1, max = 100))]
+    pub name: Option<String>,
+    /// True to hide the customer from unmarked staff. Only a marked superuser changes it.
+    pub restricted: Option<bool>,
+    /// Days from now for which support may read the activity; 0 ends it. Staff cannot grant it.
+    #[schemars(range(max = 30))]
+    pub support_access_days: Option<u32>,
+}
+
+/// A customer's settings.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct CustomerInfo {
+    /// The id.
+    pub id: CustomerId,
+    /// The organisation's name.
+    pub name: String,
+    /// True if only staff who are US persons see the customer.
+    pub restricted: bool,
+    /// The time until which support may read the activity; null if it may not.
+    pub support_access_until: Option<Timestamp>,
+    /// The time of creation.
+    pub created_at: Timestamp,
+}
+
+impl CustomerInfo {
+    fn new(view: &View<'_>, customer: &Customer) -> CustomerInfo {
+        CustomerInfo {
+            id: customer.id.clone(),
+            name: customer.name.clone(),
+            restricted: customer.restricted,
+            support_access_until: customer
+                .support_access_until
+                .filter(|_| customer.admits_support(view.now())),
+            created_at: customer.created_at,
+        }
+    }
+
+    fn versioned(view: &View<'_>, customer: &Customer) -> ServiceResult<Versioned<CustomerInfo>> {
+        view.versioned(CustomerInfo::new(view, customer))
+    }
+}
+
+/// A customer in a list.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct CustomerSummary {
+    /// The settings.
+    #[serde(flatten)]
+    pub customer: CustomerInfo,
+    /// Up to three of its domains, beginning with those that match the search.
+    pub domains: Vec<String>,
+    /// The number of its domains.
+    pub domain_count: usize,
+}
+
+/// A new customer and its first invitation.
+#[derive(Clone, Serialize, JsonSchema)]
+pub struct CreatedCustomer {
+    /// The settings.
+    #[serde(flatten)]
+    pub customer: CustomerInfo,
+    /// The first domain, which is not proven yet.
+    pub domain: String,
+    /// The address to which the invitation was sent.
+    pub administrator: String,
+    /// The link in the invitation. It is not shown again.
+    pub link: String,
+    /// False if the link was not mailed, and you must pass it on.
+    pub mailed: bool,
+    /// The end of the link.
+    pub link_expires_at: Timestamp,
+}
+
+impl Caller {
+    /// Lists the customers that the caller sees.
+    pub fn customers(&self, request: &PageRequest) -> ServiceResult<Page<CustomerSummary>> {
+        self.principal.require(Permission::CustomersView)?;
+        let page = self.read(|view| self.principal.customers(view, request))?;
+        let mut items = Vec::new();
+        for customer in &page.items {
+            // One lock for each customer, because Raft waits for the queue.
+            let (customer, mut domains) = self.read(|view| {
+                Ok((CustomerInfo::new(view, customer), view.names(&Domain::prefix(&customer.id))))
+            })?;
+            let domain_count = domains.len();
+            domains.sort_by_cached_key(|name| !request.matches(name));
+            domains.truncate(DOMAINS_SHOWN);
+            items.push(CustomerSummary { customer, domains, domain_count });
+        }
+        Ok(Page { items, next: page.next })
+    }
+
+    /// True if the caller may restrict customers, and lift that.
+    pub fn may_restrict(&self) -> bool {
+        self.principal.us_person && self.principal.has(Permission::CustomersManage)
+    }
+
+    fn require_may_restrict(&self) -> ServiceResult<()> {
+        let refusal =
+            "Only a superuser who is marked as a US person decides whether a customer is restricted.";
+        self.may_restrict().then_some(()).ok_or_else(|| ServiceError::Forbidden(refusal.into()))
+    }
+
+    /// Creates a customer, claims its domain and mails the invitation: all of it or nothing.
+    pub async fn create_customer(&self, new: &NewCustomer) -> ServiceResult<CreatedCustomer> {
+        self.principal.require(Permission::CustomersManage)?;
+        if new.restricted {
+            self.require_may_restrict()?;
+        }
+        let name = input::name("name", &new.name);
+        ServiceError::check_all(&[
+            name.as_ref().err(),
+            domain::parse_claim("domain", &new.domain).as_ref().err(),
+            input::address("administrator", &new.administrator).as_ref().err(),
+        ])?;
+        let (name, settings) = (name?, self.service.settings());
+        self.change(|tx| {
+            let customer = Customer {
+                id: tx.new_id(),
+                name: name.clone(),
+                restricted: new.restricted,
+                support_access_until: None,
+                created_at: tx.now(),
+            };
+            customer.save(tx)?;
+            let domain = domain::claim(tx, &customer.id, "domain", &new.domain)?.name;
+            self.refuse_repeat(tx, &customer, &domain)?;
+            let invitee = Invitee {
+                realm: Realm::Customer(customer.id.clone()),
+                address: new.administrator.clone(),
+                role: Role::CustomerAdmin,
+                domains: BTreeSet::new(),
+                us_person: false,
+            };
+            let invited = invitation::invite(tx, "administrator", invitee)?;
+            let mailed = invited.send(tx, &settings.url)?;
+            let administrator = invited.person.address.clone();
+            let kind = if new.restricted { "restricted customer" } else { "customer" };
+            let text = format!("Created the {kind} \"{name}\" with {domain}, and invited {administrator}");
+            let created = CreatedCustomer {
+                customer: CustomerInfo::new(tx, &customer),
+                domain,
+                administrator,
+                link: invited.link(&settings.url),
+                mailed,
+                link_expires_at: invited.expires_at,
+            };
+            Ok((created, Event::customer(&customer.id, text)))
+        })
+        .await
+    }
+
+    /// Keeps a reload or a retry from creating a twin of a customer that the caller sees.
+    fn refuse_repeat(&self, tx: &mut Transaction<'_>, new: &Customer, domain: &str) -> ServiceResult<()> {
+        tx.guard(&Customer::index(new.restricted));
+        for id in Customer::namesakes(tx, &new.name, self.principal.us_person) {
+            if tx.get(&Domain::key(&id, domain))?.is_some() {
+                return Err(ServiceError::Refused(format!(
+                    "The customer \"{}\" with {domain} already exists. A new invitation can be sent from its \
+                     list of people.",
+                    new.name
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a customer's settings.
+    pub async fn customer_settings(&self, id: &str) -> ServiceResult<Versioned<CustomerInfo>> {
+        let settings = self.read(|view| {
+            CustomerInfo::versioned(view, &self.principal.customer(view, id, Permission::SettingsView)?)
+        })?;
+        self.look(Event::customer(&settings.value.id, "Looked at the customer's settings")).await?;
+        Ok(settings)
+    }
+
+    /// Changes a customer's settings, provided that they still have the version `expected`.
+    pub async fn change_customer(
+        &self,
+        id: &str,
+        change: &CustomerChange,
+        expected: Option<&Version>,
+    ) -> ServiceResult<Versioned<CustomerInfo>> {
+        let changed = self.commit(|tx| {
+            let old = self.principal.customer(tx, id, Permission::SettingsChange)?;
+            CustomerInfo::versioned(tx, &old)?.version.check(expected)?;
+            let new = self.changed_customer(&old, change, tx.now())?;
+            if new.restricted && !old.restricted {
+                shut_out_unmarked_staff(tx, &new.id)?;
+            }
+            if new != old {
+                new.save(tx)?;
+            }
+            for text in differences(&old, &new) {
+                self.record(tx, activity::ActivityKind::Change, Event::customer(&new.id, text));
+            }
+            CustomerInfo::versioned(tx, &new)
+        });
+        Ok(changed.await?.0)
+    }
+
+    fn changed_customer(
+        &self,
+        old: &Customer,
+        change: &CustomerChange,
+        now: Timestamp,
+    ) -> ServiceResult<Customer> {
+        let restricted = change.restricted.unwrap_or(old.restricted);
+        if restricted != old.restricted {
+            self.require_may_restrict()?;
+        }
+        let support_access_until = match change.support_access_days {
+            None => old.support_access_until,
+            Some(0) => None,
+            Some(_) if self.principal.actor.is_staff => {
+                return Err(ServiceError::Forbidden(
+                    "Only the customer can let support read its activity.".into(),
+                ));
+            }
+            Some(days @ ..=SUPPORT_DAYS_MAX) => Some(now.plus(u64::from(days) * 24 * 3600)),
+            Some(_) => {
+                let remedy = format!("Choose at most {SUPPORT_DAYS_MAX} days.");
+                return Err(ServiceError::invalid("support_access_days", remedy));
+            }
+        };
+        let name = input::name("name", change.name.as_ref().unwrap_or(&old.name))?;
+        Ok(Customer { name, restricted, support_access_until, ..old.clone() })
+    }
+
+    /// Removes a customer with its claims, people, keys and activity.
+    ///
+    /// Refuses while the customer owns a domain, because mail may wait for that domain.
+    pub async fn remove_customer(&self, id: &str, expected: Option<&Version>) -> ServiceResult<()> {
+        self.change(|tx| {
+            let customer = self.principal.customer(tx, id, Permission::CustomersManage)?;
+            CustomerInfo::versioned(tx, &customer)?.version.check(expected)?;
+            delete_claims(tx, &customer.id)?;
+            let realm = Realm::Customer(customer.id.clone());
+            tx.guard(&Person::prefix(&realm));
+            for mut person in tx.all(&Person::prefix(&realm))? {
+                invitation::end(tx, &mut person);
+                person.delete(tx);
+            }
+            tx.guard(&ApiKey::prefix(&realm));
+            tx.all(&ApiKey::prefix(&realm))?.iter().for_each(|key| key.delete(tx));
+            activity::erase(tx, &customer.id);
+            customer.delete(tx);
+            // Only marked staff can remove a restricted customer, and only they read this entry then.
+            Ok(((), Event::new(&Realm::Staff, format!("Removed the customer \"{}\" ({id})", customer.name))))
+        })
+        .await
+    }
+}
+
+fn differences(old: &Customer, new: &Customer) -> Vec<String> {
+    let mut texts = Vec::new();
+    if old.name != new.name {
+        texts.push(format!("Renamed the customer from \"{}\" to \"{}\"", old.name, new.name));
+    }
+    if old.restricted != new.restricted {
+        texts.push(match new.restricted {
+            true => {
+                "Restricted the customer to staff who are US persons, which ended open invitations".into()
+            }
+            false => "Lifted the restriction to staff who are US persons".into(),
+        });
+    }
+    if old.support_access_until != new.support_access_until {
+        texts.push(match new.support_access_until {
+            Some(until) => format!("Allowed support to read the activity until {until}"),
+            None => "Ended support's access to the activity".into(),
+        });
+    }
+    texts
+}
+
+/// Ends the links that unmarked staff may have seen, and the keys that they made.
+fn shut_out_unmarked_staff(tx: &mut Transaction<'_>, customer: &CustomerId) -> ServiceResult<()> {
+    let realm = Realm::Customer(customer.clone());
+    tx.guard(&Person::prefix(&realm));
+    for mut person in tx.all(&Person::prefix(&realm))?.into_iter().filter(|it| it.invitation.is_some()) {
+        invitation::end(tx, &mut person);
+        person.save(tx)?;
+    }
+    tx.guard(&ApiKey::prefix(&realm));
+    for key in tx.all(&ApiKey::prefix(&realm))?.into_iter().filter(|key| key.maker.realm == Realm::Staff) {
+        if !tx.get(&key.maker.key())?.is_some_and(|maker| maker.us_person) {
+            key.delete(tx);
+        }
+    }
+    Ok(())
+}
+
+fn delete_claims(tx: &mut Transaction<'_>, customer: &CustomerId) -> ServiceResult<()> {
+    tx.guard(&Domain::prefix(customer));
+    let claims = tx.all(&Domain::prefix(customer))?;
+    let owned: Vec<&str> =
+        claims.iter().filter(|it| it.proven_at.is_some()).map(|it| it.name.as_str()).collect();
+    if !owned.is_empty() {
+        let (shown, rest) = owned.split_at(owned.len().min(DOMAINS_SHOWN));
+        let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
+        return Err(ServiceError::Refused(format!(
+            "Remove the customer's proven domains first, so that no mail is left behind: {}{more}.",
+            shown.join(", ")
+        )));
+    }
+    claims.iter().for_each(|claim| tx.delete(&Domain::key(customer, &claim.name)));
+    Ok(())
+}

@@ -1,0 +1,325 @@
+//! Claims, proves, assigns, configures and removes a customer's domains.
+
+use holdfast_cluster::LogIndex;
+use holdfast_core::queue::record_change::{ListWrite, RouteWrite};
+use holdfast_core::queue::tables::mailboxes::{ListChange, MailboxList};
+use holdfast_core::queue::tables::routes::RouteChange;
+use holdfast_relay::sync::lock;
+use holdfast_relay::tenancy::activity::ActivityKind;
+use holdfast_relay::tenancy::dns_checks::{DnsRecord, StepState};
+use holdfast_relay::tenancy::domain::{self, Domain};
+use holdfast_relay::tenancy::{
+    DomainAccess, Event, Page, PageRequest, Permission, ServiceError, ServiceResult, Timestamp, Version,
+    Versioned, View, ownership,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::caller::Caller;
+use super::domain_dns::{find_mx, find_proof};
+use crate::operations::queue::QueuePages;
+
+/// A domain of a customer.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct DomainInfo {
+    /// The name, in lower case and in ASCII (`xn--` for an international one).
+    pub name: String,
+    /// The name as people read it.
+    pub display_name: String,
+    /// True once the domain is proven or assigned. Relay and mailboxes need that.
+    pub proven: bool,
+    /// The time of the proof.
+    pub proven_at: Option<Timestamp>,
+    /// The TXT record that proves the claim.
+    pub proof_record: DnsRecord,
+    /// True if the domain is proven and has a relay.
+    pub has_relay: bool,
+    /// Number of mailboxes; null unless the domain is proven and has a list in force.
+    pub mailboxes: Option<usize>,
+    /// True if the owners of listed mailboxes may log in by a link.
+    pub mailbox_login: bool,
+    /// True if the customer has confirmed that its server takes mail from this service alone.
+    pub locked_down: bool,
+    /// The time of the claim.
+    pub created_at: Timestamp,
+}
+
+impl DomainInfo {
+    pub(super) fn of(view: &View<'_>, claim: &Domain) -> DomainInfo {
+        let owned = claim.proven_at.map(|_| view.queue());
+        let route = owned.and_then(|queue| queue.route(&claim.name));
+        let list = owned.and_then(|queue| queue.mailbox_lists().get(&claim.name));
+        DomainInfo {
+            name: claim.name.clone(),
+            display_name: idna::domain_to_unicode(&claim.name).0,
+            proven: claim.proven_at.is_some(),
+            proven_at: claim.proven_at,
+            proof_record: DnsRecord::proof(claim),
+            has_relay: route.is_some_and(|(name, entry)| name != "*" && entry.route.is_some()),
+            mailboxes: list.filter(|list| list.is_enforced).map(MailboxList::len),
+            mailbox_login: claim.mailbox_login,
+            locked_down: claim.locked_down_at.is_some(),
+            created_at: claim.created_at,
+        }
+    }
+
+    fn versioned(view: &View<'_>, claim: &Domain) -> ServiceResult<Versioned<DomainInfo>> {
+        Ok(Versioned { value: DomainInfo::of(view, claim), version: view.version(claim)? })
+    }
+}
+
+/// Changes to a domain's settings. Those that are left out stay.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DomainUpdate {
+    /// Lets the owners of listed mailboxes log in by a link.
+    pub mailbox_login: Option<bool>,
+    /// Confirms that the customer's server takes mail from this service alone.
+    pub locked_down: Option<bool>,
+}
+
+impl Caller {
+    /// Returns a page of the customer's domains that the caller may view.
+    pub async fn domains(&self, customer: &str, request: &PageRequest) -> ServiceResult<Page<DomainInfo>> {
+        let (id, page) = self.read(|view| {
+            let id = self.principal.customer(view, customer, Permission::DomainView)?.id;
+            let keep = |claim: &Domain| {
+                self.principal.covers(&claim.name)
+                    && (request.matches(&claim.name)
+                        || request.matches(&idna::domain_to_unicode(&claim.name).0))
+            };
+            let page = view.page(&Domain::prefix(&id), request, &keep)?;
+            Ok((id, page.map(|claim| DomainInfo::of(view, &claim))))
+        })?;
+        self.look(Event::customer(&id, "Looked at the domains")).await?;
+        Ok(page)
+    }
+
+    /// Returns a domain on which the caller has `permission`.
+    pub async fn domain_for(
+        &self,
+        customer: &str,
+        domain: &str,
+        permission: Permission,
+    ) -> ServiceResult<Versioned<DomainInfo>> {
+        self.look_at_domain(customer, domain, permission, "the domain").await?;
+        self.read(|view| {
+            DomainInfo::versioned(view, &self.principal.domain(view, customer, domain, permission)?.domain)
+        })
+    }
+
+    /// Claims a domain. The claim has no effect on mail until it is proven.
+    pub async fn claim_domain(&self, customer: &str, name: &str) -> ServiceResult<DomainInfo> {
+        self.change(|tx| {
+            let id = self.principal.customer(tx, customer, Permission::DomainsManage)?.id;
+            let claim = domain::claim(tx, &id, "name", name)?;
+            let event =
+                Event::customer(&id, format!("Added the domain {}", claim.name)).in_domain(&claim.name);
+            Ok((DomainInfo::of(tx, &claim), event))
+        })
+        .await
+    }
+
+    /// Proves a claim by its TXT record. A refusal says what was found instead.
+    pub async fn prove_domain(&self, customer: &str, domain: &str) -> ServiceResult<Versioned<DomainInfo>> {
+        let checked =
+            self.read(|view| self.principal.domain(view, customer, domain, Permission::DomainChange))?.domain;
+        if checked.proven_at.is_some() {
+            return self.domain_for(customer, domain, Permission::DomainChange).await;
+        }
+        let config = self.service.operations.delivery.config();
+        let zone = self.service.zone(config.resolver.dns_and_tls().0, &checked.name).await;
+        let finding = Box::pin(find_proof(&zone, &checked)).await;
+        if finding.state != StepState::Found {
+            return Err(ServiceError::Refused(finding.detail));
+        }
+        let is_free = self.read(|view| ownership::is_free(view, &checked.name))?
+            && !self.has_stranded_mail(&checked.name).await;
+        let proven = self.commit(|tx| {
+            let mut access = self.principal.domain(tx, customer, domain, Permission::DomainChange)?;
+            if access.domain.proof_token != checked.proof_token {
+                return Err(ServiceError::Changed);
+            }
+            if !access.is_owner() {
+                if !is_free || !ownership::is_free(tx, &checked.name)? {
+                    return Err(ownership::needs_assignment(&checked.name));
+                }
+                ownership::grant(tx, &mut access.domain)?;
+                self.record(tx, ActivityKind::Change, access.event("Proved the domain by its TXT record"));
+            }
+            DomainInfo::versioned(tx, &access.domain)
+        });
+        Ok(proven.await?.0)
+    }
+
+    /// True if the caller may assign domains. The outcome depends on restricted customers.
+    pub fn may_assign_domains(&self) -> bool {
+        self.principal.us_person && self.principal.has(Permission::CustomersManage)
+    }
+
+    /// Gives a claimed domain to its claimant without proof, with its route, list and waiting mail.
+    pub async fn assign_domain(
+        &self,
+        customer: &str,
+        domain: &str,
+        take_over: bool,
+    ) -> ServiceResult<Versioned<DomainInfo>> {
+        let assigned = self.commit(|tx| {
+            let mut access = self.principal.domain(tx, customer, domain, Permission::CustomersManage)?;
+            if !self.may_assign_domains() {
+                return Err(ServiceError::Forbidden(
+                    "Only a superuser who is a US person may assign a domain.".into(),
+                ));
+            }
+            if access.is_owner() {
+                return DomainInfo::versioned(tx, &access.domain);
+            }
+            let name = &access.domain.name;
+            if let Some(owner) = ownership::owner(tx, name)? {
+                let held = format!("{name} belongs to the customer \"{}\"", owner.name);
+                if owner.restricted && !access.customer.restricted {
+                    return Err(ServiceError::Refused(format!(
+                        "{held}, who is restricted. Remove it there first."
+                    )));
+                }
+                if !take_over {
+                    return Err(ServiceError::invalid(
+                        "take_over",
+                        format!("{held}. Confirm that it is taken away."),
+                    ));
+                }
+                self.record(
+                    tx,
+                    ActivityKind::Change,
+                    Event::customer(&owner.id, "Withdrew the domain").in_domain(name),
+                );
+            }
+            ownership::grant(tx, &mut access.domain)?;
+            self.record(tx, ActivityKind::Change, access.event("Assigned the domain without proof"));
+            DomainInfo::versioned(tx, &access.domain)
+        });
+        Ok(assigned.await?.0)
+    }
+
+    /// Changes a domain's settings.
+    pub async fn update_domain(
+        &self,
+        customer: &str,
+        domain: &str,
+        update: &DomainUpdate,
+        expected: Option<&Version>,
+    ) -> ServiceResult<Versioned<DomainInfo>> {
+        let updated = self.commit(|tx| {
+            let access = self.principal.domain(tx, customer, domain, Permission::DomainChange)?;
+            tx.version(&access.domain)?.check(expected)?;
+            let (mut claim, mut acts) = (access.domain.clone(), Vec::new());
+            if let Some(allows) = update.mailbox_login.filter(|allows| *allows != claim.mailbox_login) {
+                claim.mailbox_login = allows;
+                acts.push(if allows {
+                    "Allowed mailbox users to log in"
+                } else {
+                    "Stopped mailbox users from logging in"
+                });
+            }
+            if let Some(is_locked) = update.locked_down.filter(|is| *is != claim.locked_down_at.is_some()) {
+                access.require_owner()?;
+                claim.locked_down_at = is_locked.then(|| tx.now());
+                acts.push(match is_locked {
+                    true => "Confirmed that the server takes mail from this service alone",
+                    false => "Noted that the server takes mail from others too",
+                });
+            }
+            if !acts.is_empty() {
+                claim.save(tx)?;
+                self.record(tx, ActivityKind::Change, access.event(acts.join(". ")));
+            }
+            DomainInfo::versioned(tx, &claim)
+        });
+        Ok(updated.await?.0)
+    }
+
+    /// Removes a claim, and the route and list of a proven one.
+    ///
+    /// Waiting mail always stops this. An MX that points here stops it unless `force` is set.
+    pub async fn remove_domain(
+        &self,
+        customer: &str,
+        domain: &str,
+        expected: Option<&Version>,
+        force: bool,
+    ) -> ServiceResult<()> {
+        let authorise = |view: &View<'_>| -> ServiceResult<(DomainAccess, _)> {
+            let access = self.principal.domain(view, customer, domain, Permission::DomainsManage)?;
+            view.version(&access.domain)?.check(expected)?;
+            let route = view.queue().routes().get(&access.domain.name).filter(|_| access.is_owner());
+            Ok((access, route.map(|entry| entry.made_by)))
+        };
+        let (before, route_before) = self.read(authorise)?;
+        let (name, operations) = (&before.domain.name, &self.service.operations);
+        if route_before.is_some() && !force {
+            Box::pin(self.require_mx_elsewhere(name)).await?;
+        }
+        let hold = if before.is_owner() { operations.route_to_end(name).await? } else { None };
+        let removed = self.commit(|tx| {
+            let (access, route) = authorise(tx)?;
+            if access.domain != before.domain || route != route_before {
+                return Err(ServiceError::Changed);
+            }
+            if access.is_owner() {
+                ownership::release(tx, &access.domain);
+                // Without a route, the removal of none makes the commit fail if one appears.
+                let none = RouteWrite {
+                    domain: name.clone(),
+                    change: RouteChange::Remove,
+                    only_if: Some(LogIndex(0)),
+                };
+                if let Some(write) = hold.clone().or(route.is_none().then_some(none)) {
+                    tx.set_route(write);
+                }
+                let only_if =
+                    tx.queue().mailbox_lists().get(name).map_or(LogIndex(0), |list| list.changed_by);
+                tx.change_list(ListWrite { domain: name.clone(), change: ListChange::Drop, only_if });
+            }
+            tx.delete(&Domain::key(&access.customer.id, name));
+            self.record(tx, ActivityKind::Change, access.event(format!("Removed the domain {name}")));
+            Ok(())
+        });
+        if let ((), Some(committed)) = removed.await? {
+            operations.finish_ending_route(name, committed.index).await;
+        }
+        Ok(())
+    }
+
+    async fn require_mx_elsewhere(&self, name: &str) -> ServiceResult<()> {
+        let config = self.service.operations.delivery.config();
+        let dns = config.resolver.dns_and_tls().0;
+        let zone = self.service.zone(dns, name).await;
+        let finding = match find_mx(dns, &zone, name, &self.service.mx_hosts()?).await {
+            Some(found) if !found.iter().any(|mx| mx.ours) => return Ok(()),
+            Some(_) => "still points here",
+            None => "cannot be looked up and may still point here",
+        };
+        Err(ServiceError::Refused(format!(
+            "The MX of {name} {finding}, so its mail would be refused. Change the MX and wait for its TTL to \
+             pass, or force the removal."
+        )))
+    }
+
+    /// True if mail waits that was accepted for an earlier route. A new owner must not get it.
+    async fn has_stranded_mail(&self, name: &str) -> bool {
+        // The duration of a scan would show other customers' mail.
+        if lock(&self.service.operations.queue).backlog().exact_count(name) == Some(0) {
+            return false;
+        }
+        let mut pages = QueuePages::new(&self.service.operations.queue);
+        while let Some(messages) = pages.next().await {
+            for message in messages {
+                let mut pending = message.pending().map(|at| &message.envelope.recipients[usize::from(at)]);
+                if pending.any(|to| !to.relay_allowed && to.address.domain() == name) {
+                    return true;
+                }
+            }
+        }
+        false
+    }
+}

@@ -1,0 +1,103 @@
+//! The addresses from which mail leaves, and the poll of the members that keeps them current.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_cluster::ClusterReport;
+use holdfast_relay::clock;
+use holdfast_relay::tenancy::egress::{Announcement, Egress, EgressRecord, MemberPoll, PlannedAddress};
+use holdfast_relay::tenancy::{Event, Permission, Realm, ServiceError, ServiceResult};
+
+use super::caller::Caller;
+use super::context::Service;
+use crate::operations::node_status::NodeStatus;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Longest wait of a request for a new cluster's first list of addresses.
+const FIRST_POLL_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Service {
+    /// Polls the members for the cluster page, and records changes of their addresses. Never ends.
+    pub async fn watch_members(self: Arc<Self>) {
+        let poll = async {
+            loop {
+                self.last_report.set(Some(self.operations.cluster.report().await));
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
+        // A commit may wait long for a quorum, and must not hold up the poll.
+        let record = async {
+            loop {
+                tokio::time::sleep(POLL_INTERVAL / 8).await;
+                if let Err(error) = self.record_addresses().await {
+                    tracing::debug!("the members' addresses were not recorded: {error}");
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                }
+            }
+        };
+        futures_util::future::join(poll, record).await;
+    }
+
+    async fn record_addresses(&self) -> ServiceResult<()> {
+        let report = self.last_report.get();
+        let Some(report) = Option::as_ref(&report).filter(|report| !report.stale) else { return Ok(()) };
+        let known = self.read(|view| view.get(&EgressRecord::key()))?.unwrap_or_default();
+        if known.after(&addresses_in(report), clock::wall().into()) == known {
+            return Ok(());
+        }
+        // Another node may have recorded a newer poll, which an older one must not undo.
+        self.catch_up().await?;
+        let reported = addresses_in(&self.operations.cluster.report().await);
+        let update = self.commit(|tx| match tx.get(&EgressRecord::key())?.unwrap_or_default() == known {
+            true => EgressRecord::update(tx, &reported),
+            false => Ok(()),
+        });
+        update.await.map(drop)
+    }
+
+    /// Returns our addresses as this node knows them. Needs neither a login nor a quorum.
+    pub async fn egress(&self) -> ServiceResult<Egress> {
+        let deadline = clock::after(FIRST_POLL_TIMEOUT);
+        while clock::now() < deadline {
+            if let Some(egress) = self.read(Egress::read)? {
+                return Ok(egress);
+            }
+            tokio::time::sleep(POLL_INTERVAL / 8).await;
+        }
+        // An empty list could make a script close a firewall.
+        Err(ServiceError::Unavailable("Our addresses are not known yet. Try again shortly.".into()))
+    }
+}
+
+fn addresses_in(report: &ClusterReport) -> MemberPoll {
+    let of = |id: &u64| {
+        let status = NodeStatus::of_member(report, *id).unwrap_or_default();
+        (*id, (status.egress.iter().map(|address| address.to_canonical()).collect(), status.hostname))
+    };
+    report.nodes.keys().map(of).collect()
+}
+
+impl Caller {
+    /// Announces an address from which mail will come.
+    pub async fn announce_address(&self, new: &Announcement) -> ServiceResult<PlannedAddress> {
+        let change = self.change(|tx| {
+            self.principal.realm(tx, None, Permission::EgressPlan)?;
+            let planned = PlannedAddress::announce(tx, new)?;
+            let text = format!("Announced the address {} for {}", planned.address, planned.from);
+            Ok((planned, Event::new(&Realm::Staff, text)))
+        });
+        change.await
+    }
+
+    /// Withdraws the announcement of an address.
+    pub async fn withdraw_address(&self, address: &str) -> ServiceResult<()> {
+        let change = self.change(|tx| {
+            self.principal.realm(tx, None, Permission::EgressPlan)?;
+            let key = PlannedAddress::key(address.parse().or(Err(ServiceError::NotFound))?);
+            let planned = tx.get(&key)?.ok_or(ServiceError::NotFound)?;
+            tx.delete(&key);
+            Ok(((), Event::new(&Realm::Staff, format!("Withdrew the planned address {}", planned.address))))
+        });
+        change.await
+    }
+}

@@ -1,0 +1,289 @@
+//! Lists, exports and changes the mailboxes of a proven domain.
+//!
+//! A large change takes several log entries, each conditional on the one before. An interruption
+//! leaves every wanted address that was accepted before still accepted, and marks the list.
+
+use holdfast_cluster::LogIndex;
+use holdfast_core::queue::record_change::ListWrite;
+use holdfast_core::queue::tables::mailboxes::{ListChange, MailboxList, address};
+use holdfast_relay::import::export;
+use holdfast_relay::tenancy::activity::ActivityKind;
+use holdfast_relay::tenancy::mailboxes::{Edit, Force, LastChange, MailboxPlan, Planned, mailboxes};
+use holdfast_relay::tenancy::paging::cursor;
+use holdfast_relay::tenancy::{
+    DomainAccess, PageRequest, Permission, ServiceError, ServiceResult, Version, Versioned, View,
+};
+use schemars::JsonSchema;
+use serde::Serialize;
+use tokio::sync::Semaphore;
+
+use super::caller::Caller;
+
+/// Time for which others wait after the latest entry of an unfinished change.
+const LOADING_S: u64 = 30;
+/// Attempts at a change that accepts any version and keeps losing races.
+const ATTEMPTS_MAX: usize = 32;
+
+/// Bounds the memory and processor time that work on whole lists takes from mail. Others wait.
+static LIST_WORK: Semaphore = Semaphore::const_new(2);
+
+/// One page of a domain's mailboxes.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct MailboxPage {
+    /// The addresses, in order. `@DOMAIN` is the catch-all.
+    pub items: Vec<String>,
+    /// The `after` of the next page; null on the last page.
+    pub next: Option<String>,
+    /// Number of mailboxes in the whole list.
+    pub total: usize,
+    /// True if the list is in force. Otherwise mail to any address is accepted.
+    pub enforced: bool,
+    /// True if the list has a catch-all.
+    pub catch_all: bool,
+    /// True while a large change is being stored, or if it was interrupted.
+    pub incomplete: bool,
+    /// The last change, for callers who may view the activity.
+    pub last_change: Option<LastChange>,
+}
+
+/// A domain's list at one moment. Cloning a list copies no names.
+struct CurrentList {
+    access: DomainAccess,
+    list: Option<MailboxList>,
+    changed_by: LogIndex,
+    version: Version,
+    last_change: Option<LastChange>,
+}
+
+impl Caller {
+    /// Returns a page of the mailboxes whose address contains the search text.
+    pub async fn mailboxes(
+        &self,
+        customer: &str,
+        domain: &str,
+        request: &PageRequest,
+    ) -> ServiceResult<Versioned<MailboxPage>> {
+        self.look_at_domain(customer, domain, Permission::MailboxesView, "the mailboxes").await?;
+        let CurrentList { access, list, version, last_change, .. } =
+            self.read(|view| self.current_list(view, customer, domain, Permission::MailboxesView))?;
+        let (after, limit, search) = (request.position()?, request.limit()?, request.search());
+        let enforced = list.as_ref().is_some_and(|list| list.is_enforced);
+        let mut page = MailboxPage {
+            items: Vec::new(),
+            next: None,
+            total: list.as_ref().map_or(0, MailboxList::len),
+            enforced,
+            catch_all: list.as_ref().is_some_and(|list| list.has("")),
+            incomplete: list.is_some() && !enforced
+                || last_change.as_ref().is_some_and(|last| !last.complete),
+            last_change: last_change.filter(|_| self.may(customer, Permission::ActivityView)),
+        };
+        if let Some(list) = list {
+            let is_search = !search.is_empty();
+            let find = move || find_page(&list, &access.domain.name, after.as_deref(), limit, &search);
+            (page.items, page.next) = if is_search { in_background(find).await? } else { find() };
+        }
+        Ok(Versioned { value: page, version })
+    }
+
+    /// Returns the whole list as CSV.
+    pub async fn export_mailboxes(&self, customer: &str, domain: &str) -> ServiceResult<String> {
+        let CurrentList { access, list, .. } =
+            self.read(|view| self.current_list(view, customer, domain, Permission::MailboxesView))?;
+        self.look(access.event("Exported the mailboxes")).await?;
+        in_background(move || {
+            export::csv(list.iter().flat_map(|list| list.sorted_names(None)), &access.domain.name)
+        })
+        .await
+    }
+
+    /// Returns what `edit` would do to the present version of the list. Nothing is kept of it.
+    pub async fn preview_mailboxes(
+        &self,
+        customer: &str,
+        domain: &str,
+        edit: Edit,
+    ) -> ServiceResult<Versioned<Planned>> {
+        let current =
+            self.read(|view| self.current_list(view, customer, domain, Permission::MailboxesChange))?;
+        Ok(Versioned { value: self.plan_edit(&current, edit).await?, version: current.version })
+    }
+
+    /// Changes the list. A doubtful change needs `force`.
+    pub async fn edit_mailboxes(
+        &self,
+        customer: &str,
+        domain: &str,
+        edit: Edit,
+        expected: Option<&Version>,
+        force: Force,
+    ) -> ServiceResult<Versioned<MailboxPlan>> {
+        for _ in 0..ATTEMPTS_MAX {
+            let current =
+                self.read(|view| self.current_list(view, customer, domain, Permission::MailboxesChange))?;
+            current.version.check(expected)?;
+            let Planned { plan, entries, .. } = self.plan_edit(&current, edit.clone()).await?;
+            plan.check_consent(force)?;
+            // A task of its own finishes the change even if the client hangs up.
+            let stored = tokio::spawn(self.clone().store_entries(current, plan, entries));
+            match stored.await.map_err(|_| stopping())? {
+                Err(ServiceError::Changed) => {}
+                result => return result,
+            }
+        }
+        Err(ServiceError::TooMany(1))
+    }
+
+    /// Deletes the list, so that mail to any address of the domain is accepted.
+    pub async fn drop_mailboxes(
+        &self,
+        customer: &str,
+        domain: &str,
+        expected: Option<&Version>,
+    ) -> ServiceResult<()> {
+        let dropped = self.commit(|tx| {
+            let CurrentList { access, list, version, .. } =
+                self.current_list(tx, customer, domain, Permission::MailboxesChange)?;
+            version.check(expected)?;
+            let Some(list) = list else { return Ok(()) };
+            let domain = access.domain.name.clone();
+            tx.change_list(ListWrite { domain, change: ListChange::Drop, only_if: list.changed_by });
+            tx.delete(&LastChange::key(&access.domain));
+            self.record(
+                tx,
+                ActivityKind::Change,
+                access.event(format!("Deleted the list of {}", mailboxes(list.len()))),
+            );
+            Ok(())
+        });
+        dropped.await.map(drop)
+    }
+
+    fn current_list(
+        &self,
+        view: &View<'_>,
+        customer: &str,
+        domain: &str,
+        permission: Permission,
+    ) -> ServiceResult<CurrentList> {
+        let access = self.principal.domain(view, customer, domain, permission)?;
+        access.require_owner()?;
+        let list = view.queue().mailbox_lists().get(&access.domain.name).cloned();
+        let changed_by = list.as_ref().map_or(LogIndex(0), |list| list.changed_by);
+        let version = list_version(view, &access.domain.name, changed_by)?;
+        Ok(CurrentList {
+            last_change: LastChange::load(view, &access.domain)?,
+            access,
+            list,
+            changed_by,
+            version,
+        })
+    }
+
+    async fn plan_edit(&self, current: &CurrentList, edit: Edit) -> ServiceResult<Planned> {
+        let (domain, list) = (current.access.domain.name.clone(), current.list.clone());
+        // A plan names existing mailboxes, even if it is never applied.
+        self.look(current.access.event("Looked at the mailboxes")).await?;
+        let mut planned = in_background(move || edit.plan(&domain, list.as_ref())).await??;
+        if planned.entries.is_empty() && current.last_change.as_ref().is_some_and(|last| !last.complete) {
+            // One entry clears the mark of an interrupted change.
+            planned.entries.push(vec![ListChange::Enforce]);
+        }
+        self.read(|view| planned.plan.check_quota(view, &current.access.domain))?;
+        Ok(planned)
+    }
+
+    async fn store_entries(
+        self,
+        before: CurrentList,
+        plan: MailboxPlan,
+        entries: Vec<Vec<ListChange>>,
+    ) -> ServiceResult<Versioned<MailboxPlan>> {
+        let (claim, by) = (&before.access.domain, &self.principal.actor.name);
+        let mut only_if = before.changed_by;
+        for (at, changes) in entries.iter().enumerate() {
+            let stored = self.commit(|tx| {
+                let current =
+                    self.current_list(tx, claim.customer.as_str(), &claim.name, Permission::MailboxesChange)?;
+                if current.changed_by != only_if {
+                    return Err(ServiceError::Changed);
+                }
+                let now = tx.now();
+                if current
+                    .last_change
+                    .is_some_and(|last| !last.complete && last.by != *by && now < last.at.plus(LOADING_S))
+                {
+                    return Err(ServiceError::Refused(
+                        "Somebody else is importing a list right now. Try again in a minute.".into(),
+                    ));
+                }
+                plan.check_quota(tx, claim)?;
+                for change in changes {
+                    tx.change_list(ListWrite { domain: claim.name.clone(), change: change.clone(), only_if });
+                }
+                let complete = at + 1 == entries.len();
+                let text = match complete {
+                    true => plan.summary(),
+                    false => format!("Began to change {}", mailboxes(plan.added_count + plan.removed_count)),
+                };
+                if at == 0 || complete {
+                    self.record(tx, ActivityKind::Change, current.access.event(&text));
+                }
+                tx.put(&LastChange::key(claim), &LastChange { by: by.clone(), at: now, text, complete })
+            });
+            only_if = match stored.await {
+                Ok(((), committed)) => committed.map_or(only_if, |committed| committed.index),
+                Err(error) if at == 0 => return Err(error),
+                Err(error) => return Err(interrupted(error)),
+            };
+        }
+        let version = self.read(|view| list_version(view, &claim.name, only_if))?;
+        Ok(Versioned { value: MailboxPlan { applied: true, ..plan }, version })
+    }
+}
+
+fn list_version(view: &View<'_>, domain: &str, changed_by: LogIndex) -> ServiceResult<Version> {
+    view.version(&("mailboxes", domain, changed_by.0))
+}
+
+/// Returns addresses and the next cursor. A position is `NAME@`, because a name may be empty.
+fn find_page(
+    list: &MailboxList,
+    domain: &str,
+    after: Option<&str>,
+    limit: usize,
+    search: &str,
+) -> (Vec<String>, Option<String>) {
+    let readable = idna::domain_to_unicode(domain).0;
+    let is_start_of_domain = |text: &str| domain.starts_with(text) || readable.starts_with(text);
+    let ending = search
+        .rsplit_once('@')
+        .filter(|(_, rest)| is_start_of_domain(rest))
+        .map(|(name, _)| name.trim_matches('"'));
+    let matches = |name: &&str| ending.map_or_else(|| name.contains(search), |ending| name.ends_with(ending));
+    let after = after.map(|position| position.strip_suffix('@').unwrap_or(position));
+    let names: Vec<&str> = list.sorted_names(after).filter(matches).take(limit + 1).collect();
+    let next = (names.len() > limit).then(|| cursor(&format!("{}@", names[limit - 1])));
+    (names.iter().take(limit).map(|name| address(name, domain)).collect(), next)
+}
+
+async fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> ServiceResult<T> {
+    let permit = LIST_WORK.acquire().await.map_err(|_| stopping())?;
+    let done = holdfast_cluster::blocking(move || {
+        let _permit = permit;
+        work()
+    });
+    done.await.map_err(|_| stopping())
+}
+
+fn stopping() -> ServiceError {
+    ServiceError::Unavailable("This node could not finish the request. Check the list, and try again.".into())
+}
+
+fn interrupted(error: ServiceError) -> ServiceError {
+    let text = "Only a part of the change was stored. Send it again to complete it.";
+    match error {
+        ServiceError::Unavailable(_) => ServiceError::Unavailable(text.into()),
+        error => ServiceError::Refused(format!("{error} {text}")),
+    }
+}

@@ -1,0 +1,40 @@
+//! Everything that the panel and its API can do, with all authorisation.
+//!
+//! [`Service`] has the operations before a login, [`Caller`] those after it. Their access to the
+//! node and the records is private to this module, so the HTTP layer has no rights of its own.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `context`, `caller` | reading and committing; authentication and the recording of activity |
+//! | `customer`, `activity` | customers and their settings; reading the activity |
+//! | `login`, `account`, `people`, `keys` | getting in; one's own account; people and API keys |
+//! | `login_limits` | bounds on guesses, hashes and requests for links |
+//! | `domains`, `start`, `mailboxes` | claims and proofs; the five steps; lists of mailboxes |
+//! | `domain_dns` | lookups of a domain's TXT and MX records |
+//! | `relay`, `relay_check`, `test_mail` | a domain's route and its check; a real test mail |
+//! | `cluster`, `cluster_health`, `egress` | the cluster at a glance; its verdict; our addresses |
+//! | `health` | readiness for load balancers; sessions without a quorum |
+
+pub mod account;
+pub mod activity;
+mod caller;
+pub mod cluster;
+pub mod cluster_health;
+mod context;
+pub mod customer;
+mod domain_dns;
+pub mod domains;
+pub mod egress;
+mod health;
+pub mod keys;
+pub mod login;
+mod login_limits;
+pub mod mailboxes;
+pub mod people;
+pub mod relay;
+pub mod relay_check;
+pub mod start;
+pub mod test_mail;
+
+pub use caller::Caller;
+pub use context::{Service, ServiceSettings};

@@ -1,0 +1,404 @@
+//! Invites, lists, changes, resets and removes people. A `customer` of `None` means the staff.
+//!
+//! | rule | reason |
+//! | --- | --- |
+//! | A caller handles only roles whose permissions they have | The link of an invitation is as good as the account |
+//! | Only US persons handle US persons | Others could take such an account over |
+//! | Changing the mark or resetting its bearer takes a fresh code | A stolen session or key must not spread it |
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+
+use holdfast_relay::tenancy::allowance::Allowance;
+use holdfast_relay::tenancy::invitation::{self, Invited, Invitee};
+use holdfast_relay::tenancy::person::{Person, PersonRef};
+use holdfast_relay::tenancy::throttle::Pair;
+use holdfast_relay::tenancy::{
+    ActorKind, Event, Page, PageRequest, Permission, PersonId, Realm, Role, ServiceError, ServiceResult,
+    Timestamp, Transaction, Version, Versioned, View, input, roster,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::caller::Caller;
+
+/// Invitations that one realm may have mailed.
+const INVITATIONS: Allowance = Allowance { purpose: "invitations", uses_max: 250, period_s: 24 * 3600 };
+
+/// The state of an account.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum PersonState {
+    /// The person can log in.
+    Active,
+    /// The invitation is open.
+    Invited,
+    /// The invitation has ended unused. A reset sends a new one.
+    InvitationEnded,
+}
+
+/// A person with an account.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+#[schemars(rename = "Person")]
+pub struct PersonInfo {
+    /// The id.
+    pub id: PersonId,
+    /// The address with which the person logs in.
+    pub address: String,
+    /// The role.
+    pub role: Role,
+    /// The domains of a role that counts per domain; otherwise empty.
+    pub domains: BTreeSet<String>,
+    /// True for staff who see restricted customers.
+    pub us_person: bool,
+    /// The state of the account.
+    pub state: PersonState,
+    /// The time of the first invitation.
+    pub created_at: Timestamp,
+}
+
+/// A person to invite.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewPerson {
+    /// The address to which the invitation goes.
+    #[schemars(example = &"it@example.com")]
+    pub address: String,
+    /// `customer_admin`, `domain_admin` or `quarantine_manager`; staff: `superuser` or `support`.
+    pub role: Role,
+    /// The domains of a `domain_admin` or `quarantine_manager`.
+    #[serde(default)]
+    pub domains: Vec<String>,
+    /// Lets a member of staff see restricted customers.
+    #[serde(default)]
+    pub us_person: bool,
+    /// An unused code from the second factor of the key's maker. Required with `us_person`.
+    #[serde(default)]
+    pub code: String,
+}
+
+/// A change of a person. Missing fields keep their values.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PersonUpdate {
+    /// The role.
+    pub role: Option<Role>,
+    /// The domains of a `domain_admin` or `quarantine_manager`.
+    pub domains: Option<Vec<String>>,
+    /// The mark of staff who see restricted customers. A change ends the person's keys.
+    pub us_person: Option<bool>,
+    /// An unused code from the second factor of the key's maker. Required to change `us_person`.
+    #[serde(default)]
+    pub code: String,
+}
+
+/// A new invitation. Its link cannot be shown again.
+#[derive(Serialize, JsonSchema)]
+pub struct IssuedInvitation {
+    /// The invited person.
+    pub person: PersonInfo,
+    /// The link with which the person sets password and second factor.
+    pub link: String,
+    /// False if the link was not mailed, and you must pass it on.
+    pub mailed: bool,
+    /// The end of the link.
+    pub expires_at: Timestamp,
+}
+
+impl PersonInfo {
+    fn of(person: Person, now: Timestamp) -> PersonInfo {
+        let state = match &person.invitation {
+            _ if person.is_active() => PersonState::Active,
+            Some(open) if now < open.expires_at => PersonState::Invited,
+            _ => PersonState::InvitationEnded,
+        };
+        let Person { id, address, role, domains, us_person, created_at, .. } = person;
+        PersonInfo { id, address, role, domains, us_person, state, created_at }
+    }
+}
+
+impl Caller {
+    /// Lists people by address.
+    pub async fn people(
+        &self,
+        customer: Option<&str>,
+        request: &PageRequest,
+    ) -> ServiceResult<Page<PersonInfo>> {
+        let (realm, page) = self.read(|view| {
+            let realm = self.principal.realm(view, customer, Permission::PeopleManage)?;
+            let found =
+                view.all(&Person::prefix(&realm))?.into_iter().filter(|it| request.matches(&it.address));
+            let items = found.map(|person| (person.address.clone(), PersonInfo::of(person, view.now())));
+            Ok((realm, Page::of(items.collect(), request)?))
+        })?;
+        self.look(Event::new(&realm, "Looked at the people")).await?;
+        Ok(page)
+    }
+
+    /// Reads a person.
+    pub async fn person(&self, customer: Option<&str>, id: &str) -> ServiceResult<Versioned<PersonInfo>> {
+        let (look, found) = self.read(|view| {
+            let person = self.find_person(view, customer, id)?;
+            Ok((event(&person, "Looked at the account of", ""), versioned(view, person)?))
+        })?;
+        self.look(look).await?;
+        Ok(found)
+    }
+
+    /// Creates a person and mails the invitation.
+    pub async fn invite_person(
+        &self,
+        customer: Option<&str>,
+        new: &NewPerson,
+    ) -> ServiceResult<IssuedInvitation> {
+        self.change(|tx| {
+            let realm = self.principal.realm(tx, customer, Permission::PeopleManage)?;
+            let address = input::address("address", &new.address);
+            let domains = check_role(tx, &realm, new.role, &new.domains, new.us_person);
+            ServiceError::check_all(&[address.as_ref().err(), domains.as_ref().err()])?;
+            self.may_handle(new.role, new.us_person)?;
+            if new.us_person {
+                self.spend_own_code(tx, &new.code)?;
+            }
+            let invitee = Invitee {
+                realm,
+                address: address?,
+                role: new.role,
+                domains: domains?,
+                us_person: new.us_person,
+            };
+            let invited = invitation::invite(tx, "address", invitee)?;
+            let event = event(&invited.person, "Invited", &format!(" as {}", rights(&invited.person)));
+            Ok((self.mail_invitation(tx, invited)?, event))
+        })
+        .await
+    }
+
+    /// Invites a member of staff for an operator, without a mail. True if it reset an account.
+    pub async fn invite_staff(
+        &self,
+        address: &str,
+        role: Role,
+        us_person: bool,
+    ) -> ServiceResult<(IssuedInvitation, bool)> {
+        if self.principal.actor.kind != ActorKind::Operator {
+            return Err(ServiceError::Forbidden("This is for operators.".into()));
+        }
+        let address = input::address("address", address)?;
+        self.change(|tx| {
+            let domains = check_role(tx, &Realm::Staff, role, &[], us_person)?;
+            let existing = tx.get(&PersonRef::address_key(&address, &Realm::Staff))?;
+            let (verb, invited) = match &existing {
+                Some(reference) => {
+                    let mut person = tx.get(&reference.key())?.ok_or(ServiceError::NotFound)?;
+                    roster::assign(tx, &mut person, role, domains)?;
+                    ("Reset and invited", roster::reset(tx, Person { us_person, ..person }, true)?)
+                }
+                None => {
+                    let invitee =
+                        Invitee { realm: Realm::Staff, address: address.clone(), role, domains, us_person };
+                    ("Invited", invitation::invite(tx, "address", invitee)?)
+                }
+            };
+            let event = event(&invited.person, verb, &format!(" as {}", rights(&invited.person)));
+            Ok(((self.issued(tx, invited), existing.is_some()), event))
+        })
+        .await
+    }
+
+    /// Changes a person's role, domains or mark.
+    pub async fn update_person(
+        &self,
+        customer: Option<&str>,
+        id: &str,
+        seen: Option<&Version>,
+        update: &PersonUpdate,
+    ) -> ServiceResult<Versioned<PersonInfo>> {
+        self.change(|tx| {
+            let old = self.person_to_change(tx, customer, id)?;
+            version(tx, &old)?.check(seen)?;
+            let (role, us_person) =
+                (update.role.unwrap_or(old.role), update.us_person.unwrap_or(old.us_person));
+            let kept: Vec<String> = old.domains.iter().filter(|_| role.is_per_domain()).cloned().collect();
+            let domains =
+                check_role(tx, &old.realm, role, update.domains.as_ref().unwrap_or(&kept), us_person)?;
+            self.may_handle(role, us_person)?;
+            let mut person = Person { us_person, ..old.clone() };
+            let changes_mark = us_person != old.us_person;
+            if changes_mark {
+                roster::end_keys(tx, &mut person)?;
+            }
+            roster::assign(tx, &mut person, role, domains)?;
+            if changes_mark {
+                self.spend_own_code(tx, &update.code)?;
+            }
+            // The inviter has seen the open link, and must not gain the new rights through it.
+            if person.invitation.is_some() && (changes_mark || role > old.role) {
+                let invited = invitation::renew(tx, person)?;
+                person = invited.person.clone();
+                self.mail_invitation(tx, invited)?;
+            }
+            let event = event(&person, "Changed", &format!(" from {} to {}", rights(&old), rights(&person)));
+            Ok((versioned(tx, person)?, event))
+        })
+        .await
+    }
+
+    /// Ends a person's password, second factor, sessions and keys, and mails a new invitation.
+    pub async fn reset_person(
+        &self,
+        customer: Option<&str>,
+        id: &str,
+        code: &str,
+    ) -> ServiceResult<IssuedInvitation> {
+        self.change(|tx| {
+            let person = self.person_to_change(tx, customer, id)?;
+            let by_outsider = person.realm != self.principal.realm;
+            if person.us_person {
+                self.spend_own_code(tx, code)?;
+            }
+            let verb = if person.is_active() { "Reset the account of" } else { "Sent a new invitation to" };
+            let (event, invited) = (event(&person, verb, ""), roster::reset(tx, person, by_outsider)?);
+            Ok((self.mail_invitation(tx, invited)?, event))
+        })
+        .await
+    }
+
+    /// Removes a person.
+    pub async fn remove_person(
+        &self,
+        customer: Option<&str>,
+        id: &str,
+        seen: Option<&Version>,
+    ) -> ServiceResult<()> {
+        self.change(|tx| {
+            let person = self.person_to_change(tx, customer, id)?;
+            version(tx, &person)?.check(seen)?;
+            let event = event(&person, "Removed", &format!(", who was {}", rights(&person)));
+            roster::remove(tx, person).map(|()| ((), event))
+        })
+        .await
+    }
+
+    /// True if the caller is staff, and this node stores the keys of second factors unencrypted.
+    pub fn stores_readable_secrets(&self) -> bool {
+        self.principal.is_staff() && self.service.operations.cluster.at_rest().0.is_none()
+    }
+
+    /// Refuses unless the caller may create and change accounts with this role and mark.
+    pub fn may_handle(&self, role: Role, us_person: bool) -> ServiceResult<()> {
+        if us_person && !self.principal.us_person {
+            return Err(ServiceError::Forbidden(
+                "Only a superuser who is marked as a US person can set that mark \
+                 or change an account that has it."
+                    .into(),
+            ));
+        }
+        match role.permissions().into_iter().find(|it| it.is_offered() && !self.principal.has(*it)) {
+            Some(missing) => Err(ServiceError::Forbidden(format!(
+                "The role {} includes the permission {}, which this key lacks.",
+                role.word(),
+                missing.word()
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    fn find_person(&self, view: &View<'_>, customer: Option<&str>, id: &str) -> ServiceResult<Person> {
+        let realm = self.principal.realm(view, customer, Permission::PeopleManage)?;
+        let id = PersonId::parse(id).ok_or(ServiceError::NotFound)?;
+        view.get(&Person::key(&realm, &id))?.ok_or(ServiceError::NotFound)
+    }
+
+    fn person_to_change(&self, view: &View<'_>, customer: Option<&str>, id: &str) -> ServiceResult<Person> {
+        let person = self.find_person(view, customer, id)?;
+        self.may_handle(person.role, person.us_person).map(|()| person)
+    }
+
+    /// Uses up a code of the caller's second factor, or of the key's maker.
+    fn spend_own_code(&self, tx: &mut Transaction<'_>, code: &str) -> ServiceResult<()> {
+        if code.trim().is_empty() {
+            return Err(ServiceError::invalid(
+                "code",
+                "Confirm this with a code from your own authenticator app.",
+            ));
+        }
+        let mut person = self.own_person(tx)?;
+        // Only this person's sessions and keys can guess here, so all networks count as one.
+        let guess = Pair::new(person.id.as_str(), Ipv4Addr::UNSPECIFIED.into());
+        self.service.logins.attempt(guess)?;
+        if !person.spend_code(tx, code)? {
+            return Err(ServiceError::invalid(
+                "code",
+                "This code is wrong or already used. Enter the next one.",
+            ));
+        }
+        self.service.logins.refund(guess);
+        Ok(())
+    }
+
+    fn mail_invitation(&self, tx: &mut Transaction<'_>, invited: Invited) -> ServiceResult<IssuedInvitation> {
+        INVITATIONS.spend(tx, &invited.person.realm.to_string())?;
+        let mailed = invited.send(tx, &self.service.settings().url)?;
+        Ok(IssuedInvitation { mailed, ..self.issued(tx, invited) })
+    }
+
+    fn issued(&self, view: &View<'_>, invited: Invited) -> IssuedInvitation {
+        let link = invited.link(&self.service.settings().url);
+        IssuedInvitation {
+            person: PersonInfo::of(invited.person, view.now()),
+            link,
+            mailed: false,
+            expires_at: invited.expires_at,
+        }
+    }
+}
+
+/// Checks that role, domains and mark fit each other and the realm. Returns the domains.
+fn check_role(
+    view: &View<'_>,
+    realm: &Realm,
+    role: Role,
+    domains: &[String],
+    us_person: bool,
+) -> ServiceResult<BTreeSet<String>> {
+    let is_staff = *realm == Realm::Staff;
+    let (field, fault) = match role {
+        Role::MailboxUser => {
+            ("role", "Mailbox users need no account. Allow their login in the domain's settings.")
+        }
+        _ if is_staff && !role.is_staff() => ("role", "Choose `superuser` or `support` for staff."),
+        _ if !is_staff && role.is_staff() => {
+            ("role", "This role is for staff. Choose `customer_admin` or `domain_admin`.")
+        }
+        _ if !is_staff && us_person => ("us_person", "Only staff carry this mark. Leave it out."),
+        _ if role.is_per_domain() && domains.is_empty() => {
+            ("domains", "Choose at least one domain for this role.")
+        }
+        _ if !role.is_per_domain() && !domains.is_empty() => {
+            ("domains", "This role covers all domains. Clear the domains, or choose another role.")
+        }
+        _ => return roster::check_domains(view, realm, domains),
+    };
+    Err(ServiceError::invalid(field, fault))
+}
+
+fn version(view: &View<'_>, person: &Person) -> ServiceResult<Version> {
+    view.version(&(&person.id, person.role, &person.domains, person.us_person))
+}
+
+fn versioned(view: &View<'_>, person: Person) -> ServiceResult<Versioned<PersonInfo>> {
+    Ok(Versioned { version: version(view, &person)?, value: PersonInfo::of(person, view.now()) })
+}
+
+fn event(person: &Person, verb: &str, detail: &str) -> Event {
+    Event::new(&person.realm, format!("{verb} {}{detail}", person.address)).about(&person.address)
+}
+
+/// Words a person's role with its domains or mark.
+fn rights(person: &Person) -> String {
+    let role = person.role.label().to_lowercase();
+    let notes: Vec<&str> =
+        person.domains.iter().map(String::as_str).chain(person.us_person.then_some("US person")).collect();
+    if notes.is_empty() { role } else { format!("{role} ({})", notes.join(", ")) }
+}

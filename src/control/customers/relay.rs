@@ -1,0 +1,292 @@
+//! Shows and sets the route of a customer's domain. A route that is set here is always guarded.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use holdfast_cluster::LogIndex;
+use holdfast_core::queue::record_change::RouteWrite;
+use holdfast_core::queue::tables::routes::{Protocol, Route, RouteChange, TlsPolicy};
+use holdfast_relay::deliver::host::guard::{Blocked, Guard};
+use holdfast_relay::deliver::host::own_addresses;
+use holdfast_relay::tenancy::activity::ActivityKind;
+use holdfast_relay::tenancy::relay::{last_check, own_route, route_version};
+use holdfast_relay::tenancy::{
+    DomainAccess, Permission, ServiceError, ServiceResult, Version, Versioned, View, relay_host,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::caller::Caller;
+use super::relay_check::RelayReport;
+use crate::operations::route_check::note_egress;
+
+/// Most hosts of a customer's route.
+const HOSTS_MAX: usize = 5;
+/// Time for a host's lookup. A name without an answer is saved, and guarded at each connection.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Most characters of a host that an error repeats.
+const QUOTED_CHARS_MAX: usize = 80;
+const LMTP_PORT: u16 = 24;
+
+/// The explanation of [`RelayState::Held`].
+pub const HELD: &str = "Mail for this domain is on hold, and new mail is refused. Ask support to release it.";
+
+/// Where a domain's mail goes.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct Relay {
+    /// Whether there is a route.
+    pub state: RelayState,
+    /// The servers in the order in which they are tried. A missing port is 25.
+    pub hosts: Vec<String>,
+    /// The encryption towards them.
+    pub tls: RelayTls,
+    /// True if an operator named the servers, so that the limits on addresses do not apply.
+    pub set_by_operator: bool,
+    /// The last check of these settings.
+    pub check: Option<RelayReport>,
+}
+
+/// Whether a domain has a route.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum RelayState {
+    /// The domain must be proven first.
+    Unproven,
+    /// No server is named yet.
+    Unset,
+    /// Mail is accepted and relayed.
+    Active,
+    /// Mail is on hold until an operator releases it.
+    Held,
+}
+
+/// The encryption towards a relay. Mail waits while the server does not meet it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum RelayTls {
+    /// Always, with a certificate from a public authority for the server's name.
+    Verify,
+    /// Always, with any certificate.
+    Require,
+    /// Always, with a certificate that matches TLSA records secured by DNSSEC.
+    Dane,
+    /// If the server offers it; otherwise in the clear.
+    Opportunistic,
+    /// Never. Only an operator can choose this.
+    None,
+}
+
+impl RelayTls {
+    const ALL: [RelayTls; 5] = [Self::Verify, Self::Require, Self::Dane, Self::Opportunistic, Self::None];
+
+    fn policy(self) -> TlsPolicy {
+        match self {
+            Self::Verify => TlsPolicy::Verify,
+            Self::Require => TlsPolicy::Require,
+            Self::Dane => TlsPolicy::Dane,
+            Self::Opportunistic => TlsPolicy::Opportunistic,
+            Self::None => TlsPolicy::None,
+        }
+    }
+
+    /// Returns the name in the API and in forms.
+    pub fn word(self) -> &'static str {
+        self.policy().word()
+    }
+
+    /// Reads that name.
+    pub fn parse(word: &str) -> Option<RelayTls> {
+        Self::ALL.into_iter().find(|tls| tls.word() == word)
+    }
+}
+
+/// New settings of a relay.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RelayChange {
+    /// The servers as `HOST` or `HOST:PORT`, tried in this order. Port 24 means LMTP.
+    #[schemars(length(min = 1, max = 5))]
+    pub hosts: Vec<String>,
+    /// The encryption. If omitted it stays as it is, or is `verify` for a new route.
+    pub tls: Option<RelayTls>,
+}
+
+impl Caller {
+    /// Returns a domain's relay with its last check.
+    pub async fn relay(&self, customer: &str, domain: &str) -> ServiceResult<Versioned<Relay>> {
+        self.look_at_domain(customer, domain, Permission::RouteView, "the relay").await?;
+        self.read(|view| {
+            relay_of(view, &self.principal.domain(view, customer, domain, Permission::RouteView)?)
+        })
+    }
+
+    /// Sets a domain's relay. `version` may be missing only while there is none.
+    pub async fn set_relay(
+        &self,
+        customer: &str,
+        domain: &str,
+        change: &RelayChange,
+        version: Option<&Version>,
+    ) -> ServiceResult<Versioned<Relay>> {
+        let access = |view: &View<'_>| self.principal.domain(view, customer, domain, Permission::RouteChange);
+        self.read(|view| access(view)?.require_owner())?;
+        let hosts = parse_hosts(&change.hosts)?;
+        Box::pin(self.refuse_blocked(&hosts)).await?;
+        let config = self.service.operations.delivery.config();
+        let has_login = |host: &&(String, u16)| config.dialer.credentials.of(&host.0, host.1).is_some();
+        let saved = self.commit(|tx| {
+            let access = access(tx)?;
+            access.require_owner()?;
+            let name = &access.domain.name;
+            let (entry, current) = (tx.queue().routes().get(name), own_route(tx, name));
+            if entry.is_some() && current.is_none() {
+                return Err(ServiceError::Refused(HELD.into()));
+            }
+            if current.is_some() || version.is_some() {
+                route_version(tx, current)?.check(version)?;
+            }
+            // A guarded route gets no login, so such a host would refuse the domain's mail.
+            let mut free_hosts = current.iter().filter(|route| !route.guarded).flat_map(|route| &route.hosts);
+            if let Some(host) = free_hosts.find(|host| hosts.contains(host) && has_login(host)) {
+                return Err(ServiceError::Refused(format!(
+                    "Our staff set up a login for {}, which saving here would end. Ask support for the change.",
+                    relay_host::text(host)
+                )));
+            }
+            let route = merge(current, hosts.clone(), change.tls)?;
+            if current != Some(&route) {
+                let before = current.map(|old| format!("; it was {}", summary(old))).unwrap_or_default();
+                let event = access.event(format!("Set the relay to {}{before}", summary(&route)));
+                self.record(tx, ActivityKind::Change, event);
+                let only_if = Some(entry.map_or(LogIndex(0), |entry| entry.made_by));
+                tx.set_route(RouteWrite { domain: name.clone(), change: RouteChange::Set(route), only_if });
+            }
+            Ok(())
+        });
+        saved.await?;
+        self.read(|view| relay_of(view, &access(view)?))
+    }
+
+    /// Refuses the hosts that have, at present, an address or port that the guard forbids.
+    async fn refuse_blocked(&self, hosts: &[(String, u16)]) -> ServiceResult<()> {
+        let operations = &self.service.operations;
+        note_egress(&operations.delivery, &operations.cluster.report().await);
+        let guard = operations.delivery.guard().await;
+        let checks: Vec<_> = hosts.iter().map(|host| self.refusal_of(&guard, host)).collect();
+        let refusals = join_all(checks).await;
+        ServiceError::check_all(&refusals.iter().map(Option::as_ref).collect::<Vec<_>>())
+    }
+
+    async fn refusal_of(&self, guard: &Guard, host: &(String, u16)) -> Option<ServiceError> {
+        let ((name, port), config) = (host, self.service.operations.delivery.config());
+        let blocked = if guard.may_allow_port(*port) {
+            let addresses = match name.parse::<IpAddr>() {
+                Ok(address) => vec![address],
+                Err(_) => timeout(LOOKUP_TIMEOUT, config.resolver.dns_and_tls().0.published(name))
+                    .await
+                    .ok()?
+                    .ok()?,
+            };
+            addresses
+                .into_iter()
+                .find_map(|at| own_addresses::check(guard, SocketAddr::new(at, *port)).err())?
+        } else {
+            Blocked::Port(*port)
+        };
+        let remedy = match blocked {
+            Blocked::NotPublic(_) => "Enter the name under which the Internet reaches your server.",
+            Blocked::Own => "Enter the server that holds your mailboxes: usually your former MX.",
+            Blocked::Port(_) => "Most servers use port 25.",
+        };
+        let host = relay_host::text(host);
+        Some(ServiceError::invalid("hosts", format!("We cannot relay to `{host}`: {blocked}. {remedy}")))
+    }
+}
+
+/// Returns the state of a claim's relay. Reads no route unless the claim is proven.
+pub(super) fn relay_state(view: &View<'_>, access: &DomainAccess) -> RelayState {
+    if !access.is_owner() {
+        return RelayState::Unproven;
+    }
+    match view.queue().routes().get(&access.domain.name) {
+        None => RelayState::Unset,
+        Some(entry) if entry.route.is_none() => RelayState::Held,
+        Some(_) => RelayState::Active,
+    }
+}
+
+fn relay_of(view: &View<'_>, access: &DomainAccess) -> ServiceResult<Versioned<Relay>> {
+    let (state, name) = (relay_state(view, access), &access.domain.name);
+    let (route, check) = match state {
+        RelayState::Active => (own_route(view, name), last_check(view, &access.customer.id, name)?),
+        _ => (None, None),
+    };
+    let value = Relay {
+        state,
+        hosts: route.iter().flat_map(|route| &route.hosts).map(relay_host::text).collect(),
+        tls: route.and_then(|route| RelayTls::parse(route.tls.word())).unwrap_or(RelayTls::Verify),
+        set_by_operator: route.is_some_and(|route| !route.guarded),
+        check: check.map(RelayReport::of),
+    };
+    Ok(Versioned { value, version: route_version(view, route)? })
+}
+
+/// Reads the hosts, without blank and repeated ones.
+fn parse_hosts(typed: &[String]) -> ServiceResult<Vec<(String, u16)>> {
+    let typed: Vec<&str> = typed.iter().map(|text| text.trim()).filter(|text| !text.is_empty()).collect();
+    if !(1..=HOSTS_MAX).contains(&typed.len()) {
+        let remedy = format!("Enter 1 to {HOSTS_MAX} mail servers, such as mail.example.com.");
+        return Err(ServiceError::invalid("hosts", remedy));
+    }
+    let (mut hosts, mut errors) = (Vec::new(), Vec::new());
+    for text in typed {
+        match relay_host::parse(text) {
+            Ok(host) if hosts.contains(&host) => {}
+            Ok(host) => hosts.push(host),
+            Err(remedy) => {
+                let quoted: String = text.chars().take(QUOTED_CHARS_MAX).collect();
+                errors.push(ServiceError::invalid("hosts", format!("We cannot use `{quoted}`. {remedy}")));
+            }
+        }
+    }
+    ServiceError::check_all(&errors.iter().map(Some).collect::<Vec<_>>())?;
+    Ok(hosts)
+}
+
+/// Returns the new route, with the options that only operators set.
+fn merge(current: Option<&Route>, hosts: Vec<(String, u16)>, tls: Option<RelayTls>) -> ServiceResult<Route> {
+    let mut route = current.cloned().unwrap_or(Route { tls: TlsPolicy::Verify, ..Route::default() });
+    let tls = tls.map_or(route.tls, RelayTls::policy);
+    if tls == TlsPolicy::None && route.tls != tls {
+        return Err(ServiceError::invalid("tls", "Encryption cannot be turned off. Choose `opportunistic`."));
+    }
+    if tls == TlsPolicy::Dane && hosts.iter().any(|(host, _)| host.parse::<IpAddr>().is_ok()) {
+        return Err(ServiceError::invalid("hosts", "DANE needs the server's name instead of its address."));
+    }
+    let has_new_host = hosts.iter().any(|host| !route.hosts.contains(host));
+    if has_new_host {
+        route.protocol = match hosts.iter().filter(|(_, port)| *port == LMTP_PORT).count() {
+            0 => Protocol::Smtp,
+            count if count == hosts.len() => Protocol::Lmtp,
+            _ => {
+                return Err(ServiceError::invalid(
+                    "hosts",
+                    "Port 24 means LMTP. Use it for all servers or none.",
+                ));
+            }
+        };
+    }
+    if has_new_host || tls != TlsPolicy::Verify {
+        route.pins.clear();
+    }
+    Ok(Route { hosts, tls, guarded: true, ..route })
+}
+
+fn summary(route: &Route) -> String {
+    let hosts: Vec<String> = route.hosts.iter().map(relay_host::text).collect();
+    let hosts = if hosts.is_empty() { "the domain's MX".into() } else { hosts.join(", ") };
+    let pinned = if route.pins.is_empty() { "" } else { ", pinned keys" };
+    format!("{hosts} (TLS: {}{pinned})", route.tls.word())
+}

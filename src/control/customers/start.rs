@@ -1,0 +1,193 @@
+//! Checks the five steps of a domain's setup.
+
+use holdfast_relay::tenancy::dns_checks::StepState::{Blocked, Done, Open, Problem};
+use holdfast_relay::tenancy::dns_checks::{DnsRecord, PublishedMx, StepCheck, judge_mx};
+use holdfast_relay::tenancy::domain::Domain;
+use holdfast_relay::tenancy::flow::Flow;
+use holdfast_relay::tenancy::mailboxes::{LastChange, mailboxes};
+use holdfast_relay::tenancy::{Permission, ServiceResult, Versioned, View, relay};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::caller::Caller;
+use super::domain_dns::{NO_ANSWER, find_mx, find_proof};
+use super::domains::DomainInfo;
+
+/// The state of a domain's setup.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct DomainChecks {
+    /// The domain.
+    pub domain: DomainInfo,
+    /// Number of steps that are done, of five.
+    pub done: usize,
+    /// Step 1: the domain is proven.
+    pub proof: StepCheck,
+    /// Step 2: the customer's mail server passed its last check, and no mail is stuck.
+    pub relay: StepCheck,
+    /// Step 3: the mailboxes are listed.
+    pub mailboxes: StepCheck,
+    /// Step 4: the MX records point here, and nowhere else.
+    pub mx: StepCheck,
+    /// Step 5: the customer has confirmed that its server takes mail from this service alone.
+    pub lockdown: StepCheck,
+    /// Dangers to the domain's mail.
+    pub warnings: Vec<String>,
+    /// The MX records to publish.
+    pub mx_records: Vec<DnsRecord>,
+    /// The MX records that the domain has now.
+    pub mx_found: Vec<PublishedMx>,
+    /// True if the domain announces an MTA-STS policy, which must name the new MX hosts.
+    pub has_mta_sts: bool,
+    /// The DNS zone in which the records belong.
+    pub zone: String,
+    /// The zone's name servers, which show who the DNS provider is.
+    pub name_servers: Vec<String>,
+}
+
+impl Caller {
+    /// Checks all steps, with fresh DNS lookups. The version is the domain's.
+    pub async fn domain_checks(
+        &self,
+        customer: &str,
+        domain: &str,
+    ) -> ServiceResult<Versioned<DomainChecks>> {
+        self.look_at_domain(customer, domain, Permission::DomainView, "the domain").await?;
+        let (version, info, (relay, mailboxes), claim) = self.read(|view| {
+            let claim = self.principal.domain(view, customer, domain, Permission::DomainView)?.domain;
+            let steps = match claim.proven_at {
+                Some(_) => (relay_step(view, &claim)?, mailboxes_step(view, &claim)?),
+                None => (
+                    StepCheck::new(Blocked, "After step 1, name the server to which we pass your mail."),
+                    StepCheck::new(Blocked, "After step 1, give us the addresses that exist."),
+                ),
+            };
+            Ok((view.version(&claim)?, DomainInfo::of(view, &claim), steps, claim))
+        })?;
+        let (config, ours, name) =
+            (self.service.operations.delivery.config(), self.service.mx_hosts()?, &claim.name);
+        let dns = config.resolver.dns_and_tls().0;
+        let zone = self.service.zone(dns, name).await;
+        // An MX that points here would betray a restricted customer who owns the domain.
+        let hides_mx = !info.proven && self.principal.actor.is_staff && !self.principal.actor.us_person;
+        let proof = async {
+            match claim.proven_at {
+                Some(at) => {
+                    StepCheck::new(Done, format!("Proven on {at}. The TXT record is no longer needed."))
+                }
+                None => Box::pin(find_proof(&zone, &claim)).await,
+            }
+        };
+        let found = async { if hides_mx { None } else { Box::pin(find_mx(dns, &zone, name, &ours)).await } };
+        let sts_name = format!("_mta-sts.{name}");
+        let (proof, found, sts) = tokio::join!(proof, found, zone.texts(&sts_name));
+        let mut mx = match &found {
+            Some(found) => judge_mx(name, found, &ours, relay.is_done()),
+            None if hides_mx => StepCheck::new(Blocked, "The MX records are checked after step 1."),
+            None => StepCheck::new(Problem, NO_ANSWER),
+        };
+        let warnings = found.as_deref().map(|found| warnings(&info, &relay, found)).unwrap_or_default();
+        if mx.is_done() && !info.has_relay {
+            mx = StepCheck::new(Problem, "All MX records point here, but steps 1 and 2 must be done first.");
+        }
+        let lockdown = lockdown_step(&claim, &mx);
+        let value = DomainChecks {
+            done: [&proof, &relay, &mailboxes, &mx, &lockdown].iter().filter(|step| step.is_done()).count(),
+            domain: info,
+            proof,
+            relay,
+            mailboxes,
+            mx,
+            lockdown,
+            warnings,
+            mx_records: ours.iter().map(|host| DnsRecord::mx(name, host)).collect(),
+            mx_found: found.unwrap_or_default(),
+            has_mta_sts: sts.is_ok_and(|texts| texts.iter().any(|text| text.starts_with("v=STSv1"))),
+            zone: zone.name.unwrap_or_else(|| name.clone()),
+            name_servers: zone.server_names,
+        };
+        Ok(Versioned { value, version })
+    }
+}
+
+fn relay_step(view: &View<'_>, claim: &Domain) -> ServiceResult<StepCheck> {
+    let Some(entry) = view.queue().routes().get(&claim.name) else {
+        return Ok(StepCheck::new(Open, "Name the server to which we pass your mail. We check it at once."));
+    };
+    let mut flow = Flow::default();
+    flow.add_domain(view, &claim.name);
+    Ok(match relay::last_check(view, &claim.customer, &claim.name)? {
+        _ if entry.route.is_none() => StepCheck::new(Problem, "The domain's mail is on hold. Ask support."),
+        _ if flow.domains_needing_attention > 0 => {
+            StepCheck::new(Problem, "Your mail server is not taking the mail that waits for it.")
+        }
+        _ if flow.recent(|hour| hour.bounced) > 0 && flow.last_day.delivered == 0 => {
+            StepCheck::new(Problem, "Your mail server has rejected all mail. A test mail shows its reply.")
+        }
+        None => StepCheck::new(Open, "Your mail server is named, but has not been checked yet."),
+        Some(check) if check.good => {
+            StepCheck::new(Done, format!("Your mail server answered on {}.", check.checked_at))
+        }
+        Some(check) => {
+            StepCheck::new(Problem, format!("Your mail server failed its check on {}.", check.checked_at))
+        }
+    })
+}
+
+fn mailboxes_step(view: &View<'_>, claim: &Domain) -> ServiceResult<StepCheck> {
+    let is_unfinished = LastChange::load(view, claim)?.is_some_and(|last| !last.complete);
+    Ok(match view.queue().mailbox_lists().get(&claim.name) {
+        None => StepCheck::new(
+            Open,
+            "Give us every address that receives mail, aliases and groups included. Mail to any other \
+             address is refused from then on.",
+        ),
+        Some(list) if !list.is_enforced || is_unfinished => {
+            StepCheck::new(Problem, "An import has not finished. If none is running, import the list again.")
+        }
+        Some(list) if list.is_empty() => StepCheck::new(Problem, "The list is empty, so mail is refused."),
+        Some(list) if list.has("") => {
+            StepCheck::new(Done, "The list has a catch-all, so every address is accepted.")
+        }
+        Some(list) => StepCheck::new(
+            Done,
+            format!("The list has {}. Mail to other addresses is refused.", mailboxes(list.len())),
+        ),
+    })
+}
+
+fn lockdown_step(claim: &Domain, mx: &StepCheck) -> StepCheck {
+    match claim.locked_down_at {
+        Some(at) => StepCheck::new(Done, format!("Confirmed by hand on {at}.")),
+        None if mx.is_done() => StepCheck::new(
+            Open,
+            "Wait a day, until all senders have forgotten your old MX records. Then let only our addresses \
+             deliver to your server.",
+        ),
+        None => StepCheck::new(
+            Blocked,
+            "After step 4, let only our addresses deliver to your server. Before it, that would shut out your mail.",
+        ),
+    }
+}
+
+/// Warns of steps that were taken out of order.
+fn warnings(domain: &DomainInfo, relay: &StepCheck, found: &[PublishedMx]) -> Vec<String> {
+    let points_here = found.iter().any(|mx| mx.ours);
+    let all = [
+        (
+            points_here && !domain.has_relay,
+            "The MX points here too early: mail can be returned to its senders until steps 1 and 2 are done. \
+             Finish them now, or change the MX back.",
+        ),
+        (
+            points_here && domain.has_relay && relay.state == Problem,
+            "The MX points here, but your mail server has a problem. Mail waits with us until that is solved.",
+        ),
+        (
+            domain.locked_down && found.iter().any(|mx| !mx.ours),
+            "Your server takes mail from us alone, but an MX record leads elsewhere. Mail that goes that way \
+             may be refused.",
+        ),
+    ];
+    all.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.into()).collect()
+}

@@ -1,0 +1,213 @@
+//! The status of the whole cluster, assembled from the reports of its members.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use holdfast_cluster::{ClusterReport, Member, NodeReport, RECOVERING};
+use holdfast_core::queue::Totals;
+use holdfast_core::queue::ledger::Ledger;
+use holdfast_core::queue::tables::pauses::RoutePause;
+use holdfast_relay::clock;
+use holdfast_relay::deliver::shape::{DomainShape, DomainState};
+use holdfast_relay::receive::not_accepting::NotAccepting;
+use holdfast_relay::sync::lock;
+use rustix::process::{Resource, getrlimit};
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::context::Operations;
+use super::node_file_facts::{NodeFileFacts, differing_settings, drift};
+use super::node_status::NodeStatus;
+
+/// Time that a follower scans for held messages before it reports their number as unknown.
+const COUNT_HELD_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The largest domains among which the status looks for trouble, and how many of them it names.
+const DOMAINS_SURVEYED: usize = 20;
+const WORST_MAX: usize = 3;
+/// Age from which a domain's mail is named although its destination answers.
+const OVERDUE_S: u64 = 15 * 60;
+
+/// The cluster as one node sees it.
+pub struct ClusterStatus {
+    /// The cluster's id.
+    pub cluster_id: String,
+    /// Hash of this node's shared settings.
+    pub config_hash: String,
+    /// True if this node knows no leader with a quorum, or may lack acknowledged mail.
+    pub is_stale: bool,
+    /// The leader, if one is known.
+    pub leader: Option<u64>,
+    /// The Raft term.
+    pub term: u64,
+    /// The reason why the cluster takes no mail, if it takes none.
+    pub why_not: Option<NotAccepting>,
+    /// The cluster's feature level.
+    pub feature_level: u8,
+    /// The members, ordered by id.
+    pub members: Vec<MemberStatus>,
+    /// Expiring certificates and inconsistent node files.
+    pub warnings: Vec<String>,
+    /// The queue.
+    pub queue: QueueStatus,
+    /// The running pauses, by name.
+    pub pauses: BTreeMap<String, RoutePause>,
+}
+
+/// The size of the queue.
+pub struct QueueStatus {
+    /// The totals. Held messages do not count as deferred.
+    pub totals: Totals,
+    /// Messages with a held recipient; `None` if counting took too long.
+    pub held: Option<usize>,
+    /// Age of the oldest message.
+    pub oldest_ms: u64,
+    /// Messages that are not yet spilled to the index.
+    pub young: usize,
+    /// The largest domains whose mail does not flow.
+    pub worst: Vec<DomainShape>,
+    /// The cluster's counts of messages; `None` below their feature level.
+    pub ledger: Option<Ledger>,
+}
+
+/// One member in a [`ClusterStatus`].
+pub struct MemberStatus {
+    /// The member's id.
+    pub id: u64,
+    /// The member's addresses and labels.
+    pub member: Member,
+    /// The member's Raft and storage state; `None` if it is unreachable.
+    pub report: Option<NodeReport>,
+    /// The mail-related part of `report`.
+    pub status: Option<NodeStatus>,
+    /// The last index that the member has synced. Only the leader knows it.
+    pub matched_index: Option<u64>,
+    /// True if the member knows a leader and is not recovering.
+    pub is_healthy: bool,
+    /// The reason why the member takes no mail, if one is known.
+    pub why_not: Option<NotAccepting>,
+}
+
+impl MemberStatus {
+    pub(crate) fn new(
+        cluster: &ClusterReport,
+        id: u64,
+        (member, report): (Member, Option<NodeReport>),
+    ) -> MemberStatus {
+        let is_recovering = report.as_ref().is_some_and(|report| report.role == RECOVERING);
+        let is_healthy = report.as_ref().is_some_and(|report| report.leader.is_some()) && !is_recovering;
+        let status = report.as_ref().and_then(NodeStatus::of);
+        let why_not = match &status {
+            _ if report.is_none() => Some(NotAccepting::Unreachable),
+            _ if cluster.leader.is_none() => Some(NotAccepting::NoLeader),
+            _ if is_recovering => Some(NotAccepting::Recovering),
+            Some(status) if status.drained => Some(NotAccepting::OutOfService),
+            Some(status) => status.why_not.clone(),
+            None => None,
+        };
+        let matched_index = cluster.matched.get(&id).copied();
+        MemberStatus { id, member, report, status, matched_index, is_healthy, why_not }
+    }
+
+    /// Returns true if the member takes mail.
+    pub fn is_accepting(&self) -> bool {
+        self.is_healthy && self.why_not.is_none()
+    }
+}
+
+/// One node's own view of its peers, for `doctor`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct PeerView {
+    /// The node's wall clock, in milliseconds since 1970.
+    pub unix_ms: i64,
+    /// The members; true for those that answer this node.
+    pub members: BTreeMap<u64, bool>,
+    /// The differences between its node file and the cluster's membership.
+    pub misplaced: Vec<String>,
+    /// The settings in which the nodes that it reaches differ.
+    pub drift: Vec<String>,
+    /// The addresses from which it delivers.
+    pub egress: Vec<IpAddr>,
+    /// Its limit on open files; `None` if it has none.
+    pub open_files_max: Option<u64>,
+}
+
+impl Operations {
+    /// Asks all members for their reports, and returns this node's view of them.
+    pub async fn peer_view(&self) -> PeerView {
+        let report = self.cluster.report().await;
+        let statuses: Vec<_> =
+            report.nodes.keys().filter_map(|id| Some((*id, NodeStatus::of_member(&report, *id)?))).collect();
+        PeerView {
+            members: report.nodes.iter().map(|(id, (_, node))| (*id, node.is_some())).collect(),
+            misplaced: self.facts.get().misplaced(&self.cluster.members()),
+            drift: drift(&Vec::from_iter(statuses.iter().map(|(id, status)| (*id, status)))),
+            egress: NodeStatus::of_member(&report, self.cluster.id())
+                .map(|own| own.egress)
+                .unwrap_or_default(),
+            open_files_max: getrlimit(Resource::Nofile).current,
+            unix_ms: clock::wall().timestamp_millis(),
+        }
+    }
+
+    /// Asks all members for their reports and returns the cluster's status.
+    pub async fn status(&self) -> ClusterStatus {
+        let report = self.cluster.report().await;
+        // Decided before anything is counted, because the state only gains commits.
+        let is_stale = report.leader.is_none() || !self.cluster.has_earlier_commits();
+        let facts = self.facts.get();
+        let feature_level = lock(&self.queue).level();
+        let leader = report.leader.and_then(|leader| NodeStatus::of_member(&report, leader));
+        let queue = self.queue_status(leader.as_ref()).await;
+        let members: Vec<_> =
+            report.nodes.iter().map(|(id, node)| MemberStatus::new(&report, *id, node.clone())).collect();
+        let why_not = self.readiness.why_not_cluster(match report.leader {
+            Some(_) => leader.and_then(|leader| leader.why_not),
+            None => Some(NotAccepting::NoLeader),
+        });
+        let none_accepts = !members.iter().any(MemberStatus::is_accepting);
+        ClusterStatus {
+            cluster_id: self.cluster_id.clone(),
+            config_hash: facts.config_hash.clone(),
+            is_stale,
+            leader: report.leader,
+            term: report.term,
+            why_not: why_not.or(none_accepts.then_some(NotAccepting::NoNodeAccepts)),
+            feature_level,
+            warnings: warnings(&members, &facts),
+            members,
+            queue,
+            pauses: lock(&self.queue).pauses().running().clone(),
+        }
+    }
+
+    async fn queue_status(&self, leader: Option<&NodeStatus>) -> QueueStatus {
+        let (mut totals, oldest_ms) = self.queue_size();
+        let young = lock(&self.queue).young();
+        // The leader keeps count; without a leader the queue must be scanned.
+        let held = match self.delivery.held().or_else(|| leader?.held) {
+            Some(held) => Some(held),
+            None => timeout(COUNT_HELD_TIMEOUT, self.count_held()).await.ok(),
+        };
+        totals.deferred = totals.deferred.saturating_sub(held.map_or(0, |(_, deferred)| deferred));
+        let mut worst = self.delivery.shape(DOMAINS_SURVEYED).domains;
+        worst.retain(|it| it.state != DomainState::Active || it.ages.oldest_s >= OVERDUE_S);
+        worst.truncate(WORST_MAX);
+        let ledger = lock(&self.queue).ledger();
+        QueueStatus { totals, held: held.map(|(held, _)| held), oldest_ms, young, worst, ledger }
+    }
+}
+
+fn warnings(members: &[MemberStatus], facts: &NodeFileFacts) -> Vec<String> {
+    let statuses: Vec<_> = members.iter().filter_map(|m| Some((m.id, m.status.as_ref()?))).collect();
+    let certificates = statuses.iter().flat_map(|(id, status)| {
+        status.certificates.iter().filter_map(move |own| Some(format!("node {id}: {}", own.warning()?)))
+    });
+    let members = members.iter().map(|m| (m.id, m.member.clone())).collect();
+    certificates
+        .chain(differing_settings(&statuses))
+        .chain(drift(&statuses))
+        .chain(facts.misplaced(&members))
+        .collect()
+}

@@ -1,0 +1,92 @@
+//! The parts of a node that operations use, and the steps that several operations share.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use holdfast_cluster::{Bytes, Cluster, Fence, LogIndex, ProposeError};
+use holdfast_core::queue::Queue;
+use holdfast_core::queue::answer::CommandResult;
+use holdfast_core::queue::command::Command;
+use holdfast_core::smtp::address::Mailbox;
+use holdfast_relay::clock;
+use holdfast_relay::deliver::engine::DeliveryEngine;
+use holdfast_relay::receive::not_accepting::Readiness;
+use holdfast_relay::reloadable::Reloadable;
+use holdfast_relay::trace::journal::Journal;
+use holdfast_relay::trace::signature::Signer;
+
+use super::audit_recorder::AuditRecorder;
+use super::drill::state::DrillState;
+use super::error::OperationError;
+use super::node_file_facts::NodeFileFacts;
+use super::pki::PkiHandle;
+
+/// Time for an operator's change to be committed.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The entry point of all operations on one node.
+pub struct Operations {
+    /// The cluster.
+    pub cluster: Cluster,
+    /// The queue.
+    pub queue: Arc<Mutex<Queue>>,
+    /// The writer of the audit log.
+    pub audit: Arc<AuditRecorder>,
+    /// Delivery.
+    pub delivery: Arc<DeliveryEngine>,
+    /// Knows why no mail is taken.
+    pub readiness: Readiness,
+    /// Held by [`Operations::set_route`] from its read to its commit.
+    pub route_set_lock: tokio::sync::Mutex<()>,
+    /// This node's certificates.
+    pub pki: PkiHandle,
+    /// This node's part in drills.
+    pub drill: DrillState,
+    /// The cluster's id.
+    pub cluster_id: String,
+    /// The commit from which the program was built.
+    pub commit: &'static str,
+    /// The node file's facts, as of the last reload.
+    pub facts: Arc<Reloadable<NodeFileFacts>>,
+    /// This node's trace journal.
+    pub journal: Arc<Journal>,
+    /// The identity that signs receipts, as of the last reload.
+    pub signer: Reloadable<Signer>,
+}
+
+/// Receives the items of a long result as an operation produces them.
+pub trait Sink<T>: Sync {
+    /// Takes one item. Waiting here pauses the operation, and an error ends it.
+    fn send(&self, item: T) -> BoxFuture<'_, Result<(), OperationError>>;
+}
+
+impl Operations {
+    pub(super) fn require_leader(&self) -> Result<(), OperationError> {
+        self.cluster.leading().map(drop).ok_or(OperationError::NotLeader)
+    }
+
+    /// Proposes a command. Returns the queue's result and the entry's index, which is 0 if refused.
+    pub(super) fn propose(
+        &self,
+        command: Command,
+        fence: Fence,
+    ) -> BoxFuture<'_, Result<(Option<CommandResult>, LogIndex), OperationError>> {
+        Box::pin(async move {
+            let deadline = clock::after(COMMIT_TIMEOUT);
+            match self.cluster.propose(command.encode().into(), Bytes::new(), fence, false, deadline).await {
+                Ok(proposed) => Ok((CommandResult::decode(&proposed.outcome), proposed.at.index)),
+                Err(ProposeError::Refused { outcome, .. }) => {
+                    Ok((CommandResult::decode(&outcome), LogIndex(0)))
+                }
+                Err(e) => Err(e.into()),
+            }
+        })
+    }
+}
+
+/// Returns the postmaster of `domain`, which has the domain in the queue's normal form.
+pub(crate) fn postmaster_of(domain: &str) -> Result<Mailbox, OperationError> {
+    Mailbox::parse_international(&format!("postmaster@{domain}"))
+        .map_err(|_| OperationError::Invalid(format!("`{domain}` is no domain")))
+}

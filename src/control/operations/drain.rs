@@ -1,0 +1,120 @@
+//! Takes a node out of service for maintenance, and back. A restart also ends the drain.
+//!
+//! A drained node admits no clients and leads only if no other node can (`succession.rs`). It still
+//! votes and keeps its replicas.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use holdfast_relay::clock;
+use holdfast_relay::receive::limits::admission::AdmissionState;
+
+use super::context::Operations;
+use super::error::OperationError;
+use super::node_status::NodeStatus;
+
+/// Time for sessions to end and leadership to move, after clients are no longer admitted.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// Pause between checks of sessions and leadership.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Longest pause between progress reports.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The work that keeps a draining node from being idle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DrainProgress {
+    /// Open SMTP sessions.
+    pub sessions: usize,
+    /// True while the node leads.
+    pub leads: bool,
+}
+
+impl Operations {
+    /// Stops admitting clients, and waits until all sessions have ended and another node leads.
+    ///
+    /// # Errors
+    /// If the cluster needs this node and `force` is false, or the node does not become idle.
+    pub async fn drain(
+        &self,
+        force: bool,
+        progress: &(dyn Fn(DrainProgress) + Sync),
+    ) -> Result<(), OperationError> {
+        let admission = &self.readiness.admission;
+        let id = self.cluster.id();
+        let is_new = !admission.state().is_drained();
+        let refuse = |why| {
+            OperationError::Refused(format!(
+                "once node {id} is stopped, {why}; bring others back first, or --force"
+            ))
+        };
+        if is_new && !force {
+            self.may_be_stopped().await.map_err(refuse)?;
+        }
+        if !admission.drain() {
+            return Err(OperationError::Refused(format!("node {id} stops")));
+        }
+        // Another node may have been drained concurrently; from here on each sees the other.
+        if is_new
+            && !force
+            && let Err(why) = self.may_be_stopped().await
+        {
+            admission.reopen();
+            return Err(refuse(why));
+        }
+        self.wait_until_idle(progress).await
+    }
+
+    async fn wait_until_idle(&self, progress: &(dyn Fn(DrainProgress) + Sync)) -> Result<(), OperationError> {
+        let id = self.cluster.id();
+        let (mut reported, mut deadline) = (None, None);
+        loop {
+            let (state, sessions) = (self.readiness.admission.state(), self.readiness.sessions.sessions());
+            let leads = self.cluster.leading().is_some();
+            let now = clock::now();
+            if !state.is_drained() {
+                return Err(OperationError::Conflict(format!("node {id} was resumed meanwhile, or stops")));
+            }
+            if state == AdmissionState::Drained {
+                if sessions == 0 && !leads {
+                    return Ok(());
+                }
+                if now > *deadline.get_or_insert(now + IDLE_TIMEOUT) {
+                    let still = match leads {
+                        true => {
+                            "still leads: no other node can, or a delivery under way does not end. It goes on trying"
+                        }
+                        false => "still has sessions that do not end",
+                    };
+                    return Err(OperationError::Incomplete(format!(
+                        "node {id} takes no mail any more, but {still}"
+                    )));
+                }
+            }
+            let left = DrainProgress { sessions, leads };
+            if reported.is_none_or(|(before, at)| before != left || now > at + PROGRESS_INTERVAL) {
+                reported = Some((left, now));
+                progress(left);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Admits clients again.
+    ///
+    /// # Errors
+    /// If the node is stopping.
+    pub fn resume(&self) -> Result<(), OperationError> {
+        match self.readiness.admission.reopen() {
+            true => Ok(()),
+            false => Err(OperationError::Refused(format!("node {} stops", self.cluster.id()))),
+        }
+    }
+
+    /// Checks that the cluster takes mail without this node and the nodes already drained.
+    async fn may_be_stopped(&self) -> Result<(), String> {
+        let report = self.cluster.report().await;
+        let drained = report.nodes.keys().copied().filter(|id| NodeStatus::is_drained(&report, *id));
+        let gone: BTreeSet<u64> = drained.chain([self.cluster.id()]).collect();
+        self.cluster.can_do_without(&gone).await
+    }
+}

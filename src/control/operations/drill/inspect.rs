@@ -1,0 +1,185 @@
+//! The facts that a drill reads from the nodes before, during and after its fault.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::LazyLock;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use holdfast_core::queue::drill_domain;
+use holdfast_core::queue::ledger::Ledger;
+use holdfast_relay::sync::lock;
+use serde::{Deserialize, Serialize};
+
+use crate::operations::context::Operations;
+use crate::operations::error::OperationError;
+
+/// Time without a sign of a quorum after which a node is shown as cut off.
+const QUORUM_AGE_MAX: Duration = Duration::from_secs(2);
+/// Log entries that a member may lack when a drill begins.
+const LAG_ENTRIES_MAX: u64 = 10_000;
+
+#[expect(clippy::disallowed_methods, reason = "the kernel offers the boot id only as a file")]
+static BOOT_ID: LazyLock<Option<String>> =
+    LazyLock::new(|| std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok());
+
+/// One node's own state.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct NodeView {
+    /// True if the node leads and may deliver.
+    pub leads: bool,
+    /// True if the node has recently heard of a quorum.
+    pub has_quorum: bool,
+    /// The Raft term.
+    pub term: u64,
+    /// The last applied log index.
+    pub applied: u64,
+    /// The reason why the node refuses mail, if it does.
+    pub why_not: Option<String>,
+    /// Number of starts on this data directory.
+    pub starts: u64,
+    /// The kernel's id for this boot of the machine.
+    pub boot_id: Option<String>,
+    /// The node's copy of the ledger.
+    pub ledger: Option<Ledger>,
+    /// Messages in the queue, read together with `ledger`.
+    pub waiting: u64,
+    /// True if the node is certain that the asking drill has no route.
+    pub has_ended: bool,
+    /// The listener for the drill's clients.
+    pub smtp: Option<SocketAddr>,
+    /// The value of `[queue] erase_within`.
+    pub erase_within_ms: u64,
+}
+
+/// The members as one node sees them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Survey {
+    /// The cluster's id.
+    pub cluster: String,
+    /// The leader, if there is one.
+    pub leader: Option<u64>,
+    /// All members.
+    pub members: Vec<DrillMember>,
+    /// The members that do not answer their peers.
+    pub unreachable: BTreeSet<u64>,
+}
+
+/// A member's admin address and labels.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct DrillMember {
+    /// The member's id.
+    pub id: u64,
+    /// Address of its admin port.
+    pub admin: String,
+    /// Label of its power feed.
+    pub power: String,
+    /// Label of its network.
+    pub network: String,
+}
+
+impl Operations {
+    /// Returns this node's state without asking a peer. The running drill's secret keeps it alive.
+    pub fn poll_drill(&self, secret: &str) -> NodeView {
+        // Read first: with a permit, the node has applied everything that was committed.
+        let is_certain = self.cluster.permit().is_some();
+        let is_running = self.drill_sink(secret).is_some();
+        self.drill.is_heard.fetch_or(is_running, Ordering::Relaxed);
+        let report = self.cluster.own_report();
+        let has_quorum = self.cluster.quorum_age() < QUORUM_AGE_MAX;
+        let (ledger, waiting) = {
+            let queue = lock(&self.queue);
+            (queue.ledger(), queue.totals().messages as u64)
+        };
+        NodeView {
+            leads: is_certain,
+            has_quorum,
+            term: report.term,
+            applied: report.applied_index.unwrap_or(0),
+            why_not: self.readiness.why_not().map(|why| why.text().into()),
+            starts: self.cluster.starts(),
+            boot_id: BOOT_ID.clone(),
+            ledger,
+            waiting,
+            has_ended: is_certain && !is_running,
+            smtp: self.drill.smtp,
+            erase_within_ms: self.drill.erase_within.as_millis() as u64,
+        }
+    }
+
+    /// Asks all members for a sign of life.
+    pub async fn survey(&self) -> Survey {
+        let report = self.cluster.report().await;
+        let unreachable =
+            report.nodes.iter().filter(|(_, (_, node))| node.is_none()).map(|(id, _)| *id).collect();
+        let members = report.nodes.into_iter().map(|(id, (member, _))| DrillMember {
+            id,
+            admin: member.admin,
+            power: member.placement.power,
+            network: member.placement.network,
+        });
+        Survey {
+            cluster: self.cluster_id.clone(),
+            leader: report.leader,
+            members: members.collect(),
+            unreachable,
+        }
+    }
+
+    /// Checks that all members are well, and that the cluster can bear each of `losses` in turn.
+    ///
+    /// # Errors
+    /// The first reason against a drill.
+    pub async fn check_drill(&self, losses: &[BTreeSet<u64>]) -> Result<(), OperationError> {
+        self.require_no_drill()?;
+        let status = self.status().await;
+        let newest = status.members.iter().filter_map(|member| member.report.as_ref()?.last_index).max();
+        for member in &status.members {
+            let why = match (&member.report, &member.why_not) {
+                (None, _) => "does not answer".into(),
+                (_, Some(why)) => format!("takes no mail ({})", why.text()),
+                _ if !member.is_healthy => "knows no leader".into(),
+                (Some(report), _) if report.last_index.map(|last| last + LAG_ENTRIES_MAX) < newest => {
+                    "is still catching up".into()
+                }
+                _ if member.status.as_ref().and_then(|s| s.scrub.as_ref()).is_some_and(|s| s.to_mend > 0) => {
+                    "has damaged data to repair".into()
+                }
+                _ => continue,
+            };
+            return Err(OperationError::Refused(format!(
+                "node {} {why}; a drill needs every node: see `holdfast status`",
+                member.id
+            )));
+        }
+        for gone in losses.iter().take(status.members.len()) {
+            let refuse = |why| OperationError::Refused(format!("without {}, {why}", name_nodes(gone)));
+            self.cluster.can_do_without(gone).await.map_err(refuse)?;
+        }
+        Ok(())
+    }
+
+    /// Counts a drill's waiting messages. Returns `None` if the drill has ended.
+    ///
+    /// # Errors
+    /// If this node does not lead.
+    pub async fn count_drill_mail(&self, secret: &str) -> Result<Option<usize>, OperationError> {
+        self.leader_fence().await?;
+        let domain = drill_domain::domain(secret);
+        let Some(since) = lock(&self.queue).routes().get(&domain).map(|entry| entry.since) else {
+            return Ok(None);
+        };
+        let waiting = self.drill_mail(since).await?.get(&domain).map_or(0, Vec::len);
+        Ok(self.drill_sink(secret).map(|_| waiting))
+    }
+}
+
+/// Returns `node 1`, or `nodes 1 and 2`.
+pub fn name_nodes(ids: &BTreeSet<u64>) -> String {
+    let ids: Vec<String> = ids.iter().map(u64::to_string).collect();
+    match ids.split_last() {
+        None => "no node".into(),
+        Some((only, [])) => format!("node {only}"),
+        Some((last, rest)) => format!("nodes {} and {last}", rest.join(", ")),
+    }
+}

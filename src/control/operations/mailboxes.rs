@@ -1,0 +1,88 @@
+//! Reads and changes the lists of valid recipients.
+
+use holdfast_cluster::{Fence, LogIndex};
+use holdfast_core::queue::answer::CommandResult;
+use holdfast_core::queue::command::Command;
+use holdfast_core::queue::feature_level;
+use holdfast_core::queue::tables::mailboxes::{ListChange, MAILBOXES_MAX, MailboxList};
+use holdfast_relay::sync::lock;
+
+use super::context::{Operations, postmaster_of};
+use super::error::OperationError;
+
+/// The size and version of a domain's mailbox list.
+#[derive(Clone, Debug)]
+pub struct ListSummary {
+    /// The domain, in normal form.
+    pub domain: String,
+    /// Number of mailboxes.
+    pub mailboxes: usize,
+    /// True if recipients outside the list are refused.
+    pub is_enforced: bool,
+    /// The log entry that last changed the list; 0 if there is no list.
+    pub changed_by: LogIndex,
+}
+
+impl ListSummary {
+    fn new(domain: &str, list: Option<&MailboxList>) -> ListSummary {
+        ListSummary {
+            domain: domain.into(),
+            mailboxes: list.map_or(0, MailboxList::len),
+            is_enforced: list.is_some_and(|list| list.is_enforced),
+            changed_by: list.map_or(LogIndex(0), |list| list.changed_by),
+        }
+    }
+}
+
+impl Operations {
+    /// Returns a summary of each list.
+    pub fn mailbox_lists(&self) -> Vec<ListSummary> {
+        lock(&self.queue)
+            .mailbox_lists()
+            .iter()
+            .map(|(domain, list)| ListSummary::new(domain, Some(list)))
+            .collect()
+    }
+
+    /// Returns a domain's summary, and its list if it has one.
+    ///
+    /// # Errors
+    /// If `domain` is malformed.
+    pub fn mailbox_list(&self, domain: &str) -> Result<(ListSummary, Option<MailboxList>), OperationError> {
+        let postmaster = postmaster_of(domain)?;
+        let list = lock(&self.queue).mailbox_lists().get(postmaster.domain()).cloned();
+        Ok((ListSummary::new(postmaster.domain(), list.as_ref()), list))
+    }
+
+    /// Changes a list if entry `only_if` was the last to change it. Returns the new entry's index.
+    ///
+    /// # Errors
+    /// If the list has changed, there is no room, or the change is not committed.
+    pub async fn change_mailboxes(
+        &self,
+        domain: &str,
+        change: ListChange,
+        only_if: LogIndex,
+    ) -> Result<LogIndex, OperationError> {
+        let domain = postmaster_of(domain)?.domain().to_string();
+        let too_low = OperationError::LevelTooLow("lists of mailboxes");
+        // Checked here too: an older leader would append a command it cannot read, and stop.
+        if lock(&self.queue).level() < feature_level::MAILBOXES {
+            return Err(too_low);
+        }
+        let command = Command::Mailboxes { domain: domain.clone(), change, only_if };
+        let (result, index) = self.propose(command, Fence::Any).await?;
+        match result {
+            Some(CommandResult::Done) => Ok(index),
+            Some(CommandResult::Conflict) => Err(OperationError::Conflict(format!(
+                "the mailboxes of {domain} were changed meanwhile: run it again"
+            ))),
+            Some(CommandResult::NoRoom) => Err(OperationError::Refused(format!(
+                "no room: too few nodes have any on their disks, or all lists together have \
+                 {MAILBOXES_MAX} mailboxes; what was added before stays"
+            ))),
+            Some(CommandResult::LevelTooLow) => Err(too_low),
+            result => Err(OperationError::Refused(format!("not done: {result:?}"))),
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! Everything that an operator can do, as typed methods of [`Operations`]. No JSON, no sockets.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `context`, `error` | the parts of the node that operations use; their error type |
+//! | `routes`, `route_update` | list, set and remove routes; the merge and checks of `route set` |
+//! | `route_check` | try a domain's hosts without sending mail |
+//! | `route_end` | end the route of a domain that a customer gives up |
+//! | `mailboxes` | read and change the lists of valid recipients |
+//! | `records` | commit changes of records; the read barrier |
+//! | `queue`, `queue_change`, `selector` | list messages; hold, release, retry, return or remove them; select them |
+//! | `shared_config` | export and apply routes, lists and pauses; pause and resume |
+//! | `members`, `drain` | add, remove, drain and resume nodes; transfer leadership |
+//! | `audit_recorder`, `audit_spool`, `audit_chain` | record acts; keep records without a quorum; verify them |
+//! | `succession` | which node leads next |
+//! | `node_status`, `node_file_facts` | the status that each node publishes |
+//! | `cluster_status` | the status of the whole cluster |
+//! | `drill` | failover drills |
+//! | `trace` | message traces |
+//! | `audit` | operators and the audit log |
+//! | `pki` | the cluster's certificates |
+
+pub mod audit;
+pub mod audit_chain;
+pub mod audit_recorder;
+mod audit_spool;
+pub mod cluster_status;
+pub(crate) mod context;
+pub mod drain;
+pub mod drill;
+pub mod error;
+pub mod mailboxes;
+pub mod members;
+pub mod node_file_facts;
+pub mod node_status;
+pub mod pki;
+pub mod queue;
+pub mod queue_change;
+pub mod records;
+pub mod route_check;
+mod route_end;
+pub mod route_update;
+pub mod routes;
+pub mod selector;
+pub mod shared_config;
+pub mod succession;
+pub mod trace;
+
+pub use context::{Operations, Sink};

@@ -1,0 +1,111 @@
+//! The status that a node publishes to its peers. The field names are part of the peer protocol.
+
+use std::net::IpAddr;
+
+use holdfast_cluster::{ClusterReport, NodeReport};
+use holdfast_relay::receive::not_accepting::NotAccepting;
+use holdfast_relay::tls::certificate::Certificate;
+use serde::{Deserialize, Serialize};
+
+/// The mail-related part of a node's report.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
+pub struct NodeStatus {
+    /// Source addresses of the node's deliveries when it leads, as destinations see them.
+    pub egress: Vec<IpAddr>,
+    /// The reason why the node refuses MAIL, if it does.
+    pub why_not: Option<NotAccepting>,
+    /// Progress of the scrubber.
+    #[serde(default)]
+    pub scrub: Option<Scrub>,
+    /// State of the log's encryption.
+    #[serde(default)]
+    pub at_rest: Option<AtRest>,
+    /// The newest feature level that it knows; see [`holdfast_core::queue::feature_level`].
+    #[serde(default)]
+    pub level: u8,
+    /// On the leader: the number of held messages, and of the deferred ones among them.
+    #[serde(default)]
+    pub held: Option<(usize, usize)>,
+    /// True if the node is drained or stopping.
+    #[serde(default)]
+    pub drained: bool,
+    /// The certificates in use.
+    #[serde(default)]
+    pub certificates: Vec<Certificate>,
+    /// Hash of the settings that all nodes should share.
+    #[serde(default)]
+    pub config_hash: String,
+    /// The node's `[smtp] hostname`.
+    #[serde(default)]
+    pub hostname: String,
+    /// The program's version and commit; empty below feature level 11.
+    #[serde(default)]
+    pub version: String,
+    /// The settings in effect that all nodes should share, one `name = value` a line.
+    #[serde(default)]
+    pub settings: String,
+    /// The node's sessions and counters.
+    #[serde(default)]
+    pub activity: Option<NodeActivity>,
+}
+
+/// The present sessions of a node, and its counts since its start.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
+pub struct NodeActivity {
+    /// Open SMTP sessions.
+    pub sessions: usize,
+    /// Accepted messages.
+    pub accepted: u64,
+    /// Refusals of clients.
+    pub refused: u64,
+    /// Deferred attempts for a recipient.
+    pub deferred: u64,
+}
+
+impl NodeStatus {
+    /// Decodes the status in a report; `None` if another version wrote another format.
+    pub fn of(node: &NodeReport) -> Option<NodeStatus> {
+        serde_json::from_slice(&node.status_extension).ok()
+    }
+
+    /// Decodes the status of member `id`, if it answered.
+    pub fn of_member(report: &ClusterReport, id: u64) -> Option<NodeStatus> {
+        NodeStatus::of(report.nodes.get(&id)?.1.as_ref()?)
+    }
+
+    /// Returns true if member `id` reports that it is drained or stopping.
+    pub fn is_drained(report: &ClusterReport, id: u64) -> bool {
+        NodeStatus::of_member(report, id).is_some_and(|status| status.drained)
+    }
+
+    /// Encodes the status for the node's report.
+    pub fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).unwrap_or_default()
+    }
+}
+
+/// The encryption of a node's log; see `[storage] key_file`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
+pub struct AtRest {
+    /// Id of the active key, if there is one.
+    pub key: Option<String>,
+    /// Bytes of segments that hold data not encrypted with the active key.
+    pub other_key_bytes: u64,
+}
+
+/// Progress of a node's search for damaged data; see `[storage] scrub_rate`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
+pub struct Scrub {
+    /// Complete passes since the node started.
+    pub passes: u64,
+    /// Percentage done of the current pass.
+    pub percent: u64,
+    /// Bytes read since the node started.
+    pub bytes: u64,
+    /// Damaged places found since the node started.
+    pub damaged: u64,
+    /// Bodies that are still to be fetched from other nodes.
+    pub to_mend: u64,
+    /// Duration of the last complete pass.
+    pub last_pass_s: Option<u64>,
+}

@@ -1,0 +1,149 @@
+//! Lists and counts queued messages.
+
+use std::sync::{Arc, Mutex};
+
+use holdfast_core::queue::{Message, MessageId, Queue, Totals};
+use holdfast_relay::deliver::host::next_hop::{is_held, lifetime_ms, next_hop_of};
+use holdfast_relay::schedule::DestinationId;
+use holdfast_relay::sync::lock;
+
+use super::context::{Operations, Sink};
+use super::error::OperationError;
+use super::selector::{MessageState, Selector, age_ms};
+
+/// Messages in one page of a queue scan.
+const PAGE_MESSAGES: usize = 500;
+
+/// A message in a queue listing.
+pub struct ListedMessage {
+    /// The message with its envelope.
+    pub message: Arc<Message>,
+    /// The message's state.
+    pub state: MessageState,
+    /// Cluster time since the message arrived.
+    pub age_ms: u64,
+    /// Time until the first pending recipient expires.
+    pub expires_in_ms: u64,
+    /// Time until the next attempt, if the leader has scheduled one.
+    pub next_attempt_ms: Option<u64>,
+    /// One item for each recipient, in the order of the envelope.
+    pub recipients: Vec<ListedRecipient>,
+}
+
+/// The delivery details of a recipient in a queue listing.
+pub struct ListedRecipient {
+    /// The next hop; `None` if the recipient is held.
+    pub destination: Option<DestinationId>,
+    /// The host's last reply, or another reason why the recipient waits.
+    pub last_reply: Option<String>,
+}
+
+/// A scan of the queue in pages. The queue is unlocked between pages.
+pub(crate) struct QueuePages<'a> {
+    queue: &'a Mutex<Queue>,
+    after: Option<MessageId>,
+    /// The only messages to return, in rising order.
+    only: Option<Vec<MessageId>>,
+    /// A domain that each wanted message names, or empty.
+    domain: String,
+}
+
+impl<'a> QueuePages<'a> {
+    pub(crate) fn new(queue: &'a Mutex<Queue>) -> QueuePages<'a> {
+        QueuePages { queue, after: None, only: None, domain: String::new() }
+    }
+
+    /// Scans the messages that `selector` can match: only the named ones, if it names any.
+    pub(super) fn of(queue: &'a Mutex<Queue>, selector: &Selector) -> QueuePages<'a> {
+        let domain = selector.domain().unwrap_or_default().into();
+        QueuePages { only: selector.named(), domain, ..QueuePages::new(queue) }
+    }
+
+    pub(crate) async fn next(&mut self) -> Option<Vec<Arc<Message>>> {
+        let (page, last) = match &self.only {
+            Some(only) => {
+                let rest = &only[only.partition_point(|id| Some(*id) <= self.after)..];
+                let ids = &rest[..rest.len().min(PAGE_MESSAGES)];
+                (lock(self.queue).page_of(ids), ids.last().copied())
+            }
+            None => {
+                let page = lock(self.queue).page(self.after, PAGE_MESSAGES);
+                let last = page.last;
+                (page, last)
+            }
+        };
+        self.after = Some(last?);
+        let domain = self.domain.clone();
+        holdfast_cluster::blocking(move || page.read_naming(&domain)).await.ok()
+    }
+}
+
+impl Operations {
+    /// Sends the selected messages to `sink`, oldest first.
+    ///
+    /// # Errors
+    /// If the selector is malformed or `sink` fails.
+    pub async fn list_messages(
+        &self,
+        selector: &Selector,
+        sink: &dyn Sink<ListedMessage>,
+    ) -> Result<(), OperationError> {
+        let selector = &selector.normalized()?;
+        let mut left = selector.limit.unwrap_or(usize::MAX);
+        let mut pages = QueuePages::of(&self.queue, selector);
+        while let Some(messages) = pages.next().await {
+            for message in messages {
+                if left == 0 {
+                    return Ok(());
+                }
+                // Lock per message: some have a thousand recipients, and Raft waits for the queue.
+                let listed = {
+                    let queue = lock(&self.queue);
+                    selector.matches(&queue, &message).then(|| self.describe(&queue, message))
+                };
+                if let Some(listed) = listed {
+                    sink.send(listed).await?;
+                    left -= 1;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn describe(&self, queue: &Queue, message: Arc<Message>) -> ListedMessage {
+        let age_ms = age_ms(queue, message.id);
+        let recipient = |(_, number)| ListedRecipient {
+            destination: next_hop_of(queue, &message, number).map(|next_hop| next_hop.destination),
+            last_reply: self.delivery.why_it_waits(queue, &message, number),
+        };
+        let recipients = message.envelope.recipients.iter().zip(0..).map(recipient).collect();
+        let defaults = self.delivery.config().settings.lifetimes;
+        let lifetime = message.pending().map(|n| lifetime_ms(queue, &message.envelope, n, defaults)).min();
+        let expires_in_ms = lifetime.unwrap_or(defaults.mail).saturating_sub(age_ms);
+        let state = MessageState::of(queue, &message);
+        let next_attempt_ms =
+            self.delivery.wait_ms(message.id).max(self.delivery.blocked_for_ms(queue, &message));
+        ListedMessage { message, state, age_ms, expires_in_ms, next_attempt_ms, recipients }
+    }
+
+    /// Scans the queue for the number of held messages, and of the deferred ones among them.
+    pub(super) async fn count_held(&self) -> (usize, usize) {
+        let (mut held, mut tried) = (0, 0);
+        let mut pages = QueuePages::new(&self.queue);
+        while let Some(messages) = pages.next().await {
+            let queue = lock(&self.queue);
+            for message in messages.iter().filter(|message| is_held(&queue, message)) {
+                held += 1;
+                tried += usize::from(message.is_deferred());
+            }
+        }
+        (held, tried)
+    }
+
+    /// Returns the queue's totals and the age of its oldest message in milliseconds.
+    pub fn queue_size(&self) -> (Totals, u64) {
+        let queue = lock(&self.queue);
+        let oldest = queue.ids(None, 1).first().copied();
+        (queue.totals(), oldest.map_or(0, |id| age_ms(&queue, id)))
+    }
+}

@@ -1,0 +1,179 @@
+//! Tries a domain's hosts and their TLS without sending mail.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_cluster::{ClusterReport, ProposeError};
+use holdfast_core::queue::message::{Recipient, TlsRequest};
+use holdfast_core::queue::tables::pauses::RoutePause;
+use holdfast_relay::clock;
+use holdfast_relay::deliver::client::connection::{ConnectionError, Dialer};
+use holdfast_relay::deliver::engine::DeliveryEngine;
+use holdfast_relay::deliver::host::candidate::{Host, Hosts, RejectedHost, ResolveError};
+use holdfast_relay::deliver::host::next_hop::{NextHop, next_hop_for};
+use holdfast_relay::deliver::host::selection::HostAttempts;
+use holdfast_relay::deliver::tls::requirement::trust_word;
+use holdfast_relay::schedule::DestinationId;
+use holdfast_relay::sync::lock;
+use tokio::time::timeout;
+
+use super::context::{Operations, Sink, postmaster_of};
+use super::error::OperationError;
+use super::node_status::NodeStatus;
+use super::routes::route_name;
+
+/// Time for one host. Longer than a failing handshake, after which mail may go in plaintext, and
+/// shorter than the command line waits for a line.
+const HOST_TIMEOUT: Duration = Duration::from_secs(50);
+
+/// The reason to skip an MX that is not preferred to this relay (RFC 5321 §5.1).
+const WOULD_LOOP: &str = "this relay is preferred to it, or as much: mail would come back";
+
+/// The result for one host.
+pub struct HostCheck {
+    /// The host's name.
+    pub name: String,
+    /// The reason why mail would not go to the host.
+    pub problem: Option<String>,
+    /// The connection attempt, unless the host was ruled out before.
+    pub probe: Option<HostProbe>,
+}
+
+/// A connection attempt.
+pub struct HostProbe {
+    /// The host's address and TLS requirement.
+    pub host: Host,
+    /// Duration of the attempt.
+    pub took: Duration,
+    /// The session, if one was established.
+    pub session: Option<ProbedSession>,
+}
+
+/// The security of an established session.
+pub struct ProbedSession {
+    /// Protocol and cipher; `None` for plaintext.
+    pub tls: Option<String>,
+    /// The trust in the certificate, in the mail log's words.
+    pub trust: Option<&'static str>,
+    /// The TLS failure that led to plaintext.
+    pub why_clear: Option<String>,
+}
+
+/// The result for a domain.
+pub enum RouteCheck {
+    /// The route was removed, and its mail is held.
+    Held,
+    /// The domain's hosts were tried.
+    Tried {
+        /// The domain, in normal form.
+        domain: String,
+        /// Name of the route that applies, if any.
+        route: Option<String>,
+        /// The next hop.
+        destination: DestinationId,
+        /// The operator's pause that holds the mail, whatever the hosts say.
+        pause: Option<RoutePause>,
+        /// `Ok` if the hosts would take mail now; otherwise the reason why it would wait or bounce.
+        verdict: Result<(), ResolveError>,
+    },
+}
+
+/// Tells the guard the source addresses of the members that answered in `report`.
+pub fn note_egress(delivery: &DeliveryEngine, report: &ClusterReport) {
+    for id in report.nodes.keys() {
+        if let Some(status) = NodeStatus::of_member(report, *id) {
+            delivery.note_egress(*id, status.egress);
+        }
+    }
+}
+
+impl Operations {
+    /// Tries all usable hosts of a domain in order, and sends each result to `sink`.
+    ///
+    /// # Errors
+    /// If this node does not lead, `domain` is malformed, or `sink` fails.
+    pub async fn check_route(
+        &self,
+        domain: &str,
+        sink: &dyn Sink<HostCheck>,
+    ) -> Result<RouteCheck, OperationError> {
+        // Only the leader connects from the addresses that mail would come from.
+        if self.cluster.leading().is_none() {
+            return Err(ProposeError::NotTaken.into());
+        }
+        let domain = route_name(domain)?;
+        if domain.starts_with(['.', '*']) {
+            let why = format!("`{domain}` is no domain: name one that this route covers");
+            return Err(OperationError::Invalid(why));
+        }
+        let mailbox = postmaster_of(&domain)?;
+        let found = {
+            let queue = lock(&self.queue);
+            let route = queue.route(mailbox.domain()).map(|(name, _)| name.to_string());
+            next_hop_for(&queue, &Recipient::new(mailbox.clone(), true), TlsRequest::None)
+                .map(|target| (route, target))
+        };
+        let Some((route, target)) = found else {
+            return Ok(RouteCheck::Held);
+        };
+        let found = self.delivery.hosts(&target).await;
+        let Hosts { hosts, rejected: refused, error: last } =
+            found.unwrap_or_else(|why| Hosts { hosts: Vec::new(), rejected: Vec::new(), error: Some(why) });
+        let mut tried = HostAttempts::new(&refused, last);
+        for RejectedHost { name, why, .. } in refused {
+            sink.send(HostCheck { name, problem: Some(why.text), probe: None }).await?;
+        }
+        let mut is_good = false;
+        for host in hosts {
+            let name = host.name.clone();
+            if tried.is_worse_than_self(&host) {
+                sink.send(HostCheck { name, problem: Some(WOULD_LOOP.into()), probe: None }).await?;
+                continue;
+            }
+            let (probe, error) = Box::pin(self.probe(host, &target, HOST_TIMEOUT)).await;
+            let mut problem = error.as_ref().map(|error| error.0.text.clone());
+            match error {
+                None if tried.answers(&probe.host) => is_good = true,
+                None => problem = Some(WOULD_LOOP.into()),
+                Some(error) => tried.fails(&probe.host, error),
+            }
+            sink.send(HostCheck { name, problem, probe: Some(probe) }).await?;
+        }
+        let verdict = if is_good { Ok(()) } else { Err(tried.verdict(&target, &lock(&self.queue))) };
+        Ok(RouteCheck::Tried {
+            domain: mailbox.domain().into(),
+            route,
+            destination: target.destination,
+            pause: self.pause_covering(mailbox.domain()).map(|(_, pause)| pause),
+            verdict,
+        })
+    }
+
+    /// Connects, greets and encrypts as a delivery would, then quits.
+    pub(crate) async fn probe(
+        &self,
+        host: Host,
+        next_hop: &NextHop,
+        time_limit: Duration,
+    ) -> (HostProbe, Option<ConnectionError>) {
+        let began = clock::now();
+        // Ignore the hints, because an earlier failure may have been repaired.
+        let dialer =
+            Dialer { hints: Arc::default(), ..self.delivery.config().dialer_for(next_hop).into_owned() };
+        let opened = timeout(time_limit, dialer.open(&host, next_hop.tls_min, Duration::MAX)).await;
+        let opened = opened.unwrap_or_else(|_| Err(ConnectionError::no_answer(time_limit)));
+        let took = clock::now().duration_since(began);
+        match opened {
+            Ok(connection) => {
+                let session = ProbedSession {
+                    tls: connection.tls.clone(),
+                    trust: connection.tls.as_ref().map(|_| trust_word(&host.tls_requirement, host.is_proven)),
+                    why_clear: connection.why_clear.clone(),
+                };
+                connection.quit().await;
+                (HostProbe { host, took, session: Some(session) }, None)
+            }
+            Err(error) => (HostProbe { host, took, session: None }, Some(error)),
+        }
+    }
+}

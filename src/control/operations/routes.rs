@@ -1,0 +1,387 @@
+//! Lists, sets and removes routes.
+
+use std::fmt;
+use std::time::{Duration, Instant};
+
+use holdfast_cluster::{Fence, LogIndex, ProposeError};
+use holdfast_core::queue::MessageId;
+use holdfast_core::queue::answer::CommandResult;
+use holdfast_core::queue::command::Command;
+use holdfast_core::queue::drill_domain;
+use holdfast_core::queue::feature_level;
+use holdfast_core::queue::tables::routes::{Route, RouteChange, TlsMin, TlsPolicy, required_level};
+use holdfast_core::smtp::address::is_domain;
+use holdfast_relay::clock;
+use holdfast_relay::deliver::host::next_hop::pending_under;
+use holdfast_relay::sync::lock;
+use serde::{Deserialize, Serialize};
+
+use super::audit_recorder::Act;
+use super::context::Operations;
+use super::error::OperationError;
+use super::queue::QueuePages;
+use super::route_update::RouteUpdate;
+
+/// Time for `route set` to get a current view of the route table, over all its attempts.
+const READ_TIMEOUT: Duration = Duration::from_secs(15);
+/// Time that `route remove --bounce` waits for the results of open transactions.
+const BOUNCE_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The refusal of route limits while a node runs a version without them.
+pub const LIMITS_NEED_UPGRADE: OperationError = OperationError::LevelTooLow("route limits");
+
+/// A row of the route table.
+#[derive(Clone, Debug)]
+pub struct DomainRoute {
+    /// The domain, `.domain` or `*`.
+    pub domain: String,
+    /// The route; `None` if it was removed and its mail is held.
+    pub route: Option<Route>,
+}
+
+/// The result of [`Operations::set_route`].
+#[derive(Clone, Debug)]
+pub struct RouteSet {
+    /// The row before the change, if there was one.
+    pub was: Option<DomainRoute>,
+    /// The row after the change.
+    pub now: DomainRoute,
+    /// Consequences that the operator may not expect.
+    pub notes: Vec<RouteNote>,
+}
+
+impl RouteSet {
+    /// Describes the change from `was` to `now`. `has_login` tells if a route has a login.
+    pub(crate) fn new(
+        domain: &str,
+        was: Option<DomainRoute>,
+        now: &Route,
+        update: &RouteUpdate,
+        has_login: &dyn Fn(&Route) -> bool,
+    ) -> RouteSet {
+        let old = was.as_ref().and_then(|was| was.route.as_ref());
+        let keeps_pins = update.pins.is_none() && !now.pins.is_empty();
+        let verifies = matches!(now.tls, TlsPolicy::Verify | TlsPolicy::Dane);
+        let wants_13 = now.tls_min == TlsMin::Tls13;
+        let notes = [
+            (RouteNote::WasHeld, was.is_some() && old.is_none() && !update.replace),
+            (RouteNote::GuardLifted, old.is_some_and(|old| old.guarded) && !now.guarded),
+            (RouteNote::PinsKept, keeps_pins && old.is_some_and(|old| old.hosts != now.hosts)),
+            (RouteNote::LoginLost, old.is_some_and(has_login) && !has_login(now)),
+            (RouteNote::LoginUnverified, has_login(now) && !verifies),
+            (RouteNote::TlsMinOpportunistic, wants_13 && now.tls == TlsPolicy::Opportunistic),
+            (RouteNote::TlsMinWithoutTls, wants_13 && now.tls == TlsPolicy::None),
+        ];
+        let notes = notes.into_iter().filter_map(|(note, applies)| applies.then_some(note)).collect();
+        RouteSet { was, now: DomainRoute { domain: domain.into(), route: Some(now.clone()) }, notes }
+    }
+}
+
+/// A remark on a valid route that may not do what the operator expects.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RouteNote {
+    /// The route was held, so it had no options to keep.
+    WasHeld,
+    /// A customer's route became an operator's.
+    GuardLifted,
+    /// The hosts changed and the pinned keys did not.
+    PinsKept,
+    /// An earlier host had a login, and none of the new hosts has one.
+    LoginLost,
+    /// A host has a login, and the TLS policy does not verify its certificate.
+    LoginUnverified,
+    /// TLS 1.3 is the minimum, and TLS is opportunistic.
+    TlsMinOpportunistic,
+    /// TLS 1.3 is the minimum, and TLS is off.
+    TlsMinWithoutTls,
+}
+
+impl fmt::Display for RouteNote {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::WasHeld => "a held route keeps no options: those not named have their defaults",
+            Self::GuardLifted => "the route is no longer guarded: its hosts may have any address and port",
+            Self::PinsKept => "the pinned keys stay: if the new hosts have others, use --pin or --no-pin",
+            Self::LoginLost => "[delivery] credentials has a login for an old host, and none for the new",
+            Self::LoginUnverified => {
+                "a host has a login, which is sent only after its certificate is verified: use --tls verify"
+            }
+            Self::TlsMinOpportunistic => {
+                "--tls-min 1.3 counts only on port 465 and where DANE, MTA-STS or a message needs TLS: \
+                 otherwise an older version is used rather than none; --tls require insists on it"
+            }
+            Self::TlsMinWithoutTls => {
+                "--tls-min 1.3 counts under --tls none only for messages that need TLS: others go in the \
+                 clear"
+            }
+        })
+    }
+}
+
+/// The fate of waiting mail whose route is removed.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "snake_case")]
+pub enum QueuedMail {
+    /// The route stays if any mail waits.
+    #[default]
+    Refuse,
+    /// The mail is held until there is a route again.
+    Hold,
+    /// The mail is returned to its senders.
+    Bounce,
+}
+
+/// The result of [`Operations::remove_route`].
+#[derive(Clone, Debug)]
+pub struct RouteRemoved {
+    /// The route's domain.
+    pub domain: String,
+    /// Messages that are now held.
+    pub held: usize,
+    /// Recipients that were returned to their senders.
+    pub bounced: usize,
+}
+
+impl Operations {
+    /// Returns the route table as this node knows it.
+    pub fn routes(&self) -> Vec<DomainRoute> {
+        let routes = lock(&self.queue).routes().clone();
+        routes.into_iter().map(|(domain, entry)| DomainRoute { domain, route: entry.route }).collect()
+    }
+
+    /// Creates a route, or changes the options that `update` names and keeps all others.
+    ///
+    /// A change commits only if the row is still the one that was read; otherwise it is merged
+    /// again. Below feature level 10 the log has no such condition for a missing row, so only the
+    /// leader creates routes: one at a time, and within the term in which it saw none.
+    ///
+    /// # Errors
+    /// If the route would be invalid, or the change cannot be committed from this node.
+    pub async fn set_route(&self, domain: &str, update: &RouteUpdate) -> Result<RouteSet, OperationError> {
+        let domain = route_name(domain)?;
+        if drill_domain::is_reserved(&domain) {
+            return Err(OperationError::Invalid(format!("`{domain}` is reserved for `holdfast drill`")));
+        }
+        let deadline = clock::after(READ_TIMEOUT);
+        let _turn = self.route_set_lock.lock().await;
+        let (mut proposed, mut unknown) = (None, None);
+        loop {
+            let error = match self.try_set_route(&domain, update, deadline, &mut proposed).await {
+                Ok(set) => return Ok(set),
+                Err(error @ OperationError::OutcomeUnknown(_)) => unknown.insert(error).clone(),
+                Err(error @ (OperationError::Conflict(_) | OperationError::Unavailable(_))) => error,
+                Err(error) => return Err(unknown.unwrap_or(error)),
+            };
+            tokio::time::sleep(POLL_INTERVAL).await;
+            if clock::now() >= deadline {
+                return Err(unknown.unwrap_or(error));
+            }
+        }
+    }
+
+    /// Reads, merges and proposes once. `proposed` carries the last proposal between attempts.
+    async fn try_set_route(
+        &self,
+        domain: &str,
+        update: &RouteUpdate,
+        deadline: Instant,
+        proposed: &mut Option<RouteSet>,
+    ) -> Result<RouteSet, OperationError> {
+        let leader_fence = self.catch_up(deadline).await?;
+        let entry = lock(&self.queue).routes().get(domain).cloned();
+        let current = entry.as_ref().and_then(|entry| entry.route.as_ref());
+        // A committed proposal seems to fail if its answer is lost or its resend conflicts with it.
+        if let Some(set) = proposed.take_if(|set| set.now.route.as_ref() == current) {
+            return Ok(set);
+        }
+        let route = update.apply(current).map_err(|why| OperationError::Invalid(why.to_string()))?;
+        let (only_if, fence) = match &entry {
+            Some(entry) => (Some(entry.made_by), Fence::Any),
+            // A replacement does not depend on what was read.
+            None if update.replace => (None, Fence::Any),
+            None => {
+                // The panel creates routes without `route_set_lock`.
+                let has_panel = lock(&self.queue).level() >= feature_level::RECORDS;
+                (has_panel.then_some(LogIndex(0)), leader_fence.ok_or(OperationError::NotLeader)?)
+            }
+        };
+        let was = entry.map(|entry| DomainRoute { domain: domain.into(), route: entry.route });
+        let set = RouteSet::new(domain, was, &route, update, &|route| self.has_login(route));
+        *proposed = Some(set.clone());
+        let is_committed = self.change_route(domain, RouteChange::Set(route), only_if, fence).await?;
+        if is_committed { Ok(set) } else { Err(changed_meanwhile(domain)) }
+    }
+
+    fn has_login(&self, route: &Route) -> bool {
+        let config = self.delivery.config();
+        !route.guarded
+            && route.hosts.iter().any(|(host, port)| config.dialer.credentials.of(host, *port).is_some())
+    }
+
+    /// Waits until this node has applied all that was committed before the call.
+    ///
+    /// On the leader, returns the fence of its term.
+    pub(super) async fn catch_up(&self, deadline: Instant) -> Result<Option<Fence>, OperationError> {
+        let (mut term, mut began) = (self.cluster.leading(), clock::now());
+        while clock::now() < deadline {
+            let is_complete = self.cluster.complete_as_of() >= Some(began);
+            let leading = self.cluster.leading();
+            if leading != term {
+                (term, began) = (leading, clock::now());
+            } else if is_complete {
+                return Ok(term.map(Fence::Term));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Err(ProposeError::NotTaken.into())
+    }
+
+    /// Removes a route.
+    ///
+    /// The route is held first, so that delivery and intake stop and all waiting mail is counted.
+    /// Mail still being received for it is held once the route is gone, or takes a wider route.
+    ///
+    /// # Errors
+    /// If this node does not lead, the route is missing or changes meanwhile, or mail still waits.
+    pub async fn remove_route(
+        &self,
+        domain: &str,
+        queued: QueuedMail,
+        act: &Act,
+    ) -> Result<RouteRemoved, OperationError> {
+        self.require_leader()?;
+        let domain = route_name(domain)?;
+        let entry = lock(&self.queue).routes().get(&domain).cloned();
+        let entry =
+            entry.ok_or_else(|| OperationError::NotFound(format!("there is no route for {domain}")))?;
+        if queued == QueuedMail::Refuse {
+            // Counting first spares a busy route the interruption.
+            match self.waiting_under_route(&domain).await.len() {
+                0 => {}
+                waiting => return Err(mail_waits(&domain, waiting)),
+            }
+        }
+        if !self.change_route(&domain, RouteChange::Hold, Some(entry.made_by), Fence::Any).await? {
+            return Err(changed_meanwhile(&domain));
+        }
+        let held_by = self.held_by(&domain).ok_or_else(|| changed_meanwhile(&domain))?;
+        let ids = self.waiting_under_route(&domain).await;
+        let waiting = ids.len();
+        act.selected(waiting).await;
+        let bounced = match queued {
+            _ if waiting == 0 => 0,
+            QueuedMail::Hold => {
+                self.delivery.log_held(&domain, &ids, &act.actor).await;
+                return Ok(RouteRemoved { domain, held: waiting, bounced: 0 });
+            }
+            QueuedMail::Refuse => {
+                let restore = entry.route.map_or(RouteChange::Hold, RouteChange::Set);
+                self.change_route(&domain, restore, Some(held_by), Fence::Any).await?;
+                return Err(mail_waits(&domain, waiting));
+            }
+            QueuedMail::Bounce => self.bounce_held(&domain, held_by, act).await?,
+        };
+        if !self.change_route(&domain, RouteChange::Remove, Some(held_by), Fence::Any).await? {
+            return Err(changed_meanwhile(&domain));
+        }
+        Ok(RouteRemoved { domain, held: 0, bounced })
+    }
+
+    /// Bounces the mail of a held route until none is left. Returns the number of recipients.
+    async fn bounce_held(&self, domain: &str, held_by: LogIndex, act: &Act) -> Result<usize, OperationError> {
+        let deadline = clock::after(BOUNCE_TIMEOUT);
+        let mut bounced = 0;
+        loop {
+            let ids = self.waiting_under_route(domain).await;
+            if self.held_by(domain) != Some(held_by) {
+                return Err(changed_meanwhile(domain));
+            }
+            if ids.is_empty() {
+                return Ok(bounced);
+            }
+            if clock::now() > deadline {
+                return Err(OperationError::Incomplete(format!(
+                    "{bounced} recipients were returned; {} messages are still under way and are held if \
+                     they come back: remove the route again",
+                    ids.len()
+                )));
+            }
+            bounced += self.delivery.bounce(domain, &ids, &act.actor).await?;
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns the log entry that put a domain's mail on hold, if it is held.
+    pub(super) fn held_by(&self, domain: &str) -> Option<LogIndex> {
+        let queue = lock(&self.queue);
+        queue.routes().get(domain).filter(|entry| entry.route.is_none()).map(|entry| entry.made_by)
+    }
+
+    /// Returns the messages with a pending recipient that the route `name` covers.
+    pub(super) async fn waiting_under_route(&self, name: &str) -> Vec<MessageId> {
+        let mut found = Vec::new();
+        let mut pages = QueuePages::new(&self.queue);
+        while let Some(messages) = pages.next().await {
+            let queue = lock(&self.queue);
+            let under = messages.iter().filter(|m| pending_under(&queue, m, name).next().is_some());
+            found.extend(under.map(|m| m.id));
+        }
+        found
+    }
+
+    /// Commits a change. Returns false if the row is no longer the one that entry `only_if` made.
+    pub(super) async fn change_route(
+        &self,
+        domain: &str,
+        change: RouteChange,
+        only_if: Option<LogIndex>,
+        fence: Fence,
+    ) -> Result<bool, OperationError> {
+        let too_low = match &change {
+            RouteChange::Set(route) if !route.limits.is_empty() => LIMITS_NEED_UPGRADE,
+            _ => OperationError::LevelTooLow("pinned keys, LMTP and greylisting"),
+        };
+        // Checked here too: an older leader would append a command it cannot read, and stop.
+        if required_level(&change) > lock(&self.queue).level() {
+            return Err(too_low);
+        }
+        let command = Command::Route { domain: domain.into(), change, only_if };
+        match self.propose(command, fence).await?.0 {
+            Some(CommandResult::LevelTooLow) => Err(too_low),
+            result => Ok(result != Some(CommandResult::Conflict)),
+        }
+    }
+}
+
+/// Returns the stored form of a route's name. `*.example.org` stands for `.example.org`.
+///
+/// # Errors
+/// If `typed` is no domain, `.domain` or `*`.
+pub fn route_name(typed: &str) -> Result<String, OperationError> {
+    let text = typed.trim();
+    let name = match text.strip_prefix("*.").or(text.strip_prefix('.')) {
+        Some(parent) => ascii_name(parent).map(|parent| format!(".{parent}")),
+        None if text == "*" => Some(text.into()),
+        None => ascii_name(text.strip_prefix('@').unwrap_or(text)),
+    };
+    name.ok_or_else(|| OperationError::Invalid(format!("`{typed}` is no domain, `.domain` or `*`")))
+}
+
+/// Returns a domain or host name in lower case, with A-labels and without a final dot.
+pub fn ascii_name(text: &str) -> Option<String> {
+    let name = if text.is_ascii() { text.to_ascii_lowercase() } else { idna::domain_to_ascii(text).ok()? };
+    let name = name.strip_suffix('.').unwrap_or(&name);
+    is_domain(name).then(|| name.into())
+}
+
+fn changed_meanwhile(domain: &str) -> OperationError {
+    OperationError::Conflict(format!("the route of {domain} was changed meanwhile: look again"))
+}
+
+fn mail_waits(domain: &str, messages: usize) -> OperationError {
+    OperationError::Refused(format!(
+        "{messages} messages wait for {domain}: deliver or remove them first, keep them with --hold, or \
+         return them to their senders with --bounce"
+    ))
+}

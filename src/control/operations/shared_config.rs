@@ -1,0 +1,203 @@
+//! Reads and changes the configuration that the cluster shares: routes, mailbox lists and pauses.
+//!
+//! The routes and lists of customers' domains belong to the panel, and those of drills to their
+//! drill. Neither is read or changed here.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use holdfast_cluster::{COMMAND_BYTES_MAX, Fence, LogIndex};
+use holdfast_core::queue::answer::CommandResult;
+use holdfast_core::queue::config_change::ConfigChange;
+use holdfast_core::queue::tables::mailboxes::{MAILBOXES_MAX, MailboxList};
+use holdfast_core::queue::tables::pauses::{PAUSES_MAX, REASON_BYTES_MAX, RoutePause};
+use holdfast_core::queue::tables::routes::RouteChange;
+use holdfast_core::queue::{Command, Queue, RouteEntry, drill_domain, feature_level};
+use holdfast_relay::clock;
+use holdfast_relay::sync::lock;
+use holdfast_relay::tenancy::domain::Owner;
+
+use super::context::{Operations, postmaster_of};
+use super::error::OperationError;
+use super::queue::QueuePages;
+use super::routes::route_name;
+
+/// Time to get a current view of the configuration.
+const READ_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The operators' configuration at one moment.
+pub struct SharedConfig {
+    /// The routes, by name.
+    pub routes: BTreeMap<String, RouteEntry>,
+    /// The mailbox lists, by domain.
+    pub lists: BTreeMap<String, MailboxList>,
+    /// The running pauses, by name.
+    pub pauses: BTreeMap<String, RoutePause>,
+}
+
+/// The result of [`Operations::set_pause`].
+pub struct PauseSet {
+    /// The name, in normal form.
+    pub name: String,
+    /// The pause that ran under this name before.
+    pub was: Option<RoutePause>,
+    /// True if a route other than `*` covers the name.
+    pub is_routed: bool,
+    /// The name of a pause that still covers it.
+    pub paused_by: Option<String>,
+}
+
+/// Returns the refusal for a name that is not the operators' to configure.
+fn foreign(queue: &Queue, name: &str) -> Option<OperationError> {
+    let owner = match drill_domain::is_reserved(name) {
+        true => "is reserved for `holdfast drill`",
+        false => queue
+            .records()
+            .get(Owner::key(name).as_str())
+            .map(|_| "belongs to a customer, who sets it up in the panel")?,
+    };
+    Some(OperationError::Refused(format!("{name} {owner}: take it out of the file")))
+}
+
+/// Checks an operator's reason, and makes a pause of the operator `by` that begins now.
+///
+/// # Errors
+/// If the reason is empty, too long, or more than one line.
+pub fn new_pause(because: &str, by: &str) -> Result<RoutePause, OperationError> {
+    let because = because.trim();
+    if because.is_empty() || because.len() > REASON_BYTES_MAX || because.contains(char::is_control) {
+        let why = format!("a pause needs a reason: one line of up to {REASON_BYTES_MAX} bytes");
+        return Err(OperationError::Invalid(why));
+    }
+    Ok(RoutePause { because: because.into(), by: by.into(), since_unix_s: clock::unix_s() })
+}
+
+impl Operations {
+    /// Returns the configuration, including every change that was committed before the call.
+    ///
+    /// # Errors
+    /// If there is no quorum.
+    pub async fn shared_config(&self) -> Result<SharedConfig, OperationError> {
+        self.catch_up(clock::after(READ_TIMEOUT)).await?;
+        let queue = lock(&self.queue);
+        let (mut routes, mut lists) = (queue.routes().clone(), queue.mailbox_lists().clone());
+        routes.retain(|name, _| foreign(&queue, name).is_none());
+        lists.retain(|domain, _| foreign(&queue, domain).is_none());
+        Ok(SharedConfig { routes, lists, pauses: queue.pauses().running().clone() })
+    }
+
+    /// Commits `change` in one log entry, or only checks it if `dry_run` is set.
+    ///
+    /// # Errors
+    /// If a name is not the operators', mail waits for a removed route, or the commit fails.
+    pub async fn configure(&self, change: ConfigChange, dry_run: bool) -> Result<(), OperationError> {
+        let is_normal = change
+            .routes
+            .keys()
+            .chain(change.pauses.keys())
+            .all(|name| route_name(name).as_ref() == Ok(name))
+            && change
+                .mailboxes
+                .keys()
+                .all(|domain| postmaster_of(domain).is_ok_and(|it| it.domain() == domain));
+        if !is_normal {
+            return Err(OperationError::Invalid("a name is not in its normal form".into()));
+        }
+        let mut names = change.routes.keys().chain(change.mailboxes.keys());
+        if let Some(refusal) = names.find_map(|name| foreign(&lock(&self.queue), name)) {
+            return Err(refusal);
+        }
+        self.refuse_if_mail_waits(&change.routes).await?;
+        if dry_run { self.configure_command(change).map(drop) } else { self.commit_config(change).await }
+    }
+
+    /// Returns the pause that covers a domain or a route, with its name.
+    pub fn pause_covering(&self, name: &str) -> Option<(String, RoutePause)> {
+        lock(&self.queue).pause_covering(name).map(|(name, pause)| (name.into(), pause.clone()))
+    }
+
+    /// Starts or rewords a pause, or ends it if `because` is `None`.
+    ///
+    /// # Errors
+    /// If name or reason is malformed, nothing is there to resume, or the commit fails.
+    pub async fn set_pause(
+        &self,
+        name: &str,
+        because: Option<&str>,
+        by: &str,
+    ) -> Result<PauseSet, OperationError> {
+        let (name, pause) = (route_name(name)?, because.map(|because| new_pause(because, by)).transpose()?);
+        self.catch_up(clock::after(READ_TIMEOUT)).await?;
+        let covering = || self.pause_covering(&name).map(|(name, _)| name);
+        let was = lock(&self.queue).pauses().running().get(&name).cloned();
+        if let Some(wider) = covering().filter(|_| pause.is_none() && was.is_none()) {
+            return Err(OperationError::Refused(format!("{name} is paused as part of {wider}: resume that")));
+        }
+        let pauses = BTreeMap::from([(name.clone(), pause)]);
+        self.commit_config(ConfigChange { pauses, ..ConfigChange::default() }).await?;
+        self.catch_up(clock::after(READ_TIMEOUT)).await?;
+        let is_routed = lock(&self.queue).route(&name).is_some_and(|(route, _)| route != "*");
+        Ok(PauseSet { paused_by: covering(), name, was, is_routed })
+    }
+
+    /// Scans the queue once for mail under the routes that are to be removed.
+    async fn refuse_if_mail_waits(
+        &self,
+        routes: &BTreeMap<String, (LogIndex, RouteChange)>,
+    ) -> Result<(), OperationError> {
+        let is_removed =
+            |name: &str| routes.get(name).is_some_and(|(_, change)| *change == RouteChange::Remove);
+        let mut pages = QueuePages::new(&self.queue);
+        while routes.keys().any(|name| is_removed(name))
+            && let Some(messages) = pages.next().await
+        {
+            let queue = lock(&self.queue);
+            let recipients =
+                messages.iter().flat_map(|it| it.pending().map(|n| &it.envelope.recipients[n as usize]));
+            let mut names =
+                recipients.filter_map(|recipient| Some(queue.route(recipient.address.domain())?.0));
+            if let Some(name) = names.find(|name| is_removed(name)) {
+                return Err(OperationError::Refused(format!(
+                    "mail waits for the route {name}: keep the route, give it `held = true`, or return \
+                     its mail with `route remove {name} --bounce`"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    fn configure_command(&self, change: ConfigChange) -> Result<Command, OperationError> {
+        let command = Command::Configure { change };
+        // Checked here too: an older leader would append a command it cannot read, and stop.
+        if lock(&self.queue).level() < feature_level::CONFIGURE {
+            return Err(OperationError::LevelTooLow("pauses and `apply`"));
+        }
+        if command.encode().len() > COMMAND_BYTES_MAX {
+            return Err(too_large());
+        }
+        Ok(command)
+    }
+
+    async fn commit_config(&self, change: ConfigChange) -> Result<(), OperationError> {
+        match self.propose(self.configure_command(change)?, Fence::Any).await?.0 {
+            Some(CommandResult::Done) => Ok(()),
+            Some(CommandResult::Conflict) => {
+                Err(OperationError::Conflict("a route or list was changed meanwhile: run it again".into()))
+            }
+            Some(CommandResult::NoRoom) => Err(OperationError::Refused(format!(
+                "no room: the disks are full, or there would be more than {MAILBOXES_MAX} mailboxes or {PAUSES_MAX} \
+                 pauses, counting those of the last two hours"
+            ))),
+            result => Err(OperationError::Refused(format!("not done: {result:?}"))),
+        }
+    }
+}
+
+/// Returns the refusal of a change that does not fit into one log entry.
+pub fn too_large() -> OperationError {
+    OperationError::Refused(
+        "the change is larger than 1 MiB, so it cannot be atomic: load large lists with `mailbox load` \
+         first, or apply the file in parts"
+            .into(),
+    )
+}

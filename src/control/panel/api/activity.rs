@@ -1,0 +1,28 @@
+//! API operations for the activity of a customer and of staff.
+
+use holdfast_relay::tenancy::Page;
+use holdfast_relay::tenancy::activity::Activity;
+
+use crate::customers::activity::{ActivityFilter, ActivityQuery};
+use crate::panel::prelude::*;
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes
+        .get("/api/v1/customers/{customer}/activity", "List activity", list)
+        .describe("Changes, looks, logins and refusals, newest first. The same look is listed once an hour.");
+    routes.get("/api/v1/customers/{customer}/activity/export", "Export activity", export);
+    routes.get("/api/v1/staff/activity", "List staff activity", list);
+    routes.get("/api/v1/staff/activity/export", "Export staff activity", export);
+}
+
+fn customer(cx: &Context) -> Option<&str> {
+    (!cx.path().starts_with("/api/v1/staff/")).then(|| cx.param("customer"))
+}
+
+async fn list(cx: Context, query: ActivityQuery, (): ()) -> ApiResult<Json<Page<Activity>>> {
+    Ok(Json(cx.caller()?.activity(customer(&cx), &query).await?))
+}
+
+async fn export(cx: Context, filter: ActivityFilter, (): ()) -> ApiResult<Csv> {
+    Ok(Csv(cx.caller()?.export_activity(customer(&cx), filter).await?.into_bytes()))
+}

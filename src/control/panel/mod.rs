@@ -1,0 +1,42 @@
+//! The customers' panel and its API, over HTTPS.
+//!
+//! This module has no rights of its own: it reaches the node only through `Service` and `Caller`
+//! in `operations::service`. It keeps no state between requests, so any node can take the next one.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `server`, `pace`, `refusal_log` | connections, TLS and their bounds; log lines |
+//! | `routes`, `table`, `dispatch` | the route table; the checks before every handler |
+//! | `context`, `body`, `input`, `cookies`, `realm` | a request and its readers |
+//! | `failure`, `response` | errors and problem details; security headers |
+//! | `api/`, `payload` | API operations by area; their bodies and results |
+//! | `openapi`, `reference` | the API's description, as JSON and as a page |
+//! | `pages/`, `reply` | pages by area; their results |
+//! | `frame`, `navigation`, `form`, `ui`, `flow`, `assets` | the parts of a page |
+
+mod api;
+mod assets;
+pub mod body;
+mod context;
+mod cookies;
+mod dispatch;
+mod failure;
+mod flow;
+mod form;
+mod frame;
+pub mod input;
+mod navigation;
+mod openapi;
+mod pace;
+mod pages;
+mod payload;
+pub mod prelude;
+mod realm;
+mod reference;
+mod refusal_log;
+mod reply;
+mod response;
+mod routes;
+pub mod server;
+mod table;
+pub mod ui;

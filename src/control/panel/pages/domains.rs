@@ -1,0 +1,184 @@
+//! Pages for a customer's domains: the list, and one domain's settings, assignment and removal.
+
+use holdfast_relay::tenancy::mailboxes::mailboxes;
+use holdfast_relay::tenancy::{PageRequest, Permission, Versioned};
+
+use crate::customers::domains::{DomainInfo, DomainUpdate};
+use crate::panel::prelude::*;
+
+/// The route of a domain's Start page, below which its other pages are.
+pub(super) const DOMAIN: &str = "/customers/{customer}/domains/{domain}";
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.page("/customers/{customer}", home);
+    routes.page("/customers/{customer}/domains", list);
+    routes.form("/customers/{customer}/domains", claim);
+    routes.page(&format!("{DOMAIN}/settings"), settings);
+    routes.form(&format!("{DOMAIN}/settings"), save);
+    routes.form(&format!("{DOMAIN}/settings/assignment"), assign);
+    routes.page(&format!("{DOMAIN}/settings/remove"), ask_to_remove);
+    routes.form(&format!("{DOMAIN}/settings/remove"), remove);
+}
+
+/// Returns the customer and the domain that the request names.
+pub(super) fn place(cx: &Context) -> (&str, &str) {
+    (cx.param("customer"), cx.param("domain"))
+}
+
+/// Returns the path of a page of the request's domain.
+pub(super) fn below(cx: &Context, page: &str) -> String {
+    format!("{}/{}{page}", list_path(cx), encode(cx.param("domain")))
+}
+
+/// True if the caller has `permission` at the request's customer.
+pub(super) fn may(cx: &Context, permission: Permission) -> bool {
+    cx.caller().is_ok_and(|caller| caller.may(cx.param("customer"), permission))
+}
+
+fn list_path(cx: &Context) -> String {
+    format!("/customers/{}/domains", encode(cx.param("customer")))
+}
+
+/// Leads to the Start page of a customer's only domain, or else to the list.
+async fn home(cx: Context) -> PageResult {
+    let page = cx.caller()?.domains(cx.param("customer"), &PageRequest::default()).await?;
+    match &page.items[..] {
+        [only] => Reply::redirect(format!("{}/{}", list_path(&cx), only.name)).ok(),
+        _ => Reply::redirect(list_path(&cx)).ok(),
+    }
+}
+
+async fn list(cx: Context) -> PageResult {
+    let page = cx.caller()?.domains(cx.param("customer"), &cx.page_request()).await?;
+    let (path, is_search) = (list_path(&cx), !cx.query("q").is_empty());
+    let rows: Vec<_> = page.items.iter().map(|domain| row(&path, domain)).collect();
+    let form = cx.form(&path);
+    let body = html! {
+        (ui::card("", html! {
+            @if is_search || rows.len() > 10 { (cx.search("Search domains")) }
+            @if !rows.is_empty() {
+                (ui::table("Domains", &["Domain", "State", "#Mailboxes"], rows))
+            } @else if is_search {
+                (ui::empty("No domain matches", html! { "Try a shorter part of the name." }))
+            } @else {
+                (ui::empty("No domains yet", html! { "We relay mail only for the domains in this list." }))
+            }
+            (cx.pager(page.next.as_deref()))
+        }))
+        @if may(&cx, Permission::DomainsManage) {
+            (ui::card("Add a domain", form.post(html! {
+                (form.input("name", "Domain").hint("The part after the @, such as `example.org`."))
+                (ui::actions(ui::submit("Add domain")))
+            })))
+        }
+    };
+    Screen::new("Domains", body).ok()
+}
+
+fn row(path: &str, domain: &DomainInfo) -> Vec<Markup> {
+    let name = html! {
+        a href={ (path) "/" (domain.name) } { (domain.display_name) }
+        @if domain.display_name != domain.name { " " span.muted.small { (domain.name) } }
+    };
+    let state = match (domain.proven, domain.has_relay) {
+        (false, _) => ui::badge(Tone::Warn, "Needs proof"),
+        (true, false) => ui::badge(Tone::Warn, "Needs a relay"),
+        (true, true) => ui::badge(Tone::Good, "Accepts mail"),
+    };
+    let count = domain.mailboxes.map_or("No list".into(), |count| ui::number(count as u64));
+    vec![name, state, html! { @if domain.proven { (count) } }]
+}
+
+async fn claim(cx: Context) -> PageResult {
+    match cx.caller()?.claim_domain(cx.param("customer"), cx.field("name")).await {
+        Ok(domain) => {
+            let notice = format!("Added {}.", domain.display_name);
+            return Reply::redirect(format!("{}/{}", list_path(&cx), domain.name)).notice(notice).ok();
+        }
+        Err(error) => cx.reject(error)?,
+    }
+    list(cx).await
+}
+
+async fn settings(cx: Context) -> PageResult {
+    let (caller, (customer, name)) = (cx.caller()?, place(&cx));
+    let Versioned { value: domain, version } =
+        caller.domain_for(customer, name, Permission::DomainChange).await?;
+    let form =
+        cx.form(&below(&cx, "/settings")).with_flag("mailbox_login", domain.mailbox_login).version(&version);
+    let assignment = cx.form(&below(&cx, "/settings/assignment"));
+    let body = html! {
+        (ui::card("Mailbox users", form.post(html! {
+            (form.checkbox("mailbox_login", "Mailbox users may log in").hint(
+                "Everybody in the list of mailboxes can ask for a link by mail, and then sees only their own \
+                 mailbox. Turning this off locks them out at once."))
+            (ui::actions(ui::submit("Save")))
+        })))
+        @if !domain.proven && caller.may_assign_domains() {
+            (ui::card("Assign without proof", assignment.post(html! {
+                p { "Make sure first that " (domain.name) " belongs to this customer. The customer gets its "
+                    "route, its mailboxes and any mail that waits for it." }
+                (assignment.checkbox("take_over", "Take it away from another customer who owns it"))
+                (ui::actions(ui::submit("Assign domain")))
+            })))
+        }
+        @if may(&cx, Permission::DomainsManage) {
+            (ui::card("Remove the domain", html! {
+                p { "The next page shows what goes with it." }
+                (ui::actions(ui::link_button(&below(&cx, "/settings/remove"), "Remove domain…")))
+            }))
+        }
+    };
+    Screen::new("Domain settings", body).ok()
+}
+
+async fn save(cx: Context) -> PageResult {
+    let (customer, name) = place(&cx);
+    let update = DomainUpdate { mailbox_login: Some(cx.checked("mailbox_login")), locked_down: None };
+    match cx.caller()?.update_domain(customer, name, &update, cx.version().as_ref()).await {
+        Ok(_) => return Reply::redirect(below(&cx, "/settings")).notice("The settings are saved.").ok(),
+        Err(error) => cx.reject(error)?,
+    }
+    settings(cx).await
+}
+
+async fn assign(cx: Context) -> PageResult {
+    let (customer, name) = place(&cx);
+    match cx.caller()?.assign_domain(customer, name, cx.checked("take_over")).await {
+        Ok(_) => return Reply::redirect(below(&cx, "")).notice("The domain is assigned.").ok(),
+        Err(error) => cx.reject(error)?,
+    }
+    settings(cx).await
+}
+
+async fn ask_to_remove(cx: Context) -> PageResult {
+    let (customer, name) = place(&cx);
+    let Versioned { value: domain, version } =
+        cx.caller()?.domain_for(customer, name, Permission::DomainsManage).await?;
+    let form = cx.form(&below(&cx, "/settings/remove")).version(&version);
+    let consequences = html! {
+        @if domain.proven {
+            p { "We will refuse all mail for this domain. Its proof and its relay are deleted." }
+            @if let Some(count) = domain.mailboxes {
+                p { "The list of " (mailboxes(count)) " is deleted too. "
+                    a href=(below(&cx, "/mailboxes.csv")) { "Export it" } " if you want to keep it." }
+            }
+            p { "Point the MX records elsewhere a day before. The domain cannot be removed while mail waits "
+                "for your server, so nothing that we accepted is lost." }
+            (form.checkbox("force", "Force the removal even if the MX still points here"))
+        } @else {
+            p { "The domain is not proven, so no mail is affected. If you add it again, it needs a new TXT record." }
+        }
+    };
+    let body = form.confirm(consequences, "Remove domain", &below(&cx, "/settings"));
+    Screen::new(format!("Remove {}?", domain.display_name), body).ok()
+}
+
+async fn remove(cx: Context) -> PageResult {
+    let (customer, name) = place(&cx);
+    match cx.caller()?.remove_domain(customer, name, cx.version().as_ref(), cx.checked("force")).await {
+        Ok(()) => return Reply::redirect(list_path(&cx)).notice(format!("Removed {name}.")).ok(),
+        Err(error) => cx.reject(error)?,
+    }
+    ask_to_remove(cx).await
+}

@@ -1,0 +1,128 @@
+//! The page of our addresses, with lines to copy, and the superuser's announcements.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use holdfast_relay::clock;
+use holdfast_relay::tenancy::egress::{Announcement, Egress};
+use holdfast_relay::tenancy::{Permission, allow_rules};
+
+use crate::panel::prelude::*;
+
+/// The notice that the form suggests before an address is used.
+const NOTICE: chrono::Days = chrono::Days::new(30);
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.page("/addresses", show).public();
+    routes.form("/addresses", announce);
+    routes.form("/addresses/{ip}/withdraw", withdraw);
+}
+
+async fn show(cx: Context) -> PageResult {
+    let egress = cx.service().egress().await?;
+    let may_plan = cx.caller().is_ok_and(|caller| caller.principal().has(Permission::EgressPlan));
+    let all = egress.all();
+    let body = html! {
+        @if !egress.complete {
+            (ui::callout(Tone::Warn, html! { p { "One of our addresses is not known yet. Do not restrict your server now." } }))
+        }
+        @if may_plan && (!egress.complete || all.iter().any(is_private)) {
+            (ui::callout(Tone::Info, ui::prose(
+                "A node's address is private or unknown. If it is behind NAT, name the address that customers see \
+                 in `[delivery] public_addresses`."
+            )))
+        }
+        @if !all.is_empty() { (ui::card("", table(&cx, &egress, may_plan))) }
+        @if may_plan { (ui::card("Announce an address", announcement_form(&cx))) }
+        @if egress.complete { (rules(&all)) }
+    };
+    Screen::new("Our addresses", body)
+        .lead("Your mail can come from any of these addresses. Admit all of them, including planned ones.")
+        .ok()
+}
+
+fn is_private(address: &IpAddr) -> bool {
+    match address {
+        IpAddr::V4(address) => address.is_private(),
+        IpAddr::V6(address) => address.is_unique_local(),
+    }
+}
+
+fn table(cx: &Context, egress: &Egress, may_plan: bool) -> Markup {
+    let active = egress.addresses.iter().map(|it| {
+        let since = html! { "Since " (ui::date(it.since.0)) };
+        vec![html! { code { (it.address.to_string()) } }, ui::badge(Tone::Good, "In use"), since, html! {}]
+    });
+    let planned = egress.planned.iter().map(|it| {
+        vec![
+            html! { code { (it.address.to_string()) } },
+            ui::badge(Tone::Info, "Planned"),
+            html! { "From " (ui::date(it.from.0)) div.muted.small { "Announced " (ui::date(it.announced_at.0)) } },
+            html! { @if may_plan { (cx.form(&format!("/addresses/{}/withdraw", it.address)).button("Withdraw")) } },
+        ]
+    });
+    let headings = ["Address", "State", "When", ""];
+    html! {
+        (ui::table("Our addresses", &headings[..3 + usize::from(may_plan)], active.chain(planned).collect()))
+        p.muted.small { "Programs get this list without a key at " a href="/api/v1/egress" { "/api/v1/egress" } "." }
+    }
+}
+
+fn announcement_form(cx: &Context) -> Markup {
+    let form = cx.form("/addresses").with("from", (clock::wall() + NOTICE).format("%F").to_string());
+    form.post(html! {
+        (form.input("address", "IP address").mono().hint("It counts as in use as soon as a node has it."))
+        (form.input("from", "First day of use").kind("date").hint("Give customers 30 days to admit it."))
+        (ui::submit("Announce"))
+    })
+}
+
+fn rules(all: &BTreeSet<IpAddr>) -> Markup {
+    let text = |text: &str| html! { p { (ui::prose(text)) } };
+    let plain: Vec<String> = all.iter().map(IpAddr::to_string).collect();
+    html! {
+        (ui::callout(Tone::Info, text(
+            "Restrict your server only when the MX records of all its domains point to us and the old records \
+             have expired. It then refuses everybody else."
+        )))
+        @if let Some([create, update]) = allow_rules::exchange_online(all) {
+            (ui::card("Exchange Online", html! {
+                (text("Run this in Exchange Online PowerShell. The connector covers your whole organisation."))
+                (ui::copy("Create the connector", &create))
+                (ui::copy("Update it when this list changes", &update))
+                (text("Turn on Enhanced Filtering for the connector, so that SPF is checked against the real sender."))
+                @if all.iter().any(IpAddr::is_ipv6) {
+                    (text("A connector takes no IPv6 addresses, so turn inbound IPv6 off for your domains."))
+                }
+            }))
+        }
+        (ui::card("Postfix", html! {
+            (text("Merge this with any client restrictions that you have, then run `postfix reload`."))
+            (ui::copy("/etc/postfix/holdfast.cidr", &allow_rules::postfix_table(all)))
+            (ui::copy("/etc/postfix/main.cf", allow_rules::POSTFIX_SETTING))
+        }))
+        (ui::card("Firewall", html! {
+            (text("Add your own senders, load the file with `nft -f`, and include it in `/etc/nftables.conf`."))
+            (ui::copy("nftables", &allow_rules::nftables(all)))
+            (ui::copy("Any other firewall: allow TCP port 25 from", &plain.join("\n")))
+        }))
+    }
+}
+
+async fn announce(cx: Context) -> PageResult {
+    let new = Announcement { address: cx.field("address").into(), from: cx.field("from").into() };
+    match cx.caller()?.announce_address(&new).await {
+        Ok(planned) => {
+            Reply::redirect("/addresses").notice(format!("{} is announced.", planned.address)).ok()
+        }
+        Err(error) => {
+            cx.reject(error)?;
+            show(cx).await
+        }
+    }
+}
+
+async fn withdraw(cx: Context) -> PageResult {
+    cx.caller()?.withdraw_address(cx.param("ip")).await?;
+    Reply::redirect("/addresses").notice("The planned address is withdrawn.").ok()
+}

@@ -1,0 +1,207 @@
+//! Pages for invitations, logging in with a password or a mailed link, and logging out.
+//!
+//! Opening a link changes nothing, because mail scanners open every link.
+
+use holdfast_relay::tenancy::login_link::LINK_MINUTES;
+use holdfast_relay::tenancy::password::CHARS_MIN;
+use holdfast_relay::tenancy::totp::TotpKey;
+use qrcodegen::{QrCode, QrCodeEcc};
+
+use crate::customers::login::NewPassword;
+use crate::panel::failure::Kind;
+use crate::panel::prelude::*;
+
+/// The blank margin that a QR code needs, in modules.
+const QUIET_ZONE: i32 = 4;
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.page("/login", login).public();
+    routes.form("/login", log_in).public();
+    routes.form("/logout", log_out);
+    routes.page("/invitation/{token}", invitation).public();
+    routes.form("/invitation/{token}", accept).public();
+    routes.page("/login/link", link_form).public();
+    routes.form("/login/link", request_link).public();
+    routes.page("/link/{token}", link).public();
+    routes.form("/link/{token}", redeem).public();
+}
+
+/// Starts the field for a code of the second factor.
+pub(super) fn code_field<'a>(form: &'a Form, label: &str) -> Field<'a> {
+    form.input("code", label).numeric().autocomplete("one-time-code")
+}
+
+/// Renders the fields that [`new_password`] reads.
+pub(super) fn new_password_fields(form: &Form, address: &str) -> Markup {
+    let hint = format!("At least {CHARS_MIN} characters. A few unrelated words work well.");
+    html! {
+        // Password managers store the password under this name.
+        input type="email" autocomplete="username" value=(address) hidden;
+        (form.password("password", "New password").autocomplete("new-password").hint(hint))
+        (form.password("password_again", "New password again").autocomplete("new-password"))
+    }
+}
+
+pub(super) fn new_password(cx: &Context) -> NewPassword<'_> {
+    NewPassword { password: cx.raw_field("password"), password_again: cx.raw_field("password_again") }
+}
+
+async fn login(cx: Context) -> PageResult {
+    let form = cx.form("/login");
+    let fields = html! {
+        (ui::hidden("next", &cx.next_path()))
+        (form.email("address", "Email address").autocomplete("username"))
+        (form.password("password", "Password").autocomplete("current-password"))
+        (code_field(&form, "Code").hint("The six digits from your authenticator app."))
+        (ui::actions(ui::submit("Log in")))
+    };
+    let help = html! { p {
+        "Another administrator of your organisation can reset your account under People. "
+        "If you are the only one, ask support."
+    } };
+    let body = html! {
+        (ui::card("", form.post(fields)))
+        (ui::details("Lost your password or phone?", help))
+        p { "Not an administrator? " a href="/login/link" { "Log in with a link by email" } "." }
+    };
+    Screen::new("Log in", body).narrow().ok()
+}
+
+async fn log_in(cx: Context) -> PageResult {
+    match cx
+        .service()
+        .log_in(cx.field("address"), cx.raw_field("password"), cx.field("code"), cx.client())
+        .await
+    {
+        Ok(cookie) => return Reply::redirect(cx.next_path()).session(cookie).ok(),
+        Err(error) => cx.reject(error)?,
+    }
+    login(cx).await
+}
+
+async fn log_out(cx: Context) -> PageResult {
+    cx.caller()?.log_out().await?;
+    let login = if cx.caller()?.principal().person.is_some() { "/login" } else { "/login/link" };
+    Reply::redirect(login).end_session().notice("You are logged out.").ok()
+}
+
+/// Adds a remedy to the failure of a link. A wrong, a used and an expired link are alike.
+fn dead_link(error: ServiceError, remedy: &str) -> Failure {
+    match error {
+        ServiceError::NotFound => Failure::new(
+            Kind::NotFound,
+            format!("This link was already used, has expired or is incomplete. {remedy}"),
+        ),
+        other => other.into(),
+    }
+}
+
+fn dead_invitation(error: ServiceError) -> Failure {
+    dead_link(error, "Log in if you have set your password. Otherwise ask for a new invitation.")
+}
+
+fn dead_login_link(error: ServiceError) -> Failure {
+    dead_link(error, "Ask for a new one on the login page.")
+}
+
+async fn invitation(cx: Context) -> PageResult {
+    let invitation = cx.service().invitation(cx.param("token")).await.map_err(dead_invitation)?;
+    // A rejected form keeps its key, which the app has already scanned.
+    let key = TotpKey::parse(cx.field("key")).unwrap_or(invitation.key);
+    // Some apps overwrite an entry of the same name, and an address may have several accounts.
+    let account =
+        format!("{} ({:.40})", invitation.address, invitation.customer_name.as_deref().unwrap_or("staff"));
+    let (form, uri) = (cx.form(cx.path()), key.uri(&account));
+    let second_factor = html! {
+        p { "Scan this with an authenticator app. You will need a code from it each time you log in." }
+        (qr_code(&uri))
+        p { "Or enter this key in the app:" br; code #totp-key {
+            @for (at, digit) in key.base32().chars().enumerate() { @if at > 0 && at % 4 == 0 { " " } (digit) }
+        } }
+        (ui::hidden("key", &key.base32()))
+        (code_field(&form, "Code").hint("The six digits that the app shows now."))
+    };
+    let body = form.post(html! {
+        (ui::card("1. Choose a password", new_password_fields(&form, &invitation.address)))
+        (ui::card("2. Add a second factor", second_factor))
+        (ui::actions(ui::submit("Save and log in")))
+    });
+    let place = invitation.customer_name.unwrap_or_else(|| "the staff".into());
+    let lead = format!(
+        "{} is invited to {place} as {}.",
+        invitation.address,
+        invitation.role.label().to_lowercase()
+    );
+    Screen::new("Set up your account", body).lead(lead).narrow().ok()
+}
+
+async fn accept(cx: Context) -> PageResult {
+    let (token, key, code) = (cx.param("token"), cx.field("key"), cx.field("code"));
+    match cx.service().accept_invitation(token, new_password(&cx), key, code, cx.client()).await {
+        Ok(cookie) => return Reply::redirect("/").session(cookie).notice("Your account is ready.").ok(),
+        Err(error) => cx.reject(dead_invitation(error))?,
+    }
+    invitation(cx).await
+}
+
+/// Draws a QR code, black on white in every theme: some apps read no other.
+fn qr_code(text: &str) -> Markup {
+    let Ok(code) = QrCode::encode_text(text, QrCodeEcc::Medium) else { return html! {} };
+    let side = code.size() + 2 * QUIET_ZONE;
+    let modules = (0..side).flat_map(|y| (0..side).map(move |x| (x, y)));
+    let dark = modules.filter(|(x, y)| code.get_module(x - QUIET_ZONE, y - QUIET_ZONE));
+    html! {
+        svg.qr viewBox={ "0 0 " (side) " " (side) } role="img" aria-label="QR code of the key below"
+            shape-rendering="crispEdges" {
+            rect width=(side) height=(side) fill="#fff" {}
+            path fill="#000" d={ @for (x, y) in dark { "M" (x) " " (y) "h1v1h-1z" } } {}
+        }
+    }
+}
+
+async fn link_form(cx: Context) -> PageResult {
+    if !cx.query("sent").is_empty() {
+        let body = html! {
+            p { "If this mailbox may log in, a link is on its way." }
+            p { "It works once, for " (LINK_MINUTES) " minutes." }
+            p { "No message? Look in your junk folder, or ask your administrator to allow logins." }
+            (ui::actions(ui::link_button("/login/link", "Try again")))
+        };
+        return Screen::new("Check your inbox", ui::card("", body)).narrow().ok();
+    }
+    let form = cx.form("/login/link");
+    let fields = html! {
+        (form.email("address", "Email address").autocomplete("email"))
+        (ui::actions(ui::submit("Send me a link")))
+    };
+    let body = html! {
+        (ui::card("", form.post(fields)))
+        p { "Administrators " a href="/login" { "log in with a password" } "." }
+    };
+    Screen::new("Log in with a link", body)
+        .lead("We send a link to your mailbox. You need no password.")
+        .narrow()
+        .ok()
+}
+
+async fn request_link(cx: Context) -> PageResult {
+    match cx.service().request_link(cx.field("address"), cx.client()).await {
+        Ok(()) => return Reply::redirect("/login/link?sent=1").ok(),
+        Err(error) => cx.reject(error)?,
+    }
+    link_form(cx).await
+}
+
+async fn link(cx: Context) -> PageResult {
+    let address = cx.service().link_address(cx.param("token")).await.map_err(dead_login_link)?;
+    let body = html! {
+        p { "Continue as " strong { (address) } " in this browser." }
+        (ui::actions(ui::submit("Log in")))
+    };
+    Screen::new("Log in", ui::card("", cx.form(cx.path()).post(body))).narrow().ok()
+}
+
+async fn redeem(cx: Context) -> PageResult {
+    let cookie = cx.service().redeem_link(cx.param("token"), cx.client()).await.map_err(dead_login_link)?;
+    Reply::redirect("/mailbox").session(cookie).ok()
+}

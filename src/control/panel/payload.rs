@@ -1,0 +1,176 @@
+//! The bodies and results of API operations. Each type also describes itself.
+
+use axum::response::Response;
+use bytes::Bytes;
+use holdfast_relay::tenancy::Version;
+use schemars::{JsonSchema, SchemaGenerator};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::failure::{Failure, Kind};
+use super::input;
+use super::response::{self, JSON};
+
+const CSV: &str = "text/csv";
+
+/// The result of an API handler.
+pub type ApiResult<T> = Result<T, Failure>;
+
+/// A JSON body, or a JSON result with status 200.
+pub struct Json<T>(pub T);
+
+/// A JSON result with status 200 and an `ETag`.
+pub struct Tagged<T>(pub Version, pub T);
+
+/// A JSON result with status 201.
+pub struct Created<T>(pub T);
+
+/// A CSV result with status 200.
+pub struct Csv(pub Vec<u8>);
+
+/// A body in either format, chosen by `Content-Type`.
+pub enum JsonOrCsv<T> {
+    /// `application/json`
+    Json(T),
+    /// `text/csv`
+    Csv(Bytes),
+}
+
+/// The body of an API request.
+pub trait RequestBody: Sized {
+    /// Reads the body.
+    fn read(media_type: &str, bytes: &Bytes) -> ApiResult<Self>;
+    /// Returns the OpenAPI `content` object, if there is a body.
+    fn describe(schemas: &mut SchemaGenerator) -> Option<Value>;
+}
+
+/// The successful result of an API request.
+pub trait Success {
+    /// The HTTP status.
+    const STATUS: u16 = 200;
+    /// Writes the response.
+    fn write(self) -> Response;
+    /// Returns the OpenAPI response object.
+    fn describe(schemas: &mut SchemaGenerator) -> Value;
+}
+
+impl RequestBody for () {
+    fn read(_: &str, _: &Bytes) -> ApiResult<()> {
+        Ok(())
+    }
+
+    fn describe(_: &mut SchemaGenerator) -> Option<Value> {
+        None
+    }
+}
+
+impl<T: DeserializeOwned + JsonSchema> RequestBody for Json<T> {
+    fn read(media_type: &str, bytes: &Bytes) -> ApiResult<Self> {
+        if media_type == JSON { input::json(bytes).map(Json) } else { Err(unsupported(JSON)) }
+    }
+
+    fn describe(schemas: &mut SchemaGenerator) -> Option<Value> {
+        Some(content(JSON, schemas.subschema_for::<T>().into()))
+    }
+}
+
+impl<T: DeserializeOwned + JsonSchema> RequestBody for JsonOrCsv<T> {
+    fn read(media_type: &str, bytes: &Bytes) -> ApiResult<Self> {
+        match media_type {
+            JSON => input::json(bytes).map(JsonOrCsv::Json),
+            CSV => Ok(JsonOrCsv::Csv(bytes.clone())),
+            _ => Err(unsupported("application/json or text/csv")),
+        }
+    }
+
+    fn describe(schemas: &mut SchemaGenerator) -> Option<Value> {
+        Some(
+            json!({ JSON: { "schema": schemas.subschema_for::<T>() }, CSV: { "schema": { "type": "string" } } }),
+        )
+    }
+}
+
+impl Success for () {
+    const STATUS: u16 = 204;
+
+    fn write(self) -> Response {
+        response::build(Self::STATUS, "", "")
+    }
+
+    fn describe(_: &mut SchemaGenerator) -> Value {
+        json!({ "description": "Done" })
+    }
+}
+
+impl<T: Serialize + JsonSchema> Success for Json<T> {
+    fn write(self) -> Response {
+        write_json(Self::STATUS, JSON, &self.0)
+    }
+
+    fn describe(schemas: &mut SchemaGenerator) -> Value {
+        described("Success", JSON, schemas.subschema_for::<T>().into())
+    }
+}
+
+impl<T: Serialize + JsonSchema> Success for Created<T> {
+    const STATUS: u16 = 201;
+
+    fn write(self) -> Response {
+        write_json(Self::STATUS, JSON, &self.0)
+    }
+
+    fn describe(schemas: &mut SchemaGenerator) -> Value {
+        described("Created", JSON, schemas.subschema_for::<T>().into())
+    }
+}
+
+impl<T: Serialize + JsonSchema> Success for Tagged<T> {
+    fn write(self) -> Response {
+        let mut response = write_json(Self::STATUS, JSON, &self.1);
+        response::add_header(&mut response, "etag", &format!("\"{}\"", self.0));
+        response
+    }
+
+    fn describe(schemas: &mut SchemaGenerator) -> Value {
+        let success = described("Success", JSON, schemas.subschema_for::<T>().into());
+        with_header(success, "ETag", "string", "The version. Send it as `If-Match` with a change.")
+    }
+}
+
+impl Success for Csv {
+    fn write(self) -> Response {
+        response::build(Self::STATUS, "text/csv; charset=utf-8", self.0)
+    }
+
+    fn describe(_: &mut SchemaGenerator) -> Value {
+        described("Success", CSV, json!({ "type": "string" }))
+    }
+}
+
+/// Builds a response with a JSON body.
+pub(super) fn write_json(status: u16, media_type: &str, value: &impl Serialize) -> Response {
+    let mut bytes = serde_json::to_vec(value).expect("every result has a form in JSON");
+    bytes.push(b'\n');
+    response::build(status, media_type, bytes)
+}
+
+/// Returns an OpenAPI response object.
+pub(super) fn described(description: &str, media_type: &str, schema: Value) -> Value {
+    json!({ "description": description, "content": content(media_type, schema) })
+}
+
+/// Adds a required header to an OpenAPI response object.
+pub(super) fn with_header(mut response: Value, name: &str, kind: &str, description: &str) -> Value {
+    response["headers"][name] =
+        json!({ "description": description, "required": true, "schema": { "type": kind } });
+    response
+}
+
+fn content(media_type: &str, schema: Value) -> Value {
+    json!({ media_type: { "schema": schema } })
+}
+
+fn unsupported(expected: &str) -> Failure {
+    Failure::new(Kind::UnsupportedType, format!("Send the body with Content-Type: {expected}."))
+}

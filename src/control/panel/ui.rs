@@ -1,0 +1,239 @@
+//! Components of pages. Each escapes the text that it is given, and none needs a script.
+
+use chrono::{DateTime, Utc};
+use holdfast_relay::clock;
+use maud::{Markup, html};
+
+/// The colour of a state. Text always carries the meaning too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tone {
+    /// Done or healthy.
+    Good,
+    /// Needs attention.
+    Warn,
+    /// Failed.
+    Bad,
+    /// Under way, or worth knowing.
+    Info,
+    /// No judgement.
+    Neutral,
+}
+
+impl Tone {
+    fn class(self) -> &'static str {
+        match self {
+            Tone::Good => "good",
+            Tone::Warn => "warn",
+            Tone::Bad => "bad",
+            Tone::Info => "info",
+            Tone::Neutral => "neutral",
+        }
+    }
+}
+
+/// One item of a checklist.
+pub struct Step {
+    /// The task.
+    pub title: String,
+    /// [`Tone::Good`] shows a tick instead of the number.
+    pub tone: Tone,
+    /// The state, in a word or two.
+    pub state: String,
+    /// Findings and instructions.
+    pub body: Markup,
+}
+
+/// Renders a section. An empty title omits the heading.
+pub fn card(title: &str, body: Markup) -> Markup {
+    html! { section.card { @if !title.is_empty() { h2 { (title) } } (body) } }
+}
+
+/// Puts cards side by side where there is room.
+pub fn grid(cards: Markup) -> Markup {
+    html! { div.columns { (cards) } }
+}
+
+/// Renders a table whose rows become labelled blocks on narrow screens.
+///
+/// An empty heading marks a column of actions, and a leading `#` one of numbers.
+pub fn table(caption: &str, headings: &[&str], rows: Vec<Vec<Markup>>) -> Markup {
+    let class = |heading: &str| match heading.chars().next() {
+        None => Some("row-actions"),
+        Some('#') => Some("number"),
+        Some(_) => None,
+    };
+    // Explicit roles survive the change of `display` on narrow screens.
+    html! {
+        table.rows role="table" {
+            caption.visually-hidden { (caption) }
+            thead { tr role="row" { @for heading in headings {
+                th scope="col" role="columnheader" class=[class(heading)] {
+                    @if heading.is_empty() { span.visually-hidden { "Actions" } }
+                    (heading.trim_start_matches('#'))
+                }
+            } } }
+            tbody { @for row in rows { tr role="row" { @for (cell, heading) in row.iter().zip(headings) {
+                td role="cell" class=[class(heading)] data-label=(heading.trim_start_matches('#')) {
+                    @if !cell.0.is_empty() { div { (cell) } }
+                }
+            } } } }
+        }
+    }
+}
+
+/// Renders names with their values.
+pub fn facts(facts: Vec<(&str, Markup)>) -> Markup {
+    html! { dl.facts { @for (name, value) in facts { div { dt { (name) } dd { (value) } } } } }
+}
+
+/// Renders key figures in large type.
+pub fn stats(figures: Vec<(&str, String)>) -> Markup {
+    html! { dl.stats { @for (name, value) in figures { div { dt { (name) } dd { (value) } } } } }
+}
+
+/// Renders a state in a word or two.
+pub fn badge(tone: Tone, text: &str) -> Markup {
+    html! { span.badge.(tone.class()) { (text) } }
+}
+
+/// Renders a highlighted message.
+pub fn callout(tone: Tone, body: Markup) -> Markup {
+    html! { div.callout.(tone.class()) { (body) } }
+}
+
+/// Renders a numbered checklist.
+pub fn steps(steps: Vec<Step>) -> Markup {
+    html! {
+        ol.steps { @for step in steps {
+            li.(step.tone.class()) {
+                div.step-head { h2 { (step.title) } " " (badge(step.tone, &step.state)) }
+                (step.body)
+            }
+        } }
+    }
+}
+
+/// Renders text that one click selects whole.
+pub fn copy(label: &str, text: &str) -> Markup {
+    html! { figure.copy { figcaption { (label) } pre { code { (text) } } } }
+}
+
+/// Renders a part that opens on request.
+pub fn details(summary: &str, body: Markup) -> Markup {
+    html! { details { summary { (summary) } div { (body) } } }
+}
+
+/// Stands in for an empty list.
+pub fn empty(title: &str, body: Markup) -> Markup {
+    html! { div.empty { p { strong { (title) } } div { (body) } } }
+}
+
+/// Renders a hidden form field.
+pub fn hidden(name: &str, value: &str) -> Markup {
+    html! { input type="hidden" name=(name) value=(value); }
+}
+
+/// Renders the main button of a form.
+pub fn submit(label: &str) -> Markup {
+    html! { button.primary type="submit" { (label) } }
+}
+
+/// Renders a further button, which posts `name` with `value`.
+pub fn submit_as(name: &str, value: &str, label: &str) -> Markup {
+    html! { button type="submit" name=(name) value=(value) { (label) } }
+}
+
+/// Renders the button of a destructive act.
+pub fn submit_danger(label: &str) -> Markup {
+    html! { button.danger type="submit" { (label) } }
+}
+
+/// Renders a link that looks like a button.
+pub fn link_button(href: &str, label: &str) -> Markup {
+    html! { a.button href=(href) { (label) } }
+}
+
+/// Renders the link to a page's main task.
+pub fn primary_link(href: &str, label: &str) -> Markup {
+    html! { a.button.primary href=(href) { (label) } }
+}
+
+/// Puts buttons in a row.
+pub fn actions(buttons: Markup) -> Markup {
+    html! { div.actions { (buttons) } }
+}
+
+/// Renders a date and time in UTC.
+pub fn time(unix_s: u64) -> Markup {
+    dated(unix_s, &utc(unix_s).format("%-d %b %Y, %H:%M UTC").to_string())
+}
+
+/// Renders a date.
+pub fn date(unix_s: u64) -> Markup {
+    dated(unix_s, &utc(unix_s).format("%-d %b %Y").to_string())
+}
+
+/// Renders a time by its distance from now.
+pub fn ago(unix_s: u64) -> Markup {
+    let now = clock::unix_s();
+    let text = match now.abs_diff(unix_s) {
+        0..5 => "just now".into(),
+        seconds if unix_s > now => format!("in {}", duration(seconds)),
+        seconds => format!("{} ago", duration(seconds)),
+    };
+    dated(unix_s, &text)
+}
+
+/// Writes a duration, rounded to a unit that suits it.
+pub fn duration(seconds: u64) -> String {
+    let (unit_s, unit) = match seconds {
+        0..60 => (1, "second"),
+        60..3600 => (60, "minute"),
+        3600..172_800 => (3600, "hour"),
+        _ => (86_400, "day"),
+    };
+    match seconds.saturating_add(unit_s / 2) / unit_s {
+        1 => format!("1 {unit}"),
+        count => format!("{} {unit}s", number(count)),
+    }
+}
+
+/// Writes a number with thousands separators.
+pub fn number(value: u64) -> String {
+    match value {
+        0..1000 => value.to_string(),
+        _ => format!("{},{:03}", number(value / 1000), value % 1000),
+    }
+}
+
+/// Renders text in which backticks enclose code.
+pub fn prose(text: &str) -> Markup {
+    html! {
+        @if text.matches('`').count() % 2 == 1 { (text) } @else {
+            @for (at, part) in text.split('`').enumerate() {
+                @if at % 2 == 1 { code { (part) } } @else { (part) }
+            }
+        }
+    }
+}
+
+fn utc(unix_s: u64) -> DateTime<Utc> {
+    i64::try_from(unix_s).ok().and_then(|s| DateTime::from_timestamp(s, 0)).unwrap_or_default()
+}
+
+fn dated(unix_s: u64, text: &str) -> Markup {
+    html! { time datetime=(utc(unix_s).format("%FT%TZ").to_string()) { (text) } }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn figures_are_written_for_people() {
+        assert_eq!([0, 999, 1000, 1_002_003].map(number), ["0", "999", "1,000", "1,002,003"]);
+        assert_eq!([1, 60, 86_400, 604_799].map(duration), ["1 second", "1 minute", "24 hours", "7 days"]);
+        assert_eq!(time(86_460).0, "<time datetime=\"1970-01-02T00:01:00Z\">2 Jan 1970, 00:01 UTC</time>");
+        assert_eq!(prose("`<b>` & co").0, "<code>&lt;b&gt;</code> &amp; co");
+    }
+}

@@ -1,0 +1,403 @@
+//! Pure. A message in the queue, and the states of its recipients.
+//!
+//! | state | next | by |
+//! | --- | --- | --- |
+//! | pending | delivered | the destination's 2yz to end-of-data |
+//! | pending | failed | a 5yz, with a DSN to the sender in the same entry |
+//! | pending | expired | the lifetime in cluster time, with a DSN |
+//! | pending | removed | an operator |
+//! | any other | none | a recipient settles once; later results for it are ignored |
+//!
+//! A message whose last recipient settles leaves the queue in that entry, and its bodies are
+//! erased. A crash at any point leaves a recipient pending or settled, nothing between.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::net::IpAddr;
+
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
+use bincode::{Decode, Encode};
+use holdfast_cluster::LogIndex;
+
+use super::feature_level;
+use super::tables::row_codec::{decode_row, encode_row, row_level};
+use crate::smtp::address::{Mailbox, ReversePath};
+use crate::smtp::dsn_options;
+
+/// Cluster time in milliseconds since the cluster was formed.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Encode, Decode)]
+pub struct ClusterTime(pub u64);
+
+/// A message id of 80 bits: creation time (42), node (8), start number (14) and a counter (16). Ids
+/// sort by time and are unique across nodes and restarts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+pub struct MessageId(pub u128);
+
+holdfast_storage::columns!(MessageId { 0: u128 });
+
+const DIGITS: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
+
+impl MessageId {
+    /// Bits of the parts below the tick.
+    const BELOW_TICK: u32 = 38;
+
+    /// Builds an id created at `tick` on `node`.
+    pub fn new(tick: ClusterTime, node: u64, start: u64, count: u16) -> MessageId {
+        let low = (node as u128 & 0xff) << 30 | (start as u128 & 0x3fff) << 16 | count as u128;
+        MessageId((tick.0 as u128 & ((1 << 42) - 1)) << Self::BELOW_TICK | low)
+    }
+
+    /// The cluster time at which the id was created.
+    pub fn created_at(self) -> ClusterTime {
+        ClusterTime((self.0 >> Self::BELOW_TICK) as u64)
+    }
+
+    /// Reads an id as [`fmt::Display`] writes it; lower case is accepted.
+    pub fn parse(text: &str) -> Option<MessageId> {
+        if text.len() != 16 {
+            return None;
+        }
+        text.bytes()
+            .try_fold(0u128, |number, byte| {
+                let digit = DIGITS.iter().position(|d| *d == byte.to_ascii_uppercase())?;
+                Some(number << 5 | digit as u128)
+            })
+            .map(MessageId)
+    }
+}
+
+impl fmt::Display for MessageId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text: [u8; 16] = std::array::from_fn(|n| DIGITS[(self.0 >> (75 - 5 * n)) as usize & 31]);
+        f.write_str(std::str::from_utf8(&text).expect("digits are ASCII"))
+    }
+}
+
+impl fmt::Debug for MessageId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// The delivery state of a recipient.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
+pub enum RecipientState {
+    /// Not yet taken by its destination.
+    Pending,
+    /// Handed off.
+    Delivered,
+    /// Rejected permanently.
+    Failed,
+    /// Older than the queue lifetime.
+    Expired,
+    /// Removed by an operator, without a DSN.
+    Removed,
+}
+
+/// A recipient.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct Recipient {
+    /// Its address.
+    pub address: Mailbox,
+    /// Its state.
+    pub state: RecipientState,
+    /// Number of deferred delivery attempts.
+    pub attempts: u32,
+    /// The last reply or failure.
+    pub last_reply: String,
+    /// True if accepted with the right to relay, or as a local DSN. Other recipients are held when
+    /// their route is removed, because their domain's MX may be this cluster.
+    pub relay_allowed: bool,
+}
+
+impl Recipient {
+    /// Creates a pending recipient.
+    pub fn new(address: Mailbox, relay_allowed: bool) -> Recipient {
+        Recipient {
+            address,
+            state: RecipientState::Pending,
+            attempts: 0,
+            last_reply: String::new(),
+            relay_allowed,
+        }
+    }
+}
+
+/// A message's TLS requirement, from its sender (RFC 8689) or its listener.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode)]
+pub enum TlsRequest {
+    /// No requirement.
+    #[default]
+    None,
+    /// `REQUIRETLS`: only to hosts with a verified certificate that offer REQUIRETLS themselves.
+    Required,
+    /// `TLS-Required: No`: plaintext is allowed, whatever policy the destination publishes.
+    Waived,
+    /// The listener forbids plaintext delivery. Needs [`feature_level::OUTBOUND_TLS`].
+    Encrypted,
+    /// Both `Required` and `Encrypted`.
+    Strict,
+}
+
+impl TlsRequest {
+    /// True if the sender used `REQUIRETLS`.
+    pub fn is_required(self) -> bool {
+        matches!(self, TlsRequest::Required | TlsRequest::Strict)
+    }
+}
+
+/// The client that submitted a message. The order of fields is part of the format.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct Submitter {
+    /// The client's address, as a trusted proxy named it if there was one.
+    pub address: IpAddr,
+    /// The user, if the client had logged in.
+    pub user: Option<String>,
+}
+
+/// An operator's hold on a message. The order of fields is part of the format.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
+pub struct Hold {
+    /// Recipients that are not tried and do not expire.
+    pub recipients: BTreeSet<u16>,
+    /// Time of the last release.
+    pub released_at: Option<ClusterTime>,
+}
+
+/// Envelope data from SMTP extensions and later feature levels. Encoded after the envelope, and
+/// only from [`feature_level::EXTENSIONS`] on.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Extensions {
+    /// True for a non-ASCII header under SMTPUTF8 (RFC 6532).
+    pub utf8_header: bool,
+    /// DSN options of MAIL (RFC 3461).
+    pub dsn: dsn_options::DsnOptions,
+    /// DSN options of RCPT by recipient index, for recipients that have any.
+    pub recipients: BTreeMap<u16, dsn_options::DsnRecipientOptions>,
+    /// The TLS requirement.
+    pub tls: TlsRequest,
+    /// Recipients already reported in a delay DSN.
+    pub delay_reported: BTreeSet<u16>,
+    /// True if a customer may have chosen the recipient, so its MX hosts must pass the guard.
+    /// Needs [`feature_level::GUARDED_ROUTES`].
+    pub guarded: bool,
+    /// The client; `None` for DSNs and the panel's mail. Needs [`feature_level::SUBMITTER`].
+    pub submitter: Option<Submitter>,
+    /// Set once an operator has held the message. Needs [`feature_level::HOLDS`].
+    pub hold: Option<Box<Hold>>,
+}
+
+/// Bits of the first byte of encoded [`Extensions`].
+const UTF8_HEADER_FLAG: u8 = 1;
+const GUARDED_FLAG: u8 = 2;
+/// The submitter and the hold follow the other fields.
+const LEVEL_11_FLAG: u8 = 4;
+
+/// The order of fields is part of the format.
+impl Encode for Extensions {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        let Extensions { utf8_header, dsn, recipients, tls, delay_reported, guarded, submitter, hold } = self;
+        let has_more = submitter.is_some() || hold.is_some();
+        let flags = u8::from(*utf8_header) * UTF8_HEADER_FLAG
+            + u8::from(*guarded) * GUARDED_FLAG
+            + u8::from(has_more) * LEVEL_11_FLAG;
+        (flags, dsn, recipients, tls, delay_reported).encode(encoder)?;
+        if has_more { (submitter, hold).encode(encoder) } else { Ok(()) }
+    }
+}
+
+impl<Context> Decode<Context> for Extensions {
+    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Extensions, DecodeError> {
+        let flags = u8::decode(decoder)?;
+        if flags & !(UTF8_HEADER_FLAG | GUARDED_FLAG | LEVEL_11_FLAG) != 0 {
+            return Err(DecodeError::Other("unknown flag of an envelope"));
+        }
+        let (dsn, recipients, tls, delay_reported) = Decode::decode(decoder)?;
+        let (utf8_header, guarded) = (flags & UTF8_HEADER_FLAG != 0, flags & GUARDED_FLAG != 0);
+        let (submitter, hold) =
+            if flags & LEVEL_11_FLAG == 0 { (None, None) } else { Decode::decode(decoder)? };
+        Ok(Extensions { utf8_header, dsn, recipients, tls, delay_reported, guarded, submitter, hold })
+    }
+}
+
+bincode::impl_borrow_decode!(Extensions);
+
+/// A message's envelope.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Envelope {
+    /// The reverse-path.
+    pub sender: ReversePath,
+    /// The recipients with their states.
+    pub recipients: Vec<Recipient>,
+    /// True if the content has non-ASCII bytes, whatever the client declared.
+    pub eight_bit: bool,
+    /// Wall-clock time of acceptance in seconds since 1970; for display only.
+    pub arrival_unix_s: u64,
+    /// True if DSNs must not return the content.
+    pub confidential: bool,
+    /// Data from SMTP extensions.
+    pub extensions: Extensions,
+}
+
+/// Encodes the fields common to all feature levels. Their order is part of the format.
+impl Encode for Envelope {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        let Envelope { sender, recipients, eight_bit, arrival_unix_s, confidential, extensions: _ } = self;
+        (sender, recipients, eight_bit, arrival_unix_s, confidential).encode(encoder)
+    }
+}
+
+impl<Context> Decode<Context> for Envelope {
+    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Envelope, DecodeError> {
+        let (sender, recipients, eight_bit, arrival_unix_s, confidential) = Decode::decode(decoder)?;
+        let extensions = Extensions::default();
+        Ok(Envelope { sender, recipients, eight_bit, arrival_unix_s, confidential, extensions })
+    }
+}
+
+bincode::impl_borrow_decode!(Envelope);
+
+impl Envelope {
+    /// Returns the lowest feature level that can express the envelope.
+    pub fn required_level(&self) -> u8 {
+        if self.extensions.submitter.is_some() || self.extensions.hold.is_some() {
+            return feature_level::SUBMITTER.max(feature_level::HOLDS);
+        }
+        let is_ascii = self.sender.is_ascii() && self.recipients.iter().all(|r| r.address.is_ascii());
+        match is_ascii && self.extensions == Extensions::default() {
+            true => feature_level::OLDEST,
+            false if self.extensions.guarded => feature_level::GUARDED_ROUTES,
+            false if matches!(self.extensions.tls, TlsRequest::Encrypted | TlsRequest::Strict) => {
+                feature_level::OUTBOUND_TLS
+            }
+            false => feature_level::EXTENSIONS,
+        }
+    }
+
+    /// True if an operator holds this recipient by `queue hold`.
+    pub fn is_on_hold(&self, recipient: u16) -> bool {
+        self.extensions.hold.as_ref().is_some_and(|hold| hold.recipients.contains(&recipient))
+    }
+
+    /// Returns a recipient's DSN options.
+    pub fn dsn(&self, recipient: u16) -> dsn_options::DsnRecipientOptions {
+        self.extensions.recipients.get(&recipient).cloned().unwrap_or_default()
+    }
+
+    /// True for a null sender with `NOTIFY=NEVER`, as local DSNs have.
+    pub fn is_dsn(&self, recipient: u16) -> bool {
+        let asked = self.extensions.recipients.get(&recipient).and_then(|asked| asked.notify);
+        self.sender.0.is_none() && asked == Some(dsn_options::Notify::default())
+    }
+
+    /// Returns the effective TLS requirement. A DSN does not insist on REQUIRETLS (RFC 8689 §5).
+    pub fn tls_request(&self) -> TlsRequest {
+        match self.extensions.tls {
+            TlsRequest::Required if self.sender.0.is_none() => TlsRequest::None,
+            TlsRequest::Strict if self.sender.0.is_none() => TlsRequest::Encrypted,
+            TlsRequest::Strict => TlsRequest::Required,
+            wish => wish,
+        }
+    }
+}
+
+/// A message in the queue.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct Message {
+    /// Its id.
+    pub id: MessageId,
+    /// Its envelope.
+    pub envelope: Envelope,
+    /// Size in bytes, trace header included.
+    pub size: u64,
+    /// Term and index of the accepting entry.
+    pub accepted: (u64, LogIndex),
+    /// Entries whose bodies form the content, in order.
+    pub bodies: Vec<LogIndex>,
+}
+
+impl Message {
+    /// Numbers of the recipients that are not settled.
+    pub fn pending(&self) -> impl Iterator<Item = u16> + '_ {
+        let numbered = self.envelope.recipients.iter().enumerate();
+        numbered.filter(|(_, r)| r.state == RecipientState::Pending).map(|(n, _)| n as u16)
+    }
+
+    /// Numbers of the pending recipients at `domain`, or of all if it is `None`.
+    pub fn pending_at<'a>(&'a self, domain: Option<&'a str>) -> impl Iterator<Item = u16> + 'a {
+        let domain_of = |n: &u16| self.envelope.recipients[*n as usize].address.domain();
+        self.pending().filter(move |n| domain.is_none_or(|domain| domain_of(n) == domain))
+    }
+
+    /// Indexes of pending recipients for which a delay DSN is wanted and not yet sent.
+    pub fn awaiting_delay_dsn(&self) -> impl Iterator<Item = u16> + '_ {
+        let extensions = &self.envelope.extensions;
+        let has_sender = self.envelope.sender.0.is_some();
+        let wants = move |n: &u16| {
+            has_sender
+                && extensions.recipients.get(n).is_some_and(dsn_options::DsnRecipientOptions::wants_delay)
+        };
+        self.pending().filter(move |n| wants(n) && !extensions.delay_reported.contains(n))
+    }
+
+    /// True if a pending recipient has been tried, as in Postfix's deferred queue.
+    pub fn is_deferred(&self) -> bool {
+        self.pending().any(|n| self.envelope.recipients[n as usize].attempts > 0)
+    }
+
+    /// Encodes the message as a checkpoint row. From [`feature_level::EXTENSIONS`] on, the
+    /// envelope's extensions follow it.
+    pub(crate) fn row(&self) -> Vec<u8> {
+        match self.envelope.required_level() {
+            level if level < feature_level::EXTENSIONS => encode_row(level, self),
+            level => encode_row(level, &(self, &self.envelope.extensions)),
+        }
+    }
+
+    /// Decodes a checkpoint row.
+    pub fn from_row(bytes: &[u8]) -> Result<Message, String> {
+        if row_level("queue row", bytes)? < feature_level::EXTENSIONS {
+            return decode_row("queue row", bytes);
+        }
+        let (mut message, extensions): (Message, Extensions) = decode_row("queue row", bytes)?;
+        message.envelope.extensions = extensions;
+        Ok(message)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// RFC 8689 §5: a DSN drops REQUIRETLS, but keeps the listener's ban on plaintext.
+    #[test]
+    fn what_a_notice_wishes() {
+        let wish = |sender: Option<&str>, tls| {
+            let sender = ReversePath(sender.map(|text| Mailbox::parse(text).unwrap()));
+            let extensions = Extensions { tls, ..Extensions::default() };
+            let (recipients, eight_bit, arrival_unix_s, confidential) = (vec![], false, 0, false);
+            Envelope { sender, recipients, eight_bit, arrival_unix_s, confidential, extensions }.tls_request()
+        };
+        for (tls, of_mail, of_notice) in [
+            (TlsRequest::Required, TlsRequest::Required, TlsRequest::None),
+            (TlsRequest::Strict, TlsRequest::Required, TlsRequest::Encrypted),
+            (TlsRequest::Encrypted, TlsRequest::Encrypted, TlsRequest::Encrypted),
+            (TlsRequest::Waived, TlsRequest::Waived, TlsRequest::Waived),
+        ] {
+            assert_eq!((wish(Some("a@b.example"), tls), wish(None, tls)), (of_mail, of_notice), "{tls:?}");
+        }
+    }
+
+    #[test]
+    fn ids_sort_by_time_and_read_back() {
+        let a = MessageId::new(ClusterTime(1000), 3, 7, 65535);
+        let b = MessageId::new(ClusterTime(1001), 1, 0, 0);
+        assert!(a < b && a.to_string() < b.to_string());
+        assert_eq!((a.created_at(), MessageId::parse(&a.to_string())), (ClusterTime(1000), Some(a)));
+        assert!(a.to_string().bytes().all(|b| b.is_ascii_alphanumeric()) && a.to_string().len() == 16);
+        assert_eq!(MessageId::parse("short"), None);
+        assert_eq!(MessageId::parse("UUUUUUUUUUUUUUUU"), None, "U is no digit");
+    }
+}

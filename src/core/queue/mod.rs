@@ -1,0 +1,63 @@
+//! Pure. The replicated queue: messages, commands, and the state that every node computes from the
+//! commands alone. It uses no socket and no wall clock; commands carry cluster time.
+//!
+//! A message is erased when its last recipient is settled: see `settle` in `state_machine.rs`.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `state`, `state_machine` | `Queue` and its queries; the effect of each command |
+//! | `command`, `answer` | the commands and their results |
+//! | `message`, `message_store` | one message; all messages, in memory or spilled |
+//! | `pieces` | parts of large messages before acceptance |
+//! | `settlement`, `dsn`, `retry` | delivery results; the text of DSNs; backoff and expiry |
+//! | `tables` | routes, pauses, mailbox lists, greylist, MTA-STS policies, records, traffic counts |
+//! | `config_change`, `operator_commands` | an atomic change of routes, lists and pauses; its effect, and that of holds |
+//! | `record_change`, `notice` | an atomic change of records; the mail that belongs to it |
+//! | `ledger`, `drill_domain` | counters of accepted and settled mail; the domains of drills |
+//! | `backlog` | pending recipients by domain |
+//! | `changes` | the feed for the leader's scheduler |
+//! | `ids`, `trace_ids` | new message ids; ids found in damaged data |
+//! | `salvage` | access to a stopped node's queue |
+//! | `feature_level` | compatibility between versions |
+//! | `invariants`, `golden`, `*_tests`, `fixture` | checks of the state and of its encodings |
+
+pub mod answer;
+pub mod backlog;
+mod changes;
+pub mod command;
+pub mod config_change;
+pub mod drill_domain;
+pub mod dsn;
+pub mod feature_level;
+#[cfg(test)]
+mod fixture;
+#[cfg(test)]
+mod golden;
+pub mod ids;
+mod invariants;
+pub mod ledger;
+#[cfg(test)]
+mod long_queue_tests;
+pub mod message;
+pub mod message_store;
+pub mod notice;
+mod operator_commands;
+pub mod pieces;
+pub mod record_change;
+#[cfg(test)]
+mod record_tests;
+pub mod retry;
+mod salvage;
+pub mod settlement;
+mod state;
+pub mod state_machine;
+pub mod tables;
+mod trace_ids;
+
+pub use changes::Change;
+pub use command::Command;
+pub use message::{Message, MessageId};
+pub use message_store::{Page, Totals};
+pub use state::Queue;
+pub use tables::routes::RouteEntry;
+pub use trace_ids::ids_in;

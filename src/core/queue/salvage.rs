@@ -1,0 +1,54 @@
+//! Pure. Access to a stopped node's queue, for a rescue. A running node changes its queue only by
+//! commands, and calls none of the changes here.
+
+use super::feature_level;
+use super::message::{Message, MessageId};
+use super::message_store::AllMessages;
+use super::state::Queue;
+
+impl Queue {
+    /// Returns all messages, to be read in batches.
+    pub fn all_messages(&self) -> AllMessages {
+        self.messages.all()
+    }
+
+    /// True if the message was recently settled or withdrawn.
+    pub fn has_left(&self, id: MessageId) -> bool {
+        self.tables.recent_ids.contains_key(&id)
+    }
+
+    /// Returns the ids of large messages that have pieces and no acceptance.
+    pub fn unfinished(&self) -> impl Iterator<Item = MessageId> + '_ {
+        self.tables.pieces.keys().copied()
+    }
+
+    /// Returns the total bytes of their pieces.
+    pub fn piece_bytes(&self) -> u64 {
+        self.piece_bytes
+    }
+
+    /// Encodes the small tables, as a checkpoint stores them.
+    pub fn encoded_tables(&self) -> Vec<u8> {
+        self.tables.encode()
+    }
+
+    /// Prepares for a log with gaps. The entry that raised the level may be lost, and lost rows
+    /// unbalance the ledger.
+    pub fn expect_gaps(&mut self) {
+        self.tables.ledger = None;
+        self.tables.raised_to = feature_level::NEWEST;
+    }
+
+    /// Forgets that the message left the queue, so that it can be accepted.
+    pub fn forget(&mut self, id: MessageId) {
+        self.tables.recent_ids.remove(&id);
+    }
+
+    /// Adds a message that was found outside the queue.
+    pub fn adopt(&mut self, message: Message) {
+        // Its first pieces may just have been withdrawn as unfinished.
+        self.forget(message.id);
+        self.tables.ledger.iter_mut().for_each(|ledger| ledger.accepted += 1);
+        self.messages.insert(message);
+    }
+}

@@ -1,0 +1,263 @@
+//! Pure. The queue's state, its queries, and the leader's unreplicated bookkeeping. Replicated
+//! state changes only in `state_machine.rs`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use holdfast_cluster::{LogIndex, RowSource};
+
+use super::answer::CommandResult;
+use super::backlog::Backlog;
+use super::changes::{Change, ChangeFeed};
+use super::ledger::Ledger;
+use super::message::{ClusterTime, Message, MessageId};
+use super::message_store::{MessageStore, Page, Totals};
+use super::tables::RowTables;
+use super::tables::audit::AuditLog;
+use super::tables::greylist::{GreylistDecision, GreylistKeys};
+use super::tables::mailboxes::{MailboxList, MailboxLookup};
+use super::tables::pauses::{Pauses, RoutePause};
+use super::tables::records::Records;
+use super::tables::revocations::Revocations;
+use super::tables::routes::{self, RouteEntry};
+use super::tables::small_tables::SmallTables;
+use super::tables::sts_policies::FetchedPolicy;
+use super::tables::traffic::Day;
+use super::{drill_domain, feature_level};
+use crate::smtp::address::Mailbox;
+
+/// The replicated queue, and this node's unreplicated notes about it.
+#[derive(Default)]
+pub struct Queue {
+    pub(crate) messages: MessageStore,
+    pub(crate) tables: SmallTables,
+    pub(super) row_tables: RowTables,
+    /// The rows of the newest complete checkpoint.
+    pub(super) rows: Option<Arc<dyn RowSource>>,
+    /// Total bytes of `tables.pieces`.
+    pub(crate) piece_bytes: u64,
+    /// Set while this node leads.
+    feed: Option<ChangeFeed>,
+    /// Leader only, not replicated: messages whose delivery has started in this term.
+    pub(super) opened: BTreeSet<MessageId>,
+    /// Leader only, not replicated: messages with a proposed withdrawal.
+    pub(super) withdrawing: BTreeSet<MessageId>,
+    /// Leader only, not replicated: set while new mail could not be placed for want of room.
+    pub(super) no_room: bool,
+    /// Leader only, not replicated: the size of the records when `no_room` was set.
+    pub(super) record_bytes_when_full: usize,
+    /// This node only: finished messages not yet overwritten, by last body. Feeds the mail log.
+    pub(super) erasing: BTreeMap<LogIndex, MessageId>,
+}
+
+impl Queue {
+    /// The committed cluster time.
+    pub fn now(&self) -> ClusterTime {
+        self.tables.now
+    }
+
+    /// The cluster's feature level; see [`feature_level`].
+    pub fn level(&self) -> u8 {
+        self.tables.level()
+    }
+
+    /// Returns up to `max` messages after `after`. The whole queue may be larger than memory.
+    pub fn page(&self, after: Option<MessageId>, max: usize) -> Page {
+        self.messages.page(after, max)
+    }
+
+    /// Returns those of the messages `ids` that are queued.
+    pub fn page_of(&self, ids: &[MessageId]) -> Page {
+        self.messages.page_of(ids.iter().copied().filter(|id| self.contains(*id)))
+    }
+
+    /// Up to `max` ids above `after`, in rising order.
+    pub fn ids(&self, after: Option<MessageId>, max: usize) -> Vec<MessageId> {
+        self.messages.ids(after, max)
+    }
+
+    /// True if the message is queued.
+    pub fn contains(&self, id: MessageId) -> bool {
+        self.messages.contains(id)
+    }
+
+    /// Returns a queued message. An unreadable row gives `None`; the node is then shutting down.
+    pub fn message(&self, id: MessageId) -> Option<Arc<Message>> {
+        self.messages.get(id).unwrap_or_else(|error| {
+            tracing::error!(%id, %error, "a message cannot be read");
+            None
+        })
+    }
+
+    /// Number and size of the queued messages.
+    pub fn totals(&self) -> Totals {
+        self.messages.totals()
+    }
+
+    /// The counters of accepted and settled messages; `None` below [`feature_level::LEDGER`].
+    pub fn ledger(&self) -> Option<Ledger> {
+        self.tables.ledger
+    }
+
+    /// Number of messages in this node's memory; the others are read on demand.
+    pub fn young(&self) -> usize {
+        self.messages.young()
+    }
+
+    /// All routes.
+    pub fn routes(&self) -> &BTreeMap<String, RouteEntry> {
+        &self.tables.routes
+    }
+
+    /// Finds the route entry for `domain` and its name: exact, else nearest `.parent`, else `*`.
+    pub fn route(&self, domain: &str) -> Option<(&str, &RouteEntry)> {
+        // A drill's mail must never follow a wider route to somebody's real server.
+        routes::lookup(&self.tables.routes, domain)
+            .filter(|(name, _)| *name == domain || !drill_domain::is_reserved(domain))
+    }
+
+    /// The operators' pauses.
+    pub fn pauses(&self) -> &Pauses {
+        &self.tables.pauses
+    }
+
+    /// Returns the operator's pause that covers `domain`, with its name. None covers a drill's mail.
+    pub fn pause_covering(&self, domain: &str) -> Option<(&str, &RoutePause)> {
+        self.tables.pauses.covering(domain).filter(|_| !drill_domain::is_reserved(domain))
+    }
+
+    /// The lists of mailboxes, by domain.
+    pub fn mailbox_lists(&self) -> &BTreeMap<String, MailboxList> {
+        self.row_tables.mailboxes.lists()
+    }
+
+    /// Looks a mailbox up in its domain's list.
+    pub fn lookup_mailbox(&self, mailbox: &Mailbox) -> MailboxLookup {
+        self.row_tables.mailboxes.lookup(mailbox)
+    }
+
+    /// Decides whether an attempt passes greylisting: it must follow the first by `delay_ms`.
+    pub fn check_greylist(&self, attempt: GreylistKeys, delay_ms: u64) -> GreylistDecision {
+        match self.level() < feature_level::GREYLIST {
+            true => GreylistDecision::Pass,
+            false => self.row_tables.greylist.check(self.tables.now, attempt, delay_ms),
+        }
+    }
+
+    /// Returns a domain's MTA-STS policy, unless it has expired.
+    pub fn sts_policy(&self, domain: &str) -> Option<&FetchedPolicy> {
+        self.row_tables.policies.get(domain, self.tables.now)
+    }
+
+    /// The table of records.
+    pub fn records(&self) -> &Records {
+        &self.row_tables.records
+    }
+
+    /// Returns the result of a recent change of records.
+    pub fn change_result(&self, id: MessageId) -> Option<CommandResult> {
+        self.row_tables.change_results.get(id)
+    }
+
+    /// Returns the last day's recipients in a domain with its own route, or else in all domains.
+    pub fn traffic(&self, domain: Option<&str>) -> Day {
+        self.row_tables.traffic.day(domain, self.tables.now)
+    }
+
+    /// Returns the unsettled recipients by domain.
+    pub fn backlog(&self) -> &Backlog {
+        self.messages.backlog()
+    }
+
+    /// Returns the audit log.
+    pub fn audit_log(&self) -> &AuditLog {
+        &self.row_tables.audit
+    }
+
+    /// Returns the revoked operators.
+    pub fn revocations(&self) -> &Revocations {
+        &self.row_tables.revocations
+    }
+
+    /// Starts the change feed when this node becomes leader.
+    pub fn begin_change_feed(&mut self) {
+        self.feed = Some(ChangeFeed::new(&self.messages, self.now()));
+        self.opened.clear();
+        self.withdrawing.clear();
+    }
+
+    /// Sets whether the cluster's disks have room for new mail. Applies while this node leads.
+    pub fn set_takes_mail(&mut self, takes_mail: bool) {
+        if !self.no_room {
+            self.record_bytes_when_full = self.records().bytes();
+        }
+        self.no_room = !takes_mail;
+    }
+
+    /// See [`Queue::set_takes_mail`].
+    pub fn takes_mail(&self) -> bool {
+        !self.no_room
+    }
+
+    /// Ends the change feed when this node stops leading.
+    pub fn end_change_feed(&mut self) {
+        self.no_room = false;
+        self.feed = None;
+        self.opened.clear();
+        self.withdrawing.clear();
+    }
+
+    /// Marks a message as being delivered, unless it has left or is being withdrawn. It cannot be
+    /// withdrawn for the rest of this term.
+    pub fn mark_opened(&mut self, id: MessageId) -> Option<Arc<Message>> {
+        if self.feed.is_none() || self.withdrawing.contains(&id) {
+            return None;
+        }
+        let message = self.message(id)?;
+        self.opened.insert(id);
+        Some(message)
+    }
+
+    /// Returns, once, the finished message whose last body `body` has been overwritten.
+    pub fn erased(&mut self, body: LogIndex) -> Option<MessageId> {
+        self.erasing.remove(&body)
+    }
+
+    pub(crate) fn announce(&mut self, change: Change) {
+        if let Some(feed) = &mut self.feed {
+            feed.push(change);
+        }
+    }
+
+    /// Takes the changes since the last call.
+    pub fn take_changes(&mut self) -> Vec<Change> {
+        self.feed.as_mut().map(ChangeFeed::take).unwrap_or_default()
+    }
+
+    /// True if the feed holds changes.
+    pub fn has_changes(&self) -> bool {
+        self.feed.as_ref().is_some_and(ChangeFeed::has_changes)
+    }
+
+    /// Restarts the scan of the whole queue.
+    pub fn restart_scan(&mut self) {
+        self.feed.iter_mut().for_each(|feed| feed.restart_scan(&self.messages, self.tables.now));
+    }
+
+    /// Returns the scan's next page of up to `max` messages; `None` once the scan is complete.
+    pub fn next_scan_page(&mut self, max: usize) -> Option<Page> {
+        self.feed.as_mut()?.next_page(&self.messages, max)
+    }
+
+    /// True if a later page of the current scan covers `id`.
+    pub fn scan_will_reach(&self, id: MessageId) -> bool {
+        self.feed.as_ref().is_some_and(|feed| feed.scan_will_reach(id))
+    }
+
+    /// Announces released recipients to the scheduler. Other recipients keep their retry time.
+    pub fn reschedule(&mut self, id: MessageId, recipients: Vec<u16>) {
+        if self.messages.contains(id) && !self.scan_will_reach(id) {
+            self.announce(Change::Released(id, recipients));
+        }
+    }
+}

@@ -1,0 +1,225 @@
+//! Pure. The table of records: opaque values under text keys, one checkpoint row each.
+//!
+//! The table is in memory. At its bound, headroom keeps logging in and revoking possible:
+//!
+//! | a change that | may exceed the bound by |
+//! | --- | --- |
+//! | does not enlarge the table | any amount |
+//! | deletes a record | twice [`HEADROOM_BYTES`] |
+//! | writes an expiring record | [`HEADROOM_BYTES`] |
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::fmt;
+use std::ops::{Bound, Range};
+use std::sync::Arc;
+
+use holdfast_cluster::{LogIndex, RowSource, SnapshotChunk};
+
+use super::row_codec::{decode_row, encode_row};
+use super::table::{RowChanges, Table, read_rows};
+use crate::queue::answer::CommandResult;
+use crate::queue::feature_level;
+use crate::queue::message::ClusterTime;
+use crate::queue::record_change::RecordWrite;
+
+/// The table's first row key.
+const ROWS_FROM: u128 = 217 << 120;
+/// The byte after a row's level, which tells it from the rows of other tables.
+const TAG: u8 = b'R';
+/// Most bytes of all records, as [`Records::bytes`] counts them.
+pub const TABLE_BYTES_MAX: usize = 256 << 20;
+/// The step by which essential changes may exceed a bound.
+pub const HEADROOM_BYTES: usize = 2 << 20;
+/// Estimated memory of a record beyond its key and value.
+const OVERHEAD_BYTES: usize = 200;
+/// Most records deleted at one tick, so that the queue's lock is held briefly.
+const EXPIRED_PER_TICK_MAX: usize = 2000;
+/// Rows per read and per snapshot chunk. The largest rows stay below 1 MiB together.
+const BATCH: usize = 15;
+const WHAT: &str = "row of a record";
+
+/// Tag, key, last change, expiry and value.
+type Row = (u8, String, LogIndex, Option<ClusterTime>, Vec<u8>);
+
+/// A record. Clones share the value.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Record {
+    /// The log entry that wrote it last.
+    pub changed_by: LogIndex,
+    /// The value.
+    pub value: Arc<[u8]>,
+    expires_at: Option<ClusterTime>,
+    /// Made from the entry that created the record, and the write's position in it.
+    row_key: u128,
+}
+
+/// Omits the value, which may be secret.
+impl fmt::Debug for Record {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} bytes from entry {}", self.value.len(), self.changed_by)
+    }
+}
+
+impl Record {
+    fn row(&self, key: &str) -> (u128, Vec<u8>) {
+        let row = (TAG, key, self.changed_by, self.expires_at, &self.value[..]);
+        (self.row_key, encode_row(Records::LEVEL, &row))
+    }
+}
+
+/// All records.
+#[derive(Clone, Default)]
+pub struct Records {
+    entries: BTreeMap<Arc<str>, Record>,
+    expiry: BTreeSet<(ClusterTime, Arc<str>)>,
+    bytes: usize,
+    /// Keys changed, and row keys deleted, since the last checkpoint.
+    dirty: BTreeSet<Arc<str>>,
+    gone: Vec<u128>,
+}
+
+fn size(key: &str, value: &[u8]) -> usize {
+    key.len() + value.len() + OVERHEAD_BYTES
+}
+
+impl Records {
+    /// Returns a record, even one that has outlived its `ttl_ms` and awaits deletion.
+    pub fn get(&self, key: &str) -> Option<&Record> {
+        self.entries.get(key)
+    }
+
+    /// Returns the log index of a record's last change; 0 if it is absent.
+    pub fn version(&self, key: &str) -> LogIndex {
+        self.get(key).map_or(LogIndex(0), |record| record.changed_by)
+    }
+
+    /// Returns the records whose keys begin with `prefix` and follow the whole key `after`.
+    pub fn range<'a>(
+        &'a self,
+        prefix: &str,
+        after: Option<&str>,
+    ) -> impl Iterator<Item = (&'a str, &'a Record)> + use<'a> {
+        let from = after.filter(|after| *after >= prefix).map_or(Bound::Included(prefix), Bound::Excluded);
+        let following = self.entries.range::<str, _>((from, Bound::Unbounded));
+        let prefix = prefix.to_owned();
+        following.map(|(key, record)| (&**key, record)).take_while(move |(key, _)| key.starts_with(&prefix))
+    }
+
+    /// Estimated memory of all records.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// True if `writes` keep the table within `bytes_max` and their headroom.
+    pub(crate) fn has_room(&self, writes: &[RecordWrite], bytes_max: usize) -> bool {
+        let last: BTreeMap<&str, &RecordWrite> = writes.iter().map(|write| (&*write.key, write)).collect();
+        let (mut bytes, mut headroom) = (self.bytes, 0);
+        for (key, write) in last {
+            let old = self.get(key).map_or(0, |record| size(key, &record.value));
+            bytes = bytes - old + write.value.as_ref().map_or(0, |value| size(key, value));
+            headroom = headroom.max(match (&write.value, write.ttl_ms) {
+                (None, _) if old > 0 => 2 * HEADROOM_BYTES,
+                (Some(_), Some(_)) => HEADROOM_BYTES,
+                _ => 0,
+            });
+        }
+        bytes <= self.bytes.max(bytes_max + headroom)
+    }
+
+    /// Applies the writes of log entry `at`, whose conditions the caller has checked.
+    pub(crate) fn write(&mut self, at: LogIndex, now: ClusterTime, writes: Vec<RecordWrite>) {
+        for (position, RecordWrite { key, value, ttl_ms }) in (0u128..).zip(writes) {
+            let old_row = self.remove(&key);
+            let Some(value) = value else {
+                self.gone.extend(old_row);
+                continue;
+            };
+            let row_key = old_row.unwrap_or(ROWS_FROM | u128::from(at.0) << 32 | position);
+            let expires_at = ttl_ms.map(|ttl_ms| ClusterTime(now.0.saturating_add(ttl_ms)));
+            let key: Arc<str> = key.into();
+            self.dirty.insert(key.clone());
+            self.insert(key, Record { changed_by: at, value: value.into(), expires_at, row_key });
+        }
+    }
+
+    fn insert(&mut self, key: Arc<str>, record: Record) {
+        self.bytes += size(&key, &record.value);
+        self.expiry.extend(record.expires_at.map(|end| (end, key.clone())));
+        self.entries.insert(key, record);
+    }
+
+    /// Removes a record from memory and returns its row key.
+    fn remove(&mut self, key: &str) -> Option<u128> {
+        let (key, record) = self.entries.remove_entry(key)?;
+        self.bytes -= size(&key, &record.value);
+        self.dirty.remove(&key);
+        if let Some(end) = record.expires_at {
+            self.expiry.remove(&(end, key));
+        }
+        Some(record.row_key)
+    }
+
+    /// Asserts the table's invariants.
+    #[cfg(any(test, feature = "sim"))]
+    pub(crate) fn check(&self) {
+        let (mut rebuilt, mut rows) = (Records::default(), BTreeSet::from_iter(&self.gone));
+        for (key, record) in &self.entries {
+            assert!(rows.insert(&record.row_key), "the row of {key} is shared or deleted");
+            rebuilt.insert(key.clone(), record.clone());
+        }
+        assert_eq!((self.bytes, &self.expiry), (rebuilt.bytes, &rebuilt.expiry));
+        assert!(self.bytes <= TABLE_BYTES_MAX + 2 * HEADROOM_BYTES);
+    }
+}
+
+impl Table for Records {
+    type Command = Infallible;
+    const LEVEL: u8 = feature_level::RECORDS;
+    const KEYS: Range<u128> = ROWS_FROM..ROWS_FROM + (1 << 96);
+
+    fn admits(&self, command: &Infallible, _: bool) -> bool {
+        match *command {}
+    }
+
+    fn apply(&mut self, _: LogIndex, _: ClusterTime, command: Infallible) -> CommandResult {
+        match command {}
+    }
+
+    fn expire(&mut self, now: ClusterTime) {
+        for _ in 0..EXPIRED_PER_TICK_MAX {
+            let Some((_, key)) = self.expiry.first().filter(|(end, _)| *end <= now).cloned() else { break };
+            let row_key = self.remove(&key);
+            self.gone.extend(row_key);
+        }
+    }
+
+    fn delta(&mut self) -> RowChanges {
+        let dirty = std::mem::take(&mut self.dirty);
+        let rows = dirty.iter().filter_map(|key| Some(self.get(key)?.row(key))).collect();
+        (rows, std::mem::take(&mut self.gone))
+    }
+
+    fn snapshot(&self) -> impl Iterator<Item = SnapshotChunk> + Send + use<> {
+        let mut all = self.entries.clone().into_iter();
+        std::iter::from_fn(move || {
+            let rows: Vec<_> = all.by_ref().take(BATCH).map(|(key, record)| record.row(&key)).collect();
+            (!rows.is_empty()).then_some(SnapshotChunk { rows, bodies: Vec::new() })
+        })
+    }
+
+    fn load(rows: Option<&dyn RowSource>) -> Result<Records, String> {
+        let mut found = Records::default();
+        read_rows(rows, Self::KEYS, BATCH, |row_key, row| {
+            let (_, key, changed_by, expires_at, value): Row = decode_row(WHAT, row)?;
+            found.insert(key.into(), Record { changed_by, value: value.into(), expires_at, row_key });
+            Ok(())
+        })?;
+        Ok(found)
+    }
+
+    /// Names no key, because a key may name a customer and the description is logged.
+    fn describe_row(row: &[u8]) -> Option<String> {
+        row.starts_with(&[Self::LEVEL, TAG]).then(|| "a record of the panel".into())
+    }
+}

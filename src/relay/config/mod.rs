@@ -1,0 +1,39 @@
+//! The node file. It is parsed once and validated whole; an error names file, line and remedy.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `node_file`, `sections`, `smtp`, `drill`, `panel`, `pki`, `trace` | `Config`, its sections and their defaults |
+//! | `load` | reading the file |
+//! | `common` | the settings that nodes compare |
+//! | `template` | the file of a new node |
+//! | `check`, `location` | validation; the line of an invalid setting |
+//! | `quantity`, `network` | durations, sizes and CIDR networks |
+//! | `installed` | renewed certificates that stand in for the named files |
+//! | `secret_file` | reading keys and passwords |
+
+pub mod check;
+pub mod common;
+pub mod drill;
+pub mod installed;
+mod load;
+mod location;
+pub mod network;
+mod node_file;
+pub mod panel;
+pub mod pki;
+mod quantity;
+pub mod secret_file;
+mod sections;
+mod smtp;
+pub mod template;
+pub mod trace;
+
+pub use load::ConfigError;
+pub use network::parse_networks;
+pub use node_file::Config;
+pub use quantity::{Size, Span};
+pub use sections::{
+    AdminSection, ClusterSection, DeliverySection, DnsSection, Dnssec, EightBit, LogFormat, LogOutput,
+    LogSection, NodeSection, PeerSection, PlacementLabels, QueueSection, StorageSection, name_server,
+};
+pub use smtp::{ListenerSection, ListenerTls, OutboundTls, SmtpSection};

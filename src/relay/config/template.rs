@@ -1,0 +1,108 @@
+//! Pure. Derives the node file of a new node from that of a member.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use anyhow::Context;
+use toml::{Table, Value};
+
+use super::node_file::Config;
+use super::sections::{PeerSection, PlacementLabels};
+
+/// Settings that hold addresses to listen on.
+const LISTEN_KEYS: [&str; 3] = ["listen", "health", "address"];
+
+/// The differences between a member and a new node.
+pub struct Template<'a> {
+    /// The member's settings, with paths as they are written.
+    member: Config,
+    table: Table,
+    id: u64,
+    host: &'a str,
+}
+
+impl<'a> Template<'a> {
+    /// Takes the text of a valid node file.
+    pub fn new(text: &str, id: u64, host: &'a str) -> anyhow::Result<Template<'a>> {
+        Ok(Template { member: toml::from_str(text)?, table: toml::from_str(text)?, id, host })
+    }
+
+    fn member_host(&self) -> &str {
+        let own = self.member.cluster.peers.iter().find(|peer| peer.id == self.member.node.id);
+        own.and_then(|peer| peer.address.rsplit_once(':'))
+            .map_or("", |(host, _)| host.trim_matches(['[', ']']))
+    }
+
+    /// On the member's own machine, ports follow the node id, as `init` assigns them.
+    fn port(&self, members: u16) -> u16 {
+        let shift =
+            if self.host == self.member_host() { self.id.saturating_sub(self.member.node.id) } else { 0 };
+        members.saturating_add(shift as u16)
+    }
+
+    /// Returns the new node's entry in `peers`.
+    pub fn peer(&self, placement: PlacementLabels) -> PeerSection {
+        let at = |listen: SocketAddr| match self.host.parse() {
+            Ok(ip) => SocketAddr::new(ip, self.port(listen.port())).to_string(),
+            Err(_) => format!("{}:{}", self.host, self.port(listen.port())),
+        };
+        PeerSection {
+            id: self.id,
+            address: at(self.member.cluster.listen),
+            admin: at(self.member.admin.listen),
+            placement,
+        }
+    }
+
+    /// Returns the new node file. `peers` includes the new node.
+    pub fn node_file(&self, peers: &[PeerSection]) -> anyhow::Result<String> {
+        let own = peers.iter().find(|peer| peer.id == self.id).context("the new node is no peer")?;
+        let mut file = Value::Table(self.table.clone());
+        self.adapt("", &mut file);
+        file["node"]["id"] = Value::try_from(self.id)?;
+        file["node"]["name"] = format!("node-{}", self.id).into();
+        file["node"]["placement"] = Value::try_from(&own.placement)?;
+        file["cluster"]["id"] = self.member.cluster.id.as_str().into();
+        file["cluster"]["peers"] = Value::try_from(peers)?;
+        Ok(format!(
+            "# Node {} of cluster {}.\n\n{}",
+            self.id,
+            self.member.cluster.id,
+            toml::to_string(&file)?
+        ))
+    }
+
+    fn adapt(&self, key: &str, value: &mut Value) {
+        match value {
+            // The panel's public names are the same on all nodes.
+            _ if matches!(key, "url" | "mx" | "sender") => {}
+            // A copied address would hide that customers do not admit the new machine.
+            Value::Array(items) if key == "public_addresses" && self.host != self.member_host() => {
+                items.clear()
+            }
+            Value::Table(table) => table.iter_mut().for_each(|(key, value)| self.adapt(key, value)),
+            Value::Array(items) => items.iter_mut().for_each(|item| self.adapt(key, item)),
+            Value::String(text) => *text = self.adapted(key, text),
+            _ => {}
+        }
+    }
+
+    fn adapted(&self, key: &str, text: &str) -> String {
+        let (id, cluster, ip) = (self.id, &self.member.cluster, self.host.parse::<IpAddr>());
+        if let Some(listen) = text.parse::<SocketAddr>().ok().filter(|_| LISTEN_KEYS.contains(&key)) {
+            let is_local = listen.ip().is_loopback() && listen.ip().to_string() != self.member_host();
+            let stays = is_local || listen.ip().is_unspecified();
+            let ip = if stays { listen.ip() } else { ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into()) };
+            return SocketAddr::new(ip, self.port(listen.port())).to_string();
+        }
+        match text {
+            _ if cluster.ca.as_os_str() == text => "pki/ca.crt".into(),
+            _ if cluster.key.as_os_str() == text && key.ends_with("key") => format!("pki/node-{id}.key"),
+            _ if cluster.cert.as_os_str() == text => format!("pki/node-{id}.crt"),
+            _ if key == "bind" && text == self.member_host() && ip.is_ok() => self.host.into(),
+            _ if matches!(key, "hostname" | "helo") && text == self.member_host() && ip.is_err() => {
+                self.host.into()
+            }
+            _ => text.replace(&format!("node-{}", self.member.node.id), &format!("node-{id}")),
+        }
+    }
+}

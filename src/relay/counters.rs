@@ -1,0 +1,170 @@
+//! This node's counters and histograms since its start. `admin/metrics.rs` adds the gauges.
+//!
+//! Each event counts on one node only, so sums over the nodes are the cluster's totals.
+
+use holdfast_core::queue::settlement::DeliveryStatus;
+use holdfast_core::smtp::reply::Reply;
+use prometheus::core::Collector;
+use prometheus::{Histogram, HistogramOpts, IntCounter, IntCounterVec, Opts, Registry, TextEncoder};
+
+/// Bounds of the histograms for replies and syncs, in seconds.
+const LATENCY_BOUNDS_S: [f64; 14] =
+    [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 30.0];
+/// Bounds of the histogram for the time in the queue: from a second to 15 days.
+const QUEUE_BOUNDS_S: [f64; 11] =
+    [1.0, 5.0, 15.0, 60.0, 300.0, 900.0, 3600.0, 14_400.0, 86_400.0, 345_600.0, 1_296_000.0];
+
+/// The label of a refusal, by reply code and enhanced status. The first matching row counts; an
+/// empty list or status matches all.
+const REFUSAL_REASONS: [(&str, &[u16], &str); 14] = [
+    ("unknown_mailbox", &[], "5.1.1"),
+    ("relay_denied", &[550], "5.7.1"),
+    ("block_list", &[554], "5.7.1"),
+    ("greylisted", &[450], "4.7.1"),
+    ("unavailable", &[451], ""),
+    ("no_room", &[], "4.3.1"),
+    ("out_of_service", &[], "4.3.2"),
+    ("limit", &[421], "4.7.0"),
+    ("timeout", &[], "4.4.2"),
+    ("too_big", &[], "5.3.4"),
+    ("content", &[], "5.6.0"),
+    ("loop", &[], "5.4.6"),
+    ("tls_or_login", &[454, 530, 535, 538, 550], ""),
+    ("protocol", &[], ""),
+];
+/// The label of a connection that was closed because the fate of its message was not known.
+const OUTCOME_UNKNOWN: &str = "outcome_unknown";
+
+/// The instruments. Their help texts are in [`Counters::default`].
+pub struct Counters {
+    registry: Registry,
+    pub(crate) connections: IntCounter,
+    /// Messages that got a 250.
+    pub accepted_messages: IntCounter,
+    pub(crate) accepted_recipients: IntCounter,
+    pub(crate) accepted_bytes: IntCounter,
+    refusals: IntCounterVec,
+    delivered: IntCounter,
+    /// Recipients whose delivery was deferred.
+    pub deferred: IntCounter,
+    bounced: IntCounter,
+    expired: IntCounter,
+    removed: IntCounter,
+    /// Changes of the leader that this node saw.
+    pub leader_changes: IntCounter,
+    pub(crate) accept_seconds: Histogram,
+    pub(crate) queue_seconds: Histogram,
+    /// Durations of the log's syncs.
+    pub sync_seconds: Histogram,
+}
+
+fn register<T: Collector + Clone + 'static>(registry: &Registry, metric: prometheus::Result<T>) -> T {
+    let metric = metric.expect("the name and the bounds are valid");
+    registry.register(Box::new(metric.clone())).expect("the name is used once");
+    metric
+}
+
+impl Default for Counters {
+    fn default() -> Counters {
+        let registry = Registry::new();
+        let options = |name: &str, help: &str| Opts::new(name, help).namespace("holdfast");
+        let counter = |name, help| register(&registry, IntCounter::with_opts(options(name, help)));
+        let histogram = |name, help, bounds: &[f64]| {
+            let options = HistogramOpts::from(options(name, help)).buckets(bounds.into());
+            register(&registry, Histogram::with_opts(options))
+        };
+        let refusals = IntCounterVec::new(options("refusals_total", "Refusals of clients."), &["reason"]);
+        let refusals = register(&registry, refusals);
+        // A series that begins at 0 shows its first event as an increase.
+        for reason in REFUSAL_REASONS.map(|(reason, ..)| reason).into_iter().chain([OUTCOME_UNKNOWN]) {
+            refusals.with_label_values(&[reason]);
+        }
+        Counters {
+            connections: counter("smtp_connections_total", "Connections from clients."),
+            accepted_messages: counter("accepted_messages_total", "Messages that got 250."),
+            accepted_recipients: counter("accepted_recipients_total", "Recipients of those messages."),
+            accepted_bytes: counter("accepted_bytes_total", "Size of those messages."),
+            refusals,
+            delivered: counter("delivered_recipients_total", "Recipients that their destination took."),
+            deferred: counter("deferred_recipients_total", "Attempts for a recipient that failed for now."),
+            bounced: counter("bounced_recipients_total", "Recipients that failed for good."),
+            expired: counter("expired_recipients_total", "Recipients whose time was over."),
+            removed: counter("removed_recipients_total", "Recipients that an operator removed."),
+            leader_changes: counter("leader_changes_total", "Changes of leader that this node has seen."),
+            accept_seconds: histogram(
+                "accept_duration_seconds",
+                "Time from the end of a message to its 250.",
+                &LATENCY_BOUNDS_S,
+            ),
+            queue_seconds: histogram(
+                "queue_duration_seconds",
+                "Time from arrival to delivery, by recipient.",
+                &QUEUE_BOUNDS_S,
+            ),
+            sync_seconds: histogram("sync_duration_seconds", "Time of one fdatasync.", &LATENCY_BOUNDS_S),
+            registry,
+        }
+    }
+}
+
+impl Counters {
+    /// Counts a refusal; `reply` is `None` for a hang-up.
+    pub(crate) fn count_refusal(&self, reply: Option<&Reply>) {
+        self.refusals.with_label_values(&[reply.map_or(OUTCOME_UNKNOWN, refusal_reason)]).inc();
+    }
+
+    /// Counts `recipients` results of one kind.
+    pub(crate) fn count_results(&self, status: &DeliveryStatus, recipients: usize) {
+        let counter = match status {
+            DeliveryStatus::Delivered => &self.delivered,
+            DeliveryStatus::Deferred => &self.deferred,
+            DeliveryStatus::Failed => &self.bounced,
+            DeliveryStatus::Expired => &self.expired,
+            DeliveryStatus::Removed => &self.removed,
+            DeliveryStatus::Delayed => return,
+        };
+        counter.inc_by(recipients as u64);
+    }
+
+    /// Returns the number of refusals for all reasons.
+    pub fn refusals(&self) -> u64 {
+        REFUSAL_REASONS.iter().map(|(reason, ..)| self.refusals.with_label_values(&[reason]).get()).sum()
+    }
+
+    /// Returns all values in the Prometheus exposition format.
+    pub fn text(&self) -> String {
+        TextEncoder::new().encode_to_string(&self.registry.gather()).expect("each family has a series")
+    }
+}
+
+fn refusal_reason(reply: &Reply) -> &'static str {
+    let matches = |(_, codes, status): &(&str, &[u16], &str)| {
+        (codes.is_empty() || codes.contains(&reply.code()))
+            && (status.is_empty() || *status == reply.status())
+    };
+    REFUSAL_REASONS.into_iter().find(matches).expect("the last row matches all").0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_is_labelled_by_its_codes() {
+        for (code, status, reason) in [
+            (550, "5.1.1", "unknown_mailbox"),
+            (550, "5.7.1", "relay_denied"),
+            (554, "5.7.1", "block_list"),
+            (550, "5.6.0", "content"),
+            (550, "5.7.0", "tls_or_login"),
+            (452, "4.3.1", "no_room"),
+            (452, "4.5.3", "protocol"),
+            (421, "4.3.2", "out_of_service"),
+            (421, "4.7.0", "limit"),
+            (451, "4.3.0", "unavailable"),
+            (501, "5.1.3", "protocol"),
+        ] {
+            assert_eq!(refusal_reason(&Reply::new(code, status, "text")), reason, "{code} {status}");
+        }
+    }
+}

@@ -1,0 +1,698 @@
+//! Opens a connection to one host and makes it ready for transactions.
+//!
+//! With opportunistic TLS, a failed or stalled handshake is followed by a plaintext connection.
+//! With required TLS the mail waits. Everything received before the handshake is discarded
+//! (RFC 3207 §4.2).
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Buf, BytesMut};
+use holdfast_cluster::net;
+use holdfast_core::queue::tables::routes::{Protocol, TlsMin};
+use holdfast_core::smtp::auth::Credentials;
+use holdfast_core::smtp::reply::{REPLY_LINE_BYTES_MAX, ReceivedReply};
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+use super::credentials::HostCredentials;
+use super::envelope::Capabilities;
+use crate::clock;
+use crate::deliver::diagnostic::{Diagnostic, EnhancedStatus};
+use crate::deliver::host::candidate::Host;
+use crate::deliver::host::hints::HostHints;
+use crate::deliver::tls::client::{CertificateCheck, ClientTls};
+use crate::deliver::tls::report::TlsFailure;
+use crate::deliver::tls::report_counts::TlsReportCounts;
+use crate::deliver::tls::requirement::{TlsRequirement, trust_word};
+use crate::maillog::sanitize;
+use crate::tls::certificate;
+
+/// The settings and shared state for opening connections.
+#[derive(Clone)]
+pub struct Dialer {
+    /// Source addresses, at most one of each family.
+    pub bind: Vec<IpAddr>,
+    /// Our name in EHLO.
+    pub helo: String,
+    /// The marker at the end of this cluster's own greetings, for loop detection.
+    pub cluster_marker: String,
+    /// Timeout for the TCP connection, and for a TLS handshake.
+    pub connect_timeout: Duration,
+    /// Timeout for the reply to the final dot. Other replies get half of it.
+    pub reply_timeout: Duration,
+    /// TLS client configurations.
+    pub tls: ClientTls,
+    /// Counts TLS results for reports.
+    pub reports: Arc<TlsReportCounts>,
+    /// Names and passwords for hosts that want them.
+    pub credentials: HostCredentials,
+    /// Remembered behaviour of hosts.
+    pub hints: Arc<HostHints>,
+}
+
+trait HostStream: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> HostStream for T {}
+
+/// A connection to a destination.
+pub struct Connection {
+    stream: Box<dyn HostStream>,
+    /// Our address.
+    from: Option<IpAddr>,
+    buffer: BytesMut,
+    /// The host.
+    pub host: Host,
+    /// The extensions in the host's EHLO reply.
+    pub offered: Capabilities,
+    /// True if a better host or session may be available later.
+    pub is_fallback_host: bool,
+    /// True if the destination has another host without recent failures.
+    pub has_other_hosts: bool,
+    /// Set if the session is plaintext although the host offers TLS.
+    plaintext_cause: Option<PlaintextCause>,
+    /// The error, if TLS failed.
+    pub why_clear: Option<String>,
+    /// True if the host has replied since the last write.
+    awaits_command: bool,
+    /// True if the next message must use another connection.
+    pub needs_new_connection: bool,
+    /// True if rejected recipients are retried at once, with the TLS that was skipped.
+    pub retry_with_tls: bool,
+    /// Number of completed transactions.
+    pub transactions: u64,
+    /// True if the host's system takes no mail now, and there is no other host.
+    pub reports_system_failure: bool,
+    /// True once the host has accepted a MAIL command.
+    pub accepted_sender: bool,
+    /// True once the host can no longer reject the TLS handshake.
+    is_tls_confirmed: bool,
+    hints: Arc<HostHints>,
+    /// Protocol and cipher, if encrypted.
+    pub tls: Option<String>,
+}
+
+/// The reason for a plaintext session with a host that offers TLS.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum PlaintextCause {
+    /// TLS failed just now.
+    Failed,
+    /// TLS failed some minutes ago, and was skipped.
+    Remembered,
+}
+
+/// The port of implicit TLS (RFC 8314 §3.3).
+const SUBMISSIONS_PORT: u16 = 465;
+/// An AUTH command that is longer goes in two lines (RFC 4954 §4).
+const COMMAND_BYTES_MAX: usize = 510;
+/// Longest reason, characters.
+const REASON_CHARS_MAX: usize = 400;
+
+/// The reason that a connection failed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ConnectionError(pub Diagnostic);
+
+impl ConnectionError {
+    /// Returns the error for a host that was not ready within `waited`.
+    pub fn no_answer(waited: Duration) -> ConnectionError {
+        broken(EnhancedStatus::BAD_CONNECTION, format!("no answer within {} s", waited.as_secs()))
+    }
+
+    /// Appends `more` to the text.
+    fn and(self, more: &str) -> ConnectionError {
+        // A parenthesis would end the status in the mail log, and a long greeting must not inflate
+        // it.
+        let text = (self.0.text + more).replace('(', "[").replace(')', "]");
+        ConnectionError(Diagnostic { code: self.0.code, text }.shortened(REASON_CHARS_MAX))
+    }
+}
+
+fn broken(status: EnhancedStatus, why: impl std::fmt::Display) -> ConnectionError {
+    ConnectionError(Diagnostic::local(status, "")).and(&why.to_string())
+}
+
+impl Dialer {
+    /// Returns the source address of each family: the configured one, or the system's choice for a
+    /// remote host. Sends nothing.
+    pub fn egress(&self) -> Vec<IpAddr> {
+        // Addresses that are reserved for documentation (RFC 5737, RFC 3849): a route to anywhere
+        // is one to them.
+        let far = [("0.0.0.0:0", "192.0.2.1:25"), ("[::]:0", "[2001:db8::1]:25")];
+        let each = far.into_iter().filter_map(|(any, far)| {
+            let far: std::net::SocketAddr = far.parse().ok()?;
+            self.source(far.ip()).or_else(|| {
+                let socket = std::net::UdpSocket::bind(any).ok()?;
+                socket.connect(far).ok()?;
+                Some(socket.local_addr().ok()?.ip())
+            })
+        });
+        each.collect()
+    }
+
+    /// Returns the configured source address for the family of `destination`.
+    fn source(&self, destination: IpAddr) -> Option<IpAddr> {
+        self.bind.iter().find(|a| a.is_ipv4() == destination.is_ipv4()).copied()
+    }
+
+    /// Connects, greets, starts TLS and logs in as needed, within both `time_limit` and
+    /// `reply_timeout`.
+    ///
+    /// # Errors
+    /// The error is permanent only if the message itself requires TLS (RFC 8689 §4.2.1).
+    pub async fn open(
+        &self,
+        host: &Host,
+        tls_min: TlsMin,
+        time_limit: Duration,
+    ) -> Result<Connection, ConnectionError> {
+        // Each of its replies may take half of that.
+        let opened = timeout(self.reply_timeout.min(time_limit), self.open_and_log_in(host, tls_min)).await;
+        opened.unwrap_or_else(|_| {
+            // The host goes last next time, where it gets the full timeout.
+            self.hints.record_failure(host.address, clock::now());
+            Err(broken(EnhancedStatus::BAD_CONNECTION, format!("{} takes too long to begin", host.name)))
+        })
+    }
+
+    async fn open_and_log_in(&self, host: &Host, tls_min: TlsMin) -> Result<Connection, ConnectionError> {
+        // An MX gets no password, because any domain could name such a host and impersonate it.
+        let credentials = self.credentials.of(&host.name, host.address.port()).filter(|_| host.is_of_route);
+        let Some(credentials) = credentials else { return self.encrypted(host, tls_min).await };
+        if !matches!(
+            host.tls_requirement,
+            TlsRequirement::Always(CertificateCheck::WebPki(_) | CertificateCheck::Anchors(_))
+        ) {
+            let why = format!("{} gets no password without a certificate for it: --tls verify", host.name);
+            return Err(broken(EnhancedStatus::LOGIN_FAILED, why));
+        }
+        let mut connection = self.encrypted(host, tls_min).await?;
+        match connection.log_in(credentials, self.reply_timeout / 2).await {
+            Ok(()) => Ok(connection),
+            Err(why) => Err(connection.quit_and_fail(why).await),
+        }
+    }
+
+    async fn encrypted(&self, host: &Host, tls_min: TlsMin) -> Result<Connection, ConnectionError> {
+        let connection = self.connect(host).await?;
+        if host.address.port() == SUBMISSIONS_PORT && host.tls_requirement != TlsRequirement::Clear {
+            let check = if let TlsRequirement::Always(check) = &host.tls_requirement {
+                check
+            } else {
+                &CertificateCheck::Any
+            };
+            let wanted = format!("; {} needs {} [{}]", host.name, host.tls_requirement, host.tls_reason);
+            let encrypted =
+                connection.handshake(check, tls_min, self).await.map_err(|why| why.and(&wanted))?;
+            return encrypted.greet(self).await?.check_requiretls().await;
+        }
+        let connection = connection.greet(self).await?;
+        if !connection.offered.starttls && host.tls_requirement != TlsRequirement::Clear {
+            self.reports.note(host, connection.from, Err(TlsFailure::StarttlsNotSupported));
+        }
+        match &host.tls_requirement {
+            TlsRequirement::Clear => Ok(connection),
+            TlsRequirement::Opportunistic if !connection.offered.starttls => Ok(connection),
+            TlsRequirement::Opportunistic
+                if self.hints.fails_tls((&host.name, host.address), clock::now()) =>
+            {
+                Ok(Connection { plaintext_cause: Some(PlaintextCause::Remembered), ..connection })
+            }
+            TlsRequirement::Opportunistic => {
+                // An old version is better than none.
+                let why = match connection.encrypt(&CertificateCheck::Any, TlsMin::default(), self).await {
+                    Err(why) => why,
+                    Ok(mut connection) => match connection.ehlo(self).await {
+                        Ok(()) => return Ok(connection),
+                        // A failure within established TLS is no reason for plaintext.
+                        Err(why) if connection.is_tls_confirmed => return Err(why),
+                        Err(why) => why,
+                    },
+                };
+                tracing::info!(host = host.name, why = why.0.text, "TLS failed; once more in the clear");
+                let connection = self.connect(host).await?.greet(self).await?;
+                self.hints.note_failed_tls((&host.name, host.address), clock::now());
+                Ok(Connection {
+                    plaintext_cause: Some(PlaintextCause::Failed),
+                    why_clear: Some(why.0.text),
+                    ..connection
+                })
+            }
+            TlsRequirement::Always(_) if !connection.offered.starttls => {
+                let status = if host.must_require_tls {
+                    EnhancedStatus::ENCRYPTION_NEEDED
+                } else {
+                    EnhancedStatus::TLS_NOT_OFFERED
+                };
+                let why =
+                    format!("TLS is required, but {} does not offer it [{}]", host.name, host.tls_reason);
+                Err(connection.quit_and_fail(broken(status, why)).await)
+            }
+            TlsRequirement::Always(check) => {
+                let wanted = format!("; {} needs {} [{}]", host.name, host.tls_requirement, host.tls_reason);
+                let encrypted = connection.encrypt(check, tls_min, self).await;
+                let mut connection = encrypted.map_err(|why| why.and(&wanted))?;
+                match connection.ehlo(self).await {
+                    Ok(()) => connection.check_requiretls().await,
+                    Err(why) => Err(connection.quit_and_fail(why).await),
+                }
+            }
+        }
+    }
+
+    async fn connect(&self, host: &Host) -> Result<Connection, ConnectionError> {
+        let lost = |e: std::io::Error| {
+            broken(EnhancedStatus::NO_ANSWER, format!("connect to {}: {e}", host.address))
+        };
+        let connect = net::connect_from(self.source(host.address.ip()), host.address);
+        let stream = timeout(self.connect_timeout, connect)
+            .await
+            .map_err(|_| {
+                broken(EnhancedStatus::NO_ANSWER, format!("connect to {}: timed out", host.address))
+            })?
+            .map_err(lost)?;
+        stream.set_nodelay().map_err(lost)?;
+        Ok(Connection {
+            from: stream.local_ip(),
+            stream: Box::new(stream),
+            buffer: BytesMut::new(),
+            host: host.clone(),
+            offered: Capabilities::default(),
+            is_fallback_host: false,
+            has_other_hosts: false,
+            plaintext_cause: None,
+            why_clear: None,
+            awaits_command: false,
+            needs_new_connection: false,
+            retry_with_tls: false,
+            transactions: 0,
+            reports_system_failure: false,
+            accepted_sender: false,
+            is_tls_confirmed: false,
+            hints: self.hints.clone(),
+            tls: None,
+        })
+    }
+}
+
+/// True if the handshake failed because of the host's certificate.
+fn is_of_certificate(e: &std::io::Error) -> bool {
+    let e = e.get_ref().and_then(|e| e.downcast_ref::<rustls::Error>());
+    // `General` carries the errors of this relay's own verifier.
+    matches!(e, Some(rustls::Error::InvalidCertificate(_) | rustls::Error::General(_)))
+}
+
+/// Returns the result to report for a session: under MTA-STS `testing`, the result of enforcement.
+fn testing_mode_result(
+    session: &rustls::ClientConnection,
+    host: &Host,
+    dialer: &Dialer,
+) -> Result<(), TlsFailure> {
+    let Some(is_listed) = host.applied.as_ref().and_then(|applied| applied.tested) else { return Ok(()) };
+    if !is_listed {
+        return Err(TlsFailure::ValidationFailure);
+    }
+    let name = ServerName::try_from(host.name.clone()).map_err(|_| TlsFailure::CertificateHostMismatch)?;
+    let judged = dialer.tls.judge(session.peer_certificates().unwrap_or_default(), &name);
+    judged.map_err(|e| TlsFailure::of(Some(&e)))
+}
+
+/// Returns the name that the host's certificate must match.
+fn server_name(
+    check: &CertificateCheck,
+    (host, address): (&str, IpAddr),
+) -> Result<ServerName<'static>, ConnectionError> {
+    let name = match check {
+        CertificateCheck::Anchors(anchors) => anchors.name(),
+        CertificateCheck::WebPki(name) => name,
+        CertificateCheck::Any => host,
+    };
+    match (ServerName::try_from(name.to_owned()), check) {
+        (Ok(name), _) => Ok(name),
+        // Do not fall back to the address, because a forged DNS answer could choose it.
+        (Err(_), CertificateCheck::WebPki(_)) => {
+            Err(broken(EnhancedStatus::TLS_FAILED, format!("no certificate can be for {name}")))
+        }
+        (Err(_), CertificateCheck::Anchors(_) | CertificateCheck::Any) => Ok(ServerName::from(address)),
+    }
+}
+
+impl Connection {
+    /// Waits for the host's greeting and greets it.
+    async fn greet(mut self, dialer: &Dialer) -> Result<Connection, ConnectionError> {
+        let greeting = self.reply(dialer.reply_timeout / 2).await?;
+        let said = if greeting.code != 220 {
+            Err(broken(
+                EnhancedStatus::BAD_CONNECTION,
+                format!("{} greeted with {}", self.host.name, greeting.one_line()),
+            ))
+        } else if greeting.lines.first().is_some_and(|line| line.ends_with(&dialer.cluster_marker)) {
+            Err(broken(EnhancedStatus::ROUTING_LOOP, format!("{} is this relay itself", self.host.name)))
+        } else {
+            self.ehlo(dialer).await
+        };
+        match said {
+            Ok(()) => Ok(self),
+            Err(why) => Err(self.quit_and_fail(why).await),
+        }
+    }
+
+    /// Fails if the mail needs REQUIRETLS and the host lacks it (RFC 8689 §4.2.1).
+    async fn check_requiretls(self) -> Result<Connection, ConnectionError> {
+        if self.host.must_require_tls && !self.offered.require_tls {
+            let name = &self.host.name;
+            let why = format!("the message requires TLS, and {name} does not offer REQUIRETLS");
+            return Err(self.quit_and_fail(broken(EnhancedStatus::REQUIRETLS_UNMET, why)).await);
+        }
+        Ok(self)
+    }
+
+    /// Returns `why`, after QUIT if the host awaits a command (RFC 5321 §4.1.1.10).
+    async fn quit_and_fail(self, why: ConnectionError) -> ConnectionError {
+        if self.awaits_command {
+            self.quit().await;
+        }
+        why
+    }
+
+    /// Sends EHLO, LHLO or HELO. Runs again within TLS, replacing the capabilities (RFC 3207 §4.2).
+    async fn ehlo(&mut self, dialer: &Dialer) -> Result<(), ConnectionError> {
+        let is_lmtp = self.host.protocol == Protocol::Lmtp;
+        // RFC 2033 §4.1
+        let greeting = if is_lmtp { "LHLO" } else { "EHLO" };
+        self.send(format!("{greeting} {}\r\n", dialer.helo).as_bytes()).await?;
+        let reply = self.reply(dialer.reply_timeout / 2).await?;
+        self.offered = Capabilities::default();
+        if reply.code != 250 && (reply.code < 500 || is_lmtp) {
+            let why = format!("{} answered {greeting} with {}", self.host.name, reply.one_line());
+            return Err(broken(EnhancedStatus::BAD_CONNECTION, why));
+        }
+        if reply.code != 250 {
+            self.send(format!("HELO {}\r\n", dialer.helo).as_bytes()).await?;
+            let reply = self.reply(dialer.reply_timeout / 2).await?;
+            return match reply.code {
+                250 => Ok(()),
+                _ => Err(broken(
+                    EnhancedStatus::BAD_CONNECTION,
+                    format!("{} answered HELO with {}", self.host.name, reply.one_line()),
+                )),
+            };
+        }
+        self.offered = Capabilities::in_reply(&reply);
+        Ok(())
+    }
+
+    /// Authenticates (RFC 4954).
+    async fn log_in(
+        &mut self,
+        credentials: &Credentials,
+        time_limit: Duration,
+    ) -> Result<(), ConnectionError> {
+        let plain = format!("AUTH PLAIN {}", credentials.plain());
+        let lines = match (self.offered.auth_plain, self.offered.auth_login) {
+            (true, _) if plain.len() <= COMMAND_BYTES_MAX => vec![plain],
+            (true, _) => vec!["AUTH PLAIN".into(), credentials.plain()],
+            (false, true) => {
+                let [name, password] = credentials.login();
+                vec!["AUTH LOGIN".into(), name, password]
+            }
+            (false, false) => {
+                let why = format!(
+                    "{} offers neither AUTH PLAIN nor LOGIN, and there is a password for it",
+                    self.host.name
+                );
+                return Err(broken(EnhancedStatus::LOGIN_FAILED, why));
+            }
+        };
+        let last = lines.len() - 1;
+        for (n, line) in lines.into_iter().enumerate() {
+            self.send(format!("{line}\r\n").as_bytes()).await?;
+            let reply = self.reply(time_limit).await?;
+            if reply.code != if n == last { 235 } else { 334 } {
+                // Senders may see the error, so it omits the login name and the host's reply.
+                let (host, name, reply) = (&self.host.name, &credentials.name, reply.one_line());
+                tracing::warn!(host, name, reply, "a host does not let us in");
+                return Err(broken(EnhancedStatus::LOGIN_FAILED, format!("{host} does not let us in")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether BDAT works with this host, if known.
+    pub fn takes_chunks(&self) -> Option<bool> {
+        self.hints.takes_chunks(self.host.address, clock::now())
+    }
+
+    /// Remembers whether BDAT works with this host.
+    pub fn note_chunks(&self, takes_them: bool) {
+        self.hints.note_chunks(self.host.address, takes_them, clock::now());
+    }
+
+    /// Remembers a lost transaction or system failure, so other hosts go first.
+    pub fn record_failure(&self) {
+        self.hints.record_failure(self.host.address, clock::now());
+    }
+
+    /// True for some minutes after [`Connection::record_failure`].
+    pub fn failed_recently(&self) -> bool {
+        self.hints.failed_recently(self.host.address, clock::now())
+    }
+
+    /// Remembers that this host takes one recipient domain per transaction.
+    pub fn note_single_domain(&self) {
+        self.hints.note_single_domain((&self.host.name, self.host.address), clock::now());
+    }
+
+    /// True if this host is known to take one recipient domain per transaction.
+    pub fn wants_single_domain(&self) -> bool {
+        self.hints.wants_single_domain((&self.host.name, self.host.address), clock::now())
+    }
+
+    /// True if TLS was skipped because of an earlier failure.
+    pub fn skipped_tls(&self) -> bool {
+        self.plaintext_cause == Some(PlaintextCause::Remembered)
+    }
+
+    /// True if a rejection with `code` may be due to missing TLS, which the host offers.
+    pub fn may_be_due_to_plaintext(&self, code: u16) -> bool {
+        match self.plaintext_cause {
+            // TLS was not even tried, so any rejection earns one attempt with it.
+            Some(PlaintextCause::Remembered) => true,
+            Some(PlaintextCause::Failed) => code == 530,
+            None => false,
+        }
+    }
+
+    /// Retires this connection and makes the next ones try TLS.
+    pub fn insist_on_tls(&mut self) {
+        self.hints.insist_on_tls((&self.host.name, self.host.address), clock::now());
+        (self.needs_new_connection, self.retry_with_tls) = (true, self.skipped_tls());
+    }
+
+    async fn encrypt(
+        mut self,
+        check: &CertificateCheck,
+        tls_min: TlsMin,
+        dialer: &Dialer,
+    ) -> Result<Connection, ConnectionError> {
+        self.send(b"STARTTLS\r\n").await?;
+        // Opportunistic TLS waits only briefly, to leave time for a plaintext connection.
+        let is_needed = matches!(self.host.tls_requirement, TlsRequirement::Always(_));
+        let time_limit = if is_needed { dialer.reply_timeout / 2 } else { dialer.connect_timeout };
+        let reply = self.reply(time_limit).await.inspect_err(|_| {
+            dialer.reports.note(&self.host, self.from, Err(TlsFailure::StarttlsNotSupported));
+        })?;
+        if reply.code != 220 {
+            dialer.reports.note(&self.host, self.from, Err(TlsFailure::StarttlsNotSupported));
+            let why = broken(
+                EnhancedStatus::TLS_NOT_OFFERED,
+                format!("STARTTLS was answered with {}", reply.one_line()),
+            );
+            return Err(self.quit_and_fail(why).await);
+        }
+        self.handshake(check, tls_min, dialer).await
+    }
+
+    /// Begins TLS.
+    async fn handshake(
+        self,
+        check: &CertificateCheck,
+        tls_min: TlsMin,
+        dialer: &Dialer,
+    ) -> Result<Connection, ConnectionError> {
+        let config = dialer
+            .tls
+            .config(check, tls_min)
+            .map_err(|e| broken(EnhancedStatus::TLS_FAILED, format!("TLS: {e}")))?;
+        let name = server_name(check, (&self.host.name, self.host.address.ip()))?;
+        let handshake = TlsConnector::from(config).connect(name, self.stream);
+        let stream = timeout(dialer.connect_timeout, handshake)
+            .await
+            .map_err(|_| {
+                dialer.reports.note(&self.host, self.from, Err(TlsFailure::ValidationFailure));
+                broken(EnhancedStatus::TLS_FAILED, "TLS handshake timed out")
+            })?
+            .map_err(|e| {
+                let error = e.get_ref().and_then(|e| e.downcast_ref());
+                dialer.reports.note(&self.host, self.from, Err(TlsFailure::of(error)));
+                let status = match self.host.must_require_tls && is_of_certificate(&e) {
+                    true => EnhancedStatus::REQUIRETLS_UNMET,
+                    false => EnhancedStatus::TLS_FAILED,
+                };
+                broken(status, format!("TLS handshake: {e}"))
+            })?;
+        dialer.reports.note(
+            &self.host,
+            self.from,
+            testing_mode_result(stream.get_ref().1, &self.host, dialer),
+        );
+        let tls = Some(certificate::session_text(stream.get_ref().1));
+        // Plaintext received after the 220 is discarded with the buffer. In TLS 1.3 the host may
+        // still reject the handshake until it sends data (RFC 8446 §2).
+        let is_tls_confirmed =
+            stream.get_ref().1.protocol_version() != Some(rustls::ProtocolVersion::TLSv1_3);
+        let (stream, buffer) = (Box::new(stream), BytesMut::new());
+        Ok(Connection { stream, buffer, tls, is_tls_confirmed, ..self })
+    }
+
+    /// Sends `bytes`, giving up after three minutes (RFC 5321 §4.5.3.2.5).
+    pub async fn send(&mut self, bytes: &[u8]) -> Result<(), ConnectionError> {
+        self.awaits_command = false;
+        let sent = async {
+            self.stream.write_all(bytes).await?;
+            self.stream.flush().await
+        };
+        match timeout(Duration::from_secs(180), sent).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(e)) => Err(broken(
+                EnhancedStatus::BAD_CONNECTION,
+                format!("lost connection with {}: {e}", self.host.name),
+            )),
+            Err(_) => {
+                Err(broken(EnhancedStatus::BAD_CONNECTION, format!("{} takes no data", self.host.name)))
+            }
+        }
+    }
+
+    /// Waits for a reply.
+    pub async fn reply(&mut self, time_limit: Duration) -> Result<ReceivedReply, ConnectionError> {
+        let read = async {
+            // Offsets of the first unscanned byte and of the last line's start.
+            let (mut scanned, mut line) = (0, 0);
+            loop {
+                let end = memchr::memrchr(b'\n', &self.buffer[scanned..]).map(|at| scanned + at + 1);
+                (scanned, line) = (self.buffer.len(), end.unwrap_or(line));
+                // Parse only at line ends, so a reply sent byte by byte costs no more than others.
+                if end.is_some() || scanned - line > REPLY_LINE_BYTES_MAX {
+                    match ReceivedReply::take(&self.buffer) {
+                        Ok(Some((reply, used))) => {
+                            self.buffer.advance(used);
+                            (self.is_tls_confirmed, self.awaits_command) = (true, true);
+                            return Ok(reply);
+                        }
+                        Ok(None) => {}
+                        Err(e) => {
+                            return Err(broken(
+                                EnhancedStatus::PROTOCOL_ERROR,
+                                format!("{}: {e}", self.host.name),
+                            ));
+                        }
+                    }
+                }
+                self.buffer.reserve(4096);
+                match self.stream.read_buf(&mut self.buffer).await {
+                    Ok(0) => {
+                        return Err(broken(
+                            EnhancedStatus::BAD_CONNECTION,
+                            format!("{} closed the connection", self.host.name),
+                        ));
+                    }
+                    Ok(_) => {}
+                    Err(e) => {
+                        return Err(broken(
+                            EnhancedStatus::BAD_CONNECTION,
+                            format!("lost connection with {}: {e}", self.host.name),
+                        ));
+                    }
+                }
+            }
+        };
+        let waited = timeout(time_limit, read).await;
+        waited
+            .unwrap_or_else(|_| Err(broken(EnhancedStatus::BAD_CONNECTION, "timed out waiting for a reply")))
+    }
+
+    /// Returns the mail log line about this session's TLS.
+    pub fn tls_log_line(&self) -> String {
+        let Host { name, address, tls_requirement: need, tls_reason: grounds, is_proven, .. } = &self.host;
+        let to = format!("{name}[{}]:{}", address.ip(), address.port());
+        if let Some(tls) = &self.tls {
+            let trust = trust_word(need, *is_proven);
+            return format!("{trust} TLS connection established to {to}: {tls}; wanted: {need} ({grounds})");
+        }
+        let why = match self.plaintext_cause {
+            Some(PlaintextCause::Failed) => "offered, and did not come about",
+            Some(PlaintextCause::Remembered) => "offered, and did not come about some minutes ago",
+            None if self.offered.starttls => "offered",
+            None => "not offered",
+        };
+        let more = self.why_clear.as_ref().map(|why| format!(" ({})", sanitize(why))).unwrap_or_default();
+        format!("No TLS connection to {to}: {why}{more}; wanted: {need} ({grounds})")
+    }
+
+    /// True if the host has neither sent unread input nor closed the connection.
+    pub async fn has_no_pending_input(&mut self) -> bool {
+        if !self.buffer.is_empty() {
+            return false;
+        }
+        self.buffer.reserve(512);
+        tokio::select! {
+            biased;
+            _ = self.stream.read_buf(&mut self.buffer) => false,
+            // After one yield the runtime has noticed any input that has arrived.
+            () = tokio::task::yield_now() => true,
+        }
+    }
+
+    /// Waits until the host sends input or closes. Either makes an idle connection unusable.
+    pub async fn wait_for_input(&mut self) {
+        self.buffer.reserve(512);
+        drop(self.stream.read_buf(&mut self.buffer).await);
+    }
+
+    /// Sends QUIT and closes the connection.
+    pub async fn quit(mut self) {
+        let time_limit = Duration::from_secs(5);
+        if self.send(b"QUIT\r\n").await.is_ok() {
+            drop(self.reply(time_limit).await);
+        }
+        // TLS needs its own closure alert (RFC 8446 §6.1).
+        drop(timeout(time_limit, self.stream.shutdown()).await);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::deliver::diagnostic::DiagnosticCode;
+
+    /// Forged DNS could give a name that matches a policy's wildcard but no certificate, and an
+    /// address that has one.
+    #[test]
+    fn an_address_stands_for_no_name_that_has_to_be_proven() {
+        let address = IpAddr::from([192, 0, 2, 1]);
+        let verified = |name: &str| server_name(&CertificateCheck::WebPki(name.into()), (name, address));
+        assert!(verified("mx.example.com").is_ok() && verified("192.0.2.1").is_ok());
+        for name in ["a-.example.com", "*.example.com", "a b.example.com", ""] {
+            assert!(
+                verified(name).unwrap_err().0.code == DiagnosticCode::Local(EnhancedStatus::TLS_FAILED),
+                "{name:?}"
+            );
+            assert!(
+                server_name(&CertificateCheck::Any, (name, address)).is_ok(),
+                "{name:?}: any certificate will do"
+            );
+        }
+    }
+}

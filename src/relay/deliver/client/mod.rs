@@ -1,0 +1,23 @@
+//! The SMTP and LMTP client.
+//!
+//! | file | responsibility |
+//! | --- | --- |
+//! | `connection.rs` | connects, greets, starts TLS and logs in |
+//! | `credentials.rs` | passwords for relay hosts |
+//! | `transaction.rs` | one message, from MAIL to the final reply |
+//! | `envelope.rs` | EHLO capabilities; the MAIL and RCPT commands |
+//! | `body.rs` | the content, after DATA or in BDAT chunks |
+//! | `reply_policy.rs` | the meaning of a reply for a recipient |
+//! | `split.rs` | recipients that are sent again in smaller transactions |
+//! | `throttling.rs` | the replies that ask for less mail |
+//! | `transaction_end.rs` | the ways in which a transaction ends |
+
+mod body;
+pub mod connection;
+pub mod credentials;
+pub mod envelope;
+pub mod reply_policy;
+mod split;
+pub(crate) mod throttling;
+pub(crate) mod transaction;
+pub(crate) mod transaction_end;

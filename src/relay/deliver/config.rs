@@ -1,0 +1,71 @@
+//! The configuration of delivery, which a reload replaces as a whole.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use holdfast_core::queue::retry::Backoff;
+
+use super::client::connection::Dialer;
+use super::client::credentials::HostCredentials;
+use super::host::guard::Guard;
+use super::host::next_hop::{Lifetimes, NextHop};
+use super::host::resolve::HostResolver;
+use crate::clock;
+use crate::config::EightBit;
+use crate::schedule::ConnectionLimits;
+
+/// The settings, with the dialer and resolver built from the node file.
+pub struct DeliveryConfig {
+    /// Opens connections.
+    pub dialer: Dialer,
+    /// Finds hosts.
+    pub resolver: HostResolver,
+    /// Names, times and limits.
+    pub settings: DeliverySettings,
+    /// The guard's exceptions, and the addresses in this node's file.
+    pub guard: Guard,
+    /// Public names of the cluster, whose addresses the guard forbids.
+    pub own_names: Vec<String>,
+}
+
+impl DeliveryConfig {
+    /// Returns the dialer for `next_hop`. A guarded one gets no login and shares no hints.
+    pub fn dialer_for(&self, next_hop: &NextHop) -> Cow<'_, Dialer> {
+        if !next_hop.guarded {
+            return Cow::Borrowed(&self.dialer);
+        }
+        let hints = self.dialer.hints.of_guarded(&next_hop.destination, clock::now());
+        Cow::Owned(Dialer { credentials: HostCredentials::default(), hints, ..self.dialer.clone() })
+    }
+}
+
+/// Names, times and limits of delivery.
+#[derive(Clone, Debug)]
+pub struct DeliverySettings {
+    /// This relay's name in DSNs and TLS reports.
+    pub hostname: String,
+    /// The source addresses after NAT; empty without NAT.
+    pub public_addresses: Vec<std::net::IpAddr>,
+    /// The postmaster's address, also the contact in TLS reports.
+    pub postmaster: String,
+    /// True if TLS reports go to the domains that ask for them.
+    pub tls_reports: bool,
+    /// Age at which a connection is closed, even if more mail waits.
+    pub connection_age_max: Duration,
+    /// Treatment of 8-bit content for a host without 8BITMIME.
+    pub eight_bit: EightBit,
+    /// Treatment of a UTF-8 header for a host without SMTPUTF8, if all addresses are ASCII.
+    pub utf8_header: EightBit,
+    /// Queue lifetimes, unless the route sets one.
+    pub lifetimes: Lifetimes,
+    /// Queue length at which new mail is refused.
+    pub messages_max: usize,
+    /// Limit on queued DSNs that untrusted clients may have caused.
+    pub notices_max: usize,
+    /// Age of a message at which a requested delay DSN is sent.
+    pub delay_notice_ms: u64,
+    /// Retry pauses of a deferred message.
+    pub retry: Backoff,
+    /// Limits on connections.
+    pub limits: ConnectionLimits,
+}

@@ -1,0 +1,289 @@
+//! Builds the parts of delivery, runs them while this node leads, and answers the rest of the node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use holdfast_cluster::{Cluster, ProposeError};
+use holdfast_core::queue::{Message, MessageId, Queue};
+use tokio::sync::watch;
+
+use super::config::DeliveryConfig;
+use super::context::DeliveryContext;
+use super::host::candidate::{Hosts, ResolveError};
+use super::host::guard::Guard;
+use super::host::next_hop::NextHop;
+use super::in_flight::InFlight;
+use super::job_board::JobBoard;
+use super::leader_actions::operator::{Actor, Affected, OperatorActions};
+use super::leader_actions::operator_bounce::{OperatorBounces, Return};
+use super::leader_actions::wait_reason;
+use super::leader_loop::LeaderLoop;
+use super::leadership::{Leadership, wait_for_permit};
+use super::results::dsn_tracker::DsnTracker;
+use super::results::notify::{IdSource, Notifier};
+use super::results::record::Results;
+use super::results::settle::Settler;
+use super::shape::{QueueShape, Survey};
+use super::worker::Workers;
+use crate::clock;
+use crate::counters::Counters;
+use crate::maillog::MailLog;
+use crate::reloadable::Reloadable;
+use crate::sync::lock;
+
+/// Outbound delivery of one node.
+pub struct DeliveryEngine {
+    context: Arc<DeliveryContext>,
+    jobs: Arc<JobBoard>,
+    results: Arc<Results>,
+    in_flight: Arc<InFlight>,
+    workers: Arc<Workers>,
+    operator: OperatorActions,
+    bounces: OperatorBounces,
+    /// Messages that an operator wants retried now.
+    retry_requests: watch::Sender<BTreeSet<MessageId>>,
+    /// The current term, while this node delivers.
+    leadership: Mutex<Option<Arc<Leadership>>>,
+}
+
+impl DeliveryEngine {
+    /// Builds the engine; call it within the runtime that will run it. `new_id` numbers DSNs.
+    pub fn new(
+        cluster: Cluster,
+        queue: Arc<Mutex<Queue>>,
+        log: Arc<MailLog>,
+        counters: Arc<Counters>,
+        new_id: IdSource,
+        config: DeliveryConfig,
+    ) -> DeliveryEngine {
+        let settler = Settler::new(cluster.clone(), queue.clone());
+        let config = Reloadable::new(config);
+        let context = Arc::new(DeliveryContext {
+            cluster,
+            queue,
+            log,
+            counters,
+            config,
+            started: clock::now(),
+            own_addresses: Default::default(),
+        });
+        let dsns = Arc::new(DsnTracker::default());
+        let notifier = Notifier::new(context.clone(), dsns.clone(), new_id);
+        let jobs = Arc::new(JobBoard::new(context.clone(), settler.clone(), dsns.clone()));
+        let results = Arc::new(Results::new(context.clone(), settler, notifier, dsns));
+        let in_flight = Arc::new(InFlight::default());
+        DeliveryEngine {
+            workers: Arc::new(Workers::new(
+                context.clone(),
+                jobs.clone(),
+                results.clone(),
+                in_flight.clone(),
+            )),
+            operator: OperatorActions::new(context.clone(), jobs.clone()),
+            bounces: OperatorBounces {
+                context: context.clone(),
+                jobs: jobs.clone(),
+                results: results.clone(),
+            },
+            context,
+            jobs,
+            results,
+            in_flight,
+            retry_requests: watch::Sender::default(),
+            leadership: Mutex::default(),
+        }
+    }
+
+    /// Starts the task that delivers in every term in which this node leads.
+    pub fn spawn(self: Arc<Self>) {
+        tokio::spawn(self.run());
+    }
+
+    async fn run(self: Arc<Self>) {
+        let context = &self.context;
+        loop {
+            let term = wait_for_permit(&context.cluster).await;
+            tracing::info!(term = term.0, "delivering");
+            let leadership = Arc::new(Leadership::new(term, context.config.get().settings.limits));
+            *lock(&self.leadership) = Some(leadership.clone());
+            let leader_loop = LeaderLoop::new(context, &self.jobs, &self.results, &self.workers, &leadership);
+            leader_loop.run(&self.retry_requests).await;
+            tracing::info!(term = term.0, "delivering no more");
+            lock(&context.queue).end_change_feed();
+            *lock(&self.leadership) = None;
+            self.jobs.term_ended();
+        }
+    }
+
+    /// Returns the current configuration.
+    pub fn config(&self) -> Arc<DeliveryConfig> {
+        self.context.config.get()
+    }
+
+    /// Replaces the configuration. Work in progress continues with the old one.
+    pub fn set_config(&self, config: DeliveryConfig) {
+        self.context.config.set(config);
+    }
+
+    /// Returns the rules for hosts that customers name.
+    pub async fn guard(&self) -> Guard {
+        self.context.guard().await
+    }
+
+    /// Tells the guard the source addresses of member `node`.
+    pub fn note_egress(&self, node: u64, addresses: Vec<IpAddr>) {
+        self.context.own_addresses.note_egress(node, addresses);
+    }
+
+    /// Resolves `next_hop` as a delivery would.
+    pub async fn hosts(&self, next_hop: &NextHop) -> Result<Hosts, ResolveError> {
+        self.context.hosts(next_hop).await
+    }
+
+    /// Pauses delivery. Open transactions get a third of `timeout` to send their final dot.
+    ///
+    /// Returns true if all results are committed within `timeout`. [`DeliveryEngine::resume`] must
+    /// follow in either case.
+    pub async fn drain(&self, timeout: Duration) -> bool {
+        self.in_flight.drain(timeout, &|| self.results.are_committed()).await
+    }
+
+    /// Ends one [`DeliveryEngine::drain`]. After the last, this node delivers whenever it leads.
+    pub fn resume(&self) {
+        self.in_flight.resume();
+    }
+
+    /// Drains, then transfers leadership; returns false if either step exceeds `timeout`.
+    ///
+    /// A node that cannot drain stays leader, because its successor would resend unanswered mail.
+    pub async fn hand_over(&self, to: Option<u64>, timeout: Duration) -> bool {
+        let moved = self.drain(timeout).await && self.context.cluster.hand_over(to, timeout).await;
+        self.resume();
+        moved
+    }
+
+    /// Retries these messages now, if this node leads.
+    pub fn retry_now(&self, ids: Vec<MessageId>) {
+        self.retry_requests.send_modify(|requested| requested.extend(ids));
+    }
+
+    /// Removes pending recipients without a DSN: all, or those at `domain`. Skips claimed ones.
+    ///
+    /// # Errors
+    /// [`ProposeError::NotTaken`] if this node does not lead; otherwise the proposal's error.
+    pub async fn remove(
+        &self,
+        ids: &[MessageId],
+        domain: Option<&str>,
+        by: &Actor,
+    ) -> Result<Affected, ProposeError> {
+        self.operator.remove(ids, domain, by).await
+    }
+
+    /// Holds or releases pending recipients: all, or those at `domain`.
+    ///
+    /// # Errors
+    /// As [`DeliveryEngine::remove`].
+    pub async fn hold(
+        &self,
+        ids: &[MessageId],
+        domain: Option<&str>,
+        is_held: bool,
+        by: &Actor,
+    ) -> Result<Affected, ProposeError> {
+        self.operator.hold(ids, domain, is_held, by).await
+    }
+
+    /// Returns pending recipients to their senders: all, or those at `domain`. Skips claimed ones.
+    ///
+    /// # Errors
+    /// As [`DeliveryEngine::remove`].
+    pub async fn return_to_senders(
+        &self,
+        ids: &[MessageId],
+        domain: Option<&str>,
+        how: &Return,
+        by: &Actor,
+    ) -> Result<Affected, ProposeError> {
+        let leadership = self.leadership().ok_or(ProposeError::NotTaken)?;
+        self.bounces.return_selected(&leadership, ids, domain, how, by).await
+    }
+
+    /// Bounces the unclaimed recipients that are held under `route`, and returns their number.
+    ///
+    /// # Errors
+    /// [`ProposeError::NotTaken`] if this node does not lead, or stops leading.
+    pub async fn bounce(&self, route: &str, ids: &[MessageId], by: &Actor) -> Result<usize, ProposeError> {
+        self.bounces.bounce_route(route, ids, by).await
+    }
+
+    /// Writes to the mail log that an operator has put these messages of `route` on hold.
+    pub async fn log_held(&self, route: &str, ids: &[MessageId], by: &Actor) {
+        self.operator.log_held(route, ids, by).await;
+    }
+
+    /// Returns the milliseconds until a deferred message is retried.
+    pub fn wait_ms(&self, id: MessageId) -> Option<u64> {
+        let at_ms = lock(&self.leadership()?.scheduler).waits_until_ms(id)?;
+        Some(at_ms.saturating_sub(self.context.now_ms()))
+    }
+
+    /// Explains a recipient's wait: the reason its destination is paused or down, and its last reply.
+    pub fn why_it_waits(&self, queue: &Queue, message: &Message, recipient: u16) -> Option<String> {
+        wait_reason::for_operator(
+            self.leadership().as_deref(),
+            queue,
+            message,
+            recipient,
+            self.context.now_ms(),
+        )
+    }
+
+    /// Returns the milliseconds until the first pause ends or probe is due, if all pending
+    /// recipients wait for one.
+    pub fn blocked_for_ms(&self, queue: &Queue, message: &Message) -> Option<u64> {
+        let leadership = self.leadership()?;
+        let until_ms = |n| wait_reason::blocked_until_ms(&leadership, queue, message, n);
+        Some(message.pending().map(until_ms).min()??.saturating_sub(self.context.now_ms()))
+    }
+
+    /// Describes the waiting mail of the `max` largest domains.
+    pub fn shape(&self, max: usize) -> QueueShape {
+        let (leadership, now_ms) = (self.leadership(), self.context.now_ms());
+        Survey { leadership: leadership.as_deref(), now_ms, now_unix_s: clock::unix_s() }
+            .shape(&self.context.queue, max)
+    }
+
+    /// Returns the host lists of unreachable routes with the reasons; empty unless this node leads.
+    pub fn routes_down(&self) -> BTreeMap<String, Arc<str>> {
+        let leadership = self.leadership().filter(|_| self.context.cluster.leading().is_some());
+        leadership.map(|leadership| leadership.routes_down()).unwrap_or_default()
+    }
+
+    /// Counts the messages with a held recipient, and the deferred ones among them; `None` unless
+    /// this node leads.
+    pub fn held(&self) -> Option<(usize, usize)> {
+        self.context.cluster.leading()?;
+        Some(self.jobs.held_counts())
+    }
+
+    /// Returns the mail log.
+    pub fn log(&self) -> &MailLog {
+        &self.context.log
+    }
+
+    /// Returns the node's counters.
+    pub fn counters(&self) -> &Counters {
+        &self.context.counters
+    }
+
+    pub(crate) fn node_id(&self) -> u64 {
+        self.context.cluster.id()
+    }
+
+    fn leadership(&self) -> Option<Arc<Leadership>> {
+        lock(&self.leadership).clone()
+    }
+}

@@ -1,0 +1,197 @@
+//! Returns mail to its senders on an operator's command. The mail log names the operator; the DSN
+//! does not.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_cluster::{ProposeError, Term};
+use holdfast_core::queue::settlement::DeliveryStatus;
+use holdfast_core::queue::{Message, MessageId};
+
+use super::operator::{Actor, Affected, BATCH_MESSAGES, COMMIT_TIMEOUT, in_batches};
+use super::wait_reason;
+use crate::clock;
+use crate::deliver::attempt::{AttemptResult, AttemptSource, NO_SESSION};
+use crate::deliver::context::DeliveryContext;
+use crate::deliver::diagnostic::{Diagnostic, EnhancedStatus};
+use crate::deliver::host::next_hop::pending_under;
+use crate::deliver::job_board::JobBoard;
+use crate::deliver::leadership::{Leadership, may_deliver};
+use crate::deliver::results::log::log_results;
+use crate::deliver::results::record::Results;
+use crate::sync::lock;
+
+/// Pause between checks whether the results of a batch are committed.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The story that the senders of returned mail are told.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Return {
+    /// The relay refuses the mail (5.7.1), for this reason.
+    Bounce(String),
+    /// The mail's time is over (5.4.7). The DSN quotes the last reply.
+    Expire,
+}
+
+/// Claimed recipients of one message, with their results.
+type Claimed = (Arc<Message>, Vec<AttemptResult>);
+
+/// Carries out operator commands that send a DSN.
+#[derive(Clone)]
+pub(crate) struct OperatorBounces {
+    pub(crate) context: Arc<DeliveryContext>,
+    pub(crate) jobs: Arc<JobBoard>,
+    pub(crate) results: Arc<Results>,
+}
+
+impl OperatorBounces {
+    /// Returns the free pending recipients: all, or those at `domain`. Waits for the commit.
+    pub(crate) async fn return_selected(
+        &self,
+        leadership: &Arc<Leadership>,
+        ids: &[MessageId],
+        domain: Option<&str>,
+        how: &Return,
+        by: &Actor,
+    ) -> Result<Affected, ProposeError> {
+        in_batches(ids, &|ids| {
+            let (this, leadership) = (self.clone(), leadership.clone());
+            let (domain, how, by) = (domain.map(str::to_owned), how.clone(), by.clone());
+            tokio::spawn(
+                async move { this.return_batch(&leadership, &ids, domain.as_deref(), &how, &by).await },
+            )
+        })
+        .await
+    }
+
+    async fn return_batch(
+        &self,
+        leadership: &Leadership,
+        ids: &[MessageId],
+        domain: Option<&str>,
+        how: &Return,
+        by: &Actor,
+    ) -> Result<Affected, ProposeError> {
+        if !may_deliver(&self.context.cluster, leadership.term) {
+            return Err(ProposeError::NotTaken);
+        }
+        let logged = match how {
+            Return::Bounce(why) => Diagnostic::local(EnhancedStatus::NOT_AUTHORIZED, why),
+            Return::Expire => Diagnostic::local(EnhancedStatus::GIVEN_UP, "delivery time expired"),
+        };
+        let (mut affected, mut open) = (Affected::default(), Vec::new());
+        for &id in ids {
+            let claimed = self.claim_selected(leadership, id, domain, (how, &logged), &mut affected);
+            if let Some(claimed) = claimed {
+                open.push((id, claimed.1.iter().map(|result| result.recipient).collect::<Vec<u16>>()));
+                self.settle(leadership.term, claimed, &logged, by).await;
+            }
+        }
+        let deadline = clock::after(COMMIT_TIMEOUT);
+        loop {
+            open.retain(|(id, numbers)| {
+                let message = lock(&self.context.queue).message(*id);
+                message.is_some_and(|message| message.pending().any(|n| numbers.contains(&n)))
+            });
+            if open.is_empty() {
+                return Ok(affected);
+            }
+            if clock::now() > deadline || self.context.cluster.leading() != Some(leadership.term) {
+                return Err(ProposeError::OutcomeUnknown);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Claims the free recipients that the operator selected, and counts the message in `affected`.
+    fn claim_selected(
+        &self,
+        leadership: &Leadership,
+        id: MessageId,
+        domain: Option<&str>,
+        (how, why): (&Return, &Diagnostic),
+        affected: &mut Affected,
+    ) -> Option<Claimed> {
+        let mut queue = lock(&self.context.queue);
+        let message = queue.mark_opened(id)?;
+        let mut claims = self.jobs.lock_claims();
+        let (free, busy): (Vec<u16>, Vec<u16>) =
+            message.pending_at(domain).partition(|n| claims.is_free(id, *n));
+        claims.claim(id, &free);
+        drop(claims);
+        affected.count(&free, &busy);
+        let result = |&recipient: &u16| match how {
+            Return::Bounce(_) => {
+                AttemptResult { recipient, status: DeliveryStatus::Failed, diagnostic: why.clone() }
+            }
+            Return::Expire => AttemptResult {
+                recipient,
+                status: DeliveryStatus::Expired,
+                diagnostic: wait_reason::for_sender(leadership, &queue, &message, recipient, "never tried"),
+            },
+        };
+        let results: Vec<AttemptResult> = free.iter().map(result).collect();
+        (!results.is_empty()).then_some((message, results))
+    }
+
+    /// Bounces the free recipients that are held under `route`, and returns their number.
+    pub(crate) async fn bounce_route(
+        &self,
+        route: &str,
+        ids: &[MessageId],
+        by: &Actor,
+    ) -> Result<usize, ProposeError> {
+        let term = self.context.cluster.leading().ok_or(ProposeError::NotTaken)?;
+        let why = format!("mail for {route} is no longer taken here");
+        let why = Diagnostic::local(EnhancedStatus::UNROUTABLE, &why);
+        let mut count = 0;
+        for ids in ids.chunks(BATCH_MESSAGES) {
+            if !may_deliver(&self.context.cluster, term) {
+                return Err(ProposeError::NotTaken);
+            }
+            let claimed = self.claim_held(route, ids, &why);
+            count += claimed.iter().map(|(_, failed)| failed.len()).sum::<usize>();
+            let (this, why, by) = (self.clone(), why.clone(), by.clone());
+            let task = tokio::spawn(async move {
+                for claimed in claimed {
+                    this.settle(term, claimed, &why, &by).await;
+                }
+            });
+            task.await.map_err(|_| ProposeError::OutcomeUnknown)?;
+        }
+        Ok(count)
+    }
+
+    /// Claims the free recipients that are held under `route`.
+    fn claim_held(&self, route: &str, ids: &[MessageId], why: &Diagnostic) -> Vec<Claimed> {
+        let mut queue = lock(&self.context.queue);
+        let mut claims = self.jobs.lock_claims();
+        let mut claimed = Vec::new();
+        // The route may have been set again since the operator asked.
+        if queue.routes().get(route).is_none_or(|entry| entry.route.is_some()) {
+            return claimed;
+        }
+        for &id in ids {
+            let Some(message) = queue.message(id) else { continue };
+            let free: Vec<u16> =
+                pending_under(&queue, &message, route).filter(|n| claims.is_free(id, *n)).collect();
+            if !free.is_empty() && queue.mark_opened(id).is_some() {
+                claims.claim(id, &free);
+                claimed.push((message, AttemptResult::for_all(&free, DeliveryStatus::Failed, why)));
+            }
+        }
+        claimed
+    }
+
+    /// Logs `why` under the operator's name, then settles and releases the recipients.
+    async fn settle(&self, term: Term, (message, results): Claimed, why: &Diagnostic, by: &Actor) {
+        let recipients: Vec<u16> = results.iter().map(|result| result.recipient).collect();
+        let why = Diagnostic { code: why.code, text: format!("by {}: {}", by.name, why.text) };
+        let source = AttemptSource::local(NO_SESSION);
+        let logged = AttemptResult::for_all(&recipients, DeliveryStatus::Failed, &why);
+        log_results(&self.context.log, &message, &logged, &source);
+        self.results.settle_and_notify(&message, results, &source, term).await;
+        self.jobs.release_and_reschedule(&mut lock(&self.context.queue), message.id, recipients);
+        by.count(1);
+    }
+}

@@ -1,0 +1,94 @@
+//! Explains to operators and senders why a recipient is still queued.
+
+use holdfast_core::queue::message::{Recipient, RecipientState};
+use holdfast_core::queue::{Message, Queue};
+
+use crate::deliver::diagnostic::{Diagnostic, EnhancedStatus};
+use crate::deliver::host::next_hop::next_hop_of;
+use crate::deliver::leadership::{Leadership, down_text, pause_text};
+use crate::schedule::{DownReason, Parties, Pause};
+use crate::sync::lock;
+
+/// The reason of a recipient that `queue hold` holds.
+pub(crate) const ON_HOLD: &str = "on hold until `queue release`";
+
+/// Returns the pause for which a pending recipient waits.
+fn pause_of(leadership: &Leadership, queue: &Queue, message: &Message, recipient: u16) -> Option<Pause> {
+    let is_pending = message.envelope.recipients[recipient as usize].state == RecipientState::Pending;
+    let next_hop = next_hop_of(queue, message, recipient).filter(|_| is_pending)?;
+    lock(&leadership.scheduler).pause_of(&next_hop.destination, Parties::of(message, &[recipient]))
+}
+
+/// Returns the recipient's pause or outage, and its last reply, where known.
+pub(crate) fn for_operator(
+    leadership: Option<&Leadership>,
+    queue: &Queue,
+    message: &Message,
+    recipient: u16,
+    now_ms: u64,
+) -> Option<String> {
+    let last = &message.envelope.recipients[recipient as usize].last_reply;
+    let throttled = || Some(pause_text(&pause_of(leadership?, queue, message, recipient)?, now_ms));
+    match hold_text(queue, message, recipient).or_else(throttled) {
+        Some(why) if last.is_empty() => Some(why),
+        Some(why) => Some(format!("{why}; before that: {last}")),
+        None => outage_and_reply(leadership, queue, message, recipient),
+    }
+}
+
+/// Names the operator's hold or pause for which a pending recipient waits.
+fn hold_text(queue: &Queue, message: &Message, number: u16) -> Option<String> {
+    let recipient = &message.envelope.recipients[number as usize];
+    match recipient.state {
+        RecipientState::Pending if message.envelope.is_on_hold(number) => Some(ON_HOLD.into()),
+        RecipientState::Pending => Some(queue.pause_covering(recipient.address.domain())?.1.to_string()),
+        _ => None,
+    }
+}
+
+/// Returns the time until which a pending recipient's destination is paused or not probed.
+pub(crate) fn blocked_until_ms(
+    leadership: &Leadership,
+    queue: &Queue,
+    message: &Message,
+    recipient: u16,
+) -> Option<u64> {
+    let next_hop = next_hop_of(queue, message, recipient)?;
+    lock(&leadership.scheduler).blocked_until_ms(&next_hop.destination, Parties::of(message, &[recipient]))
+}
+
+/// Returns the reason that the recipient's destination is down, and its last reply, where known.
+fn outage_and_reply(
+    leadership: Option<&Leadership>,
+    queue: &Queue,
+    message: &Message,
+    recipient: u16,
+) -> Option<String> {
+    let Recipient { state, last_reply: last, .. } = &message.envelope.recipients[recipient as usize];
+    let next_hop = next_hop_of(queue, message, recipient).filter(|_| *state == RecipientState::Pending);
+    let down = next_hop.and_then(|next_hop| lock(&leadership?.scheduler).why_down(&next_hop.destination));
+    match down {
+        _ if last.is_empty() => down.map(|reason| down_text(reason).to_string()),
+        Some(DownReason::Failure(why)) if *why != **last => Some(format!("{why}; before that: {last}")),
+        Some(DownReason::Failure(_) | DownReason::UnreachableBefore) | None => Some(last.clone()),
+    }
+}
+
+/// Returns the host's last reply, else the reason that operators see, else `fallback`.
+pub(crate) fn for_sender(
+    leadership: &Leadership,
+    queue: &Queue,
+    message: &Message,
+    recipient: u16,
+    fallback: &str,
+) -> Diagnostic {
+    let last = Diagnostic::parse(message.envelope.recipients[recipient as usize].last_reply.clone());
+    if last.code.is_reply() {
+        return last;
+    }
+    let paused = pause_of(leadership, queue, message, recipient).map(|pause| pause.why.to_string());
+    match paused.or_else(|| outage_and_reply(Some(leadership), queue, message, recipient)) {
+        Some(text) => Diagnostic::parse(text),
+        None => Diagnostic::local(EnhancedStatus::TIME_EXPIRED, fallback),
+    }
+}

@@ -1,0 +1,215 @@
+//! Makes the DSN for a set of results, or suppresses it. `queue/dsn.rs` has the format.
+
+use std::sync::Arc;
+
+use holdfast_cluster::{BODY_BYTES_MAX, Bytes};
+use holdfast_core::queue::dsn::{self, DsnAction, DsnContext, DsnRecipient, compose};
+use holdfast_core::queue::message::{Envelope, Extensions, Recipient, RecipientState, TlsRequest};
+use holdfast_core::queue::settlement::{DeliveryStatus, Dsn};
+use holdfast_core::queue::{Message, MessageId, feature_level};
+use holdfast_core::smtp::address::Mailbox;
+use holdfast_core::smtp::dsn_options::{DsnRecipientOptions, Notify};
+
+use super::dsn_tracker::DsnTracker;
+use crate::clock;
+use crate::deliver::attempt::{AttemptResult, AttemptSource, NO_SESSION};
+use crate::deliver::context::DeliveryContext;
+use crate::deliver::host::next_hop::{is_routed, lifetime_ms, needs_guarded_dsn, route_may_require_tls};
+use crate::maillog::Service;
+use crate::sync::lock;
+
+/// Returns a fresh message id. May lock the queue.
+pub(crate) type IdSource = Box<dyn Fn() -> MessageId + Send + Sync>;
+
+/// Makes DSNs.
+pub(crate) struct Notifier {
+    context: Arc<DeliveryContext>,
+    dsns: Arc<DsnTracker>,
+    new_id: IdSource,
+}
+
+impl Notifier {
+    pub(crate) fn new(context: Arc<DeliveryContext>, dsns: Arc<DsnTracker>, new_id: IdSource) -> Notifier {
+        Notifier { context, dsns, new_id }
+    }
+
+    /// Returns a fresh message id. May lock the queue.
+    pub(super) fn new_id(&self) -> MessageId {
+        (self.new_id)()
+    }
+
+    /// Returns the DSN about `results` with its body; `None` if the sender is not notified.
+    pub(crate) fn make_dsn(
+        &self,
+        action: DsnAction,
+        message: &Message,
+        results: &[AttemptResult],
+        source: &AttemptSource,
+    ) -> Option<(Dsn, Bytes)> {
+        let (id, envelope) = (message.id, &message.envelope);
+        let log = |line: String| self.context.log.line(source.session, Service::Bounce, line);
+        // A DSN is never answered with a DSN (RFC 5321 §4.5.5, §6.1).
+        let Some(sender) = &envelope.sender.0 else {
+            if action == DsnAction::Failed {
+                log(format!("{id}: undeliverable notice discarded"));
+            }
+            return None;
+        };
+        let recipients: Vec<DsnRecipient> = results
+            .iter()
+            .filter(|result| action != DsnAction::Failed || envelope.dsn(result.recipient).wants_failure())
+            .map(|result| self.recipient_fields(action, envelope, result, source))
+            .collect();
+        if recipients.is_empty() {
+            return None;
+        }
+        if self.may_be_backscatter(action, envelope, results, source) && !self.has_room_for(sender) {
+            log(format!("{id}: sender not notified: too many notices wait already"));
+            return None;
+        }
+        let returns_content = self.may_return_content(action, message, results);
+        // The TLS requirement of expired mail is no longer known, so assume one.
+        let has_expired = results.iter().any(|result| result.status == DeliveryStatus::Expired);
+        let required_tls = source.host.as_ref().map_or(has_expired, |host| host.requires_tls);
+        let (dsn, body) = self.compose(action, &recipients, message, sender, returns_content, required_tls);
+        let kind = match action {
+            DsnAction::Failed => "non-delivery",
+            DsnAction::Relayed | DsnAction::Delivered => "delivery status",
+            DsnAction::Delayed => "delay",
+        };
+        log(format!("{id}: sender {kind} notification: {}", dsn.id));
+        Some((dsn, body))
+    }
+
+    fn recipient_fields(
+        &self,
+        action: DsnAction,
+        envelope: &Envelope,
+        result: &AttemptResult,
+        source: &AttemptSource,
+    ) -> DsnRecipient {
+        let is_reply = result.diagnostic.code.is_reply();
+        // A local decision is not attributed to the host (RFC 3464 §2.3.6).
+        let remote = source.host.as_ref().filter(|_| result.status != DeliveryStatus::Expired && is_reply);
+        DsnRecipient {
+            address: envelope.recipients[result.recipient as usize].address.to_string(),
+            original: envelope.dsn(result.recipient).original_recipient(),
+            status: result.reported_status(),
+            remote: remote.map(|host| host.name.clone()),
+            reply: result.diagnostic.text.clone(),
+            is_hosts_word: is_reply,
+            until: (action == DsnAction::Delayed).then(|| self.retry_until(envelope, result.recipient)),
+        }
+    }
+
+    /// Returns the date until which `recipient` is retried.
+    fn retry_until(&self, envelope: &Envelope, recipient: u16) -> String {
+        let lifetimes = self.context.config.get().settings.lifetimes;
+        let lifetime_ms = lifetime_ms(&lock(&self.context.queue), envelope, recipient, lifetimes);
+        clock::rfc5322(envelope.arrival_unix_s.saturating_add(lifetime_ms / 1000))
+    }
+
+    /// True if an untrusted client may have caused the DSN, and the backscatter limit applies.
+    fn may_be_backscatter(
+        &self,
+        action: DsnAction,
+        envelope: &Envelope,
+        results: &[AttemptResult],
+        source: &AttemptSource,
+    ) -> bool {
+        let postmaster = &self.context.config.get().settings.postmaster;
+        // The postmaster is the only recipient without a route that untrusted clients can reach.
+        let is_public =
+            |to: &Recipient| !to.relay_allowed || to.address.to_string().eq_ignore_ascii_case(postmaster);
+        // Expiry and an operator's bounce are exempt, because their DSN replaces the message.
+        (source.session != NO_SESSION || action == DsnAction::Delayed)
+            && results.iter().all(|result| is_public(&envelope.recipients[result.recipient as usize]))
+    }
+
+    /// True if the backscatter limit allows another DSN to `sender`.
+    fn has_room_for(&self, sender: &Mailbox) -> bool {
+        let queue = lock(&self.context.queue);
+        let max = self.context.config.get().settings.notices_max;
+        is_routed(&queue, sender.domain()) || self.dsns.backscatter().has_room(sender.domain(), max)
+    }
+
+    /// True if the DSN returns the requested content instead of identifying headers only.
+    ///
+    /// Only the first DSN per action does, and only while the queue has room. Otherwise a message
+    /// with many failing recipients would fill the log with copies.
+    fn may_return_content(&self, action: DsnAction, message: &Message, results: &[AttemptResult]) -> bool {
+        // The stored recipient states show the DSNs of earlier leaders.
+        let was_reported = |(n, recipient): (u16, &Recipient)| match recipient.state {
+            RecipientState::Failed | RecipientState::Expired => {
+                action == DsnAction::Failed && message.envelope.dsn(n).wants_failure()
+            }
+            RecipientState::Delivered => {
+                matches!(action, DsnAction::Relayed | DsnAction::Delivered)
+                    && message.envelope.dsn(n).wants_success()
+            }
+            RecipientState::Pending | RecipientState::Removed => false,
+        };
+        let first = results.first().map_or(0, |result| result.recipient);
+        lock(&self.context.queue).takes_mail()
+            && !(0..).zip(&message.envelope.recipients).any(was_reported)
+            && self.dsns.reserve_full_return(message.id, action, first)
+    }
+
+    fn compose(
+        &self,
+        action: DsnAction,
+        recipients: &[DsnRecipient],
+        message: &Message,
+        sender: &Mailbox,
+        returns_content: bool,
+        required_tls: bool,
+    ) -> (Dsn, Bytes) {
+        let original = message.bodies.first().and_then(|index| self.context.cluster.body(*index).ok());
+        let mut original = original.unwrap_or_default();
+        if !returns_content {
+            original = dsn::identifying_headers(&original).into();
+        }
+        let now = clock::unix_s();
+        let id = self.new_id();
+        let (date, arrival) = (clock::rfc5322(now), clock::rfc5322(message.envelope.arrival_unix_s));
+        let config = self.context.config.get();
+        let confidential = message.envelope.confidential
+            || required_tls
+            || route_may_require_tls(&lock(&self.context.queue), message);
+        let hostname = &config.settings.hostname;
+        let context = DsnContext { id, hostname, date: &date, arrival: &arrival, confidential };
+        let to = sender.to_string();
+        let mut body = compose(&context, action, message, &to, recipients, &original);
+        if body.len() > BODY_BYTES_MAX {
+            body = compose(&context, action, message, &to, recipients, &dsn::identifying_headers(&original));
+        }
+        let envelope = Envelope {
+            sender: Default::default(),
+            recipients: vec![Recipient::new(sender.clone(), true)],
+            eight_bit: !body.is_ascii(),
+            arrival_unix_s: now,
+            confidential,
+            extensions: self.extensions(message, sender),
+        };
+        (Dsn { id, envelope }, body.into())
+    }
+
+    /// Returns the SMTP extensions of a DSN about `message`.
+    fn extensions(&self, message: &Message, sender: &Mailbox) -> Extensions {
+        // NOTIFY=NEVER marks the mail as a DSN, here and for other hosts.
+        let never = DsnRecipientOptions { notify: Some(Notify::default()), orcpt: None };
+        let is_supported = lock(&self.context.queue).level() >= feature_level::EXTENSIONS;
+        Extensions {
+            utf8_header: !sender.is_ascii(),
+            // Returned content needs the message's protection (RFC 8689 §5). A waiver covers only
+            // the policies of the recipients' domains, not the sender's.
+            tls: match message.envelope.extensions.tls {
+                TlsRequest::Waived => TlsRequest::None,
+                request => request,
+            },
+            recipients: is_supported.then_some((0, never)).into_iter().collect(),
+            guarded: needs_guarded_dsn(&lock(&self.context.queue), message),
+            ..Extensions::default()
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! Records results: logs them, adds the DSNs that they need, and passes them to the settler.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use holdfast_cluster::{Fence, Term};
+use holdfast_core::queue::dsn::{DsnAction, RECIPIENTS_NAMED_MAX};
+use holdfast_core::queue::settlement::DeliveryStatus;
+use holdfast_core::queue::tables::routes::Protocol;
+use holdfast_core::queue::{Message, MessageId};
+
+use super::backscatter::DEFERRALS_MAX;
+use super::dsn_tracker::DsnTracker;
+use super::log::log_results;
+use super::notify::Notifier;
+use super::settle::{Settlement, Settler};
+use super::test_mail;
+use crate::clock;
+use crate::deliver::attempt::{AttemptResult, AttemptSource};
+use crate::deliver::context::DeliveryContext;
+use crate::deliver::host::next_hop::is_backscatter;
+use crate::sync::lock;
+
+/// Takes the results of workers and leader actions. The caller releases its claims afterwards.
+pub(crate) struct Results {
+    context: Arc<DeliveryContext>,
+    settler: Settler,
+    notifier: Notifier,
+    dsns: Arc<DsnTracker>,
+}
+
+impl Results {
+    pub(crate) fn new(
+        context: Arc<DeliveryContext>,
+        settler: Settler,
+        notifier: Notifier,
+        dsns: Arc<DsnTracker>,
+    ) -> Results {
+        Results { context, settler, notifier, dsns }
+    }
+
+    pub(crate) fn dsns(&self) -> &DsnTracker {
+        &self.dsns
+    }
+
+    /// True if no final result waits for its commit.
+    pub(crate) fn are_committed(&self) -> bool {
+        self.settler.uncommitted_count() == 0
+    }
+
+    /// Logs and settles `results`. Returns once the settler has them, which is before their commit.
+    pub(crate) async fn record(
+        &self,
+        message: &Message,
+        results: Vec<AttemptResult>,
+        source: &AttemptSource,
+        term: Term,
+    ) {
+        log_results(&self.context.log, message, &results, source);
+        if let Some(result) = results.first().filter(|result| test_mail::may_concern(message, result, source))
+        {
+            test_mail::note(&self.context, &self.notifier, message, result, source).await;
+        }
+        self.settle_and_notify(message, results, source, term).await;
+    }
+
+    /// Settles `results`, each in the same log entry as its DSN.
+    ///
+    /// A delivery or deferral is a fact that any leader may commit. A failure counts only in
+    /// `term`, because the next leader may already be delivering the message successfully.
+    pub(crate) async fn settle_and_notify(
+        &self,
+        message: &Message,
+        results: Vec<AttemptResult>,
+        source: &AttemptSource,
+        term: Term,
+    ) {
+        let mut by_action: BTreeMap<Option<DsnAction>, Vec<AttemptResult>> = BTreeMap::new();
+        let counters = &self.context.counters;
+        for result in results {
+            counters.count_results(&result.status, 1);
+            if result.status == DeliveryStatus::Delivered {
+                counters
+                    .queue_seconds
+                    .observe(clock::unix_s().saturating_sub(message.envelope.arrival_unix_s) as f64);
+            }
+            by_action.entry(dsn_action(message, &result, source)).or_default().push(result);
+        }
+        for (action, mut results) in by_action {
+            let fence = match action {
+                None | Some(DsnAction::Relayed | DsnAction::Delivered) => Fence::Any,
+                Some(DsnAction::Failed | DsnAction::Delayed) => Fence::Term(term),
+            };
+            // Every recipient is named in a DSN, so many recipients need several.
+            let per_entry = if action.is_some() { RECIPIENTS_NAMED_MAX } else { usize::MAX };
+            while !results.is_empty() {
+                let rest = results.split_off(per_entry.min(results.len()));
+                let dsn = action.and_then(|action| self.notifier.make_dsn(action, message, &results, source));
+                let outcomes = results.into_iter().map(|result| result.into_outcome(message.id)).collect();
+                self.settler.settle(Settlement { outcomes, dsn, fence }).await;
+                results = rest;
+            }
+        }
+    }
+
+    /// True if the message is backscatter and more than `notices_max` such DSNs wait.
+    pub(crate) fn is_excess_backscatter(&self, id: MessageId) -> bool {
+        let max = self.context.config.get().settings.notices_max;
+        let backscatter = self.dsns.backscatter();
+        backscatter.exceeds(max) && backscatter.contains(id)
+    }
+
+    /// Turns deferrals of excess backscatter into expiry once `attempts` exceeds [`DEFERRALS_MAX`].
+    pub(crate) fn expire_excess_backscatter(
+        &self,
+        message: &Message,
+        attempts: u32,
+        results: &mut [AttemptResult],
+    ) {
+        if attempts <= DEFERRALS_MAX || !self.is_excess_backscatter(message.id) {
+            return;
+        }
+        let queue = lock(&self.context.queue);
+        for result in results {
+            if result.is_deferred() && is_backscatter(&queue, &message.envelope, result.recipient) {
+                result.status = DeliveryStatus::Expired;
+            }
+        }
+    }
+}
+
+/// Returns the kind of DSN that `result` calls for. [`Notifier::make_dsn`] may still suppress it.
+fn dsn_action(message: &Message, result: &AttemptResult, source: &AttemptSource) -> Option<DsnAction> {
+    let host = source.host.as_ref();
+    let host_notifies = host.is_some_and(|host| host.offers_dsn);
+    match result.status {
+        DeliveryStatus::Failed | DeliveryStatus::Expired => Some(DsnAction::Failed),
+        DeliveryStatus::Delayed => Some(DsnAction::Delayed),
+        DeliveryStatus::Delivered
+            if !host_notifies && message.envelope.dsn(result.recipient).wants_success() =>
+        {
+            // Only a mail store makes the final delivery.
+            let is_store = host.is_some_and(|host| host.protocol == Protocol::Lmtp);
+            Some(if is_store { DsnAction::Delivered } else { DsnAction::Relayed })
+        }
+        DeliveryStatus::Delivered | DeliveryStatus::Deferred | DeliveryStatus::Removed => None,
+    }
+}

@@ -1,0 +1,100 @@
+//! Replicates the attempts at customers' test mails, so that every node can show their way.
+//!
+//! An attempt is noted before its result is settled. A leader that dies in between leaves the mail
+//! queued, so the next leader's attempt is noted instead.
+
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use holdfast_cluster::{Bytes, Fence};
+use holdfast_core::queue::answer::CommandResult;
+use holdfast_core::queue::record_change::RecordsCommand;
+use holdfast_core::queue::settlement::DeliveryStatus;
+use holdfast_core::queue::{Command, Message, MessageId};
+
+use super::notify::Notifier;
+use crate::clock;
+use crate::deliver::attempt::{AttemptResult, AttemptSource};
+use crate::deliver::context::DeliveryContext;
+use crate::maillog::sanitize;
+use crate::sync::lock;
+use crate::tenancy::test_mail::{Attempt, TestMailState, exist_for, note_attempt};
+use crate::tenancy::{Effects, Transaction, View};
+
+/// Longest delay of a settlement.
+const NOTE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Most proposals of one note, which may lose a race for its record.
+const PROPOSALS_MAX: usize = 5;
+/// Most characters kept of a reply.
+const REPLY_CHARS_MAX: usize = 400;
+
+/// True if the result may concern a test mail: it is for the panel's mail, or no host was reached.
+pub(super) fn may_concern(message: &Message, result: &AttemptResult, source: &AttemptSource) -> bool {
+    message.envelope.extensions.guarded || (source.host.is_none() && result.is_deferred())
+}
+
+/// Notes `result` for the test mails that it concerns.
+pub(super) fn note<'a>(
+    context: &'a DeliveryContext,
+    notifier: &'a Notifier,
+    message: &'a Message,
+    result: &'a AttemptResult,
+    source: &'a AttemptSource,
+) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
+        let domain = message.envelope.recipients[result.recipient as usize].address.domain();
+        if !exist_for(&lock(&context.queue), domain) {
+            return;
+        }
+        let (attempt, deadline) = (attempt(context.cluster.id(), result, source), clock::after(NOTE_TIMEOUT));
+        for _ in 0..PROPOSALS_MAX {
+            let Some(command) = command(context, notifier.new_id(), domain, message, &attempt) else {
+                return;
+            };
+            let proposed = context.cluster.propose(command, Bytes::new(), Fence::Any, false, deadline).await;
+            if proposed
+                .is_ok_and(|done| CommandResult::decode(&done.outcome) != Some(CommandResult::Conflict))
+            {
+                return;
+            }
+        }
+        tracing::info!(id = %message.id, "an attempt at a test mail was not recorded");
+    })
+}
+
+fn attempt(node: u64, result: &AttemptResult, source: &AttemptSource) -> Attempt {
+    let (at, host) = (clock::wall().into(), source.host.as_ref());
+    Attempt {
+        at,
+        last_at: at,
+        node,
+        result: match result.status {
+            DeliveryStatus::Delivered => TestMailState::Delivered,
+            DeliveryStatus::Deferred | DeliveryStatus::Delayed => TestMailState::Waiting,
+            DeliveryStatus::Failed => TestMailState::Rejected,
+            DeliveryStatus::Expired => TestMailState::Expired,
+            DeliveryStatus::Removed => TestMailState::Unknown,
+        },
+        host: host.map(|host| format!("{} ({})", host.name, host.address)),
+        tls: host.and_then(|host| host.tls.clone()),
+        reply: sanitize(&result.diagnostic.shortened(REPLY_CHARS_MAX).text),
+    }
+}
+
+/// Returns the encoded change; `None` if there is nothing to note.
+fn command(
+    context: &DeliveryContext,
+    id: MessageId,
+    domain: &str,
+    message: &Message,
+    attempt: &Attempt,
+) -> Option<Bytes> {
+    let mut seed = [0; 32];
+    aws_lc_rs::rand::fill(&mut seed).ok()?;
+    let queue = lock(&context.queue);
+    let mut tx = Transaction::new(View::new(&queue, clock::wall()), seed).ok()?;
+    note_attempt(&mut tx, domain, message, attempt).ok()?;
+    let Effects { seen, writes, .. } = Some(tx.finish()).filter(|effects| !effects.is_empty())?;
+    let change = RecordsCommand { id, seen, writes, route: None, mailboxes: Vec::new(), notice: None };
+    Some(Command::Records { change: Box::new(change) }.encode().into())
+}

@@ -1,0 +1,215 @@
+//! TLS client configurations. They accept any certificate, one valid for a name, or one matching
+//! TLSA records or pinned keys.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::queue::tables::routes::TlsMin;
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+
+use super::dane::{DaneAnchors, Verifier};
+use crate::clock;
+use crate::tls::certificate::versions;
+use crate::tls::raw_key::RawKeyVerifier;
+
+/// Takes any certificate, as `opportunistic` and `require` promise no more than encryption
+/// (RFC 7435). The peer must still hold the certificate's key, if that can be checked: who stands
+/// between could show a certificate of its own.
+#[derive(Debug)]
+struct AnyCertificate(RawKeyVerifier);
+
+impl ServerCertVerifier for AnyCertificate {
+    fn verify_server_cert(
+        &self,
+        _end_entity: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        _server_name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        _now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.0.verify_tls12(message, cert, dss)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.0.verify_tls13(message, cert, dss)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.schemes()
+    }
+}
+
+/// With which certificate of the host a session is good enough.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum CertificateCheck {
+    /// With any.
+    Any,
+    /// With one for this name that WebPKI vouches for.
+    WebPki(String),
+    /// With one that its TLSA records vouch for, or the keys that its route has pinned.
+    Anchors(Arc<DaneAnchors>),
+}
+
+/// The ways to be a TLS client.
+#[derive(Clone)]
+pub struct ClientTls {
+    provider: Arc<CryptoProvider>,
+    /// By the oldest version.
+    any: [Arc<ClientConfig>; 2],
+    web_pki: [Arc<ClientConfig>; 2],
+    judge: Arc<WebPkiServerVerifier>,
+}
+
+impl ClientTls {
+    /// With the roots that browsers trust, and more of the operator's own.
+    ///
+    /// # Errors
+    /// If one of those is no authority's certificate, or the cryptography provider lacks TLS 1.2 or
+    /// 1.3, which a build of ours does not.
+    pub fn new(more: Vec<CertificateDer<'static>>) -> Result<ClientTls, rustls::Error> {
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let mut roots = RootCertStore::empty();
+        roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
+        for authority in more {
+            roots.add(authority)?;
+        }
+        let roots = Arc::new(roots);
+        let any = |oldest| {
+            verified_by(
+                &provider,
+                oldest,
+                Arc::new(AnyCertificate(RawKeyVerifier {
+                    provider: provider.clone(),
+                    accepts_short_rsa_keys: true,
+                })),
+            )
+        };
+        let judge = WebPkiServerVerifier::builder_with_provider(roots, provider.clone()).build();
+        let judge = judge.map_err(|e| rustls::Error::General(e.to_string()))?;
+        let web_pki = |oldest| verified_by(&provider, oldest, judge.clone());
+        Ok(ClientTls {
+            any: [any(TlsMin::Tls12)?, any(TlsMin::Tls13)?],
+            web_pki: [web_pki(TlsMin::Tls12)?, web_pki(TlsMin::Tls13)?],
+            provider: provider.clone(),
+            judge: judge.clone(),
+        })
+    }
+
+    /// Whether WebPKI vouches for a host with this chain, which was taken as it was.
+    ///
+    /// # Errors
+    /// Why it does not.
+    pub fn judge(&self, chain: &[CertificateDer<'_>], name: &ServerName<'_>) -> Result<(), rustls::Error> {
+        let (leaf, others) = chain.split_first().ok_or(rustls::Error::NoCertificatesPresented)?;
+        let now = UnixTime::since_unix_epoch(Duration::from_secs(clock::unix_s()));
+        self.judge.verify_server_cert(leaf, others, name, &[], now).map(drop)
+    }
+
+    /// How a session is made.
+    ///
+    /// # Errors
+    /// As [`ClientTls::new`].
+    pub fn config(
+        &self,
+        trust: &CertificateCheck,
+        oldest: TlsMin,
+    ) -> Result<Arc<ClientConfig>, rustls::Error> {
+        match trust {
+            CertificateCheck::Any => Ok(self.any[oldest as usize].clone()),
+            CertificateCheck::WebPki(_) => Ok(self.web_pki[oldest as usize].clone()),
+            CertificateCheck::Anchors(anchors) => {
+                let signatures =
+                    RawKeyVerifier { provider: self.provider.clone(), accepts_short_rsa_keys: false };
+                let verifier = Arc::new(Verifier { anchors: anchors.clone(), signatures });
+                verified_by(&self.provider, oldest, verifier)
+            }
+        }
+    }
+}
+
+fn verified_by(
+    provider: &Arc<CryptoProvider>,
+    oldest: TlsMin,
+    verifier: Arc<dyn ServerCertVerifier>,
+) -> Result<Arc<ClientConfig>, rustls::Error> {
+    let config = ClientConfig::builder_with_provider(provider.clone())
+        .with_protocol_versions(versions(oldest))?
+        .dangerous()
+        .with_custom_certificate_verifier(verifier)
+        .with_no_client_auth();
+    Ok(Arc::new(config))
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, KeyPair};
+    use rustls::pki_types::PrivatePkcs8KeyDer;
+    use rustls::{ClientConnection, ServerConfig, ServerConnection};
+
+    use super::*;
+
+    /// RFC 8446 §4.4.3: certificates are public, and whoever shows one has to hold its key, also
+    /// where nothing else of it counts.
+    #[test]
+    fn a_certificate_is_nothing_without_its_key() {
+        let [own, other] = [(); 2].map(|()| KeyPair::generate().unwrap());
+        let names = vec!["mx.example".to_string()];
+        let certificate = CertificateParams::new(names).unwrap().self_signed(&own).unwrap().der().clone();
+        let pin = crate::tls::certificate::key_digest(&certificate).unwrap();
+        let pinned = CertificateCheck::Anchors(Arc::new(DaneAnchors::of_pins(&[pin], "mx.example").unwrap()));
+        let tls = ClientTls::new(Vec::new()).unwrap();
+        let shakes = |key: &KeyPair, trust: &CertificateCheck, version| {
+            let provider = tls.provider.clone();
+            let signing =
+                provider.key_provider.load_private_key(PrivatePkcs8KeyDer::from(key.serialize_der()).into());
+            let shown = rustls::sign::CertifiedKey::new(vec![certificate.clone()], signing.unwrap());
+            let config = ServerConfig::builder_with_provider(provider).with_protocol_versions(&[version]);
+            let shown = Arc::new(rustls::sign::SingleCertAndKey::from(shown));
+            let config = config.unwrap().with_no_client_auth().with_cert_resolver(shown);
+            let mut server = ServerConnection::new(config.into()).unwrap();
+            let config = tls.config(trust, TlsMin::Tls12).unwrap();
+            let mut client = ClientConnection::new(config, "mx.example".try_into().unwrap()).unwrap();
+            for _ in 0..3 {
+                let mut wire = Vec::new();
+                client.write_tls(&mut wire).unwrap();
+                server.read_tls(&mut &wire[..]).unwrap();
+                server.process_new_packets().unwrap();
+                wire.clear();
+                while server.wants_write() {
+                    server.write_tls(&mut wire).unwrap();
+                }
+                client.read_tls(&mut &wire[..]).unwrap();
+                if client.process_new_packets().is_err() {
+                    return false;
+                }
+            }
+            !client.is_handshaking()
+        };
+        for version in [&rustls::version::TLS12, &rustls::version::TLS13] {
+            for trust in [&CertificateCheck::Any, &pinned] {
+                assert!(
+                    shakes(&own, trust, version) && !shakes(&other, trust, version),
+                    "{version:?} {trust:?}"
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,458 @@
+//! Pure. Decides which TLS a host must provide, from the route's policy, TLSA records (RFC 7672)
+//! and MTA-STS (RFC 8461).
+//!
+//! MTA-STS applies where DANE says nothing, and limits the MX hosts where DNSSEC does not.
+//!
+//! | policy | TLSA records | MTA-STS | session |
+//! | --- | --- | --- | --- |
+//! | `none` | | | plaintext |
+//! | `opportunistic` | usable | enforced; MX neither listed nor DNSSEC-proven | host rejected |
+//! | `opportunistic` | usable | anything else | certificate matching TLSA |
+//! | `opportunistic` | lookup failed | | host rejected |
+//! | `opportunistic` | none, or none usable | enforced; MX listed | certificate for the MX's name |
+//! | `opportunistic` | none, or none usable | enforced; MX not listed | host rejected |
+//! | `opportunistic` | none usable | | any certificate |
+//! | `opportunistic` | none | | TLS if offered |
+//! | `require` | | | any certificate |
+//! | `verify` | | | pinned key, or certificate for the host's name |
+//! | `dane` | usable, and the host is DNSSEC-proven | | certificate matching TLSA |
+//! | `dane` | anything else | | host rejected |
+//!
+//! Under `verify`, an MX confirmed by neither DNSSEC nor MTA-STS needs a certificate for the
+//! domain.
+//!
+//! | message (RFC 8689) | effect |
+//! | --- | --- |
+//! | requires TLS | a pinned key, DANE or WebPKI must authenticate the host, under any policy |
+//! | waives TLS | `opportunistic` ignores TLSA records and MTA-STS |
+//! | came by a listener whose mail never goes in plaintext | at least TLS with any certificate |
+
+use std::fmt;
+use std::sync::Arc;
+
+use holdfast_core::queue::message::TlsRequest;
+use holdfast_core::queue::tables::routes::TlsPolicy;
+
+use super::client::CertificateCheck;
+use super::dane::DaneAnchors;
+use super::mta_sts::{Mode, Policy};
+
+/// What is known of a host's TLSA records.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum TlsaLookup {
+    /// Securely there, and these can be used.
+    Usable(Arc<DaneAnchors>),
+    /// Securely there, and none can be used. Why, for people.
+    Unusable(String),
+    /// There are none that DNSSEC proves, or none were looked for. Why, for people.
+    None(String),
+    /// They may be there: the host is secure, and its records could not be looked up. Why, for
+    /// people.
+    Unknown(String),
+}
+
+/// The host, as far as it counts here.
+#[derive(Clone, Copy, Debug)]
+pub struct HostTlsFacts<'a> {
+    /// Its name.
+    pub name: &'a str,
+    /// The domain whose MX it is.
+    pub domain: Option<&'a str>,
+    /// Whether DNSSEC proves that it is the domain's MX. True of the host of a route.
+    pub is_proven: bool,
+    /// Its TLSA records.
+    pub tlsa: &'a TlsaLookup,
+    /// Keys that its route has pinned.
+    pub pins: &'a [[u8; 32]],
+    /// What its domain's MTA-STS policy is.
+    pub sts: Option<&'a Policy>,
+    /// Whether there is none else: one may be published that cannot be had now.
+    pub is_sts_known: bool,
+}
+
+/// How TLS is used with a host.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum TlsRequirement {
+    /// Never.
+    Clear,
+    /// With any certificate if it is offered; in the clear if that fails.
+    Opportunistic,
+    /// Always; this certificate, or no mail.
+    Always(CertificateCheck),
+}
+
+impl fmt::Display for TlsRequirement {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            TlsRequirement::Clear => f.write_str("no TLS"),
+            TlsRequirement::Opportunistic => f.write_str("TLS if it is offered"),
+            TlsRequirement::Always(CertificateCheck::Any) => f.write_str("TLS with any certificate"),
+            TlsRequirement::Always(CertificateCheck::WebPki(name)) => {
+                write!(f, "TLS with a certificate for {name}")
+            }
+            TlsRequirement::Always(CertificateCheck::Anchors(anchors)) => {
+                write!(f, "TLS with a certificate that a {} vouches for", anchors.what())
+            }
+        }
+    }
+}
+
+/// How TLS is used with a host, for mail that wishes so, under a policy.
+///
+/// # Errors
+/// Why no such mail may go there, with an enhanced status code. That may change if it is one of 4.
+pub fn tls_requirement(
+    policy: TlsPolicy,
+    request: TlsRequest,
+    host: HostTlsFacts<'_>,
+) -> Result<TlsRequirement, String> {
+    match request {
+        TlsRequest::Required | TlsRequest::Strict if policy != TlsPolicy::Dane => required(host),
+        TlsRequest::Waived if policy == TlsPolicy::Opportunistic => Ok(TlsRequirement::Opportunistic),
+        TlsRequest::Encrypted => by_policy(policy, host).map(|need| match need {
+            TlsRequirement::Clear | TlsRequirement::Opportunistic => {
+                TlsRequirement::Always(CertificateCheck::Any)
+            }
+            stricter @ TlsRequirement::Always(_) => stricter,
+        }),
+        _ => by_policy(policy, host),
+    }
+}
+
+/// What that rests on, for people: the route's policy, what the mail itself wishes, and what is
+/// published as far as it counts.
+pub fn reason(policy: TlsPolicy, request: TlsRequest, host: HostTlsFacts<'_>) -> String {
+    let mut grounds = vec![format!("policy {}", policy.word())];
+    let of_mail = match request {
+        TlsRequest::None => None,
+        TlsRequest::Required | TlsRequest::Strict => Some("the message requires TLS"),
+        TlsRequest::Encrypted => Some("its listener's mail never goes in the clear"),
+        TlsRequest::Waived => Some("the message waives TLS"),
+    };
+    grounds.extend(of_mail.map(String::from));
+    if matches!(policy, TlsPolicy::Opportunistic | TlsPolicy::Dane) || request.is_required() {
+        match host.tlsa {
+            TlsaLookup::Usable(anchors) => grounds.push(format!("TLSA {}", anchors.texts().join(", "))),
+            TlsaLookup::Unusable(why) | TlsaLookup::None(why) | TlsaLookup::Unknown(why)
+                if why.is_empty() => {}
+            // Without its status code, which is for replies.
+            TlsaLookup::Unusable(why) | TlsaLookup::None(why) | TlsaLookup::Unknown(why) => {
+                grounds.push(why.split_once(' ').map_or(&**why, |(_, why)| why).into());
+            }
+        }
+    }
+    if matches!(policy, TlsPolicy::Verify) && !host.pins.is_empty() {
+        grounds.push(format!("{} pinned keys", host.pins.len()));
+    } else if matches!(policy, TlsPolicy::Opportunistic | TlsPolicy::Verify) {
+        match host.sts {
+            Some(sts) => grounds.push(format!("MTA-STS {}", sts.texts()[1..].join(", "))),
+            None if !host.is_sts_known => grounds.push("its MTA-STS policy cannot be had".into()),
+            None if host.domain.is_some() => grounds.push("no MTA-STS policy".into()),
+            None => {}
+        }
+    }
+    grounds.join("; ")
+}
+
+/// RFC 8689 §4.2.1: the certificate is verified, and so is that the host is the one.
+fn required(host: HostTlsFacts<'_>) -> Result<TlsRequirement, String> {
+    let name = host.name;
+    let listed = host.sts.is_some_and(|sts| sts.lists(name));
+    if let Some(pinned) = DaneAnchors::of_pins(host.pins, name) {
+        return Ok(TlsRequirement::Always(CertificateCheck::Anchors(Arc::new(pinned))));
+    }
+    match host.tlsa {
+        // What MTA-STS vouches for DANE may still forbid (RFC 8461 §2).
+        TlsaLookup::Usable(anchors) if host.is_proven || listed => {
+            Ok(TlsRequirement::Always(CertificateCheck::Anchors(anchors.clone())))
+        }
+        TlsaLookup::Unknown(why) => Err(why.clone()),
+        _ if host.sts.is_some_and(|sts| sts.mode == Mode::Enforce) && !listed => Err(unlisted(name)),
+        _ if host.is_proven || listed => Ok(TlsRequirement::Always(CertificateCheck::WebPki(name.into()))),
+        _ if !host.is_sts_known => {
+            Err(format!("4.7.5 the MTA-STS policy that may vouch for {name} cannot be had"))
+        }
+        _ => {
+            Err(format!("5.7.30 the message requires TLS, and neither DNSSEC nor MTA-STS vouches for {name}"))
+        }
+    }
+}
+
+fn by_policy(policy: TlsPolicy, host: HostTlsFacts<'_>) -> Result<TlsRequirement, String> {
+    let for_name = |name: &str| Ok(TlsRequirement::Always(CertificateCheck::WebPki(name.into())));
+    let name = host.name;
+    let listed = host.sts.is_some_and(|sts| sts.lists(name));
+    let is_excluded = host.sts.is_some_and(|sts| sts.mode == Mode::Enforce) && !listed;
+    match (policy, host.tlsa) {
+        (TlsPolicy::None, _) => Ok(TlsRequirement::Clear),
+        (TlsPolicy::Dane, _) if !host.is_proven => {
+            Err(format!("4.7.5 the MX of {} is not secured by DNSSEC", host.domain.unwrap_or(name)))
+        }
+        // Whoever answers for an unsigned domain's MX can name a host of his own, TLSA records and
+        // all.
+        (TlsPolicy::Opportunistic, TlsaLookup::Usable(_)) if !host.is_proven && is_excluded => {
+            Err(unlisted(name))
+        }
+        (TlsPolicy::Opportunistic | TlsPolicy::Dane, TlsaLookup::Usable(anchors)) => {
+            Ok(TlsRequirement::Always(CertificateCheck::Anchors(anchors.clone())))
+        }
+        (TlsPolicy::Dane, TlsaLookup::Unusable(why) | TlsaLookup::None(why))
+        | (TlsPolicy::Dane | TlsPolicy::Opportunistic, TlsaLookup::Unknown(why)) => Err(why.clone()),
+        (TlsPolicy::Opportunistic, _) if is_excluded => Err(unlisted(name)),
+        (TlsPolicy::Opportunistic, _) if host.sts.is_some_and(|sts| sts.mode == Mode::Enforce) => {
+            for_name(name)
+        }
+        (TlsPolicy::Opportunistic, TlsaLookup::Unusable(_)) => {
+            Ok(TlsRequirement::Always(CertificateCheck::Any))
+        }
+        (TlsPolicy::Opportunistic, TlsaLookup::None(_)) => Ok(TlsRequirement::Opportunistic),
+        (TlsPolicy::Require, _) => Ok(TlsRequirement::Always(CertificateCheck::Any)),
+        (TlsPolicy::Verify, _) => match (DaneAnchors::of_pins(host.pins, name), host.domain) {
+            (Some(pinned), _) => Ok(TlsRequirement::Always(CertificateCheck::Anchors(Arc::new(pinned)))),
+            (None, Some(_)) if is_excluded => Err(unlisted(name)),
+            (None, Some(domain)) if !host.is_proven && !listed => for_name(domain),
+            (None, _) => for_name(name),
+        },
+    }
+}
+
+fn unlisted(name: &str) -> String {
+    format!("4.7.5 {name} is not among the MX hosts of its domain's MTA-STS policy")
+}
+
+/// What a session is called in the log, by how well it is known who is at the other end.
+pub fn trust_word(need: &TlsRequirement, is_proven: bool) -> &'static str {
+    match need {
+        // Whose MX it is came in the clear.
+        TlsRequirement::Always(CertificateCheck::Anchors(_)) if !is_proven => "Trusted",
+        TlsRequirement::Always(CertificateCheck::Anchors(_) | CertificateCheck::WebPki(_)) => "Verified",
+        TlsRequirement::Clear
+        | TlsRequirement::Opportunistic
+        | TlsRequirement::Always(CertificateCheck::Any) => "Untrusted",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What decides is told to people, for each policy and wish.
+    #[test]
+    fn grounds_name_what_decides() {
+        let (none, anchors) =
+            (TlsaLookup::None("4.7.5 no records".into()), DaneAnchors::of_pins(&[[1; 32]], "mx").unwrap());
+        let usable = TlsaLookup::Usable(Arc::new(anchors));
+        let sts = Policy { mode: Mode::Enforce, mx: vec!["mx".into()], max_age_s: 60 };
+        let of = |policy, request, tlsa, sts, is_sts_known, pins| {
+            let (name, domain, is_proven) = ("mx", Some("example"), true);
+            reason(policy, request, HostTlsFacts { name, domain, is_proven, tlsa, pins, sts, is_sts_known })
+        };
+        use TlsPolicy::{None as Clear, Opportunistic, Require, Verify};
+        assert_eq!(of(Clear, TlsRequest::None, &none, None, true, &[]), "policy none");
+        let text = of(Require, TlsRequest::Encrypted, &none, None, true, &[]);
+        assert_eq!(text, "policy require; its listener's mail never goes in the clear");
+        let text = of(Opportunistic, TlsRequest::Waived, &none, None, true, &[]);
+        assert_eq!(text, "policy opportunistic; the message waives TLS; no records; no MTA-STS policy");
+        let text = of(Opportunistic, TlsRequest::None, &usable, Some(&sts), true, &[]);
+        assert!(
+            text.starts_with("policy opportunistic; TLSA 3 1 1 01") && text.contains("; MTA-STS "),
+            "{text}"
+        );
+        let text = of(Verify, TlsRequest::None, &none, None, false, &[]);
+        assert_eq!(text, "policy verify; its MTA-STS policy cannot be had");
+        assert_eq!(
+            of(Verify, TlsRequest::None, &none, None, true, &[[1; 32]]),
+            "policy verify; 1 pinned keys"
+        );
+    }
+
+    /// The whole table: each policy with each state of TLSA records and each MTA-STS policy, for an
+    /// MX that is proven or not.
+    #[test]
+    fn the_table_of_tls_policies() {
+        let anchors = || Arc::new(DaneAnchors::of_pins(&[[1; 32]], "mx.example").unwrap());
+        let why = || "why".to_string();
+        let sts = |mode, mx: &str| Policy { mode, mx: vec![mx.into()], max_age_s: 60 };
+        let stss = [
+            None,
+            Some(sts(Mode::None, "mx.example")),
+            Some(sts(Mode::Testing, "mx.example")),
+            Some(sts(Mode::Testing, "other.example")),
+            Some(sts(Mode::Enforce, "mx.example")),
+            Some(sts(Mode::Enforce, "other.example")),
+        ];
+        let tlsas = [
+            TlsaLookup::Usable(anchors()),
+            TlsaLookup::Unusable(why()),
+            TlsaLookup::None(why()),
+            TlsaLookup::Unknown(why()),
+        ];
+        let word = |need: Result<TlsRequirement, String>| match need {
+            Ok(TlsRequirement::Clear) => "clear".to_string(),
+            Ok(TlsRequirement::Opportunistic) => "if-offered".into(),
+            Ok(TlsRequirement::Always(CertificateCheck::Any)) => "any".into(),
+            Ok(TlsRequirement::Always(CertificateCheck::WebPki(name))) => name,
+            Ok(TlsRequirement::Always(CertificateCheck::Anchors(_))) => "anchors".into(),
+            Err(_) => "-".into(),
+        };
+        // For each policy and state of TLSA records: without MTA-STS or with none, testing (listed,
+        // not), enforced (listed, not).
+        let table = [
+            (TlsPolicy::None, ["clear"; 4].map(|w| [w; 6])),
+            (TlsPolicy::Require, ["any"; 4].map(|w| [w; 6])),
+            (TlsPolicy::Dane, ["-"; 4].map(|w| [w; 6])),
+            (
+                TlsPolicy::Opportunistic,
+                [
+                    ["anchors", "anchors", "anchors", "anchors", "anchors", "-"],
+                    ["any", "any", "any", "any", "mx.example", "-"],
+                    ["if-offered", "if-offered", "if-offered", "if-offered", "mx.example", "-"],
+                    ["-"; 6],
+                ],
+            ),
+            (TlsPolicy::Verify, [["example", "example", "mx.example", "example", "mx.example", "-"]; 4]),
+        ];
+        for (policy, rows) in table {
+            for (tlsa, row) in tlsas.iter().zip(rows) {
+                for (sts, expected) in stss.iter().zip(row) {
+                    let host = HostTlsFacts {
+                        name: "mx.example",
+                        domain: Some("example"),
+                        is_proven: false,
+                        tlsa,
+                        pins: &[],
+                        sts: sts.as_ref(),
+                        is_sts_known: true,
+                    };
+                    assert_eq!(
+                        word(tls_requirement(policy, TlsRequest::None, host)),
+                        expected,
+                        "{policy:?} {tlsa:?} {sts:?}"
+                    );
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn dane_takes_a_proven_place_and_usable_records() {
+        let usable = TlsaLookup::Usable(Arc::new(DaneAnchors::of_pins(&[[1; 32]], "mx.example").unwrap()));
+        let others =
+            [TlsaLookup::Unusable("a".into()), TlsaLookup::None("b".into()), TlsaLookup::Unknown("c".into())];
+        for (is_proven, domain) in [(true, Some("example")), (true, None), (false, Some("example"))] {
+            let with = |tlsa| HostTlsFacts {
+                name: "mx.example",
+                domain,
+                is_proven,
+                tlsa,
+                pins: &[],
+                sts: None,
+                is_sts_known: true,
+            };
+            assert_eq!(tls_requirement(TlsPolicy::Dane, TlsRequest::None, with(&usable)).is_ok(), is_proven);
+            assert!(
+                others
+                    .iter()
+                    .all(|tlsa| tls_requirement(TlsPolicy::Dane, TlsRequest::None, with(tlsa)).is_err())
+            );
+        }
+        let need = tls_requirement(
+            TlsPolicy::Opportunistic,
+            TlsRequest::None,
+            HostTlsFacts {
+                name: "mx.example",
+                domain: Some("example"),
+                is_proven: false,
+                tlsa: &usable,
+                pins: &[],
+                sts: None,
+                is_sts_known: true,
+            },
+        );
+        let need = need.unwrap();
+        assert_eq!((trust_word(&need, false), trust_word(&need, true)), ("Trusted", "Verified"));
+    }
+
+    #[test]
+    fn verify_asks_for_the_best_name_that_is_known() {
+        let none = TlsaLookup::None(String::new());
+        let host = HostTlsFacts {
+            name: "mx.example",
+            domain: Some("example"),
+            is_proven: true,
+            tlsa: &none,
+            pins: &[],
+            sts: None,
+            is_sts_known: true,
+        };
+        let web_pki = |name: &str| Ok(TlsRequirement::Always(CertificateCheck::WebPki(name.into())));
+        assert_eq!(
+            tls_requirement(TlsPolicy::Verify, TlsRequest::None, host),
+            web_pki("mx.example"),
+            "DNSSEC vouches for the MX"
+        );
+        let of_route = HostTlsFacts { domain: None, ..host };
+        assert_eq!(tls_requirement(TlsPolicy::Verify, TlsRequest::None, of_route), web_pki("mx.example"));
+        let pinned = tls_requirement(
+            TlsPolicy::Verify,
+            TlsRequest::None,
+            HostTlsFacts { pins: &[[1; 32]], ..of_route },
+        );
+        assert!(matches!(pinned, Ok(TlsRequirement::Always(CertificateCheck::Anchors(_)))));
+        assert_eq!(trust_word(&pinned.unwrap(), true), "Verified");
+    }
+
+    /// RFC 8689 §4.2.1, §3.
+    #[test]
+    fn what_a_message_itself_wishes() {
+        let usable = TlsaLookup::Usable(Arc::new(DaneAnchors::of_pins(&[[1; 32]], "mx.example").unwrap()));
+        let (none, unknown) = (TlsaLookup::None("a".into()), TlsaLookup::Unknown("4.7.5 b".into()));
+        let listed = Policy { mode: Mode::Enforce, mx: vec!["mx.example".into()], max_age_s: 60 };
+        let other = Policy { mx: vec!["other.example".into()], ..listed.clone() };
+        let host = |tlsa, is_proven, sts| HostTlsFacts {
+            name: "mx.example",
+            domain: Some("example"),
+            is_proven,
+            tlsa,
+            pins: &[],
+            sts,
+            is_sts_known: true,
+        };
+        let word = |need: Result<TlsRequirement, String>| match need {
+            Ok(TlsRequirement::Always(CertificateCheck::Anchors(_))) => "anchors".to_string(),
+            Ok(TlsRequirement::Always(CertificateCheck::WebPki(name))) => name,
+            Ok(need) => format!("{need:?}"),
+            Err(why) => why.chars().take(6).collect(),
+        };
+        for (tlsa, is_proven, sts, required, waived) in [
+            (&usable, true, None, "anchors", "Opportunistic"),
+            (&usable, false, None, "5.7.30", "Opportunistic"),
+            (&usable, false, Some(&listed), "anchors", "Opportunistic"),
+            (&unknown, true, None, "4.7.5 ", "Opportunistic"),
+            (&none, true, None, "mx.example", "Opportunistic"),
+            (&none, false, None, "5.7.30", "Opportunistic"),
+            (&none, false, Some(&listed), "mx.example", "Opportunistic"),
+            (&none, true, Some(&other), "4.7.5 ", "Opportunistic"),
+        ] {
+            let with = |policy, request| word(tls_requirement(policy, request, host(tlsa, is_proven, sts)));
+            for policy in [TlsPolicy::None, TlsPolicy::Opportunistic, TlsPolicy::Require, TlsPolicy::Verify] {
+                assert_eq!(with(policy, TlsRequest::Required), required, "{policy:?} {tlsa:?} {is_proven}");
+            }
+            assert_eq!(with(TlsPolicy::Opportunistic, TlsRequest::Waived), waived);
+            // By where it came in: never in the clear, and what is published counts as ever.
+            for policy in [TlsPolicy::None, TlsPolicy::Opportunistic, TlsPolicy::Require, TlsPolicy::Verify] {
+                let (own, never_clear) =
+                    (with(policy, TlsRequest::None), with(policy, TlsRequest::Encrypted));
+                let is_clear = ["Clear", "Opportunistic"].contains(&&*own);
+                assert_eq!(never_clear, if is_clear { "Always(Any)".into() } else { own });
+            }
+            let stricter = [TlsPolicy::Require, TlsPolicy::Verify, TlsPolicy::Dane];
+            assert!(stricter.iter().all(|p| with(*p, TlsRequest::Waived) == with(*p, TlsRequest::None)));
+        }
+        assert!(
+            tls_requirement(TlsPolicy::Dane, TlsRequest::Required, host(&none, true, None))
+                .unwrap_err()
+                .starts_with("a")
+        );
+    }
+}

@@ -1,0 +1,527 @@
+//! Workers: one task per outbound connection.
+//!
+//! A worker connects, then repeats: claim a job, run the transaction, tell the scheduler how the
+//! host behaved, record the results.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use holdfast_core::queue::Message;
+use holdfast_core::queue::settlement::DeliveryStatus;
+use holdfast_core::queue::tables::routes::RouteLimits;
+use tokio::sync::watch;
+use tracing::Instrument;
+
+use super::attempt::{AttemptResult, AttemptSource, FollowUp, RespondingHost};
+use super::client::connection::Connection;
+use super::client::throttling::Throttling;
+use super::client::transaction::{self, TransactionContext, is_host_at_fault};
+use super::client::transaction_end::{DisconnectStage, Findings, TransactionEnd};
+use super::connector::Connector;
+use super::context::DeliveryContext;
+use super::diagnostic::{Diagnostic, EnhancedStatus};
+use super::host::candidate::ResolveError;
+use super::in_flight::{FinalDotGuard, InFlight};
+use super::job_board::{JobBoard, RECHECK_MS};
+use super::leader_actions::give_up::GiveUp;
+use super::leadership::{LEASE_POLL_INTERVAL, Leadership, may_deliver, pause_text};
+use super::results::log::service;
+use super::results::record::Results;
+use super::tls::requirement::{TlsRequirement, trust_word};
+use crate::clock;
+use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId, Job, NoJob, Refusal, limits_of};
+use crate::sync::lock;
+
+/// Time that an idle connection waits for the next job.
+const KEEPALIVE: Duration = Duration::from_secs(2);
+/// Command timeout for backscatter, which has few connections and hosts chosen by untrusted
+/// clients. The final dot keeps the normal timeout, or the DSN would be sent twice.
+const BACKSCATTER_COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
+/// Attempts after which the retry pause stops growing for a message that no host has read.
+const UNREAD_ATTEMPTS_MAX: u32 = 3;
+/// Cap on a destination's earlier failures when a single message may be their cause.
+const SINGLE_MESSAGE_FAILURES_MAX: u32 = 4;
+
+/// Starts workers and holds the parts that they use.
+pub(crate) struct Workers {
+    context: Arc<DeliveryContext>,
+    connector: Connector,
+    jobs: Arc<JobBoard>,
+    results: Arc<Results>,
+    in_flight: Arc<InFlight>,
+    next_session: AtomicU64,
+}
+
+impl Workers {
+    pub(crate) fn new(
+        context: Arc<DeliveryContext>,
+        jobs: Arc<JobBoard>,
+        results: Arc<Results>,
+        in_flight: Arc<InFlight>,
+    ) -> Workers {
+        let connector = Connector::new(context.clone());
+        Workers { context, connector, jobs, results, in_flight, next_session: AtomicU64::new(1) }
+    }
+
+    /// Makes due jobs ready, and starts a worker for each connection that the scheduler allows.
+    pub(crate) fn start_due(self: &Arc<Self>, leadership: &Arc<Leadership>, now_ms: u64) {
+        if self.in_flight.is_paused() {
+            return;
+        }
+        if lock(&leadership.scheduler).advance(now_ms) {
+            leadership.job_signal.notify_all();
+        }
+        loop {
+            let Some(destination) = lock(&leadership.scheduler).open_next(now_ms) else { return };
+            let span = tracing::info_span!("delivery", destination, term = leadership.term.0);
+            tokio::spawn(self.clone().run_one(leadership.clone(), destination).instrument(span));
+        }
+    }
+
+    async fn run_one(self: Arc<Self>, leadership: Arc<Leadership>, destination: DestinationId) {
+        let worker = Worker {
+            context: &self.context,
+            jobs: &self.jobs,
+            results: &self.results,
+            in_flight: &self.in_flight,
+            leadership: &leadership,
+            destination: &destination,
+            is_backscatter: destination.ends_with(BACKSCATTER_SUFFIX),
+            limits: limits_of(&destination),
+            session: self.next_session.fetch_add(1, Ordering::Relaxed),
+        };
+        worker.run(&self.connector).await;
+        lock(&leadership.scheduler).closed(&destination, self.context.now_ms());
+        leadership.wake.notify_one();
+    }
+}
+
+/// The task of one connection.
+struct Worker<'a> {
+    context: &'a DeliveryContext,
+    jobs: &'a JobBoard,
+    results: &'a Results,
+    in_flight: &'a Arc<InFlight>,
+    leadership: &'a Leadership,
+    destination: &'a DestinationId,
+    is_backscatter: bool,
+    limits: RouteLimits,
+    /// The session's number in the mail log.
+    session: u64,
+}
+
+/// The end of a worker's wait for a job.
+enum IdleEnd {
+    Claimed(Arc<Message>, Job),
+    /// The host closed the connection or spoke out of turn.
+    Disconnected,
+    Quit,
+}
+
+impl Worker<'_> {
+    async fn run(&self, connector: &Connector) {
+        let next_hop = lock(&self.leadership.next_hops).get(self.destination).cloned();
+        let started = clock::now();
+        let connected = match &next_hop {
+            Some(next_hop) => Some(connector.connect(next_hop, self.session).await),
+            None => None,
+        };
+        self.set_idle(false); // The scheduler counts a connecting worker as idle.
+        match connected {
+            Some(Ok(connection)) => self.serve(connection, clock::now().duration_since(started)).await,
+            Some(Err(ResolveError::Temporary(why))) => self.defer_probe(&why).await,
+            Some(Err(ResolveError::Failed(why))) => self.fail_all_jobs(&why).await,
+            None => self.reroute_jobs(),
+        }
+    }
+
+    /// Delivers jobs until the connection ends.
+    async fn serve(&self, mut connection: Connection, mut connect_time: Duration) {
+        let (cluster, term) = (&self.context.cluster, self.leadership.term);
+        self.context.log.line(
+            self.session,
+            service(Some(connection.host.protocol)),
+            connection.tls_log_line(),
+        );
+        let opened = clock::now();
+        let mut term_ended = self.leadership.ended.subscribe();
+        loop {
+            let (message, job) = match self.next_job(&mut connection, opened, &mut term_ended).await {
+                IdleEnd::Claimed(message, job) => (message, job),
+                IdleEnd::Disconnected => return,
+                IdleEnd::Quit => return connection.quit().await,
+            };
+            // The transaction checks the permit again before the final dot.
+            if !may_deliver(cluster, term) {
+                self.requeue(job, None);
+                if cluster.leading() != Some(term) {
+                    return connection.quit().await;
+                }
+                tokio::time::sleep(LEASE_POLL_INTERVAL).await;
+                continue;
+            }
+            if self.limits.messages_per_hour.is_some() {
+                self.leadership.wake.notify_one(); // The next job may need another connection.
+            }
+            let job = self.separate_domains(&connection, &message, job);
+            // Only the first transaction logs the time spent connecting.
+            if !self.deliver(&mut connection, &message, job, std::mem::take(&mut connect_time)).await {
+                return;
+            }
+        }
+    }
+
+    /// Claims the next job, waiting up to [`KEEPALIVE`] for one.
+    async fn next_job(
+        &self,
+        connection: &mut Connection,
+        opened: Instant,
+        term_ended: &mut watch::Receiver<bool>,
+    ) -> IdleEnd {
+        // Untrusted clients could otherwise use DSNs to keep many connections to a third party
+        // open.
+        let keepalive = if self.is_backscatter { Duration::ZERO } else { KEEPALIVE };
+        let mut idle_since = None;
+        loop {
+            // Subscribe before claiming, so a job added in between is not missed.
+            let job_added = self.leadership.job_signal.notified(self.destination);
+            let age_max = self.context.config.get().settings.connection_age_max;
+            let is_old = connection.transactions > 0 && clock::now().duration_since(opened) > age_max;
+            let is_used_up = self
+                .limits
+                .messages_per_connection
+                .is_some_and(|max| connection.transactions >= u64::from(max.get()));
+            if is_old
+                || is_used_up
+                || connection.needs_new_connection
+                || self.in_flight.is_paused()
+                || *term_ended.borrow()
+            {
+                return IdleEnd::Quit;
+            }
+            let until_allowed = match self.jobs.claim_to_send(self.leadership, self.destination) {
+                Ok((message, job)) => return IdleEnd::Claimed(message, job),
+                Err(NoJob::Surplus) => return IdleEnd::Quit,
+                Err(NoJob::Until(at_ms)) => {
+                    Duration::from_millis(at_ms.saturating_sub(self.context.now_ms()))
+                }
+                Err(NoJob::Empty) => Duration::MAX,
+            };
+            // Other workers' jobs wake this one too, which does not extend its idle time.
+            let idle_time = clock::now().duration_since(*idle_since.get_or_insert_with(clock::now));
+            let time_left = keepalive.saturating_sub(idle_time);
+            if time_left.is_zero() {
+                return IdleEnd::Quit;
+            }
+            self.set_idle(true);
+            let end = tokio::select! {
+                () = job_added => None,
+                () = connection.wait_for_input() => Some(IdleEnd::Disconnected),
+                _ = term_ended.changed() => Some(IdleEnd::Quit),
+                () = tokio::time::sleep(time_left.min(until_allowed)) => None,
+            };
+            self.set_idle(false);
+            if let Some(end) = end {
+                return end;
+            }
+        }
+    }
+
+    /// Requeues the recipients outside the job's first domain, if the host wants that.
+    fn separate_domains(&self, connection: &Connection, message: &Message, job: Job) -> Job {
+        let domain = |n: u16| message.envelope.recipients[n as usize].address.domain();
+        let is_in_first = |n: &u16| domain(*n) == domain(job.recipients[0]);
+        if job.recipients.iter().all(is_in_first) || !connection.wants_single_domain() {
+            return job;
+        }
+        let (first, others) = job.recipients.iter().copied().partition(is_in_first);
+        self.requeue(Job::new(message, others, job.attempts), None);
+        Job::new(message, first, job.attempts)
+    }
+
+    /// Attempts one job and records its results. Returns true if the connection is still usable.
+    async fn deliver(
+        &self,
+        connection: &mut Connection,
+        message: &Message,
+        job: Job,
+        connect_time: Duration,
+    ) -> bool {
+        let open = self.in_flight.open();
+        let started = clock::now();
+        let (end, findings, final_dot) = self.transact(connection, message, &job).await;
+        let transaction_time = clock::now().duration_since(started);
+        self.update_destination(connection, message, &job, &end, &findings);
+        let is_usable = matches!(end, TransactionEnd::Done(_));
+        match end {
+            // The host may still wait for data, so the connection is dropped.
+            TransactionEnd::NotAttempted => self.requeue(job, Some(self.context.now_ms() + RECHECK_MS)),
+            TransactionEnd::Stale => {
+                self.requeue(job, None);
+                self.leadership.job_signal.notify(self.destination);
+            }
+            TransactionEnd::Done(results) | TransactionEnd::Lost(results, _) => {
+                let host = Some(responding_host(connection));
+                let source = AttemptSource { session: self.session, host, connect_time, transaction_time };
+                self.record_results(message, job.attempts, results, &findings.parts, &source).await;
+            }
+        }
+        // A leadership transfer waits until the settler has the results, but not for QUIT.
+        drop((open, final_dot));
+        is_usable
+    }
+
+    async fn transact(
+        &self,
+        connection: &mut Connection,
+        message: &Message,
+        job: &Job,
+    ) -> (TransactionEnd, Findings, Option<FinalDotGuard>) {
+        let leadership = self.leadership;
+        let on_sender_accepted = || {
+            if lock(&leadership.scheduler).sender_accepted(
+                self.destination,
+                self.context.now_ms(),
+                clock::random(),
+            ) {
+                leadership.wake.notify_one();
+            }
+        };
+        let timeout_max = if self.is_backscatter { BACKSCATTER_COMMAND_TIMEOUT } else { Duration::MAX };
+        let config = self.context.config.get();
+        let context = TransactionContext {
+            cluster: &self.context.cluster,
+            term: leadership.term,
+            attempts: job.attempts,
+            data_timeout: config.dialer.reply_timeout,
+            command_timeout: (config.dialer.reply_timeout / 2).min(timeout_max),
+            eight_bit: config.settings.eight_bit,
+            utf8_header: config.settings.utf8_header,
+            in_flight: self.in_flight,
+            on_sender_accepted: &on_sender_accepted,
+        };
+        drop(config);
+        let span = tracing::debug_span!("transaction", id = %message.id);
+        transaction::run(&context, connection, message, &job.recipients).instrument(span).await
+    }
+
+    /// Tells the scheduler how the host behaved, which raises or lowers the destination's
+    /// concurrency.
+    fn update_destination(
+        &self,
+        connection: &mut Connection,
+        message: &Message,
+        job: &Job,
+        end: &TransactionEnd,
+        findings: &Findings,
+    ) {
+        let (scheduler, destination) = (&self.leadership.scheduler, self.destination);
+        let (TransactionEnd::Done(results) | TransactionEnd::Lost(results, _)) = end else { return };
+        let has_delivered = results.iter().any(|result| result.status == DeliveryStatus::Delivered);
+        let report_up = || match has_delivered {
+            true => lock(scheduler).delivered(destination, job.parties, self.context.now_ms()),
+            false => lock(scheduler).answered(destination),
+        };
+        match end {
+            TransactionEnd::NotAttempted | TransactionEnd::Stale => {}
+            TransactionEnd::Done(_) if connection.reports_system_failure => {
+                // Probe the host instead of offering every message. The cap is for hosts that
+                // answer so to one sender or size only.
+                let (now_ms, random) = (self.context.now_ms(), clock::random());
+                let why = format!("4.3.0 {} takes no mail now", connection.host.name);
+                let failures_max = job.attempts.min(SINGLE_MESSAGE_FAILURES_MAX);
+                lock(scheduler).failed_mid_transaction(destination, &why, failures_max, now_ms, random);
+                connection.needs_new_connection = true;
+            }
+            TransactionEnd::Done(_) => report_up(),
+            TransactionEnd::Lost(..) if findings.blames_recipient => report_up(),
+            // The host answered for every recipient before it disconnected.
+            TransactionEnd::Lost(results, DisconnectStage::Before | DisconnectStage::Within)
+                if !results.iter().any(AttemptResult::is_deferred) =>
+            {
+                report_up();
+            }
+            // Hosts close after too many rejections, which says nothing about their other mail.
+            TransactionEnd::Lost(results, DisconnectStage::Closing)
+                if results.iter().any(AttemptResult::is_rejected_by_host) =>
+            {
+                return;
+            }
+            TransactionEnd::Lost(results, stage) => {
+                if is_host_at_fault(connection, results) {
+                    connection.record_failure();
+                }
+                match findings.throttling {
+                    Some((Throttling::Likely | Throttling::Stated, _)) if !self.is_backscatter => report_up(),
+                    _ => self.report_disconnect(connection, message, job, *stage),
+                }
+            }
+        }
+        if !has_delivered {
+            self.report_throttling(connection, job, findings);
+        }
+    }
+
+    /// Counts a throttled transaction, and logs the pause if it starts one.
+    fn report_throttling(&self, connection: &Connection, job: &Job, findings: &Findings) {
+        let Some((evidence, reply)) = &findings.throttling else { return };
+        // Excess backscatter is dropped after a few deferrals, which a pause would put off.
+        if self.results.is_excess_backscatter(job.id) {
+            return;
+        }
+        let config = self.context.config.get();
+        let (backoff, habit) = match evidence {
+            // Short pauses, because mail must go soon after an outage.
+            Throttling::Closing => (config.settings.limits.per_destination.probe, "keeps closing"),
+            Throttling::Likely | Throttling::Stated => (config.settings.retry, "is throttling"),
+        };
+        // Senders of other mail may see this reason, so it has only the reply's codes.
+        let (host, status) = (&connection.host, EnhancedStatus::CONGESTION);
+        let why = format!("{status} {} {habit} with {} {}", host.name, reply.code, reply.enhanced()).into();
+        let (may_be_outage, now_ms) = (*evidence == Throttling::Closing, self.context.now_ms());
+        let refusal = Refusal { parties: job.parties, backoff, may_be_outage, why };
+        let pause =
+            lock(&self.leadership.scheduler).throttled(self.destination, refusal, now_ms, clock::random());
+        if let Some(pause) = pause {
+            let line = format!("{}: {}", job.id, pause_text(&pause, now_ms));
+            self.context.log.line(self.session, service(Some(host.protocol)), line);
+        }
+    }
+
+    fn report_disconnect(
+        &self,
+        connection: &Connection,
+        message: &Message,
+        job: &Job,
+        stage: DisconnectStage,
+    ) {
+        let (scheduler, destination) = (&self.leadership.scheduler, self.destination);
+        let (now_ms, random) = (self.context.now_ms(), clock::random());
+        // Senders of other mail may see this reason, so it omits the host's reply.
+        let why = format!("4.4.2 {} {stage}", connection.host.name);
+        if connection.accepted_sender {
+            // A host that announces the close may want fewer connections, or not this message.
+            let failures_max = u32::from(stage == DisconnectStage::Closing);
+            lock(scheduler).failed_mid_transaction(destination, &why, failures_max, now_ms, random);
+        } else {
+            let sender = &message.envelope.sender.to_string();
+            // With a cap, untrusted clients could use DSNs to have a host probed every second.
+            let failures_max =
+                if self.is_backscatter { u32::MAX } else { job.attempts.min(SINGLE_MESSAGE_FAILURES_MAX) };
+            lock(scheduler).closed_before_sender(destination, sender, failures_max, &why, now_ms, random);
+        }
+    }
+
+    /// Logs and settles the results, then releases or requeues their recipients.
+    async fn record_results(
+        &self,
+        message: &Message,
+        attempts: u32,
+        mut results: Vec<AttemptResult>,
+        parts: &[Vec<u16>],
+        source: &AttemptSource,
+    ) {
+        let id = message.id;
+        self.results.expire_excess_backscatter(message, attempts, &mut results);
+        let next = FollowUp::of(&results, parts);
+        // Settle before releasing, so the recipients are never free for another claim.
+        self.results.record(message, results, source, self.leadership.term).await;
+        self.jobs.release(id, &next.finished);
+        if !next.given_up.is_empty() {
+            // The decision may already have failed to commit, while they were still claimed.
+            lock(&self.context.queue).reschedule(id, next.given_up);
+        }
+        let now_ms = self.context.now_ms();
+        // Each part goes to the front, so the last is requeued first.
+        for part in next.retry_now.into_iter().rev() {
+            self.requeue(Job::new(message, part, attempts), None);
+            self.leadership.job_signal.notify(self.destination);
+        }
+        if !next.retry_later.is_empty() {
+            let at_ms = now_ms + self.retry_pause_ms(attempts + 1, source);
+            let attempts = attempts + u32::from(next.counts_as_attempt);
+            self.requeue(Job::new(message, next.retry_later, attempts), Some(at_ms));
+        }
+    }
+
+    /// Returns the pause of a job that has been deferred `attempts` times.
+    fn retry_pause_ms(&self, attempts: u32, source: &AttemptSource) -> u64 {
+        let attempts = match &source.host {
+            Some(host) if host.retry_with_tls => return 0,
+            Some(host) if host.reports_system_failure => attempts.min(UNREAD_ATTEMPTS_MAX),
+            _ => attempts,
+        };
+        self.context.config.get().settings.retry.pause_ms(attempts, clock::random())
+    }
+
+    /// Marks the destination as down. All its jobs wait, but only the first is logged as deferred.
+    async fn defer_probe(&self, why: &Diagnostic) {
+        if !self.report_unreachable(why) {
+            return; // A connection opened at the same time has reported it.
+        }
+        let Some((message, job)) = self.claim() else { return };
+        let results = AttemptResult::for_all(&job.recipients, DeliveryStatus::Deferred, why);
+        self.results
+            .record(&message, results, &AttemptSource::local(self.session), self.leadership.term)
+            .await;
+        // The job gets no pause of its own, so it goes as soon as the host is back.
+        self.requeue(job, None);
+    }
+
+    /// Fails all jobs of a destination that takes no mail. That decision needs the permit.
+    async fn fail_all_jobs(&self, why: &Diagnostic) {
+        let Worker { context, jobs, results, leadership, .. } = *self;
+        let give_up = GiveUp { context, jobs, results, term: leadership.term };
+        while may_deliver(&context.cluster, leadership.term) {
+            if self.in_flight.is_paused() {
+                return; // A drain waits for all settlements, and there may be very many jobs.
+            }
+            let Some((message, job)) = self.claim() else { return };
+            give_up.job(self.session, &message, job, DeliveryStatus::Failed, why).await;
+        }
+        self.report_unreachable(why);
+    }
+
+    /// Moves jobs to their new destinations after a route change removed this one.
+    fn reroute_jobs(&self) {
+        while let Some((_, job)) = self.claim() {
+            self.requeue(job, None);
+            if lock(&self.leadership.next_hops).contains_key(self.destination) {
+                break; // The destination is in use again, and the next worker connects to it.
+            }
+        }
+    }
+
+    /// Reports a failed connection to the scheduler. Returns false if it counts no new failure.
+    fn report_unreachable(&self, why: &Diagnostic) -> bool {
+        let mut scheduler = lock(&self.leadership.scheduler);
+        scheduler.not_reached(self.destination, &why.text, self.context.now_ms(), clock::random())
+    }
+
+    fn claim(&self) -> Option<(Arc<Message>, Job)> {
+        self.jobs.claim(self.leadership, self.destination)
+    }
+
+    fn requeue(&self, job: Job, at_ms: Option<u64>) {
+        self.jobs.requeue(self.leadership, self.destination, job, at_ms);
+    }
+
+    fn set_idle(&self, is_idle: bool) {
+        lock(&self.leadership.scheduler).idle(self.destination, is_idle);
+    }
+}
+
+fn responding_host(connection: &Connection) -> RespondingHost {
+    let trust = trust_word(&connection.host.tls_requirement, connection.host.is_proven);
+    RespondingHost {
+        name: connection.host.name.clone(),
+        address: connection.host.address,
+        protocol: connection.host.protocol,
+        tls: connection.tls.as_ref().map(|session| format!("{trust} {session}")),
+        offers_dsn: connection.offered.dsn,
+        requires_tls: matches!(connection.host.tls_requirement, TlsRequirement::Always(_)),
+        retry_with_tls: connection.retry_with_tls,
+        reports_system_failure: connection.reports_system_failure,
+    }
+}

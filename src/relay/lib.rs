@@ -1,0 +1,40 @@
+//! The way of a message: accepting it, scheduling it, delivering it, and telling what became of it.
+//!
+//! This crate must not know operators' requests, the admin port, the panel, the command line,
+//! openraft or the log's files. `tenancy` lies here because delivery reads customers' records.
+//!
+//! A module may name only the modules listed before it. `src/testing/tidy` enforces this list.
+//!
+//! ```text
+//! sync        mutex locking
+//! clock       time and randomness
+//! reloadable  values that are replaced at run time
+//! report      the frame of HTML reports
+//! import      mailbox lists as other programs export them
+//! tls         keys and certificates
+//! config      the node file
+//! tenancy     customers, people and their rights
+//! trace       the journal of each message's way, and receipts
+//! maillog     the mail log
+//! counters    counters and histograms for Prometheus
+//! dns         lookups and DNSSEC
+//! receive     the SMTP server
+//! schedule    order and concurrency of deliveries
+//! deliver     the leader's delivery engine and SMTP client
+//! ```
+
+pub mod clock;
+pub mod config;
+pub mod counters;
+pub mod deliver;
+pub mod dns;
+pub mod import;
+pub mod maillog;
+pub mod receive;
+pub mod reloadable;
+pub mod report;
+pub mod schedule;
+pub mod sync;
+pub mod tenancy;
+pub mod tls;
+pub mod trace;

@@ -1,0 +1,336 @@
+//! Proposes received messages to the cluster, and decides between 250, 451, 452 and hanging up
+//! (RFC 5321 §4.2.5, RFC 1047). [`Intake::accept`] finds the outcome; [`reply`] words it.
+//!
+//! | known about the message | outcome | reply |
+//! | --- | --- | --- |
+//! | committed and placed, proven by a [`Receipt`] | `Accepted` | 250 |
+//! | no leader took it, the queue refused it, or it was withdrawn | `NotAccepted` | 451 |
+//! | certainly refused for lack of room | `NoRoom` | 452 |
+//! | none of these in time | `Unknown` | none; the connection closes |
+//!
+//! No reply is a guess. A client that gets none sends the message again.
+
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use holdfast_cluster::{Cluster, Fence, ProposeError, Receipt};
+use holdfast_core::queue::answer::CommandResult;
+use holdfast_core::queue::command::Command;
+use holdfast_core::queue::ids::IdGenerator;
+use holdfast_core::queue::message::Envelope;
+use holdfast_core::queue::pieces::PieceRef;
+use holdfast_core::queue::tables::greylist::GreylistKey;
+use holdfast_core::queue::{MessageId, Queue};
+use holdfast_core::smtp::reply::Reply;
+
+use super::limits::partial_quota::PartialQuota;
+use super::limits::receive_memory::ReceiveMemory;
+use crate::clock;
+use crate::sync::lock;
+
+/// Attempts to withdraw the pieces of an abandoned message.
+const ABANDON_TRIES: usize = 8;
+
+/// Age of the route table and mailbox lists beyond which an unknown recipient is only deferred.
+const ROUTES_FRESH_MAX: Duration = Duration::from_secs(2);
+
+/// Age of the state beyond which a node issues no ids, because they would look too old for the
+/// queue's `RECENT_IDS_MS`.
+const STATE_AGE_MAX: Duration = Duration::from_secs(60);
+
+/// The outcome of a message, which determines the reply to its data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AcceptOutcome {
+    /// 250: placed as the receipt says.
+    Accepted(Receipt),
+    /// 451 4.3.0: certainly not kept.
+    NotAccepted,
+    /// 452 4.3.1: no room, certainly not kept.
+    NoRoom,
+    /// No reply: the message may or may not be kept, and the connection closes.
+    Unknown,
+}
+
+/// Puts messages into the queue.
+pub struct Intake {
+    cluster: Cluster,
+    queue: Arc<Mutex<Queue>>,
+    ids: Mutex<IdGenerator>,
+    /// The time at which the state was first seen to be too old for ids.
+    behind_since: Mutex<Option<Instant>>,
+    accept_timeout: Duration,
+    reserve_bytes: u64,
+    memory: ReceiveMemory,
+    partial_quota: Arc<PartialQuota>,
+}
+
+impl Intake {
+    /// Creates the intake. `start` counts the starts of this node.
+    pub fn new(
+        cluster: Cluster,
+        queue: Arc<Mutex<Queue>>,
+        start: u64,
+        accept_timeout: Duration,
+        reserve_bytes: u64,
+        memory_bytes: u64,
+    ) -> Intake {
+        let ids = IdGenerator::new(cluster.id(), start, clock::now());
+        let memory = ReceiveMemory::new(memory_bytes);
+        let (ids, unfinished) = (Mutex::new(ids), Arc::default());
+        let behind_since = Mutex::default();
+        Intake {
+            cluster,
+            queue,
+            ids,
+            behind_since,
+            accept_timeout,
+            reserve_bytes,
+            memory,
+            partial_quota: unfinished,
+        }
+    }
+
+    /// Returns a fresh message id.
+    pub fn new_id(&self) -> MessageId {
+        let committed = lock(&self.queue).now();
+        let now = clock::now();
+        lock(&self.ids).next_id(committed, now)
+    }
+
+    /// Returns the memory budget of messages being received.
+    pub(crate) fn memory(&self) -> &ReceiveMemory {
+        &self.memory
+    }
+
+    /// Returns the quota for replicated pieces of unfinished messages.
+    pub(crate) fn partial_quota(&self) -> &Arc<PartialQuota> {
+        &self.partial_quota
+    }
+
+    /// Locks the queue.
+    pub fn queue(&self) -> MutexGuard<'_, Queue> {
+        lock(&self.queue)
+    }
+
+    /// Returns true if free disk space is below `[storage] reserve_bytes`.
+    pub(super) fn is_below_reserve(&self) -> bool {
+        self.cluster.free_bytes() < self.reserve_bytes
+    }
+
+    /// True if the cluster has no second voter to store a copy.
+    pub(super) fn has_one_voter(&self) -> bool {
+        self.cluster.has_one_voter()
+    }
+
+    /// Returns the time since the last sign of a quorum.
+    pub(super) fn quorum_age(&self) -> Duration {
+        self.cluster.quorum_age()
+    }
+
+    /// See [`Cluster::is_cut_off`].
+    pub(super) fn is_cut_off(&self) -> bool {
+        self.cluster.is_cut_off()
+    }
+
+    /// Returns how long the state has been too old for ids, since the first call that saw it.
+    pub(super) fn time_behind(&self) -> Duration {
+        let is_behind = !self.is_current();
+        let mut since = lock(&self.behind_since);
+        *since = since.filter(|_| is_behind).or(is_behind.then(clock::now));
+        since.map_or(Duration::ZERO, |since| clock::now().duration_since(since))
+    }
+
+    /// Returns true if the state is recent enough for ids and for untrusted clients' recipients.
+    pub fn is_current(&self) -> bool {
+        let complete = self.complete_as_of();
+        complete.is_some_and(|at| clock::now().saturating_duration_since(at) < STATE_AGE_MAX)
+    }
+
+    /// Waits up to `accept_timeout` until ids can be issued. Returns false on timeout.
+    pub(crate) async fn wait_until_current(&self) -> bool {
+        let deadline = clock::after(self.accept_timeout);
+        while !self.is_current() {
+            if clock::now() >= deadline {
+                return false;
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        true
+    }
+
+    /// Returns the latest time at which this node knew all routes and mailboxes. A node that just
+    /// started, or was cut off or paused, may lack some.
+    pub(crate) fn complete_as_of(&self) -> Option<Instant> {
+        self.cluster.complete_as_of()
+    }
+
+    /// Returns true if `complete`, read before a look-up, is within the last `ROUTES_FRESH_MAX`.
+    pub(crate) fn is_recent(complete: Option<Instant>) -> bool {
+        complete.is_some_and(|at| clock::now().saturating_duration_since(at) < ROUTES_FRESH_MAX)
+    }
+
+    async fn propose(
+        &self,
+        command: &Command,
+        body: Bytes,
+        placed: bool,
+        deadline: Instant,
+    ) -> ProposalReply {
+        let proposed =
+            self.cluster.propose(command.encode().into(), body, Fence::Any, placed, deadline).await;
+        match proposed {
+            Ok(p) => ProposalReply::Answer(CommandResult::decode(&p.outcome), p.receipt),
+            Err(ProposeError::Refused { outcome, may_be_committed }) => {
+                match CommandResult::decode(&outcome) {
+                    // This leader refuses, but an earlier leader may have committed the proposal.
+                    Some(CommandResult::NoRoom | CommandResult::LevelTooLow) if may_be_committed => {
+                        ProposalReply::Unknown
+                    }
+                    result => ProposalReply::Answer(result, None),
+                }
+            }
+            Err(ProposeError::NotTaken | ProposeError::TooLarge) => ProposalReply::NotTaken,
+            Err(ProposeError::OutcomeUnknown) => ProposalReply::Unknown,
+        }
+    }
+
+    /// Replicates a piece of a message still being received. Its bytes may then leave memory.
+    ///
+    /// # Errors
+    /// The message's outcome, if the piece was not taken.
+    pub(crate) async fn replicate_piece(
+        &self,
+        id: MessageId,
+        seq: u32,
+        bytes: Bytes,
+    ) -> Result<PieceRef, AcceptOutcome> {
+        let piece = PieceRef { bytes: bytes.len() as u32, digest: crc32fast::hash(&bytes) };
+        let deadline = clock::after(self.accept_timeout);
+        match self.propose(&Command::Piece { id, seq, piece }, bytes, false, deadline).await {
+            ProposalReply::Answer(Some(CommandResult::Done), _) => Ok(piece),
+            ProposalReply::Answer(Some(CommandResult::NoRoom), _) => Err(AcceptOutcome::NoRoom),
+            _ => Err(AcceptOutcome::NotAccepted),
+        }
+    }
+
+    /// Commits a [`Command::Greylist`]. Returns true on success.
+    pub(crate) async fn commit_greylist(
+        &self,
+        triplets: impl Iterator<Item = GreylistKey>,
+        networks: impl Iterator<Item = GreylistKey>,
+    ) -> bool {
+        let command = Command::Greylist { triplets: triplets.collect(), networks: networks.collect() };
+        let deadline = clock::after(self.accept_timeout);
+        let reply = self.propose(&command, Bytes::new(), false, deadline).await;
+        matches!(reply, ProposalReply::Answer(Some(CommandResult::Done), _))
+    }
+
+    /// Withdraws a message's pieces. The message is never accepted: only its session knows the id.
+    pub(crate) async fn abandon(&self, id: MessageId) {
+        // If all attempts fail, the pieces expire after `ORPHAN_MS`.
+        for _ in 0..ABANDON_TRIES {
+            let deadline = clock::after(self.accept_timeout);
+            let reply = self.propose(&Command::Withdraw { id }, Bytes::new(), false, deadline).await;
+            if matches!(reply, ProposalReply::Answer(..)) {
+                return;
+            }
+        }
+    }
+
+    /// Proposes a message and waits for its placement. The content is `body` or the `pieces`.
+    pub async fn accept(
+        &self,
+        id: MessageId,
+        envelope: Envelope,
+        size: u64,
+        body: Bytes,
+        pieces: Vec<PieceRef>,
+    ) -> AcceptOutcome {
+        let accept = Command::Accept { id, envelope, size, pieces };
+        let deadline = clock::after(self.accept_timeout);
+        match self.propose(&accept, body.clone(), true, deadline).await {
+            ProposalReply::NotTaken => AcceptOutcome::NotAccepted,
+            ProposalReply::Answer(result, receipt) => accept_outcome(result, receipt),
+            // Boxed, so that this rare path does not enlarge every session's future.
+            ProposalReply::Unknown => Box::pin(self.resolve_unknown(id, &accept, body)).await,
+        }
+    }
+
+    /// Seeks certainty about an `accept` that may have been committed, by withdrawing the message.
+    async fn resolve_unknown(&self, id: MessageId, accept: &Command, body: Bytes) -> AcceptOutcome {
+        let deadline = clock::after(self.accept_timeout);
+        match self.propose(&Command::Withdraw { id }, Bytes::new(), false, deadline).await {
+            ProposalReply::Answer(Some(CommandResult::Withdrawn), _) => return AcceptOutcome::NotAccepted,
+            ProposalReply::Answer(Some(CommandResult::NotWithdrawn), _) => {}
+            _ => return AcceptOutcome::Unknown,
+        }
+        // The message stays. The queue recognizes the repeated proposal, which yields the receipt.
+        match self.propose(accept, body, true, deadline).await {
+            // A leader that has not applied the message yet may refuse it, although it stays.
+            ProposalReply::Answer(Some(CommandResult::NoRoom), _) => AcceptOutcome::Unknown,
+            ProposalReply::Answer(result, receipt) => accept_outcome(result, receipt),
+            ProposalReply::NotTaken | ProposalReply::Unknown => AcceptOutcome::Unknown,
+        }
+    }
+}
+
+/// The cluster's reply to a proposal.
+enum ProposalReply {
+    /// The queue's result, if it can be decoded, and the receipt if placement was awaited.
+    Answer(Option<CommandResult>, Option<Receipt>),
+    /// The proposal is certainly in no log.
+    NotTaken,
+    /// The proposal may have been committed, or may still be.
+    Unknown,
+}
+
+/// Maps the queue's result for an accept to its outcome: 250 needs a receipt, 4xx needs certainty.
+fn accept_outcome(result: Option<CommandResult>, receipt: Option<Receipt>) -> AcceptOutcome {
+    match (result, receipt) {
+        (Some(CommandResult::Accepted), Some(receipt)) => AcceptOutcome::Accepted(receipt),
+        (Some(CommandResult::Withdrawn | CommandResult::PiecesMissing | CommandResult::LevelTooLow), _) => {
+            AcceptOutcome::NotAccepted
+        }
+        (Some(CommandResult::NoRoom), _) => AcceptOutcome::NoRoom,
+        _ => AcceptOutcome::Unknown,
+    }
+}
+
+/// Returns the reply to a message's data; `None` means hanging up.
+pub fn reply(outcome: &AcceptOutcome, id: MessageId) -> Option<Reply> {
+    match outcome {
+        AcceptOutcome::Accepted(_) => Some(Reply::new(250, "2.0.0", &format!("Ok: queued as {id}"))),
+        AcceptOutcome::NotAccepted => {
+            Some(Reply::new(451, "4.3.0", "Error: not replicated, nothing was kept, try again later"))
+        }
+        AcceptOutcome::NoRoom => Some(Reply::new(452, "4.3.1", "Error: no room, try again later")),
+        AcceptOutcome::Unknown => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// P6: whatever the queue answers, 250 needs a receipt, and 451 needs certainty.
+    #[test]
+    fn p6_no_reply_is_a_guess() {
+        for result in [
+            Some(CommandResult::Accepted),
+            Some(CommandResult::Done),
+            Some(CommandResult::NotWithdrawn),
+            Some(CommandResult::TooOld),
+            Some(CommandResult::Malformed),
+            None,
+        ] {
+            assert_eq!(
+                accept_outcome(result.clone(), None),
+                AcceptOutcome::Unknown,
+                "{result:?} without a receipt"
+            );
+        }
+        assert_eq!(accept_outcome(Some(CommandResult::Withdrawn), None), AcceptOutcome::NotAccepted);
+        assert!(reply(&AcceptOutcome::Unknown, MessageId(0)).is_none());
+    }
+}

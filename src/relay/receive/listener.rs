@@ -1,0 +1,121 @@
+//! The SMTP listener: accepts connections and starts a task for each. A client beyond the session
+//! or rate limits is greeted with 421.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_cluster::net::{Listener, Stream};
+use holdfast_core::smtp::reply::Reply;
+use tokio::io::AsyncWriteExt;
+use tokio::sync::OwnedSemaphorePermit;
+use tracing::Instrument;
+
+use super::client_name::ClientName;
+use super::connection::serve;
+use super::context::ListenerContext;
+use super::limits::admission::AdmissionState;
+use super::proxy;
+use crate::maillog::{Service, sanitize};
+use crate::reloadable::Reloadable;
+
+/// Opens a listener.
+///
+/// # Errors
+/// The system's error, with the setting that names the address.
+pub async fn bind(address: SocketAddr) -> Result<Listener, String> {
+    Listener::bind(&address.to_string()).await.map_err(|e| {
+        let hint = match address.ip().is_unspecified() {
+            true => "is another process listening there? [::] takes IPv4 as well",
+            false => "is another process listening there?",
+        };
+        format!("[smtp] listener {address}: {e}; {hint}")
+    })
+}
+
+/// Starts the task that serves clients until the node goes down.
+///
+/// A future is compiled in the crate that spawns it, so this crate spawns its own.
+pub fn spawn(listener: Listener, context: Arc<Reloadable<ListenerContext>>) {
+    tokio::spawn(run(listener, context));
+}
+
+async fn run(listener: Listener, context: Arc<Reloadable<ListenerContext>>) {
+    let mut admission = context.get().admission.clone();
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.accept() => accepted,
+            _ = admission.wait_for(|state| *state == AdmissionState::Stopped) => return,
+        };
+        let (stream, peer) = match accepted {
+            Ok(accepted) => accepted,
+            Err(e) => {
+                tracing::warn!(error = %e, "accepting a client");
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                continue;
+            }
+        };
+        let context = context.get();
+        context.counters.connections.inc();
+        let (number, permit) = (context.sessions.next_number(), context.sessions.acquire_permit());
+        tokio::spawn(admit(context, stream, peer, number, permit));
+    }
+}
+
+/// Identifies the client of a new connection, checks the limits, and serves or rejects it.
+async fn admit(
+    context: Arc<ListenerContext>,
+    mut stream: Stream,
+    peer: SocketAddr,
+    number: u64,
+    permit: Option<OwnedSemaphorePermit>,
+) {
+    // Read the header even without a permit: unread input causes a reset, which loses the reply.
+    let source = match context.proxy_from.iter().any(|network| network.contains(peer.ip())) {
+        false => Ok(Some(peer)),
+        true => proxy::read(&mut stream).await,
+    };
+    let (client, address_counts) = match source {
+        Ok(Some(client)) => (client, true),
+        Err(why) if permit.is_some() => {
+            let name = ClientName::cached(&context, peer.ip());
+            let line = format!("NOQUEUE: reject: CONNECT from {name}: {}", sanitize(&why));
+            context.log.line(number, Service::Smtpd, line);
+            return;
+        }
+        Ok(None) | Err(_) => (peer, false),
+    };
+    // Permit and slot are held until the connection ends.
+    let slot = permit.as_ref().and_then(|_| context.acquire_slot(client.ip(), address_counts));
+    let refusal = if slot.is_none() {
+        context.too_many_reply("connections")
+    } else if !context.admission.borrow().admits_clients() {
+        context.shutting_down_reply()
+    } else if !context.pass_connect_rate(client.ip(), address_counts).await {
+        context.too_many_reply("connections")
+    } else {
+        let span = tracing::info_span!("session", number, %client);
+        return serve(&context, stream, client, address_counts, number).instrument(span).await;
+    };
+    reject_connection(&context, stream, client, number, &refusal).await;
+}
+
+/// Greets a client with a refusal.
+async fn reject_connection(
+    context: &ListenerContext,
+    mut stream: Stream,
+    client: SocketAddr,
+    number: u64,
+    reply: &Reply,
+) {
+    let name = ClientName::cached(context, client.ip());
+    let line = format!("NOQUEUE: reject: CONNECT from {name}: {} {}", reply.code(), reply.text());
+    context.log.line(number, Service::Smtpd, line);
+    context.counters.count_refusal(Some(reply));
+    if context.implicit_tls {
+        return; // A reply would need a TLS handshake, which costs too much here.
+    }
+    let mut text = String::new();
+    reply.write(&mut text);
+    drop(tokio::time::timeout(Duration::from_secs(5), stream.write_all(text.as_bytes())).await);
+}

@@ -1,0 +1,46 @@
+//! The SMTP server: accepts mail into the replicated queue, and knows nothing of delivery.
+//!
+//! | decision | place |
+//! | --- | --- |
+//! | 250, 451, 452 or hanging up after the data | `intake.rs`: `Intake::accept`, then `reply` |
+//! | who may relay | `policy/client_policy.rs`: `may_relay` |
+//! | whether a recipient is accepted | `policy/client_policy.rs`: `recipient` |
+//! | whether a connection is served | `listener.rs`: `admit` |
+//! | the reply to each command | `session.rs`: `Session::line` |
+//!
+//! A message passes three files from DATA to 250: `SessionLoop::data` in `connection.rs` calls
+//! `IncomingMessage::receive_data` in `message_reader.rs`, which calls `Intake::accept`.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `listener`, `proxy`, `tls` | sockets, the PROXY header, server certificates |
+//! | `connection` | the loop of one connection |
+//! | `session`, `transaction`, `reject_replies` | the protocol state machine and its output (pure) |
+//! | `message_reader`, `trace` | message data, its pieces, and the `Received` header |
+//! | `intake`, `accept_log` | proposals to the cluster; the log lines of a 250 |
+//! | `client`, `client_name` | a connection's stream and its client's identity |
+//! | `refused_command` | the log text of a refused line |
+//! | `context` | settings and handles that a listener's sessions share |
+//! | `not_accepting`, `health` | reasons for taking no mail, and the check for load balancers |
+//! | `policy/` | which client may send to which recipient |
+//! | `limits/` | sessions, time, rates and memory |
+
+pub mod accept_log;
+mod client;
+mod client_name;
+pub mod connection;
+pub mod context;
+pub mod health;
+pub mod intake;
+pub mod limits;
+pub mod listener;
+mod message_reader;
+pub mod not_accepting;
+pub mod policy;
+pub mod proxy;
+pub mod refused_command;
+mod reject_replies;
+pub mod session;
+pub mod tls;
+pub mod trace;
+pub mod transaction;

@@ -1,0 +1,113 @@
+//! The rights of one client: relaying, XCLIENT, and the recipients it may send to.
+//!
+//! | a client may relay if | setting | decided in |
+//! | --- | --- | --- |
+//! | its address is listed | `relay_networks` | `ClientPolicy::may_relay` |
+//! | its TLS key is listed | `client_keys` | `ClientPolicy::may_relay` |
+//! | it has logged in, by AUTH or XCLIENT | `users`, `xclient_from` | `Session::may_relay` |
+//!
+//! Other clients reach routed domains only, and must pass `check_untrusted`.
+
+use holdfast_core::queue::{drill_domain, feature_level};
+use holdfast_core::smtp::address::{Mailbox, ReversePath};
+use holdfast_core::smtp::reply::Reply;
+
+use super::recipient_policy::{self, DomainFacts, RejectReason, RelayRight};
+use crate::config::OutboundTls;
+use crate::receive::client::Client;
+use crate::receive::context::ListenerContext;
+use crate::receive::intake::Intake;
+use crate::receive::session::SessionPolicy;
+
+/// Answers a session's policy questions from the listener's settings and the queue's tables.
+pub(crate) struct ClientPolicy<'a> {
+    pub(crate) context: &'a ListenerContext,
+    pub(crate) client: &'a Client,
+}
+
+impl ClientPolicy<'_> {
+    /// Checks a routed recipient of a client that may not relay.
+    fn check_untrusted(
+        &self,
+        sender: &ReversePath,
+        mailbox: &Mailbox,
+        wants_greylist: bool,
+    ) -> Result<(), RejectReason> {
+        // A sender that is blocked by mistake must be able to report it (RFC 5321 §4.5.1).
+        if mailbox.local().eq_ignore_ascii_case("postmaster") {
+            return Ok(());
+        }
+        if recipient_policy::has_embedded_route(mailbox.local()) {
+            return Err(RejectReason::Relaying);
+        }
+        if let Some(Some(why)) = &self.client.dnsbl_reason {
+            return Err(RejectReason::Blocked(why.clone()));
+        }
+        let (greylist, delay) = &self.context.greylist;
+        let is_deferred = wants_greylist
+            && self.client.has_untrusted_address(self.context)
+            && greylist.defers(self.client.peer.ip(), (sender, mailbox), *delay);
+        if is_deferred { Err(RejectReason::Greylisted) } else { Ok(()) }
+    }
+}
+
+impl SessionPolicy for ClientPolicy<'_> {
+    fn may_use_xclient(&self) -> bool {
+        self.client.may_use_xclient
+    }
+
+    fn may_relay(&self) -> bool {
+        self.client.has_listed_key || self.client.is_in_relay_networks(self.context)
+    }
+
+    fn has_route(&self, domain: &str) -> bool {
+        let queue = self.context.intake.queue();
+        queue.route(domain).is_some_and(|(_, entry)| entry.route.is_some())
+    }
+
+    fn recipient(
+        &self,
+        sender: &ReversePath,
+        mailbox: &Mailbox,
+        may_relay: bool,
+    ) -> Result<RelayRight, RejectReason> {
+        if drill_domain::is_forbidden(mailbox) {
+            return Err(RejectReason::Relaying);
+        }
+        // Read before the lookup and checked after it, because this process may be paused in
+        // between while a route is added.
+        let complete = self.context.intake.complete_as_of();
+        // A node that is behind may have a deleted route, or lack a mailbox list.
+        if !may_relay && !self.context.intake.is_current() {
+            return Err(RejectReason::RoutesIncomplete);
+        }
+        let (is_routed, wants_greylist, listing) = {
+            let queue = self.context.intake.queue();
+            let route = queue.route(mailbox.domain()).filter(|(name, _)| *name != "*");
+            let route = route.and_then(|(_, entry)| entry.route.as_ref());
+            (route.is_some(), route.is_some_and(|route| route.greylist), queue.lookup_mailbox(mailbox))
+        };
+        let facts = DomainFacts { is_routed, listing, is_complete: Intake::is_recent(complete) };
+        let right = recipient_policy::recipient(may_relay, facts)?;
+        if !may_relay {
+            self.check_untrusted(sender, mailbox, wants_greylist)?;
+            if self.context.intake.queue().totals().messages >= self.context.untrusted_messages_max {
+                return Err(RejectReason::Full);
+            }
+        }
+        Ok(right)
+    }
+
+    fn not_accepting(&self) -> Option<Reply> {
+        // An older node would stop on such mail (`queue::feature_level`).
+        let is_too_old = self.context.outbound_tls == OutboundTls::Require
+            && self.context.intake.queue().level() < feature_level::OUTBOUND_TLS;
+        let upgrade = Reply::new(451, "4.3.0", "Error: the cluster is being upgraded, try again later");
+        let not_accepting = || self.context.intake.not_accepting().map(|(_, reply)| reply);
+        is_too_old.then_some(upgrade).or_else(not_accepting)
+    }
+
+    fn keeps_extensions(&self) -> bool {
+        self.context.keeps_extensions()
+    }
+}

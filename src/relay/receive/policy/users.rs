@@ -1,0 +1,129 @@
+//! Accounts for SMTP AUTH, read from the file in a listener's `users` setting.
+//!
+//! Verifying a password takes tens of milliseconds and about 20 MiB by design (RFC 9106), so few
+//! verifications run at once. An unknown name takes as long as a known one.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use holdfast_core::smtp::auth::{AuthStep, Credentials, Exchange};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use crate::config::secret_file;
+
+/// Passwords that are verified concurrently.
+const VERIFICATIONS_MAX: usize = 2;
+/// Longest wait for a verification to start.
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Users by name, with the hashes of their passwords.
+pub struct Users {
+    hashes: Arc<BTreeMap<String, String>>,
+    permits: Semaphore,
+}
+
+impl Users {
+    /// Reads a file.
+    ///
+    /// # Errors
+    /// If it cannot be read, everybody may read it, or a line is malformed.
+    pub fn read(setting: &str, file: &Path) -> anyhow::Result<Users> {
+        let text = secret_file::read(setting, file)?;
+        Users::parse(&text).with_context(|| format!("{setting} = {}", file.display()))
+    }
+
+    /// Lines `NAME:HASH`, as `holdfast password NAME` prints them.
+    fn parse(text: &str) -> anyhow::Result<Users> {
+        let mut hashes = BTreeMap::new();
+        for (number, line) in secret_file::lines(text) {
+            let parts = line.split_once(':');
+            let parts = parts
+                .filter(|(name, hash)| !name.is_empty() && password_auth::is_hash_obsolete(hash).is_ok());
+            let Some((name, hash)) = parts else {
+                bail!("line {number} is not of the form NAME:HASH; `holdfast password NAME` prints one");
+            };
+            if hashes.insert(name.into(), hash.into()).is_some() {
+                bail!("line {number}: {name} is there twice");
+            }
+        }
+        Ok(Users { hashes: Arc::new(hashes), permits: Semaphore::new(VERIFICATIONS_MAX) })
+    }
+
+    /// Checks name and password. Returns `None` if too many verifications are waiting.
+    pub async fn verify(&self, credentials: Credentials) -> Option<bool> {
+        let _permit = timeout(PERMIT_TIMEOUT, self.permits.acquire()).await.ok()?.ok()?;
+        let hashes = self.hashes.clone();
+        let verified = holdfast_cluster::blocking(move || {
+            let known = hashes.get(&credentials.name);
+            let hash = known.or_else(|| hashes.values().next());
+            hash.is_some_and(|hash| password_auth::verify_password(&credentials.password, hash).is_ok())
+                && known.is_some()
+        });
+        verified.await.ok()
+    }
+}
+
+/// The line for a user and a password.
+///
+/// # Errors
+/// If a client could not say them.
+pub fn line(name: &str, password: &str) -> anyhow::Result<String> {
+    let credentials = Credentials { name: name.into(), password: password.into() };
+    if name.contains(':')
+        || name.starts_with('#')
+        || Exchange::Plain.answer(credentials.plain().as_bytes()) != AuthStep::Done(credentials)
+    {
+        bail!("a name and a password have 1 to 255 octets each, and a name no colon");
+    }
+    Ok(format!("{name}:{}", password_auth::generate_hash(password)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn line(name: &str, password: &str) -> String {
+        super::line(name, password).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_user_is_known_by_name_and_password() {
+        let users =
+            Users::parse(&format!("# partners\n{}\n{}\n", line("ann", "one"), line("bob", "two"))).unwrap();
+        let credentials =
+            |name: &str, password: &str| Credentials { name: name.into(), password: password.into() };
+        for (name, password, is_in) in
+            [("ann", "one", true), ("bob", "two", true), ("ann", "two", false), ("eve", "one", false)]
+        {
+            assert_eq!(users.verify(credentials(name, password)).await, Some(is_in), "{name} {password}");
+        }
+        // Who is there is not to be told by the clock.
+        let took = async |name: &str| {
+            let began = crate::clock::now();
+            users.verify(credentials(name, "wrong")).await;
+            crate::clock::now().duration_since(began)
+        };
+        let (known, unknown) =
+            (took("ann").await.min(took("ann").await), took("eve").await.max(took("eve").await));
+        assert!(unknown > known / 2, "{known:?}, and {unknown:?} for nobody");
+        let nobody = Users::parse("").unwrap();
+        assert!(
+            ["", "a:b", "#a"].iter().all(|name| super::line(name, "x").is_err())
+                && super::line("a", "").is_err()
+        );
+        assert!(nobody.verify(credentials("ann", "one")).await == Some(false));
+    }
+
+    #[test]
+    fn lines_that_are_no_users_are_named() {
+        let ann = line("ann", "one");
+        for bad in ["ann".into(), "ann:one".into(), format!(":{ann}"), format!("{ann}\n{ann}")] {
+            let said = Users::parse(&bad).err().map(|e| e.to_string()).unwrap_or_default();
+            assert!(said.starts_with("line "), "{bad}: {said}");
+        }
+    }
+}

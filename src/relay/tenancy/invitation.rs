@@ -1,0 +1,143 @@
+//! Pure. Invitations: the only way to an account. The caller checks who may invite whom.
+
+use std::collections::BTreeSet;
+
+use holdfast_core::smtp::address::Mailbox;
+
+use super::customer::Customer;
+use super::domain::Owner;
+use super::error::{ServiceError, ServiceResult};
+use super::ids::Realm;
+use super::input;
+use super::mail::Mail;
+use super::permission::Role;
+use super::person::{OpenInvitation, PEOPLE_MAX, Person, PersonRef};
+use super::record::Key;
+use super::secret;
+use super::timestamp::Timestamp;
+use super::transaction::Transaction;
+use super::view::View;
+
+/// Lifetime of an invitation's link.
+pub const INVITATION_S: u64 = 7 * 24 * 3600;
+
+/// The person to invite.
+#[derive(Clone, Debug)]
+pub struct Invitee {
+    /// The realm.
+    pub realm: Realm,
+    /// The address as it was typed.
+    pub address: String,
+    /// The role.
+    pub role: Role,
+    /// The domains of a role that counts per domain.
+    pub domains: BTreeSet<String>,
+    /// True for staff who may see restricted customers.
+    pub us_person: bool,
+}
+
+/// A new invitation. Its token is stored nowhere.
+pub struct Invited {
+    /// The person, as saved.
+    pub person: Person,
+    /// The secret part of the link.
+    pub token: String,
+    /// The end of the link.
+    pub expires_at: Timestamp,
+}
+
+impl Invited {
+    /// Returns the link below the panel's `url`.
+    pub fn link(&self, url: &str) -> String {
+        format!("{url}/invitation/{}", self.token)
+    }
+
+    /// Mails the link, as part of the change. Returns false if the mail is withheld.
+    ///
+    /// An unmarked superuser can redirect the mail of unrestricted customers. A link that leads to a
+    /// restricted customer therefore never goes to their domains.
+    pub fn send(&self, tx: &mut Transaction<'_>, url: &str) -> ServiceResult<bool> {
+        let (organisation, is_restricted) = match self.person.realm.customer() {
+            Some(id) => {
+                Customer::load(tx, id)?.map(|it| (it.name, it.restricted)).ok_or(ServiceError::NotFound)?
+            }
+            None => ("Staff".into(), self.person.us_person),
+        };
+        let text = format!(
+            "You are invited to the control panel of the Holdfast mail relay.\n\n\
+             Account: {organisation}\nRole:    {}\n\n\
+             Open this link to choose a password and set up an authenticator app:\n\n{}\n\n\
+             The link works once, until {}.\nIf you did not expect this invitation, ignore it.\n",
+            self.person.role.label(),
+            self.link(url),
+            self.expires_at,
+        );
+        let to = Mailbox::parse(&self.person.address)
+            .map_err(|_| ServiceError::Refused("Mail cannot be sent to this address.".into()))?;
+        if is_restricted
+            && let Some(owner) = tx.get(&Owner::key(to.domain()))?
+            && Customer::find(tx, &owner.customer, false)?.is_some()
+        {
+            return Ok(false);
+        }
+        tx.send(Mail { to, subject: "Your invitation to the Holdfast control panel".into(), text });
+        Ok(true)
+    }
+}
+
+fn key(token_hash: &str) -> Key<PersonRef> {
+    Key::new(format!("invitation/{token_hash}"))
+}
+
+/// Creates a person with an open invitation. `field` names the address in errors.
+pub fn invite(tx: &mut Transaction<'_>, field: &str, invitee: Invitee) -> ServiceResult<Invited> {
+    let address = input::address(field, &invitee.address)?;
+    let address_key = PersonRef::address_key(&address, &invitee.realm);
+    if tx.get(&address_key)?.is_some() {
+        return Err(ServiceError::invalid(field, format!("{address} is already in the list of people.")));
+    }
+    tx.reserve(&Person::prefix(&invitee.realm), PEOPLE_MAX, "people")?;
+    let person = Person {
+        realm: invitee.realm,
+        id: tx.new_id(),
+        address,
+        role: invitee.role,
+        domains: invitee.domains,
+        us_person: invitee.us_person,
+        password_hash: None,
+        totp_secret: None,
+        totp_step: 0,
+        key_epoch: 0,
+        invitation: None,
+        created_at: tx.now(),
+    };
+    tx.put(&address_key, &person.reference())?;
+    renew(tx, person)
+}
+
+/// Saves `person` with a new invitation, and ends the earlier one.
+pub fn renew(tx: &mut Transaction<'_>, mut person: Person) -> ServiceResult<Invited> {
+    end(tx, &mut person);
+    let (token, expires_at) = (tx.new_token(), tx.now().plus(INVITATION_S));
+    let token_hash = secret::hash(&token);
+    tx.put_until(&key(&token_hash), &person.reference(), expires_at)?;
+    person.invitation = Some(OpenInvitation { token_hash, expires_at });
+    person.save(tx)?;
+    Ok(Invited { person, token, expires_at })
+}
+
+/// Ends the open invitation of `person`. The caller saves or deletes the person.
+pub fn end(tx: &mut Transaction<'_>, person: &mut Person) {
+    if let Some(open) = person.invitation.take() {
+        tx.delete(&key(&open.token_hash));
+    }
+}
+
+/// Returns the person whom `token` invites. A wrong, used or expired token is not found.
+pub fn find(view: &View<'_>, token: &str) -> ServiceResult<Person> {
+    let token_hash = secret::hash(token);
+    let reference = view.get(&key(&token_hash))?.ok_or(ServiceError::NotFound)?;
+    let is_open = |open: &OpenInvitation| open.token_hash == token_hash && view.now() < open.expires_at;
+    let person = view.get(&reference.key())?;
+    person.filter(|person| person.invitation.as_ref().is_some_and(is_open)).ok_or(ServiceError::NotFound)
+}

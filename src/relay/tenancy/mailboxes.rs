@@ -1,0 +1,361 @@
+//! Pure. Reads a customer's change to a mailbox list, and works out what it would do.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use holdfast_core::queue::tables::mailboxes::{CHANGE_MAX, ListChange, MailboxList, address};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::domain::Domain;
+use super::error::{ServiceError, ServiceResult, sentence};
+use super::record::Key;
+use super::timestamp::Timestamp;
+use super::view::View;
+use crate::import::address::{ListEntry, name_in};
+use crate::import::difference::Difference;
+use crate::import::mailbox_list::{self, ImportOptions};
+
+/// Most mailboxes in all domains of one customer.
+pub const CUSTOMER_MAILBOXES_MAX: usize = 200_000;
+/// Added addresses that a plan lists, and likewise removed ones.
+const PLAN_ADDRESSES_MAX: usize = 500;
+/// Addresses that a sentence names.
+const NAMED_MAX: usize = 4;
+
+/// The effect of the given addresses on the list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// They become the whole list.
+    Replace,
+    /// They join the list.
+    Add,
+    /// They leave the list.
+    Remove,
+}
+
+/// The customer's consent to a doubtful change.
+#[derive(Clone, Copy, Debug)]
+pub enum Force {
+    /// The change proceeds.
+    Given,
+    /// The change is refused, with this advice on how to consent.
+    Absent(&'static str),
+}
+
+/// Addresses as a customer gives them.
+#[derive(Clone, Debug)]
+pub enum Source {
+    /// An export of another program.
+    File(Bytes, ImportOptions),
+    /// Lines that were typed by hand.
+    Typed(String),
+    /// One address or local part in each item.
+    Items(Vec<String>),
+}
+
+/// A change as a customer asks for it.
+#[derive(Clone, Debug)]
+pub struct Edit {
+    /// The effect of the addresses.
+    pub mode: Mode,
+    /// The addresses.
+    pub source: Source,
+    /// The field that errors name.
+    pub field: &'static str,
+    /// The place where an earlier preview found the file cut short.
+    pub cut_short: Option<String>,
+}
+
+/// The effect of a change on a mailbox list.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct MailboxPlan {
+    /// False for a dry run.
+    pub applied: bool,
+    /// Number of mailboxes before the change.
+    pub before: usize,
+    /// Number of mailboxes after it.
+    pub after: usize,
+    /// Number of new mailboxes.
+    pub added_count: usize,
+    /// Number of mailboxes that go.
+    pub removed_count: usize,
+    /// The first 500 new addresses.
+    pub added: Vec<String>,
+    /// The first 500 addresses that go.
+    pub removed: Vec<String>,
+    /// True if this is the first list: mail to all other addresses is refused from then on.
+    pub starts_refusing: bool,
+    /// The reason why the change is stopped unless it is forced.
+    pub needs_force: Option<String>,
+    /// Remarks on what was left out.
+    pub notes: Vec<String>,
+}
+
+/// A plan with all that is needed to confirm it and carry it out.
+#[derive(Debug)]
+pub struct Planned {
+    /// The plan for the customer.
+    pub plan: MailboxPlan,
+    /// The domain, in normal form.
+    domain: String,
+    /// All given names, in normal form.
+    names: BTreeSet<String>,
+    /// The place where the file seems to be cut short.
+    pub cut_short: Option<String>,
+    /// The changes of each log entry. Empty if the list stays as it is.
+    pub entries: Vec<Vec<ListChange>>,
+}
+
+/// The last change of a list through the panel or the API.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct LastChange {
+    /// The person or key.
+    pub by: String,
+    /// The time.
+    pub at: Timestamp,
+    /// The change, for people.
+    pub text: String,
+    /// False while a large change is being stored, or if it was interrupted.
+    pub complete: bool,
+}
+
+impl LastChange {
+    /// Returns the key of a domain's last change.
+    pub fn key(claim: &Domain) -> Key<LastChange> {
+        Key::new(format!("list-change/{}/{}", claim.customer, claim.name))
+    }
+
+    /// Reads the last change, unless an operator has changed the list since.
+    pub fn load(view: &View<'_>, claim: &Domain) -> ServiceResult<Option<LastChange>> {
+        let (key, queue) = (Self::key(claim), view.queue());
+        let written_by = queue.records().get(key.as_str()).map(|record| record.changed_by);
+        let is_last =
+            queue.mailbox_lists().get(&claim.name).is_some_and(|list| Some(list.changed_by) == written_by);
+        if is_last { view.get(&key) } else { Ok(None) }
+    }
+}
+
+impl Edit {
+    /// Describes a change that comes without a preview.
+    pub fn new(mode: Mode, field: &'static str, source: Source) -> Edit {
+        Edit { mode, source, field, cut_short: None }
+    }
+
+    /// Works out the change to `list`. A large file takes long, so the queue must not be locked.
+    pub fn plan(&self, domain: &str, list: Option<&MailboxList>) -> ServiceResult<Planned> {
+        let is_enforced = list.is_some_and(|list| list.is_enforced);
+        if list.is_some() && !is_enforced && self.mode != Mode::Replace {
+            return Err(ServiceError::Refused("The list is incomplete. Import the whole list again.".into()));
+        }
+        let has = |name: &String| list.is_some_and(|list| list.has(name));
+        let mut given = self.read(domain, &has)?;
+        if given.names.len() > CUSTOMER_MAILBOXES_MAX {
+            return Err(self.too_many());
+        }
+        let mut difference = Difference { before: list.map_or(0, MailboxList::len), ..Difference::default() };
+        let (present, absent): (Vec<String>, Vec<String>) = given.names.iter().cloned().partition(has);
+        let addresses = |names: &[String]| -> Vec<String> {
+            names.iter().take(PLAN_ADDRESSES_MAX).map(|name| address(name, domain)).collect()
+        };
+        let note = |what: &str, names: &[String]| {
+            (!names.is_empty()).then(|| format!("{what}: {}", named(&addresses(names), names.len())))
+        };
+        match self.mode {
+            Mode::Replace => {
+                let before = list.into_iter().flat_map(MailboxList::names).map(String::from).collect();
+                difference = Difference::of(&before, &given.names);
+            }
+            Mode::Add => {
+                given.notes.extend(note("already in the list", &present));
+                difference.added = absent;
+            }
+            Mode::Remove => {
+                given.notes.extend(note("not in the list", &absent));
+                difference.removed = present;
+            }
+        }
+        let enforces = !is_enforced && self.mode != Mode::Remove;
+        let has_catch_all = self.mode != Mode::Remove && given.names.contains("");
+        given
+            .notes
+            .extend(has_catch_all.then(|| format!("the catch-all @{domain} accepts mail for every address")));
+        let (starts_refusing, cut_short) =
+            (enforces && !has_catch_all, given.cut_short.or(self.cut_short.clone()));
+        let plan = MailboxPlan {
+            applied: false,
+            before: difference.before,
+            after: difference.after(),
+            added_count: difference.added.len(),
+            removed_count: difference.removed.len(),
+            added: addresses(&difference.added),
+            removed: addresses(&difference.removed),
+            starts_refusing,
+            needs_force: self.objection(&difference, starts_refusing, cut_short.as_deref()),
+            notes: given.notes.iter().map(|note| sentence(note)).collect(),
+        };
+        Ok(Planned {
+            plan,
+            names: given.names,
+            domain: domain.into(),
+            cut_short,
+            entries: pack(difference.steps(!enforces)),
+        })
+    }
+
+    fn read(
+        &self,
+        domain: &str,
+        is_listed: &dyn Fn(&String) -> bool,
+    ) -> ServiceResult<mailbox_list::ImportedList> {
+        let invalid = |text: String| ServiceError::invalid(self.field, sentence(&text));
+        let names: BTreeSet<String> = match &self.source {
+            Source::File(bytes, options) => {
+                let options = ImportOptions { reports_cut: self.mode == Mode::Replace, ..options.clone() };
+                return mailbox_list::read(bytes, domain, &options)
+                    .map_err(|error| invalid(format!("{error:#}")));
+            }
+            Source::Typed(text) => {
+                mailbox_list::read_typed(text, domain).map_err(|error| invalid(format!("{error:#}")))?
+            }
+            Source::Items(items) if items.len() > CUSTOMER_MAILBOXES_MAX => return Err(self.too_many()),
+            Source::Items(items) => {
+                // A list from an older version may hold names with invisible characters.
+                let name = |item: &String| match (!item.is_ascii()).then(|| ListEntry::literal(item)) {
+                    Some(Ok(entry)) if entry.domain == domain && is_listed(&entry.name) => Ok(entry.name),
+                    _ => name_in(item, domain).map_err(|error| invalid(error.to_string())),
+                };
+                items.iter().map(name).collect::<ServiceResult<_>>()?
+            }
+        };
+        if names.is_empty() {
+            return Err(invalid(format!("enter at least one address, such as name@{domain}")));
+        }
+        Ok(mailbox_list::ImportedList { names, ..Default::default() })
+    }
+
+    fn too_many(&self) -> ServiceError {
+        let limit = mailboxes(CUSTOMER_MAILBOXES_MAX);
+        ServiceError::invalid(self.field, format!("The limit is {limit}. Ask support to load a longer list."))
+    }
+
+    /// Returns the reason to doubt that the change is meant.
+    fn objection(
+        &self,
+        difference: &Difference,
+        starts_refusing: bool,
+        cut_short: Option<&str>,
+    ) -> Option<String> {
+        let (removed, before) = (difference.removed.len(), mailboxes(difference.before));
+        let is_one_by_name = self.mode == Mode::Remove && removed == 1;
+        Some(if let Some(place) = cut_short {
+            format!("The file seems to be cut short: {place}.")
+        } else if difference.removes_catch_all() {
+            "The catch-all would be removed, and mail to every unlisted address refused.".into()
+        } else if removed > 0 && difference.after() == 0 {
+            "The list would be empty, and all mail refused except the postmaster's.".into()
+        } else if difference.is_drastic() && !is_one_by_name {
+            let cause = if self.mode == Mode::Replace { " The new list may be cut short." } else { "" };
+            format!("{} of {before} would be removed, more than a fifth.{cause}", grouped(removed))
+        } else if starts_refusing && self.mode == Mode::Add {
+            "This would be the whole list, and mail to every other address would be refused.".into()
+        } else {
+            return None;
+        })
+    }
+}
+
+impl Planned {
+    /// Returns the given addresses, one on each line.
+    pub fn address_lines(&self) -> String {
+        self.names.iter().map(|name| address(name, &self.domain) + "\n").collect()
+    }
+}
+
+impl MailboxPlan {
+    /// Describes the change in the past tense.
+    pub fn summary(&self) -> String {
+        let part = |addresses: &[String], count| match count {
+            1 => format!("the mailbox {}", addresses.concat()),
+            _ => format!("{} ({})", mailboxes(count), named(addresses, count)),
+        };
+        let (added, removed) = (part(&self.added, self.added_count), part(&self.removed, self.removed_count));
+        match (self.added_count, self.removed_count) {
+            (0, 0) => format!("Confirmed the list of {}", mailboxes(self.after)),
+            (_, 0) => format!("Added {added}"),
+            (0, _) => format!("Removed {removed}"),
+            // Removals come first, because the activity cuts a long text.
+            _ => format!("Removed {removed} and added {added}"),
+        }
+    }
+
+    /// Refuses a doubtful change, and names what would go.
+    pub fn check_consent(&self, force: Force) -> ServiceResult<()> {
+        let (Some(reason), Force::Absent(advice)) = (&self.needs_force, force) else { return Ok(()) };
+        let going = match self.removed_count {
+            0 => String::new(),
+            count => format!(" These would go: {}.", named(&self.removed, count)),
+        };
+        Err(ServiceError::Refused(format!(
+            "Nothing was changed. {reason}{going} If that is intended, {advice}."
+        )))
+    }
+
+    /// Refuses growth beyond the customer's quota.
+    pub fn check_quota(&self, view: &View<'_>, claim: &Domain) -> ServiceResult<()> {
+        if self.after <= self.before {
+            return Ok(());
+        }
+        let mut total = self.after;
+        for other in view.all(&Domain::prefix(&claim.customer))? {
+            if other.proven_at.is_some() && other.name != claim.name {
+                total += view.queue().mailbox_lists().get(&other.name).map_or(0, MailboxList::len);
+            }
+        }
+        match total <= CUSTOMER_MAILBOXES_MAX {
+            true => Ok(()),
+            false => Err(ServiceError::Refused(format!(
+                "Your domains would have {} together, and the limit is {}. Remove some, or ask support to load the list.",
+                mailboxes(total),
+                grouped(CUSTOMER_MAILBOXES_MAX)
+            ))),
+        }
+    }
+}
+
+/// Joins steps into log entries, so that a change of up to [`CHANGE_MAX`] names is atomic.
+fn pack(steps: Vec<ListChange>) -> Vec<Vec<ListChange>> {
+    let size = |step: &ListChange| match step {
+        ListChange::Add(names) | ListChange::Remove(names) => names.len(),
+        ListChange::Enforce | ListChange::Drop => 0,
+    };
+    let mut entries: Vec<Vec<ListChange>> = Vec::new();
+    for step in steps {
+        match entries.last_mut() {
+            Some(entry) if entry.iter().map(size).sum::<usize>() + size(&step) <= CHANGE_MAX => {
+                entry.push(step)
+            }
+            _ => entries.push(vec![step]),
+        }
+    }
+    entries
+}
+
+/// Writes "1 mailbox" or "1,200 mailboxes".
+pub fn mailboxes(count: usize) -> String {
+    if count == 1 { "1 mailbox".into() } else { format!("{} mailboxes", grouped(count)) }
+}
+
+fn grouped(number: usize) -> String {
+    if number < 1000 {
+        number.to_string()
+    } else {
+        format!("{},{:03}", grouped(number / 1000), number % 1000)
+    }
+}
+
+/// Names the first few of `count` addresses.
+fn named(addresses: &[String], count: usize) -> String {
+    let first = addresses[..addresses.len().min(NAMED_MAX)].join(", ");
+    if count > NAMED_MAX { format!("{first} and {} more", grouped(count - NAMED_MAX)) } else { first }
+}

@@ -1,0 +1,287 @@
+//! Pure. The rights of one caller: role ∩ domains ∩ customer.
+//!
+//! Visibility is decided before permission, so a hidden object fails exactly as an absent one.
+
+use std::collections::BTreeSet;
+
+use holdfast_core::queue::tables::mailboxes;
+use holdfast_core::smtp::address::Mailbox;
+
+use super::activity::{Actor, ActorKind, Event};
+use super::api_key::ApiKey;
+use super::customer::Customer;
+use super::domain::Domain;
+use super::error::ServiceError::{self, NotFound, Unauthenticated};
+use super::error::ServiceResult;
+use super::ids::{CustomerId, Realm};
+use super::input;
+use super::paging::{Page, PageRequest};
+use super::permission::{Permission, Permissions, Role};
+use super::person::PersonRef;
+use super::record::Key;
+use super::session::{Session, Subject};
+use super::view::View;
+
+/// The verified proof of a caller's identity.
+#[derive(Clone, Debug)]
+pub enum Credential {
+    /// A browser session.
+    Session(Key<Session>),
+    /// An API key.
+    Key(Key<ApiKey>),
+    /// The certificate of the named operator, who sees everything.
+    Operator(String),
+}
+
+/// A caller and their rights.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Principal {
+    /// The caller as the activity names them.
+    pub actor: Actor,
+    /// The realm in which the caller acts. Only staff reach beyond it.
+    pub realm: Realm,
+    /// The name of the realm's customer.
+    pub customer_name: Option<String>,
+    /// The role; for a key, that of its maker within the key's realm.
+    pub role: Role,
+    /// The permissions.
+    pub permissions: Permissions,
+    /// The domains to which the caller is limited; `None` for all.
+    pub domains: Option<BTreeSet<String>>,
+    /// True for staff who see restricted customers.
+    pub us_person: bool,
+    /// The person who is logged in, or who made the key.
+    pub person: Option<PersonRef>,
+    /// The session, if the caller came with one.
+    pub session: Option<Session>,
+    /// The API key, if the caller came with one.
+    pub key: Option<ApiKey>,
+}
+
+/// A claim that the caller may act on, with its customer.
+#[derive(Clone, Debug)]
+pub struct DomainAccess {
+    /// The customer.
+    pub customer: Customer,
+    /// The claim.
+    pub domain: Domain,
+}
+
+impl DomainAccess {
+    /// True if the claim is proven. Otherwise the domain's route and list must not even be read.
+    pub fn is_owner(&self) -> bool {
+        self.domain.proven_at.is_some()
+    }
+
+    /// Refuses unless the claim is proven.
+    pub fn require_owner(&self) -> ServiceResult<()> {
+        let refusal = || format!("Prove first that {} is yours, with its TXT record.", self.domain.name);
+        self.is_owner().then_some(()).ok_or_else(|| ServiceError::Refused(refusal()))
+    }
+
+    /// Describes an act in this domain.
+    pub fn event(&self, text: impl Into<String>) -> Event {
+        Event::customer(&self.customer.id, text).in_domain(&self.domain.name)
+    }
+}
+
+impl Principal {
+    /// Reads the present rights behind `credential`.
+    pub fn resolve(view: &View<'_>, credential: &Credential) -> ServiceResult<Principal> {
+        match credential {
+            Credential::Operator(name) => {
+                let actor =
+                    Actor { kind: ActorKind::Operator, name: name.clone(), is_staff: true, us_person: true };
+                Self::with_role(view, actor, Realm::Staff, Role::Superuser)
+            }
+            Credential::Session(key) => {
+                let session =
+                    view.get(key)?.filter(|it| view.now() < it.expires_at).ok_or(Unauthenticated)?;
+                let principal = Self::of_subject(view, &session.subject)?;
+                Ok(Principal { session: Some(session), ..principal })
+            }
+            Credential::Key(key) => Self::of_key(
+                view,
+                view.get(key)?.filter(|it| view.now() < it.expires_at).ok_or(Unauthenticated)?,
+            ),
+        }
+    }
+
+    /// Reads the rights that a session of `subject` has. Fails if the subject may not log in.
+    pub fn of_subject(view: &View<'_>, subject: &Subject) -> ServiceResult<Principal> {
+        match subject {
+            Subject::Person(person) => Self::of_person(view, person),
+            Subject::Mailbox { customer, address } => Self::of_mailbox(view, customer, address),
+        }
+    }
+
+    fn with_role(view: &View<'_>, actor: Actor, realm: Realm, role: Role) -> ServiceResult<Principal> {
+        let customer_name = match realm.customer() {
+            Some(id) => Some(Customer::load(view, id)?.ok_or(Unauthenticated)?.name),
+            None => None,
+        };
+        Ok(Principal {
+            us_person: actor.us_person && realm == Realm::Staff,
+            actor,
+            realm,
+            customer_name,
+            role,
+            permissions: role.permissions(),
+            domains: None,
+            person: None,
+            session: None,
+            key: None,
+        })
+    }
+
+    fn of_person(view: &View<'_>, reference: &PersonRef) -> ServiceResult<Principal> {
+        let person = view.get(&reference.key())?.ok_or(Unauthenticated)?;
+        let principal = Self::with_role(view, person.actor(), person.realm, person.role)?;
+        let domains = person.role.is_per_domain().then_some(person.domains);
+        Ok(Principal { domains, person: Some(reference.clone()), ..principal })
+    }
+
+    fn of_mailbox(view: &View<'_>, customer: &CustomerId, address: &str) -> ServiceResult<Principal> {
+        let mailbox = Mailbox::parse_international(address).or(Err(Unauthenticated))?;
+        let domain = view.get(&Domain::key(customer, mailbox.domain()))?.ok_or(Unauthenticated)?;
+        // Only the listed name counts: a catch-all or `+tag` would give strangers endless addresses.
+        let list = view.queue().mailbox_lists().get(mailbox.domain());
+        let name = mailboxes::name(mailbox.local());
+        let is_listed = !name.is_empty() && list.is_some_and(|list| list.has(&name));
+        if domain.proven_at.is_none() || !domain.mailbox_login || !is_listed {
+            return Err(Unauthenticated);
+        }
+        let actor =
+            Actor { kind: ActorKind::Mailbox, name: address.into(), is_staff: false, us_person: false };
+        let principal = Self::with_role(view, actor, Realm::Customer(customer.clone()), Role::MailboxUser)?;
+        Ok(Principal { domains: Some([domain.name].into()), ..principal })
+    }
+
+    fn of_key(view: &View<'_>, key: ApiKey) -> ServiceResult<Principal> {
+        view.get(&key.maker.key())?.filter(|it| it.key_epoch == key.maker_epoch).ok_or(Unauthenticated)?;
+        let maker = Self::of_person(view, &key.maker)?;
+        let mut role = maker.role;
+        if let Some(customer) = key.realm.customer() {
+            maker.visible_customer(view, customer.as_str()).or(Err(Unauthenticated))?;
+            role = if role == Role::Superuser { Role::CustomerAdmin } else { role };
+        }
+        // Unmarked staff read some acts of such a key, and its name may be that of a restricted customer.
+        let name = match maker.us_person && key.realm == Realm::Staff {
+            true => format!("key {} of {}", key.id, maker.actor.name),
+            false => format!("key \"{}\" of {}", key.name, maker.actor.name),
+        };
+        let actor = Actor { kind: ActorKind::Key, name, ..maker.actor.clone() };
+        let mut principal = Self::with_role(view, actor, key.realm.clone(), role)?;
+        let domains = match key.domains.is_empty() {
+            true => maker.domains.clone(),
+            false => Some(key.domains.iter().filter(|name| maker.covers(name)).cloned().collect()),
+        };
+        let ceiling = if principal.is_staff() { Role::Superuser } else { Role::CustomerAdmin }.permissions();
+        principal.permissions = &(&maker.permissions & &key.permissions) & &ceiling;
+        principal.permissions.retain(|permission| domains.is_none() || !permission.needs_all_domains());
+        Ok(Principal { domains, person: maker.person, key: Some(key), ..principal })
+    }
+
+    /// True if the caller acts as staff.
+    pub fn is_staff(&self) -> bool {
+        self.realm == Realm::Staff
+    }
+
+    /// True if the caller has `permission` anywhere. See [`Principal::may`] for one customer.
+    pub fn has(&self, permission: Permission) -> bool {
+        self.permissions.contains(&permission)
+    }
+
+    /// Refuses unless the caller has `permission`.
+    pub fn require(&self, permission: Permission) -> ServiceResult<()> {
+        let refusal =
+            || format!("This needs the permission \"{}\" ({}).", permission.label(), permission.word());
+        self.has(permission).then_some(()).ok_or_else(|| ServiceError::Forbidden(refusal()))
+    }
+
+    /// True if the caller's limit to some domains, if any, includes `domain`.
+    pub fn covers(&self, domain: &str) -> bool {
+        self.domains.as_ref().is_none_or(|domains| domains.contains(domain))
+    }
+
+    /// True if the caller has `permission` at a customer that they see.
+    pub fn may(&self, view: &View<'_>, customer: &Customer, permission: Permission) -> bool {
+        self.require_at(view, customer, permission).is_ok()
+    }
+
+    fn require_at(&self, view: &View<'_>, customer: &Customer, permission: Permission) -> ServiceResult<()> {
+        self.require(permission)?;
+        let refusal = if !self.role.needs_consent(permission) {
+            return Ok(());
+        } else if permission == Permission::ActivityView && !self.us_person {
+            "Support staff must be marked as US persons to read a customer's activity."
+        } else if !customer.admits_support(view.now()) {
+            "The customer has not allowed support to see this. Its administrator can do so under Settings."
+        } else {
+            return Ok(());
+        };
+        Err(ServiceError::Forbidden(refusal.into()))
+    }
+
+    /// Reads a customer that the caller may know of. Checks no permission.
+    pub fn visible_customer(&self, view: &View<'_>, id: &str) -> ServiceResult<Customer> {
+        let id = CustomerId::parse(id).ok_or(NotFound)?;
+        match &self.realm {
+            Realm::Staff => Customer::find(view, &id, self.us_person)?.ok_or(NotFound),
+            Realm::Customer(own) if *own == id => Customer::load(view, &id)?.ok_or(NotFound),
+            Realm::Customer(_) => Err(NotFound),
+        }
+    }
+
+    /// Reads a customer at which the caller has `permission`.
+    pub fn customer(&self, view: &View<'_>, id: &str, permission: Permission) -> ServiceResult<Customer> {
+        let customer = self.visible_customer(view, id)?;
+        self.require_at(view, &customer, permission)?;
+        Ok(customer)
+    }
+
+    /// Returns the realm of `customer`, or of staff for `None`, if the caller has `permission` there.
+    pub fn realm(
+        &self,
+        view: &View<'_>,
+        customer: Option<&str>,
+        permission: Permission,
+    ) -> ServiceResult<Realm> {
+        match customer {
+            Some(id) => Ok(Realm::Customer(self.customer(view, id, permission)?.id)),
+            None if self.is_staff() => self.require(permission).map(|()| Realm::Staff),
+            None => Err(ServiceError::Forbidden("This is for the service's staff.".into())),
+        }
+    }
+
+    /// Reads a claim on which the caller has `permission`.
+    pub fn domain(
+        &self,
+        view: &View<'_>,
+        customer: &str,
+        domain: &str,
+        permission: Permission,
+    ) -> ServiceResult<DomainAccess> {
+        let customer = self.visible_customer(view, customer)?;
+        let name = input::domain("domain", domain).ok().filter(|name| self.covers(name)).ok_or(NotFound)?;
+        let domain = view.get(&Domain::key(&customer.id, &name))?.ok_or(NotFound)?;
+        self.require_at(view, &customer, permission)?;
+        Ok(DomainAccess { customer, domain })
+    }
+
+    /// Reads a page of the customers that staff see, by name. The search covers names and domains.
+    pub fn customers(&self, view: &View<'_>, request: &PageRequest) -> ServiceResult<Page<Customer>> {
+        if !self.is_staff() {
+            return Err(NotFound);
+        }
+        let search = request.search();
+        let matches = |id: &CustomerId| {
+            search.is_empty()
+                || view.scan(Domain::prefix(id).as_str(), None).any(|(name, _)| name.contains(&search))
+                || self.visible_customer(view, id.as_str()).is_ok_and(|it| request.matches(&it.name))
+        };
+        let page = view.page(&Customer::index(self.us_person), request, &matches)?;
+        let items = page.items.iter().map(|id| self.visible_customer(view, id.as_str()));
+        Ok(Page { items: items.collect::<ServiceResult<_>>()?, next: page.next })
+    }
+}

@@ -1,0 +1,107 @@
+//! Pure. The last check of a domain's relay, and the allowances for checks and test mails.
+
+use std::net::SocketAddr;
+
+use holdfast_core::queue::tables::routes::Route;
+use serde::{Deserialize, Serialize};
+
+use super::error::{ServiceError, ServiceResult};
+use super::ids::CustomerId;
+use super::record::Key;
+use super::timestamp::Timestamp;
+use super::transaction::Transaction;
+use super::version::Version;
+use super::view::View;
+
+/// The stored result of a check.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RelayCheck {
+    /// The [`route_version`] that was checked.
+    pub route: Version,
+    /// The time.
+    pub checked_at: Timestamp,
+    /// The node that connected.
+    pub node: u64,
+    /// True if a host was ready for mail.
+    pub good: bool,
+    /// One result for each address of each host.
+    pub hosts: Vec<ProbedHost>,
+}
+
+/// The result for one address of a host.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct ProbedHost {
+    /// The host's name.
+    pub name: String,
+    /// The address, if a connection was attempted.
+    pub address: Option<SocketAddr>,
+    /// The diagnostic, if the host cannot get mail.
+    pub problem: Option<String>,
+    /// Protocol and cipher, if the session was encrypted.
+    pub tls: Option<String>,
+    /// True if the certificate was verified.
+    pub verified: bool,
+    /// The TLS failure that led to plaintext.
+    pub why_clear: Option<String>,
+}
+
+impl RelayCheck {
+    /// Returns the key of a domain's last check.
+    pub fn key(customer: &CustomerId, domain: &str) -> Key<RelayCheck> {
+        Key::new(format!("relay-check/{customer}/{domain}"))
+    }
+}
+
+/// Returns the domain's own route, unless it is held. Only the domain's owner may learn it.
+pub fn own_route<'a>(view: &View<'a>, domain: &str) -> Option<&'a Route> {
+    view.queue().routes().get(domain)?.route.as_ref()
+}
+
+/// Returns the version of those options of `route` that decide how its hosts are reached.
+pub fn route_version(view: &View<'_>, route: Option<&Route>) -> ServiceResult<Version> {
+    view.version(&route.map(|r| (&r.hosts, r.tls.word(), r.tls_min, &r.pins, r.protocol, r.guarded)))
+}
+
+/// Returns the last check for the domain's owner; `None` if the route has changed since.
+pub fn last_check(view: &View<'_>, customer: &CustomerId, domain: &str) -> ServiceResult<Option<RelayCheck>> {
+    let present = route_version(view, own_route(view, domain))?;
+    Ok(view.get(&RelayCheck::key(customer, domain))?.filter(|check| check.route == present))
+}
+
+/// Deletes the check of a claim that ends. Its test mails expire by themselves.
+pub fn forget(tx: &mut Transaction<'_>, customer: &CustomerId, domain: &str) {
+    tx.delete(&RelayCheck::key(customer, domain));
+}
+
+/// A rate limit for one customer on all nodes together.
+pub struct Allowance {
+    name: &'static str,
+    /// Acts that may follow each other at once.
+    burst: u64,
+    /// Time in which the right to one act returns.
+    interval_s: u64,
+}
+
+/// The limit on checks, which connect to any public host that a customer names.
+pub const CHECKS: Allowance = Allowance { name: "checks", burst: 20, interval_s: 10 };
+/// The limit on test mails.
+pub const TEST_MAILS: Allowance = Allowance { name: "test-mails", burst: 10, interval_s: 120 };
+
+#[derive(Serialize, Deserialize)]
+struct Spent {
+    /// The time at which the whole burst is available again.
+    until: Timestamp,
+}
+
+impl Allowance {
+    /// Counts one act, or tells how long it must wait.
+    pub fn spend(&self, tx: &mut Transaction<'_>, customer: &CustomerId) -> ServiceResult<()> {
+        let key = Key::<Spent>::new(format!("relay-allowance/{customer}/{}", self.name));
+        let now = tx.now();
+        let until = tx.get(&key)?.map_or(now, |spent| spent.until.max(now)).plus(self.interval_s);
+        match (until.0 - now.0).saturating_sub(self.burst * self.interval_s) {
+            0 => tx.put_until(&key, &Spent { until }, until),
+            wait_s => Err(ServiceError::TooMany(wait_s)),
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Pure. Typed reading of the records at one moment.
+//!
+//! A view exists only while the queue is locked, so work on it must be short.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+
+use chrono::{DateTime, Utc};
+use data_encoding::HEXLOWER;
+use holdfast_cluster::LogIndex;
+use holdfast_core::queue::Queue;
+use holdfast_core::queue::record_change::RecordWrite;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::error::ServiceResult;
+use super::paging::{Page, PageRequest, SCAN_MAX, cursor};
+use super::record::{Key, Prefix, decode, to_json};
+use super::secret::{self, ClusterSecret};
+use super::timestamp::Timestamp;
+use super::version::{Version, Versioned};
+
+/// Records after which a page ends early, counting those that its filter reads.
+const TOUCHED_MAX: usize = 5 * SCAN_MAX;
+
+/// The records of one node, and the time.
+pub struct View<'a> {
+    queue: &'a Queue,
+    pub(super) wall: DateTime<Utc>,
+    /// The last change of each record that was read; 0 if it was absent.
+    pub(super) seen: RefCell<BTreeMap<String, LogIndex>>,
+    /// The writes of the enclosing transaction, which `get` and `all` see.
+    pub(super) writes: BTreeMap<String, RecordWrite>,
+    touched: Cell<usize>,
+}
+
+impl<'a> View<'a> {
+    /// Begins to read `queue` at the time `wall`.
+    pub fn new(queue: &'a Queue, wall: DateTime<Utc>) -> View<'a> {
+        View { queue, wall, seen: RefCell::default(), writes: BTreeMap::new(), touched: Cell::new(0) }
+    }
+
+    /// Returns the time.
+    pub fn now(&self) -> Timestamp {
+        self.wall.into()
+    }
+
+    /// Returns the queue, for routes and lists. A transaction does not note these reads.
+    pub fn queue(&self) -> &'a Queue {
+        self.queue
+    }
+
+    /// Returns how many records were looked up or walked over: the work that an answer took.
+    pub fn touched(&self) -> usize {
+        self.touched.get()
+    }
+
+    pub(super) fn bytes(&self, key: &str) -> Option<&[u8]> {
+        self.touched.update(|touched| touched + 1);
+        if let Some(write) = self.writes.get(key) {
+            return write.value.as_deref();
+        }
+        let record = self.queue.records().get(key);
+        self.seen.borrow_mut().insert(key.into(), record.map_or(LogIndex(0), |record| record.changed_by));
+        record.map(|record| &record.value[..])
+    }
+
+    /// Reads a record. A transaction commits only if the record stays as it is.
+    pub fn get<T: DeserializeOwned>(&self, key: &Key<T>) -> ServiceResult<Option<T>> {
+        self.bytes(key.as_str()).map(decode).transpose()
+    }
+
+    /// Walks over the committed records of a list, and yields their names without `prefix`.
+    pub(super) fn scan<'s>(
+        &'s self,
+        prefix: &'s str,
+        after: Option<&str>,
+    ) -> impl Iterator<Item = (&'s str, &'s [u8])> + use<'s, 'a> {
+        let after = after.map(|name| format!("{prefix}{name}"));
+        self.queue.records().range(prefix, after.as_deref()).map(move |(key, record)| {
+            self.touched.update(|touched| touched + 1);
+            (&key[prefix.len()..], &record.value[..])
+        })
+    }
+
+    /// Returns the names in a list that a quota bounds, in order. Reads no value.
+    pub fn names<T>(&self, prefix: &Prefix<T>) -> Vec<String> {
+        self.names_under(prefix.as_str())
+    }
+
+    pub(super) fn names_under(&self, prefix: &str) -> Vec<String> {
+        let mut names: Vec<String> = self.scan(prefix, None).map(|(name, _)| name.into()).collect();
+        for (key, write) in &self.writes {
+            let Some(name) = key.strip_prefix(prefix) else { continue };
+            match (names.binary_search_by(|other| other.as_str().cmp(name)), &write.value) {
+                (Ok(at), None) => drop(names.remove(at)),
+                (Err(at), Some(_)) => names.insert(at, name.into()),
+                _ => {}
+            }
+        }
+        names
+    }
+
+    /// Reads each record of a list that a quota bounds, as [`View::get`] does.
+    pub fn all<T: DeserializeOwned>(&self, prefix: &Prefix<T>) -> ServiceResult<Vec<T>> {
+        self.names(prefix).iter().filter_map(|name| self.get(&prefix.key(name)).transpose()).collect()
+    }
+
+    /// Reads a page of the committed records that `keep` accepts.
+    pub fn page<T: DeserializeOwned>(
+        &self,
+        prefix: &Prefix<T>,
+        request: &PageRequest,
+        keep: &dyn Fn(&T) -> bool,
+    ) -> ServiceResult<Page<T>> {
+        let (after, limit) = (request.position()?, request.limit()?);
+        let (mut items, mut last_kept) = (Vec::new(), "");
+        let touched_max = self.touched() + TOUCHED_MAX;
+        for (scanned, (name, bytes)) in (1..).zip(self.scan(prefix.as_str(), after.as_deref())) {
+            let item = decode(bytes)?;
+            if keep(&item) {
+                if items.len() == limit {
+                    return Ok(Page { items, next: Some(cursor(last_kept)) });
+                }
+                items.push(item);
+                last_kept = name;
+            }
+            if SCAN_MAX == scanned || self.touched() >= touched_max {
+                return Ok(Page { items, next: Some(cursor(name)) });
+            }
+        }
+        Ok(Page { items, next: None })
+    }
+
+    /// Hashes `data` with the cluster's secret. The key is empty until the first record exists.
+    pub fn keyed_hash(&self, purpose: &str, data: &[u8]) -> ServiceResult<[u8; 32]> {
+        let key = self.get(&ClusterSecret::key())?.map(|record| record.secret).unwrap_or_default();
+        Ok(secret::keyed_hash(key.as_bytes(), purpose, data))
+    }
+
+    /// Returns the version of `content`: the fields that an editor sees and may overwrite.
+    pub fn version<T: Serialize>(&self, content: &T) -> ServiceResult<Version> {
+        let hash = self.keyed_hash("version", to_json(content).to_string().as_bytes())?;
+        Ok(Version(HEXLOWER.encode(&hash[..16])))
+    }
+
+    /// Pairs `value` with the version of all its fields.
+    pub fn versioned<T: Serialize>(&self, value: T) -> ServiceResult<Versioned<T>> {
+        Ok(Versioned { version: self.version(&value)?, value })
+    }
+}

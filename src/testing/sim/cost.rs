@@ -1,0 +1,86 @@
+//! Counts the instructions that three nodes execute to accept one message.
+//!
+//! Valgrind counts two runs of equal simulated length, which differ only in their number of
+//! messages. The count is that of a test build, with the simulated disk, network and client.
+
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use super::clients::{command, greet};
+use super::relay::{self, NODES};
+use super::world::World;
+use super::{judge, number, profile, sites};
+
+/// The count to keep. Lower it with each gain; raise it only for a reason that the commit gives.
+const INSTRUCTIONS: u64 = 1_833_000;
+const CLIENTS: u64 = 12;
+/// Messages of each client in the two runs.
+const MESSAGES: (u64, u64) = (2, 22);
+const TEST: &str = "testing::sim::cost::accepting_a_message_takes_no_more_instructions_than_before";
+
+/// Has each client send `messages` of 4 KiB for a customer whose server is down.
+fn accept(messages: u64) -> Result<(), String> {
+    holdfast_seeded::follow(1);
+    let mut world = World::new(1);
+    (1..=NODES).for_each(|id| world.boot(id));
+    world.wait_until(Duration::from_secs(60), "a leader and routes", judge::is_ready)?;
+    let accepted = Arc::new(AtomicU64::new(0));
+    let text = format!("Subject: cost\r\n\r\n{}.", format!("{:062}\r\n", 0).repeat(64));
+    let (rcpt, counter) = (format!("RCPT TO:<{}>", sites::anybody()), accepted.clone());
+    let client = move |n: u64| {
+        let (rcpt, text, counter) = (rcpt.clone(), text.clone(), counter.clone());
+        async move {
+            let mut session = greet((relay::address(1 + n % NODES), 25).into()).await.expect("a greeting");
+            for _ in 0..messages {
+                for (line, code) in
+                    [("MAIL FROM:<s@senders.test>", 250), (&rcpt, 250), ("DATA", 354), (&text, 250)]
+                {
+                    assert_eq!(command(&mut session, line).await, Some(code));
+                }
+                counter.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+    };
+    let host = world.others.get_mut(&sites::client_address()).expect("the clients' host");
+    host.start(1, |_| async move {
+        (0..CLIENTS).for_each(|n| drop(tokio::spawn(client(n))));
+        std::future::pending::<()>().await;
+    });
+    world.go_on(Duration::from_secs(2))?;
+    assert_eq!(accepted.load(Ordering::Relaxed), CLIENTS * messages);
+    Ok(())
+}
+
+/// Returns the instructions of a whole run, or `None` without Valgrind.
+fn count(messages: u64) -> Option<u64> {
+    let output = Command::new("valgrind")
+        .args(["--tool=cachegrind", "--cache-sim=no", "--cachegrind-out-file=/dev/null"])
+        .arg(std::env::current_exe().unwrap())
+        .args(["--exact", TEST])
+        .env("HOLDFAST_MESSAGES", messages.to_string())
+        .output()
+        .ok()?;
+    let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{said}");
+    let total = said.lines().find_map(|line| line.split_once(" refs:")).expect(&said).1;
+    Some(total.trim().replace(',', "").parse().unwrap())
+}
+
+#[test]
+fn accepting_a_message_takes_no_more_instructions_than_before() {
+    if let Some(messages) = number("HOLDFAST_MESSAGES") {
+        return std::thread::spawn(move || accept(messages)).join().unwrap().unwrap();
+    }
+    let is_comparable = cfg!(all(target_arch = "x86_64", debug_assertions)) && profile().is_empty();
+    let Some((few, many)) = is_comparable.then(|| count(MESSAGES.0).zip(count(MESSAGES.1))).flatten() else {
+        assert!(std::env::var_os("HOLDFAST_REQUIRE_PEERS").is_none(), "valgrind is missing");
+        return eprintln!("skipped: needs valgrind, and a test build for x86-64");
+    };
+    let each = (many - few) / (CLIENTS * (MESSAGES.1 - MESSAGES.0));
+    println!("{each} instructions per message, and {few} for the shorter run");
+    let percent = each * 100 / INSTRUCTIONS;
+    assert!(percent < 105, "{each} instructions per message: {percent} % of {INSTRUCTIONS}");
+    assert!(percent > 90, "only {each} instructions per message: lower INSTRUCTIONS to keep the gain");
+}

@@ -1,0 +1,68 @@
+//! Checks that the panel reaches the node only through `customers`, and escapes all text.
+
+use super::modules::{ModuleTree, Reference, TestCode};
+use super::tree::{Sources, assert_none, forged, read_all};
+
+/// Files with the handles that read or change the cluster's state without authorisation.
+const OUT_OF_BOUNDS: [&str; 8] = [
+    "src/control/admin/",
+    "src/relay/deliver/engine.rs",
+    "src/control/operations/context.rs",
+    "src/core/queue/state.rs",
+    "src/relay/receive/intake.rs",
+    "src/relay/tenancy/transaction.rs",
+    "src/relay/tenancy/view.rs",
+    "src/relay/trace/journal.rs",
+];
+/// Ways to rights without credentials, and to unescaped HTML.
+const FORBIDDEN_WORDS: [&str; 3] = ["operator_caller", "holdfast_cluster::Cluster", "PreEscaped"];
+
+fn offenders(sources: &Sources) -> Vec<String> {
+    let (tree, mut offenders) = (ModuleTree::read(sources, "src", TestCode::Excluded), Vec::new());
+    for Reference { module, line, path, .. } in
+        tree.references.iter().filter(|r| r.module.first() == Some(&"panel"))
+    {
+        let target = tree.resolve(module, path).map_or("", |target| tree.files[&target.module]);
+        if OUT_OF_BOUNDS.iter().any(|place| target.starts_with(place)) {
+            offenders.push(format!("{}:{line}: names {target}", tree.files[module]));
+        }
+    }
+    for (file, text) in sources.iter().filter(|(file, _)| file.starts_with("src/control/panel/")) {
+        offenders.extend(super::forbidden(file, text, &FORBIDDEN_WORDS));
+    }
+    offenders
+}
+
+#[test]
+fn the_panel_has_no_rights_of_its_own() {
+    let sources = read_all("rs");
+    for place in OUT_OF_BOUNDS {
+        assert!(sources.keys().any(|file| file.starts_with(place)), "{place} has moved");
+    }
+    assert_none(&offenders(&sources));
+}
+
+#[test]
+fn a_way_around_the_caller_is_caught() {
+    let sources = forged(&[
+        ("src/lib.rs", ""),
+        ("src/core/lib.rs", "mod queue;"),
+        ("src/core/queue/mod.rs", "mod state; pub use state::Queue;"),
+        ("src/core/queue/state.rs", "pub struct Queue;"),
+        ("src/control/lib.rs", "mod operations; mod panel;"),
+        ("src/control/operations/mod.rs", "mod context; pub use context::Operations;"),
+        ("src/control/operations/context.rs", "pub struct Operations;"),
+        (
+            "src/control/panel/mod.rs",
+            "use crate::operations::Operations; fn f() { s.operator_caller() }\nuse holdfast_core::queue::Queue;",
+        ),
+    ]);
+    assert_eq!(
+        offenders(&sources),
+        [
+            "src/control/panel/mod.rs:1: names src/control/operations/context.rs",
+            "src/control/panel/mod.rs:2: names src/core/queue/state.rs",
+            "src/control/panel/mod.rs: has `operator_caller`"
+        ]
+    );
+}
