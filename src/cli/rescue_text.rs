@@ -55,7 +55,7 @@ pub(super) fn loss(finding: &Finding<'_>) -> Option<(String, Value)> {
         Finding::Damaged(message, why) => {
             let (id, sender) = (message.id.to_string(), message.envelope.sender.to_string());
             let address = |number: u16| message.envelope.recipients[usize::from(number)].address.to_string();
-            let recipients: Vec<String> = message.pending().map(address).collect();
+            let recipients: Vec<String> = message.unsettled().map(address).collect();
             (
                 format!("damaged: {id} from <{sender}> to <{}>: {why}", recipients.join(">, <")),
                 json!({"type": "damaged", "id": id, "sender": sender, "recipients": recipients, "why": why}),

@@ -136,7 +136,7 @@ impl<'a> Folder<'a> {
                 RecipientState::Expired => (&mut settled, "expired"),
                 RecipientState::Removed => (&mut settled, "removed"),
             };
-            smtputf8 |= recipient.state == RecipientState::Pending && !recipient.address.is_ascii();
+            smtputf8 |= !recipient.state.is_settled() && !recipient.address.is_ascii();
             let dsn = envelope.dsn(number);
             list.push(json!({
                 "address": recipient.address.to_string(), "state": state,

@@ -219,7 +219,7 @@ fn removal_of(message: &Message) -> Command {
         status: DeliveryStatus::Removed,
         reply: String::new(),
     };
-    Command::Settle { outcomes: message.pending().map(outcome).collect(), dsn: None }
+    Command::Settle { outcomes: message.unsettled().map(outcome).collect(), dsn: None }
 }
 
 /// Records the act under the local user id, because no operator's certificate is involved.

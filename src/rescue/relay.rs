@@ -149,8 +149,10 @@ impl<'a> Relay<'a> {
         let is_real = |n: &u16| {
             !drill_domain::is_reserved(message.envelope.recipients[usize::from(*n)].address.domain())
         };
-        let (before, mut waiting): (Vec<u16>, Vec<u16>) =
-            message.pending().filter(is_real).partition(|number| self.journal.was_taken(message.id, *number));
+        let (before, mut waiting): (Vec<u16>, Vec<u16>) = message
+            .unsettled()
+            .filter(is_real)
+            .partition(|number| self.journal.was_taken(message.id, *number));
         self.counts.taken_before += before.len();
         let mut refusals = Refusals::new();
         // Each round decides a recipient or discards a used connection, so the loop ends.

@@ -314,7 +314,7 @@ impl Caller {
         let mut pages = QueuePages::new(&self.service.operations.queue);
         while let Some(messages) = pages.next().await {
             for message in messages {
-                let mut pending = message.pending().map(|at| &message.envelope.recipients[usize::from(at)]);
+                let mut pending = message.unsettled().map(|at| &message.envelope.recipients[usize::from(at)]);
                 if pending.any(|to| !to.relay_allowed && to.address.domain() == name) {
                     return true;
                 }

@@ -118,7 +118,7 @@ impl Operations {
         };
         let recipients = message.envelope.recipients.iter().zip(0..).map(recipient).collect();
         let defaults = self.delivery.config().settings.lifetimes;
-        let lifetime = message.pending().map(|n| lifetime_ms(queue, &message.envelope, n, defaults)).min();
+        let lifetime = message.unsettled().map(|n| lifetime_ms(queue, &message.envelope, n, defaults)).min();
         let expires_in_ms = lifetime.unwrap_or(defaults.mail).saturating_sub(age_ms);
         let state = MessageState::of(queue, &message);
         let next_attempt_ms =

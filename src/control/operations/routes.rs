@@ -12,7 +12,7 @@ use holdfast_core::queue::feature_level;
 use holdfast_core::queue::tables::routes::{Route, RouteChange, TlsMin, TlsPolicy, required_level};
 use holdfast_core::smtp::address::is_domain;
 use holdfast_relay::clock;
-use holdfast_relay::deliver::host::next_hop::pending_under;
+use holdfast_relay::deliver::host::next_hop::unsettled_under;
 use holdfast_relay::sync::lock;
 use serde::{Deserialize, Serialize};
 
@@ -324,7 +324,7 @@ impl Operations {
         let mut pages = QueuePages::new(&self.queue);
         while let Some(messages) = pages.next().await {
             let queue = lock(&self.queue);
-            let under = messages.iter().filter(|m| pending_under(&queue, m, name).next().is_some());
+            let under = messages.iter().filter(|m| unsettled_under(&queue, m, name).next().is_some());
             found.extend(under.map(|m| m.id));
         }
         found

@@ -101,7 +101,7 @@ impl Selector {
         let is_in = |network: &String| Some(Network::parse(network)?.contains(submitter?.address));
         let is_user = |user: &String| Some(submitter?.user.as_ref()?.eq_ignore_ascii_case(user));
         // Recipients that are already settled do not count.
-        message.pending_at(self.to_domain.as_deref()).next().is_some()
+        message.unsettled_at(self.to_domain.as_deref()).next().is_some()
             && self.from.as_ref().is_none_or(|from| is_from(message, from))
             && self.client.as_ref().is_none_or(|network| is_in(network) == Some(true))
             && self.user.as_ref().is_none_or(|user| is_user(user) == Some(true))

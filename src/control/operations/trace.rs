@@ -169,7 +169,7 @@ impl Operations {
         Some(Account {
             sender: Some(address_for_log(&message.envelope.sender)),
             size: Some(message.size),
-            waiting: message.pending().map(waiting).collect(),
+            waiting: message.unsettled().map(waiting).collect(),
             recipients,
             ..Account::default()
         })

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use bincode::{Decode, Encode};
 use holdfast_cluster::LogIndex;
 
-use super::message::{Message, MessageId, Recipient, RecipientState};
+use super::message::{Message, MessageId, Recipient};
 
 /// Domains that are counted by name. Recipients of further domains count only in the total.
 const DOMAINS_MAX: usize = if cfg!(test) { 4 } else { 20_000 };
@@ -27,7 +27,7 @@ fn code_of(recipient: &Recipient) -> Code {
 fn pending(message: &Message, only: Option<usize>) -> impl Iterator<Item = (usize, &Recipient)> {
     let recipients = &message.envelope.recipients;
     let numbers = only.map_or(0..recipients.len(), |only| only..only + 1);
-    numbers.map(|n| (n, &recipients[n])).filter(|(_, recipient)| recipient.state == RecipientState::Pending)
+    numbers.map(|n| (n, &recipients[n])).filter(|(_, recipient)| !recipient.state.is_settled())
 }
 
 /// Counts of recipients by minute of arrival, in Unix time.
@@ -221,7 +221,7 @@ impl Backlog {
         );
         assert_eq!(
             self.recipients,
-            messages.iter().map(|message| message.pending().count() as u64).sum::<u64>()
+            messages.iter().map(|message| message.unsettled().count() as u64).sum::<u64>()
         );
     }
 }

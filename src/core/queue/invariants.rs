@@ -20,7 +20,7 @@ impl Queue {
 
     fn check_message(&self, message: &Message) {
         let id = message.id;
-        assert!(message.pending().next().is_some(), "{id} has nobody left to deliver to");
+        assert!(message.unsettled().next().is_some(), "{id} has nobody left to deliver to");
         assert!(!self.tables.recent_ids.contains_key(&id), "{id} is queued and settled at once");
     }
 
@@ -346,7 +346,7 @@ mod tests {
         w.accept(1, 2);
         assert_eq!((checkpoint(&mut w), w.queue.messages.young()), (vec![], 1));
         assert_eq!((checkpoint(&mut w), w.queue.messages.young()), (vec![id(1).0], 0));
-        assert_eq!(w.queue.message(id(1)).unwrap().pending().count(), 2);
+        assert_eq!(w.queue.message(id(1)).unwrap().unsettled().count(), 2);
         w.settle(1, 0, DeliveryStatus::Deferred, None);
         assert_eq!((w.queue.messages.young(), w.queue.totals().deferred), (1, 1));
         checkpoint(&mut w);

@@ -27,7 +27,7 @@ impl Ledger {
     /// Counts a message that leaves the queue.
     pub(super) fn count_finished(&mut self, message: &Message) {
         let has = |state| message.envelope.recipients.iter().any(|recipient| recipient.state == state);
-        if has(RecipientState::Pending) {
+        if message.unsettled().next().is_some() {
             self.withdrawn += 1;
         } else if has(RecipientState::Removed) {
             self.removed += 1;

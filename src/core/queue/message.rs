@@ -8,6 +8,9 @@
 //! | pending | removed | an operator |
 //! | any other | none | a recipient settles once; later results for it are ignored |
 //!
+//! [`RecipientState::is_settled`] decides whether a recipient keeps the message, and
+//! [`Envelope::is_deliverable`] whether it is scheduled. Both name every state.
+//!
 //! A message whose last recipient settles leaves the queue in that entry, and its bodies are
 //! erased. A crash at any point leaves a recipient pending or settled, nothing between.
 
@@ -94,6 +97,20 @@ pub enum RecipientState {
     Expired,
     /// Removed by an operator, without a DSN.
     Removed,
+}
+
+impl RecipientState {
+    /// True if the queue owes the recipient nothing more. A message whose recipients are all
+    /// settled is erased.
+    pub fn is_settled(self) -> bool {
+        match self {
+            RecipientState::Pending => false,
+            RecipientState::Delivered
+            | RecipientState::Failed
+            | RecipientState::Expired
+            | RecipientState::Removed => true,
+        }
+    }
 }
 
 /// A recipient.
@@ -281,6 +298,22 @@ impl Envelope {
         self.extensions.hold.as_ref().is_some_and(|hold| hold.recipients.contains(&recipient))
     }
 
+    /// True if this recipient may be scheduled and may expire. Its route can still make it wait.
+    pub fn is_deliverable(&self, recipient: u16) -> bool {
+        match self.recipients[usize::from(recipient)].state {
+            RecipientState::Pending => !self.is_on_hold(recipient),
+            RecipientState::Delivered
+            | RecipientState::Failed
+            | RecipientState::Expired
+            | RecipientState::Removed => false,
+        }
+    }
+
+    /// True if this recipient keeps the message in the queue, and must not be delivered to.
+    pub fn is_withheld(&self, recipient: u16) -> bool {
+        !self.recipients[usize::from(recipient)].state.is_settled() && !self.is_deliverable(recipient)
+    }
+
     /// Returns a recipient's DSN options.
     pub fn dsn(&self, recipient: u16) -> dsn_options::DsnRecipientOptions {
         self.extensions.recipients.get(&recipient).cloned().unwrap_or_default()
@@ -319,16 +352,21 @@ pub struct Message {
 }
 
 impl Message {
-    /// Numbers of the recipients that are not settled.
-    pub fn pending(&self) -> impl Iterator<Item = u16> + '_ {
+    /// Numbers of the recipients for which the message is kept, counted and rescued.
+    pub fn unsettled(&self) -> impl Iterator<Item = u16> + '_ {
         let numbered = self.envelope.recipients.iter().enumerate();
-        numbered.filter(|(_, r)| r.state == RecipientState::Pending).map(|(n, _)| n as u16)
+        numbered.filter(|(_, r)| !r.state.is_settled()).map(|(n, _)| n as u16)
     }
 
-    /// Numbers of the pending recipients at `domain`, or of all if it is `None`.
-    pub fn pending_at<'a>(&'a self, domain: Option<&'a str>) -> impl Iterator<Item = u16> + 'a {
+    /// Numbers of the recipients that may be scheduled.
+    pub fn deliverable(&self) -> impl Iterator<Item = u16> + '_ {
+        self.unsettled().filter(|n| self.envelope.is_deliverable(*n))
+    }
+
+    /// Numbers of the unsettled recipients at `domain`, or of all if it is `None`.
+    pub fn unsettled_at<'a>(&'a self, domain: Option<&'a str>) -> impl Iterator<Item = u16> + 'a {
         let domain_of = |n: &u16| self.envelope.recipients[*n as usize].address.domain();
-        self.pending().filter(move |n| domain.is_none_or(|domain| domain_of(n) == domain))
+        self.unsettled().filter(move |n| domain.is_none_or(|domain| domain_of(n) == domain))
     }
 
     /// Indexes of pending recipients for which a delay DSN is wanted and not yet sent.
@@ -339,12 +377,12 @@ impl Message {
             has_sender
                 && extensions.recipients.get(n).is_some_and(dsn_options::DsnRecipientOptions::wants_delay)
         };
-        self.pending().filter(move |n| wants(n) && !extensions.delay_reported.contains(n))
+        self.unsettled().filter(move |n| wants(n) && !extensions.delay_reported.contains(n))
     }
 
     /// True if a pending recipient has been tried, as in Postfix's deferred queue.
     pub fn is_deferred(&self) -> bool {
-        self.pending().any(|n| self.envelope.recipients[n as usize].attempts > 0)
+        self.unsettled().any(|n| self.envelope.recipients[n as usize].attempts > 0)
     }
 
     /// Encodes the message as a checkpoint row. From [`feature_level::EXTENSIONS`] on, the
@@ -370,6 +408,27 @@ impl Message {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_held_recipient_keeps_the_message_and_is_not_scheduled() {
+        use RecipientState::*;
+        let recipient =
+            |state| Recipient { state, ..Recipient::new(Mailbox::parse("a@b.example").unwrap(), false) };
+        let hold = Hold { recipients: [1, 2].into(), released_at: None };
+        let envelope = Envelope {
+            sender: ReversePath(None),
+            recipients: [Pending, Pending, Delivered, Failed, Expired, Removed].map(recipient).into(),
+            eight_bit: false,
+            arrival_unix_s: 0,
+            confidential: false,
+            extensions: Extensions { hold: Some(hold.into()), ..Extensions::default() },
+        };
+        let message =
+            Message { id: MessageId(1), envelope, size: 0, accepted: (1, LogIndex(1)), bodies: vec![] };
+        assert_eq!(Vec::from_iter(message.unsettled()), [0, 1]);
+        assert_eq!(Vec::from_iter(message.deliverable()), [0]);
+        assert_eq!(Vec::from_iter((0..6).filter(|n| message.envelope.is_withheld(*n))), [1]);
+    }
 
     /// RFC 8689 §5: a DSN drops REQUIRETLS, but keeps the listener's ban on plaintext.
     #[test]

@@ -21,7 +21,9 @@ impl Queue {
             let Some(mut message) = self.messages.get(id)? else { continue };
             for number in numbers {
                 let state = message.envelope.recipients.get(number as usize).map(|it| it.state);
-                if state != Some(RecipientState::Pending) || message.envelope.is_on_hold(number) == is_held {
+                if state.is_none_or(RecipientState::is_settled)
+                    || message.envelope.is_on_hold(number) == is_held
+                {
                     continue;
                 }
                 has_changed = true;

@@ -13,7 +13,7 @@ use super::answer::CommandResult;
 use super::changes::Change;
 use super::command::Command;
 use super::ledger::Ledger;
-use super::message::{ClusterTime, Envelope, Message, MessageId, RecipientState};
+use super::message::{ClusterTime, Envelope, Message, MessageId};
 use super::message_store::{MessageRows, MessageStore};
 use super::pieces::{PieceRef, Pieces};
 use super::record_change::{ListWrite, RecordsCommand, RouteWrite};
@@ -171,9 +171,7 @@ impl Queue {
             // A later leader may be delivering it, so only the accepting term may withdraw it.
             Some(message) if message.accepted.0 != at.term.0 => return Ok(CommandResult::NotWithdrawn),
             // A settled recipient shows that delivery has started.
-            Some(message)
-                if message.envelope.recipients.iter().any(|r| r.state != RecipientState::Pending) =>
-            {
+            Some(message) if message.envelope.recipients.iter().any(|r| r.state.is_settled()) => {
                 return Ok(CommandResult::NotWithdrawn);
             }
             Some(message) => {
@@ -208,14 +206,14 @@ impl Queue {
         for outcome in outcomes {
             let number = outcome.recipient as usize;
             let Some(message) = self.messages.get(outcome.id)? else { continue };
-            if message.envelope.recipients.get(number).is_none_or(|r| r.state != RecipientState::Pending) {
+            if message.envelope.recipients.get(number).is_none_or(|r| r.state.is_settled()) {
                 continue;
             }
             needs_dsn |= outcome.is_reported(&message.envelope);
             let message =
                 self.messages.change(message, number, |message| outcome.apply_to(&mut message.envelope));
             self.row_tables.traffic.count_outcome(&self.tables, &message.envelope.recipients[number]);
-            if message.pending().next().is_none() {
+            if message.unsettled().next().is_none() {
                 self.remove_finished(&message, erase);
                 self.tables.recent_ids.insert(message.id, false);
                 self.announce(Change::Removed(message.id));

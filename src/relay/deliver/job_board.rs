@@ -165,8 +165,8 @@ impl JobBoard {
                 }
                 continue;
             };
-            let pending: Vec<u16> = message.pending().collect();
-            job.recipients.retain(|n| pending.contains(n));
+            let unsettled: Vec<u16> = message.unsettled().collect();
+            job.recipients.retain(|n| unsettled.contains(n));
             self.reroute(leadership, &mut scheduler, &queue, &message, destination, &mut job);
             self.lock_claims().claim_free(job.id, &mut job.recipients);
             if !job.recipients.is_empty() {
@@ -370,7 +370,10 @@ impl JobBoard {
             |n: &u16| !self.settler.is_uncommitted(id, *n) && !lock(&self.claimed).contains(&(id, *n));
         // Recipients that were deferred together get the same retry time.
         let (now_ms, random) = (self.context.now_ms(), clock::random());
-        for number in message.pending().filter(is_wanted).filter(is_free) {
+        if message.unsettled().any(|n| message.envelope.is_withheld(n) && is_wanted(&n) && is_free(&n)) {
+            lock(&self.held).insert(id, message.is_deferred());
+        }
+        for number in message.deliverable().filter(is_wanted).filter(is_free) {
             let Some(next_hop) = next_hop_of(queue, message, number) else {
                 lock(&self.held).insert(id, message.is_deferred());
                 continue;

@@ -197,7 +197,7 @@ impl State {
     /// Whether a recipient's copy is still to be handed off.
     fn is_waiting(&self, recipient: u8) -> bool {
         let message = self.fold().0.message(id());
-        message.is_some_and(|m| m.pending().any(|n| n == u16::from(recipient)))
+        message.is_some_and(|m| m.unsettled().any(|n| n == u16::from(recipient)))
     }
 
     /// Whether a recipient has it, or the sender is told that he has not.
@@ -262,7 +262,7 @@ impl State {
             && self
                 .leaders_queue()
                 .mark_opened(id())
-                .is_some_and(|m| m.pending().any(|n| n == u16::from(recipient)))
+                .is_some_and(|m| m.unsettled().any(|n| n == u16::from(recipient)))
     }
 
     /// What was asked, once its answer can be heard.

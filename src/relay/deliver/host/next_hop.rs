@@ -116,7 +116,7 @@ pub fn is_backscatter(queue: &Queue, envelope: &Envelope, number: u16) -> bool {
 /// True if `queue hold` or `route pause` holds the recipient.
 fn is_held_by_operator(queue: &Queue, envelope: &Envelope, number: u16) -> bool {
     let domain = envelope.recipients[number as usize].address.domain();
-    envelope.is_on_hold(number) || queue.pause_covering(domain).is_some()
+    envelope.is_withheld(number) || queue.pause_covering(domain).is_some()
 }
 
 /// The destination of a message's recipient; `None` while it is held, or if there is none of this
@@ -143,9 +143,9 @@ pub fn next_hop_of(queue: &Queue, message: &Message, number: u16) -> Option<Next
     Some(target)
 }
 
-/// Whether some of its pending recipients are held.
+/// True if any unsettled recipient is held.
 pub fn is_held(queue: &Queue, message: &Message) -> bool {
-    message.pending().any(|n| next_hop_of(queue, message, n).is_none())
+    message.unsettled().any(|n| next_hop_of(queue, message, n).is_none())
 }
 
 /// True if any recipient's route forbids plaintext, or is on hold and so unknown.
@@ -169,13 +169,13 @@ pub fn needs_guarded_dsn(queue: &Queue, message: &Message) -> bool {
     message.envelope.extensions.guarded || message.envelope.recipients.iter().any(is_guarded)
 }
 
-/// Pending recipients that stand under a name in the table of routes.
-pub fn pending_under<'a>(
+/// Returns the unsettled recipients whose route is the one called `name`.
+pub fn unsettled_under<'a>(
     queue: &'a Queue,
     message: &'a Message,
     name: &'a str,
 ) -> impl Iterator<Item = u16> + 'a {
-    message.pending().filter(move |n| {
+    message.unsettled().filter(move |n| {
         let domain = message.envelope.recipients[*n as usize].address.domain();
         queue.route(domain).is_some_and(|(found, _)| found == name)
     })

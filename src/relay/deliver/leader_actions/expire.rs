@@ -77,7 +77,7 @@ impl<'a> Expiry<'a> {
         for id in self.next_candidates(&queue, lifetimes, now) {
             let Some(message) = queue.message(id) else { continue };
             let is_due = |n: &u16| is_too_old(&queue, &message, *n, lifetimes, now);
-            let mut due: Vec<u16> = message.pending().filter(is_due).collect();
+            let mut due: Vec<u16> = message.deliverable().filter(is_due).collect();
             self.jobs.lock_claims().claim_free(id, &mut due);
             let expired = due.into_iter().map(|recipient| AttemptResult {
                 recipient,

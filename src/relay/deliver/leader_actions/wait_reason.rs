@@ -14,8 +14,8 @@ pub(crate) const ON_HOLD: &str = "on hold until `queue release`";
 
 /// Returns the pause for which a pending recipient waits.
 fn pause_of(leadership: &Leadership, queue: &Queue, message: &Message, recipient: u16) -> Option<Pause> {
-    let is_pending = message.envelope.recipients[recipient as usize].state == RecipientState::Pending;
-    let next_hop = next_hop_of(queue, message, recipient).filter(|_| is_pending)?;
+    let next_hop =
+        next_hop_of(queue, message, recipient).filter(|_| message.envelope.is_deliverable(recipient))?;
     lock(&leadership.scheduler).pause_of(&next_hop.destination, Parties::of(message, &[recipient]))
 }
 
@@ -42,7 +42,10 @@ fn hold_text(queue: &Queue, message: &Message, number: u16) -> Option<String> {
     match recipient.state {
         RecipientState::Pending if message.envelope.is_on_hold(number) => Some(ON_HOLD.into()),
         RecipientState::Pending => Some(queue.pause_covering(recipient.address.domain())?.1.to_string()),
-        _ => None,
+        RecipientState::Delivered
+        | RecipientState::Failed
+        | RecipientState::Expired
+        | RecipientState::Removed => None,
     }
 }
 
@@ -65,7 +68,7 @@ fn outage_and_reply(
     recipient: u16,
 ) -> Option<String> {
     let Recipient { state, last_reply: last, .. } = &message.envelope.recipients[recipient as usize];
-    let next_hop = next_hop_of(queue, message, recipient).filter(|_| *state == RecipientState::Pending);
+    let next_hop = next_hop_of(queue, message, recipient).filter(|_| !state.is_settled());
     let down = next_hop.and_then(|next_hop| lock(&leadership?.scheduler).why_down(&next_hop.destination));
     match down {
         _ if last.is_empty() => down.map(|reason| down_text(reason).to_string()),
