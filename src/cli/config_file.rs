@@ -20,7 +20,7 @@ use serde::Deserialize;
 use toml::{Spanned, Value};
 
 use super::parse::{rate_limit, route_host};
-use super::print::hourly_rate;
+use super::route_options::hourly_rate;
 
 const HEAD: &str = "# The configuration of a Holdfast cluster. `holdfast apply` makes the cluster match this file,\n\
                     # and removes what it lacks. The domains of customers are set up in the panel instead.\n";

@@ -40,6 +40,8 @@ mod print;
 mod queue;
 mod recover;
 mod rescue_text;
+mod route_options;
+mod route_state;
 mod routes;
 mod selection;
 mod shape;

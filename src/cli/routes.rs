@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use holdfast_control::admin::api::{Request, RequestError, RouteOptions};
+use holdfast_control::admin::api::{Request, RequestError};
 use holdfast_control::admin::client::RequestFailed;
 use holdfast_control::admin::route_fallback;
+use holdfast_control::admin::routes::RouteOptions;
 use holdfast_control::operations::error::OperationError;
 use holdfast_control::operations::route_update::{Limit, LimitsUpdate, RouteLifetime};
 use holdfast_control::operations::routes::{LIMITS_NEED_UPGRADE, QueuedMail, route_name};
@@ -17,7 +18,8 @@ use serde_json::Value;
 
 use super::access::{Access, ask, ask_each, ask_member};
 use super::parse::{count_limit, rate_limit, route_host, span_ms};
-use super::print;
+use super::route_options;
+use super::route_state::{check, set_pause};
 
 /// Time after which `route set` starts no further attempt.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -170,17 +172,11 @@ pub(super) fn run(command: RouteCommand) -> anyhow::Result<ExitCode> {
             set(&route_name(&domain)?, &options.parse()?, &access)?
         }
         RouteCommand::List { access } => {
-            ask_each(&access, &Request::RouteList, false, &mut |item| print::route(&item, access.json))?;
-        }
-        RouteCommand::Check { domain, access } => {
-            let domain = route_name(&domain)?;
-            let mut is_good = false;
-            ask_each(&access, &Request::RouteCheck { domain }, true, &mut |item| {
-                is_good = item["verdict"] == "good";
-                print::checked(&item, access.json);
+            ask_each(&access, &Request::RouteList, false, &mut |item| {
+                route_options::route(&item, access.json)
             })?;
-            return Ok(ExitCode::from(u8::from(!is_good)));
         }
+        RouteCommand::Check { domain, access } => return check(&domain, &access),
         RouteCommand::Pause { domain, because, access } => set_pause(&domain, Some(because), &access)?,
         RouteCommand::Resume { domain, access } => set_pause(&domain, None, &access)?,
         RouteCommand::Remove { domain, hold, bounce, access } => {
@@ -190,32 +186,13 @@ pub(super) fn run(command: RouteCommand) -> anyhow::Result<ExitCode> {
                 (_, true) => QueuedMail::Bounce,
                 _ => QueuedMail::Refuse,
             };
-            print::removed_route(
+            route_options::removed_route(
                 &ask(&access, &Request::RouteRemove { domain, waiting }, true)?,
                 access.json,
             );
         }
     }
     Ok(ExitCode::SUCCESS)
-}
-
-/// Pauses a domain, or resumes it if `because` is `None`.
-fn set_pause(domain: &str, because: Option<String>, access: &Access) -> anyhow::Result<()> {
-    let (domain, pauses) = (route_name(domain)?, because.is_some());
-    let set = ask(access, &Request::RoutePause { domain: domain.clone(), because }, true)?
-        .pop()
-        .context("no answer")?;
-    match (pauses, set["paused_as"].as_str()) {
-        _ if access.json => println!("{set}"),
-        (true, _) => println!("{domain} is paused: its mail is accepted and held until `route resume`"),
-        (false, Some(wider)) => println!("{domain} is resumed, but stays paused as part of {wider}"),
-        (false, None) if set["was"].is_null() => println!("{domain} was not paused"),
-        (false, None) => println!("{domain} is resumed"),
-    }
-    if pauses && set["routed"] == false && !domain.starts_with(['.', '*']) {
-        eprintln!("{domain}: it has no route, so only relayed mail and notices are held; is the name right?");
-    }
-    Ok(())
 }
 
 /// Sets a route, retrying across leader changes. The update is idempotent.
@@ -233,7 +210,7 @@ fn set(domain: &str, options: &RouteOptions, access: &Access) -> anyhow::Result<
             result = retried;
         }
     }
-    result?.iter().for_each(|set| print::route_set(set, access.json));
+    result?.iter().for_each(|set| route_options::route_set(set, access.json));
     Ok(())
 }
 

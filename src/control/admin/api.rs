@@ -3,19 +3,18 @@
 //! The client sends one request. The node answers with any number of items and an end line.
 
 use holdfast_core::queue::tables::mailboxes::ListChange;
-use holdfast_core::queue::tables::routes::{Protocol, TlsMin, TlsPolicy};
-use holdfast_relay::tls::certificate::parse_key_digest;
+use holdfast_core::queue::tables::routes::{Protocol, TlsMin};
 use serde::{Deserialize, Serialize};
 
 use super::audit::AuditRequest;
 use super::config::ConfigRequest;
 use super::drill::DrillRequest;
 use super::pki::PkiRequest;
+use super::routes::RouteOptions;
 use super::trace::TraceRequest;
 use crate::operations::error::OperationError;
 use crate::operations::members::{MemberUpdate, NewMember};
 use crate::operations::queue_change::QueueAction;
-use crate::operations::route_update::{LimitsUpdate, RouteLifetime, RouteUpdate};
 use crate::operations::routes::QueuedMail;
 use crate::operations::selector::Selector;
 
@@ -163,43 +162,6 @@ pub enum Request {
     Audit(AuditRequest),
     /// A request for the cluster's certificates.
     Pki(PkiRequest),
-}
-
-/// The wire form of a [`RouteUpdate`]. A missing option keeps its value.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
-#[serde(deny_unknown_fields, default)]
-pub struct RouteOptions {
-    /// Resets the missing options to their defaults.
-    pub replace: bool,
-    /// Hosts with optional ports; empty for the MX.
-    pub to: Option<Vec<(String, Option<u16>)>>,
-    /// Name of the TLS policy.
-    pub tls: Option<String>,
-    /// The oldest TLS version.
-    pub tls_min: Option<TlsMin>,
-    /// The lifetime of waiting mail.
-    pub lifetime: Option<RouteLifetime>,
-    /// SHA-256 of the pinned keys, in hexadecimal.
-    pub pins: Option<Vec<String>>,
-    /// The protocol of the hosts.
-    pub protocol: Option<Protocol>,
-    /// Greylisting of untrusted clients.
-    pub greylist: Option<bool>,
-    /// The limits on delivery. Left out if none is named, because older nodes refuse the field.
-    #[serde(skip_serializing_if = "LimitsUpdate::is_empty")]
-    pub limits: LimitsUpdate,
-}
-
-impl RouteOptions {
-    pub(super) fn parse(self) -> Result<RouteUpdate, OperationError> {
-        let RouteOptions { replace, to: hosts, tls, tls_min, lifetime, pins, protocol, greylist, limits } =
-            self;
-        let tls = tls.map(|word| TlsPolicy::parse(&word).ok_or_else(|| format!("`{word}` is no TLS policy")));
-        let tls = tls.transpose().map_err(OperationError::Invalid)?;
-        let pins = pins.map(|pins| pins.iter().map(|pin| parse_key_digest(pin)).collect::<Result<_, _>>());
-        let pins = pins.transpose().map_err(OperationError::Invalid)?;
-        Ok(RouteUpdate { replace, hosts, tls, tls_min, lifetime, pins, protocol, greylist, limits })
-    }
 }
 
 /// A line of an answer.

@@ -7,9 +7,10 @@ use holdfast_core::queue::tables::mailboxes::MailboxList;
 use holdfast_relay::tls::operator::{Operator, Role};
 use serde_json::{Value, json};
 
-use super::api::{Request, RouteOptions};
+use super::api::Request;
 use super::config::NAMES_PER_ITEM;
 use super::items::{Items, JsonSink, offer, send};
+use super::routes::{self, RouteOptions};
 use super::{audit, config, drill, json, panel, pki, policy, trace};
 use crate::customers::Service;
 use crate::operations::Operations;
@@ -63,7 +64,7 @@ async fn carry_out(
         Request::Status => json::status(&operations.status().await),
         Request::RouteList => return list_routes(operations, items).await,
         Request::RouteUpdate { domain, options } => {
-            json::route_set(&operations.set_route(&domain, &options.parse()?).await?)
+            routes::route_set(&operations.set_route(&domain, &options.parse()?).await?)
         }
         Request::RouteSet { domain, to, tls, tls_min, lifetime_ms, pins, protocol, greylist } => {
             let options = RouteOptions {
@@ -175,7 +176,7 @@ async fn change_messages(
 
 async fn list_routes(operations: &Operations, items: &Items) -> Result<(), OperationError> {
     for route in operations.routes() {
-        let mut item = json::route(&route);
+        let mut item = routes::route(&route);
         if let Some(pause) = operations.pause_covering(&route.domain) {
             item["pause"] = json::pause(&pause.0, &pause.1);
         }

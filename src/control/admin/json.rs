@@ -2,7 +2,6 @@
 
 use holdfast_core::queue::message::{Recipient, RecipientState};
 use holdfast_core::queue::tables::pauses::RoutePause;
-use holdfast_core::text::hex;
 use holdfast_relay::deliver::host::candidate::ResolveError;
 use holdfast_relay::deliver::shape::{AGE_BOUNDS_S, DomainShape, QueueShape};
 use serde_json::{Value, json};
@@ -12,36 +11,7 @@ use crate::operations::mailboxes::ListSummary;
 use crate::operations::queue::{ListedMessage, ListedRecipient};
 use crate::operations::queue_change::{QueueAction, QueueChange};
 use crate::operations::route_check::{HostCheck, HostProbe, RouteCheck};
-use crate::operations::routes::{DomainRoute, RouteSet};
 use crate::operations::shared_config::PauseSet;
-
-pub(super) fn route(DomainRoute { domain, route }: &DomainRoute) -> Value {
-    let Some(route) = route else { return json!({ "domain": domain, "held": true }) };
-    let to: Vec<String> = route.hosts.iter().map(|(host, port)| format!("{host}:{port}")).collect();
-    let pins: Vec<String> = route.pins.iter().map(|pin| hex(pin)).collect();
-    let mut item = json!({
-        "domain": domain, "held": false, "to": to, "mx": route.hosts.is_empty(),
-        "tls": route.tls.word(), "tls_min": route.tls_min,
-        "lifetime_s": route.lifetime_ms.map(|ms| ms / 1000),
-        "pins": pins, "protocol": route.protocol, "greylist": route.greylist,
-    });
-    if route.guarded {
-        item["guarded"] = true.into();
-    }
-    if !route.limits.is_empty() {
-        item["limits"] = json!({
-            "connections": route.limits.connections,
-            "messages_per_connection": route.limits.messages_per_connection,
-            "messages_per_hour": route.limits.messages_per_hour,
-        });
-    }
-    item
-}
-
-pub(super) fn route_set(set: &RouteSet) -> Value {
-    let notes: Vec<String> = set.notes.iter().map(ToString::to_string).collect();
-    json!({ "was": set.was.as_ref().map(route), "now": route(&set.now), "notes": notes })
-}
 
 pub(super) fn host_check(check: HostCheck) -> Value {
     let mut item = json!({ "host": check.name });

@@ -7,7 +7,7 @@
 //! | `policy` | the role that a request needs, and its wording in the audit log |
 //! | `renewal_server` | the port of a node that waits for a new certificate |
 //! | `dispatch` | from a request to its operation |
-//! | `audit`, `config`, `drill`, `panel`, `pki`, `trace` | the requests of one topic, and their answers |
+//! | `audit`, `config`, `drill`, `panel`, `pki`, `routes`, `trace` | the requests of one topic, and their answers |
 //! | `items` | the channel from an operation to the connection |
 //! | `json` | from an operation's result to JSON |
 //! | `route_fallback` | `route set` under a leader of an older version |
@@ -28,6 +28,7 @@ pub mod pki;
 mod policy;
 pub mod renewal_server;
 pub mod route_fallback;
+pub mod routes;
 pub mod server;
 pub mod trace;
 pub mod trace_client;

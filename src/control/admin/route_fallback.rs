@@ -9,8 +9,8 @@ use holdfast_relay::tls::certificate::parse_key_digest;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::api::{Request, RequestError, RouteOptions};
-use super::json;
+use super::api::{Request, RequestError};
+use super::routes::{self, RouteOptions};
 use crate::operations::routes::{DomainRoute, LIMITS_NEED_UPGRADE, RouteSet};
 
 /// The options in a row of `route_list`. A node omits those that its version lacks.
@@ -52,7 +52,7 @@ pub fn merge(domain: &str, options: RouteOptions, rows: &[Value]) -> anyhow::Res
     let route = update.apply(current.as_ref())?;
     let was = row.map(|_| DomainRoute { domain: domain.clone(), route: current });
     // Only nodes read the credentials, so there are no notes on logins.
-    let item = json::route_set(&RouteSet::new(&domain, was, &route, &update, &|_| false));
+    let item = routes::route_set(&RouteSet::new(&domain, was, &route, &update, &|_| false));
     let Route { hosts: to, tls, tls_min, lifetime_ms, pins, protocol, greylist, limits, guarded: _ } = route;
     anyhow::ensure!(limits.is_empty(), LIMITS_NEED_UPGRADE);
     let (tls, pins) = (tls.word().into(), pins.iter().map(|pin| hex(pin)).collect());
