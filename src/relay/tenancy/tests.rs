@@ -199,8 +199,9 @@ fn restricted_customers_cost_unmarked_staff_no_work() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "an included page would be rebuilt with each edit")]
 fn the_manual_has_the_matrix() {
-    let manual = include_str!("../../docs/roles.md");
+    let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/roles.md")).unwrap();
     for permission in Permission::ALL {
         let cells = Role::ALL.map(|role| match role.permissions().contains(permission) {
             true if role.needs_consent(*permission) => "consent",
