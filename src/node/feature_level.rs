@@ -1,4 +1,4 @@
-//! Raises the cluster's [feature level](holdfast_core::queue::feature_level) once every member knows it.
+//! Raises the cluster's feature level, and the tags that it allows, once every member knows them.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
