@@ -1,6 +1,7 @@
 //! Components of pages. Each escapes the text that it is given, and none needs a script.
 
 use chrono::{DateTime, Utc};
+pub use holdfast_core::text::{duration_in_words as duration, thousands as number};
 use holdfast_relay::clock;
 use maud::{Markup, html};
 
@@ -184,28 +185,6 @@ pub fn ago(unix_s: u64) -> Markup {
     dated(unix_s, &text)
 }
 
-/// Writes a duration, rounded to a unit that suits it.
-pub fn duration(seconds: u64) -> String {
-    let (unit_s, unit) = match seconds {
-        0..60 => (1, "second"),
-        60..3600 => (60, "minute"),
-        3600..172_800 => (3600, "hour"),
-        _ => (86_400, "day"),
-    };
-    match seconds.saturating_add(unit_s / 2) / unit_s {
-        1 => format!("1 {unit}"),
-        count => format!("{} {unit}s", number(count)),
-    }
-}
-
-/// Writes a number with thousands separators.
-pub fn number(value: u64) -> String {
-    match value {
-        0..1000 => value.to_string(),
-        _ => format!("{},{:03}", number(value / 1000), value % 1000),
-    }
-}
-
 /// Renders text in which backticks enclose code.
 pub fn prose(text: &str) -> Markup {
     html! {
@@ -230,9 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_are_written_for_people() {
-        assert_eq!([0, 999, 1000, 1_002_003].map(number), ["0", "999", "1,000", "1,002,003"]);
-        assert_eq!([1, 60, 86_400, 604_799].map(duration), ["1 second", "1 minute", "24 hours", "7 days"]);
+    fn times_and_prose_are_marked_up() {
         assert_eq!(time(86_460).0, "<time datetime=\"1970-01-02T00:01:00Z\">2 Jan 1970, 00:01 UTC</time>");
         assert_eq!(prose("`<b>` & co").0, "<code>&lt;b&gt;</code> &amp; co");
     }

@@ -4,6 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_core::text::counted;
+
 use super::statement::Step;
 use super::story::{CopyState, NodeEvent, Outcome, RecipientStory, Story};
 
@@ -146,9 +148,8 @@ pub fn sender(story: &Story) -> &str {
 pub fn delivery(story: &Story) -> String {
     let mut counts: BTreeMap<Outcome, usize> = BTreeMap::new();
     story.recipients.iter().for_each(|each| *counts.entry(each.state).or_default() += 1);
-    let part = |(state, count): (Outcome, usize)| {
-        format!("{} for {count} recipient{}", outcome(state), if count == 1 { "" } else { "s" })
-    };
+    let part =
+        |(state, count): (Outcome, usize)| format!("{} for {}", outcome(state), counted(count, "recipient"));
     match counts.is_empty() {
         true => "Outcome unknown.".into(),
         false => sentence(counts.into_iter().map(part).collect()),
