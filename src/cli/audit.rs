@@ -6,17 +6,22 @@ use std::process::ExitCode;
 use anyhow::{Context, bail};
 use chrono::DateTime;
 use clap::Subcommand;
-use holdfast_control::admin::api::Request;
-use holdfast_control::admin::audit::AuditRequest;
+use holdfast_control::admin::answers::audit::{
+    AuditEnd, AuditItem, AuditedAct, NewRevocation, RevokedOperator,
+};
+use holdfast_control::admin::calls::{self, Call, Item};
+use holdfast_control::admin::client::Target;
 use holdfast_control::operations::audit_chain::{ChainVerifier, Head};
 use holdfast_control::operations::audit_recorder::unix_ms;
 use holdfast_control::operations::error::OperationError;
-use holdfast_core::queue::tables::audit::AuditRecord;
+use holdfast_core::text::{Table, or_dash};
 use holdfast_relay::tls::cluster_ca::{Authority, VALID_DAYS, write_new};
 use holdfast_relay::tls::operator::{Operator, Role, UNNAMED, parse_name};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
 
-use super::access::{Access, ask, ask_each, ask_member};
+use super::access::Access;
 use super::parse::span_ms;
 
 #[derive(Subcommand)]
@@ -73,6 +78,26 @@ pub(super) enum OperatorCommand {
     },
 }
 
+/// The result of `audit --verify`. Scripts depend on the serialized names.
+#[derive(Serialize)]
+struct Verification {
+    verified: bool,
+    faults: Vec<String>,
+    /// The number of nodes whose chain was read.
+    checked: usize,
+    nodes: Vec<NodeChain>,
+    head: Option<String>,
+    noted: Option<String>,
+}
+
+/// One node's part in a [`Verification`].
+#[derive(Serialize)]
+#[serde(untagged)]
+enum NodeChain {
+    Read { id: u64, intact: bool, first: Option<u64>, last: Option<u64>, spooled: usize },
+    Failed { id: u64, error: String },
+}
+
 pub(super) fn run(command: AuditCommand) -> anyhow::Result<ExitCode> {
     let AuditCommand::Audit { since, verify, head, records, access } = command;
     if !verify || since.is_some() {
@@ -83,10 +108,10 @@ pub(super) fn run(command: AuditCommand) -> anyhow::Result<ExitCode> {
     }
     let report = verify_nodes(&access, head.as_ref())?;
     match access.json {
-        true => println!("{report}"),
+        true => println!("{}", json!(report)),
         false => print_verification(&report),
     }
-    Ok(ExitCode::from(u8::from(report["verified"] != true)))
+    Ok(ExitCode::from(u8::from(!report.verified)))
 }
 
 pub(super) fn run_operator(command: OperatorCommand) -> anyhow::Result<()> {
@@ -97,12 +122,13 @@ pub(super) fn run_operator(command: OperatorCommand) -> anyhow::Result<()> {
             issue(&Operator { name, role, issued_unix_ms: unix_ms() }, &dir, json)
         }
         OperatorCommand::Revoke { name, access } => {
-            let request = AuditRequest::Revoke { name, unix_ms: unix_ms() };
-            ask_leader(&access, request, &mut |item| print_revocation(&item, access.json))
+            let new = access.call(Target::Leader, &calls::revoke(name, unix_ms()));
+            access.show(&new.map_err(explain_older_version)?, print_new_revocation);
+            Ok(())
         }
-        OperatorCommand::Revoked { access } => {
-            ask_leader(&access, AuditRequest::Revoked, &mut |item| print_revocation(&item, access.json))
-        }
+        OperatorCommand::Revoked { access } => access
+            .call_each(Target::Leader, &calls::revoked(), &mut |item| access.show(&item, print_revocation))
+            .map_err(explain_older_version),
     }
 }
 
@@ -120,10 +146,6 @@ fn issue(operator: &Operator, dir: &Path, json: bool) -> anyhow::Result<()> {
         false => println!("wrote {file}: operator {name}, role {role}"),
     }
     Ok(())
-}
-
-fn ask_leader(access: &Access, request: AuditRequest, each: &mut dyn FnMut(Value)) -> anyhow::Result<()> {
-    ask_each(access, &Request::Audit(request), true, each).map_err(explain_older_version)
 }
 
 fn explain_older_version(error: anyhow::Error) -> anyhow::Error {
@@ -144,70 +166,83 @@ fn parse_since(text: &str) -> Result<u64, &'static str> {
     Ok(time.timestamp_millis().max(0) as u64)
 }
 
-fn text(value: &Value) -> String {
-    match value {
-        Value::Null => "-".into(),
-        Value::String(text) => text.clone(),
-        other => other.to_string(),
-    }
+/// Passes each entry of a node's audit log to `each`, also as the node sent it. Returns the log's end.
+fn read_log<T: DeserializeOwned>(
+    access: &Access,
+    from: Target<'_>,
+    call: &Call<AuditItem<T>>,
+    each: &mut dyn FnMut(Item<T>),
+) -> anyhow::Result<AuditEnd> {
+    let mut last = None;
+    let mut take = |Item { typed, json }| match typed {
+        AuditItem::End(end) => last = Some(end),
+        AuditItem::Entry(typed) => each(Item { typed, json }),
+    };
+    access.call_each(from, call, &mut take).map_err(explain_older_version)?;
+    last.context("the node's audit log has no readable end; use the version of Holdfast that the nodes run")
 }
 
 fn list(access: &Access, since_unix_ms: u64, records: bool) -> anyhow::Result<()> {
-    const COLUMNS: [&str; 8] =
-        ["record", "time", "operator", "role", "node", "outcome", "messages", "action"];
-    let is_json = access.json || records;
-    let (mut rows, mut end) = (vec![COLUMNS.map(String::from)], Value::Null);
-    ask_leader(access, AuditRequest::List { since_unix_ms, records }, &mut |item| match item.get("head") {
-        Some(_) => end = item,
-        None if is_json => println!("{item}"),
-        None => rows.push(COLUMNS.map(|column| text(&item[column]))),
-    })?;
-    if !is_json {
-        let width = rows.iter().map(|row| row[2].len()).max().unwrap_or(0);
-        for [record, time, operator, role, node, outcome, messages, action] in rows {
-            println!(
-                "{record:>6}  {time:<20}  {operator:<width$}  {role:<5}  {node:>4}  {outcome:<11}  {messages:>8}  {action}"
-            );
-        }
-        println!("head {}", text(&end["head"]));
-    }
-    if end["spooled"] != 0 {
+    let (archive, acts) = (calls::audit_archive(since_unix_ms), calls::audit_acts(since_unix_ms));
+    let end = if records {
+        read_log(access, Target::Leader, &archive, &mut |record| println!("{}", record.json))?
+    } else if access.json {
+        read_log(access, Target::Leader, &acts, &mut |act| println!("{}", act.json))?
+    } else {
+        let mut rows = Vec::new();
+        let end = read_log(access, Target::Leader, &acts, &mut |act| rows.push(act.typed))?;
+        print_acts(&rows);
+        println!("head {}", or_dash(end.head.as_ref()));
+        end
+    };
+    if end.spooled != 0 {
         eprintln!(
             "note: records that wait on node {} for a quorum or the end of an upgrade: {}",
-            end["node"], end["spooled"]
+            end.node, end.spooled
         );
     }
     Ok(())
 }
 
-/// Fetches one node's chain and its number of spooled events.
-fn fetch(access: &Access, id: u64) -> anyhow::Result<(Vec<AuditRecord>, Value)> {
-    let (mut records, mut spooled) = (Vec::new(), Value::Null);
-    let request = Request::Audit(AuditRequest::List { since_unix_ms: 0, records: true });
-    let mut take = |item: Value| match item.get("spooled") {
-        Some(count) => spooled = count.clone(),
-        None => records.push(serde_json::from_value(item)),
-    };
-    ask_member(access, id, &request, &mut take).map_err(explain_older_version)?;
-    Ok((records.into_iter().collect::<Result<_, _>>()?, spooled))
+fn print_acts(acts: &[AuditedAct]) {
+    let width = acts.iter().map(|act| act.operator.len()).fold("operator".len(), usize::max);
+    let table = Table::new(2)
+        .right("record", 6)
+        .left("time", 20)
+        .left("operator", width)
+        .left("role", 5)
+        .right("node", 4)
+        .left("outcome", 11)
+        .right("messages", 8)
+        .left("action", 0);
+    println!("{}", table.heading());
+    for AuditedAct { record, time, operator, role, node, action, outcome, messages } in acts {
+        println!(
+            "{}",
+            table.row(&[&or_dash(*record), time, operator, role, node, outcome, messages, action])
+        );
+    }
 }
 
 /// Recomputes the hashes here, so that no node vouches for itself.
-fn verify_nodes(access: &Access, noted: Option<&Head>) -> anyhow::Result<Value> {
-    let status = ask(access, &Request::Status, false)?.pop().context("no status")?;
+fn verify_nodes(access: &Access, noted: Option<&Head>) -> anyhow::Result<Verification> {
+    let status = access.call(Target::Any, &calls::status())?;
     let (mut verifier, mut nodes, mut faults) = (ChainVerifier::default(), Vec::new(), Vec::new());
-    for id in status["nodes"].as_array().into_iter().flatten().filter_map(|node| node["id"].as_u64()) {
-        nodes.push(match fetch(access, id) {
-            Ok((records, spooled)) => {
+    for id in status.nodes.iter().map(|node| node.id) {
+        let mut records = Vec::new();
+        let end =
+            read_log(access, Target::Member(id), &calls::audit_chain(), &mut |it| records.push(it.typed));
+        nodes.push(match end {
+            Ok(AuditEnd { spooled, .. }) => {
                 let fault = verifier.add(id, &records).err();
                 faults.extend(fault.iter().map(|fault| format!("node {id}: {fault}")));
                 let [first, last] = [records.first(), records.last()].map(|record| Some(record?.number));
-                json!({ "id": id, "intact": fault.is_none(), "first": first, "last": last, "spooled": spooled })
+                NodeChain::Read { id, intact: fault.is_none(), first, last, spooled }
             }
-            Err(error) => json!({ "id": id, "error": format!("{error:#}") }),
+            Err(error) => NodeChain::Failed { id, error: format!("{error:#}") },
         });
     }
-    let checked = nodes.iter().filter(|node| node["error"].is_null()).count();
+    let checked = nodes.iter().filter(|node| matches!(node, NodeChain::Read { .. })).count();
     if 2 * checked <= nodes.len() {
         faults.push(format!(
             "only {checked} of {} nodes answered, so the newest records may be missing",
@@ -215,61 +250,48 @@ fn verify_nodes(access: &Access, noted: Option<&Head>) -> anyhow::Result<Value> 
         ));
     }
     faults.extend(noted.and_then(|noted| verifier.check_noted(noted).err()));
-    Ok(json!({
-        "verified": faults.is_empty(), "faults": faults, "checked": checked, "nodes": nodes,
-        "head": verifier.head().map(|head| head.to_string()), "noted": noted.map(Head::to_string),
-    }))
+    let (head, noted) = (verifier.head().map(|head| head.to_string()), noted.map(Head::to_string));
+    Ok(Verification { verified: faults.is_empty(), faults, checked, nodes, head, noted })
 }
 
-fn print_verification(report: &Value) {
-    let nodes = report["nodes"].as_array().map_or(&[][..], Vec::as_slice);
-    for node in nodes {
-        let state = match node["intact"].as_bool() {
-            None => format!("NOT checked: {}", text(&node["error"])),
-            Some(_) if node["last"].is_null() => "no records".into(),
-            Some(is_intact) => format!(
-                "records {} to {}, {}",
-                node["first"],
-                node["last"],
-                if is_intact { "intact" } else { "FAULTY" }
-            ),
-        };
-        let spooled = node["spooled"].as_u64().filter(|count| *count > 0);
-        println!(
-            "node {}: {state}{}",
-            node["id"],
-            spooled.map(|count| format!("; {count} more in its spool")).unwrap_or_default()
-        );
+fn print_verification(report: &Verification) {
+    let mut firsts = Vec::new();
+    for node in &report.nodes {
+        match node {
+            NodeChain::Failed { id, error } => println!("node {id}: NOT checked: {error}"),
+            NodeChain::Read { id, intact, first, last, spooled } => {
+                firsts.extend(*first);
+                let state = first.zip(*last).map_or("no records".into(), |(first, last)| {
+                    format!("records {first} to {last}, {}", if *intact { "intact" } else { "FAULTY" })
+                });
+                let spool =
+                    if *spooled > 0 { format!("; {spooled} more in its spool") } else { String::new() };
+                println!("node {id}: {state}{spool}");
+            }
+        }
     }
-    if let Some(first) =
-        nodes.iter().filter_map(|node| node["first"].as_u64()).min().filter(|first| *first > 1)
-    {
+    if let Some(first) = firsts.into_iter().min().filter(|first| *first > 1) {
         println!("the records before {first} have made room for newer ones, and were not checked");
     }
-    for fault in report["faults"].as_array().into_iter().flatten() {
-        println!("NOT verified: {}", text(fault));
-    }
-    if report["verified"] == true {
-        let noted = if report["noted"].is_null() { "" } else { ", and the chain continues the noted head" };
-        println!("verified: {} of {} nodes agree{noted}", report["checked"], nodes.len());
-        println!("head {}", text(&report["head"]));
+    report.faults.iter().for_each(|fault| println!("NOT verified: {fault}"));
+    if report.verified {
+        let noted = if report.noted.is_none() { "" } else { ", and the chain continues the noted head" };
+        println!("verified: {} of {} nodes agree{noted}", report.checked, report.nodes.len());
+        println!("head {}", or_dash(report.head.as_ref()));
     }
 }
 
-fn print_revocation(item: &Value, json: bool) {
-    if json {
-        return println!("{item}");
-    }
-    let name = text(&item["name"]);
-    println!(
-        "{name}: certificates issued up to {} are revoked (by {})",
-        text(&item["time"]),
-        text(&item["by"])
-    );
-    if item["has_acted"] == false {
+fn print_revocation(RevokedOperator { name, time, by }: &RevokedOperator) {
+    println!("{name}: certificates issued up to {time} are revoked (by {by})");
+}
+
+fn print_new_revocation(new: &NewRevocation) {
+    print_revocation(&new.operator);
+    if !new.has_acted {
+        let name = &new.operator.name;
         eprintln!("note: the audit log has no act by {name}; check the spelling if you expected one");
     }
-    for id in item["pending_nodes"].as_array().into_iter().flatten() {
+    for id in &new.pending_nodes {
         eprintln!("note: node {id} is away or behind, and accepts them until it has caught up");
     }
 }

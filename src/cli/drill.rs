@@ -9,10 +9,13 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
-use holdfast_control::admin::api::Request;
-use holdfast_control::admin::drill::{DrillAction, DrillRequest};
+use holdfast_control::admin::calls;
+use holdfast_control::admin::client::Target;
+use holdfast_control::admin::drill::DrillAction;
 use holdfast_control::operations::drill::search::MESSAGE_BYTES_MAX;
+use holdfast_core::text::Table;
 use holdfast_relay::config::Size;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::access::{Access, client};
@@ -301,8 +304,8 @@ async fn act(action: Action) -> anyhow::Result<ExitCode> {
         }
         Action::Clean(access) => {
             let done = own::clean(client(&access)?).await?;
-            let drill = if done["drills"] == 0 { "no drill was running" } else { "the drill is ended" };
-            show(access.json, &done, &format!("{drill}; test messages removed: {}", done["removed"]));
+            let drill = if done.drills == 0 { "no drill was running" } else { "the drill is ended" };
+            show(access.json, &done.json, &format!("{drill}; test messages removed: {}", done.removed));
         }
         Action::List { json } => list(json),
         Action::Schedule(options) => schedule(options)?,
@@ -337,9 +340,8 @@ fn check_writable(dir: &Path) -> anyhow::Result<()> {
 /// Publishes the verdict, and records it in the cluster. The exit status is that of the verdict.
 async fn conclude(summary: &Summary, options: &ReportOptions) -> anyhow::Result<ExitCode> {
     let status = publish(summary, options);
-    let request =
-        Request::Drill(DrillRequest { secret: String::new(), action: DrillAction::Record(summary.record()) });
-    let record = async { client(&options.access)?.ask_leader(&request, &mut drop).await };
+    let call = calls::drill_step("", DrillAction::Record(summary.record()));
+    let record = async { client(&options.access)?.call(Target::Leader, &call).await };
     let recorded =
         tokio::time::timeout(RECORD_TIMEOUT, record).await.ok().context("the cluster does not answer");
     if let Err(why) = recorded.flatten() {
@@ -348,12 +350,20 @@ async fn conclude(summary: &Summary, options: &ReportOptions) -> anyhow::Result<
     status
 }
 
+/// The JSON of a drill's report.
+#[derive(Serialize)]
+struct Published<'a> {
+    #[serde(flatten)]
+    summary: &'a Summary,
+    /// The path of the HTML page.
+    report: String,
+}
+
 /// Prints the verdict and writes the reports. Returns the exit status.
 fn publish(summary: &Summary, options: &ReportOptions) -> anyhow::Result<ExitCode> {
     let html =
         options.out.join(format!("drill-{}-{}.html", summary.drill, summary.started.replace(['-', ':'], "")));
-    let mut value = serde_json::to_value(summary)?;
-    value["report"] = html.display().to_string().into();
+    let value = serde_json::to_value(Published { summary, report: html.display().to_string() })?;
     show(options.access.json, &value, &format!("\n{}", summary.text()));
     for (path, text) in [(&html, page::render(summary)), (&html.with_extension("json"), format!("{value}\n"))]
     {
@@ -370,8 +380,9 @@ fn publish(summary: &Summary, options: &ReportOptions) -> anyhow::Result<ExitCod
 }
 
 fn list(json: bool) {
+    let table = Table::new(0).left("DRILL", 19).left("REHEARSES", 38).right("FOR", 4).gap(2).left("NEEDS", 0);
     if !json {
-        println!("{:<19}{:<38}{:>4}  NEEDS", "DRILL", "REHEARSES", "FOR");
+        println!("{}", table.heading());
     }
     for Drill { name, title, cause, seconds } in catalog::ALL {
         let (argument, caused_by, needs) = match cause {
@@ -380,7 +391,11 @@ fn list(json: bool) {
             Cause::Operator(_) => (" NAME", "operator", "you, to cut it"),
         };
         let value = json!({ "drill": name, "title": title, "for_s": seconds, "caused_by": caused_by });
-        show(json, &value, &format!("{:<19}{title:<38}{seconds:>3}s  {needs}", format!("{name}{argument}")));
+        show(
+            json,
+            &value,
+            &table.row(&[&format!("{name}{argument}"), &title, &format!("{seconds}s"), &needs]),
+        );
     }
 }
 

@@ -7,14 +7,16 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use clap::Subcommand;
-use holdfast_control::admin::api::Request;
+use holdfast_control::admin::answers::mailboxes::{List, ListItem};
+use holdfast_control::admin::calls;
+use holdfast_control::admin::client::Target;
 use holdfast_core::queue::tables::mailboxes::{ListChange, MAILBOXES_MAX, address};
 use holdfast_relay::import::address::{self as typed, ListEntry};
 use holdfast_relay::import::difference::Difference;
 use holdfast_relay::import::mailbox_list::{self, FILE_BYTES_MAX, ImportOptions};
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::access::{Access, ask};
+use super::access::Access;
 
 /// Names that are shown of what is to change.
 const SHOWN: usize = 10;
@@ -133,9 +135,9 @@ fn apply(
             difference.before
         );
     }
-    let all = ask(access, &Request::MailboxList { domain: None }, true)?;
-    let there: u64 = all.iter().filter_map(|list| list["mailboxes"].as_u64()).sum();
-    if there as usize + difference.added.len() > MAILBOXES_MAX {
+    let mut there = 0;
+    access.call_each(Target::Leader, &calls::mailbox_lists(), &mut |list| there += list.mailboxes)?;
+    if there + difference.added.len() > MAILBOXES_MAX {
         bail!(
             "nothing was changed: {there} mailboxes are there, and all lists have {MAILBOXES_MAX} at the most, also while old ones give way to new ones; \
              `holdfast mailbox drop {}` makes room",
@@ -164,26 +166,20 @@ fn read_names(file: &Path, domain: &str, options: &ImportOptions) -> anyhow::Res
 
 /// The list as the leader has it.
 fn present(access: &Access, domain: &str) -> anyhow::Result<CurrentList> {
-    let mut items =
-        ask(access, &Request::MailboxList { domain: Some(typed::domain(domain)?) }, true)?.into_iter();
-    let list = items.next().context("no answer")?;
-    let names = items.flat_map(|item| match item["names"].as_array() {
-        Some(names) => names.iter().filter_map(Value::as_str).map(String::from).collect(),
-        None => Vec::new(),
-    });
-    Ok(CurrentList {
-        names: names.collect(),
-        domain: list["domain"].as_str().unwrap_or(domain).into(),
-        is_enforced: list["enforced"] == true,
-        changed_by: list["changed_by"].as_u64().unwrap_or(0),
-    })
+    let (mut summary, mut names) = (None, BTreeSet::new());
+    access.call_each(Target::Leader, &calls::mailbox_list(typed::domain(domain)?), &mut |item| match item
+        .typed
+    {
+        ListItem::Summary(list) => summary = Some(list),
+        ListItem::Names { names: more } => names.extend(more),
+    })?;
+    let List { domain, enforced, changed_by, .. } = summary.context("no answer")?;
+    Ok(CurrentList { domain, names, is_enforced: enforced, changed_by })
 }
 
 /// Changes a list that an entry of the log changed last. The entry that does it.
 fn change_list(access: &Access, domain: &str, change: ListChange, only_if: u64) -> anyhow::Result<u64> {
-    let request = Request::MailboxChange { domain: domain.into(), change, only_if };
-    let answer = ask(access, &request, true)?;
-    answer.first().and_then(|item| item["changed_by"].as_u64()).context("no answer")
+    Ok(access.call(Target::Leader, &calls::mailbox_change(domain.into(), change, only_if))?.changed_by)
 }
 
 /// Names of addresses that all are of one domain.
@@ -242,20 +238,9 @@ pub(super) fn run(command: MailboxCommand) -> anyhow::Result<()> {
             apply(&difference, &present, force, &access)
         }
         MailboxCommand::List { domain: None, access } => {
-            for list in ask(&access, &Request::MailboxList { domain: None }, true)? {
-                match (access.json, list["enforced"] == true) {
-                    (true, _) => println!("{list}"),
-                    (false, true) => {
-                        println!("{} {}", list["domain"].as_str().unwrap_or("-"), list["mailboxes"])
-                    }
-                    (false, false) => println!(
-                        "{} {} not in force: its loading broke off, load it again",
-                        list["domain"].as_str().unwrap_or("-"),
-                        list["mailboxes"]
-                    ),
-                }
-            }
-            Ok(())
+            access.call_each(Target::Leader, &calls::mailbox_lists(), &mut |list| {
+                access.show(&list, print_summary)
+            })
         }
         MailboxCommand::List { domain: Some(domain), access } => {
             let present = listed_domain(&access, &domain)?;
@@ -273,6 +258,11 @@ pub(super) fn run(command: MailboxCommand) -> anyhow::Result<()> {
             change_list(&access, &present.domain, ListChange::Drop, present.changed_by).map(drop)
         }
     }
+}
+
+fn print_summary(list: &List) {
+    let note = if list.enforced { "" } else { " not in force: its loading broke off, load it again" };
+    println!("{} {}{note}", list.domain, list.mailboxes);
 }
 
 /// The list of a domain that has one: a first address alone would refuse all others.

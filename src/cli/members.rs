@@ -1,13 +1,14 @@
 //! `holdfast cluster` and `holdfast node`: membership, leadership and maintenance.
 
 use clap::{ArgGroup, Subcommand};
-use holdfast_control::admin::api::Request;
+use holdfast_control::admin::answers::members::{DrainItem, JoinItem, MemberRemoved, MemberUpdated};
+use holdfast_control::admin::calls;
+use holdfast_control::admin::client::Target;
 use holdfast_control::operations::members::{MemberUpdate, NewMember};
-use serde_json::Value;
 
-use super::access::{Access, ask, ask_each, ask_member};
+use super::access::Access;
 use super::parse::host_and_port;
-use super::{new_node, print, recover};
+use super::{new_node, recover};
 
 #[derive(Subcommand)]
 pub(super) enum ClusterCommand {
@@ -115,36 +116,43 @@ pub(super) fn run_cluster(command: ClusterCommand) -> anyhow::Result<()> {
             check_address(&address)?;
             check_address(&admin)?;
             let new = NewMember { id, address, admin, datacenter, power, network, force };
-            ask_each(&access, &Request::ClusterAdd(new), true, &mut |item| print::joining(&item, access.json))
+            access.call_each(Target::Leader, &calls::cluster_add(new), &mut |item| {
+                access.show(&item, print_joining)
+            })
         }
         ClusterCommand::Update { id, address, admin, power, network, datacenter, force, access } => {
             address.iter().chain(&admin).try_for_each(|text| check_address(text))?;
             let update = MemberUpdate { id, address, admin, datacenter, power, network, force };
-            ask_each(&access, &Request::ClusterUpdate(update), true, &mut |item| {
-                print_update(&item, access.json)
-            })
+            access.show(&access.call(Target::Leader, &calls::cluster_update(update))?, print_update);
+            Ok(())
         }
         ClusterCommand::Remove { id, force, access } => {
-            let answer = ask(&access, &Request::ClusterRemove { id, force }, true)?;
-            print::left(&answer, access.json);
+            access.show(&access.call(Target::Leader, &calls::cluster_remove(id, force))?, print_removal);
             Ok(())
         }
         ClusterCommand::Recover(options) => recover::run(&options),
         ClusterCommand::Transfer { to, access } => {
-            let answer = ask(&access, &Request::ClusterTransfer { to }, true)?;
-            print::leader(&answer, access.json);
+            let answer = access.call(Target::Leader, &calls::cluster_transfer(to))?;
+            access.show(&answer, |answer| println!("node {} leads", answer.leader));
             Ok(())
         }
     }
 }
 
 pub(super) fn run_node(command: NodeCommand) -> anyhow::Result<()> {
-    let (id, access, request) = match command {
-        NodeCommand::New(new) => return new_node::run(&new),
-        NodeCommand::Drain { id, force, access } => (id, access, Request::NodeDrain { force }),
-        NodeCommand::Resume { id, access } => (id, access, Request::NodeResume),
-    };
-    ask_member(&access, id, &request, &mut |item| print::drained(&item, access.json))
+    match command {
+        NodeCommand::New(new) => new_node::run(&new),
+        NodeCommand::Drain { id, force, access } => {
+            access.call_each(Target::Member(id), &calls::node_drain(force), &mut |item| {
+                access.show(&item, print_drain)
+            })
+        }
+        NodeCommand::Resume { id, access } => {
+            let answer = access.call(Target::Member(id), &calls::node_resume())?;
+            access.show(&answer, |answer| println!("node {} takes mail again", answer.resumed));
+            Ok(())
+        }
+    }
 }
 
 fn check_address(text: &str) -> anyhow::Result<()> {
@@ -152,19 +160,47 @@ fn check_address(text: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn print_update(item: &Value, json: bool) {
-    let id = &item["updated"];
-    if json {
-        return println!("{item}");
+fn print_joining(item: &JoinItem) {
+    match item {
+        JoinItem::Added { added } => {
+            println!("node {added} is a member; name it in the peers of every node file")
+        }
+        JoinItem::Progress { id, at, of } => eprintln!("node {id}: entry {at} of {of}"),
     }
-    if item["was"] == item["now"] {
+}
+
+fn print_update(MemberUpdated { updated: id, was, now }: &MemberUpdated) {
+    if was == now {
         return println!("node {id} is unchanged");
     }
-    for key in ["address", "admin", "datacenter", "power", "network"] {
-        let [was, now] = ["was", "now"].map(|when| item[when][key].as_str().unwrap_or_default());
+    for (name, was, now) in [
+        ("address", &was.address, &now.address),
+        ("admin", &was.admin, &now.admin),
+        ("datacenter", &was.labels.datacenter, &now.labels.datacenter),
+        ("power", &was.labels.power, &now.labels.power),
+        ("network", &was.labels.network, &now.labels.network),
+    ] {
         if was != now {
-            println!("node {id}: {key} {was} -> {now}");
+            println!("node {id}: {name} {was} -> {now}");
         }
     }
     println!("Make the same change in every node file, and send the running nodes SIGHUP.");
+}
+
+fn print_removal(MemberRemoved { removed }: &MemberRemoved) {
+    println!(
+        "node {removed} is no member any more. It stops by itself. Wipe its disk, which still holds mail, \
+         and take it out of the peers of every node file"
+    );
+}
+
+fn print_drain(item: &DrainItem) {
+    match item {
+        DrainItem::Drained { drained } => {
+            println!("node {drained} takes no mail and does not lead: it can be stopped")
+        }
+        DrainItem::Progress { id, sessions, leads } => {
+            eprintln!("node {id}: {}{sessions} sessions", if *leads { "it still leads, " } else { "" });
+        }
+    }
 }

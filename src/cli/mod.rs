@@ -60,12 +60,11 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::{CommandFactory, Parser, Subcommand};
-use holdfast_control::admin::api::Request;
 use holdfast_control::admin::client::RequestFailed;
 use holdfast_relay::config::Config;
 use holdfast_relay::receive::policy::users;
 
-use self::access::{Access, ask};
+use self::access::Access;
 use crate::version::VERSION;
 use crate::{demo, doctor, node};
 
@@ -244,18 +243,7 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
             let is_good = tlsa::run(&config, next.as_deref())?;
             return Ok(ExitCode::from(u8::from(!is_good)));
         }
-        Command::Status { check, access } => {
-            // Ask the leader, because a node that was down may not have caught up yet.
-            let status = ask(&access, &Request::Status, true)?.pop().context("no status")?;
-            match access.json {
-                true => println!("{status}"),
-                false => status::print(&status),
-            }
-            let nodes = status["nodes"].as_array().map_or(&[][..], Vec::as_slice);
-            let good = status["accepting"] == true && nodes.iter().all(|n| n["healthy"] == true);
-            let code = if good { pki_status::check(&status, &access.identity_file()) } else { 1 };
-            return Ok(ExitCode::from(if check { code } else { 0 }));
-        }
+        Command::Status { check, access } => return status::run(check, &access),
         Command::Route(command) => return routes::run(command),
         Command::Mailbox(command) => mailboxes::run(command)?,
         Command::Password { name } => {

@@ -6,13 +6,15 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use holdfast_control::admin::api::Request;
+use holdfast_control::admin::answers::status::{Labels, Node};
+use holdfast_control::admin::calls;
+use holdfast_control::admin::client::Target;
 use holdfast_relay::config::template::Template;
 use holdfast_relay::config::{Config, PeerSection, PlacementLabels};
 use holdfast_relay::tls::cluster_ca::{Authority, write_new};
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::access::{Access, ask};
+use super::access::Access;
 use super::bundle;
 use super::init::panel_url::PanelUrl;
 use super::parse::host_and_port;
@@ -90,13 +92,14 @@ pub(super) fn run(new: &NewNode) -> anyhow::Result<()> {
 
 /// Asks the cluster for its members and its leader. The node file's list may be out of date.
 fn members(access: &Access) -> anyhow::Result<(Vec<PeerSection>, Option<u64>)> {
-    let status = ask(access, &Request::Status, true)?.pop().context("no status")?;
-    let peer = |node: &Value| {
-        let fields = ["id", "address", "admin", "placement"].map(|key| (key, node[key].clone()));
-        Ok(serde_json::from_value(Value::from_iter(fields))?)
+    let status = access.call(Target::Leader, &calls::status())?.typed;
+    let peer = |Node { id, address, admin, placement, .. }| {
+        let Labels { datacenter, power, network } = placement;
+        let placement = PlacementLabels { datacenter, power, network };
+        Some(PeerSection { id, address: address?, admin: admin?, placement })
     };
-    let peers: anyhow::Result<_> = status["nodes"].as_array().into_iter().flatten().map(peer).collect();
-    Ok((peers?, status["leader"].as_u64()))
+    let peers: Option<_> = status.nodes.into_iter().map(peer).collect();
+    Ok((peers.context("the leader is too old to name the members' addresses")?, status.leader))
 }
 
 fn placement(new: &NewNode, members: &[PeerSection]) -> anyhow::Result<PlacementLabels> {

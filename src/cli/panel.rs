@@ -1,10 +1,11 @@
 //! Commands for the control panel.
 
-use anyhow::Context;
 use clap::{ArgGroup, Subcommand};
-use holdfast_control::admin::api::Request;
+use holdfast_control::admin::answers::invitation::StaffInvitation;
+use holdfast_control::admin::calls;
+use holdfast_control::admin::client::Target;
 
-use super::access::{Access, ask};
+use super::access::Access;
 
 #[derive(Subcommand)]
 pub(super) enum PanelCommand {
@@ -30,18 +31,15 @@ pub(super) enum PanelCommand {
 
 pub(super) fn run(command: PanelCommand) -> anyhow::Result<()> {
     let PanelCommand::Invite { address, superuser, support: _, us_person, access } = command;
-    let request = Request::PanelInvite { address, superuser, us_person };
-    let invited = ask(&access, &request, false)?.pop().context("the node sent no invitation")?;
-    if access.json {
-        println!("{invited}");
-        return Ok(());
-    }
-    let text = |field: &str| invited[field].as_str().unwrap_or_default();
-    let mark = if us_person { "a US person" } else { "not marked as a US person" };
-    println!("Invited {} as {}, {mark}.", text("address"), text("role"));
-    if invited["reset"] == true {
+    access.show(&access.call(Target::Any, &calls::panel_invite(address, superuser, us_person))?, print);
+    Ok(())
+}
+
+fn print(StaffInvitation { address, role, us_person, reset, link, expires_at }: &StaffInvitation) {
+    let mark = if *us_person { "a US person" } else { "not marked as a US person" };
+    println!("Invited {address} as {role}, {mark}.");
+    if *reset {
         println!("The account existed: its password, second factor, sessions and API keys no longer work.");
     }
-    println!("This link works once, until {}:\n\n{}", text("expires_at"), text("link"));
-    Ok(())
+    println!("This link works once, until {expires_at}:\n\n{link}");
 }

@@ -2,14 +2,16 @@
 
 use std::path::Path;
 
+use holdfast_control::admin::answers::status::Status;
 use holdfast_control::operations::pki::NodePki;
+use holdfast_core::text::{Table, or_dash};
 use holdfast_relay::clock;
 use holdfast_relay::config::installed::Port;
 use holdfast_relay::tls::certificate::{Certificate, Expiry, date};
 use holdfast_relay::tls::cluster_ca::RETIRED_FILE;
 use holdfast_relay::tls::x509::X509;
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::pki::directory::Directory;
 use crate::pki::rotation::NEXT_FILE;
@@ -49,11 +51,10 @@ impl Row {
 }
 
 /// Returns the exit status of `status --check` for a cluster that is otherwise healthy.
-pub(super) fn check(status: &Value, identity: &Path) -> u8 {
-    let of_node = |node: &Value| serde_json::from_value::<Vec<Certificate>>(node["certificates"].clone());
-    let certificates = status["nodes"].as_array().into_iter().flatten().flat_map(of_node).flatten();
+pub(super) fn check(status: &Status, identity: &Path) -> u8 {
+    let certificates = status.nodes.iter().flat_map(|node| node.certificates.iter().flatten());
     let own = X509::read(identity).map(|own| Expiry::of(own.validity().until, None));
-    match certificates.map(|certificate| certificate.expiry()).chain(own).max() {
+    match certificates.map(Certificate::expiry).chain(own).max() {
         Some(Expiry::Expired) => 1,
         Some(Expiry::Expiring) => 2,
         Some(Expiry::Valid) | None => 0,
@@ -165,24 +166,25 @@ fn warning(row: &Row) -> Option<String> {
 
 fn print_table(rows: &[Row]) {
     let width = rows.iter().map(|row| row.name.len()).fold("certificate".len(), usize::max);
-    let print = |[name, authority, expires, left, note]: [&str; 5]| {
-        println!(
-            "{}",
-            format!("{name:<width$}  {authority:<9}  {expires:<20}  {left:>9}  {note}").trim_end()
-        );
-    };
-    print(["certificate", "authority", "expires", "days left", ""]);
+    let table = Table::new(2)
+        .left("certificate", width)
+        .left("authority", 9)
+        .left("expires", 20)
+        .right("days left", 9)
+        .left("", 0);
+    println!("{}", table.heading().trim_end());
     for row in rows {
         let left = match row.state {
             Expiry::Expired => "EXPIRED".into(),
             _ => ((row.expires_unix_s - clock::unix_s() as i64) / 86_400).to_string(),
         };
-        print([
+        let line = table.row(&[
             &row.name,
-            row.authority.as_deref().unwrap_or("-"),
+            &or_dash(row.authority.as_ref()),
             &date(row.expires_unix_s),
             &left,
             &row.note,
         ]);
+        println!("{}", line.trim_end());
     }
 }

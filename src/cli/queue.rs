@@ -5,12 +5,15 @@ use std::sync::atomic::Ordering;
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
-use holdfast_control::admin::api::Request;
+use holdfast_control::admin::answers::queue::{QueuedMessage, QueuedRecipient};
+use holdfast_control::admin::calls;
+use holdfast_control::admin::client::Target;
 use holdfast_control::operations::queue_change::QueueAction;
 use holdfast_control::operations::selector::Selector;
-use serde_json::{Value, json};
+use holdfast_core::text::{counted, short_duration};
+use serde_json::json;
 
-use super::access::{Access, ask, ask_each};
+use super::access::Access;
 use super::selection::MessageSelection;
 use super::{print, shape};
 
@@ -79,20 +82,17 @@ pub(super) fn run(command: QueueCommand) -> anyhow::Result<()> {
         QueueCommand::List { selection, access } => list(&selection, &access),
         QueueCommand::Show { id, access } => {
             let selector = Selector { id: Some(id.clone()), ..Selector::default() };
-            let found = ask(&access, &Request::QueueList(selector), true)?;
-            let message = found.first().with_context(|| format!("{id}: no such message"))?;
-            print::message(message, access.json);
-            if !access.json {
+            let mut found = None;
+            access.call_each(Target::Leader, &calls::queue_list(selector), &mut |item| found = Some(item))?;
+            access.show(&found.with_context(|| format!("{id}: no such message"))?, |message| {
+                print_message(message);
                 print_details(message);
-            }
+            });
             Ok(())
         }
         QueueCommand::Shape { limit, access } => {
-            let found = ask(&access, &Request::QueueShape { limit }, true)?.pop().context("no answer")?;
-            match access.json {
-                true => println!("{found}"),
-                false => shape::table(&found).iter().for_each(|line| println!("{line}")),
-            }
+            let found = access.call(Target::Leader, &calls::queue_shape(limit))?;
+            access.show(&found, |found| shape::table(found).iter().for_each(|line| println!("{line}")));
             Ok(())
         }
         QueueCommand::Retry(options) => change(&QueueAction::Retry, &options),
@@ -108,13 +108,17 @@ fn list(selection: &MessageSelection, access: &Access) -> anyhow::Result<()> {
     let mut count = 0;
     for selector in selection.selectors()? {
         let (named, limit) = (selector.id.clone(), selector.limit.map(|limit| limit - count));
-        ask_each(access, &Request::QueueList(Selector { limit, ..selector }), true, &mut |item| {
-            count += 1;
-            print::message(&item, access.json);
-            if print::STDOUT_CLOSED.load(Ordering::Relaxed) {
-                std::process::exit(0); // there may be millions more
-            }
-        })?;
+        access.call_each(
+            Target::Leader,
+            &calls::queue_list(Selector { limit, ..selector }),
+            &mut |item| {
+                count += 1;
+                access.show(&item, print_message);
+                if print::STDOUT_CLOSED.load(Ordering::Relaxed) {
+                    std::process::exit(0); // there may be millions more
+                }
+            },
+        )?;
         if let Some(id) = named.filter(|_| count == 0) {
             bail!("{id}: no such message");
         }
@@ -122,33 +126,37 @@ fn list(selection: &MessageSelection, access: &Access) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn print_message(message: &QueuedMessage) {
+    let QueuedMessage { id, size, age_s, state, sender, .. } = message;
+    println!("{id}  {size} bytes  {age_s} s old  {state}  from <{sender}>");
+    for QueuedRecipient { address, state, last_reply, .. } in &message.recipients {
+        let reply = if last_reply.is_empty() { String::new() } else { format!("  ({last_reply})") };
+        println!("    <{address}>  {state}{reply}");
+    }
+}
+
 /// Prints a message's origin, its next attempt and its expiry.
-fn print_details(message: &Value) {
-    if let Some(client) = message["client"].as_str() {
-        let user = message["user"].as_str().map(|user| format!(", logged in as {user}"));
+fn print_details(message: &QueuedMessage) {
+    if let Some(client) = message.client {
+        let user = message.user.as_ref().map(|user| format!(", logged in as {user}"));
         println!("received from {client}{}", user.unwrap_or_default());
     }
-    let recipients = || message["recipients"].as_array().into_iter().flatten();
-    let mut waiting = recipients().filter(|it| it["state"] == "pending" || it["state"] == "deferred");
-    let Some(next) = waiting.find(|it| it["destination"] != "held") else {
+    let Some(next) = message.recipients.iter().find(|recipient| recipient.will_be_tried()) else {
         return println!("no attempt and no expiry while it is held");
     };
-    let when = next["next_attempt_s"]
-        .as_u64()
-        .filter(|seconds| *seconds > 0)
-        .map_or("now, or as soon as it is its turn".into(), |s| format!("in {}", print::span(s)));
-    println!(
-        "next attempt {when}; expires in {}",
-        print::span(message["expires_in_s"].as_u64().unwrap_or(0))
-    );
+    let when = match next.next_attempt_s {
+        None | Some(0) => "now, or as soon as it is its turn".into(),
+        Some(seconds) => format!("in {}", short_duration(seconds)),
+    };
+    println!("next attempt {when}; expires in {}", short_duration(message.expires_in_s));
 }
 
 /// The sum of the answers to the requests of one command.
 #[derive(Default)]
 struct Counts {
-    messages: u64,
-    in_transit: u64,
-    missing: u64,
+    messages: usize,
+    in_transit: usize,
+    missing: usize,
     /// The newest selected message, from a dry run.
     last: Option<String>,
 }
@@ -165,23 +173,23 @@ fn change(action: &QueueAction, options: &ChangeOptions) -> anyhow::Result<()> {
             ..selector.clone()
         };
         let probes = (options.yes && !options.dry_run).then(|| Vec::from_iter(selectors.iter().map(first)));
-        let counted = send(action, probes.as_ref().unwrap_or(&selectors), true, access)?;
-        if options.dry_run || counted.messages == 0 {
-            return report(&counted, participle, options, true);
+        let found = send(action, probes.as_ref().unwrap_or(&selectors), true, access)?;
+        if options.dry_run || found.messages == 0 {
+            return report(&found, participle, options, true);
         }
         let is_asked = !options.yes && (*action != QueueAction::Release || std::io::stdin().is_terminal());
         if is_asked {
             let is_confirmed =
-                print::confirm(&question(action, counted.messages), options.selection.reads_stdin());
+                print::confirm(&question(action, found.messages), options.selection.reads_stdin());
             ensure!(is_confirmed, "nothing was {participle}; --yes confirms in advance");
-            selectors.iter_mut().for_each(|selector| selector.up_to = counted.last.clone());
+            selectors.iter_mut().for_each(|selector| selector.up_to = found.last.clone());
         }
     }
     report(&send(action, &selectors, false, access)?, participle, options, false)
 }
 
-fn question(action: &QueueAction, count: u64) -> String {
-    let messages = print::counted(count, "message");
+fn question(action: &QueueAction, count: usize) -> String {
+    let messages = counted(count, "message");
     match action {
         QueueAction::Hold => format!("Put {messages} on hold?"),
         QueueAction::Release | QueueAction::Retry => format!("Deliver {messages} now?"),
@@ -199,21 +207,14 @@ fn send(
 ) -> anyhow::Result<Counts> {
     let mut counts = Counts::default();
     for selector in selectors {
-        let limit =
-            selector.limit.map(|limit| limit.saturating_sub((counts.messages + counts.in_transit) as usize));
+        let limit = selector.limit.map(|limit| limit.saturating_sub(counts.messages + counts.in_transit));
         let selector = Selector { limit, ..selector.clone() };
-        // Older nodes know only the first two requests.
-        let request = match action {
-            QueueAction::Remove => Request::QueueRemove { selector, dry_run },
-            QueueAction::Retry if !dry_run => Request::QueueRetry(selector),
-            _ => Request::QueueChange { action: action.clone(), selector, dry_run },
-        };
-        let answer = ask(access, &request, true)?.pop().context("no answer")?;
-        let count = |key: &str| answer[key].as_u64().unwrap_or(0);
-        counts.messages += count(action.words().1);
-        counts.in_transit += count("in_transit");
-        counts.missing += count("missing");
-        counts.last = answer["last"].as_str().map(String::from).or(counts.last);
+        let answer =
+            access.call(Target::Leader, &calls::queue_change(action.clone(), selector, dry_run))?.typed;
+        counts.messages += answer.messages();
+        counts.in_transit += answer.in_transit.unwrap_or(0);
+        counts.missing += answer.missing;
+        counts.last = answer.last.flatten().or(counts.last);
     }
     Ok(counts)
 }
@@ -234,7 +235,7 @@ fn report(counts: &Counts, participle: &str, options: &ChangeOptions, is_count: 
     ensure!(
         missing == 0,
         "{} not in the queue",
-        print::counted(missing, "named message") + if missing == 1 { " is" } else { " are" }
+        counted(missing, "named message") + if missing == 1 { " is" } else { " are" }
     );
     Ok(())
 }

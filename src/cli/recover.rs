@@ -4,11 +4,12 @@ use std::path::PathBuf;
 
 use anyhow::bail;
 use clap::Args;
+use holdfast_core::text::counted;
 use holdfast_relay::config::Config;
 use serde_json::json;
 
 use super::print;
-use super::rescue_text::{counted, loss, may_be_missing, print_extent, print_uncommitted};
+use super::rescue_text::{loss, may_be_missing, print_extent, print_uncommitted};
 use crate::rescue::recover::{Plan, Recovery};
 
 /// The limit of what a probe can prove.

@@ -1,14 +1,10 @@
 //! The wording that `store export` and `cluster recover` share.
 
+pub(super) use holdfast_core::text::counted;
 use serde_json::{Value, json};
 
 use crate::rescue::inventory::Finding;
 use crate::rescue::survivor::Extent;
-
-/// Formats a count with a regular noun: `1 message`, `2 messages`.
-pub(super) fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-}
 
 /// Prints what a survivor knows, and what it cannot know.
 pub(super) fn print_extent(extent: &Extent) {

@@ -8,8 +8,15 @@ use clap::Args;
 use holdfast_control::operations::selector::Selector;
 use holdfast_core::queue::MessageId;
 use holdfast_relay::import::{address, encoding};
+use serde::Deserialize;
 
 use super::parse::{size_bytes, span_ms};
+
+/// A line of `queue list --json`, of which a script may have kept only the id.
+#[derive(Deserialize)]
+struct Listed {
+    id: String,
+}
 
 /// Most bytes on standard input: ten million bare ids, or some millions of listed messages.
 const INPUT_BYTES_MAX: usize = 1 << 30;
@@ -110,9 +117,8 @@ fn ids_in(text: &str) -> anyhow::Result<Vec<String>> {
     let mut ids = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
         let line = address::trim(line);
-        let listed =
-            line.starts_with('{').then(|| serde_json::from_str::<serde_json::Value>(line).ok()).flatten();
-        let line = listed.as_ref().and_then(|message| message["id"].as_str()).unwrap_or(line);
+        let listed = line.starts_with('{').then(|| serde_json::from_str::<Listed>(line).ok()).flatten();
+        let line = listed.as_ref().map_or(line, |message| &message.id);
         // `queue list` puts each recipient on a line of its own.
         if line.is_empty() || line.starts_with(['<', '#']) {
             continue;

@@ -1,108 +1,122 @@
-//! Prints `holdfast status` as text.
+//! `holdfast status`: the cluster, its nodes and its queue.
 
 use std::collections::BTreeMap;
+use std::process::ExitCode;
 
+use holdfast_control::admin::answers::status::{Node, Status};
+use holdfast_control::admin::calls;
+use holdfast_control::admin::client::Target;
+use holdfast_core::text::{Table, or_dash, short_duration};
 use holdfast_relay::clock;
-use serde_json::Value;
 
-use super::print::{span, text};
-use super::shape;
+use super::access::Access;
+use super::{pki_status, shape};
 
-pub(super) fn print(status: &Value) {
-    let field = |name: &str| text(&status[name]);
-    println!("cluster {}  leader {}  term {}", field("cluster"), field("leader"), field("term"));
-    match status["why_not"].as_str() {
+/// Runs `status`. With `check`, the exit status tells the cluster's health.
+pub(super) fn run(check: bool, access: &Access) -> anyhow::Result<ExitCode> {
+    // Ask the leader, because a node that was down may not have caught up yet.
+    let status = access.call(Target::Leader, &calls::status())?;
+    access.show(&status, print);
+    let is_good = status.accepting && status.nodes.iter().all(|node| node.healthy);
+    let code = if is_good { pki_status::check(&status, &access.identity_file()) } else { 1 };
+    Ok(ExitCode::from(if check { code } else { 0 }))
+}
+
+fn print(status: &Status) {
+    println!("cluster {}  leader {}  term {}", status.cluster, or_dash(status.leader), status.term);
+    match &status.why_not {
         None => println!("accepting mail"),
         Some(why) => println!("NOT accepting mail: {why}"),
     }
-    if status["stale"] == true && status["leader"].is_u64() {
+    if status.stale && status.leader.is_some() {
         println!("stale: this node is catching up after a start or an election; its counts may be short");
-    } else if status["stale"] == true {
+    } else if status.stale {
         println!("stale: this node knows of no quorum; what follows is its own view");
     }
-    for warning in status["warnings"].as_array().into_iter().flatten() {
-        println!("warning: {}", text(warning));
-    }
-    println!(
-        "{:>4} {:<12} {:<8} {:<6} {:<8} {:>12} {:>12} {:>10} {:>10}  delivers from",
-        "node", "role", "healthy", "power", "network", "last index", "matched", "free", "scrubbed"
-    );
-    for n in status["nodes"].as_array().into_iter().flatten() {
-        let egress: Vec<String> = n["egress"].as_array().into_iter().flatten().map(text).collect();
-        let free = n["disk_free_bytes"].as_u64().map_or("-".into(), |b| format!("{} MiB", b >> 20));
-        println!(
-            "{:>4} {:<12} {:<8} {:<6} {:<8} {:>12} {:>12} {:>10} {:>10}  {}",
-            text(&n["id"]),
-            text(&n["role"]),
-            if n["healthy"] == true { "yes" } else { "NO" },
-            text(&n["placement"]["power"]),
-            text(&n["placement"]["network"]),
-            text(&n["last_index"]),
-            text(&n["matched_index"]),
-            free,
-            scrubbed(&n["scrub"]),
-            egress.join(", ")
-        );
-        if n["drained"] == true {
-            println!("     drained, or stopping: it takes no mail");
-        }
-        if n["scrub"]["damaged"].as_u64() > Some(0) {
-            let (damaged, to_mend) = (text(&n["scrub"]["damaged"]), text(&n["scrub"]["to_mend"]));
-            println!("     damage was found in {damaged} places; {to_mend} bodies are still to be fetched");
-        }
-        if let Some(key) = n["at_rest"]["key"].as_str() {
-            let others = match n["at_rest"]["other_key_bytes"].as_u64() {
-                Some(bytes) if bytes > 0 => format!("; {} MiB are not yet", bytes >> 20),
-                _ => String::new(),
-            };
-            println!("     sealed with the at-rest key {key}{others}");
-        }
-    }
-    print_versions(status);
+    status.warnings.iter().for_each(|warning| println!("warning: {warning}"));
+    print_nodes(&status.nodes);
+    print_versions(&status.nodes);
     print_queue(status);
 }
 
-/// Prints each version with the nodes that run it.
-fn print_versions(status: &Value) {
-    let mut nodes: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for node in status["nodes"].as_array().into_iter().flatten().filter(|node| node["role"] != "unreachable")
-    {
-        let version = node["version"].as_str().unwrap_or("not reported");
-        nodes.entry(version.into()).or_default().push(text(&node["id"]));
+fn print_nodes(nodes: &[Node]) {
+    let table = Table::new(1)
+        .right("node", 4)
+        .left("role", 12)
+        .left("healthy", 8)
+        .left("power", 6)
+        .left("network", 8)
+        .right("last index", 12)
+        .right("matched", 12)
+        .right("free", 10)
+        .right("scrubbed", 10)
+        .gap(2)
+        .left("delivers from", 0);
+    println!("{}", table.heading());
+    for node in nodes {
+        let row = table.row(&[
+            &node.id,
+            &node.role,
+            &if node.healthy { "yes" } else { "NO" },
+            &node.placement.power,
+            &node.placement.network,
+            &or_dash(node.last_index),
+            &or_dash(node.matched_index),
+            &or_dash(node.disk_free_bytes.map(|bytes| format!("{} MiB", bytes >> 20))),
+            &or_dash(node.scrub.as_ref().map(|scrub| format!("{}x+{}%", scrub.passes, scrub.percent))),
+            &Vec::from_iter(node.egress.iter().flatten().map(ToString::to_string)).join(", "),
+        ]);
+        println!("{row}");
+        print_notes(node);
     }
-    let on = |(version, ids): (String, Vec<String>)| {
+}
+
+/// Prints a node's drain, damage and encryption below its row.
+fn print_notes(node: &Node) {
+    if node.is_drained() {
+        println!("     drained, or stopping: it takes no mail");
+    }
+    if let Some(scrub) = node.scrub.as_ref().filter(|scrub| scrub.damaged > 0) {
+        let (damaged, to_mend) = (scrub.damaged, scrub.to_mend);
+        println!("     damage was found in {damaged} places; {to_mend} bodies are still to be fetched");
+    }
+    if let Some(at_rest) = &node.at_rest
+        && let Some(key) = &at_rest.key
+    {
+        let others = match at_rest.other_key_bytes {
+            0 => String::new(),
+            bytes => format!("; {} MiB are not yet", bytes >> 20),
+        };
+        println!("     sealed with the at-rest key {key}{others}");
+    }
+}
+
+/// Prints each version with the nodes that run it.
+fn print_versions(nodes: &[Node]) {
+    let mut versions: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for node in nodes.iter().filter(|node| !node.is_unreachable()) {
+        let version = node.version.as_deref().unwrap_or("not reported");
+        versions.entry(version).or_default().push(node.id.to_string());
+    }
+    let on = |(version, ids): (&str, Vec<String>)| {
         format!("{version} on node{} {}", if ids.len() > 1 { "s" } else { "" }, ids.join(", "))
     };
-    println!("version: {}", Vec::from_iter(nodes.into_iter().map(on)).join("; "));
+    println!("version: {}", Vec::from_iter(versions.into_iter().map(on)).join("; "));
 }
 
 /// Prints the queue's size, the largest domains whose mail does not flow, and the pauses.
-fn print_queue(status: &Value) {
-    let q = &status["queue"];
+fn print_queue(Status { queue, pauses, .. }: &Status) {
     println!(
         "queue: {} messages, {} bytes, {} deferred, {} held, oldest {} s",
-        text(&q["messages"]),
-        text(&q["bytes"]),
-        text(&q["deferred"]),
-        text(&q["held"]),
-        text(&q["oldest_age_s"])
+        queue.messages,
+        queue.bytes,
+        queue.deferred,
+        or_dash(queue.held),
+        queue.oldest_age_s
     );
-    q["worst"].as_array().into_iter().flatten().for_each(|domain| println!("  {}", shape::summary(domain)));
-    for pause in status["pauses"].as_array().into_iter().flatten() {
-        let age = span(clock::unix_s().saturating_sub(pause["since"].as_u64().unwrap_or(0)));
-        println!(
-            "paused: {}, {age} ago, by {}: {}",
-            text(&pause["domain"]),
-            text(&pause["by"]),
-            text(&pause["because"])
-        );
-    }
-}
-
-/// How often all was read again, and how much of the next time.
-fn scrubbed(scrub: &Value) -> String {
-    match (scrub["passes"].as_u64(), scrub["percent"].as_u64()) {
-        (Some(passes), Some(percent)) => format!("{passes}x+{percent}%"),
-        _ => "-".into(),
+    queue.worst.iter().for_each(|domain| println!("  {}", shape::summary(domain)));
+    for pause in pauses {
+        let age = short_duration(clock::unix_s().saturating_sub(pause.since));
+        println!("paused: {}, {age} ago, by {}: {}", pause.domain, pause.by, pause.because);
     }
 }

@@ -4,13 +4,16 @@ use std::io::{IsTerminal, Write};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use clap::Args;
-use holdfast_control::admin::api::Request;
+use holdfast_control::admin::answers::shape::Shape;
+use holdfast_control::admin::answers::status::Status;
+use holdfast_control::admin::calls::{self, Item};
+use holdfast_control::admin::client::Target;
 use holdfast_relay::clock;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::access::{Access, ask, client};
+use super::access::{Access, client};
 use super::parse::span_ms;
 use super::print;
 use super::top_screen::{History, Screen, Tone};
@@ -50,7 +53,10 @@ pub(super) fn run(options: &Options) -> anyhow::Result<()> {
         let time = clock::wall().format("%H:%M:%S UTC").to_string();
         let screen = match polled {
             Ok((status, shape)) if access.json => {
-                println!("{}", json!({ "status": status, "shape": shape, "per_second": history.rates() }));
+                println!(
+                    "{}",
+                    json!({ "status": status.json, "shape": shape.json, "per_second": history.rates() })
+                );
                 Screen::default()
             }
             Ok(_) => Screen::of(&history, &time, columns, rows),
@@ -68,10 +74,9 @@ pub(super) fn run(options: &Options) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn poll(access: &Access, domains: usize) -> anyhow::Result<(Value, Value)> {
-    let one = |request| ask(access, &request, true)?.pop().context("no answer");
-    let shape = one(Request::QueueShape { limit: domains })?;
-    Ok((one(Request::Status)?, shape))
+fn poll(access: &Access, domains: usize) -> anyhow::Result<(Item<Status>, Item<Shape>)> {
+    let shape = access.call(Target::Leader, &calls::queue_shape(domains))?;
+    Ok((access.call(Target::Leader, &calls::status())?, shape))
 }
 
 /// Overwrites the terminal from its top. No mode is changed, so Ctrl-C needs no cleanup.

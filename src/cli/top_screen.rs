@@ -1,11 +1,15 @@
 //! Pure. The layout of `holdfast top`, and the rates between two polls.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use holdfast_control::admin::answers::shape::Shape;
+use holdfast_control::admin::answers::status::Status;
+use holdfast_control::operations::node_status::NodeActivity;
+use holdfast_core::queue::ledger::Ledger;
+use holdfast_core::text::{Table, counted, or_dash, short_duration};
+use holdfast_relay::deliver::shape::DomainState;
 
-use super::print::{counted, span, text};
 use super::shape;
 
 /// Polls that the graphs can show.
@@ -29,8 +33,8 @@ pub(super) enum Tone {
 /// The answers of one poll.
 struct Poll {
     at: Duration,
-    status: Value,
-    shape: Value,
+    status: Status,
+    shape: Shape,
 }
 
 /// One column of the graphs.
@@ -47,58 +51,50 @@ pub(super) struct History {
     points: VecDeque<Point>,
 }
 
-fn list(value: &Value) -> &[Value] {
-    value.as_array().map_or(&[], Vec::as_slice)
-}
-
 impl History {
     /// Adds the poll of time `at`.
-    pub(super) fn add(&mut self, at: Duration, status: &Value, shape: &Value) {
+    pub(super) fn add(&mut self, at: Duration, status: &Status, shape: &Shape) {
         self.previous = self.last.replace(Poll { at, status: status.clone(), shape: shape.clone() });
         if self.previous.is_none() {
             return;
         }
-        let total = |key: &str| {
-            self.change(&|poll| poll.status["queue"]["totals"][key].as_f64()).unwrap_or(0.0).max(0.0)
+        let total = |count: fn(Ledger) -> u64| {
+            self.change(&|poll| poll.status.queue.totals.map(count)).unwrap_or(0.0).max(0.0)
         };
-        let of_nodes = |key| {
-            list(&status["nodes"])
+        let of_nodes = |count: fn(&NodeActivity) -> u64| {
+            status
+                .nodes
                 .iter()
-                .filter_map(|node| self.node_rate(&node["id"], key))
+                .filter_map(|node| self.node_rate(node.id, count))
                 .fold(0.0, |sum, rate| sum + rate)
         };
         let rates = [
-            total("accepted"),
-            total("handed_off"),
-            of_nodes("deferred"),
-            total("bounced"),
-            of_nodes("refused"),
+            total(|ledger| ledger.accepted),
+            total(|ledger| ledger.handed_off),
+            of_nodes(|activity| activity.deferred),
+            total(|ledger| ledger.bounced),
+            of_nodes(|activity| activity.refused),
         ];
-        self.points.push_back(Point { rates, waiting: status["queue"]["messages"].as_f64().unwrap_or(0.0) });
+        self.points.push_back(Point { rates, waiting: status.queue.messages as f64 });
         if self.points.len() > HISTORY_MAX {
             self.points.pop_front();
         }
     }
 
-    /// Returns the last rates by name; null after the first poll.
-    pub(super) fn rates(&self) -> Value {
-        self.points
-            .back()
-            .map_or(Value::Null, |point| RATES.into_iter().zip(point.rates.map(|rate| json!(rate))).collect())
+    /// Returns the last rates by name; `None` after the first poll.
+    pub(super) fn rates(&self) -> Option<BTreeMap<&'static str, f64>> {
+        self.points.back().map(|point| RATES.into_iter().zip(point.rates).collect())
     }
 
     /// Returns the change of a value per second between the last two polls.
-    fn change(&self, value: &dyn Fn(&Poll) -> Option<f64>) -> Option<f64> {
+    fn change(&self, value: &dyn Fn(&Poll) -> Option<u64>) -> Option<f64> {
         let (previous, last) = (self.previous.as_ref()?, self.last.as_ref()?);
-        Some((value(last)? - value(previous)?) / (last.at - previous.at).as_secs_f64())
+        Some((value(last)? as f64 - value(previous)? as f64) / (last.at - previous.at).as_secs_f64())
     }
 
     /// Returns the rate of a node's counter; `None` if the node was away or has restarted.
-    fn node_rate(&self, id: &Value, key: &str) -> Option<f64> {
-        let count = |poll: &Poll| {
-            list(&poll.status["nodes"]).iter().find(|it| it["id"] == *id)?["activity"][key].as_f64()
-        };
-        self.change(&count).filter(|rate| *rate >= 0.0)
+    fn node_rate(&self, id: u64, count: fn(&NodeActivity) -> u64) -> Option<f64> {
+        self.change(&|poll| poll.status.node(id)?.activity.as_ref().map(count)).filter(|rate| *rate >= 0.0)
     }
 }
 
@@ -113,13 +109,13 @@ impl Screen {
     pub(super) fn of(history: &History, time: &str, columns: usize, rows: usize) -> Screen {
         let mut screen = Screen::default();
         let Some(Poll { status, shape, .. }) = &history.last else { return screen };
-        let (tone, verdict) = match status["why_not"].as_str() {
+        let (tone, verdict) = match &status.why_not {
             None => (Tone::Good, "accepting mail".into()),
             Some(why) => (Tone::Bad, format!("NOT accepting mail: {why}")),
         };
-        let title = format!("{}  leader {}  {verdict}", text(&status["cluster"]), text(&status["leader"]));
+        let title = format!("{}  leader {}  {verdict}", status.cluster, or_dash(status.leader));
         screen.add(tone, format!("{title:0$} {time}", columns.saturating_sub(time.len() + 1)));
-        list(&status["warnings"]).iter().take(3).for_each(|warning| screen.add(Tone::Warning, text(warning)));
+        status.warnings.iter().take(3).for_each(|warning| screen.add(Tone::Warning, warning.clone()));
         screen.add_graphs(history, status, columns.saturating_sub(LABEL_COLUMNS));
         screen.add_nodes(history, status);
         screen.add_domains(history, shape, rows);
@@ -135,7 +131,7 @@ impl Screen {
         self.lines.push((tone, line.trim_end().into()));
     }
 
-    fn add_graphs(&mut self, history: &History, status: &Value, width: usize) {
+    fn add_graphs(&mut self, history: &History, status: &Status, width: usize) {
         let points: Vec<&Point> =
             history.points.iter().skip(history.points.len().saturating_sub(width)).collect();
         // The rates share one scale, so that their bars compare.
@@ -146,15 +142,12 @@ impl Screen {
             let graph: String = points.iter().map(|point| bar(point.rates[at], highest)).collect();
             self.add(Tone::Plain, format!("{name:10}{rate:>10}/s  {graph}"));
         }
-        let (queue, most) = (&status["queue"], points.iter().map(|point| point.waiting).fold(0.0, f64::max));
+        let (queue, most) = (&status.queue, points.iter().map(|point| point.waiting).fold(0.0, f64::max));
         let graph: String = points.iter().map(|point| bar(point.waiting, most)).collect();
-        self.add(Tone::Plain, format!("{:10}{:>10}    {graph}", "waiting", text(&queue["messages"])));
-        let megabytes = queue["bytes"].as_f64().unwrap_or(0.0) / f64::from(1 << 20);
-        let (deferred, held, oldest) = (
-            text(&queue["deferred"]),
-            text(&queue["held"]),
-            span(queue["oldest_age_s"].as_u64().unwrap_or(0)),
-        );
+        self.add(Tone::Plain, format!("{:10}{:>10}    {graph}", "waiting", queue.messages));
+        let megabytes = queue.bytes as f64 / f64::from(1 << 20);
+        let (deferred, held, oldest) =
+            (queue.deferred, or_dash(queue.held), short_duration(queue.oldest_age_s));
         self.add(
             Tone::Plain,
             format!(
@@ -164,75 +157,73 @@ impl Screen {
         );
     }
 
-    fn add_nodes(&mut self, history: &History, status: &Value) {
-        let row = |[id, role, sessions, accepted, refused, lag, free, note]: [String; 8]| {
-            format!(
-                "{id:>4}  {role:11} {sessions:>8} {accepted:>10} {refused:>9} {lag:>7} {free:>10}  {note}"
-            )
-        };
+    fn add_nodes(&mut self, history: &History, status: &Status) {
+        let table = Table::new(2)
+            .right("node", 4)
+            .left("role", 11)
+            .gap(1)
+            .right("sessions", 8)
+            .right("accepted/s", 10)
+            .right("refused/s", 9)
+            .right("lag", 7)
+            .right("free", 10)
+            .gap(2)
+            .left("", 0);
         self.add(Tone::Plain, String::new());
-        self.add(
-            Tone::Heading,
-            row(["node", "role", "sessions", "accepted/s", "refused/s", "lag", "free", ""].map(String::from)),
-        );
-        let newest =
-            list(&status["nodes"]).iter().filter_map(|node| node["last_index"].as_u64()).max().unwrap_or(0);
-        for node in list(&status["nodes"]) {
-            let rate = |key| rate_text(history.node_rate(&node["id"], key));
-            let lag = node["last_index"].as_u64().map_or("-".into(), |index| (newest - index).to_string());
-            let free = node["disk_free_bytes"]
-                .as_f64()
-                .map_or("-".into(), |bytes| format!("{:.1} GiB", bytes / f64::from(1 << 30)));
-            let note = node["why_not"].as_str().filter(|why| node["role"] != *why).unwrap_or_default().into();
-            let (id, role, sessions) =
-                (text(&node["id"]), text(&node["role"]), text(&node["activity"]["sessions"]));
-            let tone = if node["accepting"] == true { Tone::Plain } else { Tone::Bad };
-            self.add(tone, row([id, role, sessions, rate("accepted"), rate("refused"), lag, free, note]));
+        self.add(Tone::Heading, table.heading());
+        let newest = status.newest_index();
+        for node in &status.nodes {
+            let free =
+                node.disk_free_bytes.map(|bytes| format!("{:.1} GiB", bytes as f64 / f64::from(1 << 30)));
+            let row = table.row(&[
+                &node.id,
+                &node.role,
+                &or_dash(node.activity.as_ref().map(|activity| activity.sessions)),
+                &rate_text(history.node_rate(node.id, |activity| activity.accepted)),
+                &rate_text(history.node_rate(node.id, |activity| activity.refused)),
+                &or_dash(node.last_index.map(|index| newest - index)),
+                &or_dash(free),
+                &node.why_not.as_deref().filter(|why| node.role != *why).unwrap_or_default(),
+            ]);
+            self.add(if node.accepting { Tone::Plain } else { Tone::Bad }, row);
         }
     }
 
-    fn add_domains(&mut self, history: &History, shape: &Value, rows: usize) {
-        let domains = list(&shape["domains"]);
-        let names = shape::name_columns(domains);
-        let row = |[name, waiting, trend, oldest, state, next, why]: [String; 7]| {
-            format!("{name:names$} {waiting:>8} {trend:>8} {oldest:>7}  {state:9}  {next:10}  {why}")
-        };
+    fn add_domains(&mut self, history: &History, shape: &Shape, rows: usize) {
+        let table = Table::new(1)
+            .left("domain", shape::name_columns(&shape.domains))
+            .right("waiting", 8)
+            .right("change/s", 8)
+            .right("oldest", 7)
+            .gap(2)
+            .left("state", 9)
+            .left("next try", 10)
+            .left("reason", 0);
         self.add(Tone::Plain, String::new());
-        self.add(
-            Tone::Heading,
-            row(["domain", "waiting", "change/s", "oldest", "state", "next try", "reason"].map(String::from)),
-        );
-        let shown = domains.len().min(rows.saturating_sub(self.lines.len() + 2));
-        for domain in &domains[..shown] {
+        self.add(Tone::Heading, table.heading());
+        let shown = shape.domains.len().min(rows.saturating_sub(self.lines.len() + 2));
+        for domain in &shape.domains[..shown] {
             let waiting = |poll: &Poll| {
-                list(&poll.shape["domains"]).iter().find(|it| it["domain"] == domain["domain"])?["recipients"]
-                    .as_f64()
+                Some(poll.shape.domains.iter().find(|it| it.domain == domain.domain)?.recipients)
             };
-            let trend = history
-                .change(&waiting)
-                .filter(|change| change.abs() >= 0.5)
-                .map(|change| format!("{change:+.0}"));
-            let tone = match domain["state"].as_str() {
-                Some("active") => Tone::Plain,
-                Some("down") => Tone::Bad,
+            let trend = history.change(&waiting).filter(|change| change.abs() >= 0.5);
+            let tone = match (domain.is(DomainState::Active), domain.is(DomainState::Down)) {
+                (true, _) => Tone::Plain,
+                (_, true) => Tone::Bad,
                 _ => Tone::Warning,
             };
-            let [name, waiting, state] = ["domain", "recipients", "state"].map(|key| text(&domain[key]));
-            let trend = trend.unwrap_or_default();
-            self.add(
-                tone,
-                row([
-                    name,
-                    waiting,
-                    trend,
-                    shape::oldest(domain),
-                    state,
-                    shape::next_try(domain),
-                    shape::reason(domain),
-                ]),
-            );
+            let row = table.row(&[
+                &domain.domain,
+                &domain.recipients,
+                &trend.map(|change| format!("{change:+.0}")).unwrap_or_default(),
+                &shape::oldest(domain),
+                &domain.state,
+                &shape::next_try(domain),
+                &shape::reason(domain),
+            ]);
+            self.add(tone, row);
         }
-        match shape["domain_count"].as_u64().unwrap_or(0).saturating_sub(shown as u64) {
+        match shape.domain_count.saturating_sub(shown) {
             0 if shown == 0 => self.add(Tone::Plain, "no mail waits".into()),
             0 => {}
             more => self.add(Tone::Plain, format!("and {}", counted(more, "smaller domain"))),
@@ -255,18 +246,22 @@ fn bar(value: f64, highest: f64) -> char {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_control::admin::answers::status::Node;
+
     use super::*;
 
     #[test]
     fn rates_follow_the_counters_and_survive_a_restart() {
         let mut history = History::default();
         let mut poll = |at_s, accepted: u64, refused: u64| {
-            let nodes = json!([{ "id": 1, "activity": { "refused": refused } }]);
-            let status = json!({ "nodes": nodes, "queue": { "totals": { "accepted": accepted } } });
-            history.add(Duration::from_secs(at_s), &status, &Value::Null);
+            let activity = Some(NodeActivity { refused, ..NodeActivity::default() });
+            let mut status =
+                Status { nodes: vec![Node { id: 1, activity, ..Node::default() }], ..Status::default() };
+            status.queue.totals = Some(Ledger { accepted, ..Ledger::default() });
+            history.add(Duration::from_secs(at_s), &status, &Shape::default());
             // No size of terminal is too small.
             Screen::of(&history, "time", 0, 0);
-            ["accepted", "refused"].map(|name| history.rates()[name].as_f64())
+            ["accepted", "refused"].map(|name| history.rates().map(|rates| rates[name]))
         };
         assert_eq!(poll(0, 100, 50), [None, None]);
         assert_eq!(poll(2, 300, 60), [Some(100.0), Some(5.0)]);

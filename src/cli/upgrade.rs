@@ -4,13 +4,14 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::Subcommand;
-use holdfast_control::admin::api::Request;
+use holdfast_control::admin::answers::status::{Node, Status};
+use holdfast_control::admin::calls;
+use holdfast_control::admin::client::Target;
 use holdfast_core::queue::feature_level::NEWEST;
-use serde::Serialize;
-use serde_json::{Value, json};
+use holdfast_core::text::Table;
+use serde_json::json;
 
-use super::access::{Access, ask, block_on, client};
-use super::print::text;
+use super::access::{Access, block_on, client};
 use crate::version::VERSION;
 
 /// Log entries that a node may lack and still count as caught up.
@@ -27,7 +28,7 @@ pub(super) enum UpgradeCommand {
 }
 
 /// The state of an upgrade.
-#[derive(Debug, Serialize, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq)]
 struct Plan {
     /// The nodes that run another version, in the order to upgrade them.
     remaining: Vec<u64>,
@@ -38,61 +39,57 @@ struct Plan {
 }
 
 impl Plan {
-    fn of(status: &Value, version: &str, level: u64) -> Plan {
-        let nodes = status["nodes"].as_array().map_or(&[][..], Vec::as_slice);
-        let mut remaining: Vec<&Value> = nodes.iter().filter(|node| node["version"] != version).collect();
+    fn of(status: &Status, version: &str, level: u8) -> Plan {
+        let mut remaining =
+            Vec::from_iter(status.nodes.iter().filter(|node| node.version.as_deref() != Some(version)));
         // A drained node is halfway there. The leader comes last, so that it moves only once.
-        remaining.sort_by_key(|node| (node["drained"] != true, node["id"] == status["leader"]));
-        let newest = nodes.iter().filter_map(|node| node["last_index"].as_u64()).max().unwrap_or(0);
-        let obstacle = |node: &Value| {
-            let why = match node["why_not"].as_str() {
-                _ if node["drained"] == true && remaining.first() == Some(&node) => return None,
+        remaining.sort_by_key(|node| (!node.is_drained(), Some(node.id) == status.leader));
+        let remaining = Vec::from_iter(remaining.iter().map(|node| node.id));
+        let newest = status.newest_index();
+        let obstacle = |node: &Node| {
+            let why = match node.why_not.as_deref() {
+                _ if node.is_drained() && remaining.first() == Some(&node.id) => return None,
                 Some(why) => why,
-                None if node["healthy"] != true => "not healthy",
-                None if node["last_index"].as_u64().unwrap_or(0) + LAG_ENTRIES_MAX < newest => {
-                    "still catching up"
-                }
+                None if !node.healthy => "not healthy",
+                None if node.last_index.unwrap_or(0) + LAG_ENTRIES_MAX < newest => "still catching up",
                 None => return None,
             };
-            Some(format!("node {}: {why}", node["id"]))
+            Some(format!("node {}: {why}", node.id))
         };
-        let cluster_level = status["feature_level"].as_u64().unwrap_or(0);
+        let cluster_level = status.feature_level;
         let too_old = (level < cluster_level)
             .then(|| format!("this program cannot read feature level {cluster_level}; use a newer one"));
         Plan {
-            wait_for: too_old.or_else(|| nodes.iter().find_map(obstacle)),
-            remaining: remaining.iter().filter_map(|node| node["id"].as_u64()).collect(),
+            wait_for: too_old.or_else(|| status.nodes.iter().find_map(obstacle)),
+            remaining,
             raises_level: level > cluster_level,
         }
     }
 }
 
 /// Asks the nodes themselves, because a leader from before feature level 11 reports no versions.
-fn add_missing_versions(access: &Access, status: &mut Value) -> anyhow::Result<()> {
+fn add_missing_versions(access: &Access, status: &mut Status) -> anyhow::Result<()> {
     let client = client(access)?;
-    block_on(Box::pin(async {
-        let nodes = status["nodes"].as_array_mut().into_iter().flatten();
-        for node in nodes.filter(|node| node["version"].is_null() && node["role"] != "unreachable") {
-            let (id, admin) = (node["id"].as_u64().context("a node has no id")?, text(&node["admin"]));
-            let mut take = |own: Value| {
-                let itself = own["nodes"].as_array().into_iter().flatten().find(|it| it["id"] == id);
-                node["version"] = itself.map_or(Value::Null, |it| it["version"].clone());
-            };
-            client.ask_node(id, &admin, &Request::Status, &mut take).await?;
-        }
-        Ok(())
-    }))
+    for node in status.nodes.iter_mut().filter(|node| node.version.is_none() && !node.is_unreachable()) {
+        let admin = node.admin.as_deref().context("the leader is too old to name the admin ports")?;
+        let own = block_on(Box::pin(client.call(Target::At(node.id, admin), &calls::status())))?;
+        node.version = own.node(node.id).and_then(|itself| itself.version.clone());
+    }
+    Ok(())
 }
 
 /// Runs `upgrade plan`.
 pub(super) fn run(UpgradeCommand::Plan { access }: UpgradeCommand) -> anyhow::Result<ExitCode> {
-    let mut status = ask(&access, &Request::Status, true)?.pop().context("no status")?;
+    let mut status = access.call(Target::Leader, &calls::status())?.typed;
     add_missing_versions(&access, &mut status)?;
-    let plan = Plan::of(&status, VERSION, NEWEST.into());
+    let plan = Plan::of(&status, VERSION, NEWEST);
     if access.json {
-        let next = plan.remaining.first().filter(|_| plan.wait_for.is_none());
-        let mut item = json!(plan);
-        (item["version"], item["next"]) = (VERSION.into(), json!(next));
+        let Plan { remaining, wait_for, raises_level } = &plan;
+        let next = remaining.first().filter(|_| wait_for.is_none());
+        let item = json!({
+            "version": VERSION, "next": next, "remaining": remaining, "wait_for": wait_for,
+            "raises_level": raises_level,
+        });
         println!("{item}");
     } else {
         print(&status, &plan);
@@ -100,18 +97,14 @@ pub(super) fn run(UpgradeCommand::Plan { access }: UpgradeCommand) -> anyhow::Re
     Ok(ExitCode::from(u8::from(plan.wait_for.is_some())))
 }
 
-fn print(status: &Value, plan: &Plan) {
-    let level = &status["feature_level"];
+fn print(status: &Status, plan: &Plan) {
+    let level = status.feature_level;
     println!("to {VERSION}, feature level {NEWEST}; the cluster is at level {level}\n");
-    println!("node  {:12} version", "role");
-    for node in status["nodes"].as_array().into_iter().flatten() {
-        let unknown = if node["role"] == "unreachable" { "-" } else { "an earlier one" };
-        println!(
-            "{:>4}  {:12} {}",
-            text(&node["id"]),
-            text(&node["role"]),
-            node["version"].as_str().unwrap_or(unknown)
-        );
+    let table = Table::new(2).right("node", 4).left("role", 12).gap(1).left("version", 0);
+    println!("{}", table.heading());
+    for node in &status.nodes {
+        let unknown = if node.is_unreachable() { "-" } else { "an earlier one" };
+        println!("{}", table.row(&[&node.id, &node.role, &node.version.as_deref().unwrap_or(unknown)]));
     }
     match (&plan.wait_for, plan.remaining.first()) {
         (Some(why), _) => println!("\nstop no node now: {why}"),
@@ -139,23 +132,28 @@ mod tests {
 
     #[test]
     fn followers_go_first_and_nobody_while_a_node_is_missing() {
-        let plan = |edit: fn(&mut Value)| {
-            let node = |id| json!({ "id": id, "healthy": true, "last_index": 50_000, "version": "old" });
-            let mut status =
-                json!({ "leader": 1, "feature_level": 10, "nodes": [node(1), node(2), node(3)] });
+        let plan = |edit: fn(&mut Status)| {
+            let node = |id| Node {
+                id,
+                healthy: true,
+                last_index: Some(50_000),
+                version: Some("old".into()),
+                ..Node::default()
+            };
+            let nodes = [1, 2, 3].map(node).into();
+            let mut status = Status { leader: Some(1), feature_level: 10, nodes, ..Status::default() };
             edit(&mut status);
             let Plan { remaining, wait_for, raises_level } = Plan::of(&status, "new", 11);
             (remaining, wait_for.unwrap_or_default(), raises_level)
         };
         assert_eq!(plan(|_| {}), (vec![2, 3, 1], String::new(), true));
-        assert_eq!(plan(|it| it["nodes"][1]["version"] = "new".into()).0, [3, 1]);
-        assert_eq!(plan(|it| it["nodes"][2]["why_not"] = "unreachable".into()).1, "node 3: unreachable");
-        assert_eq!(plan(|it| it["nodes"][1]["last_index"] = 9.into()).1, "node 2: still catching up");
-        assert!(plan(|it| it["feature_level"] = 12.into()).1.contains("cannot read feature level 12"));
-        assert!(!plan(|it| it["feature_level"] = 11.into()).2);
-        let drained = plan(|it| {
-            (it["nodes"][2]["drained"], it["nodes"][2]["why_not"]) = (true.into(), "drained".into())
-        });
+        assert_eq!(plan(|it| it.nodes[1].version = Some("new".into())).0, [3, 1]);
+        assert_eq!(plan(|it| it.nodes[2].why_not = Some("unreachable".into())).1, "node 3: unreachable");
+        assert_eq!(plan(|it| it.nodes[1].last_index = Some(9)).1, "node 2: still catching up");
+        assert!(plan(|it| it.feature_level = 12).1.contains("cannot read feature level 12"));
+        assert!(!plan(|it| it.feature_level = 11).2);
+        let drained =
+            plan(|it| (it.nodes[2].drained, it.nodes[2].why_not) = (Some(true), Some("drained".into())));
         assert_eq!(drained, (vec![3, 2, 1], String::new(), true));
     }
 }

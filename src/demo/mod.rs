@@ -24,6 +24,7 @@ mod sender;
 mod tour;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -33,12 +34,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use clap::Args;
 use holdfast_control::operations::drill::search::{BodySearch, canary};
+use holdfast_core::text::{Table, or_dash};
 use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
 use name_server::NameServer;
 use processes::{Customer, Nodes};
 use sender::{SendOutcome, SentMessage};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use tour::Tour;
 
@@ -183,9 +186,9 @@ async fn relay_and_judge(options: &Options, nodes: &mut Nodes, customer: &Custom
     }
     let got = customer.received();
     let result = summarize(&history, &accepted, &got, readable, victim, killed_at);
-    let good = result["lost"] == 0 && result["bodies_readable_after_erasure"] == 0 && result["altered"] == 0;
+    let good = result.lost == 0 && result.bodies_readable_after_erasure == 0 && result.altered == 0;
     match options.json {
-        true => println!("{result}"),
+        true => println!("{}", json!(result)),
         false => print_table(&result, good, began.elapsed()),
     }
     Ok(good)
@@ -286,6 +289,34 @@ fn percentile(sorted: &[u64], percent: usize) -> u64 {
     sorted.get((sorted.len() * percent / 100).min(sorted.len().saturating_sub(1))).copied().unwrap_or(0)
 }
 
+/// The result of the demonstration. Scripts depend on the serialized names.
+#[derive(Serialize)]
+struct Summary {
+    sent: usize,
+    accepted: usize,
+    copies_accepted: usize,
+    copies_handed_off: usize,
+    lost: usize,
+    duplicated: u64,
+    altered: usize,
+    nodes: Vec<NodeCounts>,
+    killed: u64,
+    kill_to_next_250_ms: Option<u64>,
+    reply_p50_us: u64,
+    reply_p99_us: u64,
+    bodies_readable_after_erasure: usize,
+}
+
+/// The outcomes of the messages sent to one node.
+#[derive(Serialize)]
+struct NodeCounts {
+    node: u64,
+    accepted: usize,
+    refused: usize,
+    failed: usize,
+    killed: bool,
+}
+
 fn summarize(
     history: &[SentMessage],
     accepted: &BTreeSet<String>,
@@ -293,7 +324,7 @@ fn summarize(
     readable: usize,
     victim: u64,
     killed_at: Instant,
-) -> Value {
+) -> Summary {
     let lost = accepted.iter().filter(|copy| !got.contains_key(*copy)).count();
     let duplicated: u64 = got.values().map(|c| c.times - 1).sum();
     let altered = got.values().filter(|c| !c.intact).count();
@@ -306,52 +337,55 @@ fn summarize(
         .map(|s| s.ended)
         .min()
         .map(|at| at.duration_since(killed_at).as_millis() as u64);
-    let per_node: Vec<Value> = (1..=3)
+    let nodes = (1..=3)
         .map(|node| {
             let count = |outcome| history.iter().filter(|s| s.node == node && s.outcome == outcome).count();
-            json!({
-                "node": node, "accepted": count(SendOutcome::Accepted), "refused": count(SendOutcome::Refused),
-                "failed": count(SendOutcome::Failed), "killed": node == victim,
-            })
+            NodeCounts {
+                node,
+                accepted: count(SendOutcome::Accepted),
+                refused: count(SendOutcome::Refused),
+                failed: count(SendOutcome::Failed),
+                killed: node == victim,
+            }
         })
         .collect();
-    json!({
-        "sent": history.len(), "accepted": history.iter().filter(|s| s.outcome == SendOutcome::Accepted).count(),
-        "copies_accepted": accepted.len(), "copies_handed_off": got.len(), "lost": lost, "duplicated": duplicated,
-        "altered": altered, "nodes": per_node, "killed": victim, "kill_to_next_250_ms": next_250,
-        "reply_p50_us": percentile(&latency, 50), "reply_p99_us": percentile(&latency, 99),
-        "bodies_readable_after_erasure": readable,
-    })
+    Summary {
+        sent: history.len(),
+        accepted: history.iter().filter(|s| s.outcome == SendOutcome::Accepted).count(),
+        copies_accepted: accepted.len(),
+        copies_handed_off: got.len(),
+        lost,
+        duplicated,
+        altered,
+        nodes,
+        killed: victim,
+        kill_to_next_250_ms: next_250,
+        reply_p50_us: percentile(&latency, 50),
+        reply_p99_us: percentile(&latency, 99),
+        bodies_readable_after_erasure: readable,
+    }
 }
 
-fn print_table(result: &Value, good: bool, took: Duration) {
-    let number = |name: &str| result[name].as_u64().map_or("-".into(), |n| n.to_string());
-    let ms =
-        |name: &str| result[name].as_u64().map_or("-".into(), |us| format!("{:.1} ms", us as f64 / 1000.0));
+fn print_table(result: &Summary, good: bool, took: Duration) {
+    let table = Table::new(0).left("", 44).right("", 10);
+    let row = |label: &str, value: &dyn Display| println!("{}", table.row(&[&label, value]));
+    let ms = |us: u64| format!("{:.1} ms", us as f64 / 1000.0);
     println!();
-    println!("{:<44}{:>10}", "messages accepted (250)", number("accepted"));
-    println!("{:<44}{:>10}", "  their copies, one a recipient", number("copies_accepted"));
-    println!("{:<44}{:>10}", "copies handed off to the customer", number("copies_handed_off"));
-    println!("{:<44}{:>10}", "lost", number("lost"));
-    println!("{:<44}{:>10}", "altered", number("altered"));
-    println!("{:<44}{:>10}", "duplicated", number("duplicated"));
-    for node in result["nodes"].as_array().into_iter().flatten() {
-        let killed = if node["killed"] == true { ", killed" } else { "" };
-        let text = format!("node {}{killed}: accepted / refused / failed", node["node"]);
-        println!(
-            "{text:<44}{:>10}",
-            format!("{} / {} / {}", node["accepted"], node["refused"], node["failed"])
-        );
+    row("messages accepted (250)", &result.accepted);
+    row("  their copies, one a recipient", &result.copies_accepted);
+    row("copies handed off to the customer", &result.copies_handed_off);
+    row("lost", &result.lost);
+    row("altered", &result.altered);
+    row("duplicated", &result.duplicated);
+    for NodeCounts { node, accepted, refused, failed, killed } in &result.nodes {
+        let label =
+            format!("node {node}{}: accepted / refused / failed", if *killed { ", killed" } else { "" });
+        row(&label, &format!("{accepted} / {refused} / {failed}"));
     }
-    println!(
-        "{:<44}{:>10}",
-        "from the kill to the next 250 elsewhere",
-        number("kill_to_next_250_ms") + " ms"
-    );
-    println!("{:<44}{:>10}", "final reply, p50", ms("reply_p50_us"));
-    println!("{:<44}{:>10}", "final reply, p99", ms("reply_p99_us"));
-    let readable = number("bodies_readable_after_erasure");
-    println!("{:<44}{:>10}", "bodies readable in any data directory", readable);
+    row("from the kill to the next 250 elsewhere", &(or_dash(result.kill_to_next_250_ms) + " ms"));
+    row("final reply, p50", &ms(result.reply_p50_us));
+    row("final reply, p99", &ms(result.reply_p99_us));
+    row("bodies readable in any data directory", &result.bodies_readable_after_erasure);
     println!();
     println!(
         "{} in {:.0} s",

@@ -10,10 +10,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use holdfast_control::admin::answers::invitation::StaffInvitation;
+use holdfast_control::admin::answers::status::Status;
 use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tls::cluster_ca::{Authority, VALID_DAYS, write_new};
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
@@ -110,7 +112,7 @@ impl Nodes {
         Ok(child.kill().await?)
     }
 
-    fn ask(&self, args: &[&str]) -> anyhow::Result<Option<Value>> {
+    fn ask<A: DeserializeOwned>(&self, args: &[&str]) -> anyhow::Result<Option<A>> {
         for id in self.running.keys() {
             let output = std::process::Command::new(this_program()?)
                 .args(args)
@@ -129,10 +131,7 @@ impl Nodes {
     pub(super) async fn wait_for_leader(&self, patience: Duration) -> anyhow::Result<u64> {
         let deadline = clock::after(patience);
         while clock::now() < deadline {
-            if let Some(status) = self.ask(&["status"])?
-                && status["accepting"] == true
-                && let Some(leader) = status["leader"].as_u64()
-            {
+            if let Some(Status { accepting: true, leader: Some(leader), .. }) = self.ask(&["status"])? {
                 return Ok(leader);
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -156,7 +155,7 @@ impl Nodes {
     pub(super) async fn wait_until_whole(&self, patience: Duration) -> anyhow::Result<()> {
         let deadline = clock::after(patience);
         let listens = |id| std::net::TcpStream::connect(self.panel(id)).is_ok();
-        while self.ask(&["status", "--check"])?.is_none() || !(1..=3).all(listens) {
+        while self.ask::<Status>(&["status", "--check"])?.is_none() || !(1..=3).all(listens) {
             if clock::now() > deadline {
                 bail!("a node is not healthy; see {}/node-*.stderr", self.dir.display());
             }
@@ -167,8 +166,8 @@ impl Nodes {
 
     /// Runs `panel invite`, and returns the link.
     pub(super) fn invite(&self, arguments: &[&str]) -> anyhow::Result<String> {
-        let invited = self.ask(&[&["panel", "invite"], arguments].concat())?.unwrap_or_default();
-        invited["link"].as_str().map(String::from).context("`holdfast panel invite` failed")
+        let invited: Option<StaffInvitation> = self.ask(&[&["panel", "invite"], arguments].concat())?;
+        invited.map(|invited| invited.link).context("`holdfast panel invite` failed")
     }
 
     pub(super) fn invite_superuser(&self) -> anyhow::Result<String> {
@@ -176,8 +175,8 @@ impl Nodes {
     }
 
     pub(super) fn queued(&self) -> anyhow::Result<u64> {
-        let status = self.ask(&["status"])?;
-        Ok(status.and_then(|s| s["queue"]["messages"].as_u64()).unwrap_or(u64::MAX))
+        let status: Option<Status> = self.ask(&["status"])?;
+        Ok(status.map_or(u64::MAX, |status| status.queue.messages as u64))
     }
 
     pub(super) async fn stop(mut self) {

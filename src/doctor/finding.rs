@@ -1,5 +1,6 @@
 //! Pure. The result of one check, and the report that lists them.
 
+use holdfast_core::text::Table;
 use serde::Serialize;
 
 /// The gravity of a finding.
@@ -72,13 +73,14 @@ pub(crate) fn lines(findings: &[Finding], json: bool) -> Vec<String> {
     if json {
         return findings.iter().map(|finding| serde_json::json!(finding).to_string()).collect();
     }
+    let table = Table::new(1).left("", 8).left("", 9).left("", 0);
     let line = |Finding { level, topic, text }: &Finding| {
         let word = match level {
             Level::Ok => "ok",
             Level::Warning => "warning",
             Level::Failure => "FAILED",
         };
-        format!("{word:8} {topic:9} {text}")
+        table.row(&[&word, topic, text])
     };
     let [ok, warnings, failures] = [Level::Ok, Level::Warning, Level::Failure]
         .map(|level| findings.iter().filter(|it| it.level == level).count());

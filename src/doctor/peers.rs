@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use holdfast_control::admin::api::Request;
-use holdfast_control::admin::client::AdminClient;
+use holdfast_control::admin::calls::{self, Item, Unreadable};
+use holdfast_control::admin::client::{AdminClient, Target};
 use holdfast_control::operations::cluster_status::PeerView;
 use holdfast_relay::clock;
 use holdfast_relay::config::{Config, PeerSection};
@@ -69,15 +69,12 @@ pub(super) async fn ask(config: &Config) -> Answers {
 async fn view_of(client: &AdminClient, peer: &PeerSection) -> Result<(PeerView, i64), String> {
     let mut found = None;
     // The node reads its clock just before it answers.
-    let mut take = |item| {
-        let view = serde_json::from_value::<PeerView>(item).ok();
-        found = view.map(|view| (view.unix_ms - clock::wall().timestamp_millis(), view));
-    };
-    client
-        .ask_node(peer.id, &peer.admin, &Request::PeerView, &mut take)
-        .await
-        .map_err(|why| format!("{why:#}"))?;
-    found.map(|(skew_ms, view)| (view, skew_ms)).ok_or("it runs another version".into())
+    let mut take =
+        |view: Item<PeerView>| found = Some((view.unix_ms - clock::wall().timestamp_millis(), view));
+    match client.call_each(Target::At(peer.id, &peer.admin), &calls::peer_view(), &mut take).await {
+        Err(why) if !why.is::<Unreadable>() => Err(format!("{why:#}")),
+        _ => found.map(|(skew_ms, view)| (view.typed, skew_ms)).ok_or("it runs another version".into()),
+    }
 }
 
 pub(super) fn check(config: &Config, answers: &Answers, findings: &mut Findings) {

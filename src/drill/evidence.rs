@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use futures_util::future::join_all;
-use holdfast_control::admin::drill::DrillAction;
-use holdfast_control::operations::drill::inspect::NodeView;
+use holdfast_control::admin::calls;
 use holdfast_control::operations::drill::search::SearchResult;
 use holdfast_relay::clock;
 use tokio::time::sleep;
@@ -22,9 +21,9 @@ const SEARCH_PAUSE: Duration = Duration::from_secs(1);
 pub(super) async fn drain(link: &Link, limit: Duration) -> Option<usize> {
     let deadline = clock::after(limit);
     loop {
-        let waiting = link.ask_leader(DrillAction::Count).await.map(|count| count.as_u64());
+        let waiting = link.call_leader(&calls::drill_count(&link.secret)).await.map(|count| count.typed);
         if matches!(waiting, Ok(None | Some(0))) || clock::now() > deadline {
-            return waiting.ok()?.map(|count| count as usize);
+            return waiting.ok()?;
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -60,7 +59,7 @@ async fn search(
 ) -> anyhow::Result<SearchResult> {
     let deadline = clock::after(limit);
     let erase_by = loop {
-        let view: NodeView = serde_json::from_value(link.ask(id, DrillAction::Poll).await?)?;
+        let view = link.view(id).await?;
         if view.applied >= applied {
             break clock::after(Duration::from_millis(view.erase_within_ms));
         }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use holdfast_control::admin::api::Request;
+use holdfast_control::admin::calls;
 use holdfast_control::admin::drill::DrillAction;
 use holdfast_control::operations::drill::state::Fault;
 use holdfast_relay::clock;
@@ -67,7 +67,7 @@ impl Step<'_> {
         let old = session.leader().context("no node leads")?;
         self.begin(&format!("node {old} is told to hand over"));
         self.note(&|fault, _| fault.hands_over = true);
-        session.link.send(old, &Request::ClusterTransfer { to: None }).await?;
+        session.link.call(old, &calls::cluster_transfer(None)).await?;
         let has_moved = || session.leader().is_some_and(|new| new != old);
         ensure!(wait_until(EFFECT_TIMEOUT, &has_moved).await, "no other node was seen to lead");
         self.note(&|fault, now| (fault.confirmed, fault.ended_ms) = (true, Some(now)));

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use futures_util::future::join_all;
-use holdfast_control::admin::api::Request;
-use holdfast_control::admin::client::AdminClient;
-use holdfast_control::admin::drill::{DrillAction, DrillRequest};
+use holdfast_control::admin::calls::{self, Call, Item};
+use holdfast_control::admin::client::{AdminClient, Target};
+use holdfast_control::admin::drill::DrillAction;
 use holdfast_control::operations::drill::inspect::{DrillMember, NodeView, Survey};
 use holdfast_control::operations::drill::search::SearchResult;
 use holdfast_relay::clock;
-use serde_json::{Value, from_value};
+use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 /// Time after which a polled node counts as silent.
@@ -33,47 +33,44 @@ impl Link {
         let mut secret = [0; 16];
         aws_lc_rs::rand::fill(&mut secret).map_err(|_| anyhow!("the system has no random numbers"))?;
         let mut link = Link { client, secret: data_encoding::HEXLOWER.encode(&secret), members: Vec::new() };
-        let mut answer = Value::Null;
-        link.client
-            .ask(&link.request(DrillAction::Survey), &mut |item| answer = item)
-            .await
-            .map_err(explain)?;
-        let survey: Survey = from_value(answer)?;
+        let survey =
+            link.client.call(Target::Any, &calls::drill_survey(&link.secret)).await.map_err(explain)?.typed;
         link.members = survey.members.clone();
         Ok((link, survey))
     }
 
-    fn request(&self, action: DrillAction) -> Request {
-        Request::Drill(DrillRequest { secret: self.secret.clone(), action })
-    }
-
     /// Returns the last item of node `id`'s answer.
-    pub(super) async fn send(&self, id: u64, request: &Request) -> anyhow::Result<Value> {
+    pub(super) async fn call<A: DeserializeOwned>(&self, id: u64, call: &Call<A>) -> anyhow::Result<Item<A>> {
         let member = self.members.iter().find(|member| member.id == id);
         let member = member.with_context(|| format!("node {id} joined during the drill"))?;
-        let mut answer = Value::Null;
-        self.client.ask_node(id, &member.admin, request, &mut |item| answer = item).await.map_err(explain)?;
-        Ok(answer)
+        self.client.call(Target::At(id, &member.admin), call).await.map_err(explain)
     }
 
-    pub(super) async fn ask(&self, id: u64, action: DrillAction) -> anyhow::Result<Value> {
-        self.send(id, &self.request(action)).await
+    /// Makes node `id` take a step.
+    pub(super) async fn ask(&self, id: u64, action: DrillAction) -> anyhow::Result<()> {
+        self.call(id, &calls::drill_step(&self.secret, action)).await.map(drop)
     }
 
-    pub(super) async fn ask_leader(&self, action: DrillAction) -> anyhow::Result<Value> {
+    /// Waits for a leader, and returns the last item of its answer.
+    pub(super) async fn call_leader<A: DeserializeOwned>(&self, call: &Call<A>) -> anyhow::Result<Item<A>> {
         let deadline = clock::after(LEADER_TIMEOUT);
         loop {
             if let Some(leader) = leader_among(&self.poll_all().await) {
-                return self.ask(leader, action).await;
+                return self.call(leader, call).await;
             }
             anyhow::ensure!(clock::now() < deadline, "no leader answers");
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
+    /// Returns a node's state.
+    pub(super) async fn view(&self, id: u64) -> anyhow::Result<NodeView> {
+        Ok(self.call(id, &calls::drill_poll(&self.secret)).await?.typed)
+    }
+
     /// Returns a node's state, or `None` if it is silent.
     pub(super) async fn poll(&self, id: u64) -> Option<NodeView> {
-        from_value(timeout(POLL_TIMEOUT, self.ask(id, DrillAction::Poll)).await.ok()?.ok()?).ok()
+        timeout(POLL_TIMEOUT, self.view(id)).await.ok()?.ok()
     }
 
     pub(super) async fn poll_all(&self) -> BTreeMap<u64, NodeView> {
@@ -83,7 +80,7 @@ impl Link {
 
     /// Searches a node's files for the bodies of this drill, which is `age_ms` old.
     pub(super) async fn search(&self, id: u64, age_ms: u64) -> anyhow::Result<SearchResult> {
-        Ok(from_value(self.ask(id, DrillAction::Search(age_ms)).await?)?)
+        Ok(self.call(id, &calls::drill_search(&self.secret, age_ms)).await?.typed)
     }
 }
 

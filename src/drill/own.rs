@@ -8,9 +8,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use holdfast_control::admin::answers::drill::DrillsEnded;
+use holdfast_control::admin::calls::{self, Item};
 use holdfast_control::admin::client::AdminClient;
-use holdfast_control::admin::drill::DrillAction;
-use serde_json::Value;
 
 use super::evidence;
 use super::history::{History, Setup};
@@ -141,8 +141,9 @@ pub(crate) async fn judge(
 }
 
 /// Ends any drill and removes all drills' mail. Returns the leader's answer.
-pub(crate) async fn clean(client: AdminClient) -> anyhow::Result<Value> {
-    Link::open(client).await?.0.ask_leader(DrillAction::Clean).await
+pub(crate) async fn clean(client: AdminClient) -> anyhow::Result<Item<DrillsEnded>> {
+    let (link, _) = Link::open(client).await?;
+    link.call_leader(&calls::drill_clean(&link.secret)).await
 }
 
 fn lock_setup(dir: &Path) -> anyhow::Result<(Setup, File)> {

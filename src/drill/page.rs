@@ -1,12 +1,13 @@
 //! Pure. A drill's HTML report: the verdict first, then the evidence, then the method.
 
+use holdfast_core::text::measured_duration;
 use holdfast_relay::report;
 use maud::{Markup, html};
 
 use super::history::Balance;
 use super::plot;
 use super::summary::Summary;
-use super::verdict::{Verdict, time};
+use super::verdict::Verdict;
 
 /// Returns a verdict's CSS class, symbol and word.
 fn look(verdict: Verdict) -> (&'static str, &'static str, &'static str) {
@@ -70,7 +71,7 @@ fn verdict(summary: &Summary) -> Markup {
                     " test messages, delivered all of them, and kept no copy."
                     @if summary.figures.twice > 0 { " Of these, " (summary.figures.twice) " arrived twice." }
                     @if let Some(ms) = summary.figures.longest_wait_ms {
-                        " No sender at a living node waited longer than " (time(ms)) "."
+                        " No sender at a living node waited longer than " (measured_duration(ms)) "."
                     }
                 }
             } @else if summary.verdict == Verdict::Broken || summary.interrupted.is_none() {
@@ -98,7 +99,7 @@ fn plots(summary: &Summary) -> Markup {
         @if summary.faults.iter().any(|fault| !fault.nodes.is_empty()) {
             p.note { "The rate is lower while a node is out, because the drill does not redirect its share." }
         }
-        (plot::curves(summary, "Longest wait of a sender at a living node", &waits, time))
+        (plot::curves(summary, "Longest wait of a sender at a living node", &waits, measured_duration))
         (plot::curves(summary, "Messages in the queue, customers' mail included", &queued, count))
     }
 }

@@ -4,8 +4,8 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use holdfast_control::admin::calls;
 use holdfast_control::admin::client::AdminClient;
-use holdfast_control::admin::drill::DrillAction;
 use holdfast_control::operations::drill::state::Fault;
 use tokio::time::sleep;
 
@@ -80,7 +80,7 @@ async fn cause_faults(session: &Session, plan: &Plan) -> anyhow::Result<()> {
         failed.unwrap_or("no delivery".into())
     );
     // Leadership may have moved since the pre-flight checks.
-    let survey = serde_json::from_value(session.link.ask_leader(DrillAction::Survey).await?)?;
+    let survey = session.link.call_leader(&calls::drill_survey(&session.link.secret)).await?;
     for nodes in plan.scenario.steps(&survey)? {
         let step = Step { session, nodes, duration: plan.duration, timeout: plan.timeout };
         match cause {

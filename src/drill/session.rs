@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures_util::future::try_join_all;
+use holdfast_control::admin::calls;
 use holdfast_control::admin::client::AdminClient;
 use holdfast_control::admin::drill::DrillAction;
 use holdfast_control::operations::drill::inspect::{DrillMember, NodeView, Survey};
 use holdfast_control::operations::drill::state::Fault;
 use holdfast_core::queue::drill_domain;
 use holdfast_relay::clock;
-use serde_json::from_value;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
@@ -67,7 +67,7 @@ impl Session {
         link.ask(leader.id, DrillAction::CheckCluster(losses)).await?;
         let (mut views, mut smtp) = (BTreeMap::new(), BTreeMap::new());
         for member in &survey.members {
-            let view: NodeView = from_value(link.ask(member.id, DrillAction::Poll).await?)?;
+            let view = link.view(member.id).await?;
             smtp.insert(member.id, smtp_address(member, &view, addresses)?);
             views.insert(member.id, NodeView { has_ended: false, ..view });
         }
@@ -203,11 +203,8 @@ impl Session {
             }
             // Without a witness the fault has taken out all nodes.
             let Some(witness) = witness else { return };
-            let survey = self.link.ask(witness, DrillAction::Survey).await.ok();
-            if survey
-                .and_then(|survey| from_value::<Survey>(survey).ok())
-                .is_some_and(|survey| survey.unreachable.is_superset(nodes))
-            {
+            let survey = self.link.call(witness, &calls::drill_survey(&self.link.secret)).await;
+            if survey.is_ok_and(|survey| survey.unreachable.is_superset(nodes)) {
                 return;
             }
             sleep(POLL_INTERVAL).await;
@@ -234,7 +231,8 @@ impl Session {
 
     /// Removes the drill's route and its remaining mail.
     pub(super) async fn end(&self) {
-        if !matches!(timeout(END_TIMEOUT, self.link.ask_leader(DrillAction::End)).await, Ok(Ok(_))) {
+        let end = calls::drill_step(&self.link.secret, DrillAction::End);
+        if !matches!(timeout(END_TIMEOUT, self.link.call_leader(&end)).await, Ok(Ok(_))) {
             self.journal.progress("the leader will remove the drill's route and mail by itself");
         }
     }

@@ -4,11 +4,12 @@ use chrono::{DateTime, SecondsFormat};
 use holdfast_control::operations::drill::record::DrillRecord;
 use holdfast_control::operations::drill::search::SearchResult;
 use holdfast_core::queue::drill_domain;
+use holdfast_core::text::{Table, measured_duration};
 use serde::Serialize;
 
 use super::catalog::Scenario;
 use super::history::{Answer, Balance, Event, Evidence, FaultRecord, History, NodeState, Setup};
-use super::verdict::{Check, Figures, Judge, Verdict, time};
+use super::verdict::{Check, Figures, Judge, Verdict};
 
 /// Most points of a plot.
 const POINTS_MAX: u64 = 240;
@@ -183,7 +184,7 @@ impl Summary {
     pub(super) fn figure_rows(&self) -> [(&'static str, String, bool); 7] {
         let figures = &self.figures;
         let count = |count: Option<usize>| count.map_or("unknown".into(), |count| count.to_string());
-        let span = |ms: Option<u64>| ms.map_or("unknown".into(), time);
+        let span = |ms: Option<u64>| ms.map_or("unknown".into(), measured_duration);
         [
             ("accepted", figures.accepted.to_string(), false),
             ("delivered", figures.delivered.to_string(), false),
@@ -197,8 +198,8 @@ impl Summary {
 
     /// Returns the verdict as the terminal shows it.
     pub(crate) fn text(&self) -> String {
-        let mut lines =
-            Vec::from(self.figure_rows().map(|(label, value, _)| format!("{label:<31}{value:>8}")));
+        let figures = Table::new(0).left("", 31).right("", 8);
+        let mut lines = Vec::from(self.figure_rows().map(|(label, value, _)| figures.row(&[&label, &value])));
         lines.push("\nwhole cluster   accepted = handed off + waiting + settled otherwise".into());
         for (when, balance) in [("before", self.before), ("after", self.after)] {
             lines.push(balance.map_or(

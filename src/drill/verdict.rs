@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use Verdict::{Broken, Kept, Unchecked};
 use holdfast_control::operations::drill::inspect::name_nodes;
+use holdfast_core::text::{counted, measured_duration};
 use serde::Serialize;
 
 use super::history::{Answer, Balance, Evidence, History, Setup};
@@ -12,8 +14,6 @@ pub(crate) use holdfast_control::operations::drill::record::Verdict;
 const SETTLE_MARGIN_MS: u64 = 3000;
 /// Message numbers that a finding lists.
 const EXAMPLES_MAX: usize = 5;
-
-use Verdict::{Broken, Kept, Unchecked};
 
 #[derive(Debug, Serialize)]
 pub(super) struct Check {
@@ -50,17 +50,11 @@ pub(super) struct Judge<'a> {
     missing: Vec<u64>,
 }
 
-/// Formats a time for people.
-pub(super) fn time(ms: u64) -> String {
-    if ms < 1000 { format!("{ms} ms") } else { format!("{:.1} s", ms as f64 / 1000.0) }
-}
-
 /// Returns `2 messages (no. 7, 9)`.
 fn name_messages(numbers: &[u64]) -> String {
     let examples: Vec<String> = numbers.iter().take(EXAMPLES_MAX).map(u64::to_string).collect();
     let more = if numbers.len() > EXAMPLES_MAX { ", ..." } else { "" };
-    let plural = if numbers.len() == 1 { "" } else { "s" };
-    format!("{} message{plural} (no. {}{more})", numbers.len(), examples.join(", "))
+    format!("{} (no. {}{more})", counted(numbers.len(), "message"), examples.join(", "))
 }
 
 impl<'a> Judge<'a> {
@@ -288,7 +282,9 @@ impl<'a> Judge<'a> {
             .map(|fault| Some(fault.recovered_ms?.saturating_sub(fault.ended_ms?)))
             .collect();
         self.unconfirmed().unwrap_or(match times.and_then(|times| times.into_iter().max()) {
-            Some(ms) => (Kept, format!("all nodes took mail {} after the fault ended", time(ms))),
+            Some(ms) => {
+                (Kept, format!("all nodes took mail {} after the fault ended", measured_duration(ms)))
+            }
             None => (Broken, "not all nodes took mail again within --timeout".into()),
         })
     }

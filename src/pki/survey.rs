@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, anyhow};
 use futures_util::future::join_all;
-use holdfast_control::admin::api::Request;
-use holdfast_control::admin::client::AdminClient;
+use holdfast_control::admin::calls;
+use holdfast_control::admin::client::{AdminClient, Target};
 use holdfast_control::operations::pki::{NodePki, PkiRequest};
-use serde_json::Value;
 use tokio::runtime::Runtime;
 
 use super::directory::Directory;
@@ -67,11 +66,9 @@ impl Members {
 
     async fn exchange(&self, id: u64, request: PkiRequest) -> anyhow::Result<NodePki> {
         let address = self.addresses.get(&id).with_context(|| format!("node {id} is not a member"))?;
-        let mut state = Value::Null;
-        let answered =
-            self.client.ask_node(id, address, &Request::Pki(request), &mut |item| state = item).await;
+        let answered = self.client.call(Target::At(id, address), &calls::pki(request)).await;
         match answered.map_err(|e| format!("{e:#}")) {
-            Ok(()) => Ok(serde_json::from_value(state)?),
+            Ok(state) => Ok(state.typed),
             Err(why) if why.contains("unknown variant `pki`") => {
                 Err(anyhow!("it runs an older version; upgrade it"))
             }

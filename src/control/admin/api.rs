@@ -177,30 +177,6 @@ pub enum ResponseLine {
     },
 }
 
-impl Request {
-    /// Returns true if the request may change state, so that a lost answer leaves its outcome open.
-    pub fn changes(&self) -> bool {
-        match self {
-            Request::Status
-            | Request::RouteList
-            | Request::RouteCheck { .. }
-            | Request::MailboxList { .. }
-            | Request::QueueList(_)
-            | Request::QueueShape { .. }
-            | Request::ConfigExport
-            | Request::PeerView
-            | Request::ConfigApply(ConfigRequest { dry_run: true, .. })
-            | Request::QueueChange { dry_run: true, .. }
-            | Request::QueueRemove { dry_run: true, .. } => false,
-            Request::Drill(request) => request.changes(),
-            Request::Trace(request) => request.changes(),
-            Request::Audit(request) => request.changes(),
-            Request::Pki(request) => request.changes(),
-            _ => true,
-        }
-    }
-}
-
 /// The wire form of an [`OperationError`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RequestError {

@@ -1,14 +1,11 @@
 //! Requests for operators and the audit log.
 
-use holdfast_core::queue::tables::audit::{AuditEvent, Stage};
-use holdfast_core::queue::tables::revocations::Revocation;
 use holdfast_relay::tls::operator::Operator;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
+use super::answers::audit::{AuditEnd, AuditedAct, NewRevocation, RevokedOperator};
 use super::items::{Items, send};
 use crate::operations::Operations;
-use crate::operations::audit::{ActSummary, time_text};
 use crate::operations::audit_chain::Head;
 use crate::operations::error::OperationError;
 
@@ -34,25 +31,6 @@ pub enum AuditRequest {
     Revoked,
 }
 
-impl AuditRequest {
-    /// Returns true if the request may change state.
-    pub fn changes(&self) -> bool {
-        match self {
-            AuditRequest::List { .. } | AuditRequest::Revoked => false,
-            AuditRequest::Revoke { .. } => true,
-        }
-    }
-
-    /// Names the act for the audit log, in the words of the command line.
-    pub fn describe(&self) -> String {
-        match self {
-            AuditRequest::List { .. } => "audit".into(),
-            AuditRequest::Revoke { name, .. } => format!("pki revoke {name}"),
-            AuditRequest::Revoked => "pki revoked".into(),
-        }
-    }
-}
-
 /// Carries out one request.
 pub(super) async fn answer(
     operations: &Operations,
@@ -67,48 +45,25 @@ pub(super) async fn answer(
                 // An unbroken tail stays verifiable, although times need not rise along the chain.
                 let first = trail.records.iter().position(|record| record.event.unix_ms >= since_unix_ms);
                 for record in &trail.records[first.unwrap_or(trail.records.len())..] {
-                    send(items, json!(**record)).await?;
+                    send(items, &**record).await?;
                 }
             } else {
                 for summary in trail.acts(since_unix_ms) {
-                    send(items, act(&summary)).await?;
+                    send(items, AuditedAct::from(&summary)).await?;
                 }
             }
             let head = trail.records.last().map(|last| Head::from(&**last).to_string());
-            send(
-                items,
-                json!({ "head": head, "spooled": trail.spooled.len(), "node": operations.cluster.id() }),
-            )
-            .await
+            send(items, AuditEnd { head, spooled: trail.spooled.len(), node: operations.cluster.id() }).await
         }
         AuditRequest::Revoke { name, unix_ms } => {
             let revoked = operations.revoke_operator(&name, unix_ms, operator).await?;
-            let mut item = revocation(&revoked.revocation);
-            item["has_acted"] = revoked.has_acted.into();
-            item["pending_nodes"] = revoked.pending_nodes.into();
-            send(items, item).await
+            send(items, NewRevocation::from(revoked)).await
         }
         AuditRequest::Revoked => {
             for revoked in operations.revocations() {
-                send(items, revocation(&revoked)).await?;
+                send(items, RevokedOperator::from(revoked)).await?;
             }
             Ok(())
         }
     }
-}
-
-fn act(summary: &ActSummary<'_>) -> Value {
-    let AuditEvent { stage, node, operator, role, action, messages, .. } = summary.latest;
-    let outcome = match stage {
-        Stage::Started | Stage::Selected => "unfinished",
-        Stage::Done | Stage::Failed | Stage::Interrupted => stage.word(),
-    };
-    json!({
-        "record": summary.record, "time": time_text(summary.started_unix_ms), "operator": operator,
-        "role": role, "node": node, "action": action, "outcome": outcome, "messages": messages,
-    })
-}
-
-fn revocation(revocation: &Revocation) -> Value {
-    json!({ "name": revocation.name, "time": time_text(revocation.until_unix_ms), "by": revocation.by })
 }

@@ -17,18 +17,34 @@ use holdfast_relay::tls::x509::X509;
 use rustls::client::WebPkiServerVerifier;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
+use super::answers::status::Status;
 use super::api::{LINE_BYTES_MAX, Request, RequestError, ResponseLine};
+use super::calls::{Call, Item, Unreadable};
 
 /// A request that a node answered with a failure.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", .0.text)]
 pub struct RequestFailed(pub RequestError);
+
+/// The node that a call goes to.
+#[derive(Clone, Copy)]
+pub enum Target<'a> {
+    /// The first node that answers.
+    Any,
+    /// The leader; any node if there is none.
+    Leader,
+    /// The member with this id.
+    Member(u64),
+    /// The node with this id, at this admin address.
+    At(u64, &'a str),
+}
 
 /// Asks nodes of one cluster.
 pub struct AdminClient {
@@ -107,6 +123,57 @@ impl AdminClient {
         Ok(AdminClient { tls: TlsConnector::from(Arc::new(tls)), nodes })
     }
 
+    /// Makes a call, and returns the last item of its answer. Earlier items only report progress.
+    ///
+    /// # Errors
+    /// If no node answers, the one that does says no, or its answer does not fit its type.
+    pub async fn call<A: DeserializeOwned>(&self, to: Target<'_>, call: &Call<A>) -> anyhow::Result<Item<A>> {
+        let mut last = None;
+        self.send(to, call.request(), &mut |item| last = Some(item)).await?;
+        read_last(last).map_err(|why| unreadable(call.request(), why))
+    }
+
+    /// Makes a call; `each` gets the items as they come.
+    ///
+    /// # Errors
+    /// As [`AdminClient::call`]. An item that does not fit fails the call only at its end, because
+    /// hanging up would cancel the operation.
+    pub async fn call_each<A: DeserializeOwned>(
+        &self,
+        to: Target<'_>,
+        call: &Call<A>,
+        each: &mut dyn FnMut(Item<A>),
+    ) -> anyhow::Result<()> {
+        let mut misfit = None;
+        let mut read = |item| match Item::read(item) {
+            Ok(item) => each(item),
+            Err(why) => misfit = misfit.take().or(Some(why)),
+        };
+        self.send(to, call.request(), &mut read).await?;
+        misfit.map_or(Ok(()), |why| Err(unreadable(call.request(), why)))
+    }
+
+    async fn send(
+        &self,
+        to: Target<'_>,
+        request: &Request,
+        each: &mut dyn FnMut(Value),
+    ) -> anyhow::Result<()> {
+        match to {
+            Target::Any => self.ask(request, each).await,
+            Target::Leader => self.ask_leader(request, each).await,
+            Target::Member(id) => self.ask_member(id, request, each).await,
+            Target::At(id, address) => self.ask_node(id, address, request, each).await,
+        }
+    }
+
+    /// Asks any node for the members, which may have changed since the node file was written.
+    async fn status(&self) -> anyhow::Result<Item<Status>> {
+        let mut last = None;
+        self.ask(&Request::Status, &mut |item| last = Some(item)).await?;
+        Ok(read_last(last)?)
+    }
+
     /// Asks the first node that answers; `each` gets the items as they come.
     ///
     /// # Errors
@@ -130,20 +197,16 @@ impl AdminClient {
     /// # Errors
     /// As [`AdminClient::ask`].
     pub async fn ask_leader(&self, request: &Request, each: &mut dyn FnMut(Value)) -> anyhow::Result<()> {
-        let mut status = Value::Null;
-        self.ask(&Request::Status, &mut |item| status = item).await?;
+        let status = self.status().await?;
         let is_status = *request == Request::Status;
-        // The leader may have joined after the node file was written.
-        let nodes = status["nodes"].as_array().into_iter().flatten();
-        let leader = nodes.into_iter().find(|node| node["id"].is_u64() && node["id"] == status["leader"]);
-        match leader.and_then(|node| Some((node["id"].as_u64()?, node["admin"].as_str()?))) {
+        match status.leader.and_then(|id| Some((id, status.node(id)?.admin.as_deref()?))) {
             Some((id, address)) => match self.ask_node(id, address, request, each).await {
                 // Fall back to the first node's status if the leader is unreachable.
                 Err(why) if is_status => {
                     eprintln!(
                         "holdfast: the leader does not answer, this is what another node knows: {why:#}"
                     );
-                    each(status);
+                    each(status.json);
                     Ok(())
                 }
                 answered => answered,
@@ -162,10 +225,8 @@ impl AdminClient {
         request: &Request,
         each: &mut dyn FnMut(Value),
     ) -> anyhow::Result<()> {
-        let mut status = Value::Null;
-        self.ask(&Request::Status, &mut |item| status = item).await?;
-        let member = status["nodes"].as_array().into_iter().flatten().find(|node| node["id"] == id);
-        let address = member.and_then(|node| node["admin"].as_str());
+        let status = self.status().await?;
+        let address = status.node(id).and_then(|node| node.admin.as_deref());
         let address = address.with_context(|| format!("node {id} is not a member"))?;
         self.ask_node(id, address, request, each).await
     }
@@ -220,6 +281,19 @@ impl AdminClient {
     }
 }
 
+fn read_last<A: DeserializeOwned>(last: Option<Value>) -> Result<Item<A>, Unreadable> {
+    Item::read(last.ok_or_else(|| Unreadable("it is empty".into()))?)
+}
+
+/// Returns the error for a request that succeeded. After a change it must not read as "nothing was done".
+fn unreadable(request: &Request, why: Unreadable) -> anyhow::Error {
+    if !request.changes() {
+        return why.into();
+    }
+    let text = format!("the request was carried out, but {why}");
+    RequestFailed(RequestError { text, unknown: true, not_leader: false }).into()
+}
+
 /// Returns true if the node refused the client's certificate. TLS 1.3 reports that at the first read.
 fn is_identity_refused(error: &anyhow::Error) -> bool {
     use rustls::AlertDescription::{CertificateExpired, UnknownCA};
@@ -258,6 +332,27 @@ async fn read_answer(
             ResponseLine::Item(item) => each(item),
             ResponseLine::End { error: None } => return Ok(()),
             ResponseLine::End { error: Some(failure) } => return Err(RequestFailed(failure).into()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::admin::answers::members::Resumed;
+
+    #[test]
+    fn an_unreadable_answer_to_a_change_does_not_deny_the_change() {
+        for item in [None, Some(json!({ "resumed": "one" }))] {
+            let error = |request| unreadable(&request, read_last::<Resumed>(item.clone()).unwrap_err());
+            let RequestFailed(failure) = error(Request::NodeResume).downcast().unwrap();
+            assert!(
+                failure.unknown && failure.text.starts_with("the request was carried out"),
+                "{failure:?}"
+            );
+            assert!(error(Request::Status).is::<Unreadable>());
         }
     }
 }

@@ -5,8 +5,15 @@ use std::sync::Arc;
 use holdfast_cluster::LogIndex;
 use holdfast_core::queue::tables::mailboxes::MailboxList;
 use holdfast_relay::tls::operator::{Operator, Role};
-use serde_json::{Value, json};
+use serde_json::json;
 
+use super::answers::mailboxes::{List, ListChanged, ListItem};
+use super::answers::members::{
+    DrainItem, JoinItem, Location, MemberRemoved, MemberUpdated, Resumed, Transferred,
+};
+use super::answers::queue::{MessagesChanged, QueuedMessage};
+use super::answers::shape::Shape;
+use super::answers::status::Status;
 use super::api::Request;
 use super::config::NAMES_PER_ITEM;
 use super::items::{Items, JsonSink, offer, send};
@@ -61,7 +68,7 @@ async fn carry_out(
 ) -> Result<(), OperationError> {
     let own_id = operations.cluster.id();
     let result = match request {
-        Request::Status => json::status(&operations.status().await),
+        Request::Status => json!(Status::from(&operations.status().await)),
         Request::RouteList => return list_routes(operations, items).await,
         Request::RouteUpdate { domain, options } => {
             routes::route_set(&operations.set_route(&domain, &options.parse()?).await?)
@@ -91,23 +98,23 @@ async fn carry_out(
         Request::MailboxList { domain } => return list_mailboxes(operations, domain, items).await,
         Request::MailboxChange { domain, change, only_if } => {
             let index = operations.change_mailboxes(&domain, change, LogIndex(only_if)).await?;
-            json!({ "changed_by": index.0 })
+            json!(ListChanged { changed_by: index.0 })
         }
         Request::QueueList(selector) => {
-            return operations.list_messages(&selector, &JsonSink(items, &json::message)).await;
+            return operations.list_messages(&selector, &JsonSink(items, &QueuedMessage::from)).await;
         }
         Request::QueueRetry(selector) => {
             let done = change_messages(operations, act, &QueueAction::Retry, &selector, items).await?;
-            json!({ "retried": done["retried"], "missing": done["missing"] })
+            json!(MessagesChanged { in_transit: None, dry_run: None, ..done })
         }
         Request::QueueRemove { selector, .. } => {
-            change_messages(operations, act, &QueueAction::Remove, &selector, items).await?
+            json!(change_messages(operations, act, &QueueAction::Remove, &selector, items).await?)
         }
         Request::QueueChange { action, selector, .. } => {
-            change_messages(operations, act, &action, &selector, items).await?
+            json!(change_messages(operations, act, &action, &selector, items).await?)
         }
         Request::QueueShape { limit } => {
-            json::shape(&operations.delivery.shape(limit.min(SHAPE_DOMAINS_MAX)))
+            json!(Shape::from(&operations.delivery.shape(limit.min(SHAPE_DOMAINS_MAX))))
         }
         Request::RoutePause { domain, because } => {
             json::pause_set(&operations.set_pause(&domain, because.as_deref(), &operator.name).await?)
@@ -119,31 +126,35 @@ async fn carry_out(
         Request::PeerView => json!(operations.peer_view().await),
         Request::ClusterAdd(new) => {
             let id = new.id;
-            let progress = |at: u64, of: u64| offer(items, json!({ "id": id, "at": at, "of": of }));
+            let progress = |at: u64, of: u64| offer(items, JoinItem::Progress { id, at, of });
             operations.add_member(new, &progress).await?;
-            json!({ "added": id })
+            json!(JoinItem::Added { added: id })
         }
         Request::ClusterUpdate(update) => {
-            json::member_update(update.id, operations.update_member(update).await?)
+            let updated = update.id;
+            let [was, now] = operations.update_member(update).await?.map(Location::from);
+            json!(MemberUpdated { updated, was, now })
         }
         Request::ClusterRemove { id, force } => {
             operations.remove_member(id, force).await?;
-            json!({ "removed": id })
+            json!(MemberRemoved { removed: id })
         }
-        Request::ClusterTransfer { to } => json!({ "leader": operations.transfer_leadership(to).await? }),
+        Request::ClusterTransfer { to } => {
+            json!(Transferred { leader: operations.transfer_leadership(to).await? })
+        }
         Request::NodeDrain { force } => {
             let progress = |DrainProgress { sessions, leads }| {
-                offer(items, json!({ "id": own_id, "sessions": sessions, "leads": leads }));
+                offer(items, DrainItem::Progress { id: own_id, sessions, leads });
             };
             operations.drain(force, &progress).await?;
-            json!({ "drained": own_id })
+            json!(DrainItem::Drained { drained: own_id })
         }
         Request::NodeResume => {
             operations.resume()?;
-            json!({ "resumed": own_id })
+            json!(Resumed { resumed: own_id })
         }
         Request::PanelInvite { address, superuser, us_person } => {
-            Box::pin(panel::invite(service, &operator.name, &address, superuser, us_person)).await?
+            json!(Box::pin(panel::invite(service, &operator.name, &address, superuser, us_person)).await?)
         }
         Request::Drill(request) => return Box::pin(drill::answer(operations, act, request, items)).await,
         Request::Trace(request) => return Box::pin(trace::answer(operations, request, items)).await,
@@ -164,8 +175,8 @@ async fn change_messages(
     action: &QueueAction,
     selector: &Selector,
     items: &Items,
-) -> Result<Value, OperationError> {
-    let item = |change| json::queue_change(action, change, act.is_none());
+) -> Result<MessagesChanged, OperationError> {
+    let item = |change| MessagesChanged::new(action, change, act.is_none());
     Ok(item(match act {
         Some(act) => {
             Box::pin(operations.change_messages(action, selector, &JsonSink(items, &item), act)).await?
@@ -193,15 +204,15 @@ async fn list_mailboxes(
 ) -> Result<(), OperationError> {
     let Some(domain) = domain else {
         for summary in operations.mailbox_lists() {
-            send(items, json::list_summary(&summary)).await?;
+            send(items, List::from(summary)).await?;
         }
         return Ok(());
     };
     let (summary, list) = operations.mailbox_list(&domain)?;
-    send(items, json::list_summary(&summary)).await?;
+    send(items, List::from(summary)).await?;
     let names: Vec<&str> = list.iter().flat_map(MailboxList::names).collect();
     for names in names.chunks(NAMES_PER_ITEM) {
-        send(items, json!({ "names": names })).await?;
+        send(items, ListItem::Names { names: names.iter().map(ToString::to_string).collect() }).await?;
     }
     Ok(())
 }

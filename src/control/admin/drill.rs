@@ -8,6 +8,7 @@ use holdfast_core::queue::drill_domain;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::answers::drill::DrillsEnded;
 use super::items::{Items, send};
 use crate::operations::Operations;
 use crate::operations::audit_recorder::Act;
@@ -57,18 +58,6 @@ pub enum DrillAction {
 }
 
 impl DrillRequest {
-    /// Returns true if the request may change state.
-    pub fn changes(&self) -> bool {
-        matches!(
-            self.action,
-            DrillAction::Begin(..)
-                | DrillAction::Arm(..)
-                | DrillAction::End
-                | DrillAction::Clean
-                | DrillAction::Record(_)
-        )
-    }
-
     /// Names the act for the audit log, in the words of the command line.
     pub fn describe(&self) -> String {
         let id = drill_domain::id(&self.secret);
@@ -127,7 +116,7 @@ async fn result_of(
         DrillAction::End | DrillAction::Clean => {
             let only = (request.action == DrillAction::End).then_some(id.as_str());
             let (drills, removed) = operations.end_drill(only, Act::required(act)?).await?;
-            Ok(json!({ "drills": drills, "removed": removed }))
+            Ok(json!(DrillsEnded { drills, removed }))
         }
     }
 }

@@ -3,19 +3,22 @@
 //! | file | content |
 //! | --- | --- |
 //! | `api` | the requests and answer lines on the wire |
+//! | `answers`, `calls` | the type of each answer, and the request that it belongs to |
 //! | `server`, `client` | the two ends of the connection |
-//! | `policy` | the role that a request needs, and its wording in the audit log |
+//! | `policy` | the requests that only read; the role that a change needs, and its wording in the audit log |
 //! | `renewal_server` | the port of a node that waits for a new certificate |
 //! | `dispatch` | from a request to its operation |
 //! | `audit`, `config`, `drill`, `panel`, `pki`, `routes`, `trace` | the requests of one topic, and their answers |
 //! | `items` | the channel from an operation to the connection |
-//! | `json` | from an operation's result to JSON |
+//! | `json` | from route checks and pauses to their answers |
 //! | `route_fallback` | `route set` under a leader of an older version |
 //! | `trace_client` | gathering a trace from all nodes |
 //! | `metrics` | the text for Prometheus |
 
+pub mod answers;
 pub mod api;
 pub mod audit;
+pub mod calls;
 pub mod client;
 pub mod config;
 mod dispatch;

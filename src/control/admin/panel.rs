@@ -5,8 +5,8 @@ use std::sync::Arc;
 use holdfast_core::queue::tables::mailboxes::ListChange;
 use holdfast_relay::import::address;
 use holdfast_relay::tenancy::{Role, ServiceError};
-use serde_json::{Value, json};
 
+use super::answers::invitation::StaffInvitation;
 use super::api::Request;
 use crate::customers::Service;
 use crate::operations::error::OperationError;
@@ -19,14 +19,14 @@ pub(super) async fn invite(
     address: &str,
     superuser: bool,
     us_person: bool,
-) -> Result<Value, OperationError> {
+) -> Result<StaffInvitation, OperationError> {
     if service.settings().url.is_empty() {
         let remedy =
             "the node that answered has no panel: set `listen` in [panel] of its node file, and restart it";
         return Err(OperationError::Refused(remedy.into()));
     }
     let unknown = || OperationError::OutcomeUnknown("the outcome is unknown: repeat the command".into());
-    let role = if superuser { Role::Superuser } else { Role::Support };
+    let (role, word) = if superuser { (Role::Superuser, "superuser") } else { (Role::Support, "support") };
     let invited =
         async { service.operator_caller(operator).await?.invite_staff(address, role, us_person).await };
     let (invitation, reset) = invited.await.map_err(|error| match error {
@@ -37,14 +37,14 @@ pub(super) async fn invite(
         ServiceError::Unavailable(text) => OperationError::Incomplete(text),
         other => OperationError::Refused(other.to_string()),
     })?;
-    Ok(json!({
-        "address": invitation.person.address,
-        "role": role,
-        "us_person": us_person,
-        "reset": reset,
-        "link": invitation.link,
-        "expires_at": invitation.expires_at,
-    }))
+    Ok(StaffInvitation {
+        address: invitation.person.address,
+        role: word.into(),
+        us_person,
+        reset,
+        link: invitation.link,
+        expires_at: invitation.expires_at.into(),
+    })
 }
 
 /// Returns each domain that `request` changes, with the words for its customer.

@@ -1,18 +1,11 @@
 //! Requests for the cluster's certificates.
 
-use serde_json::json;
-
 use super::items::{Items, send};
 use crate::operations::Operations;
 use crate::operations::error::OperationError;
 pub use crate::operations::pki::PkiRequest;
 
 impl PkiRequest {
-    /// Returns true if the request may change state.
-    pub fn changes(&self) -> bool {
-        *self != PkiRequest::Status
-    }
-
     /// Names the act for the audit log, in the words of the command line.
     pub fn describe(&self) -> String {
         match self {
@@ -35,5 +28,5 @@ pub(super) async fn answer(
 ) -> Result<(), OperationError> {
     let mut state = operations.pki.ask(request).await?;
     state.revoked = operations.revocations().into_iter().map(|r| (r.name, r.until_unix_ms)).collect();
-    send(items, json!(state)).await
+    send(items, state).await
 }

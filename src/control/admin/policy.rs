@@ -1,12 +1,18 @@
-//! Pure. The role that each request needs, and its wording in the audit log.
+//! Pure. The requests that only read, and for each other its role and its wording in the audit log.
 //!
 //! The match has no catch-all arm, so a new request does not compile until it is classified.
 
 use holdfast_core::queue::tables::mailboxes::ListChange;
+use holdfast_core::text::exact_duration;
 use holdfast_relay::tls::operator::Role;
 use serde_json::{Value, json};
 
 use super::api::Request;
+use super::audit::AuditRequest;
+use super::config::ConfigRequest;
+use super::drill::{DrillAction, DrillRequest};
+use super::pki::PkiRequest;
+use super::trace::TraceRequest;
 use crate::operations::audit_recorder::Scope;
 use crate::operations::queue_change::QueueAction;
 use crate::operations::routes::QueuedMail;
@@ -21,8 +27,17 @@ pub(super) struct Change {
     pub(super) action: String,
 }
 
+impl Request {
+    /// Returns true if the request may change state, so that a lost answer leaves its outcome open.
+    pub fn changes(&self) -> bool {
+        change_of(self).is_some()
+    }
+}
+
 /// Classifies a request. `None` means that it only reads: every role may send it, unrecorded.
 pub(super) fn change_of(request: &Request) -> Option<Change> {
+    use DrillAction::{Arm, Begin, CheckCluster, CheckNode, Clean, Count, End, Poll, Record, Search, Survey};
+    use PkiRequest::{Install, NewKey, Retire, Trust};
     use Role::{Admin, Queue};
     use Scope::{Leader, Node, Quorum};
     let options = |positional| flags(&json!(request), positional);
@@ -34,9 +49,17 @@ pub(super) fn change_of(request: &Request) -> Option<Change> {
         | Request::QueueList(_)
         | Request::QueueShape { .. }
         | Request::ConfigExport
+        | Request::ConfigApply(ConfigRequest { dry_run: true, .. })
         | Request::PeerView
         | Request::QueueChange { dry_run: true, .. }
-        | Request::QueueRemove { dry_run: true, .. } => return None,
+        | Request::QueueRemove { dry_run: true, .. }
+        | Request::Audit(AuditRequest::List { .. } | AuditRequest::Revoked)
+        | Request::Pki(PkiRequest::Status)
+        | Request::Trace(TraceRequest::Find { .. } | TraceRequest::State { .. })
+        | Request::Drill(DrillRequest {
+            action: Survey | CheckCluster(_) | Poll | CheckNode(_) | Count | Search(_),
+            ..
+        }) => return None,
         Request::QueueChange { action, selector, dry_run: false } => {
             let because =
                 if let QueueAction::Bounce(why) = action { because(why.as_deref()) } else { String::new() };
@@ -46,7 +69,7 @@ pub(super) fn change_of(request: &Request) -> Option<Change> {
             let verb = if why.is_some() { "pause" } else { "resume" };
             (Queue, Quorum, format!("route {verb} {domain}{}", because(why.as_deref())))
         }
-        Request::ConfigApply(request) => (!request.dry_run).then(|| (Admin, Quorum, request.describe()))?,
+        Request::ConfigApply(request) => (Admin, Quorum, request.describe()),
         Request::QueueRetry(selector) => (Queue, Leader, format!("queue retry{}", selection(selector))),
         Request::QueueRemove { selector, dry_run: false } => {
             (Queue, Leader, format!("queue remove{}", selection(selector)))
@@ -87,11 +110,14 @@ pub(super) fn change_of(request: &Request) -> Option<Change> {
             let mark = if *us_person { " --us-person" } else { "" };
             (Admin, Quorum, format!("panel invite {} --{role}{mark}", address.escape_debug()))
         }
-        Request::Audit(request) => request.changes().then(|| (Admin, Quorum, request.describe()))?,
-        Request::Trace(request) => request.changes().then(|| (Admin, Quorum, request.describe()))?,
+        Request::Audit(AuditRequest::Revoke { name, .. }) => (Admin, Quorum, format!("pki revoke {name}")),
         // These may be the means to get a quorum back.
-        Request::Drill(request) => request.changes().then(|| (Admin, Node, request.describe()))?,
-        Request::Pki(request) => request.changes().then(|| (Admin, Node, request.describe()))?,
+        Request::Drill(step @ DrillRequest { action: Begin(..) | Arm(..) | End | Clean | Record(_), .. }) => {
+            (Admin, Node, step.describe())
+        }
+        Request::Pki(request @ (NewKey | Install { .. } | Trust { .. } | Retire { .. })) => {
+            (Admin, Node, request.describe())
+        }
     };
     Some(Change { role, scope, action })
 }
@@ -156,8 +182,7 @@ fn argument(key: &str, value: &Value, separator: &str) -> String {
     parts.join(separator)
 }
 
+/// Words a duration. The audit log writes zero in days.
 fn span(ms: u64) -> String {
-    let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1000, "s")];
-    let (size, unit) = units.into_iter().find(|(size, _)| ms.is_multiple_of(*size)).unwrap_or((1, "ms"));
-    format!("{}{unit}", ms / size)
+    if ms == 0 { "0d".into() } else { exact_duration(ms) }
 }

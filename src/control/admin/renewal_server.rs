@@ -58,17 +58,19 @@ async fn serve(
     let mut line = String::new();
     BufReader::new((&mut stream).take(LINE_BYTES_MAX as u64)).read_line(&mut line).await?;
     let refused = |why: &str| Err(OperationError::Refused(why.into()));
-    let result = match (serde_json::from_str(&line)?, operator) {
+    let request: Request = serde_json::from_str(&line)?;
+    let changes = request.changes();
+    let result = match (request, operator) {
         (_, None) => refused("the certificate is not an operator's"),
-        (Request::Pki(request), Some(operator)) if request.changes() && operator.role < Role::Admin => {
+        (Request::Pki(_), Some(operator)) if changes && operator.role < Role::Admin => {
             refused("changing certificates needs the role admin")
         }
-        (Request::Pki(request), _) if !request.changes() => pki.ask(request).await,
+        (Request::Pki(request), _) if !changes => pki.ask(request).await,
         (Request::Pki(request), Some(operator)) if !matches!(request, PkiRequest::Retire { .. }) => {
             audit.record(&operator, &request.describe(), Box::pin(pki.ask(request))).await
         }
         // Without an answer, the client asks another node.
-        (request, _) if !request.changes() => return Ok(()),
+        _ if !changes => return Ok(()),
         _ => refused("this node's certificate has expired; run `holdfast pki renew --all`"),
     };
     let item = result.as_ref().ok().map(|state| ResponseLine::Item(json!(state)));

@@ -11,7 +11,7 @@ use holdfast_relay::reloadable::Reloadable;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tls::certificate::names;
 use holdfast_relay::tls::operator::{Operator, Role};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
@@ -104,9 +104,7 @@ async fn serve(
     let (sender, mut items) = mpsc::channel::<Value>(256);
     let answer = async {
         let result = match (&operator, serde_json::from_str::<Request>(&line)) {
-            (None, Ok(Request::PeerView)) if is_member() => {
-                send(&sender, json!(operations.peer_view().await)).await
-            }
+            (None, Ok(Request::PeerView)) if is_member() => send(&sender, operations.peer_view().await).await,
             (None, _) => Err(OperationError::Refused("the certificate is not an operator's".into())),
             (Some(operator), Ok(request)) => {
                 Box::pin(dispatch::answer(&operations, &service, operator, request, &sender)).await

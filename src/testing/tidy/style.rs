@@ -1,4 +1,4 @@
-//! Checks the length of functions and the form of module heads in the product's crates.
+//! Checks the length of functions, the form of module heads, and that commands read typed answers.
 
 use std::collections::BTreeSet;
 
@@ -12,6 +12,24 @@ const FUNCTION_LINES_MAX: usize = 120;
 const HEAD_COLUMNS_MAX: usize = 100;
 /// Openings of a module head that leave its subject unnamed.
 const VAGUE_OPENINGS: [&str; 4] = ["Who", "What", "Whoever", "One that"];
+/// The clients of the admin port.
+const CLIENTS: [&str; 4] = ["src/cli/", "src/doctor/", "src/drill/", "src/pki/"];
+/// The files that read the JSON of routes by its keys.
+const UNTYPED: [&str; 2] = ["src/cli/route_options.rs", "src/cli/routes.rs"];
+
+/// Finds lookups such as `status["leader"]`, in which a mistyped key reads as null.
+fn lookups_by_key(file: &str, text: &str) -> Vec<String> {
+    let tokens = without_tests(&lex(text));
+    let is_value = |token: &str| {
+        [")", "]", "?"].contains(&token) || is_word(token) && !["in", "return"].contains(&token)
+    };
+    let lookups = tokens.windows(4).filter(|four| {
+        let [before, open, key, close] = [0, 1, 2, 3].map(|at| four[at].text);
+        key.starts_with('"')
+            && (is_value(before) && [open, close] == ["[", "]"] || [before, open, close] == ["get", "(", ")"])
+    });
+    lookups.map(|four| format!("{file}:{}: looks up {}", four[2].line, four[2].text)).collect()
+}
 
 fn long_functions(sources: &Sources, folder: &str) -> Vec<String> {
     let tree = ModuleTree::read(sources, folder, TestCode::Excluded);
@@ -62,6 +80,23 @@ fn module_heads_are_narrow_and_name_their_subject() {
     let mut sources = read_all("rs");
     sources.retain(|file, _| PRODUCT_CRATES.iter().any(|folder| file.starts_with(folder)));
     assert_none(&sources.iter().flat_map(|(file, text)| head_faults(file, text)).collect::<Vec<_>>());
+}
+
+#[test]
+fn commands_look_up_no_keys() {
+    let mut sources = read_all("rs");
+    sources.retain(|file, _| {
+        CLIENTS.iter().any(|folder| file.starts_with(folder)) && !UNTYPED.contains(&file.as_str())
+    });
+    assert!(sources.contains_key("src/cli/status.rs"));
+    assert_none(&sources.iter().flat_map(|(file, text)| lookups_by_key(file, text)).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_lookup_by_key_is_caught() {
+    let caught = lookups_by_key("a.rs", "a[\"b\"];\nf()?.get(\"c\");");
+    assert_eq!(caught, ["a.rs:1: looks up \"b\"", "a.rs:2: looks up \"c\""]);
+    assert_none(&lookups_by_key("a.rs", "f(&[\"a\"], vec![\"b\"]); for c in [\"c\"] {}"));
 }
 
 #[test]

@@ -1,0 +1,241 @@
+//! Pure. The answer to `status`.
+
+use std::net::IpAddr;
+
+use holdfast_core::queue::ledger::Ledger;
+use holdfast_relay::tls::certificate::Certificate;
+use serde::{Deserialize, Serialize};
+
+use super::pause::Pause;
+use super::shape::WaitingDomain;
+use crate::operations::cluster_status::{ClusterStatus, MemberStatus};
+use crate::operations::node_status::{AtRest, NodeActivity, Scrub};
+
+/// The role of a member that sent no report.
+const UNREACHABLE: &str = "unreachable";
+
+/// The cluster as the answering node sees it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Status {
+    /// The cluster's id.
+    pub cluster: String,
+    /// The answering node's version, without its commit.
+    pub version: String,
+    /// Hash of the answering node's shared settings.
+    pub config_hash: String,
+    /// True if the node knows no leader with a quorum, or may lack acknowledged mail.
+    pub stale: bool,
+    /// The leader, if one is known.
+    pub leader: Option<u64>,
+    /// The Raft term.
+    pub term: u64,
+    /// True if the cluster takes mail.
+    pub accepting: bool,
+    /// The reason why it takes none.
+    pub why_not: Option<String>,
+    /// The cluster's feature level; 0 from a node that knows no levels.
+    #[serde(default)]
+    pub feature_level: u8,
+    /// The members, ordered by id.
+    pub nodes: Vec<Node>,
+    /// Expiring certificates and inconsistent node files.
+    pub warnings: Vec<String>,
+    /// The running pauses.
+    #[serde(default)]
+    pub pauses: Vec<Pause>,
+    /// The queue.
+    pub queue: QueueSize,
+}
+
+/// The queue in a [`Status`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct QueueSize {
+    /// Waiting messages.
+    pub messages: usize,
+    /// Their bytes.
+    pub bytes: u64,
+    /// Messages that were tried and put off, and are not held.
+    pub deferred: usize,
+    /// Messages with a held recipient; `None` if counting took too long.
+    pub held: Option<usize>,
+    /// Age of the oldest message.
+    pub oldest_age_s: u64,
+    /// Messages that are not yet spilled to the index.
+    #[serde(default)]
+    pub young: usize,
+    /// The largest domains whose mail does not flow.
+    #[serde(default)]
+    pub worst: Vec<WaitingDomain>,
+    /// The cluster's counts of messages; `None` below their feature level.
+    pub totals: Option<Ledger>,
+}
+
+/// A member in a [`Status`]. An optional field is `None` if the member did not report it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Node {
+    /// The member's id.
+    pub id: u64,
+    /// Its role in Raft, or `unreachable`.
+    pub role: String,
+    /// True if it knows a leader and is not recovering.
+    pub healthy: bool,
+    /// True if it takes mail.
+    pub accepting: bool,
+    /// The reason why it takes none, if one is known.
+    pub why_not: Option<String>,
+    /// Its version and commit.
+    pub version: Option<String>,
+    /// The newest feature level that it knows.
+    pub feature_level: Option<u8>,
+    /// Its sessions and counters.
+    pub activity: Option<NodeActivity>,
+    /// True if it is drained or stopping.
+    pub drained: Option<bool>,
+    /// The addresses from which it delivers.
+    pub egress: Option<Vec<IpAddr>>,
+    /// The certificates in use.
+    pub certificates: Option<Vec<Certificate>>,
+    /// Progress of its scrubber.
+    pub scrub: Option<Scrub>,
+    /// State of its log's encryption.
+    pub at_rest: Option<AtRest>,
+    /// Address of its peer port; `None` only from an early version.
+    pub address: Option<String>,
+    /// Address of its admin port; `None` only from an early version.
+    pub admin: Option<String>,
+    /// Its labels.
+    pub placement: Labels,
+    /// Last index of its log.
+    pub last_index: Option<u64>,
+    /// Last index that it applied.
+    pub applied_index: Option<u64>,
+    /// Last index that it has synced. Only the leader knows it.
+    pub matched_index: Option<u64>,
+    /// Last index that it no longer keeps.
+    pub floor_index: Option<u64>,
+    /// Free bytes on its disk.
+    pub disk_free_bytes: Option<u64>,
+    /// Bytes of all segments.
+    pub held_bytes: Option<u64>,
+    /// Bytes of closed segments.
+    pub sealed_bytes: Option<u64>,
+    /// Live bytes in closed segments.
+    pub sealed_live_bytes: Option<u64>,
+    /// Bytes of live bodies.
+    pub live_body_bytes: Option<u64>,
+    /// Bodies that wait to be overwritten.
+    pub erase_backlog: Option<u64>,
+    /// State of its index on disk.
+    pub index: Option<String>,
+}
+
+/// A member's placement.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Labels {
+    /// Label of its datacenter.
+    pub datacenter: String,
+    /// Label of its power feed.
+    pub power: String,
+    /// Label of its network.
+    pub network: String,
+}
+
+impl Status {
+    /// Returns the member `id`.
+    pub fn node(&self, id: u64) -> Option<&Node> {
+        self.nodes.iter().find(|node| node.id == id)
+    }
+
+    /// Returns the highest last index of any member's log.
+    pub fn newest_index(&self) -> u64 {
+        self.nodes.iter().filter_map(|node| node.last_index).max().unwrap_or(0)
+    }
+}
+
+impl Node {
+    /// Returns true if the member sent no report.
+    pub fn is_unreachable(&self) -> bool {
+        self.role == UNREACHABLE
+    }
+
+    /// Returns true if the member reports that it is drained or stopping.
+    pub fn is_drained(&self) -> bool {
+        self.drained == Some(true)
+    }
+}
+
+impl From<&ClusterStatus> for Status {
+    fn from(status: &ClusterStatus) -> Status {
+        let queue = &status.queue;
+        Status {
+            cluster: status.cluster_id.clone(),
+            version: env!("CARGO_PKG_VERSION").into(),
+            config_hash: status.config_hash.clone(),
+            stale: status.is_stale,
+            leader: status.leader,
+            term: status.term,
+            accepting: status.why_not.is_none(),
+            why_not: status.why_not.clone().map(String::from),
+            feature_level: status.feature_level,
+            nodes: status.members.iter().map(Node::from).collect(),
+            warnings: status.warnings.clone(),
+            pauses: status.pauses.iter().map(|(name, pause)| Pause::new(name, pause)).collect(),
+            queue: QueueSize {
+                messages: queue.totals.messages,
+                bytes: queue.totals.bytes,
+                deferred: queue.totals.deferred,
+                held: queue.held,
+                oldest_age_s: queue.oldest_ms / 1000,
+                young: queue.young,
+                worst: queue.worst.iter().map(WaitingDomain::from).collect(),
+                totals: queue.ledger,
+            },
+        }
+    }
+}
+
+impl From<&MemberStatus> for Node {
+    fn from(node: &MemberStatus) -> Node {
+        let (report, status) = (node.report.as_ref(), node.status.as_ref());
+        Node {
+            id: node.id,
+            role: report.map_or(UNREACHABLE, |report| &report.role).into(),
+            healthy: node.is_healthy,
+            accepting: node.is_accepting(),
+            why_not: node.why_not.clone().map(String::from),
+            version: status.map(|status| status.version.clone()).filter(|version| !version.is_empty()),
+            feature_level: status.map(|status| status.level),
+            activity: status.and_then(|status| status.activity.clone()),
+            drained: status.map(|status| status.drained),
+            egress: status.map(|status| status.egress.clone()),
+            certificates: status.map(|status| status.certificates.clone()),
+            scrub: status.and_then(|status| status.scrub.clone()),
+            at_rest: status.and_then(|status| status.at_rest.clone()),
+            address: Some(node.member.address.clone()),
+            admin: Some(node.member.admin.clone()),
+            placement: Labels::from(&node.member),
+            last_index: report.and_then(|report| report.last_index),
+            applied_index: report.and_then(|report| report.applied_index),
+            matched_index: node.matched_index,
+            floor_index: report.and_then(|report| report.floor_index),
+            disk_free_bytes: report.map(|report| report.disk_free_bytes),
+            held_bytes: report.map(|report| report.held_bytes),
+            sealed_bytes: report.map(|report| report.sealed_bytes),
+            sealed_live_bytes: report.map(|report| report.sealed_live_bytes),
+            live_body_bytes: report.map(|report| report.live_body_bytes),
+            erase_backlog: report.map(|report| report.erase_backlog),
+            index: report.map(|report| report.index.clone()),
+        }
+    }
+}
+
+impl From<&holdfast_cluster::Member> for Labels {
+    fn from(member: &holdfast_cluster::Member) -> Labels {
+        let labels = &member.placement;
+        Labels {
+            datacenter: labels.datacenter.clone(),
+            power: labels.power.clone(),
+            network: labels.network.clone(),
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! Pure. Each request, with the type of the items that answer it.
+//!
+//! Only this file makes a [`Call`], so a command cannot read an answer as that of another request.
+
+use std::marker::PhantomData;
+use std::ops::Deref;
+
+use holdfast_core::queue::tables::audit::AuditRecord;
+use holdfast_core::queue::tables::mailboxes::ListChange;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::Value;
+
+use super::answers::audit::{AuditItem, AuditedAct, NewRevocation, RevokedOperator};
+use super::answers::drill::DrillsEnded;
+use super::answers::invitation::StaffInvitation;
+use super::answers::mailboxes::{List, ListChanged, ListItem};
+use super::answers::members::{DrainItem, JoinItem, MemberRemoved, MemberUpdated, Resumed, Transferred};
+use super::answers::pause::PauseChanged;
+use super::answers::queue::{MessagesChanged, QueuedMessage};
+use super::answers::route_check::CheckItem;
+use super::answers::shape::Shape;
+use super::answers::status::Status;
+use super::api::Request;
+use super::audit::AuditRequest;
+use super::drill::{DrillAction, DrillRequest};
+use crate::operations::cluster_status::PeerView;
+use crate::operations::drill::inspect::{NodeView, Survey};
+use crate::operations::drill::search::SearchResult;
+use crate::operations::members::{MemberUpdate, NewMember};
+use crate::operations::pki::{NodePki, PkiRequest};
+use crate::operations::queue_change::QueueAction;
+use crate::operations::selector::Selector;
+
+/// A request whose answer has items of type `A`.
+pub struct Call<A> {
+    request: Request,
+    answer: PhantomData<fn() -> A>,
+}
+
+/// An item of an answer. It dereferences to its typed form.
+#[derive(Clone, Debug)]
+pub struct Item<A> {
+    /// The keys that this version knows.
+    pub typed: A,
+    /// The item as the node sent it, for `--json`.
+    pub json: Value,
+}
+
+/// The type of items that nobody reads.
+pub type Unread = IgnoredAny;
+
+/// An answer that does not fit its type.
+#[derive(Debug, thiserror::Error)]
+#[error("the node's answer is unreadable ({0}); use the version of Holdfast that the nodes run")]
+pub struct Unreadable(pub(super) String);
+
+impl<A> Call<A> {
+    /// Returns the request that is sent.
+    pub fn request(&self) -> &Request {
+        &self.request
+    }
+}
+
+impl<A: DeserializeOwned> Item<A> {
+    /// Reads an item as its type.
+    ///
+    /// # Errors
+    /// The key that does not fit, and why.
+    pub fn read(json: Value) -> Result<Item<A>, Unreadable> {
+        let typed = serde_path_to_error::deserialize(&json).map_err(|why| Unreadable(why.to_string()))?;
+        Ok(Item { typed, json })
+    }
+}
+
+impl<A> Deref for Item<A> {
+    type Target = A;
+
+    fn deref(&self) -> &A {
+        &self.typed
+    }
+}
+
+fn call<A>(request: Request) -> Call<A> {
+    Call { request, answer: PhantomData }
+}
+
+/// Reports the cluster's status.
+pub fn status() -> Call<Status> {
+    call(Request::Status)
+}
+
+/// Reports a node's own view of its peers.
+pub fn peer_view() -> Call<PeerView> {
+    call(Request::PeerView)
+}
+
+/// Tries a domain's hosts without sending mail.
+pub fn route_check(domain: String) -> Call<CheckItem> {
+    call(Request::RouteCheck { domain })
+}
+
+/// Pauses delivery to a domain, or resumes it if `because` is `None`.
+pub fn route_pause(domain: String, because: Option<String>) -> Call<PauseChanged> {
+    call(Request::RoutePause { domain, because })
+}
+
+/// Lists the mailbox lists.
+pub fn mailbox_lists() -> Call<List> {
+    call(Request::MailboxList { domain: None })
+}
+
+/// Lists a domain's mailboxes.
+pub fn mailbox_list(domain: String) -> Call<ListItem> {
+    call(Request::MailboxList { domain: Some(domain) })
+}
+
+/// Changes a list that the log entry `only_if` changed last.
+pub fn mailbox_change(domain: String, change: ListChange, only_if: u64) -> Call<ListChanged> {
+    call(Request::MailboxChange { domain, change, only_if })
+}
+
+/// Lists messages.
+pub fn queue_list(selector: Selector) -> Call<QueuedMessage> {
+    call(Request::QueueList(selector))
+}
+
+/// Changes messages, or only counts them.
+pub fn queue_change(action: QueueAction, selector: Selector, dry_run: bool) -> Call<MessagesChanged> {
+    // Older nodes know only the first two requests.
+    call(match action {
+        QueueAction::Remove => Request::QueueRemove { selector, dry_run },
+        QueueAction::Retry if !dry_run => Request::QueueRetry(selector),
+        _ => Request::QueueChange { action, selector, dry_run },
+    })
+}
+
+/// Describes the `limit` domains with the most waiting mail.
+pub fn queue_shape(limit: usize) -> Call<Shape> {
+    call(Request::QueueShape { limit })
+}
+
+/// Brings a node into the cluster.
+pub fn cluster_add(new: NewMember) -> Call<JoinItem> {
+    call(Request::ClusterAdd(new))
+}
+
+/// Changes a member's labels or addresses.
+pub fn cluster_update(update: MemberUpdate) -> Call<MemberUpdated> {
+    call(Request::ClusterUpdate(update))
+}
+
+/// Takes a node out of the cluster.
+pub fn cluster_remove(id: u64, force: bool) -> Call<MemberRemoved> {
+    call(Request::ClusterRemove { id, force })
+}
+
+/// Hands leadership over.
+pub fn cluster_transfer(to: Option<u64>) -> Call<Transferred> {
+    call(Request::ClusterTransfer { to })
+}
+
+/// Makes a node refuse clients and give up leadership.
+pub fn node_drain(force: bool) -> Call<DrainItem> {
+    call(Request::NodeDrain { force })
+}
+
+/// Ends a node's drain.
+pub fn node_resume() -> Call<Resumed> {
+    call(Request::NodeResume)
+}
+
+/// Invites a member of staff to the panel, or resets their account.
+pub fn panel_invite(address: String, superuser: bool, us_person: bool) -> Call<StaffInvitation> {
+    call(Request::PanelInvite { address, superuser, us_person })
+}
+
+/// Lists the acts in a node's audit log.
+pub fn audit_acts(since_unix_ms: u64) -> Call<AuditItem<AuditedAct>> {
+    call(Request::Audit(AuditRequest::List { since_unix_ms, records: false }))
+}
+
+/// Lists a node's whole chain, to be verified.
+pub fn audit_chain() -> Call<AuditItem<AuditRecord>> {
+    call(Request::Audit(AuditRequest::List { since_unix_ms: 0, records: true }))
+}
+
+/// Lists the chain's records for an archive, which takes those of any version.
+pub fn audit_archive(since_unix_ms: u64) -> Call<AuditItem<Unread>> {
+    call(Request::Audit(AuditRequest::List { since_unix_ms, records: true }))
+}
+
+/// Revokes the certificates issued to a name up to `unix_ms`.
+pub fn revoke(name: String, unix_ms: u64) -> Call<NewRevocation> {
+    call(Request::Audit(AuditRequest::Revoke { name, unix_ms }))
+}
+
+/// Lists the revocations.
+pub fn revoked() -> Call<RevokedOperator> {
+    call(Request::Audit(AuditRequest::Revoked))
+}
+
+/// Reads or changes a node's certificates. The answer is their state afterwards.
+pub fn pki(request: PkiRequest) -> Call<NodePki> {
+    call(Request::Pki(request))
+}
+
+fn drill<A>(secret: &str, action: DrillAction) -> Call<A> {
+    call(Request::Drill(DrillRequest { secret: secret.into(), action }))
+}
+
+/// Takes a step of a drill, of which only the success matters.
+pub fn drill_step(secret: &str, action: DrillAction) -> Call<Unread> {
+    drill(secret, action)
+}
+
+/// Lists the members for a drill.
+pub fn drill_survey(secret: &str) -> Call<Survey> {
+    drill(secret, DrillAction::Survey)
+}
+
+/// Reads a node's state, and keeps the drill alive.
+pub fn drill_poll(secret: &str) -> Call<NodeView> {
+    drill(secret, DrillAction::Poll)
+}
+
+/// Counts a drill's waiting messages; `None` if the drill has ended.
+pub fn drill_count(secret: &str) -> Call<Option<usize>> {
+    drill(secret, DrillAction::Count)
+}
+
+/// Searches a node's files for the bodies of a drill that is `age_ms` old.
+pub fn drill_search(secret: &str, age_ms: u64) -> Call<SearchResult> {
+    drill(secret, DrillAction::Search(age_ms))
+}
+
+/// Ends any drill, and removes the mail of all drills.
+pub fn drill_clean(secret: &str) -> Call<DrillsEnded> {
+    drill(secret, DrillAction::Clean)
+}
