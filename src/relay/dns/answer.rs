@@ -8,26 +8,26 @@ use hickory_resolver::proto::dnssec::rdata::DNSSECRData;
 use hickory_resolver::proto::op::ResponseCode;
 use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
 
-/// Records of one answer that are looked at, signatures included. No host needs so many.
+/// Most records considered in one answer, signatures included. No real host needs more.
 pub(crate) const RECORDS_MAX: usize = 100;
-/// Aliases that are followed for one name.
+/// Most aliases followed for one name.
 pub(crate) const ALIASES_MAX: usize = 8;
 
 /// Records of one name and type.
 #[derive(Debug, PartialEq)]
 pub struct Records {
-    /// Whose they are: the name that was asked for, or what it is an alias of.
+    /// The records' owner: the queried name, or the target of its aliases.
     pub(crate) owner: String,
     /// The data of the records.
     pub records: Vec<RData>,
-    /// Whether each of them, and each alias on the way, is signed up to the trust anchor.
+    /// True if all records and all aliases that led to them validate up to the trust anchor.
     pub secure: bool,
-    /// Whether what stands at the name that was asked for is: its own records, or its alias.
+    /// True if the first step validates: the queried name's own records, or its alias.
     pub(crate) begins_secure: bool,
 }
 
 impl Records {
-    /// Its texts, each of all its strings.
+    /// Returns the text of each TXT record, with its strings joined.
     pub(crate) fn texts(&self) -> Vec<String> {
         let text = |data: &RData| match data {
             RData::TXT(txt) => Some(String::from_utf8_lossy(&txt.txt_data.concat()).into_owned()),
@@ -37,27 +37,28 @@ impl Records {
     }
 }
 
-/// Why there are none.
+/// The reason why a lookup returned no records.
 #[derive(Clone, Debug, PartialEq)]
 pub enum LookupFailure {
     /// The name does not exist.
     NoName,
-    /// The name has none of this type.
+    /// The name has no records of this type.
     NoRecords,
-    /// It could not be found out, or what was found out is not to be believed.
+    /// The lookup failed, or its answer did not validate.
     Failed(String),
 }
 
-/// What an answer without records brings for a proof that there are none.
+/// The proof of absence that comes with an empty answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Denial {
-    /// The zone proves it.
+    /// A signed record of the name's zone proves the absence.
     Proven,
-    /// The zone is proven to have no proofs to give.
+    /// The zone is provably unsigned, so no proof can exist.
     Unsigned,
-    /// What it brings is a stranger's: an answer to another question, or a forgery.
+    /// The authority records prove nothing about this name: they answer another question, or are
+    /// forged.
     Foreign,
-    /// It brings nothing.
+    /// The answer has no authority records.
     Bare,
 }
 
@@ -65,8 +66,8 @@ pub(crate) fn text(name: &Name) -> String {
     name.to_ascii().trim_end_matches('.').to_ascii_lowercase()
 }
 
-/// Finds the records of `name` in an answer, by way of its aliases. Whatever else stands in it counts for nothing, however well it
-/// is signed: it may be somebody else's.
+/// Finds the records of `name` in an answer, following its aliases. Records of other names are
+/// ignored even if signed, because any zone's owner can sign.
 pub fn follow(answers: &[Record], name: &str, kind: RecordType) -> Option<Records> {
     let answers = &answers[..answers.len().min(RECORDS_MAX)];
     let mut owner = name.trim_end_matches('.').to_ascii_lowercase();
@@ -77,7 +78,8 @@ pub fn follow(answers: &[Record], name: &str, kind: RecordType) -> Option<Record
             of(kind).filter(|r| text(&r.name) == owner).collect(),
             of(RecordType::CNAME).filter(|r| text(&r.name) == owner).collect(),
         );
-        // Signatures are for all records of a name and type (RFC 4034 §3): what stands beside signed ones and is not is nobody's word.
+        // Unsigned records beside signed ones are dropped, because a signature covers all records
+        // of a name and type (RFC 4034 §3).
         if own.iter().chain(&aliases).any(|r| r.proof.is_secure()) {
             own.retain(|r| r.proof.is_secure());
             aliases.retain(|r| r.proof.is_secure());
@@ -96,7 +98,7 @@ pub fn follow(answers: &[Record], name: &str, kind: RecordType) -> Option<Record
     None
 }
 
-/// The address in a record, if it has one.
+/// Returns the address of an A or AAAA record.
 pub(crate) fn address(data: &RData) -> Option<IpAddr> {
     match data {
         RData::A(a) => Some(IpAddr::V4(a.0)),
@@ -105,7 +107,8 @@ pub(crate) fn address(data: &RData) -> Option<IpAddr> {
     }
 }
 
-/// Addresses of several families, one of each by turns: of those that are tried none is left out because another has many.
+/// Takes addresses from each family in turn, so that a long family cannot crowd out another among
+/// those tried.
 pub(crate) fn interleave_families(families: Vec<Vec<IpAddr>>) -> Vec<IpAddr> {
     let mut families: Vec<_> = families.into_iter().map(Vec::into_iter).collect();
     let mut all = Vec::new();
@@ -118,7 +121,7 @@ pub(crate) fn interleave_families(families: Vec<Vec<IpAddr>>) -> Vec<IpAddr> {
     }
 }
 
-/// What was denied.
+/// Tells a missing name from a missing record type.
 pub(crate) fn denied(answer: &NoRecords) -> LookupFailure {
     if answer.response_code == ResponseCode::NXDomain {
         LookupFailure::NoName
@@ -127,8 +130,10 @@ pub(crate) fn denied(answer: &NoRecords) -> LookupFailure {
     }
 }
 
-/// What a validated answer without records is worth. hickory checks the NSEC records of signed zones, and lets answers pass of which
-/// all authority records are of unsigned ones; that they are of a zone above the name it does not ask.
+/// Classifies the proof in a validated empty answer.
+///
+/// hickory checks the NSEC records of signed zones, and passes answers whose authority records are
+/// all from unsigned zones. It does not check that those zones contain the name.
 pub(crate) fn denial(answer: &NoRecords) -> Denial {
     let name = answer.query.name();
     let authorities = answer.authorities.as_deref().unwrap_or_default();
@@ -150,16 +155,17 @@ pub(crate) fn denial(answer: &NoRecords) -> Denial {
     }
 }
 
-/// Whether what denies something is of a zone above the name: a stranger's says nothing of it, however true it is.
+/// True if `authorities` has NSEC3 records, all from a zone that contains `name`. Another zone's
+/// denial proves nothing about the name, even if valid.
 pub fn is_of_zone_above(authorities: &[Record], name: &str) -> bool {
     let Ok(name) = Name::from_ascii(name) else { return false };
     let mut denials = authorities.iter().filter(|r| r.record_type() == RecordType::NSEC3).peekable();
-    // The first label is a hash.
+    // The first label of an NSEC3 record's name is a hash; the rest is its zone.
     denials.peek().is_some() && denials.all(|r| r.name.base_name().zone_of(&name))
 }
 
-/// Whether a wildcard made records of an answer, and a record of the same zone denies each name between the two (RFC 4035 §5.3.4). hickory takes
-/// hardly any such answer.
+/// True if the answer comes from a wildcard, and the same zone proves that no closer name exists
+/// (RFC 4035 §5.3.4). hickory rejects nearly all such answers.
 pub fn is_expansion(answers: &[Record], authorities: &[Record]) -> bool {
     let made = |r: &Record| match &r.data {
         RData::DNSSEC(DNSSECRData::RRSIG(rrsig)) if rrsig.input().num_labels < r.name.num_labels() => {
@@ -173,7 +179,7 @@ pub fn is_expansion(answers: &[Record], authorities: &[Record]) -> bool {
         && made.all(|(name, zone)| authorities.iter().any(|r| denies(r, &name, &zone, authorities)))
 }
 
-/// The zones whose signatures of a record were found good. Others may stand beside them, which nobody has checked.
+/// Returns the zones whose signatures of `record` were validated. Unchecked signatures are skipped.
 fn signers<'a>(record: &'a Record, all: &'a [Record]) -> impl Iterator<Item = &'a Name> {
     all.iter().filter(|r| r.name == record.name && r.proof.is_secure()).filter_map(|r| match &r.data {
         RData::DNSSEC(DNSSECRData::RRSIG(rrsig)) => {
@@ -184,7 +190,8 @@ fn signers<'a>(record: &'a Record, all: &'a [Record]) -> impl Iterator<Item = &'
     })
 }
 
-/// Whether a record of a zone proves that there is no such name, nor any below it (RFC 4034 §4.1.1, RFC 6840 §4.1).
+/// True if the NSEC record `denial`, signed by `zone`, denies `name` and all names below it (RFC
+/// 4034 §4.1.1, RFC 6840 §4.1).
 fn denies(denial: &Record, name: &Name, zone: &Name, authorities: &[Record]) -> bool {
     let RData::DNSSEC(DNSSECRData::NSEC(nsec)) = &denial.data else { return false };
     let (owner, next) = (&denial.name, nsec.next_domain_name());
@@ -214,7 +221,7 @@ mod tests {
         record
     }
 
-    /// A signature of an owner's records, by a zone and of so many labels.
+    /// Returns an RRSIG by `zone` over the records of `owner`, with this label count.
     fn signature(owner: &str, covered: RecordType, (num_labels, zone): (u8, &str), proof: Proof) -> Record {
         let input = SigInput {
             type_covered: covered,
@@ -237,7 +244,7 @@ mod tests {
         RData::CNAME(CNAME(Name::from_ascii(to).unwrap()))
     }
 
-    /// An answer may hold records of somebody who signs as well as anybody.
+    /// An answer may include validly signed records of an attacker's zone.
     #[test]
     fn only_records_of_the_name_that_was_asked_for_count() {
         use Proof::{Bogus, Indeterminate, Insecure, Secure};
@@ -277,15 +284,15 @@ mod tests {
         assert_eq!(begins(Insecure, Secure), Some((false, false)));
     }
 
-    /// RFC 4035 §5.3.4: what a wildcard made counts for a name if nothing closer to it is there.
+    /// RFC 4035 §5.3.4: a wildcard's records count for a name only if no closer name exists.
     #[test]
-    fn a_wildcards_records_count_where_nothing_closer_is() {
+    fn a_wildcard_counts_only_if_no_closer_name_exists() {
         let name = |text: &str| Name::from_ascii(text).unwrap();
         let nsec = |next: &str, types: &[RecordType]| {
             RData::DNSSEC(DNSSECRData::NSEC(NSEC::new(name(next), types.iter().copied())))
         };
         let judge = |owner: &str, next: &str, zone: &str, types: &[RecordType], proof| {
-            // `*.d.example` made it for `a.b.d.example`.
+            // The wildcard `*.d.example` produced this answer for `a.b.d.example`.
             let answers = [signature("a.b.d.example.", RecordType::MX, (2, "d.example."), Proof::Secure)];
             let unchecked = signature(owner, RecordType::NSEC, (2, "d.example."), Proof::Indeterminate);
             let own = signature(owner, RecordType::NSEC, (2, zone), Proof::Secure);
@@ -309,7 +316,7 @@ mod tests {
         assert!(!is_expansion(&own, &[]), "no wildcard made it");
     }
 
-    /// A stranger's records prove nothing, however true they are.
+    /// Records of another zone prove nothing, even if valid.
     #[test]
     fn a_denial_is_believed_if_it_is_the_zones_own() {
         use Proof::{Bogus, Insecure, Secure};

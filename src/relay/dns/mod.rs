@@ -41,28 +41,28 @@ use crate::clock;
 use crate::config::{DnsSection as Settings, Dnssec};
 use crate::sync::lock;
 
-/// Labels of a name that are looked at for the zone that it is in.
+/// Most labels stripped from a name in search of its zone.
 const LABELS_MAX: usize = 12;
 /// Time limit of a validation, because the zone's owner controls how many lookups it takes.
 const VALIDATION_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time for which the probe for DNSSEC support is cached.
 const PROBE_RESULT_TTL: Duration = Duration::from_secs(60);
 
-/// The zone of the first key in a file of trust anchors: the first word of the first line that holds any.
+/// Returns the zone of the first key in a file of trust anchors.
 fn first_zone(anchors: &str) -> Option<String> {
     let lines = anchors.lines().map(|line| line.split(';').next().unwrap_or_default().trim());
     let line = lines.into_iter().find(|line| !line.is_empty() && !line.starts_with('$'))?;
     line.split_whitespace().next().map(Into::into)
 }
 
-/// Looks names up.
+/// The resolvers for all lookups of delivery and policy.
 pub struct Dns {
     plain: Option<CachingResolver<PlainResolver>>,
     /// The machine's hosts file.
     hosts_file: Hosts,
-    /// With the machine's hosts file and search list.
+    /// Applies the machine's hosts file and search list.
     with_hosts: Option<TokioResolver>,
-    /// Checks signatures and says of each record whether it is secure.
+    /// Validates signatures, and marks each record as secure or not.
     validating: Option<CachingResolver<ValidatingResolver>>,
     /// Validates, and also returns bogus answers.
     raw_validating: Option<ValidatingResolver>,
@@ -72,22 +72,23 @@ pub struct Dns {
     uncached_plain: Option<CachingResolver<PlainResolver>>,
     /// Returns answers unvalidated, with their signatures.
     raw_plain: Option<PlainResolver>,
-    /// Checks proofs itself and is taken at its word, if the policy is [`Dnssec::Resolver`].
+    /// The validating resolver whose AD bit is trusted, under [`Dnssec::Resolver`].
     trusted: Option<PlainResolver>,
     policy: Dnssec,
-    /// Zones of which no proof is wanted, and what is below them.
+    /// Zones exempt from validation, with their subdomains.
     unsigned: Vec<String>,
-    /// Where trust begins.
+    /// The trust anchor's zone.
     anchor: String,
-    /// Whether these name servers gave a proof of that when last asked, or signatures for one.
+    /// Time and result of the last probe: true if the name servers pass on DNSSEC signatures.
     gives_proofs: Mutex<Option<(Instant, bool)>>,
 }
 
 impl Dns {
-    /// With the name servers of the settings, or else those of the machine. Without any, nothing is found.
+    /// Uses the name servers of `settings`, or else those of the machine. All lookups fail if there
+    /// are none.
     ///
     /// # Errors
-    /// If the trust anchor cannot be read.
+    /// Fails if the trust anchor cannot be read.
     pub fn new(settings: &Settings) -> anyhow::Result<Dns> {
         let servers = NameServers::new(settings);
         let trusted = match settings.dnssec {
@@ -126,7 +127,7 @@ impl Dns {
         })
     }
 
-    /// Looks up without a proof: nothing that is found is secure.
+    /// Looks up without validation, so no result is secure.
     pub(crate) async fn lookup_plain(&self, name: &str, kind: RecordType) -> Result<Records, LookupFailure> {
         if never_exists(name) {
             return Err(LookupFailure::NoName);
@@ -142,7 +143,8 @@ impl Dns {
         }
     }
 
-    /// Looks up with a proof, or with a proof that there is none to be had. What fails it is not believed, and what takes too long is none.
+    /// Looks up with validation: the answer must be signed, or its zone provably unsigned. A bogus
+    /// or late answer is a failure.
     pub(crate) async fn lookup_secure(&self, name: &str, kind: RecordType) -> Result<Records, LookupFailure> {
         let found = timeout(VALIDATION_TIMEOUT, self.validate_alias_chain(name, kind)).await;
         found.unwrap_or_else(|_| Err(LookupFailure::Failed("no answer in time".into())))
@@ -155,7 +157,7 @@ impl Dns {
         if let Some(resolver) = &self.trusted {
             let found = lookup_by_ad_bit(resolver, name, kind).await?;
             if !found.secure {
-                self.gives_no_proofs((&self.anchor, RecordType::SOA)).await; // which says so, if it checks none
+                self.gives_no_proofs((&self.anchor, RecordType::SOA)).await; // warns if the resolver does not validate
             }
             return Ok(found);
         }
@@ -170,7 +172,8 @@ impl Dns {
                 Err(Unproven::Failure(failure)) => return Err(failure),
                 Err(Unproven::Bogus(why)) => why,
             };
-            // hickory judges an alias and what its target lacks as one answer: each is asked for by itself.
+            // The alias and its target are queried separately, because hickory judges an alias and
+            // its target's denial as one answer.
             let alias = self.validate(resolver, &owner, RecordType::CNAME).await;
             let Ok(alias) = alias else { return Err(LookupFailure::Failed(why)) };
             let Some(RData::CNAME(to)) = alias.records.first() else {
@@ -183,7 +186,7 @@ impl Dns {
         Err(LookupFailure::Failed("too many aliases".into()))
     }
 
-    /// Looks up with a proof, as far as hickory and [`is_expansion`] find one in the answer as a whole.
+    /// Validates one answer as a whole, by hickory or else by [`is_expansion`].
     async fn validate(
         &self,
         resolver: &CachingResolver<ValidatingResolver>,
@@ -199,7 +202,8 @@ impl Dns {
                 Denial::Bare if is_unsigned(resolver, answer.query.name().clone()).await => denied(&answer),
                 Denial::Bare => unproven(),
             },
-            // The zone is signed in a way that proves no denial (RFC 9276 §3.2), which is itself proven.
+            // The zone's NSEC3 parameters provably make its denials insecure (RFC 9276 §3.2), so a
+            // plain lookup decides.
             Err(NetError::Dns(DnsError::Nsec { proof, response, .. }))
                 if proof.is_insecure() && is_of_zone_above(&response.authorities, name) =>
             {
@@ -216,7 +220,7 @@ impl Dns {
         Err(failure.into())
     }
 
-    /// The records that a wildcard made for a name, if that is proven.
+    /// Returns the records that a wildcard provides for `name`, if the expansion is proven.
     async fn wildcard_expansion(&self, name: &str, kind: RecordType) -> Option<Records> {
         let query = Query::query(Name::from_ascii(fully_qualified(name)).ok()?, kind);
         match self.raw_validating.as_ref()?.lookup(query, with_proofs()).first_answer().await {
@@ -229,12 +233,13 @@ impl Dns {
         }
     }
 
-    /// Whether there is anybody to ask.
+    /// True if any name server is configured.
     pub fn has_servers(&self) -> bool {
         self.with_hosts.is_some()
     }
 
-    /// Looks up with as much proof as these name servers give.
+    /// Looks up with validation, unless the settings exempt the name or `auto` finds that
+    /// signatures are stripped.
     pub(crate) async fn lookup_checked(
         &self,
         name: &str,
@@ -262,18 +267,20 @@ impl Dns {
         }
     }
 
-    /// Whether these name servers say something of a name, proven or not. Who refuses all questions for a moment, as a resolver does that has nobody to ask, says
-    /// nothing of proofs.
+    /// True if the name servers answer this query, validly or not. A resolver that briefly refuses
+    /// all queries reveals nothing about its DNSSEC support.
     async fn answers(&self, (name, kind): (&str, RecordType)) -> bool {
         let Some(uncached_plain) = &self.uncached_plain else { return false };
         let said = uncached_plain.look_up(name, kind).await;
         matches!(said, Ok(_) | Err(NetError::Dns(DnsError::NoRecordsFound(_))))
     }
 
-    /// Whether these name servers give the signatures of the zone in which trust begins, good or not. That they do not hold is then no fault of theirs.
+    /// True if the name servers return signatures for the trust anchor's zone, valid or not. A
+    /// failed validation is then not their fault.
     async fn passes_signatures_on(&self) -> bool {
         let Some(raw_plain) = &self.raw_plain else { return false };
-        // Of several name servers one may answer for the keys that strips nothing.
+        // Both types must come signed, because the keys may come from the only name server that
+        // strips nothing.
         for kind in [RecordType::SOA, RecordType::DNSKEY] {
             let said = ask(raw_plain, &self.anchor, kind).await;
             let is_signature = |record: &Record| record.record_type() == RecordType::RRSIG;
@@ -284,7 +291,7 @@ impl Dns {
         true
     }
 
-    /// A name's addresses, by the machine's hosts file too.
+    /// Returns the addresses of `name`, from the hosts file or else from DNS.
     pub(crate) async fn addresses(&self, name: &str) -> Result<Vec<IpAddr>, String> {
         if let Ok(address) = name.parse() {
             return Ok(vec![address]);
@@ -315,7 +322,7 @@ impl Dns {
         found.iter().flat_map(|found| found.answers()).filter_map(|record| address(&record.data)).collect()
     }
 
-    /// The addresses that a domain publishes for a name; the machine's hosts file has no say in them.
+    /// Returns the addresses of `name` from DNS alone, without the hosts file.
     pub async fn published(&self, name: &str) -> Result<Vec<IpAddr>, String> {
         let (v6, v4) =
             tokio::join!(self.lookup_plain(name, RecordType::AAAA), self.lookup_plain(name, RecordType::A));
@@ -330,14 +337,14 @@ impl Dns {
         if addresses.is_empty() { Err(failed.unwrap_or("has no address".into())) } else { Ok(addresses) }
     }
 
-    /// Whether these name servers give proofs, if that was asked not long ago.
+    /// Returns the last probe's result, unless it is older than [`PROBE_RESULT_TTL`].
     fn cached_probe_result(&self) -> Option<bool> {
         let (since, gives) = (*lock(&self.gives_proofs))?;
         (clock::now().duration_since(since) < PROBE_RESULT_TTL).then_some(gives)
     }
 
-    /// Whether these name servers answer, and do not pass on what proofs are made of: some strip it, and no record of the zone in
-    /// which trust begins is secure then. Name servers that do not answer say nothing of it, nor do those that say nothing of what is wanted.
+    /// Probes whether the name servers strip DNSSEC signatures, so that not even the trust anchor's
+    /// zone validates. Returns false if they fail to answer for that zone or for `wanted`.
     async fn gives_no_proofs(&self, wanted: (&str, RecordType)) -> bool {
         if let Some(gives) = self.cached_probe_result() {
             return !gives;
@@ -349,11 +356,12 @@ impl Dns {
         };
         let mut gives = self.proves_the_anchor(uncached_validating).await;
         if !gives {
-            // Any answer is one, also that the name servers know nothing of that zone.
+            // Any reply counts as an answer, even a denial of the zone.
             if uncached_plain.look_up(&self.anchor, RecordType::SOA).await.is_err_and(|e| !is_answer(&e)) {
                 return false;
             }
-            // What is too large for the way to here never comes, and is no proof either; who fails may give one later.
+            // SERVFAIL for the keys may be temporary. A timeout counts as stripping, because large
+            // answers may never pass this network.
             if uncached_plain.look_up(&self.anchor, RecordType::DNSKEY).await.is_err_and(|e| is_failure(&e)) {
                 tracing::warn!(
                     zone = self.anchor,
@@ -361,7 +369,7 @@ impl Dns {
                 );
                 return false;
             }
-            // What could not be had for a moment is there by now.
+            // A second try rules out a brief failure.
             gives = self.proves_the_anchor(uncached_validating).await;
             if !gives && !self.answers(wanted).await {
                 return false;
@@ -371,7 +379,7 @@ impl Dns {
                     zone = self.anchor,
                     "the signatures of the zone in which trust begins come through, and do not hold: mail waits; see this machine's clock, and [dns] trust_anchor"
                 );
-                gives = true; // they do give them: that is known for a while, and not said for each domain
+                gives = true; // cached, so that the warning is not repeated for each domain
             }
         }
         let now = Some((clock::now(), gives));
@@ -386,7 +394,7 @@ impl Dns {
         !gives
     }
 
-    /// Whether a record of the zone in which trust begins is secure.
+    /// True if the SOA of the trust anchor's zone validates.
     async fn proves_the_anchor(&self, uncached_validating: &CachingResolver<ValidatingResolver>) -> bool {
         let own = match &self.trusted {
             Some(resolver) => lookup_by_ad_bit(resolver, &self.anchor, RecordType::SOA).await.ok(),
@@ -399,11 +407,11 @@ impl Dns {
     }
 }
 
-/// Why an answer is none.
+/// The reason why [`Dns::validate`] returned no records.
 enum Unproven {
-    /// It is as good as none.
+    /// A denial, or a failure that separate queries would not mend.
     Failure(LookupFailure),
-    /// Its proofs do not fit together, in hickory's eyes.
+    /// hickory found the answer bogus. Its alias and target may still validate separately.
     Bogus(String),
 }
 
@@ -413,17 +421,18 @@ impl From<LookupFailure> for Unproven {
     }
 }
 
-/// Whether a name server has said something of the name.
+/// True if the error is a name server's reply other than SERVFAIL.
 fn is_answer(e: &NetError) -> bool {
     matches!(e, NetError::Dns(_)) && !is_failure(e)
 }
 
-/// Whether a name server says that it does not know just now (RFC 1035 §4.1.1, response code 2).
+/// True if the error is SERVFAIL (RFC 1035 §4.1.1, response code 2).
 fn is_failure(e: &NetError) -> bool {
     matches!(e, NetError::Dns(DnsError::ResponseCode(ResponseCode::ServFail)))
 }
 
-/// Whether a name is of those that no name server knows, so that nothing proves it either (RFC 6761 §6.4, RFC 7686 §2).
+/// True for names below `invalid` and `onion`, which never exist in DNS and have no proof of that
+/// (RFC 6761 §6.4, RFC 7686 §2).
 fn never_exists(name: &str) -> bool {
     let last = name.trim_end_matches('.').rsplit('.').next().unwrap_or_default();
     ["invalid", "onion"].iter().any(|never| last.eq_ignore_ascii_case(never))
@@ -433,13 +442,14 @@ fn no_server() -> LookupFailure {
     LookupFailure::Failed("no name server is configured".into())
 }
 
-/// A name that a route or a policy has, as it is looked up with the machine's search list. One of several labels is whole as it stands: mail could go to
-/// somebody else's host as soon as a name server fails.
+/// Makes a name with a dot absolute. The search list could otherwise send mail to a foreign host
+/// whenever a name server fails.
 fn unambiguous(name: &str) -> String {
     if name.contains('.') { fully_qualified(name) } else { name.to_owned() }
 }
 
-/// Looks up with a resolver that checks proofs, refuses what fails them, and says of the rest whether it is proven: its AD bit (RFC 4035 §3.2.3).
+/// Looks up through a validating resolver, which rejects bogus answers and marks secure ones with
+/// the AD bit (RFC 4035 §3.2.3).
 async fn lookup_by_ad_bit(
     resolver: &PlainResolver,
     name: &str,
@@ -449,7 +459,8 @@ async fn lookup_by_ad_bit(
     let secure = answer.metadata.authentic_data;
     let found = follow(&answer.answers, name, kind).ok_or(LookupFailure::NoRecords)?;
     let is_itself = found.owner == name.trim_end_matches('.').to_ascii_lowercase();
-    // The bit counts for all on the way: of an unproven answer the first alias may be proven.
+    // The AD bit covers the whole chain, so the first alias of an insecure answer may still be
+    // secure.
     let begins_secure = match secure || is_itself {
         true => secure,
         false => match ask(resolver, name, RecordType::CNAME).await {
@@ -460,7 +471,7 @@ async fn lookup_by_ad_bit(
     Ok(Records { secure, begins_secure, ..found })
 }
 
-/// Wants signatures, and the bit that says that they were checked (RFC 6840 §5.8).
+/// Returns options that request signatures and the AD bit (RFC 6840 §5.8).
 fn with_proofs() -> DnsRequestOptions {
     let mut options = DnsRequestOptions::default();
     (options.use_edns, options.edns_set_dnssec_ok) = (true, true);
@@ -480,7 +491,7 @@ async fn ask(resolver: &PlainResolver, name: &str, kind: RecordType) -> Result<D
     }
 }
 
-/// Whether the zone of a name is proven to be unsigned: the SOA above it is.
+/// True if the zone of `name` is provably unsigned, judged by the nearest SOA at or above it.
 async fn is_unsigned(resolver: &CachingResolver<ValidatingResolver>, mut name: Name) -> bool {
     for _ in 0..LABELS_MAX {
         match resolver.look_up(&name.to_ascii(), RecordType::SOA).await {
@@ -516,17 +527,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_short_names_are_looked_for_elsewhere() {
+    fn only_names_without_a_dot_use_the_search_list() {
         assert_eq!(
             ["mx", "mx.example", "mx.example."].map(unambiguous),
             ["mx", "mx.example.", "mx.example."]
         );
     }
 
-    /// What a name server says. Names have an address: those that begin with a `b` for a second, with an `m` for ten minutes, with an `l` two hundred of them,
-    /// which takes TCP. The root has no SOA. Of others, and of the root's keys, it does not know just now.
+    /// Answers a query as the test's name server, by the first letter of the name.
+    ///
+    /// A name with `b` has one address for a second, and with `m` for ten minutes. A name with `l`
+    /// has 200, which needs TCP. The root has no SOA. Other names and the root's keys get SERVFAIL.
     fn said(query: &[u8], has_room: bool) -> Vec<u8> {
-        // Behind a header of 12 octets come the labels of a name, the last one empty, then type and class (RFC 1035 §4.1).
+        // The question follows a header of 12 bytes: labels up to an empty one, then type and class
+        // (RFC 1035 §4.1).
         let end = 12 + query[12..].iter().position(|octet| *octet == 0).unwrap() + 5;
         let (ttl_s, count) = match query[13].to_ascii_lowercase() {
             b'b' => (1_u32, 1),
@@ -542,7 +556,7 @@ mod tests {
         [&header, &query[12..end], &record.repeat(count.into())].concat()
     }
 
-    /// One that counts what it is asked.
+    /// Starts a name server that counts its queries.
     async fn counting(counted: Arc<AtomicUsize>) -> SocketAddr {
         let (by_packet, by_stream) = loop {
             let by_packet = UdpSocket::bind("127.0.0.1:0").await.unwrap();
@@ -556,7 +570,7 @@ mod tests {
             async move {
                 let (mut query, mut last) = ([0; 4096], None);
                 while let Ok((_, client)) = by_packet.recv_from(&mut query).await {
-                    // On a busy machine one may be asked twice.
+                    // A repeated query, as on a busy machine, counts once.
                     let id = Some([query[0], query[1]]);
                     counted.fetch_add(usize::from(id != last), Ordering::SeqCst);
                     last = id;
@@ -580,7 +594,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_known_is_known_for_as_long_as_its_record_says() {
+    async fn answers_are_cached_for_their_ttl_and_within_bounds() {
         let counted = Arc::new(AtomicUsize::new(0));
         let servers = vec![counting(counted.clone()).await.to_string()];
         let dns = Dns::new(&Settings { servers, dnssec: Dnssec::Off, ..Settings::default() }).unwrap();
@@ -592,7 +606,7 @@ mod tests {
         assert_eq!([asked("brief.example").await, asked("mx.example").await], [1, 1]);
         tokio::time::sleep(Duration::from_millis(1_200)).await;
         assert_eq!([asked("brief.example").await, asked("mx.example").await], [1, 0]);
-        // Nor are all that were ever asked for.
+        // The cache has a bounded number of answers.
         let mut again = 0;
         for _ in 0..2 {
             again = 0;
@@ -601,16 +615,17 @@ mod tests {
             }
         }
         assert!(again > 0, "more than {CACHED_ANSWERS_MAX} are known");
-        // Nor is one remembered that is larger than it should be.
+        // An answer with more than `RECORDS_MAX` records is not cached.
         let large = async || dns.lookup_plain("large.example", RecordType::A).await.unwrap().records.len();
         let before = counted.load(Ordering::SeqCst);
         assert_eq!([large().await, large().await], [RECORDS_MAX; 2]);
         assert_eq!(counted.load(Ordering::SeqCst) - before, 4, "once more by TCP each time");
     }
 
-    /// RFC 7672 §2.1.1: a name server that fails for the keys says nothing of proofs. Mail would go without them for a minute.
+    /// RFC 7672 §2.1.1: SERVFAIL for the keys does not prove stripped signatures. Mail would
+    /// otherwise go without DANE for a minute.
     #[tokio::test]
-    async fn who_knows_nothing_just_now_may_give_proofs() {
+    async fn servfail_for_the_keys_does_not_turn_validation_off() {
         let servers = vec![counting(Arc::default()).await.to_string()];
         let dns = Dns::new(&Settings { servers, ..Settings::default() }).unwrap();
         assert!(matches!(
@@ -625,15 +640,17 @@ mod tests {
         assert_eq!(dns.lookup_checked("host.invalid", RecordType::A).await, Err(LookupFailure::NoName));
     }
 
-    /// As a resolver does that has just started, or is asked too often: DANE is not off for a minute for that.
+    /// A resolver refuses queries while it starts or is overloaded. DANE must not be turned off for
+    /// that.
     #[tokio::test]
-    async fn who_refuses_everybody_may_give_proofs_to_some() {
+    async fn refused_queries_do_not_turn_validation_off() {
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let servers = vec![socket.local_addr().unwrap().to_string()];
         tokio::spawn(async move {
             let mut query = [0; 512];
             while let Ok((length, client)) = socket.recv_from(&mut query).await {
-                // An answer (RFC 1035 §4.1.1) with response code 5, and nothing behind the question.
+                // The reply has response code 5, REFUSED, and ends after the question (RFC 1035
+                // §4.1.1).
                 (query[2], query[3]) = (0x81, 0x85);
                 query[6..12].fill(0);
                 let end = 12 + query[12..].iter().position(|octet| *octet == 0).unwrap() + 5;
@@ -649,7 +666,7 @@ mod tests {
     }
 
     #[test]
-    fn trust_begins_in_the_zone_of_the_first_key() {
+    fn the_trust_anchor_is_the_zone_of_the_first_key() {
         let zone = |text: &str| first_zone(text);
         assert_eq!(zone("; ours\n\n$TTL 60\ntest. 60 IN DNSKEY 257 3 13 abc\n").as_deref(), Some("test."));
         assert_eq!(zone(". IN DNSKEY 257 3 8 abc").as_deref(), Some("."));

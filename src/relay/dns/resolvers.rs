@@ -19,41 +19,43 @@ use hickory_resolver::{NameServerPool, PoolContext, TlsConfig, TokioResolver};
 use super::answer::RECORDS_MAX;
 use crate::config::{DnsSection as Settings, name_server};
 
-/// Asks name servers, and remembers nothing.
+/// Queries the name servers, without a cache.
 pub(super) type PlainResolver = RetryDnsHandle<NameServerPool<TokioRuntimeProvider>>;
 
-/// Checks proofs, and returns answers that fail it as they are.
+/// Validates answers, and also returns those that fail.
 pub(super) type ValidatingResolver = DnssecDnsHandle<PlainResolver>;
 
 /// Most answers in each cache, which untrusted parties can fill. See also [`RECORDS_MAX`].
 pub(super) const CACHED_ANSWERS_MAX: u64 = 1024;
-/// Proofs that a [`ValidatingResolver`] remembers, each with the records that it proves: strangers have a say in how many these are, up to what an answer of 64 KiB holds,
-/// which takes a MiB.
+/// Most proofs that a [`ValidatingResolver`] caches. Each keeps its records, up to 1 MiB for a
+/// hostile answer of 64 KiB.
 const PROOFS_MAX: usize = 64;
-/// It remembers them no longer than this. Nobody signs how long a record of an unsigned zone counts.
+/// Longest time for which a proof is cached, because the TTL of an unsigned record can be forged.
 const AGE_MAX: Duration = Duration::from_secs(3600);
 
-/// Remembers answers, none of them with more than [`RECORDS_MAX`] records.
+/// Caches answers of up to [`RECORDS_MAX`] records.
 pub(super) struct CachingResolver<H: DnsHandle> {
     client: CachingClient<H>,
     options: DnsRequestOptions,
 }
 
 impl<H: DnsHandle> CachingResolver<H> {
-    /// So many of them.
+    /// Wraps `handle` in a cache for `answers` answers.
     fn new(answers: u64, handle: H, wants_proofs: bool) -> CachingResolver<H> {
         let mut options = DnsRequestOptions::default();
-        // Large answers, such as the root's keys, do without TCP; and the bit that says that proofs were checked is asked for (RFC 6840 §5.8).
+        // EDNS lets large answers, such as the root's keys, avoid TCP. The DO bit also requests the
+        // AD bit (RFC 6840 §5.8).
         (options.use_edns, options.edns_set_dnssec_ok) = (true, wants_proofs);
         CachingResolver { client: CachingClient::new(answers, handle, true), options }
     }
 
-    /// Looks up, and has an answer forgotten at once that is larger than any host needs.
+    /// Looks up `name`, and evicts an answer of more than [`RECORDS_MAX`] records from the cache.
     ///
     /// # Errors
-    /// As hickory has them; that there is no such record is one.
+    /// Returns hickory's errors, which include the absence of the record.
     pub(super) async fn look_up(&self, name: &str, kind: RecordType) -> Result<Lookup, NetError> {
-        // As text it would be refused for an underscore (RFC 2181 §11).
+        // The name is parsed as ASCII, because the usual parser refuses some underscores (RFC 2181
+        // §11).
         let query = Query::query(Name::from_ascii(fully_qualified(name))?, kind);
         let found = self.client.lookup(query.clone(), self.options).await;
         let records = match &found {
@@ -72,19 +74,19 @@ impl<H: DnsHandle> CachingResolver<H> {
     }
 }
 
-/// Who is asked, and how; nobody if none is known.
+/// The name servers and their query options; `None` if no server is known.
 pub(super) struct NameServers(Option<(ResolverConfig, ResolverOpts)>);
 
 impl NameServers {
-    /// Those of the settings, or else the machine's.
+    /// Uses the name servers of `settings`, or else those of the machine.
     pub(super) fn new(settings: &Settings) -> NameServers {
         let given = NameServers::at(settings.servers.iter().filter_map(|text| name_server(text)).collect());
-        // The machine's file may be half written, or not yet.
+        // The machine's `resolv.conf` may be missing or half written.
         let of_machine = || read_system_conf().ok().filter(|(config, _)| !config.name_servers.is_empty());
         NameServers(given.0.or_else(of_machine))
     }
 
-    /// Exactly those at `addresses`.
+    /// Uses exactly the name servers at `addresses`.
     pub(super) fn at(addresses: Vec<SocketAddr>) -> NameServers {
         let server = |address: SocketAddr| {
             let mut server = NameServerConfig::udp_and_tcp(address.ip());
@@ -98,7 +100,7 @@ impl NameServers {
         )
     }
 
-    /// With the machine's hosts file.
+    /// Builds a resolver that applies the machine's hosts file.
     pub(super) fn with_hosts(&self) -> Option<TokioResolver> {
         let (config, options) = self.0.clone()?;
         let mut builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
@@ -107,19 +109,19 @@ impl NameServers {
         builder.build().ok()
     }
 
-    /// Wants no proofs, and remembers so many answers. The machine's hosts file has no say: it is not signed, and no domain may have mail sent to the hosts that it
-    /// names.
+    /// Builds a resolver without validation that caches `answers` answers. The hosts file is
+    /// ignored: it is unsigned, and no domain may direct mail to its hosts.
     ///
     /// # Errors
-    /// As [`NameServers::raw_plain`].
+    /// Fails as [`NameServers::raw_plain`] does.
     pub(super) fn plain(&self, answers: u64) -> Result<Option<CachingResolver<PlainResolver>>, NetError> {
         Ok(self.raw_plain()?.map(|handle| CachingResolver::new(answers, handle, false)))
     }
 
-    /// Says of each record whether it is secure.
+    /// Builds a validating resolver that caches `answers` answers.
     ///
     /// # Errors
-    /// As [`NameServers::raw_plain`].
+    /// Fails as [`NameServers::raw_plain`] does.
     pub(super) fn validating(
         &self,
         answers: u64,
@@ -128,10 +130,10 @@ impl NameServers {
         Ok(self.raw_validating(anchors)?.map(|validator| CachingResolver::new(answers, validator, true)))
     }
 
-    /// Asks them alone.
+    /// Builds a resolver without cache, validation or hosts file.
     ///
     /// # Errors
-    /// If there is no TLS, which is not used.
+    /// Fails if hickory cannot build its TLS configuration, which these queries do not use.
     pub(super) fn raw_plain(&self) -> Result<Option<PlainResolver>, NetError> {
         let Some((config, options)) = self.0.clone() else { return Ok(None) };
         let attempts = options.attempts;
@@ -140,10 +142,10 @@ impl NameServers {
         Ok(Some(RetryDnsHandle::new(pool, attempts)))
     }
 
-    /// See [`ValidatingResolver`].
+    /// Builds a [`ValidatingResolver`] without a cache of answers.
     ///
     /// # Errors
-    /// As [`NameServers::raw_plain`].
+    /// Fails as [`NameServers::raw_plain`] does.
     pub(super) fn raw_validating(
         &self,
         anchors: Arc<TrustAnchors>,

@@ -385,7 +385,7 @@ mod tests {
 
     /// Without the reset, the host would get one connection for the next ten thousand messages.
     #[test]
-    fn who_ends_all_connections_at_once_has_as_many_again_soon() {
+    fn concurrency_recovers_quickly_after_a_host_drops_all_connections() {
         let probe = Backoff { min_ms: 1000, max_ms: 8000 };
         let policy = ConcurrencyPolicy { connections_initial: 5, connections_max: 20, probe };
         let mut busy = Destination::new(&"busy".into(), policy);
@@ -409,7 +409,7 @@ mod tests {
     /// A host that closes on one sender delays others by the shortest pause. A host that closes on
     /// all is probed rarely, because each probe defers a message.
     #[test]
-    fn who_hangs_up_on_one_is_asked_again_sooner_than_who_does_to_all() {
+    fn a_host_that_hangs_up_on_one_sender_is_probed_sooner_than_on_all() {
         let policy = ConcurrencyPolicy {
             connections_initial: 5,
             connections_max: 20,

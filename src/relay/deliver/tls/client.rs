@@ -16,9 +16,11 @@ use crate::clock;
 use crate::tls::certificate::versions;
 use crate::tls::raw_key::RawKeyVerifier;
 
-/// Takes any certificate, as `opportunistic` and `require` promise no more than encryption
-/// (RFC 7435). The peer must still hold the certificate's key, if that can be checked: who stands
-/// between could show a certificate of its own.
+/// Accepts any certificate, because `opportunistic` and `require` promise only encryption (RFC
+/// 7435).
+///
+/// The peer must still prove that it has the certificate's key, where that can be checked. Short
+/// RSA keys pass unchecked, because an attacker could present a certificate of its own anyway.
 #[derive(Debug)]
 struct AnyCertificate(RawKeyVerifier);
 
@@ -57,33 +59,32 @@ impl ServerCertVerifier for AnyCertificate {
     }
 }
 
-/// With which certificate of the host a session is good enough.
+/// The check that a host's certificate must pass.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum CertificateCheck {
-    /// With any.
+    /// Any certificate passes.
     Any,
-    /// With one for this name that WebPKI vouches for.
+    /// The certificate must be valid for this name under WebPKI.
     WebPki(String),
-    /// With one that its TLSA records vouch for, or the keys that its route has pinned.
+    /// The certificate must match the host's TLSA records or the route's pinned keys.
     Anchors(Arc<DaneAnchors>),
 }
 
-/// The ways to be a TLS client.
+/// Client configurations for each certificate check and minimum TLS version.
 #[derive(Clone)]
 pub struct ClientTls {
     provider: Arc<CryptoProvider>,
-    /// By the oldest version.
+    /// Configurations that accept any certificate, indexed by [`TlsMin`].
     any: [Arc<ClientConfig>; 2],
     web_pki: [Arc<ClientConfig>; 2],
     judge: Arc<WebPkiServerVerifier>,
 }
 
 impl ClientTls {
-    /// With the roots that browsers trust, and more of the operator's own.
+    /// Trusts the roots that browsers trust, and the operator's authorities in `more`.
     ///
     /// # Errors
-    /// If one of those is no authority's certificate, or the cryptography provider lacks TLS 1.2 or
-    /// 1.3, which a build of ours does not.
+    /// Fails if `more` has an invalid authority, or the cryptography provider lacks TLS 1.2 or 1.3.
     pub fn new(more: Vec<CertificateDer<'static>>) -> Result<ClientTls, rustls::Error> {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let mut roots = RootCertStore::empty();
@@ -113,20 +114,20 @@ impl ClientTls {
         })
     }
 
-    /// Whether WebPKI vouches for a host with this chain, which was taken as it was.
+    /// Checks against WebPKI a chain that the handshake accepted unchecked.
     ///
     /// # Errors
-    /// Why it does not.
+    /// Says why the chain is not valid for `name`.
     pub fn judge(&self, chain: &[CertificateDer<'_>], name: &ServerName<'_>) -> Result<(), rustls::Error> {
         let (leaf, others) = chain.split_first().ok_or(rustls::Error::NoCertificatesPresented)?;
         let now = UnixTime::since_unix_epoch(Duration::from_secs(clock::unix_s()));
         self.judge.verify_server_cert(leaf, others, name, &[], now).map(drop)
     }
 
-    /// How a session is made.
+    /// Returns the configuration for the check `trust` and the minimum version `oldest`.
     ///
     /// # Errors
-    /// As [`ClientTls::new`].
+    /// Fails if the cryptography provider lacks the TLS version.
     pub fn config(
         &self,
         trust: &CertificateCheck,
@@ -166,10 +167,10 @@ mod tests {
 
     use super::*;
 
-    /// RFC 8446 §4.4.3: certificates are public, and whoever shows one has to hold its key, also
-    /// where nothing else of it counts.
+    /// RFC 8446 §4.4.3: certificates are public, so a server must prove that it has the key, even
+    /// where any certificate passes.
     #[test]
-    fn a_certificate_is_nothing_without_its_key() {
+    fn a_server_must_have_the_key_of_its_certificate() {
         let [own, other] = [(); 2].map(|()| KeyPair::generate().unwrap());
         let names = vec!["mx.example".to_string()];
         let certificate = CertificateParams::new(names).unwrap().self_signed(&own).unwrap().der().clone();

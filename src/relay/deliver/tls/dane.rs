@@ -19,10 +19,10 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::tls::raw_key::{RawKeyVerifier, key_of};
 
-/// Records of one name that are looked at; a name has two or three.
+/// Most TLSA records considered for one name; two or three are usual.
 const RECORDS_MAX: usize = 32;
 
-/// Octets of a record's data that are told: the longest digest.
+/// Most bytes of a record's data that are printed: the length of the longest digest.
 const TEXT_BYTES_MAX: usize = 64;
 
 /// Usage of a record that names an authority.
@@ -39,7 +39,7 @@ pub struct Tlsa {
     pub selector: u8,
     /// 0 for the octets themselves, 1 for their SHA-256, 2 for their SHA-512.
     pub matching: u8,
-    /// What they are compared with.
+    /// The bytes or digest that the selected part must equal.
     pub data: Vec<u8>,
 }
 
@@ -55,7 +55,8 @@ impl Tlsa {
     }
 
     fn matches(&self, certificate: &CertificateDer<'_>) -> bool {
-        // Nothing else in it counts (RFC 7672 §3.1.1), and it may be of no sense.
+        // Only the key is parsed, because the rest is irrelevant and may be malformed (RFC 7672
+        // §3.1.1).
         let key = if self.selector == 0 { None } else { Some(key_of(certificate)) };
         let selected = match &key {
             None => certificate.as_ref(),
@@ -75,13 +76,12 @@ impl Tlsa {
 pub struct DaneAnchors {
     records: Vec<Tlsa>,
     names: Vec<String>,
-    /// What they are to people.
+    /// The word for the records in messages: "TLSA record" or "pinned key".
     what: &'static str,
 }
 
 impl DaneAnchors {
-    /// The keys that a route has pinned, for a host of this name: as good as TLSA records of usage
-    /// 3 for them.
+    /// Treats a route's pinned keys as TLSA records `3 1 1` of the host `name`.
     pub fn of_pins(pins: &[[u8; 32]], name: &str) -> Option<DaneAnchors> {
         let pinned =
             |pin: &[u8; 32]| Tlsa { usage: END_ENTITY, selector: 1, matching: 1, data: pin.to_vec() };
@@ -89,9 +89,9 @@ impl DaneAnchors {
         Some(DaneAnchors { what: "pinned key", ..anchors })
     }
 
-    /// Keeps the records that can be used; `None` if there are none. Where there are several
-    /// digests of one thing only the strongest counts (RFC 7671 §9). `names` are the server's name,
-    /// and the domain whose MX it is.
+    /// Keeps the usable records; `None` if there are none. Only the strongest digest counts for
+    /// each usage and selector (RFC 7671 §9). `names` are the server's name and the domain that has
+    /// it as MX.
     pub fn new(records: Vec<Tlsa>, names: Vec<String>) -> Option<DaneAnchors> {
         let mut usable: Vec<Tlsa> = records.into_iter().take(RECORDS_MAX).filter(Tlsa::is_usable).collect();
         let strong: Vec<(u8, u8)> =
@@ -100,8 +100,8 @@ impl DaneAnchors {
         (!usable.is_empty()).then_some(DaneAnchors { records: usable, names, what: "TLSA record" })
     }
 
-    /// Whether a server with this chain is one that they vouch for, as far as names and dates do
-    /// not count.
+    /// True if a record matches a certificate of `chain`. Names, dates and signatures are not
+    /// checked.
     pub fn name_one_of(&self, chain: &[CertificateDer<'_>]) -> bool {
         self.records.iter().any(|record| {
             let named = if record.usage == END_ENTITY { chain.get(..1) } else { chain.get(1..) };
@@ -109,10 +109,10 @@ impl DaneAnchors {
         })
     }
 
-    /// The records as they are written.
+    /// Returns the records in zone file format.
     pub fn texts(&self) -> Vec<String> {
         let text = |r: &Tlsa| {
-            // A digest is whole; of a certificate it is the beginning.
+            // A digest is printed in full; a whole certificate or key is cut.
             let more = if r.data.len() > TEXT_BYTES_MAX { "..." } else { "" };
             let data = hex(&r.data[..r.data.len().min(TEXT_BYTES_MAX)]);
             format!("{} {} {} {data}{more}", r.usage, r.selector, r.matching)
@@ -120,20 +120,20 @@ impl DaneAnchors {
         self.records.iter().map(text).collect()
     }
 
-    /// What they are, for people.
+    /// Returns "TLSA record" or "pinned key", for messages.
     pub fn what(&self) -> &'static str {
         self.what
     }
 
-    /// The name that the server is asked for (RFC 7672 §8.1).
+    /// Returns the name to send as SNI (RFC 7672 §8.1).
     pub fn name(&self) -> &str {
         self.names.first().map_or("", String::as_str)
     }
 
-    /// Whether a chain is what the records say.
+    /// Checks a server's chain against the records.
     ///
     /// # Errors
-    /// Why it is not.
+    /// Says why the chain does not match.
     pub fn check(
         &self,
         leaf: &CertificateDer<'_>,
@@ -145,7 +145,7 @@ impl DaneAnchors {
             return Ok(());
         }
         let authorities = self.records.iter().filter(|r| r.usage == TRUST_ANCHOR);
-        // An authority that is published whole need not be sent along.
+        // The server may omit an authority whose whole certificate is in a record.
         let whole = authorities.clone().filter(|r| (r.selector, r.matching) == (0, 0));
         let published: Vec<CertificateDer<'_>> =
             whole.map(|r| CertificateDer::from(r.data.as_slice())).collect();
@@ -168,8 +168,8 @@ impl DaneAnchors {
         });
         let entity = match verified {
             Ok(entity) => Some(entity),
-            // Private authorities make such certificates, as OpenSSL does if it is not told
-            // otherwise, and other senders take them.
+            // Version 1 certificates and leaves marked as authorities pass: OpenSSL makes them by
+            // default, and other senders accept them.
             Err(webpki::Error::UnsupportedCertVersion | webpki::Error::CaUsedAsEndEntity)
                 if sent
                     .clone()
@@ -191,7 +191,7 @@ impl DaneAnchors {
     }
 }
 
-/// Whether an authority has signed a certificate itself, which counts now.
+/// True if `authority` signed `leaf` directly, and both are valid at `now`.
 fn is_issued_by(
     leaf: &CertificateDer<'_>,
     authority: &CertificateDer<'_>,
@@ -217,13 +217,13 @@ fn is_issued_by(
         })
 }
 
-/// Whether a common name is this one; a wildcard stands for one label.
+/// True if the common name matches `name`. A wildcard matches one label.
 fn is_named(common: &str, name: &str) -> bool {
     let rest = common.strip_prefix("*.").zip(name.split_once('.'));
     common.eq_ignore_ascii_case(name) || rest.is_some_and(|(own, (_, rest))| own.eq_ignore_ascii_case(rest))
 }
 
-/// The common name of a certificate that has no other name: there it counts (RFC 7672 §3.2.3).
+/// Returns the common name, which counts only without subject alternative names (RFC 7672 §3.2.3).
 fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     if parsed.subject_alternative_name().ok()?.is_some() {
@@ -233,7 +233,7 @@ fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     Some(name.into())
 }
 
-/// Takes the certificate that the records vouch for and no other.
+/// Accepts only a certificate that matches the records.
 #[derive(Debug)]
 pub(crate) struct Verifier {
     pub(crate) anchors: Arc<DaneAnchors>,
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table() {
+    fn each_usage_selector_and_matching_type_is_checked() {
         let good = chain("mx.example", 100);
         let (stranger, old) = (chain("stranger.example", 100), chain("mx.example", -1));
         let all = [good.authority.clone()];
@@ -353,9 +353,9 @@ mod tests {
         }
     }
 
-    /// RFC 7672 §3.2.3: many private authorities write no other.
+    /// RFC 7672 §3.2.3: many private authorities write only a common name.
     #[test]
-    fn a_common_name_counts_where_there_is_no_other() {
+    fn a_common_name_counts_only_without_alternative_names() {
         for (common, others, is_good) in [
             ("MX.example", &[][..], true),
             ("other.example", &[], false),
@@ -372,9 +372,10 @@ mod tests {
         }
     }
 
-    /// OpenSSL makes such a certificate unless it is told otherwise, and other senders take it.
+    /// OpenSSL marks a certificate as an authority by default, and other senders accept such a
+    /// leaf.
     #[test]
-    fn a_server_may_say_that_it_is_an_authority() {
+    fn a_leaf_marked_as_an_authority_is_accepted() {
         let own = |days| {
             let mut params = CertificateParams::new(vec!["mx.example".to_string()]).unwrap();
             params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -388,7 +389,7 @@ mod tests {
         assert!(by(&good, &good) && !by(&old, &old) && !by(&good, &stranger));
     }
 
-    /// The parts of a value in DER, whole.
+    /// Splits a DER value into its elements, each with its header.
     fn parts(der: &[u8]) -> Vec<&[u8]> {
         let size = |der: &[u8]| match der[1] {
             short @ ..0x80 => (2, usize::from(short)),
@@ -416,10 +417,10 @@ mod tests {
         [&[tag][..], &length, &content].concat()
     }
 
-    /// Certificates of the first version have no extensions (RFC 5280 §4.1.2.1), and some private
-    /// authorities still make them.
+    /// Version 1 certificates have no extensions (RFC 5280 §4.1.2.1). Some private authorities
+    /// still issue them.
     #[test]
-    fn a_certificate_of_the_first_version_will_do() {
+    fn a_version_1_certificate_is_accepted() {
         let mut own = CertificateParams::new(Vec::new()).unwrap();
         own.distinguished_name.push(rcgen::DnType::CommonName, "mx.example");
         let mut params = CertificateParams::new(Vec::new()).unwrap();
@@ -430,7 +431,7 @@ mod tests {
         let signer = aws_lc_rs::signature::EcdsaKeyPair::from_pkcs8(signing, key.serialized_der()).unwrap();
         let newer = own.signed_by(&KeyPair::generate().unwrap(), &Issuer::new(params, key)).unwrap();
         let [to_be_signed, algorithm, _] = parts(newer.der())[..] else { panic!("a certificate has three") };
-        // Without the version before them and the extensions behind.
+        // Version 1 lacks the first field, the version, and the last, the extensions.
         let older = in_der(0x30, &parts(to_be_signed)[1..7]);
         let by = |signed: &[u8]| {
             let signature = signer.sign(&aws_lc_rs::rand::SystemRandom::new(), signed).unwrap();
@@ -447,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pinned_key_is_that_key_and_no_other() {
+    fn a_pin_matches_only_its_key() {
         let (good, stranger) = (chain("mx.example", 100), chain("mx.example", 100));
         let pin = |of| record(3, 1, 1, of).data.try_into().unwrap();
         let anchors = DaneAnchors::of_pins(&[[0; 32], pin(&good.leaf)], "mx.example").unwrap();
@@ -459,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_used_is_left_out_and_a_weaker_digest_does_not_count() {
+    fn unusable_records_and_weaker_digests_are_ignored() {
         let good = chain("mx.example", 100);
         let short = Tlsa { data: vec![1; 31], ..record(3, 1, 1, &good.leaf) };
         for bad in [
@@ -473,7 +474,7 @@ mod tests {
         }
         let wrong = Tlsa { data: vec![7; 64], ..record(3, 1, 2, &good.leaf) };
         assert!(!check(vec![record(3, 1, 1, &good.leaf), wrong.clone()], &good.leaf, &[]));
-        // Whoever publishes the next key by a weaker digest than the present one has senders wait
+        // A next key published with a weaker digest than the present one is ignored, so mail waits
         // once it is used.
         let published = DaneAnchors::new(vec![record(3, 1, 1, &good.leaf), wrong.clone()], vec![]).unwrap();
         assert!(!published.name_one_of(std::slice::from_ref(&good.leaf)));

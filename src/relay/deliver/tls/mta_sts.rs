@@ -4,43 +4,41 @@ use std::time::Duration;
 
 use holdfast_core::smtp::address::is_domain;
 
-/// Longest policy that is read, octets (RFC 8461 §3.3).
+/// Size limit of a policy, in bytes (RFC 8461 §3.3).
 pub const POLICY_BYTES_MAX: usize = 64 * 1024;
-/// A policy counts for a year at the most, seconds (RFC 8461 §3.2).
+/// Limit of a policy's `max_age`: one year, in seconds (RFC 8461 §3.2).
 const AGE_MAX_S: u64 = 31_557_600;
-/// MX patterns of one policy.
+/// Most MX patterns in one policy.
 const PATTERNS_MAX: usize = 128;
-/// After a policy could not be fetched it is not asked for again for so long (RFC 8461 §3.3 asks
-/// for a pause).
+/// Pause after a failed fetch of a policy (RFC 8461 §3.3).
 const FAILED_PAUSE: Duration = Duration::from_secs(300);
-/// After a policy was fetched it is not asked for again for so long, whatever its age and the
-/// domain's record say.
+/// Pause after a successful fetch, regardless of the policy's age and the announced id.
 const FETCHED_PAUSE: Duration = Duration::from_secs(60);
 
-/// What a policy asks of those who send.
+/// The mode of a policy: what it demands of senders.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mode {
-    /// TLS with a listed MX, or no mail.
+    /// Mail goes only to a listed MX, over authenticated TLS.
     Enforce,
-    /// Nothing is refused; failures are only reported.
+    /// Failures are reported, but stop no mail.
     Testing,
-    /// Nothing.
+    /// The domain has withdrawn its policy.
     None,
 }
 
 /// A domain's policy (RFC 8461 §3.2).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Policy {
-    /// What it asks for.
+    /// The mode.
     pub mode: Mode,
-    /// Names of MX hosts, or `*.` and what follows one label; in lower case.
+    /// MX patterns in lower case: a host name, or `*.` and a domain.
     pub mx: Vec<String>,
-    /// For how long it counts, seconds.
+    /// Lifetime of the policy, in seconds.
     pub max_age_s: u64,
 }
 
-/// Finds the policy's id in the TXT records of `_mta-sts.` and the domain (RFC 8461 §3.1). `None`
-/// unless just one of them is such a record.
+/// Finds the policy's id in the TXT records of `_mta-sts.DOMAIN` (RFC 8461 §3.1). Returns `None`
+/// unless exactly one is an MTA-STS record.
 pub fn record_id(records: &[String]) -> Option<String> {
     let mut ours = records.iter().filter_map(|record| {
         let rest = record.strip_prefix("v=STSv1")?.trim_start_matches([' ', '\t']);
@@ -54,16 +52,16 @@ pub fn record_id(records: &[String]) -> Option<String> {
 }
 
 impl Policy {
-    /// Reads a policy.
+    /// Parses a policy.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Names the field that is missing or invalid.
     pub fn parse(text: &str) -> Result<Policy, &'static str> {
         let (mut version, mut mode, mut age, mut patterns) = (None, None, None, Vec::new());
         for line in text.split('\n').map(|line| line.strip_suffix('\r').unwrap_or(line)) {
             let Some((key, value)) = line.split_once(':') else { continue };
             let value = value.trim_matches([' ', '\t']);
-            // Of what may stand once, the first counts.
+            // The first value counts if a field other than `mx` is repeated.
             match key.trim_matches([' ', '\t']) {
                 "version" => version = version.or(Some(value)),
                 "mode" => mode = mode.or(Some(value)),
@@ -86,7 +84,8 @@ impl Policy {
         if patterns.len() > PATTERNS_MAX || patterns.iter().any(|pattern| pattern.is_empty()) {
             return Err("an mx of it is no name, or there are too many");
         }
-        // No host has another name, and people read them in logs.
+        // Patterns that are no domain names are dropped: they match no host, and would reach the
+        // log.
         let is_name = |pattern: &String| is_domain(pattern.strip_prefix("*.").unwrap_or(pattern));
         let mx: Vec<String> = patterns.into_iter().filter(is_name).collect();
         if mode != Mode::None && mx.is_empty() {
@@ -95,7 +94,7 @@ impl Policy {
         Ok(Policy { mode, mx, max_age_s: age.min(AGE_MAX_S) })
     }
 
-    /// Whether it vouches for an MX of this name (RFC 8461 §4.1).
+    /// True if the policy lists the MX host `name` (RFC 8461 §4.1).
     pub fn lists(&self, name: &str) -> bool {
         let name = name.trim_end_matches('.').to_ascii_lowercase();
         let matches = |pattern: &String| match pattern.strip_prefix("*.") {
@@ -107,7 +106,7 @@ impl Policy {
         self.mode != Mode::None && self.mx.iter().any(matches)
     }
 
-    /// It as it is written, line by line.
+    /// Returns the policy's lines, in the format of RFC 8461 §3.2.
     pub fn texts(&self) -> Vec<String> {
         let mode = match self.mode {
             Mode::Enforce => "enforce",
@@ -120,52 +119,51 @@ impl Policy {
         texts
     }
 
-    /// Octets that it takes in memory, about.
+    /// Estimates the policy's size in memory, in bytes.
     pub fn weight(&self) -> usize {
         self.mx.iter().map(|pattern| pattern.len() + 32).sum::<usize>() + 64
     }
 }
 
-/// What the TXT records of a domain say of its policy.
+/// The policy that a domain's TXT records announce.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum StsRecord {
-    /// There is one, of this id.
+    /// A policy with this id is announced.
     Id(String),
-    /// Nothing that can be used.
+    /// No usable record exists.
     Nothing,
 }
 
-/// A policy is fetched again after a day.
+/// Age at which a policy is fetched again at the latest, in seconds.
 const RENEWED_S: u64 = 86_400;
 
-/// A policy that is kept, or the memory of one that could not be fetched. Times are those of a
-/// clock that only goes on.
+/// A cached policy, or a remembered failure to fetch one. Times are on a monotonic clock.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CachedPolicy {
-    /// Its id.
+    /// The id under which the policy was announced.
     pub id: String,
-    /// What it says; `None` if it could never be fetched.
+    /// The policy; `None` if a fetch failed while no valid policy was cached.
     pub policy: Option<Policy>,
-    /// When it was fetched.
+    /// Time of the fetch.
     pub fetched: Duration,
-    /// Before this it is not fetched again.
+    /// Earliest time of the next fetch.
     pub not_before: Duration,
 }
 
 impl CachedPolicy {
-    /// The policy, as long as it counts.
+    /// Returns the policy unless it has expired.
     pub fn valid(&self, now: Duration) -> Option<&Policy> {
         let policy = self.policy.as_ref()?;
         (now < self.fetched + Duration::from_secs(policy.max_age_s)).then_some(policy)
     }
 
-    /// What is kept after the policy of this id was fetched.
+    /// Returns the cache entry after a successful fetch.
     pub fn after_fetch(id: &str, policy: Policy, now: Duration) -> CachedPolicy {
         CachedPolicy { id: id.into(), policy: Some(policy), fetched: now, not_before: now + FETCHED_PAUSE }
     }
 
-    /// What is kept from now on if another node has fetched this; nothing new if it was not fetched
-    /// later than what is kept.
+    /// Returns the entry that replaces `kept`, given `other` from another node. Returns `None` if
+    /// `kept` has a policy that is at least as recent.
     pub fn newer(kept: Option<&CachedPolicy>, other: CachedPolicy) -> Option<CachedPolicy> {
         match kept {
             Some(kept) if kept.policy.is_some() && other.fetched <= kept.fetched => None,
@@ -174,8 +172,7 @@ impl CachedPolicy {
         }
     }
 
-    /// What is kept after a fetch of the policy of this id came to nothing: what was there, for as
-    /// long as it counts.
+    /// Returns the cache entry after a failed fetch. A valid policy in `kept` stays.
     pub fn after_failure(kept: Option<&CachedPolicy>, id: &str, now: Duration) -> CachedPolicy {
         let not_before = now + FAILED_PAUSE;
         match kept {
@@ -185,13 +182,14 @@ impl CachedPolicy {
     }
 }
 
-/// The id under which a policy is to be fetched now, if it is: one that is new, or has another id,
-/// or is a day old or past half of its age, so that it does not end while it cannot be fetched, and
-/// one that was old when it was fetched does not stay. One that counts is renewed also while
-/// nothing can be heard of any: whoever keeps that to himself is not to have it end (RFC 8461 §3.3,
-/// §10.2).
+/// Returns the id of the policy to fetch now, if one is due.
+///
+/// A policy is due if it is unknown, has a new id, is a day old, or is past half its lifetime.
+/// Renewing early bridges outages of its host, and replaces a copy that was stale when fetched. A
+/// valid policy is renewed even without an announcement, so that blocking DNS cannot make it expire
+/// (RFC 8461 §3.3, §10.2).
 pub fn fetch(kept: Option<&CachedPolicy>, announced: &StsRecord, now: Duration) -> Option<String> {
-    // One that asks for nothing may end: its domain has left.
+    // A policy with mode `none` may expire, because its domain has left MTA-STS.
     let counts = |kept: &&CachedPolicy| kept.valid(now).is_some_and(|policy| policy.mode != Mode::None);
     let known = kept.filter(counts).map(|kept| &kept.id);
     let id = if let StsRecord::Id(id) = announced { id } else { known? };
@@ -212,7 +210,7 @@ mod tests {
         "version: STSv1\r\nmode: enforce\r\nmx: mail.example.com\r\nmx: *.example.net\r\nmax_age: 604800\r\n";
 
     #[test]
-    fn records() {
+    fn exactly_one_valid_txt_record_gives_the_policy_id() {
         let id = |records: &[&str]| record_id(&records.iter().map(|r| r.to_string()).collect::<Vec<_>>());
         assert_eq!(id(&["v=spf1 -all", "v=STSv1; id=20160831085700Z;"]).as_deref(), Some("20160831085700Z"));
         assert_eq!(id(&["v=STSv1 ;x=y;  id=1"]).as_deref(), Some("1"));
@@ -232,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn policies() {
+    fn policies_are_parsed_and_invalid_ones_refused() {
         let policy = Policy::parse(GOOD).unwrap();
         assert_eq!((policy.mode, policy.mx.len(), policy.max_age_s), (Mode::Enforce, 2, 604_800));
         assert_eq!(Policy::parse(&GOOD.replace("\r\n", "\n")).unwrap(), policy);
@@ -255,7 +253,7 @@ mod tests {
         assert!(Policy::parse(&format!("{GOOD}{}", "mx: a.example\n".repeat(PATTERNS_MAX))).is_err());
     }
 
-    /// A star stands for one label, no more and no less.
+    /// A wildcard matches exactly one label.
     #[test]
     fn names_of_mx_hosts() {
         let policy = Policy::parse(GOOD).unwrap();
@@ -274,8 +272,7 @@ mod tests {
         assert!(!Policy { mode: Mode::None, ..policy }.lists("mail.example.com"));
     }
 
-    /// Who cuts us off from DNS or from the policy's host gains nothing before the policy that is
-    /// known has ended.
+    /// Blocking DNS or the policy's host gains an attacker nothing until the cached policy expires.
     #[test]
     fn a_known_policy_survives_until_its_end() {
         let at = Duration::from_secs;
@@ -292,7 +289,7 @@ mod tests {
         assert!(!wants(&kept, announced("2"), 159), "but not at once");
         assert!(!wants(&kept, StsRecord::Nothing, 2000), "there is none to fetch");
         assert!(!wants(&kept, StsRecord::Nothing, 599) && wants(&kept, StsRecord::Nothing, 600));
-        // One for a year may have been old when it was fetched: its host may be behind.
+        // A year-long policy is renewed daily too, because its host may have served a stale copy.
         let long = CachedPolicy::after_fetch(
             "1",
             Policy::parse(&GOOD.replace("604800", "31557600")).unwrap(),
@@ -308,10 +305,9 @@ mod tests {
         assert_eq!(CachedPolicy::after_failure(None, "1", at(5)).valid(at(5)), None);
     }
 
-    /// Who leads next takes over what the last one knew, and who leads again what others have
-    /// fetched since.
+    /// A new leader adopts the last leader's policies, and a returning leader those fetched since.
     #[test]
-    fn what_was_fetched_last_counts() {
+    fn the_most_recently_fetched_policy_wins() {
         let at = Duration::from_secs;
         let fetched = |id, when| CachedPolicy::after_fetch(id, Policy::parse(GOOD).unwrap(), at(when));
         let (old, new) = (fetched("1", 100), fetched("2", 200));

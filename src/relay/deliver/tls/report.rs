@@ -8,51 +8,51 @@ use serde_json::{Value, json};
 use super::mta_sts::{Mode, Policy};
 use super::requirement::TlsaLookup;
 
-/// Policies that are counted in a day. Of further ones nothing is told.
+/// Most policies counted in a day. Further ones are not reported.
 const POLICIES_MAX: usize = 10_000;
-/// Octets of the texts of all of these: domains publish what they like.
+/// Limit on the bytes of all counted texts, whose length the domains control.
 const TEXT_BYTES_MAX: usize = 16 << 20;
-/// Kinds of failures of one policy that are told apart.
+/// Most distinct failures listed for one policy.
 const FAILURES_MAX: usize = 100;
-/// Hosts that one domain's reports go to.
+/// Most collectors that get one domain's reports.
 const COLLECTORS_MAX: usize = 4;
 
-/// What a domain publishes on TLS (RFC 8460 §4.4, policy-type).
+/// The kind of TLS policy that a domain publishes (RFC 8460 §4.4, policy-type).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum PolicyKind {
     /// TLSA records (DANE).
     Tlsa,
     /// An MTA-STS policy.
     Sts,
-    /// Nothing.
+    /// No policy.
     None,
 }
 
-/// Why a session came to nothing, or was not as it should be (RFC 8460 §4.3).
+/// The reason why a session failed or fell short of the policy (RFC 8460 §4.3).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum TlsFailure {
-    /// The host does not offer it.
+    /// The host does not offer STARTTLS.
     StarttlsNotSupported,
     /// The certificate is for another name.
     CertificateHostMismatch,
-    /// It has expired.
+    /// The certificate has expired.
     CertificateExpired,
-    /// Nobody who is trusted vouches for it.
+    /// The certificate is from no trusted authority.
     CertificateNotTrusted,
-    /// Its TLSA records can all not be used.
+    /// None of the host's TLSA records is usable.
     TlsaInvalid,
-    /// They could not be looked up, though DNSSEC proves where it is.
+    /// The lookup of TLSA records failed in a signed zone.
     DnssecInvalid,
-    /// The route wants DANE, and there is none.
+    /// The route demands DANE, and the host has none.
     DaneRequired,
-    /// An MTA-STS policy may be published, and could not be had.
+    /// An MTA-STS policy may be published, but could not be fetched.
     StsPolicyFetchError,
-    /// Anything else, as that no TLSA record vouches for the certificate.
+    /// Any other failure, such as a certificate that matches no TLSA record.
     ValidationFailure,
 }
 
 impl TlsFailure {
-    /// Of a handshake that ended in this way.
+    /// Classifies the error of a failed handshake.
     pub fn of(error: Option<&rustls::Error>) -> TlsFailure {
         use rustls::CertificateError as Bad;
         match error {
@@ -82,23 +82,24 @@ impl TlsFailure {
     }
 }
 
-/// What is published for a host, as an MX of a domain.
+/// The published policy that applies to one MX host of a domain.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AppliedTlsPolicy {
     domain: String,
     kind: PolicyKind,
     text: Vec<String>,
     mx: Vec<String>,
-    /// Whether its certificate is looked at for the report alone; and if so, whether the policy
-    /// names the host.
+    /// Set if MTA-STS is in testing mode, where the certificate is checked only for the report.
+    /// True if the policy lists the host.
     pub tested: Option<bool>,
-    /// What of it could not be had or used: so much is told of its sessions, whatever else came of
-    /// them.
+    /// A failure to obtain or use the policy. It is reported for each session, regardless of that
+    /// session's result.
     pub lacks: Option<TlsFailure>,
 }
 
 impl AppliedTlsPolicy {
-    /// As it is known of a host. `is_sts_known` is false if there may be another MTA-STS policy.
+    /// Selects the policy for `host`. `is_sts_known` is false if an unknown MTA-STS policy may
+    /// exist.
     pub fn new(
         domain: &str,
         host: &str,
@@ -114,7 +115,7 @@ impl AppliedTlsPolicy {
             tested: None,
             lacks: None,
         };
-        // That is a word that there is none (RFC 8461 §5).
+        // Mode `none` counts as no policy (RFC 8461 §5).
         let sts = sts.filter(|sts| sts.mode != Mode::None);
         let lacking = |kind, what| AppliedTlsPolicy { kind, lacks: Some(what), ..nothing.clone() };
         let of_host = |what| AppliedTlsPolicy { mx: vec![host.into()], ..lacking(PolicyKind::Tlsa, what) };
@@ -145,10 +146,10 @@ impl AppliedTlsPolicy {
     }
 }
 
-/// The addresses between which a session was: ours and the host's, as far as there were any.
+/// Our address and the host's address in a session, where known.
 pub type SessionAddresses = [Option<IpAddr>; 2];
 
-/// A policy: whose, of what kind, its text, and the MX hosts that it is for.
+/// The identity of a policy: domain, kind, text and MX hosts.
 type Key = (String, PolicyKind, Vec<String>, Vec<String>);
 
 #[derive(Debug, Default)]
@@ -158,27 +159,27 @@ struct PolicyCounts {
     failures: BTreeMap<(TlsFailure, String, SessionAddresses), u64>,
 }
 
-/// What was counted on one day, by policy.
+/// The session counts of one day, by policy.
 #[derive(Debug, Default)]
 pub struct DailyCounts {
     by_policy: BTreeMap<Key, PolicyCounts>,
     text_bytes: usize,
 }
 
-/// What a report says of itself.
+/// The fields that identify a report and its sender.
 pub struct ReportHeader<'a> {
-    /// Who sends it.
+    /// The organization that sends the report.
     pub organization: &'a str,
-    /// Whom to ask.
+    /// The contact address for questions.
     pub contact: &'a str,
     /// The day, in days since 1970.
     pub day: u64,
-    /// The node that has counted: several may have sent mail that day.
+    /// The node that counted. Several nodes may have delivered on the same day.
     pub node: u64,
 }
 
 impl DailyCounts {
-    /// Counts a session with a host; one without addresses never began.
+    /// Counts a session with `host`. A session without addresses was never opened.
     pub fn note(
         &mut self,
         applied: &AppliedTlsPolicy,
@@ -211,7 +212,7 @@ impl DailyCounts {
         }
     }
 
-    /// The reports, by domain.
+    /// Returns one report for each domain.
     pub fn reports(self, heading: &ReportHeader<'_>) -> BTreeMap<String, Value> {
         let mut policies: BTreeMap<String, Vec<Value>> = BTreeMap::new();
         for ((domain, kind, text, mx), counted) in self.by_policy {
@@ -220,7 +221,7 @@ impl DailyCounts {
                 PolicyKind::Sts => "sts",
                 PolicyKind::None => "no-policy-found",
             };
-            // TLSA records are those of a host (RFC 8460 §1.1).
+            // The policy domain of TLSA records is the host's name (RFC 8460 §1.1).
             let base = mx.first().filter(|_| kind == PolicyKind::Tlsa).unwrap_or(&domain).clone();
             let failure = |((failure, host, ends), count): (
                 &(TlsFailure, String, SessionAddresses),
@@ -261,8 +262,8 @@ impl DailyCounts {
     }
 }
 
-/// The URIs to which a domain wants its reports over HTTPS, by the TXT records of `_smtp._tls.` and
-/// the domain (RFC 8460 §3). None unless just one of them is such a record.
+/// Returns the HTTPS URIs for reports from the TXT records of `_smtp._tls.DOMAIN` (RFC 8460 §3).
+/// Returns none unless exactly one is a TLSRPT record.
 pub fn collectors(records: &[String]) -> Vec<String> {
     let mut ours = records.iter().filter_map(|record| record.strip_prefix("v=TLSRPTv1;"));
     let (Some(record), None) = (ours.next(), ours.next()) else { return Vec::new() };
@@ -320,9 +321,10 @@ mod tests {
         );
     }
 
-    /// A session that came about says little if what its domain asks for could not be known.
+    /// A successful session counts as a failure if its domain's policy could not be obtained or
+    /// used.
     #[test]
-    fn what_could_not_be_had_is_told_instead() {
+    fn an_unavailable_policy_is_reported_as_a_failure() {
         let sts = Policy { mode: Mode::Enforce, mx: vec!["mx.d.example".into()], max_age_s: 60 };
         let why = String::new;
         for (tlsa, sts, is_sts_known, kind, lacks) in [
@@ -375,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn who_wants_to_hear() {
+    fn collectors_are_the_https_uris_of_a_single_record() {
         let of = |texts: &[&str]| collectors(&texts.iter().map(|text| text.to_string()).collect::<Vec<_>>());
         let both = "v=TLSRPTv1; rua=mailto:r@d.example, https://r.example/a%2Cb";
         assert_eq!(of(&["v=spf1 -all", both]), ["https://r.example/a,b"]);

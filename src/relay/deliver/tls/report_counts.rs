@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_day_is_told_once_after_it_is_over() {
+    fn a_day_is_reported_once_after_it_ends() {
         let day = clock::unix_s() / 86_400;
         let reports = TlsReportCounts { at_s: 3600, ..TlsReportCounts::default() };
         let due = |at_s: u64| reports.due(at_s).into_iter().map(|(day, _)| day).collect::<Vec<_>>();

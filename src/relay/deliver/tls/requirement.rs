@@ -37,47 +37,46 @@ use super::client::CertificateCheck;
 use super::dane::DaneAnchors;
 use super::mta_sts::{Mode, Policy};
 
-/// What is known of a host's TLSA records.
+/// The result of looking up a host's TLSA records. Each string is the reason, for operators.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum TlsaLookup {
-    /// Securely there, and these can be used.
+    /// DNSSEC proves these records, and they are usable.
     Usable(Arc<DaneAnchors>),
-    /// Securely there, and none can be used. Why, for people.
+    /// DNSSEC proves records, but none is usable.
     Unusable(String),
-    /// There are none that DNSSEC proves, or none were looked for. Why, for people.
+    /// DNSSEC proves no records, or none were looked up.
     None(String),
-    /// They may be there: the host is secure, and its records could not be looked up. Why, for
-    /// people.
+    /// Records may exist: the host's zone is signed, but the lookup failed.
     Unknown(String),
 }
 
-/// The host, as far as it counts here.
+/// The facts about a host that decide its TLS requirement.
 #[derive(Clone, Copy, Debug)]
 pub struct HostTlsFacts<'a> {
-    /// Its name.
+    /// The host's name.
     pub name: &'a str,
-    /// The domain whose MX it is.
+    /// The domain that has this host as its MX; `None` for a host that a route names.
     pub domain: Option<&'a str>,
-    /// Whether DNSSEC proves that it is the domain's MX. True of the host of a route.
+    /// True if DNSSEC proves that the host is the domain's MX, or a route names the host.
     pub is_proven: bool,
-    /// Its TLSA records.
+    /// The host's TLSA records.
     pub tlsa: &'a TlsaLookup,
-    /// Keys that its route has pinned.
+    /// The keys that the route has pinned.
     pub pins: &'a [[u8; 32]],
-    /// What its domain's MTA-STS policy is.
+    /// The domain's MTA-STS policy.
     pub sts: Option<&'a Policy>,
-    /// Whether there is none else: one may be published that cannot be had now.
+    /// False if the domain may have an MTA-STS policy that cannot be obtained now.
     pub is_sts_known: bool,
 }
 
-/// How TLS is used with a host.
+/// The TLS that a session with a host must have.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum TlsRequirement {
-    /// Never.
+    /// Plaintext only.
     Clear,
-    /// With any certificate if it is offered; in the clear if that fails.
+    /// TLS with any certificate if offered; plaintext if that fails.
     Opportunistic,
-    /// Always; this certificate, or no mail.
+    /// Mandatory TLS, with a certificate that passes this check.
     Always(CertificateCheck),
 }
 
@@ -97,10 +96,11 @@ impl fmt::Display for TlsRequirement {
     }
 }
 
-/// How TLS is used with a host, for mail that wishes so, under a policy.
+/// Decides the TLS for `host` from the route's `policy` and the message's `request`.
 ///
 /// # Errors
-/// Why no such mail may go there, with an enhanced status code. That may change if it is one of 4.
+/// Says why this mail must not go to the host, beginning with an enhanced status code. Class 4 is
+/// temporary.
 pub fn tls_requirement(
     policy: TlsPolicy,
     request: TlsRequest,
@@ -119,8 +119,8 @@ pub fn tls_requirement(
     }
 }
 
-/// What that rests on, for people: the route's policy, what the mail itself wishes, and what is
-/// published as far as it counts.
+/// Explains a requirement to operators: the route's policy, the message's request, and the
+/// published records that apply.
 pub fn reason(policy: TlsPolicy, request: TlsRequest, host: HostTlsFacts<'_>) -> String {
     let mut grounds = vec![format!("policy {}", policy.word())];
     let of_mail = match request {
@@ -135,7 +135,7 @@ pub fn reason(policy: TlsPolicy, request: TlsRequest, host: HostTlsFacts<'_>) ->
             TlsaLookup::Usable(anchors) => grounds.push(format!("TLSA {}", anchors.texts().join(", "))),
             TlsaLookup::Unusable(why) | TlsaLookup::None(why) | TlsaLookup::Unknown(why)
                 if why.is_empty() => {}
-            // Without its status code, which is for replies.
+            // The status code in front is dropped, because only replies need it.
             TlsaLookup::Unusable(why) | TlsaLookup::None(why) | TlsaLookup::Unknown(why) => {
                 grounds.push(why.split_once(' ').map_or(&**why, |(_, why)| why).into());
             }
@@ -154,7 +154,7 @@ pub fn reason(policy: TlsPolicy, request: TlsRequest, host: HostTlsFacts<'_>) ->
     grounds.join("; ")
 }
 
-/// RFC 8689 §4.2.1: the certificate is verified, and so is that the host is the one.
+/// RFC 8689 §4.2.1: verifies both the certificate and that the host is the domain's MX.
 fn required(host: HostTlsFacts<'_>) -> Result<TlsRequirement, String> {
     let name = host.name;
     let listed = host.sts.is_some_and(|sts| sts.lists(name));
@@ -162,7 +162,7 @@ fn required(host: HostTlsFacts<'_>) -> Result<TlsRequirement, String> {
         return Ok(TlsRequirement::Always(CertificateCheck::Anchors(Arc::new(pinned))));
     }
     match host.tlsa {
-        // What MTA-STS vouches for DANE may still forbid (RFC 8461 §2).
+        // TLSA records take precedence, even for a host that MTA-STS lists (RFC 8461 §2).
         TlsaLookup::Usable(anchors) if host.is_proven || listed => {
             Ok(TlsRequirement::Always(CertificateCheck::Anchors(anchors.clone())))
         }
@@ -188,8 +188,7 @@ fn by_policy(policy: TlsPolicy, host: HostTlsFacts<'_>) -> Result<TlsRequirement
         (TlsPolicy::Dane, _) if !host.is_proven => {
             Err(format!("4.7.5 the MX of {} is not secured by DNSSEC", host.domain.unwrap_or(name)))
         }
-        // Whoever answers for an unsigned domain's MX can name a host of his own, TLSA records and
-        // all.
+        // A forged MX of an unsigned domain can name the attacker's host, with valid TLSA records.
         (TlsPolicy::Opportunistic, TlsaLookup::Usable(_)) if !host.is_proven && is_excluded => {
             Err(unlisted(name))
         }
@@ -220,10 +219,10 @@ fn unlisted(name: &str) -> String {
     format!("4.7.5 {name} is not among the MX hosts of its domain's MTA-STS policy")
 }
 
-/// What a session is called in the log, by how well it is known who is at the other end.
+/// Returns the mail log's word for how well a session's peer is authenticated.
 pub fn trust_word(need: &TlsRequirement, is_proven: bool) -> &'static str {
     match need {
-        // Whose MX it is came in the clear.
+        // The certificate matches, but the MX record that named the host was unsigned.
         TlsRequirement::Always(CertificateCheck::Anchors(_)) if !is_proven => "Trusted",
         TlsRequirement::Always(CertificateCheck::Anchors(_) | CertificateCheck::WebPki(_)) => "Verified",
         TlsRequirement::Clear
@@ -236,9 +235,9 @@ pub fn trust_word(need: &TlsRequirement, is_proven: bool) -> &'static str {
 mod tests {
     use super::*;
 
-    /// What decides is told to people, for each policy and wish.
+    /// The reason names the deciding facts, for each policy and request.
     #[test]
-    fn grounds_name_what_decides() {
+    fn the_reason_names_the_deciding_facts() {
         let (none, anchors) =
             (TlsaLookup::None("4.7.5 no records".into()), DaneAnchors::of_pins(&[[1; 32]], "mx").unwrap());
         let usable = TlsaLookup::Usable(Arc::new(anchors));
@@ -266,8 +265,7 @@ mod tests {
         );
     }
 
-    /// The whole table: each policy with each state of TLSA records and each MTA-STS policy, for an
-    /// MX that is proven or not.
+    /// Checks each route policy against each TLSA result and MTA-STS policy, for an unproven MX.
     #[test]
     fn the_table_of_tls_policies() {
         let anchors = || Arc::new(DaneAnchors::of_pins(&[[1; 32]], "mx.example").unwrap());
@@ -295,8 +293,8 @@ mod tests {
             Ok(TlsRequirement::Always(CertificateCheck::Anchors(_))) => "anchors".into(),
             Err(_) => "-".into(),
         };
-        // For each policy and state of TLSA records: without MTA-STS or with none, testing (listed,
-        // not), enforced (listed, not).
+        // Rows are TLSA results. Columns are MTA-STS policies: absent, `none`, testing (listed,
+        // unlisted), enforced (listed, unlisted).
         let table = [
             (TlsPolicy::None, ["clear"; 4].map(|w| [w; 6])),
             (TlsPolicy::Require, ["any"; 4].map(|w| [w; 6])),
@@ -335,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn dane_takes_a_proven_place_and_usable_records() {
+    fn dane_needs_a_proven_host_and_usable_records() {
         let usable = TlsaLookup::Usable(Arc::new(DaneAnchors::of_pins(&[[1; 32]], "mx.example").unwrap()));
         let others =
             [TlsaLookup::Unusable("a".into()), TlsaLookup::None("b".into()), TlsaLookup::Unknown("c".into())];
@@ -404,7 +402,7 @@ mod tests {
 
     /// RFC 8689 §4.2.1, §3.
     #[test]
-    fn what_a_message_itself_wishes() {
+    fn a_message_can_require_or_waive_tls() {
         let usable = TlsaLookup::Usable(Arc::new(DaneAnchors::of_pins(&[[1; 32]], "mx.example").unwrap()));
         let (none, unknown) = (TlsaLookup::None("a".into()), TlsaLookup::Unknown("4.7.5 b".into()));
         let listed = Policy { mode: Mode::Enforce, mx: vec!["mx.example".into()], max_age_s: 60 };
@@ -439,7 +437,8 @@ mod tests {
                 assert_eq!(with(policy, TlsRequest::Required), required, "{policy:?} {tlsa:?} {is_proven}");
             }
             assert_eq!(with(TlsPolicy::Opportunistic, TlsRequest::Waived), waived);
-            // By where it came in: never in the clear, and what is published counts as ever.
+            // A listener's `outbound_tls` forbids plaintext, and leaves stricter requirements
+            // unchanged.
             for policy in [TlsPolicy::None, TlsPolicy::Opportunistic, TlsPolicy::Require, TlsPolicy::Verify] {
                 let (own, never_clear) =
                     (with(policy, TlsRequest::None), with(policy, TlsRequest::Encrypted));

@@ -29,11 +29,11 @@ use crate::dns::Dns;
 use crate::dns::answer::LookupFailure;
 use crate::sync::lock;
 
-/// Memory for policies, octets.
+/// Memory for cached policies, in bytes.
 const WEIGHT_MAX: usize = 16 << 20;
-/// A policy is here within this time or not at all.
+/// Time limit of a fetch, including the wait for one of [`FETCHES_MAX`] slots.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(20);
-/// Policies that are fetched at the same time.
+/// Most concurrent fetches.
 const FETCHES_MAX: usize = 64;
 /// Time allowed for one proposal that replicates a policy.
 const SHARE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -60,24 +60,24 @@ impl StsLookup {
 /// A policy that this node fetched, or tried to.
 struct LocalPolicy {
     cached: CachedPolicy,
-    /// Before this the other nodes are not told of it.
+    /// Earliest time of the next attempt to replicate the policy.
     share_after: Duration,
 }
 
-/// Policies that are known. All times are the cluster's, so that nodes can tell which was fetched
-/// last.
+/// The policies known to this node or replicated. Times are cluster time, so that nodes agree on
+/// which fetch was the last.
 pub struct StsCache {
     cluster: Cluster,
     queue: Arc<Mutex<Queue>>,
     local: Mutex<BTreeMap<String, LocalPolicy>>,
-    /// Whoever fetches a domain's policy holds its lock; the others that want it wait and then find
-    /// it.
+    /// One lock for each domain that is being fetched. Other callers wait, then find the cached
+    /// result.
     fetching: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
     room: Semaphore,
 }
 
 impl StsCache {
-    /// What the cluster knows.
+    /// Starts with an empty local cache beside the policies replicated in `queue`.
     pub fn new(cluster: Cluster, queue: Arc<Mutex<Queue>>) -> StsCache {
         StsCache {
             cluster,
@@ -96,14 +96,14 @@ impl StsCache {
         Duration::from_millis(lock(&self.queue).now().0)
     }
 
-    /// What all nodes know of a domain's policy.
+    /// Returns the replicated policy of `domain`.
     fn shared(&self, domain: &str) -> Option<CachedPolicy> {
         let FetchedPolicy { id, text, at, .. } = lock(&self.queue).sts_policy(domain)?.clone();
         let (policy, fetched) = (Policy::parse(&text).ok()?, Duration::from_millis(at.0));
         Some(CachedPolicy { id, policy: Some(policy), fetched, not_before: fetched })
     }
 
-    /// What is known of a domain's policy, here or by all nodes.
+    /// Returns the newer of the local and the replicated policy of `domain`.
     fn known(&self, domain: &str) -> Option<CachedPolicy> {
         let other = self.shared(domain);
         let local = self.local().get(domain).map(|local| local.cached.clone());
@@ -113,15 +113,15 @@ impl StsCache {
         }
     }
 
-    /// Has all nodes know what only this one does, if that was not tried just now.
+    /// Replicates a policy that only this node has, at most once per [`SHARE_RETRY_PAUSE`].
     fn share(&self, domain: &str) {
         let (now, shared) = (self.now(), self.shared(domain));
         if lock(&self.queue).level() < feature_level::POLICIES {
-            return; // an older leader would be asked for what it does not know
+            return; // an older leader does not know the command
         }
         let mut all = self.local();
         let Some(LocalPolicy { cached, share_after }) = all.get_mut(domain) else { return };
-        // One that counts no more still ends what was known before it.
+        // An expired policy is replicated too if it supersedes an older replicated one.
         let is_news = shared.map_or(cached.valid(now).is_some(), |shared| shared.fetched < cached.fetched);
         let Some(policy) = cached.policy.as_ref().filter(|_| is_news && now >= *share_after) else { return };
         *share_after = now + SHARE_RETRY_PAUSE;
@@ -152,8 +152,8 @@ impl StsCache {
     ) -> StsLookup {
         let found = announced(domain, dns).await;
         let announced = found.clone().unwrap_or(StsRecord::Nothing);
-        // A domain without a record is not asked for a policy (RFC 8461 §3.1). A failed lookup is
-        // no such denial.
+        // A domain without a record is not asked for a policy (RFC 8461 §3.1). A failed lookup does
+        // not prove that the record is absent.
         let is_none = found == Some(StsRecord::Nothing);
         let due = |known: &Option<CachedPolicy>| match is_none {
             true => None,
@@ -186,7 +186,7 @@ impl StsCache {
         }
     }
 
-    /// Fetches a policy, and keeps it or that it could not be fetched.
+    /// Fetches a policy, and caches the result or the failure.
     async fn renew(
         &self,
         domain: &str,
@@ -218,8 +218,8 @@ impl StsCache {
     }
 }
 
-/// Lets go of some until the rest fits: first of those that could not be fetched, then of the
-/// longest, so that a stranger's do not take the place of others.
+/// Evicts entries until the rest fits in `weight_max`: failed fetches first, then the largest
+/// policies. Hostile domains thus cannot displace ordinary policies.
 fn make_room(all: &mut BTreeMap<String, LocalPolicy>, weight_max: usize) {
     let of_policy = |local: &LocalPolicy| local.cached.policy.as_ref().map_or(0, Policy::weight);
     let weight =
@@ -236,7 +236,7 @@ fn make_room(all: &mut BTreeMap<String, LocalPolicy>, weight_max: usize) {
     }
 }
 
-/// What a domain says of its policy; nothing if that cannot be looked up.
+/// Looks up the announcement of the domain's policy. Returns `None` if the lookup fails.
 async fn announced(domain: &str, dns: &Dns) -> Option<StsRecord> {
     let found = match dns.lookup_checked(&format!("_mta-sts.{domain}"), RecordType::TXT).await {
         Ok(found) => found,
@@ -269,7 +269,7 @@ mod tests {
     use crate::deliver::tls::mta_sts::Mode;
 
     #[test]
-    fn strangers_policies_take_no_place_of_others() {
+    fn large_and_failed_policies_are_evicted_first() {
         let mut all = BTreeMap::new();
         let mut add = |name: String, mx: Option<usize>, at| {
             let mx = mx.map(|count| vec!["mx.example".to_owned(); count]);

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn load_balancers_hear_of_it_first() {
+    async fn a_drain_fails_readiness_before_it_refuses_clients() {
         let admission = Arc::new(Admission::new(Duration::from_secs(5)));
         assert!(admission.drain());
         seconds(4).await;
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_was_said_last_counts_and_a_stop_is_the_end() {
+    async fn a_new_drain_restarts_the_delay_and_a_stop_is_final() {
         let admission = Arc::new(Admission::new(Duration::from_secs(5)));
         admission.drain();
         seconds(3).await;

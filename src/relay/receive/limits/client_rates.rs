@@ -84,7 +84,7 @@ mod tests {
 
     /// To be refused again and again is no way to connect more often than others.
     #[test]
-    fn who_was_refused_too_much_connects_no_more_often_for_that() {
+    fn a_client_throttled_for_refusals_still_has_its_connection_limit() {
         let rates = ClientRates::default().with(PerMinute { connections: 5, commands: 0, refusals: 1 });
         let client = Some([192, 0, 2, 1].into());
         for _ in 0..10 {

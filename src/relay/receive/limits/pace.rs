@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_comes_at_a_pace_and_has_an_end() {
+    fn a_message_has_a_minimum_rate_and_a_time_limit() {
         let (now, silence) = (clock::now(), Duration::from_secs(300));
         let limit = IdleLimit { silence, is_under_load: false };
         let ago =

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn p8_a_network_has_its_share_of_what_is_unfinished() {
+    fn p8_a_network_gets_only_its_share_of_space_for_unfinished_mail() {
         let (all, client) = (Arc::new(PartialQuota::default()), |n| Some([192, 0, 2, n].into()));
         let (mut one, mut two) = (all.begin(client(1)), all.begin(client(1)));
         assert!(one.try_reserve(MIB) && greedy(&mut two) == NETWORK_BYTES_MAX - MIB && !one.try_reserve(MIB));

@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_it_too_often_waits_and_then_leaves() {
+    fn a_client_over_its_rate_is_slowed_and_then_rejected() {
         let (mut rates, client) = (RateLimiter::default(), "192.0.2.1".parse().unwrap());
         let mut charge = |now| rates.charge(client, 60, now);
         assert!((0..60).all(|_| charge(s(0)) == Throttle::Free));
@@ -160,17 +160,18 @@ mod tests {
         assert!((0..1000).all(|_| rates.charge(client, 0, s(0)) == Throttle::Free), "no limit");
     }
 
-    /// Else who never stops has nothing for free any more.
+    /// Refused attempts cost nothing; otherwise a client that never stops would never get through.
     #[test]
-    fn what_is_not_done_is_not_owed() {
+    fn a_refused_attempt_is_not_charged() {
         let (mut rates, client) = (RateLimiter::default(), "192.0.2.1".parse().unwrap());
         let done = (0..600).filter(|n| rates.try_charge(client, 15, s(*n))).count();
         assert!((160..170).contains(&done), "{done} in ten minutes, of one each second");
     }
 
-    /// Else whoever keeps many connections has an answer from each whenever a little is forgotten.
+    /// A burst is charged in full; otherwise each of a client's many connections would get a reply
+    /// whenever the debt shrinks.
     #[test]
-    fn who_does_much_at_once_waits_for_all_of_it() {
+    fn a_burst_lengthens_the_wait_up_to_a_bound() {
         let (mut rates, client) = (RateLimiter::with_burst_penalty(), "192.0.2.1".parse().unwrap());
         for _ in 0..320 {
             rates.charge(client, 120, s(0));
@@ -183,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_customers_network_is_one_client() {
+    fn an_ipv6_64_network_is_one_client() {
         let address = |text: &str| network(text.parse().unwrap());
         assert_eq!(address("2001:db8:1:2:3:4:5:6"), address("2001:db8:1:2::9"));
         assert_ne!(address("2001:db8:1:2::9"), address("2001:db8:1:3::9"));
@@ -192,7 +193,7 @@ mod tests {
 
     /// P8: whoever has many addresses makes us remember no more than so many.
     #[test]
-    fn p8_what_is_remembered_of_networks_is_bounded() {
+    fn p8_the_number_of_tracked_networks_is_bounded() {
         let mut rates = RateLimiter::default();
         for n in 0..3 * NETWORKS_MAX as u32 {
             rates.charge(IpAddr::from(n.to_be_bytes()), 1, s(0));

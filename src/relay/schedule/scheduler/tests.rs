@@ -61,7 +61,7 @@ fn connections_that_fail_together_fail_once() {
 
 /// A host that takes three connections has a fourth now and then, not with every message.
 #[test]
-fn who_wants_fewer_connections_gets_them() {
+fn a_host_that_refuses_extra_connections_is_rarely_offered_more() {
     let mut s = scheduler();
     let (key, mut refused) = ("small".to_string(), 0);
     (0..20_000).for_each(|n| s.add(&key, job(n)));
@@ -83,10 +83,10 @@ fn who_wants_fewer_connections_gets_them() {
     assert!(open == 3 && (1..8).contains(&refused), "{open} open, {refused} refused");
 }
 
-/// Of a new leader's destinations those that the last one could not reach are looked for beside the
+/// A new leader probes destinations that its predecessor could not reach, without delaying the
 /// others.
 #[test]
-fn who_was_away_keeps_nobody_waiting_under_a_new_leader() {
+fn formerly_unreachable_destinations_delay_no_others_under_a_new_leader() {
     let mut s = scheduler();
     for n in 0..100 {
         let key = format!("away{n}");
@@ -159,9 +159,10 @@ fn p8_dead_domains_leave_connections_to_living_ones() {
     assert_eq!(s.open_next(now), Some(good));
 }
 
-/// Nor does a notice to a living host wait for the dead, though there are always some that are due.
+/// A notice to a working host does not wait behind dead hosts, although some of those are always
+/// due.
 #[test]
-fn p10_a_notice_has_its_turn_beside_the_dead() {
+fn p10_dead_hosts_do_not_starve_a_notice_to_a_working_one() {
     let (mut s, mut now) = (scheduler(), 0);
     (0..1000).for_each(|n| s.add(&format!("mx:d{n}.example/opportunistic/notices"), job(1)));
     let mut open: VecDeque<DestinationId> = std::iter::from_fn(|| s.open_next(now)).collect();
@@ -249,7 +250,7 @@ fn p8_a_host_that_breaks_off_is_tried_once_in_a_while() {
 /// A route that changes has all jobs looked for anew. Mail for others is not tried before its time
 /// for that.
 #[test]
-fn what_waits_goes_on_waiting_unless_its_destination_changes() {
+fn a_rescan_keeps_retry_times_unless_the_destination_changes() {
     let (mut s, [here, there]) = (scheduler(), ["here", "there"].map(String::from));
     for n in 1..=3 {
         s.add_later(&here, Job { attempts: 5, ..job(n) }, 1000);
@@ -276,7 +277,7 @@ fn what_waits_goes_on_waiting_unless_its_destination_changes() {
 }
 
 #[test]
-fn why_a_destination_is_down_is_known_until_it_is_back() {
+fn the_reason_for_an_outage_is_kept_until_the_destination_is_back() {
     let mut s = scheduler();
     let key = "d".to_string();
     s.add(&key, job(1));
@@ -287,7 +288,7 @@ fn why_a_destination_is_down_is_known_until_it_is_back() {
     assert_eq!(s.why_down(&key), None);
 }
 
-/// Whoever makes mail go to ever new names must not fill the memory with them.
+/// Mail to ever new domains must not fill the memory with destinations.
 #[test]
 fn p8_destinations_that_nothing_waits_for_are_forgotten() {
     let (mut s, mut about) = (scheduler(), BTreeMap::new());
@@ -324,7 +325,7 @@ fn destinations_are_served_in_turn() {
 }
 
 #[test]
-fn what_an_operator_wants_tried_is_next_and_the_rest_waits() {
+fn an_operators_retry_puts_only_the_selected_jobs_first() {
     let mut s = scheduler();
     let (down, slow) = ("down".to_string(), "slow".to_string());
     s.add(&down, job(1));
