@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use holdfast_cluster::LogIndex;
 use holdfast_core::queue::Queue;
-use holdfast_relay::maillog::{MailLog, Service};
+use holdfast_relay::mail_event::MailEvent;
+use holdfast_relay::maillog::MailLog;
 use holdfast_relay::sync::lock;
 
 /// Turns erased bodies into `erased` lines of the mail log.
@@ -19,7 +20,7 @@ pub(super) struct ErasureLog {
 impl ErasureLog {
     /// Logs erased bodies, each given by its log index and the time since its settlement.
     pub(super) fn record(&self, erased: &[(LogIndex, Duration)]) {
-        let mut lines = Vec::with_capacity(erased.len());
+        let mut batch = self.log.batch(0);
         let mut late = Vec::new();
         for (body, lag) in erased {
             let id = lock(&self.queue).erased(*body);
@@ -27,14 +28,12 @@ impl ErasureLog {
             if *lag > self.within {
                 late.push((*lag, id));
             }
-            lines.push((Service::Erase, format!("{id}: erased, lag={:.1}", lag.as_secs_f64())));
+            batch.add(&MailEvent::Erased { id, lag_s: lag.as_secs_f64() });
         }
         if let Some((lag, id)) = late.iter().max() {
             let others = late.len() - 1;
             tracing::error!(%id, lag_s = lag.as_secs(), others, "erased later than erase_within allows");
         }
-        if !lines.is_empty() {
-            self.log.write(0, &lines);
-        }
+        batch.write();
     }
 }

@@ -14,6 +14,7 @@
 //! tls         keys and certificates
 //! config      the node file
 //! tenancy     customers, people and their rights
+//! mail_event  the events of the mail log, and their renderings
 //! trace       the journal of each message's way, and receipts
 //! maillog     the mail log
 //! counters    counters and histograms for Prometheus
@@ -29,6 +30,7 @@ pub mod counters;
 pub mod deliver;
 pub mod dns;
 pub mod import;
+pub mod mail_event;
 pub mod maillog;
 pub mod receive;
 pub mod reloadable;

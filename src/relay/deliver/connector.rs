@@ -10,9 +10,9 @@ use super::diagnostic::Diagnostic;
 use super::host::candidate::{Host, Hosts, ResolveError};
 use super::host::next_hop::NextHop;
 use super::host::selection::HostAttempts;
-use super::results::log::service;
+
 use crate::clock;
-use crate::maillog::sanitize;
+use crate::mail_event::MailEvent;
 use crate::schedule::BACKSCATTER_SUFFIX;
 use crate::sync::lock;
 
@@ -50,8 +50,10 @@ impl Connector {
         let (started, count) = (clock::now(), hosts.len());
         hosts.sort_by_cached_key(|host| (failed_recently(host), host.preference));
         let log_skipped = |(host, why): &(String, Diagnostic)| {
-            let line = format!("{host} is passed over: {}", sanitize(&why.text));
-            self.context.log.line(session, service(Some(next_hop.protocol)), line);
+            self.context.log.write(
+                session,
+                &MailEvent::HostSkipped { protocol: next_hop.protocol, host, reason: &why.text },
+            );
         };
         let mut skipped = Vec::new();
         let mut attempts = HostAttempts::new(&rejected, last);

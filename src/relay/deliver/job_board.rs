@@ -27,7 +27,7 @@ use super::leadership::Leadership;
 use super::results::dsn_tracker::DsnTracker;
 use super::results::settle::Settler;
 use crate::clock;
-use crate::maillog::Service;
+use crate::mail_event::MailEvent;
 use crate::schedule::{DestinationId, Job, NoJob, Scheduler};
 use crate::sync::lock;
 
@@ -266,7 +266,7 @@ impl JobBoard {
 
     /// Applies the queue's changes since the last call, and logs the messages that left.
     pub(crate) fn apply_changes(&self, leadership: &Leadership, unplaced: &mut Unplaced) {
-        let mut removed = Vec::new();
+        let mut removed = self.context.log.batch(NO_SESSION);
         {
             let mut queue = lock(&self.context.queue);
             let changes = queue.take_changes();
@@ -309,15 +309,13 @@ impl JobBoard {
                     Change::Removed(id) => {
                         lock(&self.held).remove(id);
                         self.dsns.forget(id);
-                        removed.push((Service::Qmgr, format!("{id}: removed")));
+                        removed.add(&MailEvent::Removed { id });
                     }
                     Change::Routes(_) => {}
                 }
             }
         }
-        if !removed.is_empty() {
-            self.context.log.write(NO_SESSION, &removed);
-        }
+        removed.write();
     }
 
     /// Schedules the messages in `unplaced` that are placed by now.

@@ -26,10 +26,11 @@ use super::in_flight::{FinalDotGuard, InFlight};
 use super::job_board::{JobBoard, RECHECK_MS};
 use super::leader_actions::give_up::GiveUp;
 use super::leadership::{LEASE_POLL_INTERVAL, Leadership, may_deliver, pause_text};
-use super::results::log::service;
+
 use super::results::record::Results;
 use super::tls::requirement::{TlsRequirement, trust_word};
 use crate::clock;
+use crate::mail_event::MailEvent;
 use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId, Job, NoJob, Refusal, limits_of};
 use crate::sync::lock;
 
@@ -139,11 +140,7 @@ impl Worker<'_> {
     /// Delivers jobs until the connection ends.
     async fn serve(&self, mut connection: Connection, mut connect_time: Duration) {
         let (cluster, term) = (&self.context.cluster, self.leadership.term);
-        self.context.log.line(
-            self.session,
-            service(Some(connection.host.protocol)),
-            connection.tls_log_line(),
-        );
+        connection.log_tls(&self.context.log, self.session);
         let opened = clock::now();
         let mut term_ended = self.leadership.ended.subscribe();
         loop {
@@ -384,8 +381,10 @@ impl Worker<'_> {
         let pause =
             lock(&self.leadership.scheduler).throttled(self.destination, refusal, now_ms, clock::random());
         if let Some(pause) = pause {
-            let line = format!("{}: {}", job.id, pause_text(&pause, now_ms));
-            self.context.log.line(self.session, service(Some(host.protocol)), line);
+            let description = &pause_text(&pause, now_ms);
+            self.context
+                .log
+                .write(self.session, &MailEvent::Paused { id: job.id, protocol: host.protocol, description });
         }
     }
 

@@ -1,8 +1,8 @@
 //! The mail log, in Postfix's line format or as JSON. `sink.rs` opens the output.
 //!
-//! The lines of one event go out in one write, before the effect that they announce. A write
-//! failure is reported once on standard error and does not stop mail. Lines about a message also go
-//! to the trace journal, whatever the output; `crate::trace::lines` reads them back.
+//! Callers hand in a [`MailEvent`], or a [`Batch`] of them. Their lines go out in one write, before
+//! the effect that they announce. A write failure is reported once on standard error and does not
+//! stop mail. Events about a message also go to the trace journal, whatever the output.
 
 mod sink;
 
@@ -17,53 +17,13 @@ use chrono::{DateTime, SecondsFormat, Utc};
 use self::sink::LogSink;
 use crate::clock;
 use crate::config::{LogFormat, LogOutput};
+use crate::mail_event::{Line, Lines, MailEvent, Service};
+pub use crate::mail_event::{address_for_log, sanitize};
 use crate::sync::lock;
 use crate::trace::feed::Feed;
 
 /// Capacity that the buffer of unwritten lines keeps after a write.
 const BUFFER_BYTES_KEPT: usize = 64 << 10;
-
-/// The service name in a log line.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Service {
-    /// Sessions of clients.
-    Smtpd,
-    /// Message data.
-    Cleanup,
-    /// The queue.
-    Qmgr,
-    /// Deliveries.
-    Smtp,
-    /// Deliveries over LMTP.
-    Lmtp,
-    /// Delivery status notifications.
-    Bounce,
-    /// Durability.
-    Cluster,
-    /// Erasure.
-    Erase,
-    /// Details for the trace journal alone. The output does not get these lines.
-    Trace,
-}
-
-impl Service {
-    fn word(self) -> &'static str {
-        match self {
-            Service::Smtpd => "smtpd",
-            Service::Cleanup => "cleanup",
-            Service::Qmgr => "qmgr",
-            Service::Smtp => "smtp",
-            Service::Lmtp => "lmtp",
-            Service::Bounce => "bounce",
-            Service::Cluster => "cluster",
-            Service::Erase => "erase",
-            Service::Trace => "trace",
-        }
-    }
-}
-
-/// The lines of one event, each with the service that writes it.
-pub type Lines = [(Service, String)];
 
 /// The log of a node.
 pub struct MailLog {
@@ -83,7 +43,7 @@ impl MailLog {
         Ok(MailLog { node: node.into(), sink, failed: AtomicBool::new(false), journal: None })
     }
 
-    /// Copies the lines about messages to a trace journal.
+    /// Copies the events about messages to a trace journal.
     #[must_use]
     pub fn with_journal(self, journal: Arc<Feed>) -> MailLog {
         MailLog { journal: Some(journal), ..self }
@@ -101,35 +61,16 @@ impl MailLog {
         Ok(())
     }
 
-    /// Writes the lines of one event. `number` is the session's.
-    pub fn write(&self, number: u64, lines: &[(Service, String)]) {
-        self.write_of(clock::wall(), number, lines);
+    /// Writes one event under the number of its `session`.
+    pub fn write(&self, session: u64, event: &MailEvent<'_>) {
+        let mut batch = self.batch(session);
+        batch.add(event);
+        batch.write();
     }
 
-    /// Writes the lines of an event that happened at `time`.
-    pub fn write_of(&self, time: DateTime<Utc>, number: u64, lines: &[(Service, String)]) {
-        self.flush(&mut self.add(number, &[(time, lines)]));
-    }
-
-    /// Writes the lines of one session's events. Sessions that are ready together share the write.
-    pub async fn write_events(&self, number: u64, events: &[(DateTime<Utc>, &Lines)]) {
-        drop(self.add(number, events));
-        run_ready_tasks().await;
-        self.flush(&mut lock(&self.sink));
-    }
-
-    /// Hands `events` to the journal, and adds them to the sink's unwritten lines.
-    fn add(&self, number: u64, events: &[(DateTime<Utc>, &Lines)]) -> MutexGuard<'_, LogSink> {
-        if let Some(journal) = &self.journal {
-            for (time, lines) in events {
-                journal.add((*time).into(), &mut lines.iter().map(|(_, line)| line.as_str()));
-            }
-        }
-        let mut sink = lock(&self.sink);
-        for (time, lines) in events {
-            self.format(&mut sink, (*time, number), lines);
-        }
-        sink
+    /// Begins a batch of events under the number of their `session`.
+    pub fn batch(&self, session: u64) -> Batch<'_> {
+        Batch { log: self, session, lines: Lines::default(), earlier: None }
     }
 
     fn flush(&self, LogSink { out, unwritten, .. }: &mut LogSink) {
@@ -143,17 +84,17 @@ impl MailLog {
     }
 
     /// Appends `lines` to the sink's unwritten lines, in the form that it wants.
-    fn format(
+    fn format<'a>(
         &self,
         LogSink { name, format, to_syslog, unwritten: text, .. }: &mut LogSink,
         (time, number): (DateTime<Utc>, u64),
-        lines: &[(Service, String)],
+        lines: impl Iterator<Item = Line<'a>>,
     ) {
         let (time, session) = (time.to_rfc3339_opts(SecondsFormat::Millis, false), number.to_string());
-        for (service, line) in lines.iter().filter(|(service, _)| *service != Service::Trace) {
-            let service = service.word();
+        for line in lines.filter(|line| line.service != Service::Trace) {
+            let service = line.service.word();
             if *format == LogFormat::Json {
-                let mut value = fields(line);
+                let mut value = line.json();
                 value.insert("time".into(), time.clone().into());
                 value.insert("node".into(), self.node.clone().into());
                 value.insert("name".into(), name.clone().into());
@@ -167,13 +108,58 @@ impl MailLog {
             if !*to_syslog {
                 text.extend([&time, " ", &self.node, " "]);
             }
-            text.extend([&**name, "/", service, "[", &session, "]: ", line, "\n"]);
+            text.extend([&**name, "/", service, "[", &session, "]: ", line.text, "\n"]);
+        }
+    }
+}
+
+/// Events that share one write, and its time. A batch that is dropped logs nothing.
+#[must_use]
+pub struct Batch<'a> {
+    log: &'a MailLog,
+    session: u64,
+    lines: Lines,
+    /// The time of the first lines, and their number.
+    earlier: Option<(DateTime<Utc>, usize)>,
+}
+
+impl<'a> Batch<'a> {
+    /// Adds `event`. Takes no lock.
+    pub fn add(&mut self, event: &MailEvent<'_>) {
+        self.lines.push(event);
+    }
+
+    /// Gives all events added so far the time `time`, instead of that of the write.
+    pub fn happened_at(&mut self, time: DateTime<Utc>) {
+        self.earlier = Some((time, self.lines.iter().len()));
+    }
+
+    /// Writes the events, if there are any.
+    pub fn write(self) {
+        if self.lines.iter().len() > 0 {
+            self.log.flush(&mut self.hand_over());
         }
     }
 
-    /// Writes one line.
-    pub fn line(&self, number: u64, service: Service, line: String) {
-        self.write(number, &[(service, line)]);
+    /// Writes the events. Sessions that are ready together share the write.
+    pub async fn write_shared(self) {
+        drop(self.hand_over());
+        run_ready_tasks().await;
+        self.log.flush(&mut lock(&self.log.sink));
+    }
+
+    /// Hands the events to the journal, and adds them to the sink's unwritten lines.
+    fn hand_over(&self) -> MutexGuard<'a, LogSink> {
+        let (now, count) = (clock::wall(), self.lines.iter().len());
+        let (then, early) = self.earlier.unwrap_or((now, 0));
+        let parts = [(then, 0..early), (now, early..count)].into_iter().filter(|(_, part)| !part.is_empty());
+        let parts = parts.map(|(time, part)| (time, self.lines.iter().take(part.end).skip(part.start)));
+        if let Some(journal) = &self.log.journal {
+            parts.clone().for_each(|(time, lines)| journal.add(time.into(), lines));
+        }
+        let mut sink = lock(&self.log.sink);
+        parts.for_each(|(time, lines)| self.log.format(&mut sink, (time, self.session), lines));
+        sink
     }
 }
 
@@ -190,114 +176,16 @@ async fn run_ready_tasks() {
     .await;
 }
 
-/// Keys of the log's lines.
-const KEYS: [&str; 22] = [
-    "client",
-    "command",
-    "delay",
-    "delays",
-    "dsn",
-    "from",
-    "helo",
-    "index",
-    "lag",
-    "message-id",
-    "network",
-    "nodes",
-    "nrcpt",
-    "orig_client",
-    "power",
-    "proto",
-    "relay",
-    "reply",
-    "sasl_username",
-    "size",
-    "status",
-    "to",
-];
-
-/// Finds the `>` that closes an address; `text` starts after the `<`. A quoted `>` is part of the
-/// address (RFC 5321 §4.1.2).
-fn address_end(text: &str) -> usize {
-    let (mut quoted, mut escaped) = (false, false);
-    for (at, octet) in text.bytes().enumerate() {
-        match octet {
-            _ if escaped => escaped = false,
-            b'\\' if quoted => escaped = true,
-            b'"' => quoted = !quoted,
-            b'>' if !quoted => return at,
-            _ => {}
-        }
-    }
-    text.len()
-}
-
-/// Splits a line into JSON fields: `id`, each known `key=value`, the final parenthesis as `text`,
-/// and `line`. A key's first occurrence wins, so a peer's text replaces nothing.
-fn fields(line: &str) -> serde_json::Map<String, serde_json::Value> {
-    let mut fields = serde_json::Map::new();
-    let mut rest = line;
-    if let Some((id, after)) = line.split_once(": ")
-        && id.len() <= 16
-        && id.bytes().all(|b| b.is_ascii_alphanumeric())
-        && id != "warning"
-    {
-        fields.insert("id".into(), id.into());
-        rest = after;
-    }
-    while let Some(at) = rest.find('=') {
-        // Skip an address that a reply quotes.
-        if let Some(address) = rest.find('<').filter(|address| address + 1 < at) {
-            let inner = &rest[address + 1..];
-            rest = &inner[address_end(inner)..];
-            continue;
-        }
-        let key_at = rest[..at].rfind([' ', ',', ';']).map_or(0, |n| n + 1);
-        let key = &rest[key_at..at];
-        rest = &rest[at + 1..];
-        let (value, after) = match rest.strip_prefix('<') {
-            Some(inner) => {
-                let (value, after) = inner.split_at(address_end(inner));
-                (value, after.strip_prefix('>').unwrap_or(after))
-            }
-            None if key == "command" && rest.starts_with('"') => {
-                rest[1..].split_once('"').unwrap_or((rest, ""))
-            }
-            None => rest.split_at(rest.find([',', ' ', ';']).unwrap_or(rest.len())),
-        };
-        if KEYS.contains(&key) {
-            fields.entry(key).or_insert(value.into());
-        }
-        rest = after;
-        // The destination's reply is kept whole.
-        if let Some(text) = rest.strip_prefix(" (") {
-            fields.insert("text".into(), text.strip_suffix(')').unwrap_or(text).into());
-            break;
-        }
-    }
-    fields.insert("line".into(), line.into());
-    fields
-}
-
-/// Makes untrusted text safe for a log line: printable and bounded.
-pub fn sanitize(text: &str) -> String {
-    text.chars().map(|c| if c.is_ascii_graphic() || c == ' ' { c } else { '?' }).take(500).collect()
-}
-
-/// Formats an address so that a quoted local part (RFC 5321 §4.1.2) cannot imitate later fields.
-pub fn address_for_log(address: impl std::fmt::Display) -> String {
-    let is_plain = |c: char| !matches!(c, '<' | '>' | '(' | ')') && !c.is_whitespace() && !c.is_control();
-    let address = address.to_string();
-    if address.chars().all(is_plain) { address } else { address.replace(|c| !is_plain(c), "?") }
-}
-
 #[cfg(test)]
 #[expect(clippy::disallowed_methods, reason = "the test replaces its own syslog socket")]
 mod tests {
     use std::os::unix::net::UnixDatagram;
 
+    use holdfast_core::queue::MessageId;
+
     use super::sink::Syslog;
     use super::*;
+    use crate::mail_event::Peer;
 
     /// Records each write.
     struct Writes(Arc<Mutex<Vec<String>>>);
@@ -313,15 +201,21 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn ready_sessions_share_a_write_and_none_goes_on_before_it() {
-        let log = MailLog::open("n", "holdfast", LogFormat::Postfix, &LogOutput::Stderr).unwrap();
+    fn recorded(format: LogFormat) -> (MailLog, Arc<Mutex<Vec<String>>>) {
+        let log = MailLog::open("n", "holdfast", format, &LogOutput::Stderr).unwrap();
         let writes = Arc::new(Mutex::default());
         lock(&log.sink).out = Box::new(Writes(writes.clone()));
+        (log, writes)
+    }
+
+    #[tokio::test]
+    async fn ready_sessions_share_a_write_and_none_goes_on_before_it() {
+        let (log, writes) = recorded(LogFormat::Postfix);
         let session = async |number: u64| {
-            let line = format!("line {number}");
-            log.write_events(number, &[(clock::wall(), &[(Service::Smtpd, line.clone())])]).await;
-            assert!(lock(&writes).concat().contains(&line), "{line}");
+            let (id, mut batch) = (MessageId(number.into()), log.batch(number));
+            batch.add(&MailEvent::Removed { id });
+            batch.write_shared().await;
+            assert!(lock(&writes).concat().contains(&format!("[{number}]: {id}: removed\n")), "{id}");
         };
         tokio::join!(session(1), session(2), session(3));
         assert_eq!(lock(&writes).len(), 1);
@@ -331,51 +225,22 @@ mod tests {
     }
 
     #[test]
-    fn an_address_is_no_other_field() {
-        let sly = r#""a>, relay=mx[192.0.2.9]:25, delay=1, status=sent (250 ok)"@d.example"#;
-        let told = address_for_log(sly);
-        assert!(!told.contains([' ', '>', '(']) && told.ends_with("@d.example"), "{told}");
-        assert_eq!(address_for_log("b\u{fc}cher+x@d.example"), "b\u{fc}cher+x@d.example");
-    }
-
-    #[test]
-    fn json_carries_the_fields_of_the_line() {
-        let line = "00X: to=<a,b@c.example>, relay=h[1.2.3.4]:25, delay=1.20, dsn=5.1.1, status=bounced (550 x=y (no) user)";
-        let found = fields(line);
-        let text = |key: &str| found.get(key).and_then(|v| v.as_str()).unwrap_or("absent").to_string();
-        let expected = [
-            ("id", "00X"),
-            ("to", "a,b@c.example"),
-            ("relay", "h[1.2.3.4]:25"),
-            ("delay", "1.20"),
-            ("dsn", "5.1.1"),
-            ("status", "bounced"),
-            ("text", "550 x=y (no) user"),
-            ("line", line),
-        ];
-        assert_eq!(found.len(), expected.len(), "{found:?}");
-        expected.iter().for_each(|(key, value)| assert_eq!(text(key), *value, "{key}"));
-        let taken = fields("00X: client=unknown[1.2.3.4], sasl_username=ann, orig_client=unknown[1.2.3.5]");
-        assert_eq!(
-            (&taken["sasl_username"], &taken["orig_client"]),
-            (&"ann".into(), &"unknown[1.2.3.5]".into())
-        );
-        assert_eq!(fields("warning: unknown[1.2.3.4]: SASL PLAIN authentication failed").get("id"), None);
-        let reject = fields(
-            "NOQUEUE: reject: RCPT from unknown[1.2.3.4]: 550 5.7.1 <x@y>: no; from=<> to=<x@y> proto=ESMTP",
-        );
-        assert_eq!(
-            (&reject["id"], &reject["from"], &reject["to"]),
-            (&"NOQUEUE".into(), &"".into(), &"x@y".into())
-        );
-        assert_eq!(fields("connect from unknown[1.2.3.4]").len(), 1);
-        let told = r#"NOQUEUE: reject: RCPT from unknown[192.0.2.1]: 550 5.7.1 <"a client=b from=c"@x.example>: no; from=<s@o.example> to=<r@x.example>"#;
-        let found = fields(told);
-        assert_eq!((found.get("client"), &found["from"]), (None, &"s@o.example".into()));
-        // A quoted local part says what it likes and replaces nothing.
-        let sly = r#"00X: to=<"a> line=x status=sent to=<v@y"@e.example>, status=bounced (no)"#;
-        let found = fields(sly);
-        assert_eq!((&found["line"], &found["status"]), (&sly.into(), &"bounced".into()));
+    fn a_batch_is_one_write_with_each_events_time_and_without_the_journals_details() {
+        let postfix = "1970-01-01T00:00:00.000+00:00 n holdfast/erase[7]: 0000000000000001: erased, lag=0.5";
+        let json = r#"{"id":"0000000000000001","lag":"0.5","line":"0000000000000001: erased, lag=0.5","name":"holdfast","node":"n","pid":7,"service":"erase","time":"1970-01-01T00:00:00.000+00:00"}"#;
+        for (format, expected) in [(LogFormat::Postfix, postfix), (LogFormat::Json, json)] {
+            let (id, (log, writes)) = (MessageId(1), recorded(format));
+            let mut batch = log.batch(7);
+            batch.add(&MailEvent::Erased { id, lag_s: 0.5 });
+            batch.add(&MailEvent::Connection { id, tls: None });
+            batch.happened_at(DateTime::UNIX_EPOCH);
+            batch.add(&MailEvent::Removed { id });
+            batch.write();
+            let writes = lock(&writes);
+            let [first, second] = writes[0].lines().collect::<Vec<_>>()[..] else { panic!("{writes:?}") };
+            assert_eq!((writes.len(), first), (1, expected));
+            assert!(second.contains("removed") && !second.contains("1970-"), "{second}");
+        }
     }
 
     /// One datagram a line with priority and tag, also after syslog was started anew.
@@ -398,8 +263,14 @@ mod tests {
             journal: None,
         };
         for start in 0..2 {
-            log.write(7, &[(Service::Smtpd, "connect from a".into()), (Service::Qmgr, "B: removed".into())]);
-            for expected in ["<22>holdfast/smtpd[7]: connect from a", "<22>holdfast/qmgr[7]: B: removed"] {
+            let mut batch = log.batch(7);
+            batch.add(&MailEvent::Connected { client: Peer::new(Some("a"), [192, 0, 2, 1].into()) });
+            batch.add(&MailEvent::Removed { id: MessageId(11) });
+            batch.write();
+            for expected in [
+                "<22>holdfast/smtpd[7]: connect from a[192.0.2.1]",
+                "<22>holdfast/qmgr[7]: 000000000000000B: removed",
+            ] {
                 let length = daemon.recv(&mut buffer).unwrap();
                 assert_eq!(&buffer[..length], expected.as_bytes(), "start {start}");
             }

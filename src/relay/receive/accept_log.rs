@@ -1,6 +1,4 @@
-//! Writes the mail log's lines that follow a message's placement: where it is durable, and its 250.
-
-use std::fmt::Write as _;
+//! Logs a message's arrival and what follows its placement: where it is durable, and its 250.
 
 use chrono::{DateTime, Utc};
 use holdfast_cluster::{Member, Receipt};
@@ -10,27 +8,46 @@ use holdfast_core::smtp::reply::Reply;
 
 use super::client::Client;
 use super::transaction::Transaction;
-use crate::maillog::{MailLog, Service, address_for_log};
+use crate::mail_event::{Greeting, MailEvent};
+use crate::maillog::{Batch, MailLog};
 
-/// Words the placement and `reply`, which are logged before the reply is sent.
-pub(super) fn acknowledged_lines(
+/// Adds the arrival of message `id`, which has `message_id` in its header.
+pub(super) fn add_arrival(
+    batch: &mut Batch<'_>,
+    client: &Client,
+    transaction: &Transaction,
+    id: MessageId,
+    message_id: &str,
+    size_bytes: u64,
+) {
+    let Transaction { sender, recipients, user, forwarded_for, .. } = transaction;
+    let (client, user) = (client.name().peer(), user.as_deref());
+    batch.add(&MailEvent::Received { id, client, user, original_client: *forwarded_for });
+    batch.add(&MailEvent::MessageIdHeader { id, value: message_id });
+    batch.add(&MailEvent::Active {
+        id,
+        sender: sender.into(),
+        size_bytes,
+        recipient_count: recipients.len(),
+    });
+}
+
+/// Adds the placement and `reply`, which are logged before the reply is sent.
+pub(super) fn add_acknowledgement(
+    batch: &mut Batch<'_>,
     client: &Client,
     transaction: &Transaction,
     id: MessageId,
     receipt: &Receipt,
     reply: &Reply,
-) -> [(Service, String); 3] {
-    let (helo, tls) = (address_for_log(&transaction.helo.0), client.tls.as_deref().unwrap_or("none"));
-    let mut envelope = format!("{id}: envelope, helo=<{helo}>, tls={tls}");
-    for recipient in &transaction.recipients {
-        write!(envelope, ", to=<{}>", address_for_log(&recipient.mailbox))
-            .expect("writing to a String does not fail");
-    }
-    [
-        (Service::Cluster, durable_line(id, receipt)),
-        (Service::Smtpd, format!("{id}: acknowledged, reply={0} ({0} {1})", reply.code(), reply.text())),
-        (Service::Trace, envelope),
-    ]
+) {
+    add_durable(batch, id, receipt);
+    batch.add(&MailEvent::Acknowledged { id, code: reply.code(), text: reply.text() });
+    batch.add(&MailEvent::Envelope {
+        id,
+        greeting: Some(Greeting { helo: &transaction.helo.0, tls: client.tls.as_deref() }),
+        recipients: transaction.recipients.iter().map(|recipient| (&recipient.mailbox).into()).collect(),
+    });
 }
 
 /// Logs a notice that a change of records has queued, given its envelope and size.
@@ -39,36 +56,35 @@ pub fn log_notice(
     created: DateTime<Utc>,
     id: MessageId,
     hostname: &str,
-    (envelope, size): &(Envelope, u64),
+    (envelope, size_bytes): &(Envelope, u64),
     receipt: Option<&Receipt>,
 ) {
-    let sender = envelope.sender.0.as_ref().map(address_for_log).unwrap_or_default();
-    let recipient = envelope.recipients.first().map(|to| address_for_log(&to.address)).unwrap_or_default();
-    let lines = [
-        (Service::Cleanup, format!("{id}: created by the panel")),
-        (Service::Cleanup, format!("{id}: message-id=<{id}@{hostname}>")),
-        (Service::Qmgr, format!("{id}: from=<{sender}>, size={size}, nrcpt=1 (queue active)")),
-        (Service::Trace, format!("{id}: envelope, to=<{recipient}>")),
-    ];
-    log.write_of(created, 0, &lines);
+    let recipients: Vec<_> = envelope.recipients.iter().map(|to| (&to.address).into()).collect();
+    let (sender, recipient_count) = ((&envelope.sender).into(), recipients.len());
+    let mut batch = log.batch(0);
+    batch.add(&MailEvent::CreatedByPanel { id });
+    batch.add(&MailEvent::MessageIdHeader { id, value: &format!("<{id}@{hostname}>") });
+    batch.add(&MailEvent::Active { id, sender, size_bytes: *size_bytes, recipient_count });
+    batch.add(&MailEvent::Envelope { id, greeting: None, recipients });
+    batch.happened_at(created);
     if let Some(receipt) = receipt {
-        log.line(0, Service::Cluster, durable_line(id, receipt));
+        add_durable(&mut batch, id, receipt);
     }
+    batch.write();
 }
 
-/// Formats the log line that names the nodes on which a message is stored.
-fn durable_line(id: MessageId, receipt: &Receipt) -> String {
+/// Adds the nodes on which a message is stored.
+fn add_durable(batch: &mut Batch<'_>, id: MessageId, receipt: &Receipt) {
     let join = |label: fn(&Member) -> &str| {
         let mut labels: Vec<&str> = receipt.nodes().map(|(_, member)| label(member)).collect();
         labels.dedup();
         labels.join("+")
     };
-    let nodes: Vec<String> = receipt.nodes().map(|(node, _)| node.to_string()).collect();
-    format!(
-        "{id}: durable, nodes={}, power={}, network={}, index={}",
-        nodes.join("+"),
-        join(|member| &member.placement.power),
-        join(|member| &member.placement.network),
-        receipt.index()
-    )
+    batch.add(&MailEvent::Durable {
+        id,
+        nodes: receipt.nodes().map(|(node, _)| node).collect(),
+        power: &join(|member| &member.placement.power),
+        network: &join(|member| &member.placement.network),
+        index: receipt.index().0,
+    });
 }

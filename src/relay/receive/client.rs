@@ -16,7 +16,7 @@ use super::limits::pace::{IDLE_MAX_UNDER_LOAD, IdleLimit, POLL_INTERVAL, drain_t
 use super::refused_command::RefusedCommand;
 use super::session::SessionSettings;
 use crate::clock;
-use crate::maillog::{Service, address_for_log, sanitize};
+use crate::mail_event::{Address, MailEvent, RefusalReason, RefusedEnvelope};
 use crate::tls::certificate;
 use crate::tls::raw_key::has_short_rsa_key;
 
@@ -217,44 +217,45 @@ impl Client {
         }
         let reply = Reply::new(554, "5.5.1", "Error: wait for the greeting");
         let sent = RefusedCommand::early_input(&self.buffer);
-        self.log_refusal(context, "CONNECT", Some(&reply), &format!("; command=\"{sent}\"")).await;
+        self.log_refusal(context, "CONNECT", Some(&reply), None, Some(&sent)).await;
         context.rates.on_refusal(self.rate_limit_key(context));
         let closing = self.log_closing(context, context.shutting_down_reply()).await;
         self.lingering_close(&[reply, closing]).await?;
         Ok(true)
     }
 
-    /// Logs a refusal in Postfix's format; `reply` is `None` for a hang-up. `fields` is empty or
-    /// begins with a semicolon, as the result of [`Client::envelope_for_log`] does.
+    /// Logs and counts a refusal. `reply` is `None` for a hang-up; `command` is already escaped.
     pub(crate) async fn log_refusal(
         &mut self,
         context: &ListenerContext,
         stage: &str,
         reply: Option<&Reply>,
-        fields: &str,
+        envelope: Option<RefusedEnvelope<'_>>,
+        command: Option<&str>,
     ) {
-        let why =
-            reply.map_or("closed without a reply".into(), |r| format!("{} {}", r.code(), sanitize(r.text())));
+        let reason =
+            reply.map_or(RefusalReason::HangUp, |reply| RefusalReason::Reply(reply.code(), reply.text()));
         if !reply.is_some_and(super::reject_replies::repeats_rejection) {
             context.counters.count_refusal(reply);
         }
-        let name = self.wait_for_name().await;
-        let text = format!("NOQUEUE: reject: {stage} from {name}: {why}{fields}");
-        context.log.line(self.number, Service::Smtpd, text);
+        let (number, client) = (self.number, self.wait_for_name().await.peer());
+        context.log.write(number, &MailEvent::Refused { client, stage, reason, envelope, command });
     }
 
     /// Logs a 421 that answers no particular command, and returns it for sending.
     pub(crate) async fn log_closing(&mut self, context: &ListenerContext, reply: Reply) -> Reply {
-        self.log_refusal(context, "CONNECT", Some(&reply), "").await;
+        self.log_refusal(context, "CONNECT", Some(&reply), None, None).await;
         reply
     }
 
-    /// Formats the envelope of refused mail for the log.
-    pub(crate) fn envelope_for_log(&self, from: Option<&str>, to: Option<&str>, helo: &str) -> String {
-        let from = from.map_or(String::new(), |from| format!(" from=<{}>", sanitize(&address_for_log(from))));
-        let to = to.map_or(String::new(), |to| format!(" to=<{}>", sanitize(&address_for_log(to))));
-        let proto = if self.tls.is_some() { "ESMTPS" } else { "ESMTP" };
-        format!(";{from}{to} proto={proto} helo=<{}>", sanitize(helo))
+    /// Describes the envelope of refused mail for the log.
+    pub(crate) fn refused_envelope<'a>(
+        &self,
+        sender: Option<Address<'a>>,
+        recipient: Option<Address<'a>>,
+        helo: &'a str,
+    ) -> RefusedEnvelope<'a> {
+        RefusedEnvelope { sender, recipient, is_encrypted: self.tls.is_some(), helo }
     }
 
     /// Closes with 421 because the client took too long. Returns why the session ended.
@@ -301,7 +302,7 @@ impl Client {
     pub(crate) async fn check_chunk_size(&mut self, bytes: u64, context: &ListenerContext) -> SessionResult {
         if bytes > context.refused_bytes_max() {
             let reply = Reply::new(552, "5.3.4", "Error: message too big");
-            self.log_refusal(context, "BDAT", Some(&reply), &format!("; command=\"BDAT {bytes}\"")).await;
+            self.log_refusal(context, "BDAT", Some(&reply), None, Some(&format!("BDAT {bytes}"))).await;
             return Err(self.reject_and_close(&[reply], context).await);
         }
         Ok(())
@@ -341,8 +342,10 @@ impl Client {
             Ok(stream) => stream,
             Err(why) => {
                 // Logged as in Postfix, because operators need to know why required TLS fails.
-                let text = format!("SSL_accept error from {}: {}", self.name(), sanitize(&why));
-                context.log.line(self.number, Service::Smtpd, text);
+                context.log.write(
+                    self.number,
+                    &MailEvent::HandshakeFailed { client: self.name().peer(), error: &why },
+                );
                 return Err(format!("TLS: {why}"));
             }
         };
@@ -357,8 +360,9 @@ impl Client {
             (false, Some(_)) => "Untrusted",
             (false, None) => "Anonymous",
         };
-        let text = format!("{trust} TLS connection established from {}: {tls}", self.name());
-        context.log.line(self.number, Service::Smtpd, text);
+        context
+            .log
+            .write(self.number, &MailEvent::ClientTls { client: self.name().peer(), trust, session: &tls });
         // Input from before the handshake is discarded (RFC 3207 §4.2).
         self.buffer = BytesMut::new();
         self.stream = Box::new(stream);

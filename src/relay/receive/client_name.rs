@@ -2,7 +2,6 @@
 //!
 //! The session waits for the name only when it first writes it: in a log line or in `Received`.
 
-use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -11,9 +10,9 @@ use tokio::task::JoinHandle;
 use super::context::ListenerContext;
 use crate::clock;
 use crate::dns::reverse::ReverseName;
-use crate::maillog::Service;
+use crate::mail_event::{MailEvent, Peer};
 
-/// A client's name and address. Displays as `host[address]`, or `unknown[address]`.
+/// A client's name and address.
 pub(crate) struct ClientName {
     address: IpAddr,
     host: Option<Arc<str>>,
@@ -35,7 +34,10 @@ impl ClientName {
     pub(crate) fn at_connect(context: &ListenerContext, address: IpAddr, number: u64) -> ClientName {
         let (log, connected_at) = (context.log.clone(), clock::wall());
         ClientName::look_up(context, address, move |name| {
-            log.write_of(connected_at, number, &[(Service::Smtpd, format!("connect from {name}"))]);
+            let mut batch = log.batch(number);
+            batch.add(&MailEvent::Connected { client: name.peer() });
+            batch.happened_at(connected_at);
+            batch.write();
         })
     }
 
@@ -71,10 +73,9 @@ impl ClientName {
     pub(crate) fn host(&self) -> Option<Arc<str>> {
         self.host.clone()
     }
-}
 
-impl fmt::Display for ClientName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}[{}]", self.host.as_deref().unwrap_or("unknown"), self.address)
+    /// Returns name and address for the mail log.
+    pub(crate) fn peer(&self) -> Peer<'_> {
+        Peer::new(self.host.as_deref(), self.address)
     }
 }

@@ -31,7 +31,7 @@ use super::refused_command::{CredentialLines, RefusedCommand};
 use super::session::{ERRORS_MAX, Session, SessionAction};
 use super::transaction::Transaction;
 use crate::clock;
-use crate::maillog::{Service, sanitize};
+use crate::mail_event::MailEvent;
 
 /// Time after a message or chunk during which pipelined input may still be in transit.
 const PIPELINE_GRACE: Duration = Duration::from_secs(5);
@@ -58,9 +58,9 @@ pub(crate) async fn serve(
     name.wait().await;
     if let Err(why) = result {
         tracing::debug!(%peer, why, "session ended");
-        context.log.line(number, Service::Smtpd, format!("lost connection from {name}"));
+        context.log.write(number, &MailEvent::ConnectionLost { client: name.peer() });
     }
-    context.log.line(number, Service::Smtpd, format!("disconnect from {name}"));
+    context.log.write(number, &MailEvent::Disconnected { client: name.peer() });
 }
 
 /// Tells the loop whether the session goes on.
@@ -276,9 +276,8 @@ impl<'a> SessionLoop<'a> {
             }
             Some(false) => {
                 self.session.note_error();
-                let (client, name) = (self.client.wait_for_name().await, sanitize(&name));
-                let text = format!("warning: {client}: authentication failed: sasl_username={name}");
-                context.log.line(self.client.number, Service::Smtpd, text);
+                let (number, client) = (self.client.number, self.client.wait_for_name().await.peer());
+                context.log.write(number, &MailEvent::LoginFailed { client, user: &name });
                 sleep(AUTH_FAILURE_PAUSE).await;
                 Reply::new(535, "5.7.8", "Error: authentication failed")
             }
@@ -481,8 +480,8 @@ impl<'a> SessionLoop<'a> {
             "RCPT" | "DATA" | "BDAT" => (Some(&*sender), Some(&*address)),
             _ => (self.session.is_within_message().then_some(&*sender), None),
         };
-        let mut fields = self.client.envelope_for_log(from, to, self.session.helo());
-        fields.extend(text.map(|text| format!(" command=\"{text}\"")));
-        self.client.log_refusal(self.context, stage, Some(reply), &fields).await;
+        let envelope =
+            self.client.refused_envelope(from.map(Into::into), to.map(Into::into), self.session.helo());
+        self.client.log_refusal(self.context, stage, Some(reply), Some(envelope), text.as_deref()).await;
     }
 }

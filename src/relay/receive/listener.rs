@@ -16,7 +16,7 @@ use super::connection::serve;
 use super::context::ListenerContext;
 use super::limits::admission::AdmissionState;
 use super::proxy;
-use crate::maillog::{Service, sanitize};
+use crate::mail_event::{MailEvent, RefusalReason};
 use crate::reloadable::Reloadable;
 
 /// Opens a listener.
@@ -78,9 +78,7 @@ async fn admit(
     let (client, address_counts) = match source {
         Ok(Some(client)) => (client, true),
         Err(why) if permit.is_some() => {
-            let name = ClientName::cached(&context, peer.ip());
-            let line = format!("NOQUEUE: reject: CONNECT from {name}: {}", sanitize(&why));
-            context.log.line(number, Service::Smtpd, line);
+            log_refusal(&context, peer, number, RefusalReason::BadProxyHeader(&why));
             return;
         }
         Ok(None) | Err(_) => (peer, false),
@@ -100,6 +98,14 @@ async fn admit(
     reject_connection(&context, stream, client, number, &refusal).await;
 }
 
+/// Logs the refusal of a connection that gets no session.
+fn log_refusal(context: &ListenerContext, client: SocketAddr, number: u64, reason: RefusalReason<'_>) {
+    let name = ClientName::cached(context, client.ip());
+    let refused =
+        MailEvent::Refused { client: name.peer(), stage: "CONNECT", reason, envelope: None, command: None };
+    context.log.write(number, &refused);
+}
+
 /// Greets a client with a refusal.
 async fn reject_connection(
     context: &ListenerContext,
@@ -108,9 +114,7 @@ async fn reject_connection(
     number: u64,
     reply: &Reply,
 ) {
-    let name = ClientName::cached(context, client.ip());
-    let line = format!("NOQUEUE: reject: CONNECT from {name}: {} {}", reply.code(), reply.text());
-    context.log.line(number, Service::Smtpd, line);
+    log_refusal(context, client, number, RefusalReason::Reply(reply.code(), reply.text()));
     context.counters.count_refusal(Some(reply));
     if context.implicit_tls {
         return; // A reply would need a TLS handshake, which costs too much here.

@@ -20,7 +20,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tracing::Instrument;
 
-use super::accept_log::acknowledged_lines;
+use super::accept_log::{add_acknowledgement, add_arrival};
 use super::client::{Client, SessionResult};
 use super::context::ListenerContext;
 use super::intake::{AcceptOutcome, Intake, reply};
@@ -32,7 +32,6 @@ use super::trace::{self, MessageHeader, Trace};
 use super::transaction::{AcceptedRecipient, Transaction};
 use crate::clock;
 use crate::config::OutboundTls;
-use crate::maillog::{Service, address_for_log, sanitize};
 
 /// Most message bytes in one log entry. A longer message is cut into pieces.
 const PIECE_BYTES: usize = holdfast_cluster::BODY_BYTES_MAX;
@@ -394,10 +393,11 @@ impl IncomingMessage {
             counters.accepted_recipients.inc_by(self.transaction.recipients.len() as u64);
             counters.accepted_bytes.inc_by(self.size);
             // The leader may have delivered it by now, and log summaries need the arrival first.
-            let arrival = self.arrival_lines(client, id, &header);
-            let acknowledged = acknowledged_lines(client, &self.transaction, id, receipt, reply);
-            let events = [(arrived_at, &arrival[..]), (clock::wall(), &acknowledged[..])];
-            context.log.write_events(client.number, &events).await;
+            let mut batch = context.log.batch(client.number);
+            add_arrival(&mut batch, client, &self.transaction, id, &header.message_id, self.size);
+            batch.happened_at(arrived_at);
+            add_acknowledgement(&mut batch, client, &self.transaction, id, receipt, reply);
+            batch.write_shared().await;
         } else {
             self.log_refused(context, client, "END-OF-MESSAGE", reply.as_ref()).await;
         }
@@ -526,27 +526,8 @@ impl IncomingMessage {
         reply: Option<&Reply>,
     ) {
         let Transaction { sender, helo, .. } = &self.transaction;
-        let envelope_text = client.envelope_for_log(Some(&sender.to_string()), None, &helo.0);
-        client.log_refusal(context, stage, reply, &envelope_text).await;
-    }
-
-    /// Words the message's arrival for the mail log.
-    fn arrival_lines(
-        &self,
-        client: &Client,
-        id: MessageId,
-        header: &MessageHeader,
-    ) -> [(Service, String); 3] {
-        let Transaction { sender, recipients, user, forwarded_for, .. } = &self.transaction;
-        let user = user.as_ref().map(|name| format!(", sasl_username={}", sanitize(name)));
-        let original = forwarded_for.map(|client| format!(", orig_client=unknown[{client}]"));
-        let origin = user.unwrap_or_default() + &original.unwrap_or_default();
-        let (sender, size, count) = (address_for_log(sender), self.size, recipients.len());
-        [
-            (Service::Smtpd, format!("{id}: client={}{origin}", client.name())),
-            (Service::Cleanup, format!("{id}: message-id={}", header.message_id)),
-            (Service::Qmgr, format!("{id}: from=<{sender}>, size={size}, nrcpt={count} (queue active)")),
-        ]
+        let envelope = client.refused_envelope(Some(sender.into()), None, &helo.0);
+        client.log_refusal(context, stage, reply, Some(envelope), None).await;
     }
 }
 

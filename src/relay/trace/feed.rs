@@ -3,8 +3,8 @@
 
 use std::sync::Mutex;
 
-use super::lines::split_id;
 use super::statement::Time;
+use crate::mail_event::Line;
 use crate::sync::lock;
 
 /// Most bytes that wait for the journal's thread.
@@ -22,21 +22,19 @@ struct Pending {
 }
 
 impl Feed {
-    /// Adds those of an event's `lines` that begin with a queue id.
-    pub fn add(&self, time: Time, lines: &mut dyn Iterator<Item = &str>) {
-        let mut lines = lines.filter(|line| split_id(line).is_some()).peekable();
+    /// Adds those of `lines` that the journal keeps.
+    pub fn add<'a>(&self, time: Time, lines: impl Iterator<Item = Line<'a>>) {
+        let mut lines = lines.filter(Line::is_journaled).peekable();
         if lines.peek().is_none() {
             return;
         }
         let (stamp, mut pending) = (time.0.to_string(), lock(&self.0));
         for line in lines {
-            if pending.records.len() + line.len() > BUFFER_BYTES_MAX {
+            if pending.records.len() + line.text.len() > BUFFER_BYTES_MAX {
                 pending.dropped_from.get_or_insert(time);
                 return;
             }
-            // Text after a line break could pass for a record of its own.
-            let line = &line[..memchr::memchr(b'\n', line.as_bytes()).unwrap_or(line.len())];
-            pending.records.extend([&stamp, " ", line, "\n"]);
+            line.write_record(&stamp, &mut pending.records);
         }
     }
 

@@ -17,6 +17,7 @@ use holdfast_storage::Keyring;
 use super::frame::{self, Codec, Content};
 use super::statement::{Gap, GapCause, Time};
 use crate::config::trace::TraceSection;
+use crate::mail_event::record_end;
 
 const CLOSED: &str = "closed";
 /// The file with the ids of the members last seen. It reveals removals across a restart.
@@ -242,8 +243,7 @@ impl Files {
             let (open, file) = self.open.as_ref().zip(self.list.back_mut()).expect("a file was begun");
             let (codec, mut bytes) = (Codec { keys: &self.keys, file: file.number }, Vec::new());
             self.unwritten_gaps.iter().for_each(|gap| codec.put_gap(gap, &mut bytes));
-            let line_end = records.as_bytes().get(FRAME_BYTES..).and_then(|rest| memchr::memchr(b'\n', rest));
-            let (part, rest) = records.split_at(line_end.map_or(records.len(), |at| FRAME_BYTES + at + 1));
+            let (part, rest) = records.split_at(record_end(records, FRAME_BYTES));
             if !part.is_empty() {
                 codec.put_records(now, part, &mut bytes);
             }

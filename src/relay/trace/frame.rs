@@ -8,7 +8,7 @@
 //! | 12..16 | id of the at-rest key that encrypted the payload, or 0 |
 //! | 16..24 | time of writing, in milliseconds since 1970 |
 //! | 24 | kind: 0 for records, 1 for a gap |
-//! | 25.. | payload: lines of the form `MILLISECONDS ID: TEXT`, or a gap in JSON |
+//! | 25.. | payload: whole records, as [`crate::mail_event::Record`] reads them, or a gap in JSON |
 //!
 //! A frame is valid if and only if it is whole and its CRC matches. After an invalid frame, reading
 //! resumes at the next valid one.

@@ -15,6 +15,7 @@ use super::frame::Content;
 use super::statement::{Coverage, Gap, GapCause, Time};
 use crate::clock;
 use crate::config::trace::TraceSection;
+use crate::mail_event::Record;
 use crate::sync::lock;
 
 /// Pause between two batches.
@@ -91,13 +92,13 @@ impl Journal {
         lock(&self.writer).0.close(clock::wall().into());
     }
 
-    /// Passes the time and line of each record from `since` on to `each`, newest first. Skips the
-    /// batches that `may_match` rejects. Blocks while it reads.
+    /// Passes each record from `since` on to `each`, newest first. Skips the batches that
+    /// `may_match` rejects. Blocks while it reads.
     pub(super) fn scan(
         &self,
         since: Time,
         may_match: &dyn Fn(&str) -> bool,
-        each: &mut dyn FnMut(Time, &str),
+        each: &mut dyn FnMut(Record<'_>),
     ) -> Coverage {
         let deadline = clock::after(SEARCH_TIMEOUT);
         let _searching = lock(&self.searching);
@@ -129,8 +130,9 @@ impl Journal {
                 match content {
                     Content::Gap(gap) => gaps.push(*gap),
                     Content::Records(_, batch) if may_match(batch) => {
-                        let records = batch.lines().rev().filter_map(record);
-                        records.filter(|(time, _)| *time >= since).for_each(|(time, line)| each(time, line));
+                        Record::last_first(batch)
+                            .filter(|record| record.unix_ms >= since.0)
+                            .for_each(&mut *each);
                     }
                     Content::Records(..) => {}
                 }
@@ -139,11 +141,6 @@ impl Journal {
         gaps.retain(|gap| gap.to >= since);
         Coverage { from: Some(from), gaps: joined(gaps) }
     }
-}
-
-fn record(text: &str) -> Option<(Time, &str)> {
-    let (time, line) = text.split_once(' ')?;
-    Some((Time(time.parse().ok()?), line))
 }
 
 /// Sorts gaps, and joins those of one cause that touch.

@@ -1,6 +1,6 @@
 //! The journal of each message's way, and receipts.
 //!
-//! Each node journals the mail log's lines about messages. On request it makes a statement of its
+//! Each node journals the mail log's events about messages. On request it makes a statement of its
 //! own records, and signs it for a receipt. The statements of all nodes merge into stories.
 //!
 //! | file | content |
@@ -8,16 +8,16 @@
 //! | `feed` | the buffer between the mail log and the journal |
 //! | `journal` | the journal's thread, and reading beside it |
 //! | `files`, `frame` | retention, gaps and key changes; the bytes on disk |
-//! | `search`, `lines` | queries; from log lines to events |
+//! | `search`, `account` | queries; from mail events to a message's steps |
 //! | `statement` | a node's answer, as it is sent and signed |
 //! | `story`, `wording` | merging statements, and putting the result into words |
 //! | `receipt`, `page`, `signature`, `verify` | receipts as JSON and HTML, and their checks |
 
+pub mod account;
 pub mod feed;
 mod files;
 mod frame;
 pub mod journal;
-pub mod lines;
 pub mod page;
 pub mod receipt;
 pub mod search;

@@ -8,9 +8,10 @@ use holdfast_core::queue::MessageId;
 use holdfast_core::smtp::address::Mailbox;
 use memchr::memmem;
 
+use super::account::{account, is_repeated, names_any};
 use super::journal::Journal;
-use super::lines;
 use super::statement::{Account, Coverage, Time};
+use crate::mail_event::{Kind, MailEvent, Record, unbracket};
 
 /// Most messages in one trace.
 pub const MESSAGES_MAX: usize = 1000;
@@ -42,7 +43,7 @@ impl Query {
         if let Some(id) = MessageId::parse(text) {
             return Ok(Query::Id(id));
         }
-        let name = lines::unbracket(text);
+        let name = unbracket(text);
         let mailbox = Mailbox::parse_international(name).ok();
         let has_parts =
             name.split_once('@').is_some_and(|(left, right)| !left.is_empty() && !right.is_empty());
@@ -77,10 +78,11 @@ fn contains(batch: &str, word: &str) -> bool {
     memmem::find(batch.as_bytes(), word.as_bytes()).is_some()
 }
 
-/// The lines of one message, newest first.
+/// The records of one message, newest first.
 #[derive(Default)]
 struct Collected {
-    lines: Vec<(Time, String)>,
+    /// Time, line and layout.
+    records: Vec<(u64, String, Option<String>)>,
     repeated_bytes: usize,
     omitted: u64,
 }
@@ -96,15 +98,21 @@ impl Journal {
             }
         };
         let mut ids = BTreeSet::new();
-        let coverage = self.scan(since, &may_match, &mut |_, line| {
-            let Some((id, text)) = lines::split_id(line) else { return };
-            let matches = match query {
-                Query::Id(wanted) => MessageId::parse(id) == Some(*wanted),
+        let coverage = self.scan(since, &may_match, &mut |record| {
+            let may_name = || {
+                matches!(
+                    record.kind(),
+                    Kind::MessageIdHeader | Kind::Envelope | Kind::Attempt | Kind::OperatorAct
+                )
+            };
+            let found = match query {
+                Query::Id(wanted) => record.id().and_then(MessageId::parse).filter(|id| id == wanted),
+                Query::Names(_) if !may_name() => None,
                 Query::Names(names) => {
-                    lines::names(text).any(|found| names.iter().any(|name| name.eq_ignore_ascii_case(found)))
+                    record.event().filter(|event| names_any(event, names)).and_then(|event| event.message())
                 }
             };
-            if matches && let Some(id) = MessageId::parse(id) {
+            if let Some(id) = found {
                 keep_newest(&mut ids, id, limit);
             }
         });
@@ -113,31 +121,38 @@ impl Journal {
 
     /// Returns an account of each of `ids`, in their order. Blocks.
     pub fn accounts(&self, ids: &BTreeSet<MessageId>) -> (Vec<Account>, Coverage) {
-        let ids: Vec<String> = ids.iter().map(MessageId::to_string).collect();
-        let mut found: BTreeMap<&str, Collected> =
-            ids.iter().map(|id| (&**id, Collected::default())).collect();
+        let words: Vec<String> = ids.iter().map(MessageId::to_string).collect();
+        let mut found: BTreeMap<MessageId, Collected> =
+            ids.iter().map(|id| (*id, Collected::default())).collect();
         let may_match =
-            |batch: &str| ids.len() > PREFILTER_IDS_MAX || ids.iter().any(|id| contains(batch, id));
+            |batch: &str| ids.len() > PREFILTER_IDS_MAX || words.iter().any(|id| contains(batch, id));
         let mut bytes = 0;
-        let coverage = self.scan(Time(0), &may_match, &mut |time, line| {
-            let Some((id, text)) = lines::split_id(line) else { return };
-            for id in std::iter::once(id).chain(lines::notice(text).map(|(_, dsn)| dsn)) {
-                let Some(message) = found.get_mut(id) else { continue };
-                let is_repeated = lines::is_repeated(text);
+        let coverage = self.scan(Time(0), &may_match, &mut |record| {
+            // Ids sort as their words do.
+            let is_asked =
+                record.id().is_some_and(|id| words.binary_search_by(|word| (**word).cmp(id)).is_ok());
+            let may_concern = is_asked || record.kind() == Kind::Notice;
+            let Some(event) = may_concern.then(|| record.event()).flatten() else { return };
+            let notice = if let MailEvent::Notice { notice, .. } = event { Some(notice) } else { None };
+            for id in event.message().into_iter().chain(notice) {
+                let Some(message) = found.get_mut(&id) else { continue };
+                let is_repeated = is_repeated(&event);
                 if bytes > ANSWER_BYTES_MAX
                     || is_repeated && message.repeated_bytes > REPEATED_BYTES_MAX / ids.len()
                 {
                     message.omitted += 1;
                     continue;
                 }
-                bytes += line.len();
-                message.repeated_bytes += if is_repeated { line.len() } else { 0 };
-                message.lines.push((time, line.into()));
+                bytes += record.line.len();
+                message.repeated_bytes += if is_repeated { record.line.len() } else { 0 };
+                message.records.push((record.unix_ms, record.line.into(), record.layout.map(String::from)));
             }
         });
-        let account = |(id, mut message): (&str, Collected)| {
-            message.lines.reverse();
-            Account { omitted: message.omitted, ..lines::account(id, &message.lines) }
+        let account = |(id, message): (MessageId, Collected)| {
+            let events = message.records.iter().rev().filter_map(|(unix_ms, line, layout)| {
+                Some((Time(*unix_ms), Record { unix_ms: *unix_ms, line, layout: layout.as_deref() }.event()?))
+            });
+            Account { omitted: message.omitted, ..account(id, events) }
         };
         (found.into_iter().map(account).collect(), coverage)
     }

@@ -112,7 +112,7 @@ fn run(name: &str, reader: Reader, corpus: &str) {
                 let left = kept.iter().step_by(kept.len().div_ceil(LEFT_MAX));
                 let left: String = left.map(|input| escaped(input) + "\n").collect();
                 let text = format!("{by_hand}\n\n{left}");
-                let file = format!("{}/src/fuzz/corpus/{name}.txt", env!("CARGO_MANIFEST_DIR"));
+                let file = format!("{}/src/testing/fuzz/corpus/{name}.txt", env!("CARGO_MANIFEST_DIR"));
                 std::fs::write(file, text).expect("the corpus is ours");
             }
         }

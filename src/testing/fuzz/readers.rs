@@ -28,12 +28,14 @@ use holdfast_relay::deliver::tls::mta_sts::{Policy, record_id};
 use holdfast_relay::dns::answer::{follow, is_expansion, is_of_zone_above};
 use holdfast_relay::import::address::claimed_domain;
 use holdfast_relay::import::mailbox_list::{self, ImportOptions};
+use holdfast_relay::mail_event::{Lines, MailEvent, Peer, Record, sanitize};
 use holdfast_relay::receive::proxy;
 use holdfast_relay::receive::refused_command::RefusedCommand;
 use holdfast_relay::receive::session::doubles::{Open, Proxy};
 use holdfast_relay::receive::session::{Session, SessionAction, SessionPolicy, SessionSettings};
 use holdfast_relay::receive::trace::MessageHeader;
 use holdfast_relay::tenancy::PageRequest;
+use holdfast_relay::trace::account::account;
 use holdfast_relay::trace::statement::{Step, Time};
 use holdfast_relay::trace::verify::{Trust, verify};
 use rustls::pki_types::CertificateDer;
@@ -447,17 +449,33 @@ pub(super) fn mailbox_files(input: &[u8]) -> u64 {
     }
 }
 
-/// No receipt verifies without trust, and no reply of a host changes the result that it is part of.
+/// No receipt verifies without trust, and no reply or login changes the event that it is part of.
 pub(super) fn traces(input: &[u8]) -> u64 {
-    const ID: &str = "000001YG81002000";
+    const ID: MessageId = MessageId(1);
     let refusal = verify(input, &Trust::default()).expect_err("nothing is trusted");
     let text = String::from_utf8_lossy(input);
-    let events =
-        |text: &str| holdfast_relay::trace::lines::account(ID, &[(Time(0), format!("{ID}: {text}"))]).events;
-    let quoted = events(&format!("to=<a@x>, relay=h[::1]:25, dsn=4.0.0, status=deferred ({text})"));
-    let Step::Attempt { recipient, status, reply, .. } = &quoted[0].step else { panic!("{quoted:?}") };
+    let step = |text: &str, layout: Option<&str>| {
+        let line = &format!("{ID}: {text}");
+        let event = Record { unix_ms: 0, line, layout }.event().expect("the line has an id");
+        account(ID, [(Time(0), event)]).events.pop().map(|event| event.step)
+    };
+    let quoted = step(&format!("to=<a@x>, relay=h[::1]:25, dsn=4.0.0, status=deferred ({text})"), None);
+    let Some(Step::Attempt { recipient, status, reply, .. }) = &quoted else { panic!("{quoted:?}") };
     assert_eq!((&**recipient, &**status, &**reply), ("a@x", "deferred", &*text));
-    kind((refusal.to_string().len(), events(&text).first().map(|event| std::mem::discriminant(&event.step))))
+
+    let client = Peer::new(None, [192, 0, 2, 1].into());
+    let (mut lines, mut records) = (Lines::default(), String::new());
+    lines.push(&MailEvent::Received { id: ID, client, user: Some(&text), original_client: None });
+    lines.iter().for_each(|line| line.write_record("0", &mut records));
+    let read: Vec<_> = Record::last_first(&records).filter_map(|record| record.event()).collect();
+    assert_eq!(
+        read,
+        [MailEvent::Received { id: ID, client, user: Some(&sanitize(&text)), original_client: None }]
+    );
+
+    let steps =
+        [None, text.lines().next()].map(|layout| step(&text, layout).as_ref().map(std::mem::discriminant));
+    kind((refusal.to_string().len(), steps))
 }
 
 /// A customer's host is read back as the form shows it, and cannot imitate a destination's options.

@@ -28,7 +28,8 @@ use crate::deliver::tls::client::{CertificateCheck, ClientTls};
 use crate::deliver::tls::report::TlsFailure;
 use crate::deliver::tls::report_counts::TlsReportCounts;
 use crate::deliver::tls::requirement::{TlsRequirement, trust_word};
-use crate::maillog::sanitize;
+use crate::mail_event::{HostTls, MailEvent, Relay};
+use crate::maillog::MailLog;
 use crate::tls::certificate;
 
 /// The settings and shared state for opening connections.
@@ -623,22 +624,22 @@ impl Connection {
             .unwrap_or_else(|_| Err(broken(EnhancedStatus::BAD_CONNECTION, "timed out waiting for a reply")))
     }
 
-    /// Returns the mail log line about this session's TLS.
-    pub fn tls_log_line(&self) -> String {
-        let Host { name, address, tls_requirement: need, tls_reason: grounds, is_proven, .. } = &self.host;
-        let to = format!("{name}[{}]:{}", address.ip(), address.port());
-        if let Some(tls) = &self.tls {
-            let trust = trust_word(need, *is_proven);
-            return format!("{trust} TLS connection established to {to}: {tls}; wanted: {need} ({grounds})");
-        }
-        let why = match self.plaintext_cause {
+    /// Logs this connection's TLS under `session`.
+    pub fn log_tls(&self, log: &MailLog, session: u64) {
+        let Host { name, address, protocol, tls_requirement: need, tls_reason: grounds, is_proven, .. } =
+            &self.host;
+        let offer = match self.plaintext_cause {
             Some(PlaintextCause::Failed) => "offered, and did not come about",
             Some(PlaintextCause::Remembered) => "offered, and did not come about some minutes ago",
             None if self.offered.starttls => "offered",
             None => "not offered",
         };
-        let more = self.why_clear.as_ref().map(|why| format!(" ({})", sanitize(why))).unwrap_or_default();
-        format!("No TLS connection to {to}: {why}{more}; wanted: {need} ({grounds})")
+        let tls = match &self.tls {
+            Some(session) => HostTls::Established { trust: trust_word(need, *is_proven), session },
+            None => HostTls::Absent { offer, error: self.why_clear.as_deref() },
+        };
+        let (relay, wanted) = (Relay { name, address: *address }, &need.to_string());
+        log.write(session, &MailEvent::HostConnected { protocol: *protocol, relay, tls, wanted, grounds });
     }
 
     /// True if the host has neither sent unread input nor closed the connection.

@@ -15,7 +15,7 @@ use crate::deliver::host::next_hop::{Lifetimes, is_too_old};
 use crate::deliver::job_board::JobBoard;
 use crate::deliver::leadership::{Leadership, may_deliver};
 use crate::deliver::results::record::Results;
-use crate::maillog::{Service, address_for_log};
+use crate::mail_event::MailEvent;
 use crate::sync::lock;
 
 /// Messages checked under one lock of the queue.
@@ -63,9 +63,8 @@ impl<'a> Expiry<'a> {
         let give_up = GiveUp { context, jobs, results, term: leadership.term };
         for (message, expired) in self.claim_page(now) {
             give_up.recipients(&message, expired).await;
-            let sender = address_for_log(&message.envelope.sender);
-            let line = format!("{}: from=<{sender}>, status=expired, returned to sender", message.id);
-            context.log.line(NO_SESSION, Service::Qmgr, line);
+            let sender = (&message.envelope.sender).into();
+            context.log.write(NO_SESSION, &MailEvent::Expired { id: message.id, sender });
         }
     }
 

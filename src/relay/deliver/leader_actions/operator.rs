@@ -21,7 +21,8 @@ use crate::deliver::attempt::NO_SESSION;
 use crate::deliver::context::DeliveryContext;
 use crate::deliver::host::next_hop::unsettled_under;
 use crate::deliver::job_board::JobBoard;
-use crate::maillog::{Service, address_for_log};
+use crate::mail_event::{Act, MailEvent};
+use crate::maillog;
 use crate::sync::lock;
 
 /// Removed recipients at which a log entry takes no further message.
@@ -79,15 +80,19 @@ impl Actor {
         self.messages.load(Ordering::Relaxed)
     }
 
-    /// Returns the mail log's line for a recipient to which this operator gives `status`.
-    fn log_line(&self, message: &Message, recipient: u16, status: &str) -> (Service, String) {
-        let (id, name) = (message.id, &self.name);
-        let address = address_for_log(&message.envelope.recipients[recipient as usize].address);
-        let delay = clock::unix_s().saturating_sub(message.envelope.arrival_unix_s);
-        (
-            Service::Qmgr,
-            format!("{id}: to=<{address}>, relay=none, delay={delay}, status={status} (by {name})"),
-        )
+    /// Adds this operator's `act` on the recipients `numbers` to `lines`.
+    fn log(&self, lines: &mut maillog::Batch<'_>, message: &Message, numbers: &[u16], act: Act) {
+        let age_s = clock::unix_s().saturating_sub(message.envelope.arrival_unix_s);
+        for number in numbers {
+            let recipient = (&message.envelope.recipients[usize::from(*number)].address).into();
+            lines.add(&MailEvent::OperatorAct {
+                id: message.id,
+                recipient,
+                age_s,
+                act,
+                operator: &self.name,
+            });
+        }
     }
 }
 
@@ -132,7 +137,7 @@ impl OperatorActions {
             if outcomes.is_empty() {
                 return Ok(removal);
             }
-            self.context.log.write(NO_SESSION, &lines);
+            lines.write();
             let claimed: Vec<(MessageId, u16)> = outcomes.iter().map(|o| (o.id, o.recipient)).collect();
             let command = Command::Settle { outcomes, dsn: None }.encode().into();
             let (fence, deadline) = (Fence::Term(term), clock::after(COMMIT_TIMEOUT));
@@ -146,11 +151,10 @@ impl OperatorActions {
             drop(queue);
             if let Err(error) = proposed {
                 for of_message in messages() {
-                    let warning = format!(
-                        "warning: {}: removal by {} not confirmed: {error}",
-                        of_message[0].0, by.name
-                    );
-                    self.context.log.line(NO_SESSION, Service::Qmgr, warning);
+                    let (id, error) = (of_message[0].0, &error.to_string());
+                    self.context
+                        .log
+                        .write(NO_SESSION, &MailEvent::RemovalUnconfirmed { id, operator: &by.name, error });
                 }
                 return Err(error);
             }
@@ -167,8 +171,8 @@ impl OperatorActions {
         domain: Option<&str>,
         by: &Actor,
         removal: &mut Affected,
-    ) -> (Vec<RecipientOutcome>, Vec<(Service, String)>) {
-        let (mut outcomes, mut lines) = (Vec::new(), Vec::new());
+    ) -> (Vec<RecipientOutcome>, maillog::Batch<'_>) {
+        let (mut outcomes, mut lines) = (Vec::new(), self.context.log.batch(NO_SESSION));
         let queue = lock(&self.context.queue);
         let mut claims = self.jobs.lock_claims();
         while outcomes.len() < REMOVALS_PER_ENTRY {
@@ -178,7 +182,7 @@ impl OperatorActions {
                 message.unsettled_at(domain).partition(|n| claims.is_free(id, *n));
             removal.count(&free, &busy);
             claims.claim(id, &free);
-            lines.extend(free.iter().map(|n| by.log_line(&message, *n, "removed")));
+            by.log(&mut lines, &message, &free, Act::Removed);
             outcomes.extend(free.into_iter().map(|recipient| {
                 let reply = "removed by an operator".into();
                 RecipientOutcome { id, recipient, status: DeliveryStatus::Removed, reply }
@@ -191,15 +195,14 @@ impl OperatorActions {
     pub(crate) async fn log_held(&self, route: &str, ids: &[MessageId], by: &Actor) {
         by.count(ids.len());
         for ids in ids.chunks(BATCH_MESSAGES) {
-            let mut lines = Vec::new();
+            let mut lines = self.context.log.batch(NO_SESSION);
             for id in ids {
                 let queue = lock(&self.context.queue);
                 let Some(message) = queue.message(*id) else { continue };
-                lines.extend(
-                    unsettled_under(&queue, &message, route).map(|n| by.log_line(&message, n, "held")),
-                );
+                let held: Vec<u16> = unsettled_under(&queue, &message, route).collect();
+                by.log(&mut lines, &message, &held, Act::Held);
             }
-            self.context.log.write(NO_SESSION, &lines);
+            lines.write();
             tokio::task::yield_now().await;
         }
     }
@@ -242,7 +245,7 @@ impl OperatorActions {
         if CommandResult::decode(&proposed.outcome) != Some(CommandResult::Done) {
             return Err(ProposeError::NotTaken);
         }
-        let (mut affected, mut lines) = (Affected::default(), Vec::new());
+        let (mut affected, mut lines) = (Affected::default(), self.context.log.batch(NO_SESSION));
         for (message, numbers) in &selected {
             // A transaction that began before the hold goes on, and may have ended by now.
             let queue = lock(&self.context.queue);
@@ -252,11 +255,9 @@ impl OperatorActions {
             };
             let (free, busy): (Vec<u16>, Vec<u16>) = numbers.iter().partition(|n| !is_held || waits(n));
             affected.count(&free, &busy);
-            lines.extend(
-                free.iter().map(|n| by.log_line(message, *n, if is_held { "held" } else { "released" })),
-            );
+            by.log(&mut lines, message, &free, if is_held { Act::Held } else { Act::Released });
         }
-        self.context.log.write(NO_SESSION, &lines);
+        lines.write();
         by.count(selected.len());
         Ok(affected)
     }

@@ -186,10 +186,10 @@ impl OperatorBounces {
     /// Logs `why` under the operator's name, then settles and releases the recipients.
     async fn settle(&self, term: Term, (message, results): Claimed, why: &Diagnostic, by: &Actor) {
         let recipients: Vec<u16> = results.iter().map(|result| result.recipient).collect();
-        let why = Diagnostic { code: why.code, text: format!("by {}: {}", by.name, why.text) };
+
         let source = AttemptSource::local(NO_SESSION);
-        let logged = AttemptResult::for_all(&recipients, DeliveryStatus::Failed, &why);
-        log_results(&self.context.log, &message, &logged, &source);
+        let logged = AttemptResult::for_all(&recipients, DeliveryStatus::Failed, why);
+        log_results(&self.context.log, &message, &logged, &source, Some(&by.name));
         self.results.settle_and_notify(&message, results, &source, term).await;
         self.jobs.release_and_reschedule(&mut lock(&self.context.queue), message.id, recipients);
         by.count(1);

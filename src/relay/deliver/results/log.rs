@@ -6,61 +6,52 @@ use holdfast_core::queue::tables::routes::Protocol;
 
 use crate::clock;
 use crate::deliver::attempt::{AttemptResult, AttemptSource};
-use crate::maillog::{MailLog, Service, address_for_log, sanitize};
-
-/// Returns the service under which deliveries by `protocol` are logged.
-pub(crate) fn service(protocol: Option<Protocol>) -> Service {
-    match protocol {
-        Some(Protocol::Lmtp) => Service::Lmtp,
-        Some(Protocol::Smtp) | None => Service::Smtp,
-    }
-}
+use crate::mail_event::{Decider, Delays, MailEvent, Relay, Status};
+use crate::maillog::MailLog;
 
 /// Writes the message's `queue active` line and one line per result. The journal also gets the TLS.
+/// `operator` names the operator who decided the results, if one did.
 pub(crate) fn log_results(
     log: &MailLog,
     message: &Message,
     results: &[AttemptResult],
     source: &AttemptSource,
+    operator: Option<&str>,
 ) {
     let (id, envelope, host) = (message.id, &message.envelope, source.host.as_ref());
-    let relay = host.map_or("none".into(), |host| {
-        format!("{}[{}]:{}", host.name, host.address.ip(), host.address.port())
+    let age_s = clock::unix_s().saturating_sub(envelope.arrival_unix_s) as f64;
+    let (connect_s, transaction_s) =
+        (source.connect_time.as_secs_f64(), source.transaction_time.as_secs_f64());
+    let queued_s = (age_s - connect_s - transaction_s).max(0.0);
+    let delays = Delays { total_s: queued_s + connect_s + transaction_s, queued_s, connect_s, transaction_s };
+    let mut batch = log.batch(source.session);
+    batch.add(&MailEvent::Active {
+        id,
+        sender: (&envelope.sender).into(),
+        size_bytes: message.size,
+        recipient_count: envelope.recipients.len(),
     });
-    let service = service(host.map(|host| host.protocol));
-    let age = clock::unix_s().saturating_sub(envelope.arrival_unix_s) as f64;
-    let (connect, transaction) = (source.connect_time.as_secs_f64(), source.transaction_time.as_secs_f64());
-    let queued = (age - connect - transaction).max(0.0);
-    let activation = format!(
-        "{id}: from=<{}>, size={}, nrcpt={} (queue active)",
-        address_for_log(&envelope.sender),
-        message.size,
-        envelope.recipients.len()
-    );
-    let mut lines = Vec::with_capacity(2 + results.len());
-    lines.push((Service::Qmgr, activation));
     if let Some(host) = host {
-        lines.push((
-            Service::Trace,
-            format!("{id}: connection, tls={}", host.tls.as_deref().unwrap_or("none")),
-        ));
+        batch.add(&MailEvent::Connection { id, tls: host.tls.as_deref() });
     }
     for result in results {
-        let address = address_for_log(&envelope.recipients[result.recipient as usize].address);
-        let (status, prefix) = match result.status {
-            DeliveryStatus::Delivered => ("sent", ""),
-            DeliveryStatus::Deferred | DeliveryStatus::Delayed => ("deferred", ""),
-            DeliveryStatus::Failed | DeliveryStatus::Removed => ("bounced", ""),
-            DeliveryStatus::Expired => ("bounced", "delivery time expired; last: "),
+        let (status, decider) = match result.status {
+            DeliveryStatus::Delivered => (Status::Sent, Decider::Delivery),
+            DeliveryStatus::Deferred | DeliveryStatus::Delayed => (Status::Deferred, Decider::Delivery),
+            DeliveryStatus::Failed | DeliveryStatus::Removed => (Status::Bounced, Decider::Delivery),
+            DeliveryStatus::Expired => (Status::Bounced, Decider::Lifetime),
         };
-        let line = format!(
-            "{id}: to=<{address}>, relay={relay}, delay={:.2}, \
-             delays={queued:.2}/0/{connect:.2}/{transaction:.2}, dsn={}, status={status} ({prefix}{})",
-            queued + connect + transaction,
-            result.reported_status(),
-            sanitize(&result.diagnostic.text)
-        );
-        lines.push((service, line));
+        batch.add(&MailEvent::Attempt {
+            id,
+            protocol: host.map_or(Protocol::Smtp, |host| host.protocol),
+            recipient: (&envelope.recipients[result.recipient as usize].address).into(),
+            relay: host.map(|host| Relay { name: &host.name, address: host.address }),
+            delays,
+            dsn: &result.reported_status(),
+            status,
+            decider: operator.map_or(decider, Decider::Operator),
+            reply: &result.diagnostic.text,
+        });
     }
-    log.write(source.session, &lines);
+    batch.write();
 }

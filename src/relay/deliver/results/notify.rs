@@ -15,7 +15,7 @@ use crate::clock;
 use crate::deliver::attempt::{AttemptResult, AttemptSource, NO_SESSION};
 use crate::deliver::context::DeliveryContext;
 use crate::deliver::host::next_hop::{is_routed, lifetime_ms, needs_guarded_dsn, route_may_require_tls};
-use crate::maillog::Service;
+use crate::mail_event::{MailEvent, NoticeKind};
 use crate::sync::lock;
 
 /// Returns a fresh message id. May lock the queue.
@@ -47,11 +47,11 @@ impl Notifier {
         source: &AttemptSource,
     ) -> Option<(Dsn, Bytes)> {
         let (id, envelope) = (message.id, &message.envelope);
-        let log = |line: String| self.context.log.line(source.session, Service::Bounce, line);
+        let log = |event: MailEvent<'_>| self.context.log.write(source.session, &event);
         // A DSN is never answered with a DSN (RFC 5321 §4.5.5, §6.1).
         let Some(sender) = &envelope.sender.0 else {
             if action == DsnAction::Failed {
-                log(format!("{id}: undeliverable notice discarded"));
+                log(MailEvent::NoticeDiscarded { id });
             }
             return None;
         };
@@ -64,7 +64,7 @@ impl Notifier {
             return None;
         }
         if self.may_be_backscatter(action, envelope, results, source) && !self.has_room_for(sender) {
-            log(format!("{id}: sender not notified: too many notices wait already"));
+            log(MailEvent::NoticeWithheld { id });
             return None;
         }
         let returns_content = self.may_return_content(action, message, results);
@@ -73,11 +73,11 @@ impl Notifier {
         let required_tls = source.host.as_ref().map_or(has_expired, |host| host.requires_tls);
         let (dsn, body) = self.compose(action, &recipients, message, sender, returns_content, required_tls);
         let kind = match action {
-            DsnAction::Failed => "non-delivery",
-            DsnAction::Relayed | DsnAction::Delivered => "delivery status",
-            DsnAction::Delayed => "delay",
+            DsnAction::Failed => NoticeKind::NonDelivery,
+            DsnAction::Relayed | DsnAction::Delivered => NoticeKind::Success,
+            DsnAction::Delayed => NoticeKind::Delay,
         };
-        log(format!("{id}: sender {kind} notification: {}", dsn.id));
+        log(MailEvent::Notice { id, kind, notice: dsn.id });
         Some((dsn, body))
     }
 

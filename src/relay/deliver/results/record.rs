@@ -56,7 +56,7 @@ impl Results {
         source: &AttemptSource,
         term: Term,
     ) {
-        log_results(&self.context.log, message, &results, source);
+        log_results(&self.context.log, message, &results, source, None);
         if let Some(result) = results.first().filter(|result| test_mail::may_concern(message, result, source))
         {
             test_mail::note(&self.context, &self.notifier, message, result, source).await;

@@ -9,6 +9,7 @@ use holdfast_storage::Keyring;
 use crate::clock;
 use crate::config::trace::TraceSection;
 use crate::config::{Size, Span};
+use crate::mail_event::{Lines, Record};
 use crate::trace::files::Files;
 use crate::trace::frame::{Codec, Content};
 use crate::trace::journal::Journal;
@@ -23,9 +24,11 @@ fn open(dir: &Path, keys: &[u8]) -> Journal {
     Journal::open(dir, keyring(keys), TraceSection::default(), 0)
 }
 
+/// Journals the event that older versions word as `text`.
 fn log(journal: &Journal, id: u128, text: &str) {
-    let line = format!("{}: {text}", MessageId(id));
-    journal.feed().add(clock::wall().into(), &mut std::iter::once(&*line));
+    let (line, mut lines) = (format!("{}: {text}", MessageId(id)), Lines::default());
+    lines.push(&Record { unix_ms: 0, line: &line, layout: None }.event().unwrap());
+    journal.feed().add(clock::wall().into(), lines.iter());
 }
 
 fn receive(journal: &Journal, id: u128) {
@@ -222,4 +225,34 @@ fn a_long_story_keeps_its_ends_and_counts_what_it_leaves_out() {
     assert!(account.omitted > 0 && account.omitted as usize + account.events.len() == 502);
     assert!(matches!(account.events[0].step, Step::Received { .. }));
     assert_eq!(account.events.last().unwrap().step, Step::Settled);
+}
+
+#[test]
+fn records_with_and_without_a_layout_make_one_account() {
+    let dir = tempfile::tempdir().unwrap();
+    let (id, now) = (MessageId(1), Time::from(clock::wall()));
+    let old = ["client=unknown[::1]", "envelope, helo=<h>, tls=none, to=<inbox@a.example>"];
+    let mut files = Files::open(dir.path().join("trace"), keyring(&[]), TraceSection::default(), 0, now);
+    files.append(&old.map(|text| format!("{} {id}: {text}\n", now.0)).concat(), now);
+    files.close(now);
+    let journal = open(dir.path(), &[]);
+    log(&journal, 1, "undeliverable notice discarded");
+    log(&journal, 1, "removed");
+    assert_eq!(find(&journal, "inbox@a.example"), (vec![1], vec![]));
+    let account = journal.accounts(&[id].into()).0.remove(0);
+    let (client, helo, tls) = ("unknown[::1]".into(), Some("h".into()), Some("none".into()));
+    let received = Step::Received { client, user: None, original_client: None, helo, tls };
+    let note = Step::Note { text: "undeliverable notice discarded".into() };
+    let steps: Vec<_> = account.events.into_iter().map(|event| event.step).collect();
+    assert_eq!(steps, [received, note, Step::Settled]);
+}
+
+#[test]
+fn no_frame_ends_between_a_line_and_its_layout() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut files = Files::open(dir.path().join("trace"), keyring(&[]), TraceSection::default(), 0, Time(1));
+    files.append(&"1 0000000000000001: removed\n=S\n".repeat(10_000), Time(2));
+    let frames = files.list[0].read(&files.keys, Time(3)).unwrap();
+    let is_whole = |frame: &Content| matches!(frame, Content::Records(_, batch) if batch.ends_with("=S\n"));
+    assert!(frames.len() > 1 && frames.iter().all(is_whole));
 }

@@ -3,15 +3,18 @@
 use std::path::Path;
 
 use holdfast_cluster::node_name;
+use holdfast_core::queue::MessageId;
 
 use crate::clock;
+use crate::mail_event::Record;
 use crate::tls::certificate;
 use crate::tls::cluster_ca::Authority;
+use crate::trace::account::account;
 use crate::trace::receipt::{Answer, FORMAT, Inquiry, Receipt};
 use crate::trace::signature::Signer;
 use crate::trace::statement::{Account, Coverage, Custody, Gap, GapCause, Statement, Time, Waiting};
 use crate::trace::verify::{Trust, verify};
-use crate::trace::{lines, page, story, wording};
+use crate::trace::{page, story, wording};
 
 const ID: &str = "000001YG81002000";
 const ARRIVAL: [&str; 3] =
@@ -24,8 +27,11 @@ const ERASED: &str = "erased, lag=0.1";
 fn receipt(nodes: &[(&[&str], Custody)]) -> Receipt {
     let members: Vec<u64> = (1..=nodes.len() as u64).collect();
     let answer = |(node, (texts, custody)): (u64, &(&[&str], Custody))| {
-        let lines: Vec<_> = texts.iter().map(|text| (Time(100), format!("{ID}: {text}"))).collect();
-        let mut account = Account { custody: *custody, ..lines::account(ID, &lines) };
+        let lines: Vec<_> = texts.iter().map(|text| format!("{ID}: {text}")).collect();
+        let events = lines
+            .iter()
+            .map(|line| (Time(100), Record { unix_ms: 100, line, layout: None }.event().unwrap()));
+        let mut account = Account { custody: *custody, ..account(MessageId::parse(ID).unwrap(), events) };
         if matches!(custody, Custody::Queued | Custody::QueuedStale) {
             account.waiting.push(Waiting { recipient: "a@x".into(), reason: None });
         }

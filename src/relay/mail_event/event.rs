@@ -1,0 +1,168 @@
+//! Pure. Everything that the mail log can say.
+
+use std::net::IpAddr;
+
+use holdfast_core::queue::MessageId;
+use holdfast_core::queue::tables::routes::Protocol;
+
+use super::values::{
+    Act, Address, Decider, Delays, Greeting, HostTls, NoticeKind, Peer, RefusalReason, RefusedEnvelope,
+    Relay, Service, Status,
+};
+
+/// One line of the mail log. `id` is a queue id, and `protocol` that of the next hop.
+#[derive(Clone, Debug, PartialEq)]
+#[expect(missing_docs, reason = "each variant's comment explains its fields")]
+pub enum MailEvent<'a> {
+    /// A client connected.
+    Connected { client: Peer<'a> },
+    /// A session ended in another way than by QUIT.
+    ConnectionLost { client: Peer<'a> },
+    /// A session ended.
+    Disconnected { client: Peer<'a> },
+    /// A client's TLS handshake failed.
+    HandshakeFailed { client: Peer<'a>, error: &'a str },
+    /// A client's TLS began. `trust` rates its key, and `session` names protocol and cipher.
+    ClientTls { client: Peer<'a>, trust: &'a str, session: &'a str },
+    /// A client gave a wrong password for `user`.
+    LoginFailed { client: Peer<'a>, user: &'a str },
+    /// A connection, command or message was refused at `stage`. `command` is the escaped line.
+    Refused {
+        client: Peer<'a>,
+        stage: &'a str,
+        reason: RefusalReason<'a>,
+        envelope: Option<RefusedEnvelope<'a>>,
+        command: Option<&'a str>,
+    },
+
+    /// A client finished sending a message. XFORWARD names the `original_client`.
+    Received { id: MessageId, client: Peer<'a>, user: Option<&'a str>, original_client: Option<IpAddr> },
+    /// The panel wrote a message.
+    CreatedByPanel { id: MessageId },
+    /// A message has `value` in its `Message-ID` header; `<>` if it has no such header.
+    MessageIdHeader { id: MessageId, value: &'a str },
+    /// A message entered the queue, or an attempt took it up.
+    Active { id: MessageId, sender: Address<'a>, size_bytes: u64, recipient_count: usize },
+    /// A message is synced on `nodes`, at log index `index`. Their labels are joined by `+`.
+    Durable { id: MessageId, nodes: Vec<u64>, power: &'a str, network: &'a str, index: u64 },
+    /// The client is about to get this reply to its message.
+    Acknowledged { id: MessageId, code: u16, text: &'a str },
+    /// A message's recipients, for the journal alone. The panel's mail has no `greeting`.
+    Envelope { id: MessageId, greeting: Option<Greeting<'a>>, recipients: Vec<Address<'a>> },
+
+    /// A connection went to a later host than `host`.
+    HostSkipped { protocol: Protocol, host: &'a str, reason: &'a str },
+    /// A connection is ready for mail. `wanted` is the TLS that it had to have, on these `grounds`.
+    HostConnected {
+        protocol: Protocol,
+        relay: Relay<'a>,
+        tls: HostTls<'a>,
+        wanted: &'a str,
+        grounds: &'a str,
+    },
+    /// Trust, protocol and cipher of the attempts that follow, for the journal alone.
+    Connection { id: MessageId, tls: Option<&'a str> },
+    /// A recipient has a result. `relay` is `None` without a transaction; `dsn` is the status code.
+    Attempt {
+        id: MessageId,
+        protocol: Protocol,
+        recipient: Address<'a>,
+        relay: Option<Relay<'a>>,
+        delays: Delays,
+        dsn: &'a str,
+        status: Status,
+        decider: Decider<'a>,
+        reply: &'a str,
+    },
+    /// The refusal of this message paused its destination.
+    Paused { id: MessageId, protocol: Protocol, description: &'a str },
+
+    /// An operator changed a recipient of a message that arrived `age_s` ago.
+    OperatorAct { id: MessageId, recipient: Address<'a>, age_s: u64, act: Act, operator: &'a str },
+    /// A removal was logged, but may not have been committed.
+    RemovalUnconfirmed { id: MessageId, operator: &'a str, error: &'a str },
+    /// A message outlived its lifetime.
+    Expired { id: MessageId, sender: Address<'a> },
+    /// The cluster wrote the DSN `notice` about a message.
+    Notice { id: MessageId, kind: NoticeKind, notice: MessageId },
+    /// A message with the null sender failed, so nobody is told.
+    NoticeDiscarded { id: MessageId },
+    /// The backscatter limit withheld a DSN.
+    NoticeWithheld { id: MessageId },
+    /// A message left the queue.
+    Removed { id: MessageId },
+    /// This node overwrote its copy, `lag_s` after it learned of the settlement.
+    Erased { id: MessageId, lag_s: f64 },
+    /// A record of the journal that this version has no variant for. `text` follows the id.
+    Other { id: MessageId, text: &'a str },
+}
+
+impl MailEvent<'_> {
+    /// Returns the service under which the event is logged.
+    pub fn service(&self) -> Service {
+        match self {
+            Self::Connected { .. }
+            | Self::ConnectionLost { .. }
+            | Self::Disconnected { .. }
+            | Self::HandshakeFailed { .. }
+            | Self::ClientTls { .. }
+            | Self::LoginFailed { .. }
+            | Self::Refused { .. }
+            | Self::Received { .. }
+            | Self::Acknowledged { .. } => Service::Smtpd,
+            Self::CreatedByPanel { .. } | Self::MessageIdHeader { .. } => Service::Cleanup,
+            Self::Active { .. }
+            | Self::OperatorAct { .. }
+            | Self::RemovalUnconfirmed { .. }
+            | Self::Expired { .. }
+            | Self::Removed { .. } => Service::Qmgr,
+            Self::HostSkipped { protocol, .. }
+            | Self::HostConnected { protocol, .. }
+            | Self::Attempt { protocol, .. }
+            | Self::Paused { protocol, .. } => match protocol {
+                Protocol::Smtp => Service::Smtp,
+                Protocol::Lmtp => Service::Lmtp,
+            },
+            Self::Notice { .. } | Self::NoticeDiscarded { .. } | Self::NoticeWithheld { .. } => {
+                Service::Bounce
+            }
+            Self::Durable { .. } => Service::Cluster,
+            Self::Erased { .. } => Service::Erase,
+            Self::Envelope { .. } | Self::Connection { .. } | Self::Other { .. } => Service::Trace,
+        }
+    }
+
+    /// Returns the message on whose way the event is a step. The journal keeps exactly these events.
+    pub fn message(&self) -> Option<MessageId> {
+        match self {
+            Self::Connected { .. }
+            | Self::ConnectionLost { .. }
+            | Self::Disconnected { .. }
+            | Self::HandshakeFailed { .. }
+            | Self::ClientTls { .. }
+            | Self::LoginFailed { .. }
+            | Self::Refused { .. }
+            | Self::HostSkipped { .. }
+            | Self::HostConnected { .. }
+            | Self::RemovalUnconfirmed { .. } => None,
+            Self::Received { id, .. }
+            | Self::CreatedByPanel { id }
+            | Self::MessageIdHeader { id, .. }
+            | Self::Active { id, .. }
+            | Self::Durable { id, .. }
+            | Self::Acknowledged { id, .. }
+            | Self::Envelope { id, .. }
+            | Self::Connection { id, .. }
+            | Self::Attempt { id, .. }
+            | Self::Paused { id, .. }
+            | Self::OperatorAct { id, .. }
+            | Self::Expired { id, .. }
+            | Self::Notice { id, .. }
+            | Self::NoticeDiscarded { id }
+            | Self::NoticeWithheld { id }
+            | Self::Removed { id }
+            | Self::Erased { id, .. }
+            | Self::Other { id, .. } => Some(*id),
+        }
+    }
+}

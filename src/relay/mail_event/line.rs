@@ -1,0 +1,92 @@
+//! Pure. Rendered events. Each is formatted once, and output, JSON and journal copy from that.
+
+use std::ops::Range;
+
+use super::event::MailEvent;
+use super::layout::{self, Key, Kind, Span};
+use super::render::Writer;
+use super::values::Service;
+
+/// Room that the first line reserves: enough for a message's arrival.
+const TEXT_BYTES: usize = 768;
+const SPANS: usize = 32;
+const LINES: usize = 6;
+
+/// The lines of some events, in one buffer.
+#[derive(Default)]
+pub struct Lines {
+    text: String,
+    spans: Vec<Span>,
+    entries: Vec<Entry>,
+}
+
+struct Entry {
+    service: Service,
+    kind: Option<Kind>,
+    text: Range<usize>,
+    spans: Range<usize>,
+}
+
+impl Lines {
+    /// Renders `event` as the next line.
+    pub fn push(&mut self, event: &MailEvent<'_>) {
+        if self.entries.is_empty() {
+            self.text.reserve(TEXT_BYTES);
+            self.spans.reserve(SPANS);
+            self.entries.reserve(LINES);
+        }
+        let (text, spans) = (self.text.len(), self.spans.len());
+        let kind = Writer::new(&mut self.text, &mut self.spans).event(event);
+        let (text, spans) = (text..self.text.len(), spans..self.spans.len());
+        self.entries.push(Entry { service: event.service(), kind, text, spans });
+    }
+
+    /// Lists the lines in their order.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = Line<'_>> + Clone {
+        self.entries.iter().map(|entry| Line {
+            service: entry.service,
+            text: &self.text[entry.text.clone()],
+            kind: entry.kind,
+            spans: &self.spans[entry.spans.clone()],
+        })
+    }
+}
+
+/// A rendered event.
+#[derive(Clone, Copy, Debug)]
+pub struct Line<'a> {
+    /// The service that logs it.
+    pub service: Service,
+    /// The line in Postfix's format, without time, host and service. It has no line break.
+    pub text: &'a str,
+    kind: Option<Kind>,
+    spans: &'a [Span],
+}
+
+impl<'a> Line<'a> {
+    /// Returns the fields of the JSON log, with the whole line as `line`.
+    pub fn json(&self) -> serde_json::Map<String, serde_json::Value> {
+        let field = |span: &Span| Some((span.key.json()?, &self.text[span.start..span.end]));
+        let fields = self.spans.iter().filter_map(field).chain([("line", self.text)]);
+        fields.map(|(key, value)| (key.into(), value.into())).collect()
+    }
+
+    /// Returns the text after the queue id.
+    pub(crate) fn text_after_id(&self) -> &'a str {
+        let id = self.spans.iter().find(|span| span.key == Key::Id);
+        id.map_or(self.text, |id| &self.text[id.end + ": ".len()..])
+    }
+
+    /// True if the journal keeps this line.
+    pub(crate) fn is_journaled(&self) -> bool {
+        self.kind.is_some()
+    }
+
+    /// Appends the line's [`super::Record`] to `out`, if it has one. `stamp` is its time.
+    pub fn write_record(&self, stamp: &str, out: &mut String) {
+        let Some(kind) = self.kind else { return };
+        out.extend([stamp, " ", self.text, "\n"]);
+        layout::write(kind, self.spans, out);
+        out.push('\n');
+    }
+}

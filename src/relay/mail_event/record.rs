@@ -1,0 +1,175 @@
+//! Pure. A mail event as the trace journal keeps it: its line, and below it the line's layout.
+//!
+//! ```text
+//! 1798000000000 000001YG81002000: erased, lag=0.1
+//! =Fl30+3
+//! ```
+//!
+//! The layout leads back to the event without a look at the wording. Versions without layouts pass
+//! over a line that begins with no time, so a downgraded node still reads every record. Their own
+//! records have no layout, and go through `old_lines`.
+
+use std::str::FromStr;
+
+use holdfast_core::queue::MessageId;
+use holdfast_core::queue::tables::routes::Protocol;
+
+use super::event::MailEvent;
+use super::layout::{Fields, Key, Kind, MARK};
+use super::old_lines;
+use super::values::{Act, Address, Decider, Delays, Greeting, NoticeKind, Peer, Relay, Status};
+
+/// Length of a queue id.
+const ID_BYTES: usize = 16;
+
+/// A stored event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Record<'a> {
+    /// The time, in milliseconds since 1970.
+    pub unix_ms: u64,
+    /// The line, which begins with a queue id.
+    pub line: &'a str,
+    /// The line's layout; `None` in a record of an older version.
+    pub layout: Option<&'a str>,
+}
+
+impl<'a> Record<'a> {
+    /// Lists the records of `batch`, last first.
+    pub fn last_first(batch: &'a str) -> impl Iterator<Item = Record<'a>> {
+        let mut below = None;
+        batch.lines().rev().filter_map(move |text| {
+            let layout = std::mem::replace(&mut below, is_layout(text.as_bytes()).then_some(text));
+            let (time, line) = text.split_once(' ')?;
+            Some(Record { unix_ms: time.parse().ok()?, line, layout })
+        })
+    }
+
+    /// Returns the queue id as it is written. Far cheaper than [`Record::event`].
+    pub(crate) fn id(&self) -> Option<&'a str> {
+        self.line.get(..ID_BYTES)
+    }
+
+    /// Returns the variant of the event. Far cheaper than [`Record::event`].
+    pub(crate) fn kind(&self) -> Kind {
+        match self.layout {
+            Some(layout) => Kind::of(layout),
+            None => self.text().map_or(Kind::Other, old_lines::kind),
+        }
+    }
+
+    /// Returns the event, with its text and numbers as the line spells them.
+    pub fn event(&self) -> Option<MailEvent<'a>> {
+        let (id, text, kind) = (MessageId::parse(self.id()?)?, self.text()?, self.kind());
+        let fields = match self.layout {
+            Some(layout) => Fields::cut(self.line, layout),
+            None => old_lines::fields(kind, text),
+        };
+        Some(fields.and_then(|fields| event(id, kind, &fields)).unwrap_or(MailEvent::Other { id, text }))
+    }
+
+    fn text(&self) -> Option<&'a str> {
+        self.line.get(ID_BYTES..)?.strip_prefix(": ")
+    }
+}
+
+fn is_layout(line: &[u8]) -> bool {
+    line.first() == Some(&MARK)
+}
+
+/// Returns the end of the record that holds byte `at` of `records`, or their length.
+pub(crate) fn record_end(records: &str, at: usize) -> usize {
+    let rest = records.as_bytes().get(at..).unwrap_or_default();
+    let end = memchr::memchr_iter(b'\n', rest).find(|end| !is_layout(&rest[end + 1..]));
+    end.map_or(records.len(), |end| at + end + 1)
+}
+
+/// Builds the event of `kind`. Returns `None` if a field is missing or malformed.
+fn event<'a>(id: MessageId, kind: Kind, fields: &Fields<'a>) -> Option<MailEvent<'a>> {
+    let address = |key| fields.get(key).map(Address::from);
+    let unless_none = |key| fields.get(key).filter(|value| *value != "none");
+    let protocol = if fields.get(Key::Lmtp).is_some() { Protocol::Lmtp } else { Protocol::Smtp };
+    Some(match kind {
+        Kind::Received => MailEvent::Received {
+            id,
+            client: Peer::parse(fields.get(Key::Client)?)?,
+            user: fields.get(Key::User),
+            original_client: fields.get(Key::OriginalClient).and_then(Peer::parse).map(|peer| peer.address),
+        },
+        Kind::CreatedByPanel => MailEvent::CreatedByPanel { id },
+        Kind::MessageIdHeader => MailEvent::MessageIdHeader { id, value: fields.get(Key::MessageIdHeader)? },
+        Kind::Active => MailEvent::Active {
+            id,
+            sender: address(Key::From)?,
+            size_bytes: number(fields, Key::Size)?,
+            recipient_count: number(fields, Key::RecipientCount)?,
+        },
+        Kind::Durable => MailEvent::Durable {
+            id,
+            nodes: fields.get(Key::Nodes)?.split('+').filter_map(|node| node.parse().ok()).collect(),
+            power: fields.get(Key::Power)?,
+            network: fields.get(Key::Network)?,
+            index: number(fields, Key::Index)?,
+        },
+        Kind::Acknowledged => {
+            MailEvent::Acknowledged { id, code: number(fields, Key::Code)?, text: fields.get(Key::Reply)? }
+        }
+        Kind::Envelope => MailEvent::Envelope {
+            id,
+            greeting: fields.get(Key::Helo).map(|helo| Greeting { helo, tls: unless_none(Key::Tls) }),
+            recipients: fields.all(Key::To).map(Address::from).collect(),
+        },
+        Kind::Connection => MailEvent::Connection { id, tls: unless_none(Key::Tls) },
+        Kind::Attempt => MailEvent::Attempt {
+            id,
+            protocol,
+            recipient: address(Key::To)?,
+            relay: match unless_none(Key::Relay) {
+                Some(relay) => Some(Relay::parse(relay)?),
+                None => None,
+            },
+            delays: delays(fields).unwrap_or_default(),
+            dsn: fields.get(Key::Dsn)?,
+            status: Status::from_word(fields.get(Key::Status)?)?,
+            decider: match (fields.get(Key::Operator), fields.get(Key::Expiry)) {
+                (Some(name), _) => Decider::Operator(name),
+                (None, Some(_)) => Decider::Lifetime,
+                (None, None) => Decider::Delivery,
+            },
+            reply: fields.get(Key::Reply)?,
+        },
+        Kind::Paused => MailEvent::Paused { id, protocol, description: fields.get(Key::Reply)? },
+        Kind::OperatorAct => MailEvent::OperatorAct {
+            id,
+            recipient: address(Key::To)?,
+            age_s: number(fields, Key::Delay)?,
+            act: Act::from_word(fields.get(Key::Status)?)?,
+            operator: fields.get(Key::Operator)?,
+        },
+        Kind::Expired => MailEvent::Expired { id, sender: address(Key::From)? },
+        Kind::Notice => MailEvent::Notice {
+            id,
+            kind: NoticeKind::from_word(fields.get(Key::NoticeKind)?)?,
+            notice: MessageId::parse(fields.get(Key::Notice)?)?,
+        },
+        Kind::NoticeDiscarded => MailEvent::NoticeDiscarded { id },
+        Kind::NoticeWithheld => MailEvent::NoticeWithheld { id },
+        Kind::Removed => MailEvent::Removed { id },
+        Kind::Erased => MailEvent::Erased { id, lag_s: number(fields, Key::Lag)? },
+        Kind::Other => return None,
+    })
+}
+
+fn number<T: FromStr>(fields: &Fields<'_>, key: Key) -> Option<T> {
+    fields.get(key)?.parse().ok()
+}
+
+fn delays(fields: &Fields<'_>) -> Option<Delays> {
+    let mut parts = fields.get(Key::Delays)?.split('/');
+    Some(Delays {
+        total_s: number(fields, Key::Delay)?,
+        queued_s: parts.next()?.parse().ok()?,
+        // The second part is always 0.
+        connect_s: parts.nth(1)?.parse().ok()?,
+        transaction_s: parts.next()?.parse().ok()?,
+    })
+}

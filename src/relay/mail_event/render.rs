@@ -1,0 +1,296 @@
+//! Pure. The wording of each mail event, in Postfix's format, with the place of each field.
+//!
+//! Log analysers read these lines, so a wording never changes. `testdata/golden.txt` pins them.
+
+use std::fmt::{Display, Write as _};
+
+use holdfast_core::queue::tables::routes::Protocol;
+
+use super::event::MailEvent;
+use super::layout::{Key, Kind, Span};
+use super::values::{
+    Address, Decider, Delays, EXPIRY_PREFIX, HostTls, OneLine, Peer, Printable, RefusalReason,
+    RefusedEnvelope, TEXT_CHARS_MAX, Word,
+};
+
+/// Appends one line to a buffer, and notes where its fields lie.
+pub(super) struct Writer<'a> {
+    text: &'a mut String,
+    spans: &'a mut Vec<Span>,
+    /// The offset of the line in `text`.
+    start: usize,
+}
+
+impl<'a> Writer<'a> {
+    pub(super) fn new(text: &'a mut String, spans: &'a mut Vec<Span>) -> Writer<'a> {
+        Writer { start: text.len(), text, spans }
+    }
+
+    /// Writes `event`. Returns its kind, if the journal keeps it.
+    pub(super) fn event(mut self, event: &MailEvent<'_>) -> Option<Kind> {
+        if let Some(id) = event.message() {
+            self.field("", Key::Id, id).put(": ");
+        }
+        let (_, kind) = match *event {
+            MailEvent::Connected { client } => (self.show("connect from ", client), None),
+            MailEvent::ConnectionLost { client } => (self.show("lost connection from ", client), None),
+            MailEvent::Disconnected { client } => (self.show("disconnect from ", client), None),
+            MailEvent::HandshakeFailed { client, error } => {
+                (self.show("SSL_accept error from ", client).show(": ", printable(error)), None)
+            }
+            MailEvent::ClientTls { client, trust, session } => {
+                self.show("", OneLine(trust)).show(" TLS connection established from ", client);
+                (self.show(": ", OneLine(session)), None)
+            }
+            MailEvent::LoginFailed { client, user } => {
+                self.show("warning: ", client).put(": authentication failed: ");
+                (self.field("sasl_username=", Key::User, printable(user)), None)
+            }
+            MailEvent::Refused { client, stage, reason, envelope, command } => {
+                self.field("", Key::Id, "NOQUEUE").show(": reject: ", OneLine(stage)).show(" from ", client);
+                (self.refusal(reason, envelope, command), None)
+            }
+            MailEvent::Received { client, user, original_client, .. } => {
+                let original = original_client.map(|address| Peer::new(None, address));
+                self.field("client=", Key::Client, client);
+                self.optional(", sasl_username=", Key::User, user.map(printable));
+                (self.optional(", orig_client=", Key::OriginalClient, original), Some(Kind::Received))
+            }
+            MailEvent::CreatedByPanel { .. } => {
+                (self.put("created by the panel"), Some(Kind::CreatedByPanel))
+            }
+            MailEvent::MessageIdHeader { value, .. } => (self.message_id(value), Some(Kind::MessageIdHeader)),
+            MailEvent::Active { sender, size_bytes, recipient_count, .. } => {
+                self.field("from=<", Key::From, sender).field(">, size=", Key::Size, size_bytes);
+                self.field(", nrcpt=", Key::RecipientCount, recipient_count);
+                (self.parenthesis(|line| line.put("queue active")), Some(Kind::Active))
+            }
+            MailEvent::Durable { ref nodes, power, network, index, .. } => {
+                self.put("durable, nodes=").span(Key::Nodes, |line| line.joined(nodes));
+                self.field(", power=", Key::Power, OneLine(power));
+                self.field(", network=", Key::Network, OneLine(network));
+                (self.field(", index=", Key::Index, index), Some(Kind::Durable))
+            }
+            MailEvent::Acknowledged { code, text, .. } => {
+                self.field("acknowledged, reply=", Key::Code, code);
+                let reply = OneLine(text);
+                (
+                    self.parenthesis(|line| line.show("", code).field(" ", Key::Reply, reply)),
+                    Some(Kind::Acknowledged),
+                )
+            }
+            MailEvent::Envelope { greeting, ref recipients, .. } => {
+                self.put("envelope");
+                if let Some(greeting) = greeting {
+                    self.field(", helo=<", Key::Helo, Word(greeting.helo)).put(">").tls(greeting.tls);
+                }
+                (self.recipients(recipients), Some(Kind::Envelope))
+            }
+            MailEvent::HostSkipped { host, reason, .. } => {
+                (self.show("", OneLine(host)).show(" is passed over: ", printable(reason)), None)
+            }
+            MailEvent::HostConnected { relay, tls, wanted, grounds, .. } => {
+                self.host_tls(relay, tls).show("; wanted: ", OneLine(wanted));
+                (self.show(" (", OneLine(grounds)).put(")"), None)
+            }
+            MailEvent::Connection { tls, .. } => (self.put("connection").tls(tls), Some(Kind::Connection)),
+            MailEvent::Attempt {
+                protocol, recipient, relay, delays, dsn, status, decider, reply, ..
+            } => {
+                self.protocol(protocol).field("to=<", Key::To, recipient);
+                let relay: &dyn Display = relay.as_ref().map_or(&"none", |relay| relay);
+                self.field(">, relay=", Key::Relay, relay).delays(delays);
+                self.field(", dsn=", Key::Dsn, OneLine(dsn)).field(", status=", Key::Status, status.word());
+                (self.parenthesis(|line| line.decision(decider, reply)), Some(Kind::Attempt))
+            }
+            MailEvent::Paused { protocol, description, .. } => {
+                (self.protocol(protocol).field("", Key::Reply, OneLine(description)), Some(Kind::Paused))
+            }
+            MailEvent::OperatorAct { recipient, age_s, act, operator, .. } => {
+                self.field("to=<", Key::To, recipient).field(">, relay=", Key::Relay, "none");
+                self.field(", delay=", Key::Delay, age_s).field(", status=", Key::Status, act.word());
+                let name = OneLine(operator);
+                (self.parenthesis(|line| line.field("by ", Key::Operator, name)), Some(Kind::OperatorAct))
+            }
+            MailEvent::RemovalUnconfirmed { id, operator, error } => {
+                self.show("warning: ", id).show(": removal by ", OneLine(operator));
+                (self.show(" not confirmed: ", OneLine(error)), None)
+            }
+            MailEvent::Expired { sender, .. } => {
+                self.field("from=<", Key::From, sender).field(">, status=", Key::Status, "expired");
+                (self.put(", returned to sender"), Some(Kind::Expired))
+            }
+            MailEvent::Notice { kind, notice, .. } => {
+                self.field("sender ", Key::NoticeKind, kind.word());
+                (self.field(" notification: ", Key::Notice, notice), Some(Kind::Notice))
+            }
+            MailEvent::NoticeDiscarded { .. } => {
+                (self.put("undeliverable notice discarded"), Some(Kind::NoticeDiscarded))
+            }
+            MailEvent::NoticeWithheld { .. } => {
+                (self.put("sender not notified: too many notices wait already"), Some(Kind::NoticeWithheld))
+            }
+            MailEvent::Removed { .. } => (self.put("removed"), Some(Kind::Removed)),
+            MailEvent::Erased { lag_s, .. } => {
+                (self.field("erased, lag=", Key::Lag, format_args!("{lag_s:.1}")), Some(Kind::Erased))
+            }
+            MailEvent::Other { text, .. } => (self.show("", OneLine(text)), Some(Kind::Other)),
+        };
+        kind
+    }
+
+    fn refusal(
+        &mut self,
+        reason: RefusalReason<'_>,
+        envelope: Option<RefusedEnvelope<'_>>,
+        command: Option<&str>,
+    ) -> &mut Self {
+        match reason {
+            RefusalReason::Reply(code, text) => self.show(": ", code).show(" ", printable(text)),
+            RefusalReason::HangUp => self.put(": closed without a reply"),
+            RefusalReason::BadProxyHeader(fault) => self.show(": ", printable(fault)),
+        };
+        if envelope.is_some() || command.is_some() {
+            self.put(";");
+        }
+        if let Some(RefusedEnvelope { sender, recipient, is_encrypted, helo }) = envelope {
+            for (before, key, address) in [(" from=<", Key::From, sender), (" to=<", Key::To, recipient)] {
+                if let Some(address) = address {
+                    self.field(before, key, printable(&address.to_string())).put(">");
+                }
+            }
+            self.field(" proto=", Key::Proto, if is_encrypted { "ESMTPS" } else { "ESMTP" });
+            self.field(" helo=<", Key::Helo, printable(helo)).put(">");
+        }
+        if let Some(command) = command {
+            self.field(" command=\"", Key::Command, OneLine(command)).put("\"");
+        }
+        self
+    }
+
+    fn message_id(&mut self, value: &str) -> &mut Self {
+        let (open, rest) = value.split_at(usize::from(value.starts_with('<')));
+        let (bare, close) = rest.split_at(if open.is_empty() { rest.len() } else { closing_bracket(rest) });
+        self.put("message-id=").span(Key::MessageIdHeader, |line| {
+            line.field(open, Key::BareMessageId, OneLine(bare)).show("", OneLine(close))
+        })
+    }
+
+    fn joined(&mut self, nodes: &[u64]) -> &mut Self {
+        for (at, node) in nodes.iter().enumerate() {
+            self.show(if at == 0 { "" } else { "+" }, node);
+        }
+        self
+    }
+
+    fn recipients(&mut self, recipients: &[Address<'_>]) -> &mut Self {
+        for recipient in recipients {
+            self.field(", to=<", Key::To, recipient).put(">");
+        }
+        self
+    }
+
+    fn tls(&mut self, tls: Option<&str>) -> &mut Self {
+        self.field(", tls=", Key::Tls, OneLine(tls.unwrap_or("none")))
+    }
+
+    fn host_tls(&mut self, relay: impl Display, tls: HostTls<'_>) -> &mut Self {
+        match tls {
+            HostTls::Established { trust, session } => {
+                self.show("", OneLine(trust)).show(" TLS connection established to ", relay);
+                self.show(": ", OneLine(session))
+            }
+            HostTls::Absent { offer, error } => {
+                self.show("No TLS connection to ", relay).show(": ", OneLine(offer));
+                match error {
+                    Some(error) => self.show(" (", printable(error)).put(")"),
+                    None => self,
+                }
+            }
+        }
+    }
+
+    /// Notes the protocol, which the text does not show.
+    fn protocol(&mut self, protocol: Protocol) -> &mut Self {
+        self.optional("", Key::Lmtp, (protocol == Protocol::Lmtp).then_some(""))
+    }
+
+    fn delays(&mut self, Delays { total_s, queued_s, connect_s, transaction_s }: Delays) -> &mut Self {
+        self.field(", delay=", Key::Delay, format_args!("{total_s:.2}"));
+        self.field(
+            ", delays=",
+            Key::Delays,
+            format_args!("{queued_s:.2}/0/{connect_s:.2}/{transaction_s:.2}"),
+        )
+    }
+
+    fn decision(&mut self, decider: Decider<'_>, reply: &str) -> &mut Self {
+        let (start, mut chars_max) = (self.text.len(), TEXT_CHARS_MAX);
+        match decider {
+            Decider::Delivery => {}
+            Decider::Lifetime => _ = self.field("", Key::Expiry, EXPIRY_PREFIX),
+            Decider::Operator(name) => {
+                self.field("by ", Key::Operator, printable(name)).put(": ");
+                chars_max = chars_max.saturating_sub(self.text.len() - start);
+            }
+        }
+        self.field("", Key::Reply, Printable(reply, chars_max))
+    }
+
+    /// Writes the final parentheses around what `write` writes.
+    fn parenthesis(&mut self, write: impl FnOnce(&mut Self) -> &mut Self) -> &mut Self {
+        self.put(" (").span(Key::Text, write).put(")")
+    }
+
+    fn put(&mut self, words: &'static str) -> &mut Self {
+        self.text.push_str(words);
+        self
+    }
+
+    /// Writes a value that is no field of the JSON log or the journal.
+    fn show(&mut self, before: &str, value: impl Display) -> &mut Self {
+        self.text.push_str(before);
+        write!(self.text, "{value}").expect("writing to a String does not fail");
+        self
+    }
+
+    fn field(&mut self, before: &str, key: Key, value: impl Display) -> &mut Self {
+        self.text.push_str(before);
+        self.span(key, |line| line.show("", value))
+    }
+
+    fn optional(&mut self, before: &str, key: Key, value: Option<impl Display>) -> &mut Self {
+        match value {
+            Some(value) => self.field(before, key, value),
+            None => self,
+        }
+    }
+
+    /// Notes what `write` writes as the field `key`.
+    fn span(&mut self, key: Key, write: impl FnOnce(&mut Self) -> &mut Self) -> &mut Self {
+        let start = self.text.len() - self.start;
+        write(self);
+        self.spans.push(Span { key, start, end: self.text.len() - self.start });
+        self
+    }
+}
+
+fn printable(text: &str) -> Printable<'_> {
+    Printable(text, TEXT_CHARS_MAX)
+}
+
+/// Finds the `>` that closes a Message-ID; `text` starts after the `<`. A quoted `>` is part of the
+/// Message-ID (RFC 5322 §4.5.4).
+fn closing_bracket(text: &str) -> usize {
+    let (mut quoted, mut escaped) = (false, false);
+    for (at, octet) in text.bytes().enumerate() {
+        match octet {
+            _ if escaped => escaped = false,
+            b'\\' if quoted => escaped = true,
+            b'"' => quoted = !quoted,
+            b'>' if !quoted => return at,
+            _ => {}
+        }
+    }
+    text.len()
+}

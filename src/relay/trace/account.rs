@@ -1,0 +1,117 @@
+//! Pure. Builds a message's [`Account`] from its mail events.
+
+use holdfast_core::queue::MessageId;
+
+use super::statement::{Account, Event, Step, Time};
+use crate::mail_event::{Address, Decider, EXPIRY_PREFIX, Lines, MailEvent, Peer, Status, unbracket};
+
+/// True if `event` names a recipient or Message-ID among `names`, in any case.
+pub(super) fn names_any(event: &MailEvent<'_>, names: &[String]) -> bool {
+    let is_named = |found: &str| names.iter().any(|name| name.eq_ignore_ascii_case(found));
+    let is_recipient = |address: &Address<'_>| is_named(&address.to_string());
+    match event {
+        MailEvent::MessageIdHeader { value, .. } => is_named(unbracket(value)),
+        MailEvent::Envelope { recipients, .. } => recipients.iter().any(is_recipient),
+        MailEvent::Attempt { recipient, .. } | MailEvent::OperatorAct { recipient, .. } => {
+            is_recipient(recipient)
+        }
+        _ => false,
+    }
+}
+
+/// True for the events that every deferred attempt repeats.
+pub(super) fn is_repeated(event: &MailEvent<'_>) -> bool {
+    matches!(
+        event,
+        MailEvent::Active { .. }
+            | MailEvent::Connection { .. }
+            | MailEvent::Attempt { status: Status::Deferred, .. }
+    )
+}
+
+/// Builds the account of message `id` from its events, oldest first.
+pub fn account<'a>(id: MessageId, events: impl IntoIterator<Item = (Time, MailEvent<'a>)>) -> Account {
+    let mut account = Account { id: id.to_string(), ..Account::default() };
+    // The events of one transaction share their time.
+    let mut connection = None;
+    for (time, event) in events {
+        match event {
+            MailEvent::Notice { id: about, .. } if about != id => {
+                account.events.push(Event { time, step: Step::Created { about: about.to_string() } });
+            }
+            MailEvent::MessageIdHeader { value, .. } => {
+                account.message_id = (value != "<>").then(|| value.into())
+            }
+            MailEvent::Active { sender, size_bytes, .. } => {
+                (account.sender, account.size) = (Some(sender.to_string()), Some(size_bytes));
+                connection = None;
+            }
+            MailEvent::Envelope { greeting, recipients, .. } => {
+                account.recipients = recipients.iter().map(Address::to_string).collect();
+                for event in &mut account.events {
+                    if let Step::Received { helo, tls, .. } = &mut event.step {
+                        *helo = greeting.map(|greeting| greeting.helo.into());
+                        *tls = greeting.map(|greeting| greeting.tls.unwrap_or("none").into());
+                    }
+                }
+            }
+            MailEvent::Connection { tls, .. } => connection = Some((time, tls.unwrap_or("none"))),
+            _ => {
+                let tls = connection.filter(|(at, _)| *at == time).map(|(_, tls)| tls);
+                account.events.push(Event { time, step: step(&event, tls) });
+            }
+        }
+    }
+    account
+}
+
+/// Returns the step that `event` is. `tls` is that of its transaction.
+fn step(event: &MailEvent<'_>, tls: Option<&str>) -> Step {
+    match *event {
+        MailEvent::Received { client, user, original_client, .. } => Step::Received {
+            client: client.to_string(),
+            user: user.map(String::from),
+            original_client: original_client.map(|address| Peer::new(None, address).to_string()),
+            helo: None,
+            tls: None,
+        },
+        MailEvent::CreatedByPanel { .. } => Step::Created { about: String::new() },
+        MailEvent::Durable { ref nodes, power, network, index, .. } => {
+            Step::Durable { nodes: nodes.clone(), power: power.into(), network: network.into(), index }
+        }
+        MailEvent::Acknowledged { code, text, .. } => Step::Acknowledged { reply: format!("{code} {text}") },
+        MailEvent::Attempt { recipient, status, decider: Decider::Operator(by), reply, .. } => {
+            Step::Operator {
+                action: status.word().into(),
+                by: by.into(),
+                recipient: recipient.to_string(),
+                reason: Some(reply.into()),
+            }
+        }
+        MailEvent::Attempt { recipient, relay, dsn, status, decider, reply, .. } => Step::Attempt {
+            recipient: recipient.to_string(),
+            status: status.word().into(),
+            dsn: dsn.into(),
+            relay: relay.map(|relay| relay.to_string()),
+            tls: tls.map(String::from),
+            reply: [if decider == Decider::Lifetime { EXPIRY_PREFIX } else { "" }, reply].concat(),
+        },
+        MailEvent::OperatorAct { recipient, act, operator, .. } => Step::Operator {
+            action: act.word().into(),
+            by: operator.into(),
+            recipient: recipient.to_string(),
+            reason: None,
+        },
+        MailEvent::Notice { kind, notice, .. } => {
+            Step::Notice { kind: kind.word().into(), id: notice.to_string() }
+        }
+        MailEvent::Removed { .. } => Step::Settled,
+        MailEvent::Erased { lag_s, .. } => Step::Erased { lag_ms: (lag_s * 1000.0).round() as u64 },
+        // Older command lines know no other step, so any other event travels as its wording.
+        _ => {
+            let mut lines = Lines::default();
+            lines.push(event);
+            Step::Note { text: lines.iter().map(|line| line.text_after_id()).collect() }
+        }
+    }
+}
