@@ -21,7 +21,7 @@ use jepsen_style_tests::peers::zone_server::ZoneServer;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::wait_for;
+use jepsen_style_tests::tools::{program, wait_for};
 use serde_json::json;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -170,7 +170,8 @@ fn fetch_policy(nodes: &Nodes) {
     std::fs::write(dir.join(".well-known/mta-sts.txt"), policy).expect("a scratch file");
     certificate(&nodes.dir().join("pki"), "sts", &["mta-sts.sts.plain.test".into()])
         .expect("OpenSSL is installed");
-    let server = Command::new("openssl")
+    let Some(openssl) = program("openssl") else { panic!("OpenSSL is missing") };
+    let server = Command::new(openssl)
         .args(["s_server", "-quiet", "-accept", "127.0.0.3:443", "-WWW"])
         .args(["-cert", "../pki/sts.crt", "-key", "../pki/sts.key"])
         .current_dir(dir)

@@ -4,8 +4,10 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::machines::network;
 use crate::run::nodes::Nodes;
 use crate::run::sender::{Client, message};
+use crate::tools::programs;
 
 /// Members find each other at the addresses with which their cluster was formed.
 const BASE_PORT: u16 = 2500;
@@ -84,6 +86,11 @@ pub fn octets(n: usize) -> (String, Vec<u8>) {
     let name = format!("kept{n:02}");
     let octets = message(&name, if n == 5 { 700_000 } else { 1500 });
     (name, octets)
+}
+
+/// Reruns the calling test in a network of its own, in which it can open archives. Returns true there.
+pub fn can_be_opened() -> bool {
+    programs(&["tar", "gzip"]).is_some() && network::is_own()
 }
 
 /// Runs tar on an archive in a directory.

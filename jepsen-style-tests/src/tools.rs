@@ -1,13 +1,17 @@
 //! Small things that several tests need: waiting, finding octets in files, and other people's programs.
 
+use std::fmt::Display;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use foreign_programs::is_bare;
+pub use foreign_programs::{is_installed, needed, program, programs, skip, skip_even_in_ci};
 use memchr::memmem;
 
 /// Waits until `condition` holds. Nothing sleeps for its own sake.
@@ -37,7 +41,9 @@ pub(crate) fn waited(patience: Duration, mut condition: impl FnMut() -> bool) ->
 /// The library by which a program has a wall clock of its own, if it is installed.
 pub fn faketime() -> Option<PathBuf> {
     let places = std::fs::read_dir("/usr/lib").ok()?.flatten().map(|entry| entry.path());
-    places.map(|place| place.join("faketime/libfaketimeMT.so.1")).find(|library| library.is_file())
+    places
+        .map(|place| place.join("faketime/libfaketimeMT.so.1"))
+        .find(|library| library.is_file() && !is_bare())
 }
 
 /// Takes away what that library leaves in shared memory for processes that were killed.
@@ -103,50 +109,22 @@ pub fn files_contain(dir: &Path, needle: &[u8]) -> bool {
     })
 }
 
-/// Whether another program is installed.
-pub fn is_installed(name: &str) -> bool {
-    find_program(name).is_some()
-}
-
-fn find_program(name: &str) -> Option<PathBuf> {
-    let path = std::env::var("PATH").unwrap_or_default();
-    let dirs = path.split(':').chain(["/usr/sbin", "/usr/bin"]);
-    dirs.map(|dir| Path::new(dir).join(name)).find(|path| path.exists())
-}
-
-/// Another program, if it is installed. In CI everything must be.
-///
-/// # Panics
-/// If it is missing and `HOLDFAST_REQUIRE_PEERS` is set.
-pub fn program(name: &str) -> Option<PathBuf> {
-    needed(name, find_program(name))
-}
-
-/// What a test needs, if it is there. In CI all must be.
-///
-/// # Panics
-/// If it is missing and `HOLDFAST_REQUIRE_PEERS` is set.
-pub fn needed<T>(name: &str, found: Option<T>) -> Option<T> {
-    if found.is_none() {
-        skip(name);
-    }
-    found
-}
-
-/// Reports that the calling test is skipped because this machine lacks `what`.
-///
-/// # Panics
-/// If `HOLDFAST_REQUIRE_PEERS` is set, as it is in CI.
-pub fn skip(what: &str) {
-    assert!(std::env::var_os("HOLDFAST_REQUIRE_PEERS").is_none(), "{what} is not installed or not available");
-    eprintln!("skipped: needs {what}");
+/// Sends a signal such as `TERM` to a process, or to the group `-ID`. True if that exists.
+pub fn signal(name: &str, process: impl Display) -> bool {
+    let mut shell = Command::new("sh");
+    shell.args(["-c", "kill -s \"$0\" -- \"$1\"", name, &process.to_string()]);
+    shell.stderr(Stdio::null()).status().is_ok_and(|status| status.success())
 }
 
 /// Returns the path in `variable`, or else `path` within `target/peers`, where `.ci/install` unpacks
 /// peers. Skips the test if nothing is there.
 pub fn unpacked(name: &str, variable: &str, path: &str) -> Option<PathBuf> {
     let default = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("target/peers").join(path);
-    needed(name, Some(std::env::var_os(variable).map_or(default, PathBuf::from)).filter(|path| path.exists()))
+    needed(
+        name,
+        Some(std::env::var_os(variable).map_or(default, PathBuf::from))
+            .filter(|path| path.exists() && !is_bare()),
+    )
 }
 
 /// True if this process runs as root.

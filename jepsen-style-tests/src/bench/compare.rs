@@ -15,7 +15,7 @@ use super::meter::{cpu_seconds, figure, hardware, median, peak_mib};
 use super::plot;
 use super::stores::{self, Kind, Store};
 use crate::peers::postfix::Postfix;
-use crate::tools::is_installed;
+use crate::tools::{is_installed, program};
 
 const HOLDFAST: &str = "Holdfast, three nodes";
 /// The other systems get this many times fewer messages, so that turns take about as long.
@@ -203,7 +203,7 @@ impl Bench<'_> {
         }
         if case.load == "--starttls" {
             let pem = self.disk.join("postfix.pem");
-            let mut openssl = Command::new("openssl");
+            let mut openssl = Command::new(program("openssl").ok_or("no OpenSSL")?);
             openssl.args(
                 "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=postfix".split(' '),
             );
@@ -221,7 +221,9 @@ impl Bench<'_> {
         }
         let postfix =
             Postfix::start_within(self.disk, self.options.base_port + 98, &settings).ok_or("no Postfix")?;
-        let version = Command::new("postconf").args(["-d", "-h", "mail_version"]).output();
+        let version = Command::new(program("postconf").ok_or("no Postfix")?)
+            .args(["-d", "-h", "mail_version"])
+            .output();
         let name = format!(
             "Postfix {}, one node",
             String::from_utf8_lossy(&version.map_err(|e| e.to_string())?.stdout).trim()

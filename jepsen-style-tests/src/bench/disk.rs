@@ -5,6 +5,8 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::tools::is_installed;
+
 /// A mounted file system; it is removed with this value.
 pub(super) struct JournaledDisk {
     pub(super) mount: PathBuf,
@@ -21,6 +23,12 @@ losetup --direct-io=on "$(findmnt -n -o SOURCE -M mount)""#;
 impl JournaledDisk {
     /// Makes a file system of 3 GiB below `parent`.
     pub(super) fn within(parent: &Path) -> Result<JournaledDisk, String> {
+        let missing = ["mkfs.ext4", "mount", "umount", "losetup", "findmnt"]
+            .into_iter()
+            .find(|name| !is_installed(name));
+        if let Some(name) = missing {
+            return Err(format!("no file system was made: {name} is not installed"));
+        }
         let dir = tempfile::Builder::new().prefix("holdfast-compare-").tempdir_in(parent);
         let dir = dir.map_err(|e| format!("{}: {e}", parent.display()))?;
         let made = Command::new("sh").args(["-c", MAKE]).current_dir(dir.path()).status();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use memchr::memmem;
 
-use crate::tools::wait_for;
+use crate::tools::{is_installed, wait_for};
 
 /// A mounted file system; it is unmounted with this value.
 pub struct SmallDisk {
@@ -29,7 +29,7 @@ impl SmallDisk {
         match &mut disk {
             Some(disk) => disk._own = Some(own),
             None => {
-                crate::tools::skip("root and loop devices");
+                crate::tools::skip("root, loop devices, util-linux and mkfs.ext4");
             }
         }
         disk
@@ -46,6 +46,7 @@ impl SmallDisk {
 
     /// As [`SmallDisk::at`], with another `mkfs` command and other mount options.
     pub fn formatted(mib: u64, mount: &Path, mkfs: &[&str], options: &'static str) -> Option<SmallDisk> {
+        [mkfs[0], "mount", "umount", "findmnt"].into_iter().all(is_installed).then_some(())?;
         std::fs::create_dir_all(mount).expect("a directory");
         let image = image(mount);
         image.as_file().set_len(mib << 20).expect("a sparse file");

@@ -40,7 +40,7 @@ pub fn are_own() -> bool {
     match again(["--exact", &test, "--include-ignored", "--nocapture"].map(OsString::from).into_iter()) {
         Some(status) => assert_eq!(status, ExitCode::SUCCESS, "{test} failed on machines of its own"),
         None => {
-            tools::skip("namespaces, iproute2 and nftables");
+            tools::skip("namespaces, util-linux, iproute2 and nftables");
         }
     }
     false
@@ -49,7 +49,7 @@ pub fn are_own() -> bool {
 /// Runs this program with these words within namespaces of its own. Nothing if none can be had.
 fn again(words: impl Iterator<Item = OsString>) -> Option<ExitCode> {
     let own = std::env::current_exe().ok()?;
-    if !["ip", "nft"].into_iter().all(tools::is_installed) {
+    if !["ip", "nft", "setpriv", "unshare", "mount", "umount"].into_iter().all(tools::is_installed) {
         return None;
     }
     let mut unshare = vec!["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"];

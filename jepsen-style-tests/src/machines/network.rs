@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-use crate::tools::{skip, test_name};
+use crate::tools::{programs, skip, test_name};
 
 /// Set in the process that runs inside.
 const INSIDE: &str = "HOLDFAST_OWN_NETWORK";
@@ -16,10 +16,13 @@ pub fn is_own() -> bool {
     if std::env::var_os(INSIDE).is_some() {
         return true;
     }
+    if programs(&["unshare", "ip"]).is_none() {
+        return false;
+    }
     let up = "ip link set lo up";
     let possible = Command::new("unshare").args(["--net", "sh", "-c", up]).stderr(Stdio::null()).status();
     if !possible.is_ok_and(|status| status.success()) {
-        skip("root and iproute2");
+        skip("root and network namespaces");
         return false;
     }
     let test = test_name();

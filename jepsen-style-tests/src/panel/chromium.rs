@@ -13,7 +13,7 @@ use super::cluster::Panel;
 use crate::checkers::history::Outcome;
 use crate::machines::network;
 use crate::run::sender::{Client, message};
-use crate::tools::{needed, program, unpacked};
+use crate::tools::{needed, programs, unpacked};
 
 /// The tools for a test in a real browser.
 pub struct Chromium {
@@ -24,8 +24,7 @@ pub struct Chromium {
 impl Chromium {
     /// Finds the tools and reruns the test in a network of its own. `None` ends the calling test.
     pub fn find() -> Option<Chromium> {
-        program("chromium")?;
-        program("chromedriver")?;
+        programs(&["chromium", "chromedriver", "setpriv"])?;
         let axe = unpacked("axe-core", "HOLDFAST_AXE", "axe/axe.min.js")?;
         let python = unpacked("selenium", "HOLDFAST_PYTHON", "python/bin/python")?;
         let import = Command::new(&python).args(["-c", "import selenium"]).output();

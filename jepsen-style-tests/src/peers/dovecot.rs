@@ -4,7 +4,7 @@
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use crate::tools::{program, wait_for};
+use crate::tools::{program, signal, wait_for};
 
 /// A running Dovecot; it ends with this value.
 pub struct Dovecot {
@@ -76,7 +76,7 @@ fn run(command: &mut Command) {
 impl Drop for Dovecot {
     fn drop(&mut self) {
         // Told to, it ends its own processes.
-        drop(Command::new("kill").arg(self.daemon.id().to_string()).status());
+        signal("TERM", self.daemon.id());
         drop(self.daemon.wait());
     }
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use crate::tools::wait_for;
+use crate::tools::{programs, wait_for};
 
 /// A running Exim; it ends with this value.
 pub struct Exim {
@@ -24,6 +24,7 @@ impl Exim {
     /// If it does not start, which takes root, or if it is not there and `HOLDFAST_REQUIRE_PEERS` is set.
     pub fn start(port: u16, relay: &str) -> Option<Exim> {
         let program = crate::tools::unpacked("Exim", "HOLDFAST_EXIM", "exim/usr/sbin/exim4")?;
+        programs(&["unshare", "mount", "bash"])?;
         crate::tools::root()?;
         let dir = tempfile::Builder::new().prefix("holdfast-exim-").tempdir().expect("a directory");
         // It starts itself again as a user who may not reach where it was taken from.

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use crate::tools::{free_port, program, wait_for};
+use crate::tools::{free_port, program, signal, wait_for};
 
 /// A running name server; it ends with this value.
 pub struct Knot {
@@ -130,9 +130,7 @@ impl Knot {
     /// # Panics
     /// If it cannot be told.
     pub fn pause(&self, pauses: bool) {
-        let signal = if pauses { "-STOP" } else { "-CONT" };
-        let told = Command::new("kill").args([signal, &self.child.id().to_string()]).status();
-        assert!(told.expect("kill runs").success());
+        assert!(signal(if pauses { "STOP" } else { "CONT" }, self.child.id()));
     }
 
     /// The file of the key that signs.

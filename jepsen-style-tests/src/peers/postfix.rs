@@ -87,7 +87,7 @@ impl Postfix {
 
     /// Starts like [`Postfix::start_with`], with its spool and log below `parent`.
     pub(crate) fn start_within(parent: &Path, port: u16, settings: &str) -> Option<Postfix> {
-        let postfix = program("postfix")?;
+        let (postfix, postconf) = (program("postfix")?, program("postconf")?);
         crate::tools::root()?;
         let dir =
             tempfile::Builder::new().prefix("holdfast-postfix-").tempdir_in(parent).expect("a directory");
@@ -111,7 +111,7 @@ impl Postfix {
         std::fs::write(dir.path().join("etc/main.cf"), overridden(&main, settings))
             .expect("the directory is ours");
         std::fs::write(dir.path().join("etc/master.cf"), master(port)).expect("the directory is ours");
-        assert_no_warnings(&at("etc"));
+        assert_no_warnings(&postconf, &at("etc"));
         run(Command::new(postfix).args(["-c", &at("etc"), "start"]));
         let postfix = Postfix { dir, port };
         wait_for("Postfix to listen", Duration::from_secs(20), || {
@@ -159,8 +159,7 @@ fn overridden(defaults: &str, settings: &str) -> String {
 
 /// Refuses a configuration that draws warnings. The log service sends them to its own socket, and
 /// deadlocks if ten datagrams wait there.
-fn assert_no_warnings(etc: &str) {
-    let postconf = program("postconf").expect("Debian's package has it");
+fn assert_no_warnings(postconf: &Path, etc: &str) {
     let output = Command::new(postconf).args(["-c", etc, "-n"]).output().expect("postconf starts");
     assert!(output.stderr.is_empty(), "{}", String::from_utf8_lossy(&output.stderr));
 }

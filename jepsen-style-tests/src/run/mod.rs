@@ -35,7 +35,7 @@ use crate::run::replacement::machine_of;
 use crate::run::sender::{Client, message};
 use crate::run::watcher::Watcher;
 use crate::run::workload::{Senders, Workload};
-use crate::tools::{faketime, lock, waited};
+use crate::tools::{faketime, is_installed, lock, waited};
 
 /// Time that a run has before the first fault.
 const WARM_UP: Duration = Duration::from_secs(3);
@@ -259,7 +259,7 @@ pub fn is_possible(nemesis: &Nemesis) -> bool {
         Needs::Root => hosts::is_root(),
         Needs::Strace => {
             let mut strace = std::process::Command::new("strace");
-            strace.arg("-V").output().is_ok_and(|output| output.status.success())
+            is_installed("strace") && strace.arg("-V").output().is_ok_and(|output| output.status.success())
         }
         Needs::Faketime => faketime().is_some(),
     }

@@ -16,7 +16,7 @@ use crate::run::damage::{self, OldCopy};
 use crate::run::nodes::Nodes;
 use crate::run::record::Record;
 use crate::run::replacement::{can_be_replaced, id_on, lose_disk, replace};
-use crate::tools::waited;
+use crate::tools::{is_installed, waited};
 
 /// Size of a small disk.
 pub const DISK_MIB: u64 = 400;
@@ -600,7 +600,7 @@ fn stop_before_it_replies(nodes: &Nodes, id: u64, record: &Record) -> Instant {
 fn fail_a_sync(nodes: &mut Nodes, id: u64) -> Option<Option<i32>> {
     let pid = nodes.pid(id)?.to_string();
     let inject = "inject=fdatasync:error=EIO:when=1";
-    let mut strace = Command::new("strace");
+    let mut strace = is_installed("strace").then(|| Command::new("strace"))?;
     let words = ["-q", "-f", "-e", "trace=fdatasync", "-e", inject, "-o", "/dev/null", "-p", &pid];
     let mut strace = strace.args(words).stdin(Stdio::null()).stderr(Stdio::null()).spawn().ok()?;
     let has_ended = waited(SYNC, || !nodes.is_running(id));

@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::machines::cgroup::Group;
 use crate::machines::hosts::Hosts;
 use crate::scratch::Scratch;
-use crate::tools::{LANES, lane, wait_for, waited};
+use crate::tools::{LANES, is_installed, lane, signal, wait_for, waited};
 
 /// Connections that wait, and what an operator does, take no longer than this on a machine that is busy with something else.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -162,7 +162,7 @@ impl Nodes {
         self.log_filter = Some(filter.into());
     }
 
-    /// Each node that is started from now on ends with the thread that starts it, also if that is killed.
+    /// Each node that is started from now on ends with the thread that starts it, also if that is killed. Takes `setpriv`.
     pub(crate) fn end_with_us(&mut self) {
         self.end_with_us = true;
     }
@@ -263,7 +263,7 @@ impl Nodes {
         let log = self.dir.path().join(format!("node-{id}.stderr"));
         let stderr = std::fs::OpenOptions::new().create(true).append(true).open(log).expect("a log file");
         let mut command = match self.base_port {
-            Some(_) if self.end_with_us => {
+            Some(_) if self.end_with_us && is_installed("setpriv") => {
                 let mut command = Command::new("setpriv");
                 command.args(["--pdeathsig", "KILL"]).arg(binary());
                 command
@@ -318,15 +318,14 @@ impl Nodes {
     /// Stops a node's process where it stands, or lets it go on.
     pub fn pause(&self, id: u64, pauses: bool) {
         if let Some(pid) = self.pid(id) {
-            let signal = if pauses { "-STOP" } else { "-CONT" };
-            drop(Command::new("kill").args([signal, &pid.to_string()]).status());
+            signal(if pauses { "STOP" } else { "CONT" }, pid);
         }
     }
 
     /// SIGTERM, and waits for the end; the exit status. None if a signal ended it: SIGKILL does when it takes longer than [`END_WITHIN`].
     pub fn stop(&mut self, id: u64) -> Option<i32> {
         let mut child = self.running.remove(&id)?;
-        drop(Command::new("kill").arg(child.id().to_string()).status());
+        signal("TERM", child.id());
         if !waited(END_WITHIN, || !matches!(child.try_wait(), Ok(None))) {
             drop(child.kill());
         }

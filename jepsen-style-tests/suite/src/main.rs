@@ -5,7 +5,7 @@
 //! | `discover` | builds the test programs and lists their tests |
 //! | `plan` | reads `plan.txt`: each test's turn, and what may run beside it |
 //! | `pool` | decides which test starts next |
-//! | `process` | runs one test, with a timeout |
+//! | `process` | runs one test, with a timeout and without foreign programs |
 //! | `summary` | reports failures and skipped tests |
 
 mod discover;
@@ -15,6 +15,7 @@ mod process;
 mod summary;
 
 use std::error::Error;
+use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime};
@@ -31,6 +32,7 @@ Runs all quick tests. With filters, runs every test whose name contains one of t
   --today         add today's turn of the long tests, as CI does
   --turn N        add this turn
   --all           add every turn
+  --bare          hide all foreign programs, as on a machine with only Rust and a C compiler
   --list          print the chosen tests and run nothing
   --no-capture    run one test at a time and show its output
   --no-timeout    let a test run for as long as it takes
@@ -42,6 +44,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 struct Options {
     all: bool,
     turn: Option<u64>,
+    bare: bool,
     list: bool,
     no_capture: bool,
     no_timeout: bool,
@@ -69,6 +72,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Options, String> {
         match arg.as_str() {
             "--all" => options.all = true,
             "--today" => options.turn = Some(todays_turn()),
+            "--bare" => options.bare = true,
             "--list" => options.list = true,
             "--no-capture" => options.no_capture = true,
             "--no-timeout" => options.no_timeout = true,
@@ -123,13 +127,14 @@ fn run(options: &Options) -> Result<ExitCode, Box<dyn Error>> {
 fn run_jobs(jobs: Vec<Job>, options: &Options) -> std::io::Result<Vec<Finished>> {
     let total = jobs.len();
     let mut pool = Pool::new(jobs, std::thread::available_parallelism().map_or(1, usize::from));
+    let host_path = if options.bare { OsString::new() } else { foreign_programs::host_path() };
     let (mut running, mut finished) = (Vec::new(), Vec::new());
     while finished.len() < total {
         while (running.is_empty() || !options.no_capture)
             && let Some((lane, job)) = pool.start_next()
         {
             let timeout = (!options.no_timeout).then(|| job.load.timeout());
-            running.push((lane, Running::start(&job, lane, timeout, options.no_capture)?));
+            running.push((lane, Running::start(&job, lane, timeout, options.no_capture, &host_path)?));
         }
         std::thread::sleep(POLL_INTERVAL);
         for index in (0..running.len()).rev() {

@@ -1,14 +1,14 @@
 //! Runs one test in its own process. Tests stay in our process group, so that Ctrl-C reaches them.
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::plan::{Job, Load};
+use foreign_programs::{Links, SKIPPED};
 
-/// Start of the line by which a test says what it lacks.
-const SKIPPED: &str = "skipped: needs ";
+use crate::plan::{Job, Load};
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Outcome {
@@ -41,10 +41,18 @@ pub struct Running {
     log: File,
     output: Vec<u8>,
     echo: bool,
+    _links: Links,
 }
 
 impl Running {
-    pub fn start(job: &Job, lane: usize, timeout: Option<Duration>, echo: bool) -> io::Result<Running> {
+    /// Starts a test that can ask for the programs in the folders of `host_path`.
+    pub fn start(
+        job: &Job,
+        lane: usize,
+        timeout: Option<Duration>,
+        echo: bool,
+        host_path: &OsStr,
+    ) -> io::Result<Running> {
         let path = std::env::temp_dir().join(format!("holdfast-suite-{}-{lane}", std::process::id()));
         let (writer, log) = (File::options().append(true).create_new(true).open(&path)?, File::open(&path)?);
         fs::remove_file(&path)?;
@@ -53,6 +61,12 @@ impl Running {
         command.arg("env").args(&job.variable);
         command.arg(&job.test.program).args(["--exact", &job.test.function, "--nocapture"]);
         command.current_dir(&job.test.package_dir).env("HOLDFAST_LANE", lane.to_string());
+        let folder = format!("links/{}-{lane}", std::process::id());
+        let links = Links::create(std::env::current_exe()?.with_file_name(folder))?;
+        // The instruction count looks for Valgrind by itself.
+        if !job.test.function.contains("sim::cost::") {
+            links.confine(&mut command, host_path);
+        }
         let child = command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer).spawn()?;
         Ok(Running {
             name: job.name(),
@@ -62,6 +76,7 @@ impl Running {
             log,
             output: Vec::new(),
             echo,
+            _links: links,
         })
     }
 
@@ -115,7 +130,10 @@ fn kill_tree(root: u32) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
+    use crate::discover::Test;
 
     #[test]
     fn a_test_passes_only_if_it_ran_to_its_end() {
@@ -125,6 +143,26 @@ mod tests {
         assert_eq!(outcome(true, "running 1 test"), Outcome::Failed);
         assert_eq!(outcome(true, &format!("running 0 tests\n{ok}")), Outcome::Failed);
         assert_eq!(outcome(true, &format!("{SKIPPED}swaks\n{ok}")), Outcome::Skipped("swaks".into()));
+    }
+
+    #[test]
+    fn a_test_does_not_see_an_installed_program_unasked() {
+        let dir = tempfile::tempdir().unwrap();
+        let script = |name: &str, line: &str| {
+            let file = dir.path().join(name);
+            fs::write(&file, format!("#!/bin/sh\n{line}\n")).unwrap();
+            fs::set_permissions(&file, PermissionsExt::from_mode(0o755)).unwrap();
+            file
+        };
+        script("peer", "true");
+        for (line, expected) in [("sleep 0", Outcome::Passed), ("peer", Outcome::Failed)] {
+            let program = script("forged", &format!("{line} && echo 'test result: ok. 1 passed'"));
+            let test = Test { program, package_dir: dir.path().into(), ..Test::default() };
+            let job = Job { test, load: Load::Busy, turn: None, variable: None };
+            let mut running = Running::start(&job, 0, None, false, dir.path().as_os_str()).unwrap();
+            running.child.wait().unwrap();
+            assert_eq!(running.poll().unwrap().unwrap().outcome, expected, "{line}");
+        }
     }
 
     #[test]

@@ -2,14 +2,13 @@
 
 use std::io::Read;
 use std::net::TcpStream;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::wait_for;
+use jepsen_style_tests::tools::{signal, wait_for};
 use serde_json::Value;
 
 fn node(nodes: &Nodes, words: &[&str], id: u64) -> (bool, String) {
@@ -33,8 +32,8 @@ fn who_is_in_the_middle_of_a_message_may_end_it() {
         assert_eq!(client.say(line).unwrap(), 250);
     }
     let mut idle = Client::connect(1, &nodes.smtp(1)).unwrap();
-    let pid = nodes.pid(1).unwrap().to_string();
-    assert!(Command::new("kill").args(["-TERM", &pid]).status().unwrap().success());
+    let pid = nodes.pid(1).unwrap();
+    assert!(signal("TERM", pid));
     assert_eq!(idle.reply().unwrap(), 421);
     std::thread::sleep(Duration::from_millis(300));
     assert_eq!(client.say("DATA\r\n").unwrap(), 354);
@@ -54,8 +53,8 @@ fn who_is_silent_within_a_message_hears_of_the_end() {
         assert!(client.say(line).unwrap() < 400);
     }
     client.send(b"Subject: half").unwrap();
-    let (pid, began) = (nodes.pid(1).unwrap().to_string(), Instant::now());
-    assert!(Command::new("kill").args(["-TERM", &pid]).status().unwrap().success());
+    let (pid, began) = (nodes.pid(1).unwrap(), Instant::now());
+    assert!(signal("TERM", pid));
     assert_eq!(client.reply().unwrap(), 421);
     assert!(began.elapsed() > Duration::from_secs(8), "it had time to end it");
     assert_eq!(nodes.wait_exit(1, Duration::from_secs(35).saturating_sub(began.elapsed())), Some(0));

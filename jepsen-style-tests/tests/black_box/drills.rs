@@ -12,7 +12,7 @@ use jepsen_style_tests::machines::links::Links;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::{Nodes, binary, holdfast};
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{files_contain, secret, wait_for};
+use jepsen_style_tests::tools::{files_contain, program, secret, signal, wait_for};
 use serde_json::Value;
 
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -97,8 +97,8 @@ impl Drill {
         self.said().split(' ').find(|word| word.ends_with(".drill.invalid")).expect("a route").into()
     }
 
-    fn signal(&self, signal: &str) {
-        assert!(Command::new("kill").args([signal, &self.child.id().to_string()]).status().is_ok());
+    fn signal(&self, name: &str) {
+        signal(name, self.child.id());
     }
 
     fn finish(&mut self, status: i32) -> Value {
@@ -235,9 +235,9 @@ fn a_drill_sees_for_itself_what_the_operator_cuts() {
 fn an_interrupted_drill_heals_and_leaves_nothing() {
     let Some((hosts, nodes)) = cluster(|text| text) else { return };
     for (words, fault, how) in [
-        ("freeze --node 2", "freeze", "-KILL"),
+        ("freeze --node 2", "freeze", "KILL"),
         ("leader-crash", "crash", "silence"),
-        ("isolate-leader", "isolate", "-INT"),
+        ("isolate-leader", "isolate", "INT"),
         ("full-disk", "full-disk", "clean"),
     ] {
         let mut drill = Drill::start(&nodes, &format!("{words} --for 10m --rate 9"));
@@ -252,7 +252,7 @@ fn an_interrupted_drill_heals_and_leaves_nothing() {
             signal => drill.signal(signal),
         }
         wait_for("the fault to heal", HEALS_WITHIN, has_healed);
-        if how != "-KILL" {
+        if how != "KILL" {
             drill.wait_for("STOP");
             hosts.mend().unwrap();
             assert_eq!(with_verdict(&drill.finish(3), "kept"), [""; 0]);
@@ -267,7 +267,7 @@ fn an_interrupted_drill_heals_and_leaves_nothing() {
     let mut drill = Drill::start(&nodes, "customer-outage --for 10m");
     drill.wait_for("FAULT");
     wait_for("mail to pile up", PATIENCE, || nodes.queued() > Some(10));
-    drill.signal("-KILL");
+    drill.signal("KILL");
     nodes.wait_drained(PATIENCE);
     assert_eq!((customer.connections(), routes(&nodes).lines().count()), (0, 1));
 }
@@ -351,6 +351,7 @@ fn an_own_drill_runs_alone_and_admits_no_stranger() {
 /// Two defects: acknowledged mail vanishes from the queue, and a backup keeps copies of segments.
 #[test]
 fn deliberate_defects_make_the_verdict_broken() {
+    let Some(nft) = program("nft") else { return };
     let Some((_hosts, nodes)) = cluster(|text| text.replace("[queue]", "[queue]\nerase_within = \"2s\""))
     else {
         return;
@@ -361,7 +362,7 @@ fn deliberate_defects_make_the_verdict_broken() {
     let delivered = send();
     nodes.wait_drained(PATIENCE);
     let closed = "table ip sink { chain in { type filter hook input priority 0; tcp dport 2526 reject with tcp reset; }; }";
-    assert!(Command::new("nft").arg(closed).status().unwrap().success());
+    assert!(Command::new(nft).arg(closed).status().unwrap().success());
     let lost = send();
     for node in [1, 3] {
         let copy = Command::new("sh")

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
-use jepsen_style_tests::tools::{skip, wait_for};
+use jepsen_style_tests::tools::{self, skip, wait_for};
 
 use crate::runs::{harness, lacking};
 
@@ -74,7 +74,7 @@ fn interrupt(nemesis: &str, signal: &str, more: &[&str]) {
     }
     assert!(!left(child.id()).is_empty(), "this test sees nothing of a run: {broken}");
     let group = if signal == "KILL" { child.id().to_string() } else { format!("-{}", child.id()) };
-    assert!(Command::new("kill").args(["-s", signal, "--", &group]).status().unwrap().success());
+    assert!(tools::signal(signal, group));
     assert!(!child.wait().unwrap().success());
     let mut rest = Vec::new();
     let gone = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {

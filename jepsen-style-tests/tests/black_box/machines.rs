@@ -9,7 +9,7 @@ use jepsen_style_tests::checkers::judge;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{free_port, wait_for};
+use jepsen_style_tests::tools::{free_port, program, wait_for};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -110,6 +110,7 @@ fn a_node_moves_and_is_relabelled_under_its_id() {
 
 #[test]
 fn p1_one_archive_and_the_printed_commands_replace_a_node() {
+    let Some(_) = program("tar") else { return };
     let customer = Customer::start();
     customer.set_down(true);
     let mut nodes = Nodes::start_all(customer.address());

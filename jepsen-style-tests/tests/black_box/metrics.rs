@@ -9,7 +9,7 @@ use jepsen_style_tests::peers::knot::certificate;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{free_port, program, wait_for};
+use jepsen_style_tests::tools::{free_port, program, signal, wait_for};
 
 /// Asks node 1 for a path, with this certificate if any.
 fn get(curl: &Path, nodes: &Nodes, path: &str, identity: Option<(&str, &str)>) -> Output {
@@ -53,8 +53,8 @@ fn a_load_balancer_hears_who_takes_mail() {
     drop(held);
     wait_for("room", Duration::from_secs(10), || ask("/ready") == "takes mail\n200");
     // It says that it goes before it does.
-    let pid = nodes.pid(1).unwrap().to_string();
-    assert!(Command::new("kill").args(["-TERM", &pid]).status().unwrap().success());
+    let pid = nodes.pid(1).unwrap();
+    assert!(signal("TERM", pid));
     wait_for("it to say so", Duration::from_secs(6), || ask("/ready") == "shutting down\n503");
     let mut late = Client::connect(1, &nodes.smtp(1)).unwrap();
     assert_eq!(late.reply().unwrap(), 421, "whoever is connected hears of it");

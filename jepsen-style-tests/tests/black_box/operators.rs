@@ -8,7 +8,7 @@ use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::{Nodes, binary};
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::wait_for;
+use jepsen_style_tests::tools::{signal, wait_for};
 
 /// P1: mail for others stays, whoever else a message was for, and what was handed off there long ago waits for it no more.
 #[test]
@@ -55,8 +55,8 @@ fn a_node_that_is_starting_hears_signals() {
     nodes.start(1);
     let waits = "waiting for all initial members";
     wait_for(waits, Duration::from_secs(20), || nodes.stderr(1).contains(waits));
-    let pid = nodes.pid(1).unwrap().to_string();
-    assert!(Command::new("kill").args(["-HUP", &pid]).status().unwrap().success());
+    let pid = nodes.pid(1).unwrap();
+    assert!(signal("HUP", pid));
     std::thread::sleep(Duration::from_millis(500));
     assert!(nodes.is_running(1));
     assert_eq!(nodes.stop(1), Some(0));

@@ -13,7 +13,7 @@ use jepsen_style_tests::machines::disk::SmallDisk;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{program, skip, wait_for};
+use jepsen_style_tests::tools::{program, programs, skip, wait_for};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Messages that fill more than one segment.
@@ -41,7 +41,7 @@ fn unwrite_spare(data: &Path) -> PathBuf {
 }
 
 fn survives_a_power_cut(mkfs: &[&str]) {
-    let (Some(_), Some(filefrag)) = (program(mkfs[0]), program("filefrag")) else { return };
+    let (Some(()), Some(filefrag)) = (programs(&[mkfs[0], "fallocate"]), program("filefrag")) else { return };
     let mounts = tempfile::tempdir().unwrap();
     let mount = |id: u64| mounts.path().join(id.to_string());
     let disks: Option<Vec<_>> =

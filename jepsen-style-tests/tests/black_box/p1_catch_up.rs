@@ -9,7 +9,7 @@ use jepsen_style_tests::checkers::judge;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{files_contain, free_port, program, wait_for};
+use jepsen_style_tests::tools::{files_contain, free_port, program, root, wait_for};
 
 #[test]
 fn p1_a_follower_beyond_the_floor_gets_what_is_still_queued() {
@@ -290,6 +290,7 @@ impl Drop for Ended {
 #[test]
 fn p1_a_follower_that_missed_much_is_back_in_seconds() {
     let (Some(source), Some(sink)) = (program("smtp-source"), program("smtp-sink")) else { return };
+    let Some(()) = root() else { return };
     let missed: u64 = std::env::var("HOLDFAST_MISSED").map_or(6000, |missed| missed.parse().unwrap());
     let waiting = missed / 100;
     let port = free_port();

@@ -15,7 +15,6 @@ use std::time::Duration;
 use jepsen_style_tests::checkers::history::{Outcome, Sent, digest};
 use jepsen_style_tests::checkers::judge;
 use jepsen_style_tests::kept::{self, MESSAGES, archive, octets, rcpt, tar};
-use jepsen_style_tests::machines::network;
 use jepsen_style_tests::panel::{PEOPLE, Panel, Person, Totp};
 use jepsen_style_tests::peers::knot::Knot;
 use jepsen_style_tests::peers::zone_server::ZoneServer;
@@ -84,7 +83,7 @@ fn deliver_waiting_mail(nodes: &Nodes) {
 /// Every archived message is still queued, and is delivered once its destination is back.
 #[test]
 fn p1_directories_of_earlier_formats_open_and_lose_nothing() {
-    if !network::is_own() {
+    if !kept::can_be_opened() {
         return;
     }
     let feature = "feature-2";
@@ -112,7 +111,7 @@ fn p1_directories_of_earlier_formats_open_and_lose_nothing() {
 
 #[test]
 fn p1_mail_and_tables_of_feature_level_8_survive_an_upgrade() {
-    if !network::is_own() {
+    if !kept::can_be_opened() {
         return;
     }
     let (nodes, files) = open("feature-8", NO_NAME_SERVER);
@@ -121,7 +120,7 @@ fn p1_mail_and_tables_of_feature_level_8_survive_an_upgrade() {
 
 #[test]
 fn p1_mail_and_tables_of_feature_level_9_survive_an_upgrade() {
-    if !network::is_own() {
+    if !kept::can_be_opened() {
         return;
     }
     let (panel, files) = open_with_panel("feature-9");
@@ -136,7 +135,7 @@ fn p1_mail_and_tables_of_feature_level_9_survive_an_upgrade() {
 
 #[test]
 fn p1_mail_and_records_of_feature_level_10_survive_an_upgrade() {
-    if !network::is_own() {
+    if !kept::can_be_opened() {
         return;
     }
     let (panel, files) = open_with_panel("feature-10");
@@ -168,14 +167,14 @@ fn p1_mail_and_records_of_feature_level_10_survive_an_upgrade() {
 
 #[test]
 fn p1_pauses_and_holds_of_feature_level_11_survive_an_upgrade() {
-    if network::is_own() {
+    if kept::can_be_opened() {
         assert_pauses_and_holds("feature-11");
     }
 }
 
 #[test]
 fn p1_the_tables_of_feature_level_12_survive_an_upgrade() {
-    if network::is_own() {
+    if kept::can_be_opened() {
         assert_pauses_and_holds("feature-12");
     }
 }
@@ -235,7 +234,7 @@ fn assert_mail_and_tables(nodes: &Nodes, files: &tempfile::TempDir) {
 /// No policy host runs, so only the archived row can supply the policy.
 #[test]
 fn an_mta_sts_policy_of_feature_level_8_survives_an_upgrade() {
-    if !network::is_own() {
+    if !kept::can_be_opened() {
         return;
     }
     let Some(knot) = Knot::start(kept::ZONE) else { return };

@@ -8,7 +8,7 @@ use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{program, wait_for};
+use jepsen_style_tests::tools::{program, signal, wait_for};
 
 /// A system call that ended: when, and what strace wrote.
 struct Call {
@@ -80,7 +80,7 @@ fn p2_two_nodes_have_synced_before_the_250() {
     }
     for tracer in &mut tracers {
         // On SIGINT it detaches and ends; the node runs on.
-        drop(Command::new("kill").args(["-INT", &tracer.id().to_string()]).status());
+        signal("INT", tracer.id());
         drop(tracer.wait());
     }
     let traces: Vec<Vec<Call>> =

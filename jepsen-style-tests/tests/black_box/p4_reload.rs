@@ -7,13 +7,13 @@ use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::{Nodes, holdfast};
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{free_port, program, wait_for};
+use jepsen_style_tests::tools::{free_port, program, signal, wait_for};
 
 /// Sends SIGHUP and waits for what the node says to it.
 fn hang_up(nodes: &Nodes, id: u64, said: &str) {
     let before = nodes.stderr(id).matches(said).count();
-    let pid = nodes.pid(id).unwrap().to_string();
-    assert!(Command::new("kill").args(["-HUP", &pid]).status().unwrap().success());
+    let pid = nodes.pid(id).unwrap();
+    assert!(signal("HUP", pid));
     wait_for(said, Duration::from_secs(10), || nodes.stderr(id).matches(said).count() > before);
 }
 

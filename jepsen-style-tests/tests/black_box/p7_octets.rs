@@ -100,9 +100,10 @@ fn real_mail_arrives_by(dir: &std::path::Path, chunks: Chunks) {
 /// The messages with which CPython tests its own mail package.
 #[test]
 fn p7_cpythons_messages_arrive_as_they_were_sent() {
+    let Some(python) = tools::program("python3") else { return };
     let find =
         "import test.test_email, os; print(os.path.join(os.path.dirname(test.test_email.__file__), 'data'))";
-    let output = std::process::Command::new("python3").args(["-c", find]).output();
+    let output = std::process::Command::new(python).args(["-c", find]).output();
     let dir = output.map(|o| String::from_utf8_lossy(&o.stdout).trim().to_string()).unwrap_or_default();
     if dir.is_empty() {
         return tools::skip("libpython3-testsuite");

@@ -8,7 +8,7 @@ use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::wait_for;
+use jepsen_style_tests::tools::{program, wait_for};
 
 const IDLE: usize = 10_000;
 /// Clients that have sent a part of a message and no more, each tenth of them within TLS.
@@ -33,7 +33,8 @@ fn worst_but_one_percent(nodes: &Nodes, name: &str) -> Duration {
 
 #[test]
 fn p8_ten_thousand_idle_clients_cost_little_and_delay_nobody() {
-    let raised = std::process::Command::new("prlimit")
+    let Some(prlimit) = program("prlimit") else { return };
+    let raised = std::process::Command::new(prlimit)
         .args([
             &format!("--nofile={}", IDLE + HALF_SENT + ENCRYPTED + 2_000),
             "--pid",

@@ -12,7 +12,7 @@ use jepsen_style_tests::peers::knot::key_digest;
 use jepsen_style_tests::run::customer::{Chunks, Customer};
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{files_contain, free_port, program, secret, unpacked, wait_for};
+use jepsen_style_tests::tools::{files_contain, free_port, program, secret, signal, unpacked, wait_for};
 
 fn python() -> Option<PathBuf> {
     unpacked("aiosmtpd and dkimpy", "HOLDFAST_PYTHON", "python/bin/python")
@@ -119,8 +119,8 @@ fn we_log_in_by_what_a_host_knows() {
     let other = Server::run(&python, LOGIN, &files.each_ref().map(|file| &**file));
     secret(&nodes.dir().join("passwords"), &format!("{} ann:old word\n", other.1));
     for id in 1..=3 {
-        let pid = nodes.pid(id).unwrap().to_string();
-        assert!(Command::new("kill").args(["-HUP", &pid]).status().unwrap().success());
+        let pid = nodes.pid(id).unwrap();
+        assert!(signal("HUP", pid));
         let read = "settings and certificates were read again";
         wait_for(read, Duration::from_secs(10), || nodes.stderr(id).contains(read));
     }

@@ -13,7 +13,7 @@ use jepsen_style_tests::peers::postfix::Postfix;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{free_port, program, wait_for};
+use jepsen_style_tests::tools::{free_port, program, root, wait_for};
 
 /// Ends a process that the test started.
 struct Ended(Child);
@@ -28,6 +28,7 @@ impl Drop for Ended {
 #[test]
 fn postfixs_source_and_sink() {
     let (Some(source), Some(sink)) = (program("smtp-source"), program("smtp-sink")) else { return };
+    let Some(()) = root() else { return };
     let port = free_port();
     let dump = tempfile::tempdir().unwrap();
     let sink = Command::new(sink)

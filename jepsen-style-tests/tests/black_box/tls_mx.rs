@@ -501,7 +501,7 @@ server = http.server.ThreadingHTTPServer(('127.0.0.4', 443), Host)
 ";
 
 fn policies(pki: &std::path::Path) -> PolicyHost {
-    let host = Command::new(program("python3").unwrap())
+    let host = Command::new("python3")
         .args(["-c", &format!("{POLICIES}{SERVE}")])
         .args([&pki.join("policies.crt"), &pki.join("policies.key")])
         .stderr(Stdio::null())

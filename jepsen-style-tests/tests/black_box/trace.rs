@@ -6,7 +6,7 @@ use std::time::Duration;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::{Nodes, binary, holdfast};
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{files_contain, free_port, wait_for};
+use jepsen_style_tests::tools::{files_contain, free_port, signal, wait_for};
 use serde_json::{Value, json};
 
 const PATIENCE: Duration = Duration::from_secs(40);
@@ -211,13 +211,7 @@ fn a_trace_says_what_an_absent_node_a_crash_and_the_retention_leave_out() {
 
     for (node, keep) in [(1, "0s"), (2, "1s")] {
         edit(&nodes, node, &|text| format!("{text}\n[trace]\nkeep = \"{keep}\"\n"));
-        assert!(
-            Command::new("kill")
-                .args(["-HUP", &nodes.pid(node).unwrap().to_string()])
-                .status()
-                .unwrap()
-                .success()
-        );
+        assert!(signal("HUP", nodes.pid(node).unwrap()));
     }
     wait_for("the records to expire", PATIENCE, || {
         (1..=2).all(|node| !files_contain(&nodes.data(node).join("trace"), id.as_bytes()))

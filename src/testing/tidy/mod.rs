@@ -5,6 +5,7 @@
 //! | this one | pure files, crate boundaries, leftovers, and references in documents |
 //! | `imports` | the order of modules, and import circles |
 //! | `panel` | the panel's lack of rights of its own |
+//! | `programs` | the one way to run a foreign program |
 //! | `style` | function length and module heads |
 //! | `tree`, `tokens`, `modules` | reading the files, their tokens, and a crate's paths |
 #![expect(clippy::disallowed_methods, reason = "it reads the source tree")]
@@ -12,6 +13,7 @@
 mod imports;
 mod modules;
 mod panel;
+mod programs;
 mod style;
 mod tokens;
 mod tree;

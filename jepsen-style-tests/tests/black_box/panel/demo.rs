@@ -1,12 +1,12 @@
 //! `holdfast demo --keep-running`, as a visitor uses it.
 
 use std::os::unix::process::CommandExt;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 
 use jepsen_style_tests::machines::network;
 use jepsen_style_tests::panel::PATIENCE;
 use jepsen_style_tests::run::nodes::binary;
-use jepsen_style_tests::tools::{program, wait_for};
+use jepsen_style_tests::tools::{program, signal, wait_for};
 use serde_json::Value;
 
 /// The demonstration, in a process group of its own.
@@ -14,19 +14,15 @@ struct Demo(Child);
 
 impl Demo {
     /// Signals the whole group, as a terminal does. Returns false if no process is left in it.
-    fn signal(&self, signal: &str) -> bool {
-        let kill = Command::new("kill")
-            .args([signal, "--", &format!("-{}", self.0.id())])
-            .stderr(Stdio::null())
-            .status();
-        kill.unwrap().success()
+    fn signal(&self, name: &str) -> bool {
+        signal(name, format!("-{}", self.0.id()))
     }
 }
 
 impl Drop for Demo {
     fn drop(&mut self) {
         if matches!(self.0.try_wait(), Ok(None)) {
-            self.signal("-KILL");
+            self.signal("KILL");
             drop(self.0.wait());
         }
     }
@@ -94,8 +90,8 @@ fn the_demo_leaves_a_panel_to_click_through_until_ctrl_c() {
     post("/login/link", "/login/link", "&address=office@clinic.example");
     wait_for("the mailed link", PATIENCE, || printed().contains("mail to <office@clinic.example>: https://"));
 
-    assert!(demo.signal("-INT"));
+    assert!(demo.signal("INT"));
     wait_for("the demo's end", PATIENCE, || demo.0.try_wait().unwrap().is_some());
     assert!(demo.0.wait().unwrap().success(), "{}", printed());
-    assert!(!demo.signal("-0") && !files.exists());
+    assert!(!demo.signal("0") && !files.exists());
 }

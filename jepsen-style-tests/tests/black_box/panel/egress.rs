@@ -7,7 +7,7 @@ use std::process::Command;
 use jepsen_style_tests::machines::network;
 use jepsen_style_tests::panel::{PATIENCE, Panel, html};
 use jepsen_style_tests::peers::postfix::Postfix;
-use jepsen_style_tests::tools::{program, wait_for};
+use jepsen_style_tests::tools::{program, programs, wait_for};
 use serde_json::{Value, json};
 use socket2::{Domain, Socket, Type};
 
@@ -66,7 +66,7 @@ fn add_node(panel: &mut Panel) {
 
 #[test]
 fn the_list_follows_the_members_and_the_announcements() {
-    if !network::is_own() {
+    if program("tar").is_none() || !network::is_own() {
         return;
     }
     let mut panel = start();
@@ -118,7 +118,7 @@ fn connect(from: &str, port: u16) -> std::io::Result<TcpStream> {
 
 #[test]
 fn postfix_and_nftables_admit_our_addresses_alone() {
-    if [program("nft"), program("postfix")].contains(&None) || !network::is_own() {
+    if programs(&["nft", "ip", "postfix"]).is_none() || !network::is_own() {
         return;
     }
     let panel = start();
@@ -159,7 +159,7 @@ fn postfix_and_nftables_admit_our_addresses_alone() {
     // The second load must replace the first.
     for rules in [lines("table inet").replace("127.0.1.2", "127.0.1.9"), lines("table inet").into()] {
         std::fs::write(&file, rules + "\n").unwrap();
-        run(Command::new(program("nft").unwrap()).arg("-f").arg(&file));
+        run(Command::new("nft").arg("-f").arg(&file));
     }
     for (from, is_ours) in clients {
         if from.contains(':') {

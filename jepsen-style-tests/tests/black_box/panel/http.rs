@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use jepsen_style_tests::panel::{Endpoint, HOST, ORIGIN, PATIENCE, Panel, Request, Tenant};
-use jepsen_style_tests::tools::{program, wait_for};
+use jepsen_style_tests::tools::{program, signal, wait_for};
 
 const FORM: &str = "application/x-www-form-urlencoded";
 const JSON: &str = "application/json";
@@ -222,7 +222,7 @@ fn the_panel_follows_renewed_and_reloaded_certificates() {
     let reload = |key: &str| {
         let text = format!("{text}tls_cert = \"panel.crt\"\ntls_key = \"{key}\"\n");
         std::fs::write(panel.nodes.config(1), text).unwrap();
-        Command::new("kill").args(["-HUP", &panel.nodes.pid(1).unwrap().to_string()]).status().unwrap();
+        assert!(signal("HUP", panel.nodes.pid(1).unwrap()));
     };
     reload("pki/node-1.key");
     wait_line(&panel, "settings stay as they were: [panel]");

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use jepsen_style_tests::panel::{Browser, PASSWORD, PATIENCE, Panel, Person, Response, Totp};
-use jepsen_style_tests::tools::{skip, wait_for};
+use jepsen_style_tests::tools::{program, wait_for};
 use serde_json::json;
 
 pub(super) fn log_in(browser: &Browser, address: &str, password: &str, code: &str) -> Response {
@@ -27,13 +27,11 @@ fn staff_get_in_by_invitation_password_and_code() {
 
 #[test]
 fn the_codes_of_oathtool_are_accepted() {
-    if Command::new("oathtool").arg("--version").output().is_err() {
-        return skip("oathtool");
-    }
+    let Some(oathtool) = program("oathtool") else { return };
     let (panel, address) = (Panel::start(), "oncall@people.example");
     let browser = panel.browser();
     let page = browser.open(&panel.invite_staff(address, &["--support"]));
-    let output = Command::new("oathtool").args(["--totp", "-b", "-w1", &page.text_of("totp-key")]).output();
+    let output = Command::new(oathtool).args(["--totp", "-b", "-w1", &page.text_of("totp-key")]).output();
     let codes = String::from_utf8(output.unwrap().stdout).unwrap();
     let (now, next) = codes.trim().split_once('\n').unwrap();
     let form = page.form("Save").set("password", PASSWORD).set("password_again", PASSWORD);

@@ -9,7 +9,7 @@ use jepsen_style_tests::panel::{PATIENCE, Panel, Request, Response, Tenant};
 use jepsen_style_tests::peers::postfix::Postfix;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{free_port, program, secret, wait_for};
+use jepsen_style_tests::tools::{free_port, program, secret, signal, wait_for};
 use serde_json::{Value, json};
 
 /// Sets a customer's route to one host.
@@ -160,7 +160,7 @@ fn hosts_that_customers_name_lead_nowhere_inside() {
         let file = panel.nodes.config(id);
         let text = std::fs::read_to_string(&file).unwrap();
         std::fs::write(&file, text.replace("10.77.0.0/16", "127.0.0.2")).unwrap();
-        run(dir.path(), &format!("kill -HUP {}", panel.nodes.pid(id).unwrap()));
+        assert!(signal("HUP", panel.nodes.pid(id).unwrap()));
     }
     wait_for("the mail that waited", PATIENCE, || inside[0].count() == 4);
     println!("{checked}{listed}{freed}");

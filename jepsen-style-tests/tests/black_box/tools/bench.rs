@@ -2,10 +2,11 @@
 
 use std::process::{Command, Output};
 
+use jepsen_style_tests::machines::disk::SmallDisk;
 use jepsen_style_tests::machines::network;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::{Nodes, binary, holdfast};
-use jepsen_style_tests::tools::{free_port, program};
+use jepsen_style_tests::tools::{free_port, programs};
 use serde_json::Value;
 
 use super::{NOWHERE, TIMEOUT, assert_fails, said};
@@ -72,7 +73,7 @@ fn measuring_the_scale_fills_each_row() {
 
 #[test]
 fn measuring_beside_postfix_gives_a_ratio_and_a_plot() {
-    if program("postfix").is_some() && network::is_own() {
+    if programs(&["postfix", "losetup"]).is_some() && SmallDisk::new(16).is_some() && network::is_own() {
         let (table, dir) = harness("compare --only relay --runs 1 --messages 400");
         let row = table.lines().find(|row| row.contains("to the end, messages/s")).expect(&table);
         assert_eq!(row.split('|').filter(|cell| cell.contains(char::is_numeric)).count(), 3, "{table}");

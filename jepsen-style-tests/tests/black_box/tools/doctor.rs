@@ -8,7 +8,7 @@ use jepsen_style_tests::machines::network;
 use jepsen_style_tests::peers::knot::Knot;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::{Nodes, holdfast};
-use jepsen_style_tests::tools::{faketime, wait_for};
+use jepsen_style_tests::tools::{faketime, needed, program, wait_for};
 
 use super::{TIMEOUT, said};
 
@@ -48,7 +48,7 @@ fn faults_are_found_before_the_first_start() {
 
 #[test]
 fn faults_are_found_in_a_running_cluster() {
-    let Some(library) = faketime() else { return };
+    let Some(library) = needed("libfaketime", faketime()) else { return };
     let mut nodes = Nodes::prepare(|_, text| text);
     nodes.with_clocks(library);
     (1..=3).for_each(|id| nodes.start(id));
@@ -104,7 +104,7 @@ fn names_are_checked_forward_and_back() {
 
 #[test]
 fn a_firewall_that_blocks_one_direction_is_found() {
-    if !network::is_own() {
+    if program("nft").is_none() || !network::is_own() {
         return;
     }
     let nodes = Nodes::start_with(|_, text| text);

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Output, Stdio};
 
 use jepsen_style_tests::machines::network;
 use jepsen_style_tests::run::nodes::{binary, holdfast};
-use jepsen_style_tests::tools::{program, wait_for};
+use jepsen_style_tests::tools::{programs, signal, wait_for};
 
 use super::{TIMEOUT, assert_fails, said};
 
@@ -86,13 +86,25 @@ fn bundles_make_a_cluster_that_reports_to_systemd() {
     others.iter().chain([&first]).for_each(|node| drop(node.wait("READY=1")));
     let check = ["status", "--check", "--config", &path("operator/node.toml")];
     wait_for("a healthy cluster", TIMEOUT, || holdfast(&check).status.success());
-    succeeded(Command::new("kill").arg(first.0.id().to_string()).output().unwrap());
+    assert!(signal("TERM", first.0.id()));
     first.wait("STOPPING=1");
 }
 
 #[test]
 fn the_package_has_a_hardened_unit_and_the_programs_help() {
-    if ["dpkg-shlibdeps", "systemd-analyze"].map(program).contains(&None) {
+    if programs(&[
+        "dpkg-shlibdeps",
+        "dpkg-deb",
+        "dpkg",
+        "systemd-analyze",
+        "bash",
+        "strip",
+        "tar",
+        "gzip",
+        "zcat",
+    ])
+    .is_none()
+    {
         return;
     }
     let dir = tempfile::tempdir().unwrap();

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::{Nodes, holdfast};
-use jepsen_style_tests::tools::{free_port, program, wait_for};
+use jepsen_style_tests::tools::{free_port, programs, wait_for};
 use serde_json::{Value, json};
 
 use super::{NOWHERE, TIMEOUT, run, said, send};
@@ -122,7 +122,7 @@ const REFERENCES: [(&str, &str); 7] = [
 
 #[test]
 fn each_alert_fires_for_its_cause_and_not_sooner() {
-    let Some(_) = program("promtool") else { return };
+    let Some(()) = programs(&["promtool", "bash"]) else { return };
     assert_eq!(CAUSES.len(), ALERTS.matches("- alert: ").count());
     let tests = CAUSES.iter().flat_map(|&(alert, minutes, series, healthy, bad)| {
         [(healthy, minutes, false), (bad, minutes - 1, false), (bad, minutes, true)].map(|(values, at, fires)| {
@@ -144,7 +144,7 @@ fn each_alert_fires_for_its_cause_and_not_sooner() {
 
 #[test]
 fn prometheus_counts_the_mail_and_raises_alerts() {
-    if ["prometheus", "promtool", "curl"].map(program).contains(&None) {
+    if programs(&["prometheus", "promtool", "curl", "bash"]).is_none() {
         return;
     }
     let customer = Customer::start();
