@@ -6,8 +6,10 @@
 //! | `codec` | encoding of entries and checkpoint tables |
 //! | `log_store` | the log |
 //! | `state_machine_adapter` | applying, checkpoints, snapshots |
+//! | `acknowledgements` | which answers of a follower count as a copy |
 //! | `assumptions` | tests of openraft's undocumented behaviour |
 
+pub(crate) mod acknowledgements;
 #[cfg(test)]
 mod assumptions;
 pub(crate) mod codec;
