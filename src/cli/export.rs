@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{anyhow, bail};
 use clap::{ArgGroup, Args, ValueEnum};
 use holdfast_core::smtp::address::is_domain;
+use holdfast_core::text::counted;
 use holdfast_relay::deliver::tls::client::CertificateCheck;
 use holdfast_relay::deliver::tls::requirement::TlsRequirement;
 use holdfast_relay::maillog::sanitize;
@@ -12,7 +13,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::parse::host_and_port;
-use super::rescue_text::{counted, loss, may_be_missing, print_extent, print_uncommitted};
+use super::rescue_text::{loss, may_be_missing, print_extent, print_uncommitted};
 use crate::node::at_rest_keys;
 use crate::rescue::folder::Folder;
 use crate::rescue::inventory::{self, Finding};

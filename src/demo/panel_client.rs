@@ -8,9 +8,9 @@ use bytes::Bytes;
 use holdfast_cluster::net;
 use holdfast_core::queue::tables::routes::TlsMin;
 use holdfast_relay::deliver::tls::client::{CertificateCheck, ClientTls};
-use http_body_util::{BodyExt, Full, Limited};
+use holdfast_relay::http::client;
+use http_body_util::Full;
 use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use serde_json::Value;
 use tokio_rustls::TlsConnector;
@@ -101,12 +101,8 @@ async fn exchange(address: &str, request: Request<Full<Bytes>>) -> anyhow::Resul
     let tls = ClientTls::new(Vec::new())?.config(&CertificateCheck::Any, TlsMin::default())?;
     let stream = net::connect(address).await?;
     let stream = TlsConnector::from(tls).connect(ServerName::try_from("127.0.0.1")?, stream).await?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    tokio::spawn(connection);
-    let (head, body) = sender.send_request(request).await?.into_parts();
-    let body =
-        Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(|why| anyhow::anyhow!("{why}"))?;
-    Ok(Response::from_parts(head, String::from_utf8(body.to_bytes().to_vec())?))
+    let (head, body) = client::exchange(stream, request, RESPONSE_BYTES_MAX).await?.into_parts();
+    Ok(Response::from_parts(head, String::from_utf8(body.into())?))
 }
 
 fn between<'a>(text: &'a str, start: &str, end: &str) -> Option<&'a str> {

@@ -10,6 +10,7 @@
 //! clock       time and randomness
 //! reloadable  values that are replaced at run time
 //! report      the frame of HTML reports
+//! http        an HTTP client, and a responder for health checks and metrics
 //! import      mailbox lists as other programs export them
 //! tls         keys and certificates
 //! config      the node file
@@ -29,6 +30,7 @@ pub mod config;
 pub mod counters;
 pub mod deliver;
 pub mod dns;
+pub mod http;
 pub mod import;
 pub mod mail_event;
 pub mod maillog;

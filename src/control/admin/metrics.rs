@@ -9,12 +9,15 @@ use std::sync::Arc;
 use holdfast_cluster::NodeReport;
 use holdfast_core::queue::Totals;
 use holdfast_relay::deliver::shape::DomainShape;
+use holdfast_relay::http::responder::{Response, respond};
 use holdfast_relay::tls::certificate::Certificate;
 
 use crate::operations::node_status::NodeStatus;
 
 /// Domains that have their own series.
 pub(super) const DOMAINS_MAX: usize = 50;
+/// The exposition format.
+const MEDIA_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The values behind the gauges, at one moment.
 #[derive(Default)]
@@ -183,16 +186,12 @@ impl Sample {
     }
 }
 
-/// The answer to an HTTP request, of which this is the first line.
+/// Answers the HTTP request whose first line is `request`.
 pub fn answer(request: &str, text: impl FnOnce() -> String) -> String {
-    let (status, body) = match request.split(' ').nth(1).map(|target| target.split('?').next()) {
-        Some(Some("/metrics")) => ("200 OK", text()),
-        _ => ("404 Not Found", "there is /metrics, and nothing else\n".into()),
-    };
-    format!(
-        "HTTP/1.1 {status}\r\nContent-Type: text/plain; version=0.0.4; charset=utf-8\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
-        body.len()
-    )
+    respond(request, |path| match path {
+        "/metrics" => Response { status: "200 OK", content_type: MEDIA_TYPE, body: text() },
+        _ => Response::line("404 Not Found", "there is /metrics, and nothing else"),
+    })
 }
 
 #[cfg(test)]

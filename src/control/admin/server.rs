@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::{PendingHandshakes, node_name};
+use holdfast_relay::http::responder::{Response, respond};
 use holdfast_relay::receive::not_accepting::NotAccepting;
 use holdfast_relay::reloadable::Reloadable;
 use holdfast_relay::sync::lock;
@@ -140,7 +141,7 @@ async fn serve(
 /// Returns the HTTP response to `request`, which only a revoked operator is refused.
 fn metrics_response(operations: &Operations, operator: Option<&Operator>, request: &str) -> String {
     match operator.map(|operator| operations.authorize(operator, Role::Read)) {
-        Some(Err(why)) => format!("HTTP/1.1 403 Forbidden\r\nConnection: close\r\n\r\n{why}\n"),
+        Some(Err(why)) => respond(request, |_| Response::line("403 Forbidden", why)),
         _ => metrics::answer(request, || sample(operations).text() + &operations.delivery.counters().text()),
     }
 }

@@ -31,18 +31,6 @@ pub enum TraceRequest {
     },
 }
 
-impl TraceRequest {
-    /// Returns true if the request may change state.
-    pub fn changes(&self) -> bool {
-        false
-    }
-
-    /// Names the act for the audit log, in the words of the command line.
-    pub fn describe(&self) -> String {
-        "trace".into()
-    }
-}
-
 /// Carries out one request.
 pub(super) async fn answer(
     operations: &Operations,

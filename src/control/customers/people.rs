@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-use holdfast_relay::tenancy::allowance::Allowance;
+use holdfast_relay::tenancy::allowance::{Allowance, Renewal};
 use holdfast_relay::tenancy::invitation::{self, Invited, Invitee};
 use holdfast_relay::tenancy::person::{Person, PersonRef};
 use holdfast_relay::tenancy::throttle::Pair;
@@ -23,7 +23,8 @@ use serde::{Deserialize, Serialize};
 use super::caller::Caller;
 
 /// Invitations that one realm may have mailed.
-const INVITATIONS: Allowance = Allowance { purpose: "invitations", uses_max: 250, period_s: 24 * 3600 };
+const INVITATIONS: Allowance =
+    Allowance { purpose: "invitations", uses_max: 250, renewal: Renewal::AllAfter(24 * 3600) };
 
 /// The state of an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]

@@ -114,7 +114,7 @@ impl Caller {
             let postmaster = Recipient::new(postmaster_of(&access.domain.name)?, false);
             let next_hop = route.and_then(|_| next_hop_for(tx.queue(), &postmaster, TlsRequest::None));
             let next_hop = next_hop.ok_or_else(no_relay)?;
-            CHECKS.spend(tx, &access.customer.id)?;
+            CHECKS.spend(tx, &access.customer.id.to_string())?;
             self.record(tx, ActivityKind::Look, access.event("Checked the relay"));
             Ok((next_hop, route_version(tx, route)?))
         });

@@ -68,7 +68,7 @@ impl Caller {
                 return Err(no_relay());
             }
             let to = recipient(tx, &access.domain.name, &new.to)?;
-            TEST_MAILS.spend(tx, &access.customer.id)?;
+            TEST_MAILS.spend(tx, &access.customer.id.to_string())?;
             let mail = SentMail::add(tx, &access.domain, to.to_string())?;
             self.record(tx, ActivityKind::Change, access.event(format!("Sent a test mail to {to}")));
             let text = format!(

@@ -33,12 +33,7 @@ impl Span {
 
 impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ms = self.ms();
-        let (unit_ms, unit) = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1000, "s")]
-            .into_iter()
-            .find(|(unit_ms, _)| ms != 0 && ms.is_multiple_of(*unit_ms))
-            .unwrap_or((1, "ms"));
-        write!(f, "{}{unit}", ms / unit_ms)
+        f.write_str(&holdfast_core::text::exact_duration(self.ms()))
     }
 }
 

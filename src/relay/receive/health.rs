@@ -12,6 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::not_accepting::{NotAccepting, Readiness};
+use crate::http::responder::{Response, respond};
 
 /// Concurrent requests; one more replaces the oldest.
 const REQUESTS_MAX: usize = 256;
@@ -50,21 +51,14 @@ async fn serve(mut stream: Stream, why_not: impl Fn() -> Option<NotAccepting>) -
 }
 
 fn answer(request: &str, why_not: impl Fn() -> Option<NotAccepting>) -> String {
-    let mut words = request.split_whitespace();
-    let (status, text) = match (words.next(), words.next()) {
-        (Some("GET" | "HEAD"), Some("/live")) => ("200 OK", "alive".to_string()),
-        (Some("GET" | "HEAD"), Some("/ready")) => match why_not() {
-            None => ("200 OK", "takes mail".into()),
-            Some(why) => ("503 Service Unavailable", why.into()),
+    respond(request, |path| match path {
+        "/live" => Response::line("200 OK", "alive"),
+        "/ready" => match why_not() {
+            None => Response::line("200 OK", "takes mail"),
+            Some(why) => Response::line("503 Service Unavailable", String::from(why)),
         },
-        (Some("GET" | "HEAD"), _) => ("404 Not Found", "/live and /ready".into()),
-        _ => ("405 Method Not Allowed", "GET".into()),
-    };
-    let head = format!(
-        "HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
-        text.len() + 1
-    );
-    if request.starts_with("HEAD") { head } else { format!("{head}{text}\n") }
+        _ => Response::line("404 Not Found", "/live and /ready"),
+    })
 }
 
 #[cfg(test)]

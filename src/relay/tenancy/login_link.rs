@@ -4,7 +4,7 @@ use holdfast_core::queue::tables::mailboxes;
 use holdfast_core::smtp::address::Mailbox;
 use serde::{Deserialize, Serialize};
 
-use super::allowance::Allowance;
+use super::allowance::{Allowance, Renewal};
 use super::domain::Owner;
 use super::error::ServiceError::{self, NotFound};
 use super::error::ServiceResult;
@@ -21,9 +21,9 @@ use super::view::View;
 pub const LINK_MINUTES: u64 = 15;
 /// The period equals a link's lifetime, so a stranger who exhausts it leaves the user valid links.
 const PER_MAILBOX: Allowance =
-    Allowance { purpose: "mailbox-links", uses_max: 3, period_s: LINK_MINUTES * 60 };
+    Allowance { purpose: "mailbox-links", uses_max: 3, renewal: Renewal::AllAfter(LINK_MINUTES * 60) };
 const PER_CUSTOMER: Allowance =
-    Allowance { purpose: "customer-links", uses_max: 250, period_s: LINK_MINUTES * 60 };
+    Allowance { purpose: "customer-links", uses_max: 250, renewal: Renewal::AllAfter(LINK_MINUTES * 60) };
 
 #[derive(Serialize, Deserialize)]
 struct LoginLink {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use holdfast_core::queue::tables::mailboxes::{CHANGE_MAX, ListChange, MailboxList, address};
+use holdfast_core::text::thousands;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -256,7 +257,7 @@ impl Edit {
             "The list would be empty, and all mail refused except the postmaster's.".into()
         } else if difference.is_drastic() && !is_one_by_name {
             let cause = if self.mode == Mode::Replace { " The new list may be cut short." } else { "" };
-            format!("{} of {before} would be removed, more than a fifth.{cause}", grouped(removed))
+            format!("{} of {before} would be removed, more than a fifth.{cause}", thousands(removed as u64))
         } else if starts_refusing && self.mode == Mode::Add {
             "This would be the whole list, and mail to every other address would be refused.".into()
         } else {
@@ -317,7 +318,7 @@ impl MailboxPlan {
             false => Err(ServiceError::Refused(format!(
                 "Your domains would have {} together, and the limit is {}. Remove some, or ask support to load the list.",
                 mailboxes(total),
-                grouped(CUSTOMER_MAILBOXES_MAX)
+                thousands(CUSTOMER_MAILBOXES_MAX as u64)
             ))),
         }
     }
@@ -343,19 +344,15 @@ fn pack(steps: Vec<ListChange>) -> Vec<Vec<ListChange>> {
 
 /// Writes "1 mailbox" or "1,200 mailboxes".
 pub fn mailboxes(count: usize) -> String {
-    if count == 1 { "1 mailbox".into() } else { format!("{} mailboxes", grouped(count)) }
-}
-
-fn grouped(number: usize) -> String {
-    if number < 1000 {
-        number.to_string()
-    } else {
-        format!("{},{:03}", grouped(number / 1000), number % 1000)
-    }
+    if count == 1 { "1 mailbox".into() } else { format!("{} mailboxes", thousands(count as u64)) }
 }
 
 /// Names the first few of `count` addresses.
 fn named(addresses: &[String], count: usize) -> String {
     let first = addresses[..addresses.len().min(NAMED_MAX)].join(", ");
-    if count > NAMED_MAX { format!("{first} and {} more", grouped(count - NAMED_MAX)) } else { first }
+    if count > NAMED_MAX {
+        format!("{first} and {} more", thousands((count - NAMED_MAX) as u64))
+    } else {
+        first
+    }
 }

@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use holdfast_core::queue::tables::routes::Route;
 use serde::{Deserialize, Serialize};
 
-use super::error::{ServiceError, ServiceResult};
+use super::allowance::{Allowance, Renewal};
+use super::error::ServiceResult;
 use super::ids::CustomerId;
 use super::record::Key;
 use super::timestamp::Timestamp;
@@ -73,35 +74,8 @@ pub fn forget(tx: &mut Transaction<'_>, customer: &CustomerId, domain: &str) {
     tx.delete(&RelayCheck::key(customer, domain));
 }
 
-/// A rate limit for one customer on all nodes together.
-pub struct Allowance {
-    name: &'static str,
-    /// Acts that may follow each other at once.
-    burst: u64,
-    /// Time in which the right to one act returns.
-    interval_s: u64,
-}
-
 /// The limit on checks, which connect to any public host that a customer names.
-pub const CHECKS: Allowance = Allowance { name: "checks", burst: 20, interval_s: 10 };
+pub const CHECKS: Allowance = Allowance { purpose: "checks", uses_max: 20, renewal: Renewal::OneEvery(10) };
 /// The limit on test mails.
-pub const TEST_MAILS: Allowance = Allowance { name: "test-mails", burst: 10, interval_s: 120 };
-
-#[derive(Serialize, Deserialize)]
-struct Spent {
-    /// The time at which the whole burst is available again.
-    until: Timestamp,
-}
-
-impl Allowance {
-    /// Counts one act, or tells how long it must wait.
-    pub fn spend(&self, tx: &mut Transaction<'_>, customer: &CustomerId) -> ServiceResult<()> {
-        let key = Key::<Spent>::new(format!("relay-allowance/{customer}/{}", self.name));
-        let now = tx.now();
-        let until = tx.get(&key)?.map_or(now, |spent| spent.until.max(now)).plus(self.interval_s);
-        match (until.0 - now.0).saturating_sub(self.burst * self.interval_s) {
-            0 => tx.put_until(&key, &Spent { until }, until),
-            wait_s => Err(ServiceError::TooMany(wait_s)),
-        }
-    }
-}
+pub const TEST_MAILS: Allowance =
+    Allowance { purpose: "test-mails", uses_max: 10, renewal: Renewal::OneEvery(120) };

@@ -7,10 +7,9 @@ use std::time::Duration;
 use anyhow::Context;
 use bytes::Bytes;
 use holdfast_core::queue::tables::routes::TlsMin;
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::Full;
 use hyper::header::{HOST, HeaderValue, USER_AGENT};
 use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -19,17 +18,17 @@ use tokio_rustls::TlsConnector;
 use super::client::{CertificateCheck, ClientTls};
 use crate::deliver::host::guard::Guard;
 use crate::dns::Dns;
+use crate::http::client::exchange;
 
 /// For one address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Addresses of a host that are tried.
 const ADDRESSES_MAX: usize = 4;
 
-/// Asks a host. The answer, of up to so many octets, or without any if that is 0; the caller bounds
-/// the time that it takes.
+/// Connects to `host`, and makes the request as [`exchange`] does.
 ///
 /// # Errors
-/// Why there is none.
+/// If no address can be reached, TLS fails, or the exchange does.
 pub(crate) async fn ask(
     (host, port): (&str, u16),
     mut request: Request<Full<Bytes>>,
@@ -63,24 +62,5 @@ pub(crate) async fn ask(
     let config = tls.config(&CertificateCheck::WebPki(host.into()), TlsMin::default())?;
     let name = ServerName::try_from(host.to_owned())?;
     let stream = TlsConnector::from(config).connect(name, stream?).await.context("TLS handshake")?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let ask = async {
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        if answer_bytes_max == 0 {
-            return Ok(Response::from_parts(head, Bytes::new()));
-        }
-        let body = Limited::new(body, answer_bytes_max).collect().await;
-        let body = body.map_err(|e| anyhow::anyhow!("{e}"))?.to_bytes();
-        Ok(Response::from_parts(head, body))
-    };
-    let mut ask = std::pin::pin!(ask);
-    tokio::select! {
-        answer = &mut ask => answer,
-        // What came before the connection ended may be all of it: many hosts end TLS without saying
-        // so.
-        ended = connection => {
-            let answer = ask.await;
-            answer.or_else(|why| ended.map_err(anyhow::Error::from).and(Err(why)))
-        }
-    }
+    exchange(stream, request, answer_bytes_max).await
 }
