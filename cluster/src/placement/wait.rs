@@ -14,7 +14,7 @@ use crate::raft::state_machine_adapter::Raft;
 use crate::raft::types::position;
 use crate::sync::lock;
 
-/// The leader that was to place the entry leads no more. The entry may be placed by the next one.
+/// Leadership ended before the entry was placed. The next leader may still place it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LeadershipLost;
 
@@ -28,16 +28,16 @@ struct PlacementRequest {
     tell: oneshot::Sender<Result<Receipt, LeadershipLost>>,
 }
 
-/// How far this node's log is placed while it leads.
+/// The placed index of this node's log while it leads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PlacedIndex {
-    /// The term it leads, if it does.
+    /// The term in which this node leads; `None` on a follower.
     pub(crate) term: Option<Term>,
     /// The highest placed index.
     pub(crate) index: Option<LogIndex>,
 }
 
-/// Where to wait. Clones share the task.
+/// Handle for waiting until an entry is placed. Clones share one task.
 #[derive(Clone)]
 pub(crate) struct PlacementWaiter {
     waits: mpsc::Sender<PlacementRequest>,
@@ -45,9 +45,9 @@ pub(crate) struct PlacementWaiter {
     pub(crate) placed_index: watch::Receiver<PlacedIndex>,
 }
 
-/// Waiters that may be on their way to the task; more wait to wait.
+/// Capacity of the channel to the task. Further callers wait for room.
 const WAITS_MAX: usize = 4096;
-/// From this many waiters on, those that nobody waits for any more are dropped now and then.
+/// Number of awaited indexes from which abandoned waiters are pruned.
 const PRUNE_MIN: usize = 4096;
 
 impl PlacementWaiter {
@@ -74,11 +74,11 @@ impl PlacementWaiter {
     }
 }
 
-/// Voters and term as they are now.
+/// Returns the current voters and term.
 fn voters_and_term(raft: &Raft) -> (BTreeMap<u64, Member>, Term) {
     let server = raft.server_metrics();
     let server = server.borrow_watched();
-    // Who does not vote yet, or not for much longer, is not counted on.
+    // Learners, and voters that a joint configuration removes, do not count for placement.
     let configs = server.membership_config.membership().get_joint_config();
     let voters: BTreeSet<u64> = configs.last().cloned().unwrap_or_default();
     let members = server.membership_config.nodes().filter(|(id, _)| voters.contains(id));

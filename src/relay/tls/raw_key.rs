@@ -19,7 +19,7 @@ const RSA_BITS_MIN: usize = 2048;
 /// Checks what a peer signed in a handshake.
 #[derive(Clone, Debug)]
 pub(crate) struct RawKeyVerifier {
-    /// Who knows the algorithms.
+    /// The provider of the signature algorithms.
     pub(crate) provider: Arc<CryptoProvider>,
     /// Accepts an RSA key that is too short to verify. Such a certificate authenticates nobody.
     pub(crate) accepts_short_rsa_keys: bool,
