@@ -112,6 +112,11 @@ pub enum ApplyError {
         "the command of entry {0} has feature level {1}, which this version does not know; run the version that wrote it"
     )]
     UnknownFeature(LogIndex, u8),
+    /// It has a known level, and a field of a newer version.
+    #[error(
+        "the command of entry {0} has a tag that this version does not know; run the version that wrote it"
+    )]
+    UnknownTag(LogIndex),
 }
 
 /// The machine does not accept a proposal now.

@@ -4,12 +4,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 use futures_util::future::LocalBoxFuture;
-use holdfast_control::admin::api::Request;
 use holdfast_control::admin::calls::{Call, Item};
 use holdfast_control::admin::client::{AdminClient, Target};
 use holdfast_relay::config::Config;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 
 /// The options of every command that talks to a running cluster.
 #[derive(Args, Clone)]
@@ -58,37 +56,6 @@ impl Access {
 
 pub(super) fn client(access: &Access) -> anyhow::Result<AdminClient> {
     AdminClient::new(&Config::load(&access.config)?, &access.identity_file())
-}
-
-/// Sends a request to any node, or to the leader, and collects the items.
-pub(super) fn ask(access: &Access, request: &Request, leader: bool) -> anyhow::Result<Vec<Value>> {
-    let mut items = Vec::new();
-    ask_each(access, request, leader, &mut |item| items.push(item))?;
-    Ok(items)
-}
-
-/// As [`ask`], but passes each item to `each` as it arrives.
-pub(super) fn ask_each(
-    access: &Access,
-    request: &Request,
-    leader: bool,
-    each: &mut dyn FnMut(Value),
-) -> anyhow::Result<()> {
-    let client = client(access)?;
-    match leader {
-        true => block_on(Box::pin(client.ask_leader(request, each))),
-        false => block_on(Box::pin(client.ask(request, each))),
-    }
-}
-
-/// Sends a request to member `id` itself.
-pub(super) fn ask_member(
-    access: &Access,
-    id: u64,
-    request: &Request,
-    each: &mut dyn FnMut(Value),
-) -> anyhow::Result<()> {
-    block_on(Box::pin(client(access)?.ask_member(id, request, each)))
 }
 
 pub(super) fn block_on<T>(request: LocalBoxFuture<'_, anyhow::Result<T>>) -> anyhow::Result<T> {

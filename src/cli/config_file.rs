@@ -8,15 +8,17 @@ use std::num::NonZeroU32;
 use std::ops::Range;
 
 use anyhow::{Context, anyhow, bail, ensure};
-use holdfast_control::operations::route_update::{Limit, LimitsUpdate, RouteLifetime, RouteUpdate};
 use holdfast_control::operations::routes::route_name;
+use holdfast_control::operations::settings_patch::{Limit, LimitsUpdate, RouteLifetime, SettingsPatch};
+use holdfast_core::queue::DomainSettings;
+use holdfast_core::queue::named_setting::NamedValues;
 use holdfast_core::queue::tables::mailboxes;
-use holdfast_core::queue::tables::routes::{Protocol, Route, TlsMin, TlsPolicy};
+use holdfast_core::queue::tables::routes::{Protocol, TlsMin, TlsPolicy};
 use holdfast_core::text::hex;
 use holdfast_relay::config::Span;
 use holdfast_relay::import::address::{self, ListEntry};
-use holdfast_relay::tls::certificate::parse_key_digest;
 use serde::Deserialize;
+use toml::de::{DeTable, DeValue, Deserializer, ValueDeserializer};
 use toml::{Spanned, Value};
 
 use super::parse::{rate_limit, route_host};
@@ -29,7 +31,7 @@ const HEAD: &str = "# The configuration of a Holdfast cluster. `holdfast apply` 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct ConfigFile {
     /// The routes; `None` if the mail is held.
-    pub(super) routes: BTreeMap<String, Option<Route>>,
+    pub(super) routes: BTreeMap<String, Option<DomainSettings>>,
     /// The reasons of the pauses.
     pub(super) pauses: BTreeMap<String, String>,
     /// The names in each enforced list.
@@ -44,7 +46,7 @@ struct Written {
     mailboxes: BTreeMap<Spanned<String>, Vec<Spanned<String>>>,
 }
 
-/// The keys are the options of `route set`.
+/// The keys are the options of `route set`. [`take_named`] reads those of the named settings.
 #[derive(Deserialize, Default, PartialEq)]
 #[serde(
     deny_unknown_fields,
@@ -67,27 +69,28 @@ struct WrittenRoute {
 }
 
 impl WrittenRoute {
-    fn parse(self) -> anyhow::Result<Option<Route>> {
+    fn parse(self, named: NamedValues) -> anyhow::Result<Option<DomainSettings>> {
         if self.held {
             ensure!(
-                self == WrittenRoute { held: true, ..WrittenRoute::default() },
+                self == WrittenRoute { held: true, ..WrittenRoute::default() } && named.is_empty(),
                 "`held = true` takes no other key"
             );
             return Ok(None);
         }
         ensure!(self.mx == self.to.is_empty(), "give either `to = [\"HOST\"]` or `mx = true`");
-        let tls = |word: String| {
-            TlsPolicy::parse(&word.to_ascii_lowercase())
-                .context("tls is none, opportunistic, require, verify or dane")
-        };
-        let pins = self.pin.iter().map(|pin| parse_key_digest(pin).map_err(anyhow::Error::msg));
-        let update = RouteUpdate {
+        let tls = self.tls.map(|word| word.to_ascii_lowercase());
+        ensure!(
+            tls.as_deref().is_none_or(|word| TlsPolicy::parse(word).is_some()),
+            "tls is none, opportunistic, require, verify or dane"
+        );
+        let update = SettingsPatch {
             replace: true,
             hosts: Some(self.to.iter().map(|host| route_host(host)).collect::<Result<_, _>>()?),
-            tls: self.tls.map(tls).transpose()?,
+            tls,
+            named,
             tls_min: self.tls_min,
             lifetime: self.lifetime.map(|span| RouteLifetime::Ms(span.ms())),
-            pins: Some(pins.collect::<Result<_, _>>()?),
+            pins: Some(self.pin),
             protocol: self.lmtp.then_some(Protocol::Lmtp),
             greylist: Some(self.greylist),
             limits: LimitsUpdate {
@@ -105,8 +108,28 @@ impl WrittenRoute {
     }
 }
 
+/// Removes the named settings from the routes in `file`, and returns them by route.
+fn take_named(file: &mut DeTable<'_>) -> Result<BTreeMap<String, NamedValues>, (Range<usize>, String)> {
+    let mut found = BTreeMap::<String, NamedValues>::new();
+    let Some(DeValue::Table(routes)) = file.get_mut("routes").map(Spanned::get_mut) else { return Ok(found) };
+    for (name, route) in routes.iter_mut() {
+        let DeValue::Table(keys) = route.get_mut() else { continue };
+        for setting in DomainSettings::NAMED {
+            let Some(written) = keys.remove(setting.name) else { continue };
+            let span = written.span();
+            let value = Deserialize::deserialize(ValueDeserializer::from(written));
+            let value = value.map_err(|error| (span.clone(), error.message().into()))?;
+            setting
+                .set(&mut DomainSettings::default(), &value)
+                .map_err(|why| (span, format!("{} {why}", setting.name)))?;
+            found.entry(name.get_ref().to_string()).or_default().insert(setting.name.into(), value);
+        }
+    }
+    Ok(found)
+}
+
 /// Returns a route's lines in the file.
-pub(super) fn route_lines(route: Option<&Route>) -> Vec<String> {
+pub(super) fn route_lines(route: Option<&DomainSettings>) -> Vec<String> {
     let Some(route) = route else { return vec!["held = true".into()] };
     let host = |(host, port): &(String, u16)| {
         if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
@@ -129,7 +152,8 @@ pub(super) fn route_lines(route: Option<&Route>) -> Vec<String> {
         ("max_messages_per_connection", number(route.limits.messages_per_connection)),
         ("max_rate", route.limits.messages_per_hour.map(|max| hourly_rate(max.get().into()).into())),
     ];
-    values.into_iter().filter_map(|(key, value)| Some(format!("{key} = {}", value?))).collect()
+    let named = route.changed().map(|setting| (setting.name, Value::try_from(setting.get(route)).ok()));
+    values.into_iter().chain(named).filter_map(|(key, value)| Some(format!("{key} = {}", value?))).collect()
 }
 
 /// Quotes a name or a text for TOML.
@@ -143,19 +167,25 @@ impl ConfigFile {
         let line = |span: Range<usize>| {
             format!("line {}", text[..span.start.min(text.len())].matches('\n').count() + 1)
         };
-        let written: Written = toml::from_str(text).map_err(|error| {
-            let hint = if error.message().contains("unknown field") {
-                " (a name with dots needs quotes)"
-            } else {
-                ""
-            };
-            anyhow!("{}: {}{hint}", line(error.span().unwrap_or(0..0)), error.message().trim_end())
-        })?;
+        let explain = |error: toml::de::Error| {
+            let mut message = error.message().trim_end().to_string();
+            if message.contains("unknown field") {
+                let is_of_route = message.ends_with("`max_rate`");
+                let names = DomainSettings::NAMED.iter().filter(|_| is_of_route);
+                message += &String::from_iter(names.map(|setting| format!(", `{}`", setting.name)));
+                message += " (a name with dots needs quotes)";
+            }
+            anyhow!("{}: {message}", line(error.span().unwrap_or(0..0)))
+        };
+        let mut table = DeTable::parse(text).map_err(explain)?;
+        let mut named =
+            take_named(table.get_mut()).map_err(|(span, why)| anyhow!("{}: {why}", line(span)))?;
+        let written = Written::deserialize(Deserializer::from(table)).map_err(explain)?;
         let mut file = ConfigFile::default();
         let at = |name: &Spanned<String>| format!("{}: {name}", line(name.span()));
         for (name, route) in written.routes {
             let added = route
-                .parse()
+                .parse(named.remove(name.get_ref()).unwrap_or_default())
                 .and_then(|route| insert_once(&mut file.routes, route_name(name.as_ref())?, route));
             added.with_context(|| at(&name))?;
         }
@@ -228,7 +258,7 @@ mod tests {
             "{HEAD}\n[routes.\"*\"]\nmx = true\n\n[routes.\".a.example\"]\nheld = true\n\n[routes.\"b.example\"]\n\
              to = [\"[2001:db8::1]:24\", \"store.example:2424\"]\ntls = \"verify\"\ntls_min = \"1.3\"\npin = [\"{pin}\"]\n\
              lmtp = true\ngreylist = true\nlifetime = \"1500ms\"\nmax_connections = 2\nmax_messages_per_connection = 30\n\
-             max_rate = \"7/h\"\n\n[pauses]\n\"b.example\" = 'the \"big\" move'\n\n[mailboxes]\n\"b.example\" = [\n  \
+             max_rate = \"7/h\"\nsubaddress_delimiter = \"+-\"\n\n[pauses]\n\"b.example\" = 'the \"big\" move'\n\n[mailboxes]\n\"b.example\" = [\n  \
              \"@b.example\",\n  \"'a@b.example\",\n  \"büro@b.example\",\n  '\"front desk\"@b.example',\n]\n"
         );
         assert_eq!(ConfigFile::parse(&text).unwrap().lines().join("\n") + "\n", text);
@@ -262,6 +292,15 @@ mod tests {
                 "line 4: `bob@b.example` is not of a.example",
             ),
             ("[mailboxes]\n'a.example' = [\n'ann',", "line 3: "),
+            (
+                "[routes.'a.example']\nmx = true\nsubaddress_delimiter = '_'",
+                "line 3: subaddress_delimiter must be `+`, `-` or `+-`, not `_`",
+            ),
+            (
+                "[routes.'a.example']\nheld = true\nsubaddress_delimiter = '-'",
+                "line 1: a.example: `held = true` takes",
+            ),
+            ("[routes.'a.example']\nmx = true\ndelimiter = '-'", "line 3: unknown field `delimiter`"),
             ("[node]\nid = 1", "line 1: unknown field `node`"),
         ] {
             let said = format!("{:#}", ConfigFile::parse(text).unwrap_err());

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::ensure;
 use holdfast_control::admin::config::{ConfigItem, ConfigRequest, RouteEdit};
+use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::tables::mailboxes::{ListEdit, address};
-use holdfast_core::queue::tables::routes::Route;
 use holdfast_relay::import::difference::Difference;
 
 use super::config_file::{ConfigFile, quoted, route_lines};
@@ -27,7 +27,7 @@ impl ClusterConfig {
         match item {
             ConfigItem::Route(name, version, route) => {
                 let route = route
-                    .map(Route::try_from)
+                    .map(DomainSettings::try_from)
                     .transpose()
                     .map_err(|why| anyhow::anyhow!("route {name}: {why}"))?;
                 self.route_versions.insert(name.clone(), version);

@@ -4,8 +4,8 @@ use std::net::Ipv6Addr;
 use std::num::NonZeroU32;
 
 use anyhow::Context;
-use holdfast_control::operations::route_update::Limit;
 use holdfast_control::operations::routes::ascii_name;
+use holdfast_control::operations::settings_patch::Limit;
 use holdfast_relay::config::{Size, Span};
 
 /// Parses a duration such as `15d` into milliseconds.

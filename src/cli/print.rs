@@ -4,9 +4,8 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-pub(super) use holdfast_core::text::counted;
 use holdfast_storage::log::dump::DumpLine;
-use serde_json::{Value, json};
+use serde_json::json;
 
 /// Set once the reader of standard output has closed it.
 pub(super) static STDOUT_CLOSED: AtomicBool = AtomicBool::new(false);
@@ -16,15 +15,6 @@ pub(super) fn line(line: std::fmt::Arguments<'_>) {
     match writeln!(std::io::stdout().lock(), "{line}") {
         Err(e) if e.kind() == std::io::ErrorKind::BrokenPipe => STDOUT_CLOSED.store(true, Ordering::Relaxed),
         written => written.expect("standard output can be written"),
-    }
-}
-
-/// Returns a value without quotes, and `-` for null.
-pub(super) fn text(value: &Value) -> String {
-    match value {
-        Value::Null => "-".into(),
-        Value::String(s) => s.clone(),
-        other => other.to_string(),
     }
 }
 

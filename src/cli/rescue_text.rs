@@ -1,6 +1,5 @@
 //! The wording that `store export` and `cluster recover` share.
 
-pub(super) use holdfast_core::text::counted;
 use serde_json::{Value, json};
 
 use crate::rescue::inventory::Finding;

@@ -5,20 +5,22 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use holdfast_control::admin::api::{Request, RequestError};
-use holdfast_control::admin::client::RequestFailed;
+use holdfast_control::admin::answers::routes::{ListedRoute, RouteChanged, RouteRemoved};
+use holdfast_control::admin::api::RequestError;
+use holdfast_control::admin::calls::{self, Item};
+use holdfast_control::admin::client::{RequestFailed, Target};
 use holdfast_control::admin::route_fallback;
-use holdfast_control::admin::routes::RouteOptions;
 use holdfast_control::operations::error::OperationError;
-use holdfast_control::operations::route_update::{Limit, LimitsUpdate, RouteLifetime};
-use holdfast_control::operations::routes::{LIMITS_NEED_UPGRADE, QueuedMail, route_name};
+use holdfast_control::operations::routes::{QueuedMail, route_name};
+use holdfast_control::operations::settings_patch::{Limit, LimitsUpdate, RouteLifetime, SettingsPatch};
+use holdfast_core::queue::named_setting::NamedValues;
 use holdfast_core::queue::tables::routes::Protocol;
 use holdfast_relay::clock;
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::access::{Access, ask, ask_each, ask_member};
+use super::access::Access;
 use super::parse::{count_limit, rate_limit, route_host, span_ms};
-use super::route_options;
+use super::route_options::{WithNamed, line};
 use super::route_state::{check, set_pause};
 
 /// Time after which `route set` starts no further attempt.
@@ -33,7 +35,7 @@ pub(super) enum RouteCommand {
         /// The domain; .example.com for its subdomains, * for all others
         domain: String,
         #[command(flatten)]
-        options: SetOptions,
+        options: WithNamed<SetOptions>,
         #[command(flatten)]
         access: Access,
     },
@@ -137,15 +139,16 @@ pub(super) struct SetOptions {
 }
 
 impl SetOptions {
-    fn parse(self) -> anyhow::Result<RouteOptions> {
+    fn parse(self, named: NamedValues) -> anyhow::Result<SettingsPatch> {
         let to = self.to.map(|to| to.iter().map(|host| route_host(host)).collect::<Result<Vec<_>, _>>());
         let tls_min = self.tls_min.map(|version| {
             serde_json::from_value(Value::from(version.as_str()))
                 .with_context(|| format!("--tls-min {version}: must be 1.2 or 1.3"))
         });
-        Ok(RouteOptions {
+        Ok(SettingsPatch {
             replace: self.replace,
-            to: to.transpose()?.or(self.mx.then(Vec::new)),
+            named,
+            hosts: to.transpose()?.or(self.mx.then(Vec::new)),
             tls: self.tls.map(|policy| policy.to_ascii_lowercase()),
             tls_min: tls_min.transpose()?,
             lifetime: match self.lifetime.as_deref() {
@@ -168,13 +171,13 @@ impl SetOptions {
 /// Runs a `route` subcommand. Names are normalized here too, because older nodes do not do that.
 pub(super) fn run(command: RouteCommand) -> anyhow::Result<ExitCode> {
     match command {
-        RouteCommand::Set { domain, options, access } => {
-            set(&route_name(&domain)?, &options.parse()?, &access)?
+        RouteCommand::Set { domain, options: WithNamed { options, named }, access } => {
+            set(&route_name(&domain)?, &options.parse(named)?, &access)?
         }
         RouteCommand::List { access } => {
-            ask_each(&access, &Request::RouteList, false, &mut |item| {
-                route_options::route(&item, access.json)
-            })?;
+            let mut print =
+                |route: Item<ListedRoute>| access.show(&route, |route| println!("{}", line(route)));
+            access.call_each(Target::Any, &calls::route_list(), &mut print)?;
         }
         RouteCommand::Check { domain, access } => return check(&domain, &access),
         RouteCommand::Pause { domain, because, access } => set_pause(&domain, Some(because), &access)?,
@@ -186,17 +189,14 @@ pub(super) fn run(command: RouteCommand) -> anyhow::Result<ExitCode> {
                 (_, true) => QueuedMail::Bounce,
                 _ => QueuedMail::Refuse,
             };
-            route_options::removed_route(
-                &ask(&access, &Request::RouteRemove { domain, waiting }, true)?,
-                access.json,
-            );
+            access.show(&access.call(Target::Leader, &calls::route_remove(domain, waiting))?, print_removed);
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
 /// Sets a route, retrying across leader changes. The update is idempotent.
-fn set(domain: &str, options: &RouteOptions, access: &Access) -> anyhow::Result<()> {
+fn set(domain: &str, options: &SettingsPatch, access: &Access) -> anyhow::Result<()> {
     let deadline = clock::after(RETRY_TIMEOUT);
     let mut result = try_set(domain, options, access);
     while let Some(&RequestError { unknown, not_leader, .. }) = request_error(&result)
@@ -210,32 +210,43 @@ fn set(domain: &str, options: &RouteOptions, access: &Access) -> anyhow::Result<
             result = retried;
         }
     }
-    result?.iter().for_each(|set| route_options::route_set(set, access.json));
+    let set = result?;
+    access.show(&set, |set| {
+        println!("was: {}", set.was.as_ref().map_or("no route".into(), line));
+        println!("now: {}", line(&set.now));
+    });
+    set.notes.iter().for_each(|note| eprintln!("{}: {note}", set.now.domain));
     Ok(())
 }
 
-fn try_set(domain: &str, options: &RouteOptions, access: &Access) -> anyhow::Result<Vec<Value>> {
-    let result = ask(access, &Request::RouteUpdate { domain: domain.into(), options: options.clone() }, true);
-    if request_error(&result).is_some_and(route_fallback::lacks_limits) {
-        return Err(LIMITS_NEED_UPGRADE.into());
+fn try_set(domain: &str, options: &SettingsPatch, access: &Access) -> anyhow::Result<Item<RouteChanged>> {
+    let result = access.call(Target::Leader, &calls::route_update(domain.into(), options.clone()));
+    if let Some(refusal) = request_error(&result).and_then(route_fallback::needed_upgrade) {
+        return Err(refusal.into());
     }
     if !request_error(&result).is_some_and(route_fallback::is_needed) {
         return result;
     }
-    let (request, item) = route_fallback::merge(domain, options.clone(), &leader_routes(access)?)?;
-    ask(access, &request, true)?;
-    Ok(vec![item])
+    let (replacement, changed) = route_fallback::merge(domain, options, &leader_routes(access)?)?;
+    access.call_each(Target::Leader, &replacement, &mut drop)?;
+    Ok(Item { json: json!(changed), typed: changed })
 }
 
 /// Lists the leader's routes. Fails during an election, because a follower's table may be stale.
-fn leader_routes(access: &Access) -> anyhow::Result<Vec<Value>> {
-    let leader = ask(access, &Request::Status, false)?.first().and_then(|status| status["leader"].as_u64());
+fn leader_routes(access: &Access) -> anyhow::Result<Vec<ListedRoute>> {
+    let leader = access.call(Target::Any, &calls::status())?.leader;
     let leader = leader.ok_or_else(|| RequestFailed(OperationError::NotLeader.into()))?;
     let mut rows = Vec::new();
-    ask_member(access, leader, &Request::RouteList, &mut |row| rows.push(row))?;
+    access.call_each(Target::Member(leader), &calls::route_list(), &mut |row| rows.push(row.typed))?;
     Ok(rows)
 }
 
-fn request_error(result: &anyhow::Result<Vec<Value>>) -> Option<&RequestError> {
+fn request_error<T>(result: &anyhow::Result<T>) -> Option<&RequestError> {
     result.as_ref().err()?.downcast_ref::<RequestFailed>().map(|failed| &failed.0)
+}
+
+fn print_removed(removed: &RouteRemoved) {
+    let counts =
+        [(removed.held, "messages are held"), (removed.bounced, "recipients returned to their senders")];
+    counts.iter().filter(|(count, _)| *count > 0).for_each(|(count, what)| println!("{count} {what}"));
 }

@@ -7,16 +7,18 @@ use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
 use clap::Subcommand;
-use holdfast_control::admin::api::{LINE_BYTES_MAX, Request};
+use holdfast_control::admin::api::LINE_BYTES_MAX;
+use holdfast_control::admin::client::{RequestFailed, Target};
 use holdfast_control::admin::config::ConfigRequest;
+use holdfast_control::admin::{calls, route_fallback};
 use holdfast_control::operations::shared_config::too_large;
+use holdfast_core::text::counted;
 use holdfast_relay::import::encoding;
 use serde_json::json;
 
-use super::access::{Access, ask};
+use super::access::Access;
 use super::config_file::ConfigFile;
 use super::config_plan::{ClusterConfig, Plan};
-use super::print::counted;
 
 /// Largest file: a million mailboxes of the greatest length fit.
 const FILE_BYTES_MAX: usize = 512 << 20;
@@ -89,10 +91,9 @@ fn read(file: &Path) -> anyhow::Result<ConfigFile> {
 
 fn fetch(access: &Access) -> anyhow::Result<ClusterConfig> {
     let mut config = ClusterConfig::default();
-    for item in ask(access, &Request::ConfigExport, true)? {
-        config
-            .add(serde_json::from_value(item).context("the leader runs another version; use its program")?)?;
-    }
+    let mut items = Vec::new();
+    access.call_each(Target::Leader, &calls::config_export(), &mut |item| items.push(item.typed))?;
+    items.into_iter().try_for_each(|item| config.add(item))?;
     Ok(config)
 }
 
@@ -111,10 +112,14 @@ fn apply(
         "nothing was changed: {} would vanish; say --force if that is right",
         plan.drastic.join(" and ")
     );
-    let request = Request::ConfigApply(ConfigRequest { dry_run, ..plan.request.clone() });
-    ensure!(serde_json::to_vec(&request)?.len() < LINE_BYTES_MAX, too_large());
+    let request = calls::config_apply(ConfigRequest { dry_run, ..plan.request.clone() });
+    ensure!(serde_json::to_vec(request.request())?.len() < LINE_BYTES_MAX, too_large());
     // A committed change seems to fail if its answer is lost, or its resend conflicts with it.
-    ask(access, &request, true).map(drop).or_else(|error| {
+    access.call_each(Target::Leader, &request, &mut drop).or_else(|error| {
+        let failed = error.downcast_ref::<RequestFailed>();
+        if let Some(refusal) = failed.and_then(|failed| route_fallback::needed_upgrade(&failed.0)) {
+            return Err(refusal.into());
+        }
         let has_taken_effect = !dry_run && fetch(access).is_ok_and(|now| now.file == *wanted);
         if has_taken_effect { Ok(()) } else { Err(error) }
     })
@@ -137,7 +142,7 @@ fn show(plan: &Plan, dry_run: Option<bool>, json: bool) {
     plan.lines.iter().for_each(|line| println!("{line}"));
     let counts = [(routes.len(), "route"), (pauses.len(), "pause"), (mailboxes.len(), "mailbox list")];
     let changed =
-        counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, noun)| counted(count as u64, noun));
+        counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, noun)| counted(count, noun));
     match (dry_run, Vec::from_iter(changed).join(", ")) {
         (None, _) => {}
         (Some(_), changed) if changed.is_empty() => println!("nothing to change"),

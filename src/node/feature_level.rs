@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use holdfast_cluster::{Bytes, Cluster, Fence};
 use holdfast_control::operations::node_status::NodeStatus;
-use holdfast_core::queue::feature_level::{NEWEST, OLDEST};
-use holdfast_core::queue::{Command, Queue};
+use holdfast_core::queue::feature_level::{NEWEST, OLDEST, TAGS};
+use holdfast_core::queue::tagged::Tags;
+use holdfast_core::queue::{Command, Queue, known_tags};
 use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
 
@@ -34,29 +35,56 @@ pub(super) async fn wait_for_first(cluster: &Cluster, queue: &Mutex<Queue>) {
     }
 }
 
-/// Polls until the level is this version's newest. Only the leader proposes; a repeated proposal is
-/// harmless.
+/// Polls until the cluster allows all that this version knows. Only the leader proposes; a repeated
+/// proposal is harmless.
 pub(super) async fn run(cluster: Cluster, queue: Arc<Mutex<Queue>>) {
     let formation_ends = clock::after(FORMATION_TIMEOUT);
     loop {
         let is_forming = lock(&queue).level() == OLDEST && clock::now() < formation_ends;
         tokio::time::sleep(if is_forming { FORMATION_POLL_INTERVAL } else { POLL_INTERVAL }).await;
-        let level = lock(&queue).level();
-        if level >= NEWEST {
+        let (level, tags) = {
+            let queue = lock(&queue);
+            (queue.level(), queue.tags().clone())
+        };
+        if level >= NEWEST && known_tags::all().is_subset(&tags) {
             return;
         }
         let Some(term) = cluster.leading() else { continue };
         let report = cluster.report().await;
-        let known = report
-            .nodes
-            .keys()
-            .map(|id| NodeStatus::of_member(&report, *id).map_or(0, |status| status.level));
-        // An unreachable member counts as level 0, because it may return with an older version.
-        let Some(known) = known.min().filter(|known| *known > level) else { continue };
-        let command = Command::Level { level: known.min(NEWEST) }.encode();
-        let deadline = clock::after(Duration::from_secs(5));
-        if cluster.propose(command.into(), Bytes::new(), Fence::Term(term), false, deadline).await.is_ok() {
+        // An unreachable member knows nothing, because it may return with an older version.
+        let members = report.nodes.keys().map(|id| NodeStatus::of_member(&report, *id).unwrap_or_default());
+        let Some(command) = raise(level, &tags, members.collect()) else { continue };
+        let (known, deadline) = (command.required_level(), clock::after(Duration::from_secs(5)));
+        if cluster
+            .propose(command.encode().into(), Bytes::new(), Fence::Term(term), false, deadline)
+            .await
+            .is_ok()
+        {
             tracing::info!(level = known, "the cluster's feature level was raised: all members know it");
         }
     }
+}
+
+/// Returns the command that allows what this node and all `members` know, if that is more than now.
+fn raise(level: u8, tags: &Tags, members: Vec<NodeStatus>) -> Option<Command> {
+    let known = members.iter().map(|member| member.level).min()?.min(NEWEST);
+    if known < TAGS {
+        return (known > level).then_some(Command::Level { level: known });
+    }
+    let common = members.iter().fold(known_tags::all(), |common, member| &common & &member.tags);
+    (known > level || !common.is_subset(tags)).then_some(Command::Allow { level: known, tags: common })
+}
+
+#[test]
+fn only_what_all_members_know_is_allowed() {
+    let member = |level, tags: &Tags| NodeStatus { level, tags: tags.clone(), ..NodeStatus::default() };
+    let (all, none) = (known_tags::all(), Tags::new());
+    let fewer: Tags = all.iter().copied().skip(1).collect();
+    let beside = |other| vec![member(NEWEST, &all), other];
+    let allow = |tags: &Tags| Some(Command::Allow { level: NEWEST, tags: tags.clone() });
+    assert_eq!(raise(11, &none, beside(NodeStatus::default())), None);
+    assert_eq!(raise(11, &none, beside(member(12, &none))), Some(Command::Level { level: 12 }));
+    assert_eq!(raise(12, &none, beside(member(NEWEST, &fewer))), allow(&fewer));
+    assert_eq!(raise(NEWEST, &fewer, beside(member(NEWEST, &fewer))), None);
+    assert_eq!(raise(NEWEST, &fewer, beside(member(NEWEST + 1, &all))), allow(&all));
 }

@@ -72,6 +72,7 @@ pub(super) fn publish_status(
             scrub,
             at_rest,
             level,
+            tags: holdfast_core::queue::known_tags::all(),
             held,
             drained,
             certificates,

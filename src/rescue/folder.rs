@@ -17,7 +17,9 @@ use anyhow::{Context, bail};
 use aws_lc_rs::digest;
 use chrono::{DateTime, SecondsFormat};
 use holdfast_cluster::LogIndex;
+use holdfast_cluster::{Bytes, ReadError};
 use holdfast_core::queue::Message;
+use holdfast_core::queue::content::Content;
 use holdfast_core::queue::message::{RecipientState, TlsRequest};
 use serde_json::{Value, json};
 
@@ -65,7 +67,8 @@ impl<'a> Folder<'a> {
     pub fn write(&self, message: &Message) -> anyhow::Result<()> {
         let path = self.path.join(format!("{}.eml", message.id));
         let write = || {
-            let (content, sha256) = self.copy(&message.bodies, &path)?;
+            let (content, sha256) =
+                copy(Content::of(message).parts(|index| self.survivor.log.body(index)), &path)?;
             let mut envelope = PartialFile::create(path.with_extension("json"))?;
             envelope.file.write_all(format!("{:#}\n", self.envelope(message, &sha256)).as_bytes())?;
             envelope.file.sync_all()?;
@@ -82,7 +85,7 @@ impl<'a> Folder<'a> {
     pub fn write_fragment(&self, index: LogIndex) -> anyhow::Result<()> {
         let name = format!("node-{}-entry-{index}.fragment", self.survivor.log.identity.node);
         let path = self.path.join(name);
-        let written = self.copy(&[index], &path).and_then(|(file, _)| Ok(file.publish()?));
+        let written = copy([self.survivor.log.body(index)], &path).and_then(|(file, _)| Ok(file.publish()?));
         written.with_context(|| format!("writing {}", path.display()))
     }
 
@@ -111,19 +114,6 @@ impl<'a> Folder<'a> {
         finish().with_context(|| format!("syncing {}", self.path.display()))
     }
 
-    /// Copies `bodies` to a synced partial file. Also returns their SHA-256 in hexadecimal.
-    fn copy(&self, bodies: &[LogIndex], path: &Path) -> anyhow::Result<(PartialFile, String)> {
-        let mut partial = PartialFile::create(path.into())?;
-        let mut sha256 = digest::Context::new(&digest::SHA256);
-        for index in bodies {
-            let body = self.survivor.log.body(*index)?;
-            sha256.update(&body);
-            partial.file.write_all(&body)?;
-        }
-        partial.file.sync_all()?;
-        Ok((partial, data_encoding::HEXLOWER.encode(sha256.finish().as_ref())))
-    }
-
     fn envelope(&self, message: &Message, sha256: &str) -> Value {
         let (envelope, extensions) = (&message.envelope, &message.envelope.extensions);
         let (mut pending, mut settled) = (Vec::new(), Vec::new());
@@ -148,7 +138,7 @@ impl<'a> Folder<'a> {
         json!({
             "id": message.id.to_string(), "sender": envelope.sender.to_string(),
             "recipients": pending, "settled_recipients": settled,
-            "size": message.size, "sha256": sha256,
+            "size": Content::of(message).size(), "sha256": sha256,
             "arrival_time": arrival.to_rfc3339_opts(SecondsFormat::Secs, true),
             "index": message.accepted.1.0, "committed": self.survivor.is_committed(message.accepted.1),
             "eight_bit": envelope.eight_bit, "smtputf8": smtputf8, "confidential": envelope.confidential,
@@ -184,4 +174,20 @@ impl Drop for PartialFile {
     fn drop(&mut self) {
         drop(fs::remove_file(&self.temporary));
     }
+}
+
+/// Copies `parts` to a synced partial file. Also returns their SHA-256 in hexadecimal.
+fn copy(
+    parts: impl IntoIterator<Item = Result<Bytes, ReadError>>,
+    path: &Path,
+) -> anyhow::Result<(PartialFile, String)> {
+    let mut partial = PartialFile::create(path.into())?;
+    let mut sha256 = digest::Context::new(&digest::SHA256);
+    for part in parts {
+        let body = part?;
+        sha256.update(&body);
+        partial.file.write_all(&body)?;
+    }
+    partial.file.sync_all()?;
+    Ok((partial, data_encoding::HEXLOWER.encode(sha256.finish().as_ref())))
 }

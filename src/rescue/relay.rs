@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use holdfast_core::queue::content::Content;
 use holdfast_core::queue::message::TlsRequest;
 use holdfast_core::queue::tables::routes::{Protocol, TlsMin};
 use holdfast_core::queue::{Message, drill_domain};
@@ -257,9 +258,9 @@ impl Transaction {
         }
         expect(connection, "DATA", 3).await?;
         let (mut encoder, mut out) = (Encoder::default(), Vec::new());
-        for index in &message.bodies {
+        for body in Content::of(message).parts(|index| survivor.log.body(index)) {
             // Without the final dot the relay keeps nothing.
-            let body = survivor.log.body(*index).map_err(|error| Failure::Lost(error.to_string()))?;
+            let body = body.map_err(|error| Failure::Lost(error.to_string()))?;
             out.clear();
             encoder.write(&body, &mut out);
             connection.send(&out).await?;

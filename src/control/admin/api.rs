@@ -10,13 +10,13 @@ use super::audit::AuditRequest;
 use super::config::ConfigRequest;
 use super::drill::DrillRequest;
 use super::pki::PkiRequest;
-use super::routes::RouteOptions;
 use super::trace::TraceRequest;
 use crate::operations::error::OperationError;
 use crate::operations::members::{MemberUpdate, NewMember};
 use crate::operations::queue_change::QueueAction;
 use crate::operations::routes::QueuedMail;
 use crate::operations::selector::Selector;
+use crate::operations::settings_patch::SettingsPatch;
 
 /// Longest line.
 pub const LINE_BYTES_MAX: usize = 1 << 20;
@@ -32,7 +32,7 @@ pub enum Request {
         /// The domain, `.domain` or `*`.
         domain: String,
         /// The options to change.
-        options: RouteOptions,
+        options: SettingsPatch,
     },
     /// Replaces a route with all its options.
     RouteSet {

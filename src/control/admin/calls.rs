@@ -5,8 +5,10 @@
 use std::marker::PhantomData;
 use std::ops::Deref;
 
+use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::tables::audit::AuditRecord;
 use holdfast_core::queue::tables::mailboxes::ListChange;
+use holdfast_core::text::hex;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 
@@ -18,10 +20,12 @@ use super::answers::members::{DrainItem, JoinItem, MemberRemoved, MemberUpdated,
 use super::answers::pause::PauseChanged;
 use super::answers::queue::{MessagesChanged, QueuedMessage};
 use super::answers::route_check::CheckItem;
+use super::answers::routes::{ListedRoute, RouteChanged, RouteRemoved};
 use super::answers::shape::Shape;
 use super::answers::status::Status;
 use super::api::Request;
 use super::audit::AuditRequest;
+use super::config::{ConfigItem, ConfigRequest};
 use super::drill::{DrillAction, DrillRequest};
 use crate::operations::cluster_status::PeerView;
 use crate::operations::drill::inspect::{NodeView, Survey};
@@ -29,7 +33,9 @@ use crate::operations::drill::search::SearchResult;
 use crate::operations::members::{MemberUpdate, NewMember};
 use crate::operations::pki::{NodePki, PkiRequest};
 use crate::operations::queue_change::QueueAction;
+use crate::operations::routes::QueuedMail;
 use crate::operations::selector::Selector;
+use crate::operations::settings_patch::SettingsPatch;
 
 /// A request whose answer has items of type `A`.
 pub struct Call<A> {
@@ -92,6 +98,38 @@ pub fn status() -> Call<Status> {
 /// Reports a node's own view of its peers.
 pub fn peer_view() -> Call<PeerView> {
     call(Request::PeerView)
+}
+
+/// Lists the routes.
+pub fn route_list() -> Call<ListedRoute> {
+    call(Request::RouteList)
+}
+
+/// Creates a route, or changes the settings that `options` names.
+pub fn route_update(domain: String, options: SettingsPatch) -> Call<RouteChanged> {
+    call(Request::RouteUpdate { domain, options })
+}
+
+/// Replaces a route, for a leader that lacks [`route_update`]. Such a leader knows no other settings.
+pub(super) fn route_replace(domain: String, settings: DomainSettings) -> Call<Unread> {
+    let DomainSettings { hosts: to, tls, tls_min, lifetime_ms, pins, protocol, greylist, .. } = settings;
+    let (tls, pins) = (tls.word().into(), pins.iter().map(|pin| hex(pin)).collect());
+    call(Request::RouteSet { domain, to, tls, tls_min, lifetime_ms, pins, protocol, greylist })
+}
+
+/// Removes a route.
+pub fn route_remove(domain: String, waiting: QueuedMail) -> Call<RouteRemoved> {
+    call(Request::RouteRemove { domain, waiting })
+}
+
+/// Lists the routes, lists and pauses that operators configure.
+pub fn config_export() -> Call<ConfigItem> {
+    call(Request::ConfigExport)
+}
+
+/// Changes routes, lists and pauses together.
+pub fn config_apply(change: ConfigRequest) -> Call<Unread> {
+    call(Request::ConfigApply(change))
 }
 
 /// Tries a domain's hosts without sending mail.

@@ -4,19 +4,20 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
 use holdfast_cluster::LogIndex;
+use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::config_change::ConfigChange;
+use holdfast_core::queue::named_setting::NamedValues;
 use holdfast_core::queue::tables::mailboxes::ListEdit;
-use holdfast_core::queue::tables::routes::{Protocol, Route, RouteChange, TlsMin, TlsPolicy};
+use holdfast_core::queue::tables::routes::{Protocol, RouteChange, TlsMin};
 use holdfast_core::text::hex;
 use holdfast_relay::config::Span;
-use holdfast_relay::tls::certificate::parse_key_digest;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::items::{Items, send};
 use crate::operations::Operations;
 use crate::operations::error::OperationError;
-use crate::operations::route_update::{Limit, LimitsUpdate, RouteLifetime, RouteUpdate};
+use crate::operations::settings_patch::{Limit, LimitsUpdate, RouteLifetime, SettingsPatch};
 use crate::operations::shared_config::new_pause;
 
 /// Mailbox names in one item.
@@ -24,9 +25,8 @@ pub(super) const NAMES_PER_ITEM: usize = 1000;
 /// Names of one kind that the audit log spells out.
 const NAMES_RECORDED_MAX: usize = 5;
 
-/// A route with all its options.
+/// The wire form of all of a domain's settings. Older versions refuse a named one, and never drop it.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
-#[serde(deny_unknown_fields)]
 pub struct WholeRoute {
     hosts: Vec<(String, u16)>,
     tls: String,
@@ -36,11 +36,13 @@ pub struct WholeRoute {
     protocol: Protocol,
     greylist: bool,
     limits: [Option<NonZeroU32>; 3],
+    #[serde(flatten)]
+    named: NamedValues,
 }
 
-impl From<&Route> for WholeRoute {
-    fn from(route: &Route) -> WholeRoute {
-        let Route { hosts, tls, tls_min, lifetime_ms, pins, protocol, greylist, limits, guarded: _ } =
+impl From<&DomainSettings> for WholeRoute {
+    fn from(route: &DomainSettings) -> WholeRoute {
+        let DomainSettings { hosts, tls, tls_min, lifetime_ms, pins, protocol, greylist, limits, .. } =
             route.clone();
         WholeRoute {
             hosts,
@@ -51,27 +53,29 @@ impl From<&Route> for WholeRoute {
             protocol,
             greylist,
             limits: [limits.connections, limits.messages_per_connection, limits.messages_per_hour],
+            named: route.named_values(),
         }
     }
 }
 
-impl TryFrom<WholeRoute> for Route {
+impl TryFrom<WholeRoute> for DomainSettings {
     type Error = String;
 
     /// Applies the checks of `route set`.
-    fn try_from(whole: WholeRoute) -> Result<Route, String> {
+    fn try_from(whole: WholeRoute) -> Result<DomainSettings, String> {
         let [connections, messages_per_connection, messages_per_hour] =
             whole.limits.map(|max| max.map(Limit::Max));
-        let update = RouteUpdate {
+        let update = SettingsPatch {
             replace: true,
             hosts: Some(whole.hosts.into_iter().map(|(host, port)| (host, Some(port))).collect()),
-            tls: Some(TlsPolicy::parse(&whole.tls).ok_or("no TLS policy")?),
+            tls: Some(whole.tls),
             tls_min: Some(whole.tls_min),
             lifetime: whole.lifetime.map(|span| RouteLifetime::Ms(span.ms())),
-            pins: Some(whole.pins.iter().map(|pin| parse_key_digest(pin)).collect::<Result<_, _>>()?),
+            pins: Some(whole.pins),
             protocol: Some(whole.protocol),
             greylist: Some(whole.greylist),
             limits: LimitsUpdate { connections, messages_per_connection, messages_per_hour },
+            named: whole.named,
         };
         update.apply(None).map_err(|why| why.to_string())
     }

@@ -11,22 +11,24 @@ use super::answers::mailboxes::{List, ListChanged, ListItem};
 use super::answers::members::{
     DrainItem, JoinItem, Location, MemberRemoved, MemberUpdated, Resumed, Transferred,
 };
+use super::answers::pause::{Pause, PauseChanged};
 use super::answers::queue::{MessagesChanged, QueuedMessage};
+use super::answers::route_check::{CheckedDomain, CheckedHost};
+use super::answers::routes::{ListedRoute, RouteChanged, RouteRemoved};
 use super::answers::shape::Shape;
 use super::answers::status::Status;
 use super::api::Request;
 use super::config::NAMES_PER_ITEM;
 use super::items::{Items, JsonSink, offer, send};
-use super::routes::{self, RouteOptions};
-use super::{audit, config, drill, json, panel, pki, policy, trace};
+use super::{audit, config, drill, panel, pki, policy, trace};
 use crate::customers::Service;
 use crate::operations::Operations;
 use crate::operations::audit_recorder::Act;
 use crate::operations::drain::DrainProgress;
 use crate::operations::error::OperationError;
 use crate::operations::queue_change::QueueAction;
-use crate::operations::route_update::RouteLifetime;
 use crate::operations::selector::Selector;
+use crate::operations::settings_patch::{RouteLifetime, SettingsPatch};
 
 /// Most domains in the answer to `queue_shape`.
 const SHAPE_DOMAINS_MAX: usize = 20_000;
@@ -71,29 +73,29 @@ async fn carry_out(
         Request::Status => json!(Status::from(&operations.status().await)),
         Request::RouteList => return list_routes(operations, items).await,
         Request::RouteUpdate { domain, options } => {
-            routes::route_set(&operations.set_route(&domain, &options.parse()?).await?)
+            json!(RouteChanged::from(&operations.set_route(&domain, &options).await?))
         }
         Request::RouteSet { domain, to, tls, tls_min, lifetime_ms, pins, protocol, greylist } => {
-            let options = RouteOptions {
+            let options = SettingsPatch {
                 replace: true,
-                to: Some(to.into_iter().map(|(host, port)| (host, Some(port))).collect()),
+                hosts: Some(to.into_iter().map(|(host, port)| (host, Some(port))).collect()),
                 tls: Some(tls),
                 tls_min: Some(tls_min),
                 lifetime: lifetime_ms.map(RouteLifetime::Ms),
                 pins: Some(pins),
                 protocol: Some(protocol),
                 greylist: Some(greylist),
-                ..RouteOptions::default()
+                ..SettingsPatch::default()
             };
-            return operations.set_route(&domain, &options.parse()?).await.map(drop);
+            return operations.set_route(&domain, &options).await.map(drop);
         }
         Request::RouteCheck { domain } => {
-            let check = operations.check_route(&domain, &JsonSink(items, &json::host_check)).await?;
-            json::route_check(&domain, check)
+            let check = operations.check_route(&domain, &JsonSink(items, &CheckedHost::from)).await?;
+            json!(CheckedDomain::new(&domain, check))
         }
         Request::RouteRemove { domain, waiting } => {
             let removed = operations.remove_route(&domain, waiting, Act::required(act)?).await?;
-            json!({ "domain": removed.domain, "held": removed.held, "bounced": removed.bounced })
+            json!(RouteRemoved { domain: removed.domain, held: removed.held, bounced: removed.bounced })
         }
         Request::MailboxList { domain } => return list_mailboxes(operations, domain, items).await,
         Request::MailboxChange { domain, change, only_if } => {
@@ -117,7 +119,9 @@ async fn carry_out(
             json!(Shape::from(&operations.delivery.shape(limit.min(SHAPE_DOMAINS_MAX))))
         }
         Request::RoutePause { domain, because } => {
-            json::pause_set(&operations.set_pause(&domain, because.as_deref(), &operator.name).await?)
+            json!(PauseChanged::from(
+                &operations.set_pause(&domain, because.as_deref(), &operator.name).await?
+            ))
         }
         Request::ConfigExport => return Box::pin(config::export(operations, items)).await,
         Request::ConfigApply(request) => {
@@ -187,11 +191,8 @@ async fn change_messages(
 
 async fn list_routes(operations: &Operations, items: &Items) -> Result<(), OperationError> {
     for route in operations.routes() {
-        let mut item = routes::route(&route);
-        if let Some(pause) = operations.pause_covering(&route.domain) {
-            item["pause"] = json::pause(&pause.0, &pause.1);
-        }
-        send(items, item).await?;
+        let pause = operations.pause_covering(&route.domain).map(|(name, pause)| Pause::new(&name, &pause));
+        send(items, json!(ListedRoute { pause, ..(&route).into() })).await?;
     }
     Ok(())
 }

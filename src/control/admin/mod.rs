@@ -8,9 +8,8 @@
 //! | `policy` | the requests that only read; the role that a change needs, and its wording in the audit log |
 //! | `renewal_server` | the port of a node that waits for a new certificate |
 //! | `dispatch` | from a request to its operation |
-//! | `audit`, `config`, `drill`, `panel`, `pki`, `routes`, `trace` | the requests of one topic, and their answers |
+//! | `audit`, `config`, `drill`, `panel`, `pki`, `trace` | the requests of one topic, and their answers |
 //! | `items` | the channel from an operation to the connection |
-//! | `json` | from route checks and pauses to their answers |
 //! | `route_fallback` | `route set` under a leader of an older version |
 //! | `trace_client` | gathering a trace from all nodes |
 //! | `metrics` | the text for Prometheus |
@@ -24,14 +23,12 @@ pub mod config;
 mod dispatch;
 pub mod drill;
 mod items;
-mod json;
 pub mod metrics;
 mod panel;
 pub mod pki;
 mod policy;
 pub mod renewal_server;
 pub mod route_fallback;
-pub mod routes;
 pub mod server;
 pub mod trace;
 pub mod trace_client;

@@ -1,6 +1,7 @@
 //! Claims, proves, assigns, configures and removes a customer's domains.
 
 use holdfast_cluster::LogIndex;
+use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::record_change::{ListWrite, RouteWrite};
 use holdfast_core::queue::tables::mailboxes::{ListChange, MailboxList};
 use holdfast_core::queue::tables::routes::RouteChange;
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::caller::Caller;
 use super::domain_dns::{find_mx, find_proof};
+use super::domain_settings::{SettingsChange, ShownSettings};
 use crate::operations::queue::QueuePages;
 
 /// A domain of a customer.
@@ -42,6 +44,9 @@ pub struct DomainInfo {
     pub locked_down: bool,
     /// The time of the claim.
     pub created_at: Timestamp,
+    /// The named settings.
+    #[serde(flatten)]
+    pub settings: ShownSettings,
 }
 
 impl DomainInfo {
@@ -60,22 +65,30 @@ impl DomainInfo {
             mailbox_login: claim.mailbox_login,
             locked_down: claim.locked_down_at.is_some(),
             created_at: claim.created_at,
+            settings: ShownSettings::of(view, claim),
         }
     }
 
     fn versioned(view: &View<'_>, claim: &Domain) -> ServiceResult<Versioned<DomainInfo>> {
-        Ok(Versioned { value: DomainInfo::of(view, claim), version: view.version(claim)? })
+        DomainInfo::of(view, claim).with_version(view, claim)
+    }
+
+    fn with_version(self, view: &View<'_>, claim: &Domain) -> ServiceResult<Versioned<DomainInfo>> {
+        Ok(Versioned { version: self.settings.version(view, claim)?, value: self })
     }
 }
 
 /// Changes to a domain's settings. Those that are left out stay.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
+#[schemars(deny_unknown_fields)]
 pub struct DomainUpdate {
     /// Lets the owners of listed mailboxes log in by a link.
     pub mailbox_login: Option<bool>,
     /// Confirms that the customer's server takes mail from this service alone.
     pub locked_down: Option<bool>,
+    /// The named settings.
+    #[serde(flatten)]
+    pub settings: SettingsChange,
 }
 
 impl Caller {
@@ -209,9 +222,11 @@ impl Caller {
         update: &DomainUpdate,
         expected: Option<&Version>,
     ) -> ServiceResult<Versioned<DomainInfo>> {
+        // A malformed request is refused before its version is looked at.
+        update.settings.applied_to(&DomainSettings::default())?;
         let updated = self.commit(|tx| {
             let access = self.principal.domain(tx, customer, domain, Permission::DomainChange)?;
-            tx.version(&access.domain)?.check(expected)?;
+            DomainInfo::versioned(tx, &access.domain)?.version.check(expected)?;
             let (mut claim, mut acts) = (access.domain.clone(), Vec::new());
             if let Some(allows) = update.mailbox_login.filter(|allows| *allows != claim.mailbox_login) {
                 claim.mailbox_login = allows;
@@ -229,11 +244,13 @@ impl Caller {
                     false => "Noted that the server takes mail from others too",
                 });
             }
+            let (settings, changes) = update.settings.write(tx, &access)?;
+            acts.extend(changes.iter().map(String::as_str));
             if !acts.is_empty() {
                 claim.save(tx)?;
                 self.record(tx, ActivityKind::Change, access.event(acts.join(". ")));
             }
-            DomainInfo::versioned(tx, &claim)
+            DomainInfo { settings, ..DomainInfo::of(tx, &claim) }.with_version(tx, &claim)
         });
         Ok(updated.await?.0)
     }
@@ -250,7 +267,7 @@ impl Caller {
     ) -> ServiceResult<()> {
         let authorise = |view: &View<'_>| -> ServiceResult<(DomainAccess, _)> {
             let access = self.principal.domain(view, customer, domain, Permission::DomainsManage)?;
-            view.version(&access.domain)?.check(expected)?;
+            DomainInfo::versioned(view, &access.domain)?.version.check(expected)?;
             let route = view.queue().routes().get(&access.domain.name).filter(|_| access.is_owner());
             Ok((access, route.map(|entry| entry.made_by)))
         };

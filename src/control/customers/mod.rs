@@ -10,7 +10,7 @@
 //! | `login`, `account`, `people`, `keys` | getting in; one's own account; people and API keys |
 //! | `login_limits` | bounds on guesses, hashes and requests for links |
 //! | `domains`, `start`, `mailboxes` | claims and proofs; the five steps; lists of mailboxes |
-//! | `domain_dns` | lookups of a domain's TXT and MX records |
+//! | `domain_dns`, `domain_settings` | lookups of a domain's TXT and MX records; its named settings |
 //! | `relay`, `relay_check`, `test_mail` | a domain's route and its check; a real test mail |
 //! | `cluster`, `cluster_health`, `egress` | the cluster at a glance; its verdict; our addresses |
 //! | `health` | readiness for load balancers; sessions without a quorum |
@@ -23,6 +23,7 @@ pub mod cluster_health;
 mod context;
 pub mod customer;
 mod domain_dns;
+pub mod domain_settings;
 pub mod domains;
 pub mod egress;
 mod health;

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use holdfast_cluster::LogIndex;
+use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::record_change::RouteWrite;
-use holdfast_core::queue::tables::routes::{Protocol, Route, RouteChange, TlsPolicy};
+use holdfast_core::queue::tables::routes::{Protocol, RouteChange, TlsPolicy};
 use holdfast_relay::deliver::host::guard::{Blocked, Guard};
 use holdfast_relay::deliver::host::own_addresses;
 use holdfast_relay::tenancy::activity::ActivityKind;
@@ -256,8 +257,13 @@ fn parse_hosts(typed: &[String]) -> ServiceResult<Vec<(String, u16)>> {
 }
 
 /// Returns the new route, with the options that only operators set.
-fn merge(current: Option<&Route>, hosts: Vec<(String, u16)>, tls: Option<RelayTls>) -> ServiceResult<Route> {
-    let mut route = current.cloned().unwrap_or(Route { tls: TlsPolicy::Verify, ..Route::default() });
+fn merge(
+    current: Option<&DomainSettings>,
+    hosts: Vec<(String, u16)>,
+    tls: Option<RelayTls>,
+) -> ServiceResult<DomainSettings> {
+    let mut route =
+        current.cloned().unwrap_or(DomainSettings { tls: TlsPolicy::Verify, ..DomainSettings::default() });
     let tls = tls.map_or(route.tls, RelayTls::policy);
     if tls == TlsPolicy::None && route.tls != tls {
         return Err(ServiceError::invalid("tls", "Encryption cannot be turned off. Choose `opportunistic`."));
@@ -281,10 +287,10 @@ fn merge(current: Option<&Route>, hosts: Vec<(String, u16)>, tls: Option<RelayTl
     if has_new_host || tls != TlsPolicy::Verify {
         route.pins.clear();
     }
-    Ok(Route { hosts, tls, guarded: true, ..route })
+    Ok(DomainSettings { hosts, tls, guarded: true, ..route })
 }
 
-fn summary(route: &Route) -> String {
+fn summary(route: &DomainSettings) -> String {
     let hosts: Vec<String> = route.hosts.iter().map(relay_host::text).collect();
     let hosts = if hosts.is_empty() { "the domain's MX".into() } else { hosts.join(", ") };
     let pinned = if route.pins.is_empty() { "" } else { ", pinned keys" };

@@ -3,7 +3,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | `context`, `error` | the parts of the node that operations use; their error type |
-//! | `routes`, `route_update` | list, set and remove routes; the merge and checks of `route set` |
+//! | `routes`, `settings_patch` | list, set and remove routes; the merge and checks of `route set` |
 //! | `route_check` | try a domain's hosts without sending mail |
 //! | `route_end` | end the route of a domain that a customer gives up |
 //! | `mailboxes` | read and change the lists of valid recipients |
@@ -39,9 +39,9 @@ pub mod queue_change;
 pub mod records;
 pub mod route_check;
 mod route_end;
-pub mod route_update;
 pub mod routes;
 pub mod selector;
+pub mod settings_patch;
 pub mod shared_config;
 pub mod succession;
 pub mod trace;

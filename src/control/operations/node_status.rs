@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use holdfast_cluster::{ClusterReport, NodeReport};
+use holdfast_core::queue::tagged::Tags;
 use holdfast_relay::receive::not_accepting::NotAccepting;
 use holdfast_relay::tls::certificate::Certificate;
 use serde::{Deserialize, Serialize};
@@ -23,6 +24,9 @@ pub struct NodeStatus {
     /// The newest feature level that it knows; see [`holdfast_core::queue::feature_level`].
     #[serde(default)]
     pub level: u8,
+    /// The tags of fields that it knows; see [`holdfast_core::queue::tagged`].
+    #[serde(default)]
+    pub tags: Tags,
     /// On the leader: the number of held messages, and of the deferred ones among them.
     #[serde(default)]
     pub held: Option<(usize, usize)>,

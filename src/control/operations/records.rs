@@ -10,6 +10,7 @@ use holdfast_relay::deliver::engine::DeliveryEngine;
 
 use super::context::Operations;
 use super::error::OperationError;
+use super::routes::SETTINGS_NEED_UPGRADE;
 pub use holdfast_core::queue::notice::Notice;
 use holdfast_core::queue::notice::Origin;
 pub use holdfast_core::queue::record_change::{ListWrite, RecordChange, RecordWrite, RouteWrite};
@@ -87,7 +88,11 @@ pub async fn commit(
     let (change, body) = change.into_entry(id, &Origin { hostname, unix_s, date: &date });
     change.check().map_err(OperationError::Invalid)?;
     let (notice, created) = (change.notice.clone(), clock::wall());
-    let (result, receipt) = match propose(cluster, Command::Records { change }, body).await {
+    let command = Command::Records { change };
+    if !intake.queue().allows(&command) {
+        return Err(SETTINGS_NEED_UPGRADE);
+    }
+    let (result, receipt) = match propose(cluster, command, body).await {
         // The answer or the placement may be missing although this node has applied the change.
         Err(unknown @ OperationError::OutcomeUnknown(_)) => {
             (Some(intake.queue().change_result(id).ok_or(unknown)?), None)

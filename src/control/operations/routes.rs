@@ -4,12 +4,13 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use holdfast_cluster::{Fence, LogIndex, ProposeError};
+use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::MessageId;
 use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::command::Command;
 use holdfast_core::queue::drill_domain;
 use holdfast_core::queue::feature_level;
-use holdfast_core::queue::tables::routes::{Route, RouteChange, TlsMin, TlsPolicy, required_level};
+use holdfast_core::queue::tables::routes::{RouteChange, TlsMin, TlsPolicy};
 use holdfast_core::smtp::address::is_domain;
 use holdfast_relay::clock;
 use holdfast_relay::deliver::host::next_hop::unsettled_under;
@@ -20,7 +21,7 @@ use super::audit_recorder::Act;
 use super::context::Operations;
 use super::error::OperationError;
 use super::queue::QueuePages;
-use super::route_update::RouteUpdate;
+use super::settings_patch::SettingsPatch;
 
 /// Time for `route set` to get a current view of the route table, over all its attempts.
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
@@ -31,13 +32,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The refusal of route limits while a node runs a version without them.
 pub const LIMITS_NEED_UPGRADE: OperationError = OperationError::LevelTooLow("route limits");
 
+/// The refusal of a setting whose tag a member does not know.
+pub const SETTINGS_NEED_UPGRADE: OperationError = OperationError::LevelTooLow("these settings");
+
 /// A row of the route table.
 #[derive(Clone, Debug)]
 pub struct DomainRoute {
     /// The domain, `.domain` or `*`.
     pub domain: String,
     /// The route; `None` if it was removed and its mail is held.
-    pub route: Option<Route>,
+    pub route: Option<DomainSettings>,
 }
 
 /// The result of [`Operations::set_route`].
@@ -56,9 +60,9 @@ impl RouteSet {
     pub(crate) fn new(
         domain: &str,
         was: Option<DomainRoute>,
-        now: &Route,
-        update: &RouteUpdate,
-        has_login: &dyn Fn(&Route) -> bool,
+        now: &DomainSettings,
+        update: &SettingsPatch,
+        has_login: &dyn Fn(&DomainSettings) -> bool,
     ) -> RouteSet {
         let old = was.as_ref().and_then(|was| was.route.as_ref());
         let keeps_pins = update.pins.is_none() && !now.pins.is_empty();
@@ -158,7 +162,7 @@ impl Operations {
     ///
     /// # Errors
     /// If the route would be invalid, or the change cannot be committed from this node.
-    pub async fn set_route(&self, domain: &str, update: &RouteUpdate) -> Result<RouteSet, OperationError> {
+    pub async fn set_route(&self, domain: &str, update: &SettingsPatch) -> Result<RouteSet, OperationError> {
         let domain = route_name(domain)?;
         if drill_domain::is_reserved(&domain) {
             return Err(OperationError::Invalid(format!("`{domain}` is reserved for `holdfast drill`")));
@@ -184,7 +188,7 @@ impl Operations {
     async fn try_set_route(
         &self,
         domain: &str,
-        update: &RouteUpdate,
+        update: &SettingsPatch,
         deadline: Instant,
         proposed: &mut Option<RouteSet>,
     ) -> Result<RouteSet, OperationError> {
@@ -213,7 +217,7 @@ impl Operations {
         if is_committed { Ok(set) } else { Err(changed_meanwhile(domain)) }
     }
 
-    fn has_login(&self, route: &Route) -> bool {
+    fn has_login(&self, route: &DomainSettings) -> bool {
         let config = self.delivery.config();
         !route.guarded
             && route.hosts.iter().any(|(host, port)| config.dialer.credentials.of(host, *port).is_some())
@@ -339,14 +343,15 @@ impl Operations {
         fence: Fence,
     ) -> Result<bool, OperationError> {
         let too_low = match &change {
+            RouteChange::Set(route) if route.changed().next().is_some() => SETTINGS_NEED_UPGRADE,
             RouteChange::Set(route) if !route.limits.is_empty() => LIMITS_NEED_UPGRADE,
             _ => OperationError::LevelTooLow("pinned keys, LMTP and greylisting"),
         };
+        let command = Command::Route { domain: domain.into(), change, only_if };
         // Checked here too: an older leader would append a command it cannot read, and stop.
-        if required_level(&change) > lock(&self.queue).level() {
+        if !lock(&self.queue).allows(&command) {
             return Err(too_low);
         }
-        let command = Command::Route { domain: domain.into(), change, only_if };
         match self.propose(command, fence).await?.0 {
             Some(CommandResult::LevelTooLow) => Err(too_low),
             result => Ok(result != Some(CommandResult::Conflict)),

@@ -20,7 +20,7 @@ use holdfast_relay::tenancy::domain::Owner;
 use super::context::{Operations, postmaster_of};
 use super::error::OperationError;
 use super::queue::QueuePages;
-use super::routes::route_name;
+use super::routes::{SETTINGS_NEED_UPGRADE, route_name};
 
 /// Time to get a current view of the configuration.
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
@@ -171,6 +171,9 @@ impl Operations {
         // Checked here too: an older leader would append a command it cannot read, and stop.
         if lock(&self.queue).level() < feature_level::CONFIGURE {
             return Err(OperationError::LevelTooLow("pauses and `apply`"));
+        }
+        if !lock(&self.queue).allows(&command) {
+            return Err(SETTINGS_NEED_UPGRADE);
         }
         if command.encode().len() > COMMAND_BYTES_MAX {
             return Err(too_large());

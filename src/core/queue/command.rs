@@ -15,6 +15,7 @@ use super::tables::mailboxes::ListChange;
 use super::tables::revocations::Revocation;
 use super::tables::routes;
 use super::tables::sts_policies::FetchedPolicy;
+use super::tagged::Tags;
 
 use crate::queue::pieces::PieceRef;
 use crate::queue::settlement::{DeliveryStatus, Dsn, RecipientOutcome};
@@ -129,6 +130,13 @@ pub enum Command {
         /// The conditions and effects.
         change: ConfigChange,
     },
+    /// Raises the feature level to [`feature_level::TAGS`] or more, and allows tags.
+    Allow {
+        /// The level that all members know.
+        level: u8,
+        /// The tags that all members know.
+        tags: Tags,
+    },
 }
 
 impl Command {
@@ -147,6 +155,7 @@ impl Command {
             }
             Command::Route { change, .. } => routes::required_level(change),
             Command::Level { level } => *level,
+            Command::Allow { level, .. } => feature_level::TAGS.max(*level),
             Command::Mailboxes { .. } => feature_level::MAILBOXES,
             Command::Greylist { .. } => feature_level::GREYLIST,
             Command::Policy { .. } => feature_level::POLICIES,
@@ -162,6 +171,22 @@ impl Command {
             }
         };
         self.envelope().map_or(own, |envelope| own.max(envelope.required_level()))
+    }
+
+    /// Returns the tags that the cluster must allow for the command.
+    pub fn required_tags(&self) -> Tags {
+        let mut tags: Tags = match self {
+            Command::Route { change, .. } => change.required_tags(),
+            Command::Records { change } => {
+                change.route.iter().flat_map(|it| it.change.required_tags()).collect()
+            }
+            Command::Configure { change } => {
+                change.routes.values().flat_map(|(_, it)| it.required_tags()).collect()
+            }
+            _ => Tags::new(),
+        };
+        tags.extend(self.envelope().iter().flat_map(|envelope| envelope.extensions.tagged.tags()));
+        tags
     }
 
     /// Returns the envelope of the message, DSN or notice that the command adds.

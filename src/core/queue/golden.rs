@@ -5,6 +5,7 @@ use std::num::NonZeroU32;
 
 use holdfast_cluster::LogIndex;
 
+use super::checkpoint;
 use super::command::Command;
 use super::config_change::ConfigChange;
 use super::ledger::Ledger;
@@ -13,6 +14,8 @@ use super::message::{
     TlsRequest,
 };
 use super::pieces::{PieceRef, Pieces};
+use super::settings::Delimiter;
+use super::settings::DomainSettings;
 use super::settlement::{DeliveryStatus, Dsn, RecipientOutcome};
 use super::tables::RowTables;
 use super::tables::audit::{AuditEvent, Stage};
@@ -20,9 +23,12 @@ use super::tables::greylist::GreylistKey;
 use super::tables::mailboxes::{ListChange, ListEdit};
 use super::tables::pauses::RoutePause;
 use super::tables::revocations::Revocation;
-use super::tables::routes::{Protocol, Route, RouteChange, RouteEntry, RouteLimits, TlsMin, TlsPolicy};
+use super::tables::routes::{
+    Protocol, RouteChange, RouteEntries, RouteEntry, RouteLimits, TlsMin, TlsPolicy,
+};
 use super::tables::small_tables::SmallTables;
 use super::tables::sts_policies::FetchedPolicy;
+use super::tagged::{Tag, Tags};
 use crate::smtp::address::{Mailbox, ReversePath};
 use crate::smtp::dsn_options::{DsnOptions, DsnRecipientOptions, Notify, Ret};
 
@@ -35,29 +41,26 @@ pub(super) fn assert_golden(name: &str, octets: &[u8]) {
     assert_eq!(Some(&hex[..]), golden, "{name}");
 }
 
-fn route(pins: Vec<[u8; 32]>) -> Route {
+fn route(pins: Vec<[u8; 32]>) -> DomainSettings {
     let hosts = vec![("mail.example".into(), 25), ("192.0.2.1".into(), 2525)];
-    Route {
+    DomainSettings {
         hosts,
         tls: TlsPolicy::Verify,
         tls_min: TlsMin::Tls13,
         lifetime_ms: Some(1_296_000_000),
         pins,
-        protocol: Protocol::Smtp,
-        greylist: false,
-        limits: RouteLimits::default(),
-        guarded: false,
+        ..DomainSettings::default()
     }
 }
 
 /// A route that takes level 9.
-fn limited(pins: Vec<[u8; 32]>) -> Route {
+fn limited(pins: Vec<[u8; 32]>) -> DomainSettings {
     let limits = RouteLimits {
         connections: NonZeroU32::new(2),
         messages_per_connection: None,
         messages_per_hour: NonZeroU32::new(3600),
     };
-    Route { greylist: true, limits, ..route(pins) }
+    DomainSettings { greylist: true, limits, ..route(pins) }
 }
 
 fn message() -> Message {
@@ -190,10 +193,19 @@ fn golden_commands() {
         ("tick", Command::Tick { now: ClusterTime(1 << 40) }),
         ("route-set", change(RouteChange::Set(route(vec![])))),
         ("route-pinned", change(RouteChange::Set(route(vec![[7; 32]])))),
-        ("route-lmtp", change(RouteChange::Set(Route { protocol: Protocol::Lmtp, ..route(vec![[7; 32]]) }))),
-        ("route-greylisted", change(RouteChange::Set(Route { greylist: true, ..route(vec![[7; 32]]) }))),
+        (
+            "route-lmtp",
+            change(RouteChange::Set(DomainSettings { protocol: Protocol::Lmtp, ..route(vec![[7; 32]]) })),
+        ),
+        (
+            "route-greylisted",
+            change(RouteChange::Set(DomainSettings { greylist: true, ..route(vec![[7; 32]]) })),
+        ),
         ("route-limited", change(RouteChange::Set(limited(vec![[7; 32]])))),
-        ("route-guarded", change(RouteChange::Set(Route { guarded: true, ..limited(vec![[7; 32]]) }))),
+        (
+            "route-guarded",
+            change(RouteChange::Set(DomainSettings { guarded: true, ..limited(vec![[7; 32]]) })),
+        ),
         ("route-held", change(RouteChange::Hold)),
         ("route-removed", change(RouteChange::Remove)),
         ("level", Command::Level { level: 3 }),
@@ -248,48 +260,75 @@ fn golden_rows_and_tables() {
     let entry = |route| RouteEntry { route, since: ClusterTime(5), made_by: LogIndex(300) };
     let piece = PieceRef { bytes: 70_000, digest: 1 };
     let pieces = Pieces { parts: BTreeMap::from([(0, (LogIndex(300), piece))]), last: ClusterTime(9) };
-    let level2 = SmallTables {
-        raised_to: 0,
-        ledger: None,
-        pauses: Default::default(),
+    let mut tables = SmallTables {
         now: ClusterTime(1 << 40),
         recent_ids: BTreeMap::from([(message.id, true), (MessageId(9), false)]).into(),
-        routes: BTreeMap::from([("a.example".into(), entry(Some(route(vec![])))), ("*".into(), entry(None))]),
         pieces: BTreeMap::from([(MessageId(11), pieces)]),
+        ..SmallTables::default()
     };
-    let mut level3 = level2.clone();
-    level3.raised_to = 3;
-    level3.routes.insert("b.example".into(), entry(Some(route(vec![[7; 32], [8; 32]]))));
-    let mut level5 = level3.clone();
-    level5.raised_to = 5;
-    let lmtp = Route { protocol: Protocol::Lmtp, ..route(vec![[7; 32]]) };
-    level5.routes.insert("c.example".into(), entry(Some(lmtp)));
-    let mut level6 = level5.clone();
-    level6.raised_to = 6;
-    level6.routes.insert("d.example".into(), entry(Some(Route { greylist: true, ..route(vec![]) })));
-    let ledger = Some(Ledger { accepted: 15, handed_off: 4, bounced: 3, removed: 2, withdrawn: 1 });
-    let mut level9 = SmallTables { raised_to: 9, ledger, ..level6.clone() };
-    level9.routes.insert("d.example".into(), entry(Some(limited(vec![]))));
-    let mut level10 = SmallTables { raised_to: 10, ..level9.clone() };
-    level10.routes.insert("d.example".into(), entry(Some(Route { guarded: true, ..limited(vec![]) })));
-    let mut level11 = SmallTables { raised_to: 11, ..level10.clone() };
-    for (name, pause) in [("a.example", Some(pause())), ("*", Some(pause())), ("*", None)] {
-        level11.pauses.set(name.into(), pause, ClusterTime(300));
+    let mut routes = RouteEntries::from([("*".into(), entry(None))]);
+    for (level, name, route) in [
+        (2, "a.example", route(vec![])),
+        (3, "b.example", route(vec![[7; 32], [8; 32]])),
+        (5, "c.example", DomainSettings { protocol: Protocol::Lmtp, ..route(vec![[7; 32]]) }),
+        (6, "d.example", DomainSettings { greylist: true, ..route(vec![]) }),
+        (9, "d.example", limited(vec![])),
+        (10, "d.example", DomainSettings { guarded: true, ..limited(vec![]) }),
+        (11, "a.example", route(vec![])),
+        (12, "a.example", route(vec![])),
+        (13, "a.example", route(vec![])),
+    ] {
+        routes.insert(name.into(), entry(Some(route)));
+        tables.raised_to = if level == 2 { 0 } else { level };
+        match level {
+            9 => {
+                tables.ledger =
+                    Some(Ledger { accepted: 15, handed_off: 4, bounced: 3, removed: 2, withdrawn: 1 })
+            }
+            11 => {
+                for (name, pause) in [("a.example", Some(pause())), ("*", Some(pause())), ("*", None)] {
+                    tables.pauses.set(name.into(), pause, ClusterTime(300));
+                }
+            }
+            13 => tables.tags = [Tag(1), Tag(1001)].into(),
+            _ => {}
+        }
+        let encoded = checkpoint::encode(&tables, &routes, Vec::new());
+        assert_golden(&format!("tables-{level}"), &encoded);
+        let decoded = checkpoint::decode(&encoded).expect("what was encoded");
+        assert_eq!((&decoded.tables, decoded.routes.as_ref()), (&tables, (level < 13).then_some(&routes)));
     }
-    let all = [
-        ("tables-2", level2),
-        ("tables-3", level3),
-        ("tables-5", level5),
-        ("tables-6", level6),
-        ("tables-9", level9),
-        ("tables-10", level10),
-        ("tables-12", SmallTables { raised_to: 12, ..level11.clone() }),
-        ("tables-11", level11),
-    ];
-    for (name, tables) in all {
-        assert_golden(name, &tables.encode());
-        assert_eq!(SmallTables::decode(&tables.encode()).expect("what was encoded"), tables);
+}
+
+#[test]
+fn golden_tagged_fields() {
+    let mut message = message();
+    message.envelope.extensions.tagged.prefix = b"X-A: b
+"
+    .into();
+    let Message { id, envelope, size, .. } = message.clone();
+    let all = DomainSettings { protocol: Protocol::Lmtp, guarded: true, ..limited(vec![[7; 32]]) };
+    let change = RouteChange::Set(DomainSettings { subaddress_delimiter: Delimiter::Both, ..all });
+    for (name, command) in [
+        ("allow", Command::Allow { level: 13, tags: Tags::from([Tag(1), Tag(1001)]) }),
+        ("accept-13", Command::Accept { id, envelope, size, pieces: vec![] }),
+        (
+            "route-tagged",
+            Command::Route { domain: "a.example".into(), change: change.clone(), only_if: None },
+        ),
+    ] {
+        assert_golden(name, &command.encode());
+        assert_eq!(Command::decode(&command.encode()).expect("what was encoded"), command);
+        assert_eq!(Command::peek_new_mail(&command.encode()), new_mail(&command));
     }
+    assert_golden("row-13", &message.row());
+    assert_eq!(Message::from_row(&message.row()).expect("what was encoded"), message);
+    let mut tables = RowTables::default();
+    tables.routes.change(LogIndex(300), ClusterTime(5), "a.example".into(), change);
+    tables.routes.move_to_rows();
+    let (key, row) = tables.snapshot().flat_map(|chunk| chunk.rows).last().expect("a row");
+    assert_golden("settings-row", &[&key.to_be_bytes()[..], &row].concat());
+    assert_eq!(RowTables::describe_row(&row).as_deref(), Some("the settings of a.example"));
 }
 
 #[test]

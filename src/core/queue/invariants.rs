@@ -171,7 +171,7 @@ mod tests {
     fn a_route_is_known_by_its_name_and_not_by_its_value() {
         let mut w = World::new();
         let route =
-            crate::queue::tables::routes::Route { hosts: vec![("h".into(), 25)], ..Default::default() };
+            crate::queue::settings::DomainSettings { hosts: vec![("h".into(), 25)], ..Default::default() };
         for domain in ["*", "a.example", ".b.example"] {
             let change = crate::queue::tables::routes::RouteChange::Set(route.clone());
             w.apply(Command::Route { domain: domain.into(), change, only_if: None }, 0);
@@ -205,15 +205,19 @@ mod tests {
     /// What older versions cannot read is not written before all members can, and is read back once it is.
     #[test]
     fn pinned_keys_wait_for_the_clusters_level() {
-        use crate::queue::tables::routes::Route;
+        use crate::queue::settings::DomainSettings;
         let mut w = World::new();
-        let route = Route { hosts: vec![("h".into(), 25)], pins: vec![[7; 32]], ..Route::default() };
-        let set = |route: &Route| Command::Route {
+        let route = DomainSettings {
+            hosts: vec![("h".into(), 25)],
+            pins: vec![[7; 32]],
+            ..DomainSettings::default()
+        };
+        let set = |route: &DomainSettings| Command::Route {
             domain: "a.example".into(),
             change: RouteChange::Set(route.clone()),
             only_if: None,
         };
-        let plain = Route { pins: Vec::new(), ..route.clone() };
+        let plain = DomainSettings { pins: Vec::new(), ..route.clone() };
         assert_eq!((set(&plain).encode()[0], set(&route).encode()[0]), (2, 3));
         assert!(
             w.queue.admit(&set(&route).encode()).is_err() && w.queue.admit(&set(&plain).encode()).is_ok()
@@ -450,7 +454,7 @@ mod tests {
             for w in [&mut plain, &mut w] {
                 w.apply(Command::Level { level: crate::queue::feature_level::NEWEST }, 0);
             }
-            let empty = w.queue.tables.encode();
+            let empty = w.queue.encoded_tables();
             let mut under_way = None;
             // The newest complete checkpoint's tables and body indexes, and the commands since.
             let mut base = (empty, w.index, w.bodies.clone());

@@ -7,12 +7,12 @@ use holdfast_cluster::{Bytes, StateMachine};
 use proptest::prelude::*;
 
 use super::changes::Change;
+use super::checkpoint;
 use super::command::Command;
 use super::feature_level;
 use super::fixture::{Checkpointed, World, envelope};
 use super::message::{ClusterTime, MessageId};
 use super::message_store::MessageStore;
-use super::tables::small_tables::SmallTables;
 use super::tables::table::TABLE_ROWS_FROM;
 
 const NOW_S: u64 = 1000;
@@ -82,7 +82,7 @@ fn checkpoint_at(level: u8) -> (World, Checkpointed, Vec<u8>) {
     (0..3).for_each(|n| _ = world.accept(n, 2));
     let delta = world.queue.delta();
     rows.write(delta.rows.into_iter().filter(|(key, _)| *key < TABLE_ROWS_FROM).collect(), delta.gone);
-    (world, rows, SmallTables::decode_with_counts(&delta.tables).unwrap().1)
+    (world, rows, checkpoint::decode(&delta.tables).unwrap().counts)
 }
 
 #[test]

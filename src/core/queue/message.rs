@@ -26,6 +26,7 @@ use holdfast_cluster::LogIndex;
 
 use super::feature_level;
 use super::tables::row_codec::{decode_row, encode_row, row_level};
+use super::tagged::tagged;
 use crate::smtp::address::{Mailbox, ReversePath};
 use crate::smtp::dsn_options;
 
@@ -204,6 +205,17 @@ pub struct Extensions {
     pub submitter: Option<Submitter>,
     /// Set once an operator has held the message. Needs [`feature_level::HOLDS`].
     pub hold: Option<Box<Hold>>,
+    /// All further fields.
+    pub tagged: TaggedExtensions,
+}
+
+tagged! {
+    /// The fields of an envelope that need a tag and no feature level. A new field goes here.
+    pub struct TaggedExtensions {
+        /// Header fields that go before the stored bytes: ASCII lines that end in CRLF. They can
+        /// state what is known only after the pieces were stored.
+        1001 prefix: Vec<u8>,
+    }
 }
 
 /// Bits of the first byte of encoded [`Extensions`].
@@ -211,31 +223,50 @@ const UTF8_HEADER_FLAG: u8 = 1;
 const GUARDED_FLAG: u8 = 2;
 /// The submitter and the hold follow the other fields.
 const LEVEL_11_FLAG: u8 = 4;
+/// The tagged fields come last.
+const TAGGED_FLAG: u8 = 8;
 
 /// The order of fields is part of the format.
 impl Encode for Extensions {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
-        let Extensions { utf8_header, dsn, recipients, tls, delay_reported, guarded, submitter, hold } = self;
+        let Extensions {
+            utf8_header,
+            dsn,
+            recipients,
+            tls,
+            delay_reported,
+            guarded,
+            submitter,
+            hold,
+            tagged,
+        } = self;
+        let has_tags = tagged.tags().next().is_some();
         let has_more = submitter.is_some() || hold.is_some();
         let flags = u8::from(*utf8_header) * UTF8_HEADER_FLAG
             + u8::from(*guarded) * GUARDED_FLAG
-            + u8::from(has_more) * LEVEL_11_FLAG;
+            + u8::from(has_more) * LEVEL_11_FLAG
+            + u8::from(has_tags) * TAGGED_FLAG;
         (flags, dsn, recipients, tls, delay_reported).encode(encoder)?;
-        if has_more { (submitter, hold).encode(encoder) } else { Ok(()) }
+        if has_more {
+            (submitter, hold).encode(encoder)?;
+        }
+        if has_tags { tagged.encode(encoder) } else { Ok(()) }
     }
 }
 
 impl<Context> Decode<Context> for Extensions {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Extensions, DecodeError> {
         let flags = u8::decode(decoder)?;
-        if flags & !(UTF8_HEADER_FLAG | GUARDED_FLAG | LEVEL_11_FLAG) != 0 {
+        if flags & !(UTF8_HEADER_FLAG | GUARDED_FLAG | LEVEL_11_FLAG | TAGGED_FLAG) != 0 {
             return Err(DecodeError::Other("unknown flag of an envelope"));
         }
         let (dsn, recipients, tls, delay_reported) = Decode::decode(decoder)?;
         let (utf8_header, guarded) = (flags & UTF8_HEADER_FLAG != 0, flags & GUARDED_FLAG != 0);
         let (submitter, hold) =
             if flags & LEVEL_11_FLAG == 0 { (None, None) } else { Decode::decode(decoder)? };
-        Ok(Extensions { utf8_header, dsn, recipients, tls, delay_reported, guarded, submitter, hold })
+        let tagged =
+            if flags & TAGGED_FLAG == 0 { TaggedExtensions::default() } else { Decode::decode(decoder)? };
+        Ok(Extensions { utf8_header, dsn, recipients, tls, delay_reported, guarded, submitter, hold, tagged })
     }
 }
 
@@ -279,6 +310,9 @@ bincode::impl_borrow_decode!(Envelope);
 impl Envelope {
     /// Returns the lowest feature level that can express the envelope.
     pub fn required_level(&self) -> u8 {
+        if self.extensions.tagged.tags().next().is_some() {
+            return feature_level::TAGS;
+        }
         if self.extensions.submitter.is_some() || self.extensions.hold.is_some() {
             return feature_level::SUBMITTER.max(feature_level::HOLDS);
         }
@@ -343,7 +377,7 @@ pub struct Message {
     pub id: MessageId,
     /// Its envelope.
     pub envelope: Envelope,
-    /// Size in bytes, trace header included.
+    /// Stored bytes, trace header included. `Content::size` is the size that leaves.
     pub size: u64,
     /// Term and index of the accepting entry.
     pub accepted: (u64, LogIndex),

@@ -8,6 +8,7 @@
 //! | `state`, `state_machine` | `Queue` and its queries; the effect of each command |
 //! | `command`, `answer` | the commands and their results |
 //! | `message`, `message_store` | one message; all messages, in memory or spilled |
+//! | `content` | the bytes that leave: prefix and pieces |
 //! | `pieces` | parts of large messages before acceptance |
 //! | `settlement`, `dsn`, `retry` | delivery results; the text of DSNs; backoff and expiry |
 //! | `tables` | routes, pauses, mailbox lists, greylist, MTA-STS policies, records, traffic counts |
@@ -18,14 +19,18 @@
 //! | `changes` | the feed for the leader's scheduler |
 //! | `ids`, `trace_ids` | new message ids; ids found in damaged data |
 //! | `salvage` | access to a stopped node's queue |
-//! | `feature_level` | compatibility between versions |
+//! | `settings`, `route_options`, `named_setting` | a domain's settings; the types of some; access by name |
+//! | `feature_level`, `tagged`, `known_tags` | compatibility between versions |
+//! | `checkpoint`, `legacy` | the encoding of the small tables; the encodings of levels 2 to 12 |
 //! | `invariants`, `golden`, `*_tests`, `fixture` | checks of the state and of its encodings |
 
 pub mod answer;
 pub mod backlog;
 mod changes;
+mod checkpoint;
 pub mod command;
 pub mod config_change;
+pub mod content;
 pub mod drill_domain;
 pub mod dsn;
 pub mod feature_level;
@@ -35,11 +40,14 @@ mod fixture;
 mod golden;
 pub mod ids;
 mod invariants;
+pub mod known_tags;
 pub mod ledger;
+mod legacy;
 #[cfg(test)]
 mod long_queue_tests;
 pub mod message;
 pub mod message_store;
+pub mod named_setting;
 pub mod notice;
 mod operator_commands;
 pub mod pieces;
@@ -47,17 +55,23 @@ pub mod record_change;
 #[cfg(test)]
 mod record_tests;
 pub mod retry;
+mod route_options;
 mod salvage;
+pub mod settings;
 pub mod settlement;
 mod state;
 pub mod state_machine;
 pub mod tables;
+#[cfg(test)]
+mod tag_tests;
+pub mod tagged;
 mod trace_ids;
 
 pub use changes::Change;
 pub use command::Command;
 pub use message::{Message, MessageId};
 pub use message_store::{Page, Totals};
+pub use settings::DomainSettings;
 pub use state::Queue;
 pub use tables::routes::RouteEntry;
 pub use trace_ids::ids_in;

@@ -88,10 +88,11 @@ mod tests {
     use super::*;
     use crate::queue::fixture::{Checkpointed, World, id, restore};
     use crate::queue::message::ClusterTime;
+    use crate::queue::settings::DomainSettings;
     use crate::queue::settlement::DeliveryStatus;
     use crate::queue::tables::mailboxes::{ListEdit, MAILBOXES_MAX};
     use crate::queue::tables::pauses::{PAUSES_MAX, RoutePause};
-    use crate::queue::tables::routes::{Route, RouteChange};
+    use crate::queue::tables::routes::RouteChange;
     use crate::queue::{Command, feature_level};
 
     fn world() -> World {
@@ -109,7 +110,9 @@ mod tests {
         let domains = ["a.example", "b.example"];
         let edit = |domain: &str| Some(ListEdit { added: vec![domain[..1].into()], removed: vec![] });
         ConfigChange {
-            routes: domains.map(|it| (it.into(), (LogIndex(0), RouteChange::Set(Route::default())))).into(),
+            routes: domains
+                .map(|it| (it.into(), (LogIndex(0), RouteChange::Set(DomainSettings::default()))))
+                .into(),
             mailboxes: domains.map(|it| (it.into(), (LogIndex(0), edit(it)))).into(),
             pauses: [("a.example".into(), pause())].into(),
         }

@@ -1,10 +1,10 @@
 //! Pure. Access to a stopped node's queue, for a rescue. A running node changes its queue only by
 //! commands, and calls none of the changes here.
 
-use super::feature_level;
 use super::message::{Message, MessageId};
 use super::message_store::AllMessages;
 use super::state::Queue;
+use super::{checkpoint, feature_level, known_tags};
 
 impl Queue {
     /// Returns all messages, to be read in batches.
@@ -29,14 +29,15 @@ impl Queue {
 
     /// Encodes the small tables, as a checkpoint stores them.
     pub fn encoded_tables(&self) -> Vec<u8> {
-        self.tables.encode()
+        checkpoint::encode(&self.tables, self.routes(), Vec::new())
     }
 
-    /// Prepares for a log with gaps. The entry that raised the level may be lost, and lost rows
+    /// Prepares for a log with gaps. The entry that raised level and tags may be lost, and lost rows
     /// unbalance the ledger.
     pub fn expect_gaps(&mut self) {
         self.tables.ledger = None;
         self.tables.raised_to = feature_level::NEWEST;
+        self.tables.tags = known_tags::all();
     }
 
     /// Forgets that the message left the queue, so that it can be accepted.

@@ -9,6 +9,7 @@ use holdfast_cluster::{LogIndex, RowSource};
 use super::answer::CommandResult;
 use super::backlog::Backlog;
 use super::changes::{Change, ChangeFeed};
+use super::command::Command;
 use super::ledger::Ledger;
 use super::message::{ClusterTime, Message, MessageId};
 use super::message_store::{MessageStore, Page, Totals};
@@ -23,6 +24,7 @@ use super::tables::routes::{self, RouteEntry};
 use super::tables::small_tables::SmallTables;
 use super::tables::sts_policies::FetchedPolicy;
 use super::tables::traffic::Day;
+use super::tagged::Tags;
 use super::{drill_domain, feature_level};
 use crate::smtp::address::Mailbox;
 
@@ -59,6 +61,16 @@ impl Queue {
     /// The cluster's feature level; see [`feature_level`].
     pub fn level(&self) -> u8 {
         self.tables.level()
+    }
+
+    /// The tags that all members know; see [`tagged`](super::tagged).
+    pub fn tags(&self) -> &Tags {
+        &self.tables.tags
+    }
+
+    /// True if all members can read `command`.
+    pub fn allows(&self, command: &Command) -> bool {
+        command.required_level() <= self.level() && command.required_tags().is_subset(self.tags())
     }
 
     /// Returns up to `max` messages after `after`. The whole queue may be larger than memory.
@@ -106,13 +118,13 @@ impl Queue {
 
     /// All routes.
     pub fn routes(&self) -> &BTreeMap<String, RouteEntry> {
-        &self.tables.routes
+        self.row_tables.routes.entries()
     }
 
     /// Finds the route entry for `domain` and its name: exact, else nearest `.parent`, else `*`.
     pub fn route(&self, domain: &str) -> Option<(&str, &RouteEntry)> {
         // A drill's mail must never follow a wider route to somebody's real server.
-        routes::lookup(&self.tables.routes, domain)
+        routes::lookup(self.routes(), domain)
             .filter(|(name, _)| *name == domain || !drill_domain::is_reserved(domain))
     }
 
@@ -133,7 +145,10 @@ impl Queue {
 
     /// Looks a mailbox up in its domain's list.
     pub fn lookup_mailbox(&self, mailbox: &Mailbox) -> MailboxLookup {
-        self.row_tables.mailboxes.lookup(mailbox)
+        self.row_tables.mailboxes.lookup(mailbox, || {
+            let settings = self.route(mailbox.domain()).and_then(|(_, entry)| entry.route.as_ref());
+            settings.map(|settings| settings.subaddress_delimiter).unwrap_or_default()
+        })
     }
 
     /// Decides whether an attempt passes greylisting: it must follow the first by `delay_ms`.

@@ -11,6 +11,7 @@ use holdfast_cluster::{
 
 use super::answer::CommandResult;
 use super::changes::Change;
+use super::checkpoint::{self, Decoded};
 use super::command::Command;
 use super::ledger::Ledger;
 use super::message::{ClusterTime, Envelope, Message, MessageId};
@@ -21,9 +22,10 @@ use super::settlement::{Dsn, RecipientOutcome};
 use super::state::Queue;
 use super::tables::RowTables;
 use super::tables::records::{HEADROOM_BYTES, TABLE_BYTES_MAX};
-use super::tables::routes::{self, RouteChange};
+use super::tables::routes::{self, RouteChange, Routes};
 use super::tables::small_tables::SmallTables;
-use super::{feature_level, trace_ids};
+use super::tagged::Tags;
+use super::{feature_level, known_tags, trace_ids};
 
 use crate::queue::pieces::PIECE_BYTES_MAX;
 
@@ -44,7 +46,7 @@ impl Queue {
     fn insert(&mut self, message: Message) {
         let id = message.id;
         for recipient in &message.envelope.recipients {
-            self.row_tables.traffic.count_accepted(&self.tables, recipient);
+            self.row_tables.traffic.count_accepted(&self.tables, &self.row_tables.routes, recipient);
         }
         self.messages.insert(message);
         if let Some(ledger) = &mut self.tables.ledger {
@@ -108,7 +110,9 @@ impl Queue {
             return answer;
         }
         // `admit` checks this too, but may have seen an outdated state.
-        if envelope.required_level() > self.level() {
+        if envelope.required_level() > self.level()
+            || envelope.extensions.tagged.tags().any(|tag| !self.tags().contains(&tag))
+        {
             erase.push(at.index);
             self.drop_pieces(id, erase);
             self.tables.recent_ids.insert(id, true);
@@ -176,7 +180,7 @@ impl Queue {
             }
             Some(message) => {
                 for recipient in &message.envelope.recipients {
-                    self.row_tables.traffic.count_withdrawn(&self.tables, recipient);
+                    self.row_tables.traffic.count_withdrawn(&self.tables, &self.row_tables.routes, recipient);
                 }
                 self.remove_finished(&message, erase);
             }
@@ -212,7 +216,11 @@ impl Queue {
             needs_dsn |= outcome.is_reported(&message.envelope);
             let message =
                 self.messages.change(message, number, |message| outcome.apply_to(&mut message.envelope));
-            self.row_tables.traffic.count_outcome(&self.tables, &message.envelope.recipients[number]);
+            self.row_tables.traffic.count_outcome(
+                &self.tables,
+                &self.row_tables.routes,
+                &message.envelope.recipients[number],
+            );
             if message.unsettled().next().is_none() {
                 self.remove_finished(&message, erase);
                 self.tables.recent_ids.insert(message.id, false);
@@ -250,7 +258,7 @@ impl Queue {
         expected: Option<LogIndex>,
     ) -> CommandResult {
         // `admit` checks this too, but may have seen an outdated state.
-        if routes::required_level(&change) > self.level() {
+        if routes::required_level(&change) > self.level() || !change.required_tags().is_subset(self.tags()) {
             return CommandResult::LevelTooLow;
         }
         if !self.route_is_at(&domain, expected) {
@@ -259,7 +267,7 @@ impl Queue {
         if change == RouteChange::Remove {
             self.row_tables.traffic.forget(&domain);
         }
-        if routes::apply(&mut self.tables.routes, at.index, self.tables.now, domain, change) {
+        if self.row_tables.routes.change(at.index, self.tables.now, domain, change) {
             self.announce(Change::Routes(self.tables.now));
         }
         CommandResult::Done
@@ -336,6 +344,20 @@ impl Queue {
         is_small || self.change_result(change.id).is_some()
     }
 
+    /// Raises the feature level and allows `tags`. Neither is ever taken back.
+    fn raise(&mut self, level: u8, tags: Tags) -> CommandResult {
+        self.tables.raised_to = self.tables.raised_to.max(level);
+        self.tables.tags.extend(tags);
+        if level >= feature_level::LEDGER {
+            let accepted = self.totals().messages as u64;
+            self.tables.ledger.get_or_insert(Ledger { accepted, ..Ledger::default() });
+        }
+        if level >= feature_level::TAGS {
+            self.row_tables.routes.move_to_rows();
+        }
+        CommandResult::Done
+    }
+
     fn tick(&mut self, now: ClusterTime, erase: &mut Vec<LogIndex>) {
         self.tables.now = self.tables.now.max(now);
         let horizon = self.tables.now.0.saturating_sub(RECENT_IDS_MS);
@@ -355,6 +377,11 @@ impl Queue {
         self.tables.pauses.expire(self.tables.now);
         self.row_tables.expire(self.tables.now);
     }
+}
+
+/// True if a command that does not decode may have a level or a tag of a newer version.
+fn may_be_newer(command: &[u8]) -> bool {
+    command.first().is_some_and(|level| !(feature_level::OLDEST..feature_level::TAGS).contains(level))
 }
 
 impl StateMachine for Queue {
@@ -391,15 +418,12 @@ impl StateMachine for Queue {
                 CommandResult::Done
             }
             Ok(Command::Route { domain, change, only_if }) => self.change_route(at, domain, change, only_if),
-            Ok(Command::Level { level }) => {
-                self.tables.raised_to = self.tables.raised_to.max(level);
-                if level >= feature_level::LEDGER {
-                    let accepted = self.totals().messages as u64;
-                    self.tables.ledger.get_or_insert(Ledger { accepted, ..Ledger::default() });
-                }
-                CommandResult::Done
-            }
-            Ok(command) if command.required_level() > self.level() => {
+            Ok(Command::Level { level }) => self.raise(level, Tags::new()),
+            Ok(Command::Allow { level, tags }) => match known_tags::first_unknown(&tags) {
+                Some(_) => return Err(ApplyError::UnknownTag(at.index)),
+                None => self.raise(level.max(feature_level::TAGS), tags),
+            },
+            Ok(command) if !self.allows(&command) => {
                 erase.extend(command.envelope().map(|_| at.index));
                 CommandResult::LevelTooLow
             }
@@ -410,12 +434,9 @@ impl StateMachine for Queue {
                 let result = self.row_tables.apply(at.index, self.tables.now, command);
                 result.expect("every other command is listed in `row_tables!`")
             }
-            Err(_) => match command.first() {
-                Some(level) if !feature_level::is_known(*level) => {
-                    return Err(ApplyError::UnknownFeature(at.index, *level));
-                }
-                _ => CommandResult::Malformed,
-            },
+            Err(_) if !may_be_newer(command) => CommandResult::Malformed,
+            Err(_) if feature_level::is_known(command[0]) => return Err(ApplyError::UnknownTag(at.index)),
+            Err(_) => return Err(ApplyError::UnknownFeature(at.index, command[0])),
         };
         if cfg!(debug_assertions) {
             self.check_touched();
@@ -430,19 +451,19 @@ impl StateMachine for Queue {
             Some((_, id)) if self.no_room && self.previous_answer(id).is_none() => {
                 return refuse(CommandResult::NoRoom);
             }
-            Some(_) => return Ok(()),
-            None => {}
+            Some((level, _)) if level < feature_level::TAGS => return Ok(()),
+            _ => {}
         }
         let decoded = Command::decode(command);
-        let needed = match &decoded {
-            // `Level` is what raises the level, and delivery results are never refused.
-            Ok(Command::Level { .. } | Command::Settle { .. }) => feature_level::OLDEST,
-            Ok(command) => command.required_level(),
+        let is_allowed = match &decoded {
+            // These raise the level, and delivery results are never refused.
+            Ok(Command::Level { .. } | Command::Settle { .. }) => true,
+            Ok(Command::Allow { tags, .. }) => known_tags::first_unknown(tags).is_none(),
+            Ok(command) => self.allows(command),
             // The proposer runs a newer version: its command would stop every other node.
-            Err(_) if command.first().is_some_and(|level| !feature_level::is_known(*level)) => u8::MAX,
-            Err(_) => feature_level::OLDEST,
+            Err(_) => !may_be_newer(command),
         };
-        if needed > self.level() {
+        if !is_allowed {
             return refuse(CommandResult::LevelTooLow);
         }
         let has_room = match decoded {
@@ -471,7 +492,8 @@ impl StateMachine for Queue {
 
     fn delta(&mut self) -> Delta {
         let (rows, gone) = self.messages.delta();
-        let mut delta = Delta { rows, gone, tables: self.tables.encode_with(self.messages.encode_counts()) };
+        let tables = checkpoint::encode(&self.tables, self.routes(), self.messages.encode_counts());
+        let mut delta = Delta { rows, gone, tables };
         self.row_tables.delta(&mut delta);
         delta
     }
@@ -534,15 +556,21 @@ impl StateMachine for Queue {
             messages.into_iter().map(chunk).chain(failed)
         });
         let steps = std::iter::once(pieces).chain(self.row_tables.snapshot()).map(Ok).chain(messages);
-        StateSnapshot { tables: self.tables.encode(), chunks: Box::new(steps) }
+        StateSnapshot {
+            tables: checkpoint::encode(&self.tables, self.routes(), Vec::new()),
+            chunks: Box::new(steps),
+        }
     }
 
     fn loader(&self) -> StateLoader {
         let (message_rows, all) = (self.messages.rows(), self.rows.clone());
         Box::new(move |tables| {
-            let (tables, counts) = SmallTables::decode_with_counts(tables)?;
+            let Decoded { tables, routes, counts } = checkpoint::decode(tables)?;
             let messages = MessageStore::load(message_rows, &counts)?;
-            let row_tables = RowTables::load(all.as_deref())?;
+            let mut row_tables = RowTables::load(all.as_deref())?;
+            if let Some(entries) = routes {
+                row_tables.routes = Routes::without_rows(entries);
+            }
             Ok(Box::new((tables, messages, row_tables)))
         })
     }

@@ -561,6 +561,7 @@ fn envelope(
         delay_reported: Default::default(),
         guarded: false,
         hold: None,
+        tagged: Default::default(),
         submitter: context.keeps_submitter().then(|| Submitter {
             address: transaction.forwarded_for.unwrap_or(client.peer.ip()).to_canonical(),
             user: transaction.user.clone(),

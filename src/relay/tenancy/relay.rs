@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use holdfast_core::queue::tables::routes::Route;
+use holdfast_core::queue::DomainSettings;
 use serde::{Deserialize, Serialize};
 
 use super::allowance::{Allowance, Renewal};
@@ -54,12 +54,12 @@ impl RelayCheck {
 }
 
 /// Returns the domain's own route, unless it is held. Only the domain's owner may learn it.
-pub fn own_route<'a>(view: &View<'a>, domain: &str) -> Option<&'a Route> {
+pub fn own_route<'a>(view: &View<'a>, domain: &str) -> Option<&'a DomainSettings> {
     view.queue().routes().get(domain)?.route.as_ref()
 }
 
 /// Returns the version of those options of `route` that decide how its hosts are reached.
-pub fn route_version(view: &View<'_>, route: Option<&Route>) -> ServiceResult<Version> {
+pub fn route_version(view: &View<'_>, route: Option<&DomainSettings>) -> ServiceResult<Version> {
     view.version(&route.map(|r| (&r.hosts, r.tls.word(), r.tls_min, &r.pins, r.protocol, r.guarded)))
 }
 

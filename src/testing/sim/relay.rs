@@ -7,9 +7,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use holdfast_cluster::{Bytes, Cluster, Fence, PeerTls};
+use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::command::Command;
-use holdfast_core::queue::tables::routes::{Route, RouteChange, TlsPolicy};
+use holdfast_core::queue::tables::routes::{RouteChange, TlsPolicy};
 use holdfast_relay::clock;
 use holdfast_relay::config::{Config, LogFormat, LogOutput, Size, Span};
 use holdfast_relay::maillog::MailLog;
@@ -194,10 +195,10 @@ impl Files {
 async fn routes(cluster: Cluster) {
     for (domain, host) in sites::DOMAINS.iter().zip(1..) {
         let address: SocketAddr = (sites::address(host), 25).into();
-        let route = Route {
+        let route = DomainSettings {
             hosts: vec![(address.ip().to_string(), address.port())],
             tls: TlsPolicy::None,
-            ..Route::default()
+            ..DomainSettings::default()
         };
         let change = RouteChange::Set(route);
         let command = Command::Route { domain: (*domain).into(), change, only_if: None };

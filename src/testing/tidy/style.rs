@@ -14,8 +14,6 @@ const HEAD_COLUMNS_MAX: usize = 100;
 const VAGUE_OPENINGS: [&str; 4] = ["Who", "What", "Whoever", "One that"];
 /// The clients of the admin port.
 const CLIENTS: [&str; 4] = ["src/cli/", "src/doctor/", "src/drill/", "src/pki/"];
-/// The files that read the JSON of routes by its keys.
-const UNTYPED: [&str; 2] = ["src/cli/route_options.rs", "src/cli/routes.rs"];
 
 /// Finds lookups such as `status["leader"]`, in which a mistyped key reads as null.
 fn lookups_by_key(file: &str, text: &str) -> Vec<String> {
@@ -85,9 +83,7 @@ fn module_heads_are_narrow_and_name_their_subject() {
 #[test]
 fn commands_look_up_no_keys() {
     let mut sources = read_all("rs");
-    sources.retain(|file, _| {
-        CLIENTS.iter().any(|folder| file.starts_with(folder)) && !UNTYPED.contains(&file.as_str())
-    });
+    sources.retain(|file, _| CLIENTS.iter().any(|folder| file.starts_with(folder)));
     assert!(sources.contains_key("src/cli/status.rs"));
     assert_none(&sources.iter().flat_map(|(file, text)| lookups_by_key(file, text)).collect::<Vec<_>>());
 }

@@ -5,6 +5,7 @@ mod activity;
 mod cluster;
 mod customers;
 mod demo;
+mod domain_settings;
 mod domains;
 mod egress;
 mod every_route;

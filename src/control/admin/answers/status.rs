@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use holdfast_core::queue::ledger::Ledger;
+use holdfast_core::queue::tagged::Tags;
 use holdfast_relay::tls::certificate::Certificate;
 use serde::{Deserialize, Serialize};
 
@@ -87,6 +88,9 @@ pub struct Node {
     pub version: Option<String>,
     /// The newest feature level that it knows.
     pub feature_level: Option<u8>,
+    /// The tags of settings and other fields that it knows; absent below level 13.
+    #[serde(default, skip_serializing_if = "Tags::is_empty")]
+    pub tags: Tags,
     /// Its sessions and counters.
     pub activity: Option<NodeActivity>,
     /// True if it is drained or stopping.
@@ -205,6 +209,7 @@ impl From<&MemberStatus> for Node {
             why_not: node.why_not.clone().map(String::from),
             version: status.map(|status| status.version.clone()).filter(|version| !version.is_empty()),
             feature_level: status.map(|status| status.level),
+            tags: status.map(|status| status.tags.clone()).unwrap_or_default(),
             activity: status.and_then(|status| status.activity.clone()),
             drained: status.map(|status| status.drained),
             egress: status.map(|status| status.egress.clone()),

@@ -7,8 +7,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use holdfast_cluster::Fence;
+use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::message::ClusterTime;
-use holdfast_core::queue::tables::routes::{Route, RouteChange, TlsPolicy};
+use holdfast_core::queue::tables::routes::{RouteChange, TlsPolicy};
 use holdfast_core::queue::{Command, drill_domain};
 use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
@@ -35,7 +36,8 @@ impl Operations {
         }
         self.require_no_drill()?;
         let hosts = vec![(sink.ip().to_string(), sink.port())];
-        let change = RouteChange::Set(Route { hosts, tls: TlsPolicy::None, ..Route::default() });
+        let change =
+            RouteChange::Set(DomainSettings { hosts, tls: TlsPolicy::None, ..DomainSettings::default() });
         let command = Command::Route { domain: drill_domain::domain(secret), change, only_if: None };
         self.propose(command, fence).await.map(drop)
     }

@@ -1,9 +1,12 @@
 //! Pages for a customer's domains: the list, and one domain's settings, assignment and removal.
 
+use holdfast_core::queue::named_setting::text_of;
 use holdfast_relay::tenancy::mailboxes::mailboxes;
 use holdfast_relay::tenancy::{PageRequest, Permission, Versioned};
 
+use crate::customers::domain_settings::{SettingsChange, offered};
 use crate::customers::domains::{DomainInfo, DomainUpdate};
+use crate::panel::form::Form;
 use crate::panel::prelude::*;
 
 /// The route of a domain's Start page, below which its other pages are.
@@ -106,12 +109,16 @@ async fn settings(cx: Context) -> PageResult {
         caller.domain_for(customer, name, Permission::DomainChange).await?;
     let form =
         cx.form(&below(&cx, "/settings")).with_flag("mailbox_login", domain.mailbox_login).version(&version);
+    let form = offered().fold(form, |form, (it, _)| form.with(it.name, text_of(&it.get(&domain.settings.0))));
     let assignment = cx.form(&below(&cx, "/settings/assignment"));
     let body = html! {
-        (ui::card("Mailbox users", form.post(html! {
+        (ui::card("", form.post(html! {
             (form.checkbox("mailbox_login", "Mailbox users may log in").hint(
                 "Everybody in the list of mailboxes can ask for a link by mail, and then sees only their own \
                  mailbox. Turning this off locks them out at once."))
+            @if domain.has_relay { (named_settings(&form)) } @else {
+                p.muted { "More settings appear here once the domain has a relay." }
+            }
             (ui::actions(ui::submit("Save")))
         })))
         @if !domain.proven && caller.may_assign_domains() {
@@ -132,9 +139,31 @@ async fn settings(cx: Context) -> PageResult {
     Screen::new("Domain settings", body).ok()
 }
 
+fn named_settings(form: &Form) -> Markup {
+    html! {
+        @for (setting, label) in offered() {
+            @let choices = setting.choices();
+            @if choices.is_empty() {
+                (form.input(setting.name, label).hint(setting.help()))
+            } @else {
+                (form.radios(setting.name, label, &choices).hint(setting.help()))
+            }
+        }
+    }
+}
+
+/// Reads the named settings that the form has. A value that does not fit is refused with the change.
+fn posted_settings(cx: &Context) -> SettingsChange {
+    let posted = offered().map(|(it, _)| (it, cx.field(it.name))).filter(|(_, typed)| !typed.is_empty());
+    SettingsChange(
+        posted.map(|(it, typed)| (it.name.into(), it.parse(typed).unwrap_or(typed.into()))).collect(),
+    )
+}
+
 async fn save(cx: Context) -> PageResult {
     let (customer, name) = place(&cx);
-    let update = DomainUpdate { mailbox_login: Some(cx.checked("mailbox_login")), locked_down: None };
+    let mailbox_login = Some(cx.checked("mailbox_login"));
+    let update = DomainUpdate { mailbox_login, locked_down: None, settings: posted_settings(&cx) };
     match cx.caller()?.update_domain(customer, name, &update, cx.version().as_ref()).await {
         Ok(_) => return Reply::redirect(below(&cx, "/settings")).notice("The settings are saved.").ok(),
         Err(error) => cx.reject(error)?,

@@ -63,6 +63,8 @@ async fn list(cx: Context) -> PageResult {
         return needs_proof(&cx);
     };
     let (may_change, has_list) = (may(&cx, Permission::MailboxesChange), page.enforced || page.incomplete);
+    let (customer, name) = place(&cx);
+    let domain = cx.caller()?.domain_for(customer, name, Permission::MailboxesView).await?.value;
     let body = html! {
         @if page.incomplete {
             (ui::callout(Tone::Warn, html! { p { "An import has not finished. If none is running, import the list again." } }))
@@ -76,7 +78,12 @@ async fn list(cx: Context) -> PageResult {
             div.muted.small {
                 (last_change(&page))
                 p {
-                    code { "postmaster" } " is always accepted, and " code { "name+tag" } " counts as " code { "name" } ". "
+                    code { "postmaster" } " is always accepted, and "
+                    @for (n, delimiter) in domain.settings.0.subaddress_delimiter.characters().iter().enumerate() {
+                        @if n > 0 { " or " }
+                        code { "name" (delimiter) "tag" }
+                    }
+                    " counts as " code { "name" } ". "
                     @if may_change { a href=(below(&cx, "/mailboxes/delete")) { "Delete the whole list…" } }
                 }
             }

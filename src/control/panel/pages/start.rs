@@ -185,7 +185,7 @@ async fn prove(cx: Context) -> PageResult {
 
 async fn confirm_lockdown(cx: Context) -> PageResult {
     let (customer, name) = place(&cx);
-    let update = DomainUpdate { mailbox_login: None, locked_down: Some(cx.checked("locked_down")) };
+    let update = DomainUpdate { locked_down: Some(cx.checked("locked_down")), ..DomainUpdate::default() };
     match cx.caller()?.update_domain(customer, name, &update, cx.version().as_ref()).await {
         Ok(_) => return Reply::redirect(below(&cx, "")).notice("Step 5 is updated.").ok(),
         Err(error) => cx.reject(error)?,

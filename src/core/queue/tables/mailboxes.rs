@@ -7,7 +7,8 @@
 //! | enforced | rejected | absent |
 //!
 //! A list loaded in many commands thus rejects nothing before it is complete. Local parts are
-//! compared without case and quotes, and `user+tag` matches `user`.
+//! compared without case and quotes, and `user+tag` matches `user` if `+` is the domain's
+//! delimiter.
 //!
 //! A list has up to 256 buckets, each a checkpoint row; a change rewrites only the buckets that it
 //! touches. All lists are in memory.
@@ -26,6 +27,7 @@ use super::table::{RowChanges, Table, read_rows};
 use crate::queue::answer::CommandResult;
 use crate::queue::feature_level;
 use crate::queue::message::ClusterTime;
+use crate::queue::settings::Delimiter;
 use crate::smtp::address::Mailbox;
 
 /// The table's first row key.
@@ -188,9 +190,10 @@ impl MailboxList {
     }
 
     /// True for a listed mailbox, and always for the postmaster (RFC 5321 §4.5.1).
-    fn accepts(&self, mailbox: &Mailbox) -> bool {
+    fn accepts(&self, mailbox: &Mailbox, delimiter: Delimiter) -> bool {
         let name = name(mailbox.local());
-        let user = name.split_once('+').map(|(user, _)| user).filter(|user| !user.is_empty());
+        let user =
+            name.split_once(delimiter.characters()).map(|(user, _)| user).filter(|user| !user.is_empty());
         name == "postmaster" || self.has(&name) || user.is_some_and(|user| self.has(user)) || self.has("")
     }
 
@@ -215,10 +218,10 @@ impl Mailboxes {
         &self.lists
     }
 
-    pub(crate) fn lookup(&self, mailbox: &Mailbox) -> MailboxLookup {
+    pub(crate) fn lookup(&self, mailbox: &Mailbox, delimiter: impl Fn() -> Delimiter) -> MailboxLookup {
         match self.lists.get(mailbox.domain()).filter(|list| list.is_enforced) {
             None => MailboxLookup::None,
-            Some(list) if list.accepts(mailbox) => MailboxLookup::Found,
+            Some(list) if list.accepts(mailbox, delimiter()) => MailboxLookup::Found,
             Some(_) => MailboxLookup::Missing,
         }
     }
@@ -409,7 +412,7 @@ mod tests {
         }
 
         fn says(&self, text: &str) -> MailboxLookup {
-            self.0.lookup(&mailbox(text))
+            self.0.lookup(&mailbox(text), Delimiter::default)
         }
     }
 

@@ -2,8 +2,8 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `small_tables` | written whole at each checkpoint: time, recent ids, routes, pauses, pieces |
-//! | `routes`, `pauses` | routes, their lookup and their changes; paused domains |
+//! | `small_tables` | written whole at each checkpoint: time, recent ids, pauses, pieces, tags |
+//! | `routes`, `pauses` | each domain's settings, their lookup and their changes; paused domains |
 //! | `table` | `trait Table`, for tables that are checkpointed row by row |
 //! | `mailboxes`, `greylist`, `audit`, `revocations`, `sts_policies` | one such table each |
 //! | `records`, `change_results`, `traffic` | such tables that the state machine changes itself |
@@ -110,6 +110,7 @@ macro_rules! row_tables {
 row_tables! {
     mailboxes: mailboxes::Mailboxes => Command::Mailboxes { domain, change, only_if },
     greylist: greylist::Greylist => Command::Greylist { triplets, networks },
+    routes: routes::Routes,
     audit: audit::AuditLog => Command::Audit { events },
     revocations: revocations::Revocations => Command::Revoke { revocation },
     records: records::Records,

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use aws_lc_rs::digest::{SHA256, digest};
 use holdfast_cluster::{LogIndex, RowSource, SnapshotChunk};
 
 use crate::queue::answer::CommandResult;
@@ -42,6 +43,12 @@ pub(crate) trait Table: Default + Send {
 
     /// Describes a row for a damage report; `None` if the row is not of this table.
     fn describe_row(row: &[u8]) -> Option<String>;
+}
+
+/// Returns the row key for `name`: the top byte of `rows_from`, then 120 bits of the name's SHA-256.
+pub(super) fn named_row_key(rows_from: u128, name: &str) -> u128 {
+    let hash = digest(&SHA256, name.as_bytes());
+    rows_from | hash.as_ref()[..15].iter().fold(0, |key: u128, byte| key << 8 | u128::from(*byte))
 }
 
 /// Calls `each` for every row within `range`, reading `batch` rows at a time.

@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::ops::{AddAssign, Range};
 
-use aws_lc_rs::digest::{SHA256, digest};
 use bincode::{Decode, Encode};
 use holdfast_cluster::{LogIndex, RowSource, SnapshotChunk};
 
+use super::routes::Routes;
 use super::row_codec::{decode_row, encode_row};
 use super::small_tables::SmallTables;
-use super::table::{RowChanges, Table, read_rows};
+use super::table::{RowChanges, Table, named_row_key, read_rows};
 use crate::queue::answer::CommandResult;
 use crate::queue::feature_level;
 use crate::queue::message::{ClusterTime, Recipient, RecipientState};
@@ -77,13 +77,8 @@ impl Series {
     }
 
     fn row(&self, name: &str) -> (u128, Vec<u8>) {
-        (row_key(name), encode_row(Traffic::LEVEL, &(TAG, name, self.hour, &self.day)))
+        (named_row_key(ROWS_FROM, name), encode_row(Traffic::LEVEL, &(TAG, name, self.hour, &self.day)))
     }
-}
-
-fn row_key(name: &str) -> u128 {
-    let hash = digest(&SHA256, name.as_bytes());
-    ROWS_FROM | hash.as_ref()[..15].iter().fold(0, |key: u128, byte| key << 8 | u128::from(*byte))
 }
 
 /// All counts.
@@ -103,13 +98,13 @@ impl Traffic {
         series.map(|series| series.day_until(now.0 / HOUR_MS)).unwrap_or_default()
     }
 
-    pub(crate) fn count_accepted(&mut self, tables: &SmallTables, recipient: &Recipient) {
-        self.change(tables, recipient, |day| day[HOURS - 1].accepted += 1);
+    pub(crate) fn count_accepted(&mut self, tables: &SmallTables, routes: &Routes, recipient: &Recipient) {
+        self.change(tables, routes, recipient, |day| day[HOURS - 1].accepted += 1);
     }
 
     /// Takes back the latest acceptance, because its client got no 250.
-    pub(crate) fn count_withdrawn(&mut self, tables: &SmallTables, recipient: &Recipient) {
-        self.change(tables, recipient, |day| {
+    pub(crate) fn count_withdrawn(&mut self, tables: &SmallTables, routes: &Routes, recipient: &Recipient) {
+        self.change(tables, routes, recipient, |day| {
             if let Some(counts) = day.iter_mut().rfind(|counts| counts.accepted > 0) {
                 counts.accepted -= 1;
             }
@@ -117,17 +112,19 @@ impl Traffic {
     }
 
     /// Counts the state that a pending recipient has just reached.
-    pub(crate) fn count_outcome(&mut self, tables: &SmallTables, recipient: &Recipient) {
+    pub(crate) fn count_outcome(&mut self, tables: &SmallTables, routes: &Routes, recipient: &Recipient) {
         match recipient.state {
-            RecipientState::Delivered => self.change(tables, recipient, |day| day[HOURS - 1].delivered += 1),
+            RecipientState::Delivered => {
+                self.change(tables, routes, recipient, |day| day[HOURS - 1].delivered += 1)
+            }
             RecipientState::Failed | RecipientState::Expired => {
-                self.change(tables, recipient, |day| day[HOURS - 1].bounced += 1);
+                self.change(tables, routes, recipient, |day| day[HOURS - 1].bounced += 1);
             }
             RecipientState::Pending | RecipientState::Removed => {}
         }
     }
 
-    fn change(&mut self, tables: &SmallTables, recipient: &Recipient, change: fn(&mut Day)) {
+    fn change(&mut self, tables: &SmallTables, routes: &Routes, recipient: &Recipient, change: fn(&mut Day)) {
         if tables.level() < Self::LEVEL {
             return;
         }
@@ -135,8 +132,8 @@ impl Traffic {
         self.total.get_or_insert_default().change(hour, change);
         if let Some(series) = self.domains.get_mut(domain) {
             series.change(hour, change);
-        } else if tables.routes.contains_key(domain) {
-            self.gone.remove(&row_key(domain));
+        } else if routes.entries().contains_key(domain) {
+            self.gone.remove(&named_row_key(ROWS_FROM, domain));
             self.domains.entry(domain.into()).or_default().change(hour, change);
         }
     }
@@ -144,7 +141,7 @@ impl Traffic {
     /// Deletes a domain's counts with its route, so that its next owner does not see them.
     pub(crate) fn forget(&mut self, domain: &str) {
         if self.domains.remove(domain).is_some() {
-            self.gone.insert(row_key(domain));
+            self.gone.insert(named_row_key(ROWS_FROM, domain));
         }
     }
 }

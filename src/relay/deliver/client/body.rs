@@ -5,8 +5,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use holdfast_cluster::{Bytes, Cluster, LogIndex, ReadError};
+use holdfast_cluster::{Bytes, LogIndex, ReadError};
 use holdfast_core::queue::Message;
+use holdfast_core::queue::content::Content;
 use holdfast_core::smtp::data::Encoder;
 use holdfast_core::smtp::reply::ReceivedReply;
 
@@ -22,6 +23,9 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// buffer and TCP's initial window, so the dot leaves as soon as it would alone.
 const SMALL_BYTES: u64 = 8 << 10;
 
+/// Fetches a piece from the log.
+pub(super) type ReadPiece<'a> = &'a (dyn Fn(LogIndex) -> Result<Bytes, ReadError> + Sync);
+
 /// The result of sending the content.
 pub(super) enum BodySent {
     /// Only these bytes are unsent. Without them the host keeps nothing.
@@ -34,14 +38,14 @@ pub(super) enum BodySent {
 
 /// Sends the message up to the final dot.
 pub(super) async fn send_data(
-    cluster: &Cluster,
+    read: ReadPiece<'_>,
     connection: &mut Connection,
     message: &Message,
 ) -> Result<BodySent, TransactionError> {
-    let mut encoder = Encoder::default();
-    let mut out = Vec::with_capacity(CHUNK_BYTES.min(message.size as usize) + 256);
-    for index in &message.bodies {
-        for part in read_piece(cluster, message, *index)?.chunks(CHUNK_BYTES) {
+    let (content, mut encoder) = (Content::of(message), Encoder::default());
+    let mut out = Vec::with_capacity(CHUNK_BYTES.min(content.size() as usize) + 256);
+    for bytes in content.parts(|index| read_piece(read, message, index)) {
+        for part in bytes?.chunks(CHUNK_BYTES) {
             encoder.write(part, &mut out);
             if out.len() >= CHUNK_BYTES {
                 connection.send(&out).await?;
@@ -50,7 +54,7 @@ pub(super) async fn send_data(
         }
     }
     out.extend_from_slice(encoder.end());
-    if message.size <= SMALL_BYTES {
+    if content.size() <= SMALL_BYTES {
         out.extend_from_slice(b".\r\n");
         return Ok(BodySent::AllButTheEnd(out));
     }
@@ -61,25 +65,26 @@ pub(super) async fn send_data(
 /// Sends the message up to the last byte of its last chunk. A message of one piece is one chunk;
 /// any other ends with a short chunk.
 ///
-/// A host not yet known to take BDAT first gets a chunk with only the first line of this relay's
-/// trace header. That line is harmless if read as a command.
+/// A host not yet known to take BDAT first gets a chunk with only the content's first line.
+/// That is a header field of ours, and harmless if read as a command.
 pub(super) async fn send_chunks(
-    cluster: &Cluster,
+    read: ReadPiece<'_>,
     connection: &mut Connection,
     message: &Message,
     timeout: Duration,
 ) -> Result<BodySent, TransactionError> {
+    let content = Content::of(message);
     let knows_bdat = connection.takes_chunks() == Some(true);
     let (mut lengths, mut probe_bytes) = (VecDeque::new(), 0);
     let (mut left, mut rest) = (0, Vec::new());
-    for (n, index) in message.bodies.iter().enumerate() {
-        let mut bytes = read_piece(cluster, message, *index)?;
+    for (n, bytes) in content.parts(|index| read_piece(read, message, index)).enumerate() {
+        let mut bytes = bytes?;
         if n == 0 {
             let line = memchr::memchr(b'\n', &bytes).map_or(0, |at| at as u64 + 1);
             lengths.extend(Some(line).filter(|line| !knows_bdat && *line > 0));
             probe_bytes = lengths.iter().sum();
-            let more = message.size.saturating_sub(probe_bytes + CHUNK_BYTES as u64);
-            lengths.extend(Some(more).filter(|more| message.bodies.len() > 1 && *more > 0));
+            let more = content.size().saturating_sub(probe_bytes + CHUNK_BYTES as u64);
+            lengths.extend(Some(more).filter(|more| content.has_several_pieces() && *more > 0));
         }
         while !bytes.is_empty() {
             if left == 0 {
@@ -114,10 +119,10 @@ pub(super) async fn send_chunks(
     }
     if left > 0
         || !lengths.is_empty()
-        || message.bodies.len() > 1 && rest.len() as u64 > probe_bytes + CHUNK_BYTES as u64
+        || content.has_several_pieces() && rest.len() as u64 > probe_bytes + CHUNK_BYTES as u64
     {
         // The size differs from the content. The queue admits no such message.
-        tracing::error!(id = %message.id, size = message.size, "a message is not as long as it should be");
+        tracing::error!(id = %message.id, size = content.size(), "a message is not as long as it should be");
         let why = "local error: the message's length is wrong";
         return Err(TransactionError::broken(EnhancedStatus::SYSTEM_ERROR, why));
     }
@@ -129,8 +134,8 @@ pub(super) async fn send_chunks(
     Ok(BodySent::AllButTheEnd(end))
 }
 
-fn read_piece(cluster: &Cluster, message: &Message, index: LogIndex) -> Result<Bytes, TransactionError> {
-    match cluster.body(index) {
+fn read_piece(read: ReadPiece<'_>, message: &Message, index: LogIndex) -> Result<Bytes, TransactionError> {
+    match read(index) {
         Ok(bytes) => Ok(bytes),
         // The message left the queue meanwhile. The host gets no end and discards the rest.
         Err(ReadError::Absent(_)) => Err(TransactionError::NotAttempted),
@@ -140,3 +145,6 @@ fn read_piece(cluster: &Cluster, message: &Message, index: LogIndex) -> Result<B
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

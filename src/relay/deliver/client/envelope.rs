@@ -6,6 +6,7 @@
 //! header, if the host lacks it.
 
 use holdfast_core::queue::Message;
+use holdfast_core::queue::content::Content;
 use holdfast_core::smtp::reply::ReceivedReply;
 
 use crate::config::EightBit;
@@ -126,7 +127,7 @@ pub fn envelope_commands(
     }
     commands.mail = format!("MAIL FROM:<{}>", envelope.sender);
     if offered.size {
-        commands.mail += &format!(" SIZE={}", message.size);
+        commands.mail += &format!(" SIZE={}", Content::of(message).size());
     }
     if offered.eight_bit && envelope.eight_bit {
         commands.mail += " BODY=8BITMIME";

@@ -345,15 +345,16 @@ impl OutboundTransaction<'_> {
     /// Sends the message except for its end.
     async fn send_body(&mut self, data_reply: Option<&ReceivedReply>) -> Result<BodySent, TransactionError> {
         let TransactionContext { cluster, data_timeout, .. } = *self.context;
+        let read = |index| cluster.body(index);
         let sent = match (self.connection.offered.chunking, data_reply) {
-            (true, _) => send_chunks(cluster, self.connection, self.message, data_timeout).await,
+            (true, _) => send_chunks(&read, self.connection, self.message, data_timeout).await,
             (false, None) => {
                 return Err(TransactionError::broken(EnhancedStatus::PROTOCOL_ERROR, "no reply to DATA"));
             }
             (false, Some(reply)) if !is_good(Stage::Data, reply) => {
                 Ok(BodySent::Refused(Stage::Data, reply.clone()))
             }
-            (false, Some(_)) => send_data(cluster, self.connection, self.message).await,
+            (false, Some(_)) => send_data(&read, self.connection, self.message).await,
         };
         match sent {
             Err(TransactionError::Broken(why)) => Ok(BodySent::Lost(why)),

@@ -8,9 +8,10 @@
 //!
 //! Whatever its route, mail is also held by `queue hold` and by `route pause`.
 
+use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::message::{ClusterTime, Envelope, Recipient, TlsRequest};
 use holdfast_core::queue::retry::{GRACE_MS, is_expired};
-use holdfast_core::queue::tables::routes::{Protocol, Route, TlsMin, TlsPolicy};
+use holdfast_core::queue::tables::routes::{Protocol, TlsMin, TlsPolicy};
 use holdfast_core::queue::{Message, Queue};
 use holdfast_core::text::hex;
 
@@ -41,7 +42,7 @@ pub struct NextHop {
     pub tls: TlsPolicy,
     /// The oldest TLS version that is used.
     pub tls_min: TlsMin,
-    /// Keys of which its hosts must have one; see [`holdfast_core::queue::tables::routes::Route`].
+    /// Keys of which its hosts must have one; see [`holdfast_core::queue::tables::routes::DomainSettings`].
     pub pins: Vec<[u8; 32]>,
     /// What its hosts speak.
     pub protocol: Protocol,
@@ -153,7 +154,8 @@ pub fn route_may_require_tls(queue: &Queue, message: &Message) -> bool {
     message.envelope.recipients.iter().any(|recipient| {
         let entry = queue.route(recipient.address.domain()).map(|(_, entry)| entry);
         // What the route was that is gone, nobody knows.
-        let may_be_strict = |route: &Route| !matches!(route.tls, TlsPolicy::None | TlsPolicy::Opportunistic);
+        let may_be_strict =
+            |route: &DomainSettings| !matches!(route.tls, TlsPolicy::None | TlsPolicy::Opportunistic);
         entry.is_some_and(|entry| entry.route.as_ref().is_none_or(may_be_strict))
     })
 }
@@ -216,12 +218,13 @@ pub fn is_too_old(
 mod tests {
     use holdfast_cluster::{LogIndex, LogPosition, StateMachine, Term};
     use holdfast_core::queue::Command;
+    use holdfast_core::queue::DomainSettings;
     use holdfast_core::queue::MessageId;
     use holdfast_core::queue::config_change::ConfigChange;
     use holdfast_core::queue::feature_level;
     use holdfast_core::queue::message::Extensions;
     use holdfast_core::queue::tables::pauses::RoutePause;
-    use holdfast_core::queue::tables::routes::{Route, RouteChange};
+    use holdfast_core::queue::tables::routes::RouteChange;
     use holdfast_core::smtp::address::{Mailbox, ReversePath};
     use holdfast_core::smtp::dsn_options::{DsnRecipientOptions, Notify};
 
@@ -240,12 +243,12 @@ mod tests {
     fn to(host: &str) -> RouteChange {
         let (tls, tls_min) = (TlsPolicy::Require, TlsMin::Tls13);
         let lifetime_ms = Some(1000);
-        RouteChange::Set(Route {
+        RouteChange::Set(DomainSettings {
             hosts: vec![(host.into(), 25)],
             tls,
             tls_min,
             lifetime_ms,
-            ..Route::default()
+            ..DomainSettings::default()
         })
     }
 
@@ -292,8 +295,9 @@ mod tests {
     /// that an operator knows waits as all mail does.
     #[test]
     fn p10_notices_have_a_lifetime_of_their_own() {
-        let mx = RouteChange::Set(Route::default());
-        let host = RouteChange::Set(Route { hosts: vec![("h".into(), 25)], ..Route::default() });
+        let mx = RouteChange::Set(DomainSettings::default());
+        let host =
+            RouteChange::Set(DomainSettings { hosts: vec![("h".into(), 25)], ..DomainSettings::default() });
         for (changes, sender, expected) in [
             (vec![], None, 2000),
             (vec![], Some("a@o.example"), 5000),

@@ -1,9 +1,14 @@
-//! Pure. The options of `route set`, their merge into a route, and the checks on the result.
+//! Pure. A change to a domain's settings, its merge, and the checks on the result.
+//!
+//! The command line, the file of `apply` and the admin port all use this type.
 
 use std::num::NonZeroU32;
 
-use holdfast_core::queue::tables::routes::{Protocol, Route, RouteLimits, TlsMin, TlsPolicy};
+use holdfast_core::queue::DomainSettings;
+use holdfast_core::queue::named_setting::NamedValues;
+use holdfast_core::queue::tables::routes::{Protocol, RouteLimits, TlsMin, TlsPolicy};
 use holdfast_relay::config::check::LIFETIME_MAX_MS;
+use holdfast_relay::tls::certificate::parse_key_digest;
 use serde::{Deserialize, Serialize};
 
 /// Pinned keys of one route: the current and the next key of several hosts.
@@ -11,27 +16,33 @@ const PINS_MAX: usize = 16;
 const SMTP_PORT: u16 = 25;
 const LMTP_PORT: u16 = 24;
 
-/// The options to change in a route. `None` keeps an option's current value.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RouteUpdate {
+/// The settings to change. `None` keeps a current value. The keys are part of the admin protocol.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SettingsPatch {
     /// Starts from the defaults instead of the current route.
     pub replace: bool,
     /// Hosts in order; empty for the domain's MX. A missing port is the protocol's default.
+    #[serde(rename = "to")]
     pub hosts: Option<Vec<(String, Option<u16>)>>,
-    /// The TLS policy.
-    pub tls: Option<TlsPolicy>,
+    /// Name of the TLS policy.
+    pub tls: Option<String>,
     /// The oldest TLS version.
     pub tls_min: Option<TlsMin>,
     /// The lifetime of waiting mail.
     pub lifetime: Option<RouteLifetime>,
-    /// SHA-256 digests of all pinned keys; empty for no pinning.
-    pub pins: Option<Vec<[u8; 32]>>,
+    /// SHA-256 digests of all pinned keys, in hexadecimal; empty for no pinning.
+    pub pins: Option<Vec<String>>,
     /// The protocol of the hosts.
     pub protocol: Option<Protocol>,
     /// Greylisting of untrusted clients.
     pub greylist: Option<bool>,
-    /// The limits on delivery.
+    /// The limits on delivery. Left out if none is named, because older nodes refuse the field.
+    #[serde(skip_serializing_if = "LimitsUpdate::is_empty")]
     pub limits: LimitsUpdate,
+    /// All other settings; see [`DomainSettings::NAMED`]. An unknown name is refused in the merge.
+    #[serde(flatten)]
+    pub named: NamedValues,
 }
 
 /// The [`RouteLimits`] to change. `None` keeps a limit's current value.
@@ -87,8 +98,11 @@ pub enum RouteLifetime {
 }
 
 /// The reason why an update gives no usable route. Each text names the remedy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidRoute {
+    /// A value cannot be read.
+    #[error("{0}")]
+    Value(String),
     /// The update names no hosts, and there are none to keep.
     #[error("a new, held or replaced route needs --to or --mx")]
     NoDestination,
@@ -115,21 +129,25 @@ pub enum InvalidRoute {
     SmtpToKeptLmtpHost,
 }
 
-impl RouteUpdate {
+impl SettingsPatch {
     /// Returns `current` with the named options changed.
     ///
     /// # Errors
     /// If the resulting options are out of range or contradict each other.
-    pub fn apply(&self, current: Option<&Route>) -> Result<Route, InvalidRoute> {
+    pub fn apply(&self, current: Option<&DomainSettings>) -> Result<DomainSettings, InvalidRoute> {
+        let tls = |word: &String| TlsPolicy::parse(word).ok_or_else(|| format!("`{word}` is no TLS policy"));
+        let tls = self.tls.as_ref().map(tls).transpose().map_err(InvalidRoute::Value)?;
+        let pins = self.pins.as_ref().map(|pins| pins.iter().map(|pin| parse_key_digest(pin)).collect());
+        let pins = pins.transpose().map_err(InvalidRoute::Value)?;
         let kept = match current.filter(|_| !self.replace) {
             Some(current) => current.clone(),
-            None if self.hosts.is_some() => Route::default(),
+            None if self.hosts.is_some() => DomainSettings::default(),
             None => return Err(InvalidRoute::NoDestination),
         };
         let protocol = self.protocol.unwrap_or(kept.protocol);
         let default_port = if protocol.is_smtp() { SMTP_PORT } else { LMTP_PORT };
         let ends_lmtp = protocol.is_smtp() && !kept.protocol.is_smtp();
-        let mut route = Route {
+        let mut route = DomainSettings {
             hosts: match &self.hosts {
                 Some(hosts) => {
                     hosts.iter().map(|(host, port)| (host.clone(), port.unwrap_or(default_port))).collect()
@@ -139,7 +157,7 @@ impl RouteUpdate {
                 }
                 None => kept.hosts.clone(),
             },
-            tls: self.tls.unwrap_or(kept.tls),
+            tls: tls.unwrap_or(kept.tls),
             tls_min: self.tls_min.unwrap_or(kept.tls_min),
             lifetime_ms: match self.lifetime {
                 Some(RouteLifetime::Ms(ms @ 1..=LIFETIME_MAX_MS)) => Some(ms),
@@ -147,12 +165,13 @@ impl RouteUpdate {
                 Some(RouteLifetime::Default) => None,
                 None => kept.lifetime_ms,
             },
-            pins: self.pins.clone().unwrap_or(kept.pins),
+            pins: pins.unwrap_or_else(|| kept.pins.clone()),
             protocol,
             greylist: self.greylist.unwrap_or(kept.greylist),
             limits: self.limits.apply(kept.limits),
-            guarded: kept.guarded,
+            ..kept.clone()
         };
+        route.set_named(&self.named).map_err(InvalidRoute::Value)?;
         // Keeping a customer's host does not vouch for it.
         route.guarded &= route.hosts.iter().any(|host| kept.hosts.contains(host));
         self.check(&route)?;
@@ -160,7 +179,7 @@ impl RouteUpdate {
     }
 
     /// Refuses contradictions. The remedy depends on whether an option was named or kept.
-    fn check(&self, route: &Route) -> Result<(), InvalidRoute> {
+    fn check(&self, route: &DomainSettings) -> Result<(), InvalidRoute> {
         let is_mx = route.hosts.is_empty();
         if route.pins.len() > PINS_MAX {
             return Err(InvalidRoute::TooManyPins(route.pins.len()));
@@ -181,6 +200,6 @@ impl RouteUpdate {
     }
 }
 
-fn uses_port(route: &Route, wanted: u16) -> bool {
+fn uses_port(route: &DomainSettings, wanted: u16) -> bool {
     route.hosts.iter().any(|(_, port)| *port == wanted)
 }

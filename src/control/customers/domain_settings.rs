@@ -1,0 +1,123 @@
+//! The named settings of a domain that its customer sees and changes: those with a label.
+
+use std::borrow::Cow;
+
+use holdfast_core::queue::DomainSettings;
+use holdfast_core::queue::named_setting::{NamedSetting, NamedValues, text_of};
+use holdfast_core::queue::record_change::RouteWrite;
+use holdfast_core::queue::tables::routes::RouteChange;
+use holdfast_relay::tenancy::domain::Domain;
+use holdfast_relay::tenancy::{DomainAccess, ServiceError, ServiceResult, Transaction, Version, View};
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::{Deserialize, Serialize, Serializer};
+use serde_json::Value;
+
+use super::relay::HELD;
+
+/// Most characters of an unknown name that an error repeats.
+const NAME_CHARS_MAX: usize = 60;
+
+/// Lists the settings that customers see, each with its label.
+pub fn offered() -> impl Iterator<Item = (&'static NamedSetting<DomainSettings>, &'static str)> {
+    DomainSettings::NAMED.iter().filter_map(|setting| Some((setting, setting.label?)))
+}
+
+/// The settings in effect for a claim. Only the offered ones are serialised.
+#[derive(Clone, Debug, Default)]
+pub struct ShownSettings(pub DomainSettings);
+
+impl ShownSettings {
+    /// Reads them. A claim that is not proven has the defaults, whoever owns the domain.
+    pub(super) fn of(view: &View<'_>, claim: &Domain) -> ShownSettings {
+        let entry = claim.proven_at.and_then(|_| view.queue().route(&claim.name));
+        ShownSettings(entry.and_then(|(_, entry)| entry.route.clone()).unwrap_or_default())
+    }
+
+    /// Returns the version of the claim together with these settings.
+    pub(super) fn version(&self, view: &View<'_>, claim: &Domain) -> ServiceResult<Version> {
+        let changed = self.0.changed().filter(|setting| setting.label.is_some());
+        let values: Vec<_> = changed.map(|setting| (setting.name, setting.get(&self.0))).collect();
+        // Nodes that know no settings must compute the same version while none is set.
+        if values.is_empty() { view.version(claim) } else { view.version(&(claim, values)) }
+    }
+}
+
+impl Serialize for ShownSettings {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(offered().map(|(setting, _)| (setting.name, setting.get(&self.0))))
+    }
+}
+
+/// New values for offered settings, by name.
+#[derive(Clone, Debug, Default, Deserialize)]
+pub struct SettingsChange(pub NamedValues);
+
+impl SettingsChange {
+    /// Returns `current` with the new values.
+    ///
+    /// # Errors
+    /// If a name is not offered, or a value does not fit.
+    pub(super) fn applied_to(&self, current: &DomainSettings) -> ServiceResult<DomainSettings> {
+        let mut settings = current.clone();
+        for (name, value) in &self.0 {
+            let Some((setting, _)) = offered().find(|(setting, _)| setting.name == name) else {
+                let name: String = name.chars().take(NAME_CHARS_MAX).collect();
+                return Err(ServiceError::invalid(&name, "A domain has no such setting."));
+            };
+            let set = setting.set(&mut settings, value);
+            set.map_err(|why| ServiceError::invalid(name, format!("This {why}.")))?;
+        }
+        Ok(settings)
+    }
+
+    /// Adds the change to `tx`. Returns the settings after it, and a sentence for each difference.
+    pub(super) fn write(
+        &self,
+        tx: &mut Transaction<'_>,
+        access: &DomainAccess,
+    ) -> ServiceResult<(ShownSettings, Vec<String>)> {
+        let ShownSettings(was) = ShownSettings::of(tx, &access.domain);
+        let now = self.applied_to(&was)?;
+        if now == was {
+            return Ok((ShownSettings(now), Vec::new()));
+        }
+        access.require_owner()?;
+        let domain = access.domain.name.clone();
+        let only_if = match tx.queue().routes().get(&domain) {
+            Some(entry) if entry.route.is_some() => Some(entry.made_by),
+            Some(_) => return Err(ServiceError::Refused(HELD.into())),
+            None => return Err(ServiceError::Refused("Set the domain's relay first.".into())),
+        };
+        let acts = offered().filter(|(it, _)| it.get(&was) != it.get(&now)).map(|(it, label)| {
+            format!("Changed \"{label}\" from {} to {}", text_of(&it.get(&was)), text_of(&it.get(&now)))
+        });
+        let acts = acts.collect();
+        tx.set_route(RouteWrite { domain, change: RouteChange::Set(now.clone()), only_if });
+        Ok((ShownSettings(now), acts))
+    }
+}
+
+fn properties() -> serde_json::Map<String, Value> {
+    offered().map(|(setting, _)| (setting.name.into(), setting.schema().into())).collect()
+}
+
+impl JsonSchema for ShownSettings {
+    fn schema_name() -> Cow<'static, str> {
+        "ShownSettings".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        let names: Vec<&str> = offered().map(|(setting, _)| setting.name).collect();
+        json_schema!({ "type": "object", "properties": properties(), "required": names })
+    }
+}
+
+impl JsonSchema for SettingsChange {
+    fn schema_name() -> Cow<'static, str> {
+        "SettingsChange".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({ "type": "object", "properties": properties() })
+    }
+}

@@ -1,0 +1,84 @@
+//! Pure. The part of a checkpoint that is written whole: the small tables, and a node's counts.
+
+use super::tables::routes::RouteEntries;
+use super::tables::row_codec::{decode_row, encode_row, row_level};
+use super::tables::small_tables::SmallTables;
+use super::{feature_level, known_tags, legacy, tagged};
+
+const WHAT: &str = "queue tables";
+
+/// The content of that part.
+pub(super) struct Decoded {
+    pub(super) tables: SmallTables,
+    /// The routes; `None` if they have rows of their own.
+    pub(super) routes: Option<RouteEntries>,
+    /// The encoded counts of the messages, or nothing.
+    pub(super) counts: Vec<u8>,
+}
+
+/// Encodes the part at the level of `tables`. `routes` are left out from [`feature_level::TAGS`] on.
+pub(super) fn encode(tables: &SmallTables, routes: &RouteEntries, counts: Vec<u8>) -> Vec<u8> {
+    let SmallTables { raised_to: _, now, recent_ids, pieces, ledger, pauses, tags } = tables;
+    match tables.level() {
+        ..feature_level::TAGS => legacy::encode_tables(tables, routes, counts),
+        level => encode_row(level, &(tags, now, recent_ids, pieces, ledger, pauses, counts)),
+    }
+}
+
+/// Decodes the part.
+///
+/// # Errors
+/// If it is malformed, or the cluster may use a level or tag that this version does not know.
+pub(super) fn decode(bytes: &[u8]) -> Result<Decoded, String> {
+    let raised_to = row_level(WHAT, bytes)?;
+    if raised_to < feature_level::TAGS {
+        let (tables, routes, counts) = legacy::decode_tables(bytes)?;
+        return Ok(Decoded { tables, routes: Some(routes), counts });
+    }
+    let (tags, now, recent_ids, pieces, ledger, pauses, counts) = decode_row(WHAT, bytes)?;
+    let tables = SmallTables { raised_to, now, recent_ids, pieces, ledger, pauses, tags };
+    match known_tags::first_unknown(&tables.tags) {
+        Some(tag) => Err(format!("{WHAT}: {}", tagged::unknown(tag))),
+        None => Ok(Decoded { tables, routes: None, counts }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use holdfast_cluster::LogIndex;
+
+    use super::*;
+    use crate::queue::message::{ClusterTime, MessageId};
+    use crate::queue::tables::routes::RouteEntry;
+    use crate::queue::tagged::Tag;
+
+    /// P1: the largest window of recent ids is read back: four minutes at 12,000 messages a second.
+    #[test]
+    fn p1_a_long_window_is_read_back() {
+        let recent_ids = BTreeMap::from_iter((0..3_000_000).map(|n| (MessageId(n), n % 2 == 0))).into();
+        let tables = SmallTables { recent_ids, ..SmallTables::default() };
+        assert!(decode(&encode(&tables, &RouteEntries::new(), Vec::new())).unwrap().tables == tables);
+    }
+
+    /// The tables stay readable at level 2 until the cluster's level is raised.
+    #[test]
+    fn tables_say_who_can_read_them() {
+        let held = RouteEntry { route: None, since: ClusterTime(5), made_by: LogIndex(7) };
+        let routes = RouteEntries::from([("a".into(), held)]);
+        let encode = |tables: &SmallTables| encode(tables, &routes, Vec::new());
+        let mut tables = SmallTables { now: ClusterTime(9), ..SmallTables::default() };
+        assert_eq!(encode(&tables)[0], feature_level::OLDEST);
+        assert_eq!(decode(&encode(&tables)).unwrap().routes.as_ref(), Some(&routes));
+        (tables.raised_to, tables.tags) = (feature_level::NEWEST, known_tags::all());
+        assert_eq!(encode(&tables)[0], feature_level::NEWEST);
+        assert!(decode(&encode(&tables)).unwrap().tables == tables);
+        let mut newer_level = encode(&tables);
+        newer_level[0] = feature_level::NEWEST + 1;
+        tables.tags.insert(Tag(999));
+        for newer in [newer_level, encode(&tables)] {
+            assert!(decode(&newer).err().unwrap().contains("run the version that wrote it"));
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Pure. A domain's settings, declared once for the log, the command line, the API and the panel.
+//!
+//! A new setting is a line at the end of [`DomainSettings`], with the next tag. Its doc comment is
+//! its help text, and the doc comments of its type's variants are the panel's choices.
+
+use bincode::{Decode, Encode};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::named_setting::{NamedSetting, NamedValues, quoted, settings};
+use super::route_options::{Protocol, RouteLimits, TlsMin, TlsPolicy};
+use super::tagged::Tags;
+
+settings! {
+    /// A domain's route, and all other settings that decide about its mail.
+    pub struct DomainSettings {
+        /// Hosts with ports, tried in order; empty for the domain's MX.
+        1 hosts: Vec<(String, u16)>,
+        /// TLS policy towards the hosts.
+        2 tls: TlsPolicy,
+        /// The oldest TLS version that is used.
+        3 tls_min: TlsMin,
+        /// Queue lifetime in milliseconds, overriding the node file.
+        4 lifetime_ms: Option<u64>,
+        /// SHA-256 digests of accepted host keys (SubjectPublicKeyInfo), replacing WebPKI under
+        /// [`TlsPolicy::Verify`].
+        5 pins: Vec<[u8; 32]>,
+        /// Protocol of the hosts.
+        6 protocol: Protocol,
+        /// Greylists untrusted clients (RFC 6647).
+        7 greylist: bool,
+        /// Limits on delivery.
+        8 limits: RouteLimits,
+        /// True if a customer named the hosts, which must then pass the guard on addresses and ports.
+        9 guarded: bool;
+        /// The character that separates a mailbox from a tag. Mail to a tagged address is accepted
+        /// if the mailbox before the first such character is listed. Choose what the domain's mail
+        /// server uses.
+        10 subaddress_delimiter: Delimiter => Some("Tagged addresses"),
+    }
+}
+
+/// The characters that begin a subaddress (RFC 5233). The order of variants is part of the format.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode, Serialize, Deserialize, JsonSchema)]
+pub enum Delimiter {
+    /// Plus, as in ann+news
+    #[default]
+    #[serde(rename = "+")]
+    Plus,
+    /// Hyphen, as in ann-news
+    #[serde(rename = "-")]
+    Hyphen,
+    /// Both
+    #[serde(rename = "+-", alias = "-+", alias = "both")]
+    Both,
+}
+
+impl Delimiter {
+    /// Returns the characters.
+    pub fn characters(self) -> &'static [char] {
+        match self {
+            Delimiter::Plus => &['+'],
+            Delimiter::Hyphen => &['-'],
+            Delimiter::Both => &['+', '-'],
+        }
+    }
+}
+
+impl DomainSettings {
+    /// Finds a named setting.
+    ///
+    /// # Errors
+    /// If this version has none of that name.
+    pub fn named(name: &str) -> Result<&'static NamedSetting<DomainSettings>, String> {
+        let found = Self::NAMED.iter().find(|setting| setting.name == name);
+        found.ok_or_else(|| format!("{} is no setting of this version", quoted(name)))
+    }
+
+    /// Lists the named settings that differ from their defaults.
+    pub fn changed(&self) -> impl Iterator<Item = &'static NamedSetting<DomainSettings>> {
+        Self::NAMED.iter().filter(|setting| self.tags().any(|tag| tag == setting.tag))
+    }
+
+    /// Returns their values.
+    pub fn named_values(&self) -> NamedValues {
+        self.changed().map(|setting| (setting.name.into(), setting.get(self))).collect()
+    }
+
+    /// Returns their tags, which all members must know. Feature levels cover the other fields.
+    pub fn required_tags(&self) -> Tags {
+        self.changed().map(|setting| setting.tag).collect()
+    }
+
+    /// Changes the named settings that `values` has.
+    ///
+    /// # Errors
+    /// If a name is unknown or a value does not fit. The text names the setting.
+    pub fn set_named(&mut self, values: &NamedValues) -> Result<(), String> {
+        values.iter().try_for_each(|(name, value)| {
+            Self::named(name)?.set(self, value).map_err(|why| format!("{name} {why}"))
+        })
+    }
+}
