@@ -48,6 +48,8 @@ pub fn holdfast(args: &[&str]) -> Output {
 /// A cluster and its files.
 pub struct Nodes {
     dir: Scratch,
+    /// The program with which nodes are started.
+    program: PathBuf,
     /// Nothing if each has a machine of its own.
     base_port: Option<u16>,
     running: BTreeMap<u64, Child>,
@@ -77,7 +79,15 @@ impl Nodes {
     /// # Panics
     /// If `init` fails.
     pub fn prepare_at(base_port: u16, edit: impl Fn(u64, String) -> String) -> Nodes {
-        Nodes::prepare_some(3, base_port, edit)
+        Nodes::prepare_some(3, base_port, binary(), edit)
+    }
+
+    /// Files for three nodes that another version's `program` writes, and runs until [`Nodes::use_program`].
+    ///
+    /// # Panics
+    /// If `init` fails.
+    pub fn prepare_by(program: &Path) -> Nodes {
+        Nodes::prepare_some(3, free_base_port(), program.into(), |_, text| text)
     }
 
     /// Five running nodes that accept mail, with `test.example` routed to `customer`.
@@ -85,20 +95,28 @@ impl Nodes {
     /// # Panics
     /// If `init` fails.
     pub fn start_five(customer: &str) -> Nodes {
-        let mut nodes = Nodes::prepare_some(5, free_base_port(), |_, text| text);
+        let mut nodes = Nodes::prepare_some(5, free_base_port(), binary(), |_, text| text);
         (1..=5).for_each(|id| nodes.start(id));
         nodes.wait_accepting();
         nodes.route("test.example", customer);
         nodes
     }
 
-    fn prepare_some(count: u64, base_port: u16, edit: impl Fn(u64, String) -> String) -> Nodes {
+    fn prepare_some(
+        count: u64,
+        base_port: u16,
+        program: PathBuf,
+        edit: impl Fn(u64, String) -> String,
+    ) -> Nodes {
         let dir = Scratch::new();
         let path = dir.path().display().to_string();
         let (count_word, port) = (count.to_string(), base_port.to_string());
-        let output = holdfast(&["init", &path, "--nodes", &count_word, "--base-port", &port, "--no-panel"]);
+        let words = ["init", &path, "--nodes", &count_word, "--base-port", &port, "--no-panel"];
+        let output = Command::new(&program).args(words).output().expect("the program runs");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        Nodes::with_settings(count, dir, Some(base_port), edit)
+        let mut nodes = Nodes::with_settings(count, dir, Some(base_port), edit);
+        nodes.use_program(program);
+        nodes
     }
 
     /// As [`Nodes::prepare`], each node on a machine of its own.
@@ -147,6 +165,7 @@ impl Nodes {
         let (running, opened, groups) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         Nodes {
             dir,
+            program: binary(),
             base_port,
             running,
             opened,
@@ -155,6 +174,11 @@ impl Nodes {
             end_with_us: false,
             log_filter: None,
         }
+    }
+
+    /// Sets the program for each node that is started from now on.
+    pub fn use_program(&mut self, program: PathBuf) {
+        self.program = program;
     }
 
     /// Sets `HOLDFAST_LOG` for each node that is started from now on.
@@ -265,13 +289,13 @@ impl Nodes {
         let mut command = match self.base_port {
             Some(_) if self.end_with_us && is_installed("setpriv") => {
                 let mut command = Command::new("setpriv");
-                command.args(["--pdeathsig", "KILL"]).arg(binary());
+                command.args(["--pdeathsig", "KILL"]).arg(&self.program);
                 command
             }
-            Some(_) => Command::new(binary()),
+            Some(_) => Command::new(&self.program),
             None => {
                 let mut command = Hosts::command(id);
-                command.arg(binary());
+                command.arg(&self.program);
                 command
             }
         };
