@@ -1,5 +1,5 @@
 //! Archives the data directories of three nodes for the upgrade tests. Run it once per feature
-//! level, with the last program of that level. It needs Knot, OpenSSL and, because its ports are
+//! level, with the last program of that level. It needs Knot, OpenSSL, tar and, because its ports are
 //! fixed, a network namespace:
 //!
 //! ```text
@@ -13,16 +13,17 @@ use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use jepsen_style_tests::checkers::history::Outcome;
-use jepsen_style_tests::kept::{self, MAIL_OPTIONS, MESSAGES, RCPT_OPTIONS, archive, octets, rcpt, tar};
+use jepsen_style_tests::kept::{
+    self, MAIL_OPTIONS, MESSAGES, RCPT_OPTIONS, RECEIPTS, archive, octets, rcpt, tar,
+};
 use jepsen_style_tests::panel::{PEOPLE, Panel};
 use jepsen_style_tests::peers::knot::{Knot, certificate};
 use jepsen_style_tests::peers::zone_server::ZoneServer;
 use jepsen_style_tests::run::customer::Customer;
-use jepsen_style_tests::run::nodes::Nodes;
+use jepsen_style_tests::run::nodes::{Nodes, holdfast};
 use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::{program, wait_for};
-use serde_json::json;
+use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -32,21 +33,22 @@ fn main() {
     let customer = Customer::start_at("127.0.0.1:2601");
     let mut nodes = start_with_records(&knot.address());
     nodes.route("test.example", customer.address());
-    // A delivered message leaves a recent id.
-    send(&nodes, ("delivered".into(), message("delivered", 1500)), &["r1"]);
-    wait_for("all mail but the invitation", TIMEOUT, || customer.count() == 1 && nodes.queued() == Some(1));
+    let mut traced = settle_and_sign(&nodes, &customer);
     customer.set_down(true);
-    set_routes(&nodes);
+    traced.push(set_routes(&nodes));
     fill_mailboxes_and_greylist(&nodes);
     fetch_policy(&nodes);
     send_with_extensions(&nodes);
-    (0..MESSAGES).for_each(|n| send(&nodes, octets(n), &["r1", "r2"]));
+    let waiting = Vec::from_iter((0..MESSAGES).map(|n| send(&nodes, octets(n), &["r1", "r2"])));
+    traced.push(waiting[0].clone());
     // A message without its final dot leaves pieces.
     let mut unfinished = connect(&nodes);
     assert!(unfinished.open("unfinished", &["r1"], &message("unfinished", 600_000)).is_ok());
     run(&nodes, &["pki", "revoke", "support"]);
-    std::fs::write(nodes.dir().join("audit.txt"), run(&nodes, &["audit", "--records"]))
-        .expect("a scratch file");
+    save(&nodes, "audit.txt", run(&nodes, &["audit", "--records"]));
+    save(&nodes, "export.toml", run(&nodes, &["export"]));
+    save(&nodes, "version.txt", holdfast(&["--version"]).stdout);
+    save(&nodes, "stories.json", Value::from_iter(traced.iter().map(|id| story(&nodes, id))).to_string());
     // Wait for checkpoints of all this; the last message is in the log only.
     std::thread::sleep(Duration::from_secs(5));
     send(&nodes, octets(MESSAGES), &["r1"]);
@@ -60,11 +62,17 @@ fn main() {
         "routes.txt",
         "audit.txt",
         "panel.json",
+        "export.toml",
+        "version.txt",
+        "stories.json",
+        "pki/ca.crt",
+        RECEIPTS[0],
+        RECEIPTS[1],
     ];
     tar("czSf", &archive(&feature), nodes.dir(), &files);
 }
 
-/// Sets up customers, people, a key, a guarded route, traffic and a waiting invitation.
+/// Sets up customers, people, a key, a guarded route, mailboxes, traffic and a waiting invitation.
 fn start_with_records(name_server: &str) -> Nodes {
     let dns = ZoneServer::start();
     let first_name_server = dns.address().to_string();
@@ -78,6 +86,8 @@ fn start_with_records(name_server: &str) -> Nodes {
     let route =
         json!({ "hosts": [format!("relay.example:{}", panel.server_port())], "tls": "opportunistic" });
     key.put(&format!("{}/route", acme.domain_path), route).assert_ok();
+    key.put(&format!("{}/mailboxes", acme.domain_path), json!({ "addresses": kept::CUSTOMER_MAILBOXES }))
+        .assert_ok();
     send(&panel.nodes, ("counted".into(), message("counted", 1500)), &["a@acme.example", "b@acme.example"]);
     panel.wait_mail("b@acme.example", 0);
     panel.nodes.wait_drained(TIMEOUT);
@@ -88,7 +98,7 @@ fn start_with_records(name_server: &str) -> Nodes {
         "root": panel.superuser().totp.key, "support": support.totp.key, "admin.acme.example": admin.totp.key,
     });
     let mut nodes = panel.nodes;
-    std::fs::write(nodes.dir().join("panel.json"), facts.to_string()).expect("a scratch file");
+    save(&nodes, "panel.json", facts.to_string());
     for id in 1..=3 {
         nodes.stop(id);
         let text = std::fs::read_to_string(nodes.config(id)).expect("a node file");
@@ -104,8 +114,36 @@ fn connect(nodes: &Nodes) -> Client {
     Client::connect(1, &nodes.smtp(1)).expect("a node that accepts mail")
 }
 
-fn send(nodes: &Nodes, (name, content): (String, Vec<u8>), recipients: &[&str]) {
-    assert_eq!(connect(nodes).transact(&name, recipients, &content).outcome, Outcome::Ok);
+/// Returns the message's queue id.
+fn send(nodes: &Nodes, (name, content): (String, Vec<u8>), recipients: &[&str]) -> String {
+    connect(nodes).transact(&name, recipients, &content).id.expect("the message is accepted")
+}
+
+fn save(nodes: &Nodes, file: &str, content: impl AsRef<[u8]>) {
+    std::fs::write(nodes.dir().join(file), content).expect("a scratch file");
+}
+
+fn story(nodes: &Nodes, id: &str) -> Value {
+    let found = serde_json::from_slice::<Value>(&run(nodes, &["trace", id, "--json"]));
+    found.expect("JSON")["messages"][0].take()
+}
+
+/// Has a message delivered, deferred and bounced, and saves its receipts. Returns its id and its DSN's.
+fn settle_and_sign(nodes: &Nodes, customer: &Customer) -> Vec<String> {
+    nodes.route("client.test.example", customer.address());
+    let content = [b"Message-ID: <delivered@app.example>\r\n", &message("delivered", 1500)[..]].concat();
+    let mut client = Client::connect_encrypted(1, &nodes.smtp(1)).expect("a node that offers TLS");
+    let id = client.transact("delivered", &["r1", "defer", "bounce"], &content).id.expect("it is accepted");
+    wait_for("all mail but the invitation", TIMEOUT, || customer.count() == 3 && nodes.queued() == Some(1));
+    run(nodes, &["route", "remove", "client.test.example"]);
+    wait_for("the erasure", TIMEOUT, || {
+        String::from_utf8_lossy(&run(nodes, &["trace", &id])).contains("Erased on nodes 1, 2 and 3")
+    });
+    let [data, page] = RECEIPTS.map(|name| nodes.dir().join(name).display().to_string());
+    run(nodes, &["trace", &id, "--receipt", &data, "--receipt", &page]);
+    let story = story(nodes, &id);
+    let notice = story["events"].as_array().into_iter().flatten().find(|event| event["event"] == "notice");
+    vec![id, notice.and_then(|event| event["id"].as_str()).expect("a DSN").into()]
 }
 
 fn run(nodes: &Nodes, args: &[&str]) -> Vec<u8> {
@@ -114,8 +152,9 @@ fn run(nodes: &Nodes, args: &[&str]) -> Vec<u8> {
     output.stdout
 }
 
-/// Sets routes with every option, holds one with its mail, and saves their listing.
-fn set_routes(nodes: &Nodes) {
+/// Sets routes with every option, holds one with its mail, and saves their listing. Returns the id of
+/// the message that an operator holds.
+fn set_routes(nodes: &Nodes) -> String {
     let pins = format!("{},{}", "12".repeat(32), "34".repeat(32));
     let all = format!(
         "--to a.example:24,b.example:2424 --lmtp --greylist --lifetime 9d --tls verify --tls-min 1.3 --pin {pins} \
@@ -138,9 +177,11 @@ fn set_routes(nodes: &Nodes) {
     send(nodes, ("held".into(), message("held", 1500)), &["r1@held.example"]);
     run(nodes, &["route", "remove", "held.example", "--hold"]);
     run(nodes, &["route", "pause", "paused.example", "--because", "migration"]);
-    send(nodes, ("paused".into(), message("paused", 1500)), &["r1@paused.example", "r2@on-hold.example"]);
+    let id =
+        send(nodes, ("paused".into(), message("paused", 1500)), &["r1@paused.example", "r2@on-hold.example"]);
     run(nodes, &["queue", "hold", "--to-domain", "on-hold.example", "--yes"]);
-    std::fs::write(nodes.dir().join("routes.txt"), run(nodes, &["route", "list"])).expect("a scratch file");
+    save(nodes, "routes.txt", run(nodes, &["route", "list"]));
+    id
 }
 
 fn fill_mailboxes_and_greylist(nodes: &Nodes) {

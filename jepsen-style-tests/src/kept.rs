@@ -32,6 +32,12 @@ pub const MAIL_OPTIONS: &str = "SMTPUTF8 RET=HDRS ENVID=kept+2B1";
 pub const RCPT_OPTIONS: &str =
     "TO:<j\u{fc}rgen@dsn.example> NOTIFY=SUCCESS,DELAY ORCPT=rfc822;old@dsn.example";
 
+/// The mailbox list of the customer's domain `acme.example`.
+pub const CUSTOMER_MAILBOXES: [&str; 3] = ["a@acme.example", "b@acme.example", "sales@acme.example"];
+
+/// Receipts for the first story of `stories.json`. The authority that signed them is in `pki/ca.crt`.
+pub const RECEIPTS: [&str; 2] = ["receipt.json", "receipt.html"];
+
 /// Node 1's listener that accepts XCLIENT.
 const PROXY_LISTENER: &str = "127.0.0.1:2600";
 
@@ -43,6 +49,8 @@ pub fn prepare(name_server: &str) -> Nodes {
             .replace("[smtp]\n", "[smtp]\ngreylist_delay = \"1s\"\n")
             .replace("[delivery]\n", "[delivery]\nca = \"pki/ca.crt\"\n");
         text += &format!("\n[dns]\nservers = [\"{name_server}\"]\ndnssec = \"off\"\n");
+        // The archived journals must outlast the default of a week.
+        text += "\n[trace]\nkeep = \"36500d\"\n";
         if id == 1 {
             text += &format!(
                 "\n[[smtp.listener]]\nname = \"proxy\"\naddress = \"{PROXY_LISTENER}\"\n\
@@ -76,7 +84,7 @@ pub fn assert_policy_applies(nodes: &Nodes) {
     assert!(String::from_utf8_lossy(&output.stdout).contains(expected), "{output:?}");
 }
 
-/// Returns the path of a feature level's archive.
+/// Returns the path of the archive with this name.
 pub fn archive(feature: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("kept/{feature}.tar.gz"))
 }

@@ -8,8 +8,10 @@
 //! | `kept/feature-10.tar.gz` | also customers, people, keys, a guarded route, traffic, an invitation |
 //! | `kept/feature-11.tar.gz` | also a pause, a hold and each message's client |
 //! | `kept/feature-12.tar.gz` | the same, with the recent ids in packed pages |
+//! | `kept/commit-8268fad.tar.gz` | level 12, with a customer's mailboxes, an export, stories and receipts |
 
-use std::process::Command;
+use std::collections::BTreeSet;
+use std::process::{Command, Output};
 use std::time::Duration;
 
 use jepsen_style_tests::checkers::history::{Outcome, Sent, digest};
@@ -19,9 +21,10 @@ use jepsen_style_tests::panel::{PEOPLE, Panel, Person, Totp};
 use jepsen_style_tests::peers::knot::Knot;
 use jepsen_style_tests::peers::zone_server::ZoneServer;
 use jepsen_style_tests::run::customer::Customer;
-use jepsen_style_tests::run::nodes::Nodes;
+use jepsen_style_tests::run::nodes::{Nodes, holdfast};
 use jepsen_style_tests::run::sender::message;
 use jepsen_style_tests::tools::{files_contain, wait_for};
+use serde_json::Value;
 
 const TIMEOUT: Duration = Duration::from_secs(40);
 
@@ -139,8 +142,14 @@ fn p1_mail_and_records_of_feature_level_10_survive_an_upgrade() {
         return;
     }
     let (panel, files) = open_with_panel("feature-10");
+    assert_records(&panel, &files);
+    assert_mail_and_tables(&panel.nodes, &files);
+}
+
+/// Checks customers, people, the key and the traffic, and lets the waiting invitation arrive.
+fn assert_records(panel: &Panel, files: &tempfile::TempDir) {
     let facts = std::fs::read(files.path().join("panel.json")).unwrap();
-    let facts: serde_json::Value = serde_json::from_slice(&facts).unwrap();
+    let facts: Value = serde_json::from_slice(&facts).unwrap();
     let fact = |name: &str| facts[name].as_str().unwrap();
     let [root, support, admin] = ["root", "support", "admin.acme.example"].map(|name| {
         let (address, totp) = (format!("{name}@{PEOPLE}"), Totp::new(fact(name)));
@@ -162,25 +171,91 @@ fn p1_mail_and_records_of_feature_level_10_survive_an_upgrade() {
     panel.server.set_down(false);
     assert_eq!(panel.wait_mail("invited", 0).link(), fact("invitation"));
     assert!(std::fs::read_to_string(files.path().join("routes.txt")).unwrap().contains("guarded"));
-    assert_mail_and_tables(&panel.nodes, &files);
 }
 
 #[test]
 fn p1_pauses_and_holds_of_feature_level_11_survive_an_upgrade() {
     if kept::can_be_opened() {
-        assert_pauses_and_holds("feature-11");
+        let (panel, files) = open_with_panel("feature-11");
+        assert_pauses_and_holds(&panel, &files);
     }
 }
 
 #[test]
 fn p1_the_tables_of_feature_level_12_survive_an_upgrade() {
     if kept::can_be_opened() {
-        assert_pauses_and_holds("feature-12");
+        let (panel, files) = open_with_panel("feature-12");
+        assert_pauses_and_holds(&panel, &files);
     }
 }
 
-fn assert_pauses_and_holds(archive: &str) {
+#[test]
+fn p1_customers_journals_and_receipts_of_commit_8268fad_survive_an_upgrade() {
+    if kept::can_be_opened() {
+        assert_everything("commit-8268fad");
+    }
+}
+
+/// Checks all that `examples/keep.rs` writes.
+fn assert_everything(archive: &str) {
     let (panel, files) = open_with_panel(archive);
+    let (nodes, file) = (&panel.nodes, |name: &str| files.path().join(name).display().to_string());
+    let stories: Vec<Value> = serde_json::from_slice(&std::fs::read(file("stories.json")).unwrap()).unwrap();
+    assert_stories(nodes, &stories);
+    let id = stories[0]["id"].as_str().unwrap();
+    for key in ["<delivered@app.example>", "bounce@test.example"] {
+        assert!(succeeded(nodes.ask(&["trace", key])).contains(id), "{key}");
+    }
+    for receipt in kept::RECEIPTS.map(file) {
+        let verify = || holdfast(&["receipt", "verify", &receipt, "--ca", &file("pki/ca.crt")]);
+        let said = succeeded(verify());
+        assert!(["is valid", id, "Erased on nodes 1, 2 and 3."].iter().all(|it| said.contains(it)), "{said}");
+        let text = std::fs::read_to_string(&receipt).unwrap();
+        std::fs::write(&receipt, text.replacen("550 5.1.1", "250 5.1.1", 1)).unwrap();
+        assert_eq!(verify().status.code(), Some(1), "{receipt} was changed");
+    }
+    // Today's nodes sign the archived lines too.
+    succeeded(nodes.ask(&["trace", id, "--receipt", &file("new.html")]));
+    assert!(succeeded(nodes.ask(&["receipt", "verify", &file("new.html")])).contains("550 5.1.1"));
+
+    succeeded(nodes.insist(&["diff", &file("export.toml")]));
+    let records = std::fs::read_to_string(file("audit.txt")).unwrap();
+    assert!(succeeded(nodes.insist(&["audit", "--records"])).starts_with(&records));
+    for mailbox in kept::CUSTOMER_MAILBOXES {
+        assert_eq!(rcpt("203.0.113.1", mailbox), 250, "{mailbox}");
+    }
+    assert_eq!(rcpt("203.0.113.1", "eve@acme.example"), 550);
+    assert_records(&panel, &files);
+    assert_pauses_and_holds(&panel, &files);
+    succeeded(nodes.insist(&["audit", "--verify"]));
+}
+
+/// Asserts that a trace still tells each event that the archive's writer told, field by field.
+fn assert_stories(nodes: &Nodes, stories: &[Value]) {
+    let mut kinds = BTreeSet::new();
+    for story in stories {
+        let found = succeeded(nodes.ask(&["trace", story["id"].as_str().unwrap(), "--json"]));
+        let found: Value = serde_json::from_str(&found).unwrap();
+        let events = found["messages"][0]["events"].as_array().unwrap();
+        for event in story["events"].as_array().unwrap() {
+            let fields = event.as_object().unwrap();
+            let is_same = |told: &Value| fields.iter().all(|(key, value)| told[key] == *value);
+            assert!(events.iter().any(is_same), "{event} is not in {found}");
+            kinds.insert(event["event"].as_str().unwrap());
+        }
+    }
+    for kind in "received durable acknowledged attempt operator notice created settled erased".split(' ') {
+        assert!(kinds.contains(kind), "the archive has no event `{kind}`");
+    }
+}
+
+#[track_caller]
+fn succeeded(output: Output) -> String {
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn assert_pauses_and_holds(panel: &Panel, files: &tempfile::TempDir) {
     let (nodes, customer) = (&panel.nodes, Customer::start_at("127.0.0.3:2601"));
     let run =
         |command: &str| String::from_utf8(nodes.insist(&Vec::from_iter(command.split(' '))).stdout).unwrap();
@@ -192,7 +267,7 @@ fn assert_pauses_and_holds(archive: &str) {
     wait_for("the recipient on hold", TIMEOUT, || customer.count() == 2);
     run("route pause paused.example --because migration");
     panel.server.set_down(false);
-    assert_mail_and_tables(nodes, &files);
+    assert_mail_and_tables(nodes, files);
 }
 
 fn assert_mail_and_tables(nodes: &Nodes, files: &tempfile::TempDir) {
