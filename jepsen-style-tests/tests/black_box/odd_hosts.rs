@@ -13,7 +13,7 @@ use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::wait_for;
 
 #[test]
-fn who_hangs_up_after_refusing_some_has_refused_them() {
+fn refusals_before_a_hangup_count() {
     let (address, _) = host(PIPELINING, |_, line| match line {
         _ if line.contains("no1@") => "550 5.1.1 nobody\r\n",
         // As hosts do after too many errors.
@@ -35,7 +35,7 @@ fn who_hangs_up_after_refusing_some_has_refused_them() {
 
 /// Strangers write to many who do not exist, and hosts end a session after so many mistakes: no reason for other mail to wait.
 #[test]
-fn who_has_enough_of_refusing_gets_its_other_mail_at_once() {
+fn a_hosts_error_limit_delays_no_other_message() {
     let refused = Mutex::new(std::collections::BTreeMap::new());
     let (address, heard) = host(PIPELINING, move |number, line| match line {
         _ if line.contains("no") && line.starts_with("RCPT") => {
@@ -63,7 +63,7 @@ fn who_has_enough_of_refusing_gets_its_other_mail_at_once() {
 
 /// What it says of those who are not there is no word on the others: they do not wait ever longer for that.
 #[test]
-fn who_has_enough_of_refusing_gets_the_others_soon() {
+fn a_hosts_error_limit_does_not_starve_later_recipients() {
     let refused = Mutex::new(std::collections::BTreeMap::new());
     let (address, _) = host("250 odd.example\r\n", move |number, line| match line {
         _ if line.starts_with("RCPT") => {
@@ -102,7 +102,7 @@ fn a_relay_host_that_wants_a_login_has_mail_wait() {
 
 /// Operators hear why mail waits now, though most of it was last put off for another reason.
 #[test]
-fn what_is_shown_of_mail_is_why_it_waits_now() {
+fn the_queue_shows_the_current_reason_for_a_wait() {
     let is_away = Arc::new(AtomicBool::new(false));
     let away = is_away.clone();
     let (address, _) = host("250 odd.example\r\n", move |_, line| match line {
@@ -129,7 +129,7 @@ fn what_is_shown_of_mail_is_why_it_waits_now() {
 
 /// A host without room is looked for. Each of its messages would else wait for longer and longer.
 #[test]
-fn who_has_no_room_is_not_asked_for_each_message() {
+fn a_full_host_is_probed_and_not_tried_for_each_message() {
     let (address, heard) = host("250 odd.example\r\n", |_, line| match line {
         _ if line.starts_with("MAIL") => "452 4.3.1 no room\r\n",
         _ => good(line),
@@ -149,13 +149,13 @@ fn who_has_no_room_is_not_asked_for_each_message() {
 
 /// Some say so of one sender: others do not wait ever longer for that.
 #[test]
-fn who_has_no_room_for_one_has_some_for_others() {
+fn no_room_for_one_sender_delays_no_other() {
     others_go_through("451 4.3.2 try again later\r\n");
 }
 
 /// Nor do they where a host hangs up on one sender, without a word or with one.
 #[test]
-fn who_hangs_up_on_one_sender_gets_mail_of_others() {
+fn a_hangup_on_one_sender_delays_no_other() {
     others_go_through("!");
     others_go_through("421 4.7.0 not you\r\n!");
 }
@@ -186,7 +186,7 @@ fn others_go_through(said: &'static str) {
 
 /// RFC 5321 §3.2: some know HELO alone.
 #[test]
-fn who_knows_no_ehlo_gets_mail_all_the_same() {
+fn a_host_without_ehlo_is_greeted_with_helo() {
     let (address, heard) = host("500 5.5.1 what\r\n", |_, line| good(line));
     let nodes = Nodes::start_all(&address);
     send(&nodes, "old", &["r"]);
@@ -209,7 +209,7 @@ fn patient_nodes(address: &str) -> Nodes {
 
 /// RFC 5321 §4.5.4.1: that some are refused is no reason to try the others sooner.
 #[test]
-fn who_has_to_wait_does_so_whatever_becomes_of_others() {
+fn a_deferred_recipient_keeps_its_retry_time_when_others_fail() {
     let (address, heard) = host(PIPELINING, |_, line| match line {
         _ if line.contains("no@") => "550 5.1.1 nobody\r\n",
         _ if line.contains("later@") => "450 4.7.1 come again\r\n",
@@ -269,7 +269,7 @@ fn a_sender_hears_of_each_recipient() {
 /// DATA goes along with MAIL and RCPT. Who takes nobody and still waits for a message gets an empty one (RFC 2920 §3.1), and the next on the same
 /// connection.
 #[test]
-fn who_takes_nobody_and_waits_for_a_message_holds_up_no_other() {
+fn a_354_without_recipients_gets_an_empty_message() {
     let (address, heard) = host(PIPELINING, |_, line| match line {
         _ if line.contains("no@") => "550 5.1.1 nobody\r\n",
         _ => good(line),
@@ -309,7 +309,7 @@ fn a_host_that_takes_one_message_at_a_time_gets_all_at_once() {
 
 /// P1, P7: of who says more than it was asked, no later reply is taken for the answer to a later message.
 #[test]
-fn who_answers_too_often_speaks_for_no_other_message() {
+fn a_surplus_reply_counts_for_no_later_message() {
     let (address, heard) = host(PIPELINING, {
         let ends = std::sync::atomic::AtomicUsize::new(0);
         move |_, line| match line {
@@ -333,7 +333,7 @@ fn who_answers_too_often_speaks_for_no_other_message() {
 
 /// Who refuses a message before its end is not sent the end, to which there might be no answer.
 #[test]
-fn who_answers_before_the_end_has_answered() {
+fn a_refusal_before_the_final_dot_counts() {
     let (address, heard) = host(PIPELINING, |number, line| match line {
         "DATA" if number == 0 => "354 go\r\n554 5.7.1 not this one\r\n",
         _ => good(line),
@@ -350,7 +350,7 @@ fn who_answers_before_the_end_has_answered() {
 
 /// By LMTP that is an answer for the first of them alone: the others were refused by nobody.
 #[test]
-fn who_answers_early_by_lmtp_has_answered_for_one() {
+fn an_early_lmtp_reply_counts_for_the_first_recipient_only() {
     let (address, _) = host(PIPELINING, |number, line| match line {
         "DATA" if number == 0 => "354 go\r\n552 5.2.2 over quota\r\n",
         _ => good(line),
@@ -371,7 +371,7 @@ fn who_answers_early_by_lmtp_has_answered_for_one() {
 
 /// It may hang up as it does so, while most of the message is on its way.
 #[test]
-fn who_refuses_within_a_message_has_refused_it() {
+fn a_refusal_with_a_hangup_during_data_counts() {
     let (address, _) = host(PIPELINING, |_, line| match line {
         "!" => "552 5.3.4 too big for me\r\n!",
         _ => good(line),
@@ -387,7 +387,7 @@ fn who_refuses_within_a_message_has_refused_it() {
 
 /// Nobody is there whom a message without a sender could be for: the empty message would be one.
 #[test]
-fn who_takes_a_recipient_of_no_message_gets_none() {
+fn no_data_follows_a_refused_sender() {
     let (address, heard) = host(PIPELINING, |number, line| match line {
         _ if number == 0 && line.starts_with("MAIL") => "451 4.7.1 later\r\n",
         _ => good(line),
@@ -415,7 +415,7 @@ fn a_busy_connection_is_renewed() {
 
 /// RFC 5321 §5.1: the next one is asked.
 #[test]
-fn who_does_not_greet_is_passed_over() {
+fn a_host_without_a_greeting_is_skipped() {
     let (refuses, _) = host(PIPELINING, |_, _| "554 5.7.1 no service here\r\n!");
     let (busy, _) = host(PIPELINING, |_, _| "421 4.3.2 busy\r\n!");
     let (mute, _) = host(PIPELINING, |_, _| "");
@@ -444,7 +444,7 @@ fn who_does_not_greet_is_passed_over() {
 
 /// RFC 5321 §4.2.1: a word on the mail is one for all hosts of its destination, and one at the greeting is none.
 #[test]
-fn what_one_host_refuses_no_other_is_asked() {
+fn rejected_mail_is_not_offered_to_the_next_host() {
     let (strict, _) = host(PIPELINING, |_, line| match line {
         _ if line.starts_with("RCPT") => "550 5.1.1 nobody\r\n",
         _ => good(line),
@@ -463,7 +463,7 @@ fn what_one_host_refuses_no_other_is_asked() {
 
 /// RFC 5321 §5.1: nor does one keep the mail from the next that greets and then takes none, or says nothing more.
 #[test]
-fn who_greets_and_takes_nothing_is_passed_over() {
+fn a_host_that_greets_but_takes_no_mail_is_skipped() {
     let (busy, _) =
         host(PIPELINING, |_, line| if line.is_empty() { good(line) } else { "421 4.3.2 busy\r\n!" });
     let (gone, _) = host(PIPELINING, |_, line| if line.is_empty() { good(line) } else { "!" });
@@ -482,7 +482,7 @@ fn who_greets_and_takes_nothing_is_passed_over() {
 
 /// P8: who refuses a message and hangs up is there. Its other mail does not wait as for somebody who is not.
 #[test]
-fn p8_who_refuses_and_hangs_up_has_its_other_mail_at_once() {
+fn p8_a_refusal_with_a_hangup_delays_no_other_mail() {
     let (address, _) = host(PIPELINING, |number, line| match line {
         _ if number < 6 && line.starts_with("MAIL") => "550 5.7.1 not from you\r\n!",
         _ => good(line),
@@ -498,7 +498,7 @@ fn p8_who_refuses_and_hangs_up_has_its_other_mail_at_once() {
 
 /// An idle connection ends in time, however much mail there is for others.
 #[test]
-fn who_gets_no_more_mail_is_left() {
+fn an_idle_connection_is_closed() {
     let (address, heard) = host(PIPELINING, |_, line| good(line));
     // Their mail is tried again all the time.
     let (others, _) = host(PIPELINING, |_, line| match line {
@@ -519,7 +519,7 @@ fn who_gets_no_more_mail_is_left() {
 
 /// RFC 5321 §4.5.4.1: another leader is no reason to try what a host put off.
 #[test]
-fn who_has_to_wait_does_so_under_the_next_leader_too() {
+fn a_retry_time_survives_a_change_of_leader() {
     let (address, heard) = host(PIPELINING, |_, line| match line {
         _ if line.contains("later@") => "450 4.7.1 come again\r\n",
         _ => good(line),
@@ -557,7 +557,7 @@ fn a_message_without_an_end_of_line_has_an_end() {
 
 /// Who takes recipients and then no message has refused it for all of them, and is not sent it.
 #[test]
-fn who_refuses_data_is_sent_none() {
+fn a_refused_data_command_fails_all_recipients() {
     let (address, heard) = host(PIPELINING, |_, line| match line {
         "DATA" => "554 5.7.1 no\r\n",
         _ => good(line),

@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn what_was_not_taken_is_sent_again_for_a_day() {
+    async fn a_failed_upload_is_retried_for_a_day() {
         let (began, tried) = (clock::now(), Mutex::new(Vec::new()));
         let attempt = async |pending| {
             let hours = clock::now().duration_since(began).as_secs() / 3600;
