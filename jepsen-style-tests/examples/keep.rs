@@ -166,7 +166,7 @@ fn set_routes(nodes: &Nodes) -> String {
         ("dane.example", "--mx --tls dane"),
         (".plain.test", "--mx"),
         ("grey.example", "--to 127.0.0.1:2601 --greylist --tls none"),
-        ("listed.example", "--to 127.0.0.1:2601 --tls require"),
+        ("listed.example", "--to 127.0.0.1:2601 --tls require --subaddress-delimiter +-"),
         ("dsn.example", "--to 127.0.0.2:2601"),
         ("held.example", "--to 127.0.0.2:2601"),
         ("paused.example", "--to 127.0.0.3:2601"),
