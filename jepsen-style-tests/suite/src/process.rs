@@ -63,10 +63,7 @@ impl Running {
         command.current_dir(&job.test.package_dir).env("HOLDFAST_LANE", lane.to_string());
         let folder = format!("links/{}-{lane}", std::process::id());
         let links = Links::create(std::env::current_exe()?.with_file_name(folder))?;
-        // The instruction count looks for Valgrind by itself.
-        if !job.test.function.contains("sim::cost::") {
-            links.confine(&mut command, host_path);
-        }
+        links.confine(&mut command, host_path);
         let child = command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer).spawn()?;
         Ok(Running {
             name: job.name(),

@@ -55,7 +55,7 @@ fn accept(messages: u64) -> Result<(), String> {
 
 /// Returns the instructions of a whole run, or `None` without Valgrind.
 fn count(messages: u64) -> Option<u64> {
-    let output = Command::new("valgrind")
+    let output = Command::new(foreign_programs::program("valgrind")?)
         .args(["--tool=cachegrind", "--cache-sim=no", "--cachegrind-out-file=/dev/null"])
         .arg(std::env::current_exe().unwrap())
         .args(["--exact", TEST])
@@ -75,8 +75,7 @@ fn accepting_a_message_takes_no_more_instructions_than_before() {
     }
     let is_comparable = cfg!(all(target_arch = "x86_64", debug_assertions)) && profile().is_empty();
     let Some((few, many)) = is_comparable.then(|| count(MESSAGES.0).zip(count(MESSAGES.1))).flatten() else {
-        assert!(std::env::var_os("HOLDFAST_REQUIRE_PEERS").is_none(), "valgrind is missing");
-        return eprintln!("skipped: needs valgrind, and a test build for x86-64");
+        return foreign_programs::skip("valgrind, and a test build for x86-64");
     };
     let each = (many - few) / (CLIENTS * (MESSAGES.1 - MESSAGES.0));
     println!("{each} instructions per message, and {few} for the shorter run");

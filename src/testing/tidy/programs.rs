@@ -11,16 +11,12 @@ const ASKING: [&str; 3] = ["program", "programs", "is_installed"];
 const PROGRAM_FOLDERS: [&str; 5] = ["/bin/", "/sbin/", "/usr/bin/", "/usr/sbin/", "/usr/local/"];
 
 /// Ends of the paths of files that are not checked.
-const EXEMPT: [&str; 5] = [
+const EXEMPT: [&str; 3] = [
     // The way itself, and this check.
     "programs/src/lib.rs",
     "tidy/programs.rs",
     // The build does without git.
     "src/build.rs",
-    // Skips by itself if Valgrind is missing.
-    "sim/cost.rs",
-    // `hosts::are_own` asks for its programs.
-    "tools/configuration.rs",
 ];
 
 /// Returns the content of a string literal.

@@ -6,7 +6,7 @@ use std::process::Command;
 use jepsen_style_tests::machines::hosts;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::{Nodes, holdfast};
-use jepsen_style_tests::tools::wait_for;
+use jepsen_style_tests::tools::{programs, wait_for};
 
 use super::{NOWHERE, TIMEOUT, assert_fails, json, pipe, run, said, send};
 
@@ -68,7 +68,7 @@ fn status_names_versions_and_each_setting_that_drifts() {
 
 #[test]
 fn a_host_in_the_hosts_file_needs_no_name_server() {
-    if !hosts::are_own() {
+    if programs(&["ip", "mount"]).is_none() || !hosts::are_own() {
         return;
     }
     assert!(Command::new("ip").args(["link", "set", "lo", "up"]).status().unwrap().success());
