@@ -33,10 +33,9 @@ settings! {
         8 limits: RouteLimits,
         /// True if a customer named the hosts, which must then pass the guard on addresses and ports.
         9 guarded: bool;
-        /// The character that separates a mailbox from a tag. Mail to a tagged address is accepted
-        /// if the mailbox before the first such character is listed. Choose what the domain's mail
-        /// server uses.
-        10 subaddress_delimiter: Delimiter => Some("Tagged addresses"),
+        /// The character that begins a subaddress. Mail to a subaddress is accepted if the mailbox
+        /// before that character is listed. Choose what the domain's mail server uses.
+        10 subaddress_delimiter: Delimiter => Some("Subaddress delimiter"),
     }
 }
 
