@@ -3,7 +3,7 @@
 //! | occasion | function | choice among the voters that have caught up |
 //! | --- | --- | --- |
 //! | stop, removal, `cluster transfer` | [`successor`] | not drained, longest log |
-//! | `cluster transfer --to` | [`check_successor`] | the named node, unless drained |
+//! | `cluster transfer --to` | `check_successor` | the named node, unless drained |
 //! | leader below its disk reserve | [`replacement`] | most free space, drained nodes last |
 //! | leader drained, or its disk lags | [`replacement`] | most free space, not drained |
 

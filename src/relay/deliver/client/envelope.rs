@@ -20,7 +20,7 @@ pub struct Capabilities {
     pub eight_bit: bool,
     /// SIZE (RFC 1870)
     pub size: bool,
-    /// CHUNKING (RFC 3030). Not all who offer it mean it: see [`crate::deliver::host::hints`].
+    /// CHUNKING (RFC 3030). Not all who offer it mean it: see `deliver::host::hints`.
     pub chunking: bool,
     /// STARTTLS (RFC 3207)
     pub starttls: bool,

@@ -42,7 +42,7 @@ pub struct NextHop {
     pub tls: TlsPolicy,
     /// The oldest TLS version that is used.
     pub tls_min: TlsMin,
-    /// Keys of which its hosts must have one; see [`holdfast_core::queue::tables::routes::DomainSettings`].
+    /// Keys of which its hosts must have one; see [`holdfast_core::queue::DomainSettings`].
     pub pins: Vec<[u8; 32]>,
     /// What its hosts speak.
     pub protocol: Protocol,
