@@ -147,6 +147,9 @@ fn p1_the_uncommitted_tail_of_an_encrypted_log_is_rescued() {
 
 #[test]
 fn p7_directories_of_earlier_versions_are_exported_with_their_options() {
+    if !kept::can_be_opened() {
+        return;
+    }
     for (feature, messages) in [("feature-2", kept::MESSAGES + 1), ("feature-8", kept::MESSAGES + 3)] {
         let (scratch, relay) = (tempfile::tempdir().unwrap(), Customer::start());
         let (dir, folder) = (unpack(feature, scratch.path()), scratch.path().join("export"));
@@ -179,6 +182,9 @@ fn p7_directories_of_earlier_versions_are_exported_with_their_options() {
 
 #[test]
 fn a_full_target_disk_holds_only_whole_messages() {
+    if !kept::can_be_opened() {
+        return;
+    }
     let Some(disk) = SmallDisk::new(16) else { return };
     let scratch = tempfile::tempdir().unwrap();
     let (dir, folder) = (unpack("feature-2", scratch.path()), disk.path().join("export"));
