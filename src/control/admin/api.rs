@@ -7,8 +7,10 @@ use holdfast_core::queue::tables::routes::{Protocol, TlsMin};
 use serde::{Deserialize, Serialize};
 
 use super::audit::AuditRequest;
+use super::backup::BackupRequest;
 use super::config::ConfigRequest;
 use super::drill::DrillRequest;
+use super::node::NodeRequest;
 use super::pki::PkiRequest;
 use super::trace::TraceRequest;
 use crate::operations::error::OperationError;
@@ -162,6 +164,10 @@ pub enum Request {
     Audit(AuditRequest),
     /// A request for the cluster's certificates.
     Pki(PkiRequest),
+    /// A request for backups.
+    Backup(BackupRequest),
+    /// A request about the files of the node that is asked.
+    Node(NodeRequest),
 }
 
 /// A line of an answer.

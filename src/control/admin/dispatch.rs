@@ -20,7 +20,7 @@ use super::answers::status::Status;
 use super::api::Request;
 use super::config::NAMES_PER_ITEM;
 use super::items::{Items, JsonSink, offer, send};
-use super::{audit, config, drill, panel, pki, policy, trace};
+use super::{audit, backup, config, drill, node, panel, pki, policy, trace};
 use crate::customers::Service;
 use crate::operations::Operations;
 use crate::operations::audit_recorder::Act;
@@ -164,6 +164,12 @@ async fn carry_out(
         Request::Trace(request) => return Box::pin(trace::answer(operations, request, items)).await,
         Request::Audit(request) => {
             return Box::pin(audit::answer(operations, operator, request, items)).await;
+        }
+        Request::Backup(request) => {
+            return Box::pin(backup::answer(operations, operator, act, request, items)).await;
+        }
+        Request::Node(request) => {
+            return Box::pin(node::answer(operations, operator, act, request, items)).await;
         }
         Request::Pki(request) => return Box::pin(pki::answer(operations, request, items)).await,
     };

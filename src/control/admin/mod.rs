@@ -8,7 +8,7 @@
 //! | `policy` | the requests that only read; the role that a change needs, and its wording in the audit log |
 //! | `renewal_server` | the port of a node that waits for a new certificate |
 //! | `dispatch` | from a request to its operation |
-//! | `audit`, `config`, `drill`, `panel`, `pki`, `trace` | the requests of one topic, and their answers |
+//! | `audit`, `backup`, `config`, `drill`, `node`, `panel`, `pki`, `trace` | the requests of one topic |
 //! | `items` | the channel from an operation to the connection |
 //! | `route_fallback` | `route set` under a leader of an older version |
 //! | `trace_client` | gathering a trace from all nodes |
@@ -17,6 +17,7 @@
 pub mod answers;
 pub mod api;
 pub mod audit;
+pub mod backup;
 pub mod calls;
 pub mod client;
 pub mod config;
@@ -24,6 +25,7 @@ mod dispatch;
 pub mod drill;
 mod items;
 pub mod metrics;
+pub mod node;
 mod panel;
 pub mod pki;
 mod policy;

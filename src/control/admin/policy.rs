@@ -60,6 +60,8 @@ pub(super) fn change_of(request: &Request) -> Option<Change> {
             action: Survey | CheckCluster(_) | Poll | CheckNode(_) | Count | Search(_),
             ..
         }) => return None,
+        Request::Backup(request) => return request.change(),
+        Request::Node(request) => return request.change(),
         Request::QueueChange { action, selector, dry_run: false } => {
             let because =
                 if let QueueAction::Bounce(why) = action { because(why.as_deref()) } else { String::new() };
