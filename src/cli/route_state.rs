@@ -2,23 +2,81 @@
 
 use std::process::ExitCode;
 
+use anyhow::Context;
+use futures_util::future::join_all;
 use holdfast_control::admin::answers::route_check::{CheckItem, CheckedDomain, CheckedHost, Verdict};
+use holdfast_control::admin::answers::status::Node;
 use holdfast_control::admin::calls;
-use holdfast_control::admin::client::Target;
+use holdfast_control::admin::client::{RequestFailed, Target};
 use holdfast_control::operations::routes::route_name;
 use holdfast_core::text::or_dash;
+use serde::Serialize;
+use serde_json::json;
 
-use super::access::Access;
+use super::access::{Access, block_on, client};
 
-/// Tries the domain's hosts. Fails unless its mail would go now.
+/// Tries the domain's hosts from the leader, then from the other nodes. Fails unless its mail would
+/// go now, whichever of them leads.
 pub(super) fn check(domain: &str, access: &Access) -> anyhow::Result<ExitCode> {
-    let domain = route_name(domain)?;
-    let mut is_good = false;
-    access.call_each(Target::Leader, &calls::route_check(domain), &mut |item| {
-        is_good = matches!(item.typed, CheckItem::Domain(CheckedDomain { verdict: Verdict::Good, .. }));
-        access.show(&item, print_check);
+    let (call, client) = (calls::route_check(route_name(domain)?), client(access)?);
+    let status = access.call(Target::Any, &calls::status())?;
+    let leader =
+        status.leader.context("the cluster has no leader, so no mail would go: see `holdfast status`")?;
+    let mut last = None;
+    access.call_each(Target::Member(leader), &call, &mut |item| match &item.typed {
+        CheckItem::Host(host) => access.show(&item, |_| println!("{}", host_line(host))),
+        CheckItem::Domain(checked) => last = Some((checked.clone(), item.json)),
     })?;
-    Ok(ExitCode::from(u8::from(!is_good)))
+    let (checked, mut json) = last.context("the leader gave no verdict")?;
+    let ask = async |node: &Node| {
+        let answer = client.call(Target::At(node.id, node.admin.as_deref().unwrap_or_default()), &call).await;
+        OtherNode::new(node.id, answer.map(|item| item.typed))
+    };
+    let others = status.nodes.iter().filter(|node| node.id != leader && checked.verdict != Verdict::Held);
+    let others = block_on(Box::pin(async { Ok(join_all(others.map(ask)).await) }))?;
+    if access.json {
+        (json["node"], json["other_nodes"]) = (leader.into(), json!(others));
+        println!("{json}");
+    } else {
+        println!("{}", verdict_line(&checked));
+        others.iter().for_each(|other| println!("{}", other.line()));
+    }
+    let mut verdicts = others.iter().filter_map(|other| other.verdict).chain([checked.verdict]);
+    Ok(ExitCode::from(u8::from(verdicts.any(|verdict| verdict != Verdict::Good))))
+}
+
+/// The result at a node that does not lead.
+#[derive(Serialize)]
+struct OtherNode {
+    node: u64,
+    /// `None` if the node did not try.
+    verdict: Option<Verdict>,
+    why: Option<String>,
+}
+
+impl OtherNode {
+    fn new(node: u64, answer: anyhow::Result<CheckItem>) -> OtherNode {
+        let why = match answer {
+            Ok(CheckItem::Domain(CheckedDomain { verdict, why, .. })) => {
+                return OtherNode { node, verdict: Some(verdict), why };
+            }
+            Ok(CheckItem::Host(_)) => "it gave no verdict".into(),
+            Err(why) if why.downcast_ref::<RequestFailed>().is_some_and(|failed| failed.0.not_leader) => {
+                "its version checks routes only while it leads".into()
+            }
+            Err(why) => format!("{why:#}"),
+        };
+        OtherNode { node, verdict: None, why: Some(why) }
+    }
+
+    fn line(&self) -> String {
+        let why = self.why.as_ref().map_or(String::new(), |why| format!(": {why}"));
+        match self.verdict {
+            Some(Verdict::Good) => format!("if node {} led, it would go", self.node),
+            Some(verdict) => format!("if node {} led, it {}{why}", self.node, verdict_words(verdict)),
+            None => format!("node {} was not checked{why}", self.node),
+        }
+    }
 }
 
 /// Pauses a domain, or resumes it if `because` is `None`.
@@ -37,21 +95,17 @@ pub(super) fn set_pause(domain: &str, because: Option<String>, access: &Access) 
     Ok(())
 }
 
-/// Prints a host that was tried, or the verdict.
-fn print_check(item: &CheckItem) {
-    match item {
-        CheckItem::Host(host) => println!("{}", host_line(host)),
-        CheckItem::Domain(domain) => println!("{}", verdict_line(domain)),
-    }
-}
-
-fn verdict_line(CheckedDomain { domain, route, verdict, why, .. }: &CheckedDomain) -> String {
-    let words = match verdict {
+fn verdict_words(verdict: Verdict) -> &'static str {
+    match verdict {
         Verdict::Good => "would go now",
         Verdict::Returned => "would come back",
         Verdict::Held => "is held",
         Verdict::Waits => "would wait",
-    };
+    }
+}
+
+fn verdict_line(CheckedDomain { domain, route, verdict, why, .. }: &CheckedDomain) -> String {
+    let words = verdict_words(*verdict);
     let why = why.as_ref().map_or(String::new(), |why| format!(": {why}"));
     let route = match route {
         Some(Some(name)) => format!("the route {name}"),

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use holdfast_control::admin::answers::status::{Node, Status};
-use holdfast_control::admin::calls;
+use holdfast_control::admin::calls::{self, Item};
 use holdfast_control::admin::client::Target;
-use holdfast_core::text::{Table, or_dash, short_duration};
+use holdfast_core::text::{Table, counted, or_dash, short_duration};
 use holdfast_relay::clock;
 
 use super::access::Access;
@@ -14,12 +14,31 @@ use super::{pki_status, shape};
 
 /// Runs `status`. With `check`, the exit status tells the cluster's health.
 pub(super) fn run(check: bool, access: &Access) -> anyhow::Result<ExitCode> {
-    // Ask the leader, because a node that was down may not have caught up yet.
-    let status = access.call(Target::Leader, &calls::status())?;
+    let status = of_leader(access)?;
     access.show(&status, print);
-    let is_good = status.accepting && status.nodes.iter().all(|node| node.healthy);
-    let code = if is_good { pki_status::check(&status, &access.identity_file()) } else { 1 };
+    let code = if status.is_good() { pki_status::check(&status, &access.identity_file()) } else { 1 };
     Ok(ExitCode::from(if check { code } else { 0 }))
+}
+
+/// Returns the leader's status, because another node may not have caught up yet. If the leader is
+/// silent, returns another node's, marked as second-hand.
+fn of_leader(access: &Access) -> anyhow::Result<Item<Status>> {
+    let first = access.call(Target::Any, &calls::status())?;
+    let Some((id, admin)) = first.leader.and_then(|id| Some((id, first.node(id)?.admin.as_deref()?))) else {
+        return Ok(first);
+    };
+    let why = match access.call(Target::At(id, admin), &calls::status()) {
+        Ok(status) => return Ok(status),
+        Err(why) => why,
+    };
+    eprintln!("holdfast: the leader does not answer, this is what another node knows: {why:#}");
+    let Item { typed, mut json } = first;
+    let problems = [format!("node {id} leads, but does not answer")].into_iter().chain(typed.problems);
+    (json["stale"], json["problems"]) = (true.into(), problems.collect());
+    for node in json["nodes"].as_array_mut().into_iter().flatten().filter(|node| node["id"] == id) {
+        node["healthy"] = false.into();
+    }
+    Ok(Item::read(json)?)
 }
 
 fn print(status: &Status) {
@@ -28,7 +47,10 @@ fn print(status: &Status) {
         None => println!("accepting mail"),
         Some(why) => println!("NOT accepting mail: {why}"),
     }
-    if status.stale && status.leader.is_some() {
+    status.problems.iter().for_each(|problem| println!("PROBLEM: {problem}"));
+    if status.stale && status.leader.and_then(|id| status.node(id)).is_some_and(|leader| !leader.healthy) {
+        println!("stale: what follows is not the view of a working leader");
+    } else if status.stale && status.leader.is_some() {
         println!("stale: this node is catching up after a start or an election; its counts may be short");
     } else if status.stale {
         println!("stale: this node knows of no quorum; what follows is its own view");
@@ -71,10 +93,17 @@ fn print_nodes(nodes: &[Node]) {
     }
 }
 
-/// Prints a node's drain, damage and encryption below its row.
+/// Prints a node's drain, dropped lines, damage and encryption below its row.
 fn print_notes(node: &Node) {
     if node.is_drained() {
         println!("     drained, or stopping: it takes no mail");
+    }
+    for (name, output) in node.outputs.iter().filter(|(_, output)| output.dropped_lines > 0) {
+        println!(
+            "     {}: {} dropped since its start",
+            name.replace('_', " "),
+            counted(output.dropped_lines, "line")
+        );
     }
     if let Some(scrub) = node.scrub.as_ref().filter(|scrub| scrub.damaged > 0) {
         let (damaged, to_mend) = (scrub.damaged, scrub.to_mend);

@@ -14,6 +14,7 @@
 //! | `signals`, `reload` | SIGTERM, SIGHUP and renewed certificates |
 //! | `certificate_store`, `expired` | installing certificates; waiting for one at the start |
 //! | `capacity`, `leadership` | disk space of the cluster; handing leadership over |
+//! | `watchdog` | replacing a leader that makes no progress |
 //! | `status`, `cluster_readiness` | what this node tells its peers, and learns from them |
 //! | `feature_level` | raising the feature level of a new or upgraded cluster |
 //! | `removal` | the exit of a node that is no longer a member |
@@ -41,9 +42,11 @@ mod signals;
 mod status;
 mod supervisor;
 pub mod tls;
+mod watchdog;
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 
 use anyhow::Context;
 use holdfast_cluster::{Cluster, PeerTls, StartError};
@@ -58,7 +61,7 @@ use holdfast_relay::config::Config;
 use holdfast_relay::config::common::common_settings;
 use holdfast_relay::counters::Counters;
 use holdfast_relay::deliver::tls::report_sender;
-use holdfast_relay::maillog::MailLog;
+use holdfast_relay::maillog::{MailLog, diagnostics};
 use holdfast_relay::receive::not_accepting::Readiness;
 use holdfast_relay::receive::{health, listener};
 use holdfast_relay::reloadable::Reloadable;
@@ -83,6 +86,9 @@ pub(crate) use settings::{NodeStorage, cluster_marker, cluster_settings};
 /// Open files besides the SMTP connections: log segments, the index, peers and DNS queries.
 const OTHER_OPEN_FILES: usize = 1000;
 
+/// Time for the trace journal to be synced at a stop.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Exit status after the log has stopped: the disk cannot be trusted.
 const EXIT_DISK: i32 = 4;
 
@@ -93,6 +99,7 @@ const EXIT_DISK: i32 = 4;
 pub fn run(file: &Path) -> anyhow::Result<()> {
     // Keeps every new file private, including those that libraries create.
     umask(Mode::RWXG | Mode::RWXO);
+    diagnostics::start()?;
     let config =
         Config::load_strict(file).or_else(|why| Config::load(file).inspect(|_| tracing::warn!("{why}")))?;
     tracing::info!(node = config.node.id, "starting Holdfast {VERSION}");
@@ -151,7 +158,7 @@ fn open_storage(config: &Config, counters: Arc<Counters>) -> anyhow::Result<Node
     let name = config.node.name.clone();
     // After a failed fsync no write can be trusted, so the process exits at once (ATC'20).
     let end = move |why: &str| {
-        eprintln!("holdfast: {name}: ending: {why}");
+        diagnostics::line(&format!("holdfast: {name}: ending: {why}"));
         std::process::exit(EXIT_DISK);
     };
     Ok(NodeStorage { disk: Arc::new(disk), index: Box::new(index), keys, end: Arc::new(end) })
@@ -233,6 +240,8 @@ impl JoinedNode<'_> {
             panel.service.clone(),
         ));
         tokio::spawn(operations.clone().journal_members());
+        tokio::spawn(operations.clone().watch_for_stranded_mail());
+        watchdog::start(cluster.clone(), mail.delivery.clone())?;
         tokio::spawn(report_sender::run(Arc::downgrade(&mail.delivery)));
         drop(readiness.set(mail.readiness.clone()));
         tracing::info!(node = config.node.id, "serving");
@@ -270,11 +279,25 @@ impl JoinedNode<'_> {
             supervisor::stopping();
         }
         mail.stop(&cluster).await;
-        journal.close();
+        close_outputs(journal, mail.delivery.log()).await;
         if let Some(restart) = restart {
             return restart.run();
         }
         removed.map_or(Ok(()), |why| Err(RemovedNode::new(&config, why).into()))
+    }
+}
+
+/// Writes the last lines, unless an output is blocked.
+async fn close_outputs(journal: Arc<Journal>, log: &MailLog) {
+    log.written().await;
+    // A runtime would wait for its own blocking threads.
+    let (tell, closed) = tokio::sync::oneshot::channel::<()>();
+    let close = move || {
+        journal.close();
+        drop(tell);
+    };
+    if std::thread::Builder::new().name("trace".into()).spawn(close).is_ok() {
+        drop(tokio::time::timeout(CLOSE_TIMEOUT, closed).await);
     }
 }
 

@@ -8,6 +8,7 @@ use holdfast_control::operations::node_file_facts::NodeFileFacts;
 use holdfast_control::operations::node_status::{AtRest, NodeActivity, NodeStatus, Scrub};
 use holdfast_relay::counters::Counters;
 use holdfast_relay::deliver::engine::DeliveryEngine;
+use holdfast_relay::maillog::diagnostics;
 use holdfast_relay::receive::intake::Intake;
 use holdfast_relay::receive::limits::admission::Admission;
 use holdfast_relay::receive::limits::sessions::SessionLimits;
@@ -66,6 +67,11 @@ pub(super) fn publish_status(
             refused: counters.refusals(),
             deferred: counters.deferred.get(),
         };
+        let outputs = [
+            ("mail_log", delivery.log().state()),
+            ("diagnostics", diagnostics::state()),
+            ("trace_journal", delivery.log().journal_state()),
+        ];
         let status = NodeStatus {
             egress,
             why_not,
@@ -81,6 +87,9 @@ pub(super) fn publish_status(
             version: VERSION.into(),
             settings: facts.settings.clone(),
             activity: Some(activity),
+            stalled_s: delivery.pulse().stalled_s(),
+            outputs: outputs.map(|(name, state)| (name.into(), state)).into(),
+            reach: Arc::unwrap_or_clone(delivery.reach()),
         };
         status.encode()
     });

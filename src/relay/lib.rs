@@ -6,23 +6,24 @@
 //! A module may name only the modules listed before it. `src/testing/tidy` enforces this list.
 //!
 //! ```text
-//! sync        mutex locking
-//! clock       time and randomness
-//! reloadable  values that are replaced at run time
-//! report      the frame of HTML reports
-//! http        an HTTP client, and a responder for health checks and metrics
-//! import      mailbox lists as other programs export them
-//! tls         keys and certificates
-//! config      the node file
-//! tenancy     customers, people and their rights
-//! mail_event  the events of the mail log, and their renderings
-//! trace       the journal of each message's way, and receipts
-//! maillog     the mail log
-//! counters    counters and histograms for Prometheus
-//! dns         lookups and DNSSEC
-//! receive     the SMTP server
-//! schedule    order and concurrency of deliveries
-//! deliver     the leader's delivery engine and SMTP client
+//! sync          mutex locking
+//! clock         time and randomness
+//! reloadable    values that are replaced at run time
+//! output_state  the state of a log or journal
+//! report        the frame of HTML reports
+//! http          an HTTP client, and a responder for health checks and metrics
+//! import        mailbox lists as other programs export them
+//! tls           keys and certificates
+//! config        the node file
+//! tenancy       customers, people and their rights
+//! mail_event    the events of the mail log, and their renderings
+//! trace         the journal of each message's way, and receipts
+//! maillog       the mail log
+//! counters      counters and histograms for Prometheus
+//! dns           lookups and DNSSEC
+//! receive       the SMTP server
+//! schedule      order and concurrency of deliveries
+//! deliver       the leader's delivery engine and SMTP client
 //! ```
 
 pub mod clock;
@@ -34,6 +35,7 @@ pub mod http;
 pub mod import;
 pub mod mail_event;
 pub mod maillog;
+pub mod output_state;
 pub mod receive;
 pub mod reloadable;
 pub mod report;

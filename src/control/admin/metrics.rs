@@ -10,6 +10,7 @@ use holdfast_cluster::NodeReport;
 use holdfast_core::queue::Totals;
 use holdfast_relay::deliver::shape::DomainShape;
 use holdfast_relay::http::responder::{Response, respond};
+use holdfast_relay::output_state::OutputState;
 use holdfast_relay::tls::certificate::Certificate;
 
 use crate::operations::node_status::NodeStatus;
@@ -55,13 +56,14 @@ type Series = (String, f64);
 struct Gauges(String);
 
 impl Gauges {
-    /// Adds a family, unless it has no series.
+    /// Adds a family, unless it has no series. A name that ends in `_total` is a counter.
     fn family(&mut self, name: &str, help: &str, series: Vec<Series>) {
+        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
         if series.is_empty() {
             return;
         }
         // Writing to a String does not fail.
-        let _ = writeln!(self.0, "# HELP holdfast_{name} {help}\n# TYPE holdfast_{name} gauge");
+        let _ = writeln!(self.0, "# HELP holdfast_{name} {help}\n# TYPE holdfast_{name} {kind}");
         for (labels, value) in series {
             let _ = writeln!(self.0, "holdfast_{name}{labels} {value}");
         }
@@ -82,6 +84,7 @@ impl Sample {
     pub(super) fn text(&self) -> String {
         let mut out = Gauges::default();
         self.add_node(&mut out);
+        self.add_progress(&mut out);
         self.add_queue(&mut out);
         self.add_storage(&mut out);
         out.0
@@ -126,6 +129,25 @@ impl Sample {
         out.family("certificate_expiry_timestamp_seconds", "When a certificate ends, Unix time.", expiries);
         let expiring = self.status.certificates.iter().filter(|it| it.warning().is_some()).count();
         out.one("certificates_expiring", "Certificates that need renewal within 30 days.", expiring as u64);
+    }
+
+    fn add_progress(&self, out: &mut Gauges) {
+        let status = &self.status;
+        out.one(
+            "stalled",
+            "Whether delivery makes no progress on this node.",
+            status.stalled_s.is_some().into(),
+        );
+        let help = "Domains that only other nodes than the leader reach. 0 on a follower.";
+        out.one("stranded_domains", help, status.reach.stranded.len() as u64);
+        let by_output = |value: fn(&OutputState) -> u64| {
+            let series = |(name, state)| (format!("{{output=\"{name}\"}}"), value(state) as f64);
+            status.outputs.iter().map(series).collect()
+        };
+        let help = "Whether a log or journal is blocked, or cannot be written.";
+        out.family("output_failing", help, by_output(|state| state.problem.is_some().into()));
+        let help = "Lines that a log or journal did not take.";
+        out.family("output_dropped_lines_total", help, by_output(|state| state.dropped_lines));
     }
 
     fn add_queue(&self, out: &mut Gauges) {

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use holdfast_cluster::placement::is_placed;
 use holdfast_cluster::{ClusterReport, RECOVERING};
+use holdfast_relay::deliver::reach::Stranded;
 use holdfast_relay::receive::not_accepting::NotAccepting;
 use holdfast_relay::tenancy::Timestamp;
 use holdfast_relay::tenancy::flow::Flow;
@@ -12,12 +13,11 @@ use holdfast_relay::tls::certificate::Expiry;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::operations::cluster_status::MemberStatus;
+use crate::operations::cluster_status::{BOUNCES_MIN, MemberStatus};
+use crate::operations::drill::inspect::name_nodes;
 use crate::operations::drill::record::{DrillRecord, Verdict};
 use crate::operations::node_file_facts::differing_settings;
-
-/// Recent bounces below which their share means nothing.
-const BOUNCES_MIN: u64 = 10;
+use crate::operations::node_status::NodeStatus;
 
 /// The answer to "does mail flow?".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
@@ -27,7 +27,7 @@ pub enum Health {
     Flowing,
     /// Mail flows, but something needs attention.
     Degraded,
-    /// Mail is accepted and waits, and no server that still works has taken any in the last hour.
+    /// Mail is accepted and waits, because the leader is stalled, or no server takes any.
     NotDelivering,
     /// No mail is accepted.
     NotAccepting,
@@ -152,10 +152,24 @@ impl<'a> Members<'a> {
         found
     }
 
+    fn leader_status(&self) -> Option<&NodeStatus> {
+        self.all.iter().find(|it| Some(it.id) == self.report.leader)?.status.as_ref()
+    }
+
+    /// Names the stranded domains among those in `flow`, which has only what the caller may see.
+    fn stranded_findings(&self, flow: &Flow) -> Vec<String> {
+        let stranded = self.leader_status().into_iter().flat_map(|status| &status.reach.stranded);
+        let visible = stranded.filter(|it| flow.domains.iter().any(|listed| listed.domain == it.domain));
+        let finding = |it: &Stranded| {
+            let others = name_nodes(&it.reached_by.iter().copied().collect());
+            format!("The leader cannot reach the server of {}, but {others} can.", it.domain)
+        };
+        visible.map(finding).collect()
+    }
+
     /// Returns the reason why a cluster with a leader accepts no mail.
-    fn refusal(&self) -> Option<NotAccepting> {
-        let leader = self.all.iter().find(|it| Some(it.id) == self.report.leader);
-        let at_leader = leader.and_then(|leader| leader.status.as_ref()?.why_not.clone());
+    pub(super) fn refusal(&self) -> Option<NotAccepting> {
+        let at_leader = self.leader_status().and_then(|status| status.why_not.clone());
         let is_closed = !self.all.iter().any(MemberStatus::is_accepting);
         at_leader
             .or((!self.can_store(&|_| true)).then_some(NotAccepting::NoPlacement))
@@ -177,7 +191,10 @@ impl<'a> Members<'a> {
                 _ if flow.is_none() => None,
                 why => why.map(|why| format!("Node {} accepts no mail: {why}.", member.id)),
             });
+            let problems = member.status.iter().flat_map(NodeStatus::problems);
+            findings.extend(problems.map(|problem| format!("Node {}: {problem}.", member.id)));
         }
+        findings.extend(flow.into_iter().flat_map(|flow| self.stranded_findings(flow)));
         findings.extend(flow.and_then(waiting_finding));
         findings.extend(flow.and_then(bouncing_finding));
         for certificate in self.certificates().iter().filter(|it| it.state != Expiry::Valid) {
@@ -192,10 +209,11 @@ impl<'a> Members<'a> {
         if let Some(drill) = last_drill.filter(|drill| drill.verdict == Verdict::Broken) {
             findings.push(format!("The last drill, {}, broke a promise.", drill.drill));
         }
+        let is_leader_stalled = self.leader_status().is_some_and(|status| status.stalled_s.is_some());
         let health = match flow {
             None => Health::NoQuorum,
             Some(_) if refusal.is_some() => Health::NotAccepting,
-            Some(flow) if flow.is_stalled() => Health::NotDelivering,
+            Some(flow) if flow.is_stalled() || is_leader_stalled => Health::NotDelivering,
             Some(_) if findings.is_empty() => Health::Flowing,
             Some(_) => Health::Degraded,
         };
@@ -244,7 +262,6 @@ mod tests {
     use holdfast_relay::tls::certificate::Certificate;
 
     use super::*;
-    use crate::operations::node_status::NodeStatus;
 
     /// Judges three healthy nodes, after `edit` has changed the leader's status.
     fn judge(edit: fn(&mut NodeStatus), verdict: Verdict) -> (Health, String) {
@@ -296,6 +313,11 @@ mod tests {
                 "Node 1 accepts no mail: drained",
             ),
             (judge(|it| it.config_hash.push('x'), Verdict::Kept), Health::Degraded, "node files differ"),
+            (
+                judge(|it| it.stalled_s = Some(20), Verdict::Kept),
+                Health::NotDelivering,
+                "no progress for 20s",
+            ),
             (judge(fill, Verdict::Kept), Health::NotAccepting, "refused: the queue or the disks are full"),
         ] {
             assert!(health == expected && findings.contains(text), "{health:?}: {findings}");

@@ -9,6 +9,7 @@ use holdfast_core::queue::Totals;
 use holdfast_core::queue::ledger::Ledger;
 use holdfast_core::queue::tables::pauses::RoutePause;
 use holdfast_relay::clock;
+use holdfast_relay::deliver::reach::Stranded;
 use holdfast_relay::deliver::shape::{DomainShape, DomainState};
 use holdfast_relay::receive::not_accepting::NotAccepting;
 use holdfast_relay::sync::lock;
@@ -17,8 +18,10 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::context::Operations;
+use super::drill::inspect::name_nodes;
 use super::node_file_facts::{NodeFileFacts, differing_settings, drift};
 use super::node_status::NodeStatus;
+use super::route_survey::RECENT_HOURS;
 
 /// Time that a follower scans for held messages before it reports their number as unknown.
 const COUNT_HELD_TIMEOUT: Duration = Duration::from_secs(3);
@@ -28,6 +31,9 @@ const DOMAINS_SURVEYED: usize = 20;
 const WORST_MAX: usize = 3;
 /// Age from which a domain's mail is named although its destination answers.
 const OVERDUE_S: u64 = 15 * 60;
+
+/// Recent bounces below which their share means nothing.
+pub(crate) const BOUNCES_MIN: u64 = 10;
 
 /// The cluster as one node sees it.
 pub struct ClusterStatus {
@@ -47,7 +53,11 @@ pub struct ClusterStatus {
     pub feature_level: u8,
     /// The members, ordered by id.
     pub members: Vec<MemberStatus>,
-    /// Expiring certificates and inconsistent node files.
+    /// Faults of the nodes that an operator must mend.
+    pub problems: Vec<String>,
+    /// The domains that only other nodes than the leader reach.
+    pub stranded: Vec<Stranded>,
+    /// Expiring certificates, inconsistent node files, and mail that mostly bounces.
     pub warnings: Vec<String>,
     /// The queue.
     pub queue: QueueStatus,
@@ -162,6 +172,7 @@ impl Operations {
         let queue = self.queue_status(leader.as_ref()).await;
         let members: Vec<_> =
             report.nodes.iter().map(|(id, node)| MemberStatus::new(&report, *id, node.clone())).collect();
+        let stranded = leader.as_ref().map(|leader| leader.reach.stranded.clone()).unwrap_or_default();
         let why_not = self.readiness.why_not_cluster(match report.leader {
             Some(_) => leader.and_then(|leader| leader.why_not),
             None => Some(NotAccepting::NoLeader),
@@ -175,11 +186,23 @@ impl Operations {
             term: report.term,
             why_not: why_not.or(none_accepts.then_some(NotAccepting::NoNodeAccepts)),
             feature_level,
-            warnings: warnings(&members, &facts),
+            problems: problems(&members),
+            stranded,
+            warnings: warnings(&members, &facts).into_iter().chain(self.bouncing()).collect(),
             members,
             queue,
             pauses: lock(&self.queue).pauses().running().clone(),
         }
+    }
+
+    /// Words a warning if most recent mail has bounced.
+    fn bouncing(&self) -> Option<String> {
+        let day = lock(&self.queue).traffic(None);
+        let recent = day.iter().rev().take(RECENT_HOURS);
+        let (bounced, delivered) =
+            recent.fold((0, 0), |sum, hour| (sum.0 + hour.bounced, sum.1 + hour.delivered));
+        (bounced >= BOUNCES_MIN && bounced > delivered)
+            .then(|| format!("most mail bounces: {bounced} of the last {} recipients", bounced + delivered))
     }
 
     async fn queue_status(&self, leader: Option<&NodeStatus>) -> QueueStatus {
@@ -197,6 +220,20 @@ impl Operations {
         let ledger = lock(&self.queue).ledger();
         QueueStatus { totals, held: held.map(|(held, _)| held), oldest_ms, young, worst, ledger }
     }
+}
+
+fn problems(members: &[MemberStatus]) -> Vec<String> {
+    let mut all = Vec::new();
+    for (id, status) in members.iter().filter_map(|member| Some((member.id, member.status.as_ref()?))) {
+        all.extend(status.problems().into_iter().map(|problem| format!("node {id}: {problem}")));
+        all.extend(status.reach.stranded.iter().map(|Stranded { domain, why, reached_by, .. }| {
+            let others = name_nodes(&reached_by.iter().copied().collect());
+            format!(
+                "mail for {domain} is stranded: node {id} leads and cannot reach it ({why}); {others} can"
+            )
+        }));
+    }
+    all
 }
 
 fn warnings(members: &[MemberStatus], facts: &NodeFileFacts) -> Vec<String> {

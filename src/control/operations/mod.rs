@@ -4,7 +4,8 @@
 //! | --- | --- |
 //! | `context`, `error` | the parts of the node that operations use; their error type |
 //! | `routes`, `settings_patch` | list, set and remove routes; the merge and checks of `route set` |
-//! | `route_check` | try a domain's hosts without sending mail |
+//! | `route_check`, `route_survey` | try a domain's hosts, or all routes, without sending mail |
+//! | `stranded` | find mail that waits only because of the node that leads |
 //! | `route_end` | end the route of a domain that a customer gives up |
 //! | `mailboxes` | read and change the lists of valid recipients |
 //! | `records` | commit changes of records; the read barrier |
@@ -39,10 +40,12 @@ pub mod queue_change;
 pub mod records;
 pub mod route_check;
 mod route_end;
+pub mod route_survey;
 pub mod routes;
 pub mod selector;
 pub mod settings_patch;
 pub mod shared_config;
+mod stranded;
 pub mod succession;
 pub mod trace;
 

@@ -1,9 +1,13 @@
 //! The status that a node publishes to its peers. The field names are part of the peer protocol.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use holdfast_cluster::{ClusterReport, NodeReport};
 use holdfast_core::queue::tagged::Tags;
+use holdfast_core::text::short_duration;
+use holdfast_relay::deliver::reach::Reach;
+use holdfast_relay::output_state::OutputState;
 use holdfast_relay::receive::not_accepting::NotAccepting;
 use holdfast_relay::tls::certificate::Certificate;
 use serde::{Deserialize, Serialize};
@@ -51,6 +55,15 @@ pub struct NodeStatus {
     /// The node's sessions and counters.
     #[serde(default)]
     pub activity: Option<NodeActivity>,
+    /// Seconds for which its delivery has made no progress, once there are too many.
+    #[serde(default)]
+    pub stalled_s: Option<u64>,
+    /// The state of `mail_log`, `diagnostics` and `trace_journal`.
+    #[serde(default)]
+    pub outputs: BTreeMap<String, OutputState>,
+    /// The destinations that it reaches, as far as the leader has doubts.
+    #[serde(default)]
+    pub reach: Reach,
 }
 
 /// The present sessions of a node, and its counts since its start.
@@ -80,6 +93,17 @@ impl NodeStatus {
     /// Returns true if member `id` reports that it is drained or stopping.
     pub fn is_drained(report: &ClusterReport, id: u64) -> bool {
         NodeStatus::of_member(report, id).is_some_and(|status| status.drained)
+    }
+
+    /// Lists what an operator must mend on this node.
+    pub fn problems(&self) -> Vec<String> {
+        let stalled =
+            self.stalled_s.map(|seconds| format!("it has made no progress for {}", short_duration(seconds)));
+        let outputs = self.outputs.iter().filter_map(|(name, state)| {
+            let name = if name == "diagnostics" { "standard error".into() } else { name.replace('_', " ") };
+            Some(format!("its {name} {}", state.problem.as_ref()?))
+        });
+        stalled.into_iter().chain(outputs).collect()
     }
 
     /// Encodes the status for the node's report.

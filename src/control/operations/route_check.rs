@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::{ClusterReport, ProposeError};
+use futures_util::future::{FutureExt, ready};
+use holdfast_cluster::ClusterReport;
 use holdfast_core::queue::message::{Recipient, TlsRequest};
 use holdfast_core::queue::tables::pauses::RoutePause;
 use holdfast_relay::clock;
@@ -25,6 +26,9 @@ use super::routes::route_name;
 /// Time for one host. Longer than a failing handshake, after which mail may go in plaintext, and
 /// shorter than the command line waits for a line.
 const HOST_TIMEOUT: Duration = Duration::from_secs(50);
+
+/// Time for one host when many domains are tried.
+const QUICK_HOST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The reason to skip an MX that is not preferred to this relay (RFC 5321 §5.1).
 const WOULD_LOOP: &str = "this relay is preferred to it, or as much: mail would come back";
@@ -88,19 +92,15 @@ pub fn note_egress(delivery: &DeliveryEngine, report: &ClusterReport) {
 }
 
 impl Operations {
-    /// Tries all usable hosts of a domain in order, and sends each result to `sink`.
+    /// Tries all usable hosts of a domain from this node, and sends each result to `sink`.
     ///
     /// # Errors
-    /// If this node does not lead, `domain` is malformed, or `sink` fails.
+    /// If `domain` is malformed, or `sink` fails.
     pub async fn check_route(
         &self,
         domain: &str,
         sink: &dyn Sink<HostCheck>,
     ) -> Result<RouteCheck, OperationError> {
-        // Only the leader connects from the addresses that mail would come from.
-        if self.cluster.leading().is_none() {
-            return Err(ProposeError::NotTaken.into());
-        }
         let domain = route_name(domain)?;
         if domain.starts_with(['.', '*']) {
             let why = format!("`{domain}` is no domain: name one that this route covers");
@@ -116,30 +116,7 @@ impl Operations {
         let Some((route, target)) = found else {
             return Ok(RouteCheck::Held);
         };
-        let found = self.delivery.hosts(&target).await;
-        let Hosts { hosts, rejected: refused, error: last } =
-            found.unwrap_or_else(|why| Hosts { hosts: Vec::new(), rejected: Vec::new(), error: Some(why) });
-        let mut tried = HostAttempts::new(&refused, last);
-        for RejectedHost { name, why, .. } in refused {
-            sink.send(HostCheck { name, problem: Some(why.text), probe: None }).await?;
-        }
-        let mut is_good = false;
-        for host in hosts {
-            let name = host.name.clone();
-            if tried.is_worse_than_self(&host) {
-                sink.send(HostCheck { name, problem: Some(WOULD_LOOP.into()), probe: None }).await?;
-                continue;
-            }
-            let (probe, error) = Box::pin(self.probe(host, &target, HOST_TIMEOUT)).await;
-            let mut problem = error.as_ref().map(|error| error.0.text.clone());
-            match error {
-                None if tried.answers(&probe.host) => is_good = true,
-                None => problem = Some(WOULD_LOOP.into()),
-                Some(error) => tried.fails(&probe.host, error),
-            }
-            sink.send(HostCheck { name, problem, probe: Some(probe) }).await?;
-        }
-        let verdict = if is_good { Ok(()) } else { Err(tried.verdict(&target, &lock(&self.queue))) };
+        let verdict = self.try_hosts(&target, Some(sink)).await?;
         Ok(RouteCheck::Tried {
             domain: mailbox.domain().into(),
             route,
@@ -147,6 +124,43 @@ impl Operations {
             pause: self.pause_covering(mailbox.domain()).map(|(_, pause)| pause),
             verdict,
         })
+    }
+
+    /// Tries all hosts for a `sink`. Without one it is less patient, and stops at the first good host.
+    pub(super) async fn try_hosts(
+        &self,
+        target: &NextHop,
+        sink: Option<&dyn Sink<HostCheck>>,
+    ) -> Result<Result<(), ResolveError>, OperationError> {
+        let time_limit = if sink.is_some() { HOST_TIMEOUT } else { QUICK_HOST_TIMEOUT };
+        let report = |check| sink.map_or_else(|| ready(Ok(())).boxed(), |sink| sink.send(check));
+        let found = self.delivery.hosts(target).await;
+        let Hosts { hosts, rejected: refused, error: last } =
+            found.unwrap_or_else(|why| Hosts { hosts: Vec::new(), rejected: Vec::new(), error: Some(why) });
+        let mut tried = HostAttempts::new(&refused, last);
+        for RejectedHost { name, why, .. } in refused {
+            report(HostCheck { name, problem: Some(why.text), probe: None }).await?;
+        }
+        let mut is_good = false;
+        for host in hosts {
+            if is_good && sink.is_none() {
+                break;
+            }
+            let name = host.name.clone();
+            if tried.is_worse_than_self(&host) {
+                report(HostCheck { name, problem: Some(WOULD_LOOP.into()), probe: None }).await?;
+                continue;
+            }
+            let (probe, error) = Box::pin(self.probe(host, target, time_limit)).await;
+            let mut problem = error.as_ref().map(|error| error.0.text.clone());
+            match error {
+                None if tried.answers(&probe.host) => is_good = true,
+                None => problem = Some(WOULD_LOOP.into()),
+                Some(error) => tried.fails(&probe.host, error),
+            }
+            report(HostCheck { name, problem, probe: Some(probe) }).await?;
+        }
+        Ok(if is_good { Ok(()) } else { Err(tried.verdict(target, &lock(&self.queue))) })
     }
 
     /// Connects, greets and encrypts as a delivery would, then quits.

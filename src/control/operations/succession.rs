@@ -1,8 +1,8 @@
 //! Pure. Decides which node leads next, for every voluntary change of the leader.
 //!
-//! | occasion | function | choice among the voters that have caught up |
+//! | occasion | function | choice among the voters that have caught up and make progress |
 //! | --- | --- | --- |
-//! | stop, removal, `cluster transfer` | [`successor`] | not drained, longest log |
+//! | stop, stall, removal, `cluster transfer` | [`successor`] | not drained, longest log |
 //! | `cluster transfer --to` | `check_successor` | the named node, unless drained |
 //! | leader below its disk reserve | [`replacement`] | most free space, drained nodes last |
 //! | leader drained, or its disk lags | [`replacement`] | most free space, not drained |
@@ -52,12 +52,17 @@ fn has_caught_up(report: &ClusterReport, id: u64) -> bool {
 fn is_eligible(report: &ClusterReport, id: u64) -> bool {
     matches!(report.nodes.get(&id), Some((_, Some(node))) if node.role == FOLLOWER)
         && has_caught_up(report, id)
+        && NodeStatus::of_member(report, id).is_none_or(|status| status.stalled_s.is_none())
+}
+
+/// True if member `id` has caught up, votes, and is neither drained nor stalled.
+pub(super) fn can_succeed(report: &ClusterReport, id: u64) -> bool {
+    report.voters.contains(&id) && is_eligible(report, id) && !NodeStatus::is_drained(report, id)
 }
 
 /// Returns the best next leader when this leader leaves.
 pub fn successor(report: &ClusterReport) -> Option<u64> {
-    let is_able = |id: &u64| is_eligible(report, *id) && !NodeStatus::is_drained(report, *id);
-    report.voters.iter().copied().filter(is_able).max_by_key(|id| matched(report, *id))
+    report.voters.iter().copied().filter(|id| can_succeed(report, *id)).max_by_key(|id| matched(report, *id))
 }
 
 /// Checks that the node an operator has named can lead.

@@ -21,6 +21,8 @@ use super::leader_actions::operator_bounce::{OperatorBounces, Return};
 use super::leader_actions::wait_reason;
 use super::leader_loop::LeaderLoop;
 use super::leadership::{Leadership, wait_for_permit};
+use super::pulse::Pulse;
+use super::reach::Reach;
 use super::results::dsn_tracker::DsnTracker;
 use super::results::notify::{IdSource, Notifier};
 use super::results::record::Results;
@@ -32,6 +34,9 @@ use crate::counters::Counters;
 use crate::maillog::MailLog;
 use crate::reloadable::Reloadable;
 use crate::sync::lock;
+
+/// Domains that stand for all mail that goes by MX.
+const MX_SAMPLES_MAX: usize = 8;
 
 /// Outbound delivery of one node.
 pub struct DeliveryEngine {
@@ -46,6 +51,8 @@ pub struct DeliveryEngine {
     retry_requests: watch::Sender<BTreeSet<MessageId>>,
     /// The current term, while this node delivers.
     leadership: Mutex<Option<Arc<Leadership>>>,
+    pulse: Pulse,
+    reach: Reloadable<Reach>,
 }
 
 impl DeliveryEngine {
@@ -58,7 +65,7 @@ impl DeliveryEngine {
         new_id: IdSource,
         config: DeliveryConfig,
     ) -> DeliveryEngine {
-        let settler = Settler::new(cluster.clone(), queue.clone());
+        let settler = Settler::new(cluster.clone(), queue.clone(), log.clone());
         let config = Reloadable::new(config);
         let context = Arc::new(DeliveryContext {
             cluster,
@@ -93,6 +100,8 @@ impl DeliveryEngine {
             in_flight,
             retry_requests: watch::Sender::default(),
             leadership: Mutex::default(),
+            pulse: Pulse::default(),
+            reach: Reloadable::default(),
         }
     }
 
@@ -104,12 +113,12 @@ impl DeliveryEngine {
     async fn run(self: Arc<Self>) {
         let context = &self.context;
         loop {
-            let term = wait_for_permit(&context.cluster).await;
+            let term = wait_for_permit(&context.cluster, &self.pulse).await;
             tracing::info!(term = term.0, "delivering");
             let leadership = Arc::new(Leadership::new(term, context.config.get().settings.limits));
             *lock(&self.leadership) = Some(leadership.clone());
             let leader_loop = LeaderLoop::new(context, &self.jobs, &self.results, &self.workers, &leadership);
-            leader_loop.run(&self.retry_requests).await;
+            leader_loop.run(&self.retry_requests, &self.pulse).await;
             tracing::info!(term = term.0, "delivering no more");
             lock(&context.queue).end_change_feed();
             *lock(&self.leadership) = None;
@@ -267,6 +276,26 @@ impl DeliveryEngine {
     pub fn held(&self) -> Option<(usize, usize)> {
         self.context.cluster.leading()?;
         Some(self.jobs.held_counts())
+    }
+
+    /// Returns some domains whose MX takes mail; none unless this node leads.
+    pub fn mx_domains_in_use(&self) -> Vec<String> {
+        self.leadership().map(|leadership| leadership.mx_domains_in_use(MX_SAMPLES_MAX)).unwrap_or_default()
+    }
+
+    /// Returns the evidence of progress.
+    pub fn pulse(&self) -> &Pulse {
+        &self.pulse
+    }
+
+    /// Returns what this node tells the others about the destinations that it reaches.
+    pub fn reach(&self) -> Arc<Reach> {
+        self.reach.get()
+    }
+
+    /// Replaces that.
+    pub fn set_reach(&self, reach: Reach) {
+        self.reach.set(reach);
     }
 
     /// Returns the mail log.

@@ -16,6 +16,7 @@ use super::job_board::{JobBoard, Unplaced};
 use super::leader_actions::dsn_upkeep::{drop_excess_backscatter, send_delay_notices};
 use super::leader_actions::expire::Expiry;
 use super::leadership::Leadership;
+use super::pulse::Pulse;
 use super::results::record::Results;
 use super::worker::Workers;
 use crate::clock;
@@ -56,7 +57,7 @@ impl<'a> LeaderLoop<'a> {
     }
 
     /// Runs until this node no longer leads in the term.
-    pub(crate) async fn run(mut self, retry_requests: &watch::Sender<BTreeSet<MessageId>>) {
+    pub(crate) async fn run(mut self, retry_requests: &watch::Sender<BTreeSet<MessageId>>, pulse: &Pulse) {
         let (cluster, leadership) = (&self.context.cluster, self.leadership);
         lock(&self.context.queue).begin_change_feed();
         let mut applied = cluster.applied();
@@ -81,7 +82,12 @@ impl<'a> LeaderLoop<'a> {
                     self.retry_now(retry_requests).await;
                 },
                 () = tokio::time::sleep(pause) => {}
-                _ = ticks.tick() => self.tick().await,
+                _ = ticks.tick() => {
+                    if self.results.are_being_committed() {
+                        pulse.beat_if_applied(*cluster.applied().borrow());
+                    }
+                    self.tick().await;
+                }
             }
         }
         self.jobs.apply_changes(leadership, &mut self.unplaced);

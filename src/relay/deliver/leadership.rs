@@ -24,8 +24,9 @@ use tokio::sync::{Notify, watch};
 
 use super::host::next_hop::{HostSource, NextHop};
 use super::job_signal::JobSignal;
+use super::pulse::Pulse;
 use crate::clock;
-use crate::schedule::{ConnectionLimits, DestinationId, DownReason, Pause, Scheduler};
+use crate::schedule::{BACKSCATTER_SUFFIX, ConnectionLimits, DestinationId, DownReason, Pause, Scheduler};
 use crate::sync::lock;
 
 /// Pause between checks for a permit on a node that does not deliver.
@@ -40,8 +41,12 @@ const RETRY_PAGES_MAX: usize = 200;
 
 /// Waits until this node may deliver, and returns the term. By then it has applied all earlier
 /// settlements.
-pub(crate) async fn wait_for_permit(cluster: &Cluster) -> Term {
+pub(crate) async fn wait_for_permit(cluster: &Cluster, pulse: &Pulse) -> Term {
     loop {
+        match cluster.leading() {
+            Some(_) => pulse.beat_if_applied(*cluster.applied().borrow()),
+            None => pulse.beat(),
+        }
         match cluster.permit() {
             Some(permit) => return permit.term(),
             None => tokio::time::sleep(PERMIT_POLL_INTERVAL).await,
@@ -157,6 +162,17 @@ impl Leadership {
             }
         }
         wanted
+    }
+
+    /// Returns up to `max` domains whose MX takes ordinary mail in this term.
+    pub(crate) fn mx_domains_in_use(&self, max: usize) -> Vec<String> {
+        let (scheduler, next_hops) = (lock(&self.scheduler), lock(&self.next_hops));
+        let is_ordinary = |hop: &&NextHop| !hop.guarded && !hop.destination.ends_with(BACKSCATTER_SUFFIX);
+        let domains = next_hops.values().filter(is_ordinary).filter_map(|hop| match &hop.source {
+            HostSource::Mx(domain) if scheduler.why_down(&hop.destination).is_none() => Some(domain.clone()),
+            _ => None,
+        });
+        domains.take(max).collect()
     }
 
     /// Returns the host lists of unreachable routes, each with the reason.

@@ -27,6 +27,7 @@
 //! | `client/`, `host/`, `tls/` | the SMTP client, host lookup, TLS policy |
 //! | `leadership.rs`, `job_signal.rs` | the permit to deliver; the state of one term |
 //! | `in_flight.rs` | open transactions, which a leadership transfer waits for |
+//! | `pulse.rs`, `reach.rs` | evidence of progress; destinations that only other nodes reach |
 //! | `attempt.rs`, `diagnostic.rs` | an attempt's results, with typed reply and status codes |
 //!
 //! `tls/report_sender.rs` is a separate task above the engine.
@@ -45,6 +46,8 @@ mod job_signal;
 pub mod leader_actions;
 mod leader_loop;
 mod leadership;
+pub mod pulse;
+pub mod reach;
 pub(crate) mod results;
 pub mod shape;
 pub mod tls;

@@ -93,6 +93,8 @@ pub enum MailEvent<'a> {
     Removed { id: MessageId },
     /// This node overwrote its copy, `lag_s` after it learned of the settlement.
     Erased { id: MessageId, lag_s: f64 },
+    /// The output did not take `count` lines that belong here.
+    LinesDropped { count: u64 },
     /// A record of the journal that this version has no variant for. `text` follows the id.
     Other { id: MessageId, text: &'a str },
 }
@@ -126,7 +128,7 @@ impl MailEvent<'_> {
             Self::Notice { .. } | Self::NoticeDiscarded { .. } | Self::NoticeWithheld { .. } => {
                 Service::Bounce
             }
-            Self::Durable { .. } => Service::Cluster,
+            Self::Durable { .. } | Self::LinesDropped { .. } => Service::Cluster,
             Self::Erased { .. } => Service::Erase,
             Self::Envelope { .. } | Self::Connection { .. } | Self::Other { .. } => Service::Trace,
         }
@@ -144,6 +146,7 @@ impl MailEvent<'_> {
             | Self::Refused { .. }
             | Self::HostSkipped { .. }
             | Self::HostConnected { .. }
+            | Self::LinesDropped { .. }
             | Self::RemovalUnconfirmed { .. } => None,
             Self::Received { id, .. }
             | Self::CreatedByPanel { id }

@@ -134,6 +134,7 @@ impl<'a> Writer<'a> {
             MailEvent::Erased { lag_s, .. } => {
                 (self.field("erased, lag=", Key::Lag, format_args!("{lag_s:.1}")), Some(Kind::Erased))
             }
+            MailEvent::LinesDropped { count } => (self.show("warning: ", count).put(" lines dropped"), None),
             MailEvent::Other { text, .. } => (self.show("", OneLine(text)), Some(Kind::Other)),
         };
         kind

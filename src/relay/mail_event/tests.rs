@@ -114,6 +114,7 @@ fn examples() -> Vec<MailEvent<'static>> {
         NoticeWithheld { id },
         Removed { id },
         Erased { id, lag_s: 0.1 },
+        LinesDropped { count: 402 },
         Other { id, text: "words of another version" },
     ]
 }

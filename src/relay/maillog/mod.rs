@@ -1,35 +1,42 @@
-//! The mail log, in Postfix's line format or as JSON. `sink.rs` opens the output.
+//! The mail log, in Postfix's line format or as JSON.
 //!
-//! Callers hand in a [`MailEvent`], or a [`Batch`] of them. Their lines go out in one write, before
-//! the effect that they announce. A write failure is reported once on standard error and does not
-//! stop mail. Events about a message also go to the trace journal, whatever the output.
+//! Callers hand in a [`MailEvent`], or a [`Batch`] of them. Events about a message also go to the
+//! trace journal, whatever the output. No output can stop mail.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `sink` | opening an output; the form of its lines |
+//! | `spool` | the bounded buffer and the thread in front of an output |
+//! | `diagnostics` | standard error, behind a spool of its own |
 
+pub mod diagnostics;
 mod sink;
+mod spool;
 
-use std::fmt::Write as _;
-use std::io::Write as _;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::io;
+use std::sync::{Arc, Mutex, mpsc};
 use std::task::Poll;
+use std::time::Duration;
 
-use chrono::{DateTime, SecondsFormat, Utc};
+use chrono::{DateTime, Utc};
 
-use self::sink::LogSink;
+use self::sink::Style;
+use self::spool::{Output, Spool};
 use crate::clock;
 use crate::config::{LogFormat, LogOutput};
-use crate::mail_event::{Line, Lines, MailEvent, Service};
+use crate::mail_event::{Lines, MailEvent};
 pub use crate::mail_event::{address_for_log, sanitize};
+use crate::output_state::OutputState;
 use crate::sync::lock;
 use crate::trace::feed::Feed;
 
-/// Capacity that the buffer of unwritten lines keeps after a write.
-const BUFFER_BYTES_KEPT: usize = 64 << 10;
+/// Time for opening an output again. A frozen disk, or a pipe without a reader, would take for ever.
+const REOPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The log of a node.
 pub struct MailLog {
-    node: String,
-    sink: Mutex<LogSink>,
-    failed: AtomicBool,
+    style: Mutex<Style>,
+    spool: Spool,
     journal: Option<Arc<Feed>>,
 }
 
@@ -38,9 +45,16 @@ impl MailLog {
     ///
     /// # Errors
     /// If its file cannot be opened for appending.
-    pub fn open(node: &str, name: &str, format: LogFormat, output: &LogOutput) -> std::io::Result<MailLog> {
-        let sink = Mutex::new(LogSink::open(name, format, output)?);
-        Ok(MailLog { node: node.into(), sink, failed: AtomicBool::new(false), journal: None })
+    pub fn open(node: &str, name: &str, format: LogFormat, output: &LogOutput) -> io::Result<MailLog> {
+        let log = MailLog::discarding(node);
+        log.switch_to(Style::new(node, name, format, output), sink::open(output)?)?;
+        Ok(log)
+    }
+
+    /// Returns a log that formats its lines and discards them. It has no thread.
+    pub fn discarding(node: &str) -> MailLog {
+        let style = Style::new(node, "holdfast", LogFormat::Postfix, &LogOutput::Stderr);
+        MailLog { style: Mutex::new(style), spool: Spool::default(), journal: None }
     }
 
     /// Copies the events about messages to a trace journal.
@@ -53,15 +67,50 @@ impl MailLog {
     ///
     /// # Errors
     /// If the new output cannot be opened; the old one stays in use.
-    pub fn reopen(&self, name: &str, format: LogFormat, output: &LogOutput) -> std::io::Result<()> {
-        let (new, mut sink) = (LogSink::open(name, format, output)?, lock(&self.sink));
-        self.flush(&mut sink);
-        *sink = new;
-        self.failed.store(false, Ordering::Relaxed);
+    pub fn reopen(&self, name: &str, format: LogFormat, output: &LogOutput) -> io::Result<()> {
+        let style = Style::new(&lock(&self.style).node, name, format, output);
+        let ((tell, told), output) = (mpsc::channel(), output.clone());
+        std::thread::Builder::new()
+            .name("reopen".into())
+            .spawn(move || drop(tell.send(sink::open(&output))))?;
+        let blocks =
+            |_| io::Error::other("opening it blocks; is its disk frozen, or a pipe without a reader?");
+        self.switch_to(style, told.recv_timeout(REOPEN_TIMEOUT).map_err(blocks)??)
+    }
+
+    fn switch_to(&self, style: Style, out: Box<dyn io::Write + Send>) -> io::Result<()> {
+        let notice_style = style.clone();
+        let notice = Box::new(move |count| {
+            let (mut lines, mut text) = (Lines::default(), String::new());
+            lines.push(&MailEvent::LinesDropped { count });
+            notice_style.format(&mut text, (clock::wall(), 0), lines.iter());
+            text
+        });
+        let on_failure = |error: &io::Error| {
+            tracing::error!(%error, "the mail log cannot be written; mail goes on without it");
+        };
+        self.spool.switch_to(Output { out, notice, on_failure })?;
+        *lock(&self.style) = style;
         Ok(())
     }
 
-    /// Writes one event under the number of its `session`.
+    /// Waits until the lines so far are written, so that they precede the effect that they announce.
+    /// Nobody waits for a slow or blocked output.
+    pub async fn written(&self) {
+        self.spool.written().await;
+    }
+
+    /// Describes the output.
+    pub fn state(&self) -> OutputState {
+        self.spool.state()
+    }
+
+    /// Describes the trace journal.
+    pub fn journal_state(&self) -> OutputState {
+        self.journal.as_ref().map(|feed| feed.state()).unwrap_or_default()
+    }
+
+    /// Hands in one event under the number of its `session`.
     pub fn write(&self, session: u64, event: &MailEvent<'_>) {
         let mut batch = self.batch(session);
         batch.add(event);
@@ -71,45 +120,6 @@ impl MailLog {
     /// Begins a batch of events under the number of their `session`.
     pub fn batch(&self, session: u64) -> Batch<'_> {
         Batch { log: self, session, lines: Lines::default(), earlier: None }
-    }
-
-    fn flush(&self, LogSink { out, unwritten, .. }: &mut LogSink) {
-        if let Err(e) = out.write_all(unwritten.as_bytes())
-            && !self.failed.swap(true, Ordering::Relaxed)
-        {
-            tracing::error!(error = %e, "the mail log cannot be written; mail goes on without it");
-        }
-        unwritten.clear();
-        unwritten.shrink_to(BUFFER_BYTES_KEPT);
-    }
-
-    /// Appends `lines` to the sink's unwritten lines, in the form that it wants.
-    fn format<'a>(
-        &self,
-        LogSink { name, format, to_syslog, unwritten: text, .. }: &mut LogSink,
-        (time, number): (DateTime<Utc>, u64),
-        lines: impl Iterator<Item = Line<'a>>,
-    ) {
-        let (time, session) = (time.to_rfc3339_opts(SecondsFormat::Millis, false), number.to_string());
-        for line in lines.filter(|line| line.service != Service::Trace) {
-            let service = line.service.word();
-            if *format == LogFormat::Json {
-                let mut value = line.json();
-                value.insert("time".into(), time.clone().into());
-                value.insert("node".into(), self.node.clone().into());
-                value.insert("name".into(), name.clone().into());
-                value.insert("service".into(), service.into());
-                value.insert("pid".into(), number.into());
-                writeln!(text, "{}", serde_json::Value::Object(value))
-                    .expect("writing to a String does not fail");
-                continue;
-            }
-            // syslog adds time and host itself.
-            if !*to_syslog {
-                text.extend([&time, " ", &self.node, " "]);
-            }
-            text.extend([&**name, "/", service, "[", &session, "]: ", line.text, "\n"]);
-        }
     }
 }
 
@@ -123,7 +133,7 @@ pub struct Batch<'a> {
     earlier: Option<(DateTime<Utc>, usize)>,
 }
 
-impl<'a> Batch<'a> {
+impl Batch<'_> {
     /// Adds `event`. Takes no lock.
     pub fn add(&mut self, event: &MailEvent<'_>) {
         self.lines.push(event);
@@ -134,22 +144,23 @@ impl<'a> Batch<'a> {
         self.earlier = Some((time, self.lines.iter().len()));
     }
 
-    /// Writes the events, if there are any.
+    /// Hands in the events, if there are any.
     pub fn write(self) {
         if self.lines.iter().len() > 0 {
-            self.log.flush(&mut self.hand_over());
+            self.hand_over();
+            self.log.spool.wake();
         }
     }
 
-    /// Writes the events. Sessions that are ready together share the write.
+    /// Hands in the events, and waits as [`MailLog::written`]. Sessions that are ready share the write.
     pub async fn write_shared(self) {
-        drop(self.hand_over());
+        self.hand_over();
         run_ready_tasks().await;
-        self.log.flush(&mut lock(&self.log.sink));
+        self.log.written().await;
     }
 
-    /// Hands the events to the journal, and adds them to the sink's unwritten lines.
-    fn hand_over(&self) -> MutexGuard<'a, LogSink> {
+    /// Hands the events to the journal and the spool.
+    fn hand_over(&self) {
         let (now, count) = (clock::wall(), self.lines.iter().len());
         let (then, early) = self.earlier.unwrap_or((now, 0));
         let parts = [(then, 0..early), (now, early..count)].into_iter().filter(|(_, part)| !part.is_empty());
@@ -157,9 +168,10 @@ impl<'a> Batch<'a> {
         if let Some(journal) = &self.log.journal {
             parts.clone().for_each(|(time, lines)| journal.add(time.into(), lines));
         }
-        let mut sink = lock(&self.log.sink);
-        parts.for_each(|(time, lines)| self.log.format(&mut sink, (time, self.session), lines));
-        sink
+        let style = lock(&self.log.style);
+        self.log
+            .spool
+            .append(|text| parts.for_each(|(time, lines)| style.format(text, (time, self.session), lines)));
     }
 }
 
@@ -191,25 +203,25 @@ mod tests {
     struct Writes(Arc<Mutex<Vec<String>>>);
 
     impl std::io::Write for Writes {
-        fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             lock(&self.0).push(String::from_utf8_lossy(bytes).into());
             Ok(bytes.len())
         }
 
-        fn flush(&mut self) -> std::io::Result<()> {
+        fn flush(&mut self) -> io::Result<()> {
             Ok(())
         }
     }
 
     fn recorded(format: LogFormat) -> (MailLog, Arc<Mutex<Vec<String>>>) {
-        let log = MailLog::open("n", "holdfast", format, &LogOutput::Stderr).unwrap();
-        let writes = Arc::new(Mutex::default());
-        lock(&log.sink).out = Box::new(Writes(writes.clone()));
+        let (log, writes) = (MailLog::discarding("n"), Arc::new(Mutex::default()));
+        let style = Style::new("n", "holdfast", format, &LogOutput::Stderr);
+        log.switch_to(style, Box::new(Writes(writes.clone()))).unwrap();
         (log, writes)
     }
 
     #[tokio::test]
-    async fn ready_sessions_share_a_write_and_none_goes_on_before_it() {
+    async fn no_session_goes_on_before_its_lines_are_written() {
         let (log, writes) = recorded(LogFormat::Postfix);
         let session = async |number: u64| {
             let (id, mut batch) = (MessageId(number.into()), log.batch(number));
@@ -218,8 +230,6 @@ mod tests {
             assert!(lock(&writes).concat().contains(&format!("[{number}]: {id}: removed\n")), "{id}");
         };
         tokio::join!(session(1), session(2), session(3));
-        assert_eq!(lock(&writes).len(), 1);
-
         let rotate = async { log.reopen("holdfast", LogFormat::Postfix, &LogOutput::Stderr).unwrap() };
         tokio::join!(session(4), rotate);
     }
@@ -236,6 +246,7 @@ mod tests {
             batch.happened_at(DateTime::UNIX_EPOCH);
             batch.add(&MailEvent::Removed { id });
             batch.write();
+            drop(log);
             let writes = lock(&writes);
             let [first, second] = writes[0].lines().collect::<Vec<_>>()[..] else { panic!("{writes:?}") };
             assert_eq!((writes.len(), first), (1, expected));
@@ -250,18 +261,9 @@ mod tests {
         let path = dir.path().join("log");
         let mut buffer = [0; 200];
         let mut daemon = UnixDatagram::bind(&path).unwrap();
-        let log = MailLog {
-            node: "n".into(),
-            sink: Mutex::new(LogSink {
-                name: "holdfast".into(),
-                format: LogFormat::Postfix,
-                to_syslog: true,
-                out: Box::new(Syslog::open(&path).unwrap()),
-                unwritten: String::new(),
-            }),
-            failed: AtomicBool::new(false),
-            journal: None,
-        };
+        let (log, style) =
+            (MailLog::discarding("n"), Style::new("n", "holdfast", LogFormat::Postfix, &LogOutput::Syslog));
+        log.switch_to(style, Box::new(Syslog::open(&path).unwrap())).unwrap();
         for start in 0..2 {
             let mut batch = log.batch(7);
             batch.add(&MailEvent::Connected { client: Peer::new(Some("a"), [192, 0, 2, 1].into()) });
@@ -276,6 +278,14 @@ mod tests {
             }
             std::fs::remove_file(&path).unwrap();
             daemon = UnixDatagram::bind(&path).unwrap();
+        }
+
+        // A daemon that reads late loses nothing, although its socket holds only a few lines.
+        let removed = |number| MailEvent::Removed { id: MessageId(number) };
+        (0..2000).for_each(|number| log.write(7, &removed(number)));
+        for number in 0..2000 {
+            let length = daemon.recv(&mut buffer).unwrap();
+            assert!(buffer[..length].ends_with(format!("{}: removed", MessageId(number)).as_bytes()));
         }
     }
 }

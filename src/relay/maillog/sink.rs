@@ -1,37 +1,72 @@
 //! Outputs of the mail log: standard error, standard output, syslog or a file.
 #![expect(clippy::disallowed_methods, reason = "this is the edge to the log's file")]
 
+use std::fmt::Write as _;
 use std::fs::Permissions;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 
+use chrono::{DateTime, SecondsFormat, Utc};
+
 use crate::config::{LogFormat, LogOutput};
+use crate::mail_event::{Line, Service};
 
 /// Widest mode of the log file, because its lines name senders and recipients.
 const FILE_MODE: u32 = 0o640;
 
-/// An open output and the settings for its lines.
-pub(super) struct LogSink {
-    pub(super) name: String,
-    pub(super) format: LogFormat,
-    pub(super) to_syslog: bool,
-    pub(super) out: Box<dyn std::io::Write + Send>,
-    /// Formatted lines that await the next write.
-    pub(super) unwritten: String,
+/// The form of an output's lines.
+#[derive(Clone)]
+pub(super) struct Style {
+    pub(super) node: String,
+    name: String,
+    format: LogFormat,
+    to_syslog: bool,
 }
 
-impl LogSink {
-    pub(super) fn open(name: &str, format: LogFormat, output: &LogOutput) -> std::io::Result<LogSink> {
-        let out: Box<dyn std::io::Write + Send> = match output {
-            LogOutput::Stderr => Box::new(std::io::stderr()),
-            LogOutput::Stdout => Box::new(std::io::stdout()),
-            LogOutput::Syslog => Box::new(Syslog::open(Path::new("/dev/log"))?),
-            LogOutput::File(path) => Box::new(open_file(path)?),
-        };
-        let to_syslog = *output == LogOutput::Syslog;
-        Ok(LogSink { name: name.into(), format, to_syslog, out, unwritten: String::new() })
+impl Style {
+    pub(super) fn new(node: &str, name: &str, format: LogFormat, output: &LogOutput) -> Style {
+        Style { node: node.into(), name: name.into(), format, to_syslog: *output == LogOutput::Syslog }
     }
+
+    /// Appends the `lines` of session `number` to `text`.
+    pub(super) fn format<'a>(
+        &self,
+        text: &mut String,
+        (time, number): (DateTime<Utc>, u64),
+        lines: impl Iterator<Item = Line<'a>>,
+    ) {
+        let (time, session) = (time.to_rfc3339_opts(SecondsFormat::Millis, false), number.to_string());
+        for line in lines.filter(|line| line.service != Service::Trace) {
+            let service = line.service.word();
+            if self.format == LogFormat::Json {
+                let mut value = line.json();
+                value.insert("time".into(), time.clone().into());
+                value.insert("node".into(), self.node.clone().into());
+                value.insert("name".into(), self.name.clone().into());
+                value.insert("service".into(), service.into());
+                value.insert("pid".into(), number.into());
+                writeln!(text, "{}", serde_json::Value::Object(value))
+                    .expect("writing to a String does not fail");
+                continue;
+            }
+            // syslog adds time and host itself.
+            if !self.to_syslog {
+                text.extend([&time, " ", &self.node, " "]);
+            }
+            text.extend([&*self.name, "/", service, "[", &session, "]: ", line.text, "\n"]);
+        }
+    }
+}
+
+/// Opens an output. Its writes may block.
+pub(super) fn open(output: &LogOutput) -> std::io::Result<Box<dyn std::io::Write + Send>> {
+    Ok(match output {
+        LogOutput::Stderr => Box::new(std::io::stderr()),
+        LogOutput::Stdout => Box::new(std::io::stdout()),
+        LogOutput::Syslog => Box::new(Syslog::open(Path::new("/dev/log"))?),
+        LogOutput::File(path) => Box::new(open_file(path)?),
+    })
 }
 
 /// Opens the log for appending. A new file gets `FILE_MODE` whatever the umask; an existing one
@@ -53,8 +88,7 @@ fn open_file(path: &Path) -> std::io::Result<std::fs::File> {
     Ok(file)
 }
 
-/// The local syslog socket: one datagram per line, as syslog(3) sends it. A full socket drops the
-/// line, so that mail never waits.
+/// The local syslog socket: one datagram per line, as syslog(3) sends it.
 pub(super) struct Syslog {
     path: PathBuf,
     socket: Option<UnixDatagram>,
@@ -73,7 +107,6 @@ impl Syslog {
     fn connect(&mut self) -> std::io::Result<()> {
         let socket = UnixDatagram::unbound()?;
         socket.connect(&self.path)?;
-        socket.set_nonblocking(true)?;
         self.socket = Some(socket);
         Ok(())
     }
@@ -84,7 +117,7 @@ impl Syslog {
         }
         let datagram = [format!("<{MAIL_INFO}>").as_bytes(), line].concat();
         match self.socket.as_ref().map(|socket| socket.send(&datagram)) {
-            Some(Err(e)) if e.kind() != std::io::ErrorKind::WouldBlock => {
+            Some(Err(e)) => {
                 // The daemon has restarted: reconnect with the next line.
                 self.socket = None;
                 Err(e)

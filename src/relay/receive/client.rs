@@ -240,6 +240,7 @@ impl Client {
         }
         let (number, client) = (self.number, self.wait_for_name().await.peer());
         context.log.write(number, &MailEvent::Refused { client, stage, reason, envelope, command });
+        context.log.written().await;
     }
 
     /// Logs a 421 that answers no particular command, and returns it for sending.

@@ -278,6 +278,7 @@ impl<'a> SessionLoop<'a> {
                 self.session.note_error();
                 let (number, client) = (self.client.number, self.client.wait_for_name().await.peer());
                 context.log.write(number, &MailEvent::LoginFailed { client, user: &name });
+                context.log.written().await;
                 sleep(AUTH_FAILURE_PAUSE).await;
                 Reply::new(535, "5.7.8", "Error: authentication failed")
             }

@@ -117,6 +117,8 @@ pub(super) struct Files {
     open: Option<File>,
     /// Gaps that are not on disk yet, at most one for each cause.
     pub(super) unwritten_gaps: Vec<Gap>,
+    /// The reason why the last batch was not written.
+    pub(super) failure: Option<io::Error>,
     members: Vec<u64>,
     last_batch: Time,
     unsynced_since: Option<Time>,
@@ -158,6 +160,7 @@ impl Files {
             open: None,
             unwritten_gaps: gap.into_iter().collect(),
             members: members.unwrap_or_default(),
+            failure: None,
             last_batch: now,
             unsynced_since: None,
         };
@@ -178,16 +181,18 @@ impl Files {
         self.retention.max_bytes.0.min(self.disk_bytes / DISK_PARTS)
     }
 
-    /// Writes a batch, which may be empty, and applies the retention.
+    /// Writes a batch, which may be empty, and applies the retention. A failure leaves a gap.
     pub(super) fn append(&mut self, records: &str, now: Time) {
         let from = std::mem::replace(&mut self.last_batch, now);
+        self.failure = self.is_on().then(|| self.write(records, now).err()).flatten();
         if !self.is_on() {
             self.open = None;
             self.unwritten_gaps.clear();
-        } else if let Err(error) = self.write(records, now)
+        } else if let Some((kind, error)) =
+            self.failure.as_ref().map(|error| (error.kind(), error.to_string()))
             && !records.is_empty()
         {
-            let is_full = error.kind() == io::ErrorKind::StorageFull;
+            let is_full = kind == io::ErrorKind::StorageFull;
             let cause = if is_full { GapCause::NoRoom } else { GapCause::WriteFailed };
             if self.note_gap(Gap { from, to: now, cause }) {
                 tracing::warn!(%error, "the trace journal is not written; mail goes on without it");

@@ -30,6 +30,8 @@ pub struct Journal {
     feed: Arc<Feed>,
     /// The files, and the buffer that alternates with the feed's.
     writer: Mutex<(Files, String)>,
+    /// Waits for the next batch, because a reload must not wait for a blocked disk.
+    new_retention: Mutex<Option<TraceSection>>,
     /// Held during a search, so that searches take one core and one file's memory in all.
     searching: Mutex<()>,
 }
@@ -42,6 +44,7 @@ impl Journal {
         Journal {
             feed: Arc::default(),
             writer: Mutex::new((files, String::new())),
+            new_retention: Mutex::default(),
             searching: Mutex::default(),
         }
     }
@@ -68,7 +71,7 @@ impl Journal {
 
     /// Changes the retention, from the next batch on.
     pub fn set_retention(&self, retention: TraceSection) {
-        lock(&self.writer).0.retention = retention;
+        *lock(&self.new_retention) = Some(retention);
     }
 
     /// Records which nodes have left since the last call, also across a restart. Blocks.
@@ -83,7 +86,11 @@ impl Journal {
         if let Some(from) = self.feed.take(records) {
             files.note_gap(Gap { from, to: now, cause: GapCause::Overload });
         }
+        if let Some(retention) = lock(&self.new_retention).take() {
+            files.retention = retention;
+        }
         files.append(records, now);
+        self.feed.finish(records, files.failure.take().map_or(Ok(()), Err));
     }
 
     /// Writes and syncs the waiting lines before an orderly exit.

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use holdfast_core::queue::Queue;
 use holdfast_core::queue::command::Command;
 use holdfast_core::queue::tables::routes::{RouteChange, TlsPolicy};
 use holdfast_relay::clock;
-use holdfast_relay::config::{Config, LogFormat, LogOutput, Size, Span};
+use holdfast_relay::config::{Config, Size, Span};
 use holdfast_relay::maillog::MailLog;
 use holdfast_relay::sync::lock;
 use holdfast_storage::Keyring;
@@ -127,13 +126,7 @@ impl Files {
         let (config, tls) = self.configs[&id].clone();
         async move {
             let queue = Arc::new(Mutex::new(Queue::default()));
-            let log = MailLog::open(
-                "sim",
-                "holdfast",
-                LogFormat::Postfix,
-                &LogOutput::File(Path::new("/dev/null").into()),
-            );
-            let log = Arc::new(log.unwrap());
+            let log = Arc::new(MailLog::discarding("sim"));
             let end = {
                 let shown = shown.clone();
                 move |why: &str| lock(&shown).ended = Some(why.to_owned())

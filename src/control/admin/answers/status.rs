@@ -1,9 +1,12 @@
 //! Pure. The answer to `status`.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use holdfast_core::queue::ledger::Ledger;
 use holdfast_core::queue::tagged::Tags;
+use holdfast_relay::deliver::reach::Stranded;
+use holdfast_relay::output_state::OutputState;
 use holdfast_relay::tls::certificate::Certificate;
 use serde::{Deserialize, Serialize};
 
@@ -39,7 +42,13 @@ pub struct Status {
     pub feature_level: u8,
     /// The members, ordered by id.
     pub nodes: Vec<Node>,
-    /// Expiring certificates and inconsistent node files.
+    /// Faults that an operator must mend. Each fails `status --check`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<String>,
+    /// The domains that only other nodes than the leader reach.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stranded: Vec<Stranded>,
+    /// Expiring certificates, inconsistent node files, and mail that mostly bounces.
     pub warnings: Vec<String>,
     /// The running pauses.
     #[serde(default)]
@@ -78,7 +87,7 @@ pub struct Node {
     pub id: u64,
     /// Its role in Raft, or `unreachable`.
     pub role: String,
-    /// True if it knows a leader and is not recovering.
+    /// True if it knows a leader, is not recovering, and makes progress.
     pub healthy: bool,
     /// True if it takes mail.
     pub accepting: bool,
@@ -93,6 +102,9 @@ pub struct Node {
     pub tags: Tags,
     /// Its sessions and counters.
     pub activity: Option<NodeActivity>,
+    /// The state of its mail log, diagnostics and trace journal.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub outputs: BTreeMap<String, OutputState>,
     /// True if it is drained or stopping.
     pub drained: Option<bool>,
     /// The addresses from which it delivers.
@@ -145,6 +157,12 @@ pub struct Labels {
 }
 
 impl Status {
+    /// True if a leader with a current view takes mail, and nothing is wrong with any node.
+    pub fn is_good(&self) -> bool {
+        let is_current = self.leader.is_some() && !self.stale;
+        is_current && self.accepting && self.problems.is_empty() && self.nodes.iter().all(|node| node.healthy)
+    }
+
     /// Returns the member `id`.
     pub fn node(&self, id: u64) -> Option<&Node> {
         self.nodes.iter().find(|node| node.id == id)
@@ -182,6 +200,8 @@ impl From<&ClusterStatus> for Status {
             why_not: status.why_not.clone().map(String::from),
             feature_level: status.feature_level,
             nodes: status.members.iter().map(Node::from).collect(),
+            problems: status.problems.clone(),
+            stranded: status.stranded.clone(),
             warnings: status.warnings.clone(),
             pauses: status.pauses.iter().map(|(name, pause)| Pause::new(name, pause)).collect(),
             queue: QueueSize {
@@ -204,13 +224,14 @@ impl From<&MemberStatus> for Node {
         Node {
             id: node.id,
             role: report.map_or(UNREACHABLE, |report| &report.role).into(),
-            healthy: node.is_healthy,
+            healthy: node.is_healthy && status.is_none_or(|status| status.stalled_s.is_none()),
             accepting: node.is_accepting(),
             why_not: node.why_not.clone().map(String::from),
             version: status.map(|status| status.version.clone()).filter(|version| !version.is_empty()),
             feature_level: status.map(|status| status.level),
             tags: status.map(|status| status.tags.clone()).unwrap_or_default(),
             activity: status.and_then(|status| status.activity.clone()),
+            outputs: status.map(|status| status.outputs.clone()).unwrap_or_default(),
             drained: status.map(|status| status.drained),
             egress: status.map(|status| status.egress.clone()),
             certificates: status.map(|status| status.certificates.clone()),

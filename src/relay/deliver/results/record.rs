@@ -48,6 +48,11 @@ impl Results {
         self.settler.uncommitted_count() == 0
     }
 
+    /// See [`Settler::makes_progress`].
+    pub(crate) fn are_being_committed(&self) -> bool {
+        self.settler.makes_progress()
+    }
+
     /// Logs and settles `results`. Returns once the settler has them, which is before their commit.
     pub(crate) async fn record(
         &self,

@@ -5,6 +5,7 @@
 //! sent again.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use holdfast_core::queue::{MessageId, Queue};
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::clock;
+use crate::maillog::MailLog;
 use crate::sync::lock;
 
 /// Time that a result waits for others to share its log entry.
@@ -49,14 +51,22 @@ pub(crate) struct Settler {
     queue: mpsc::Sender<Settlement>,
     /// Recipients whose results are not yet committed: not to be tried again meanwhile.
     uncommitted: Arc<Mutex<BTreeSet<(MessageId, u16)>>>,
+    /// Set by each commit.
+    has_committed: Arc<AtomicBool>,
 }
 
 impl Settler {
-    pub(crate) fn new(cluster: Cluster, scheduled: Arc<Mutex<Queue>>) -> Settler {
+    pub(crate) fn new(cluster: Cluster, scheduled: Arc<Mutex<Queue>>, log: Arc<MailLog>) -> Settler {
         let (queue, results) = mpsc::channel(QUEUE_MAX);
         let uncommitted = Arc::new(Mutex::new(BTreeSet::new()));
-        tokio::spawn(gather(cluster, scheduled, results, uncommitted.clone()));
-        Settler { queue, uncommitted }
+        let has_committed = Arc::new(AtomicBool::new(false));
+        tokio::spawn(gather(cluster, scheduled, log, results, uncommitted.clone(), has_committed.clone()));
+        Settler { queue, uncommitted, has_committed }
+    }
+
+    /// True if no final result waits, or an entry was committed since the last call.
+    pub(crate) fn makes_progress(&self) -> bool {
+        self.has_committed.swap(false, Ordering::Relaxed) || self.uncommitted_count() == 0
     }
 
     /// Queues results for their commit, and marks the final ones as uncommitted.
@@ -103,8 +113,10 @@ type Uncommitted = Arc<Mutex<BTreeSet<(MessageId, u16)>>>;
 async fn gather(
     cluster: Cluster,
     queue: Arc<Mutex<Queue>>,
+    log: Arc<MailLog>,
     mut results: mpsc::Receiver<Settlement>,
     uncommitted: Uncommitted,
+    has_committed: Arc<AtomicBool>,
 ) {
     let room = Arc::new(Semaphore::new(PROPOSALS_MAX));
     while let Some(first) = results.recv().await {
@@ -135,9 +147,12 @@ async fn gather(
         if !outcomes.is_empty() {
             alone.push((outcomes, None, Bytes::new(), Fence::Any));
         }
+        // A crash must not leave a settled recipient without its line.
+        log.written().await;
         for (outcomes, dsn, body, fence) in alone {
             let Ok(permit) = room.clone().acquire_owned().await else { return };
             let (cluster, queue, uncommitted) = (cluster.clone(), queue.clone(), uncommitted.clone());
+            let has_committed = has_committed.clone();
             tokio::spawn(async move {
                 let mut names: Vec<(MessageId, u16)> = finished_recipients(&outcomes).collect();
                 names.sort_unstable();
@@ -147,7 +162,7 @@ async fn gather(
                     let proposed =
                         cluster.propose(command.clone(), body.clone(), fence, false, deadline).await;
                     match proposed {
-                        Ok(_) => break,
+                        Ok(_) => break has_committed.store(true, Ordering::Relaxed),
                         Err(ProposeError::TooLarge) => {
                             // The bounds above exclude it; to try again would only stop what comes
                             // after.

@@ -1,0 +1,125 @@
+//! Tries many domains from this node, without sending mail.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use holdfast_core::queue::message::{Recipient, TlsRequest};
+use holdfast_core::queue::{Queue, drill_domain};
+use holdfast_relay::deliver::host::candidate::ResolveError;
+use holdfast_relay::deliver::host::next_hop::{NextHop, next_hop_for};
+use holdfast_relay::schedule::DestinationId;
+use holdfast_relay::sync::lock;
+use serde::{Deserialize, Serialize};
+
+use super::context::{Operations, postmaster_of};
+
+/// Destinations that one survey tries, and those that it tries at the same time.
+const DESTINATIONS_MAX: usize = 1000;
+const CONCURRENCY: usize = 64;
+/// Time for a whole survey. It is shorter than the command line waits for a line.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(45);
+/// Hours, including the running one, whose deliveries count as recent.
+pub(super) const RECENT_HOURS: usize = 2;
+
+/// The routes as one node finds them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RouteSurvey {
+    /// The routes that were tried, each with the reason why its mail would not go now.
+    pub routes: BTreeMap<String, Option<String>>,
+    /// Routes that were left out for their number, or for lack of time.
+    pub untried: usize,
+}
+
+/// Returns the next hop of ordinary mail to `domain`.
+pub(super) fn next_hop(queue: &Queue, domain: &str) -> Option<NextHop> {
+    next_hop_for(queue, &Recipient::new(postmaster_of(domain).ok()?, true), TlsRequest::None)
+}
+
+/// Counts the recipients of `domain` that wait or were recently delivered.
+pub(super) fn amount_of_mail(queue: &Queue, domain: &str) -> u64 {
+    recent_deliveries(queue, Some(domain))
+        + queue.backlog().of(domain).map_or(0, |backlog| backlog.recipients)
+}
+
+fn recent_deliveries(queue: &Queue, domain: Option<&str>) -> u64 {
+    queue.traffic(domain).iter().rev().take(RECENT_HOURS).map(|hour| hour.delivered).sum()
+}
+
+/// Returns a domain that the route `name` covers.
+pub(super) fn domain_under(name: &str) -> String {
+    match name {
+        "*" => "any.invalid".into(),
+        _ if name.starts_with('.') => format!("any{name}"),
+        _ => name.into(),
+    }
+}
+
+impl Operations {
+    /// Counts the recipients of all domains that wait or were recently delivered.
+    pub(super) fn all_recent_mail(&self) -> u64 {
+        let queue = lock(&self.queue);
+        recent_deliveries(&queue, None) + queue.backlog().recipients
+    }
+
+    /// Tries the routes, the busiest first. A paused route fails.
+    pub async fn survey_routes(&self) -> RouteSurvey {
+        let names = Vec::from_iter(self.routes_by_mail().await.into_iter().map(|(name, _)| name));
+        let mut tried = self.try_domains(names.iter().map(|name| domain_under(name)).collect()).await;
+        let mut survey = RouteSurvey::default();
+        for name in names {
+            let domain = domain_under(&name);
+            match (self.pause_covering(&domain), tried.remove(&domain)) {
+                (Some((_, pause)), _) => drop(survey.routes.insert(name, Some(pause.to_string()))),
+                (None, Some(result)) => drop(survey.routes.insert(name, result.err())),
+                (None, None) => survey.untried += 1,
+            }
+        }
+        survey
+    }
+
+    /// Lists the routes that have a destination of their own, with their mail, the busiest first.
+    pub(super) async fn routes_by_mail(&self) -> Vec<(String, u64)> {
+        let names = Vec::from_iter(lock(&self.queue).routes().iter().filter_map(|(name, entry)| {
+            let has_destination = !entry.route.as_ref()?.hosts.is_empty() || !name.starts_with(['.', '*']);
+            (has_destination && !drill_domain::is_reserved(name)).then(|| name.to_string())
+        }));
+        let mut routes = Vec::new();
+        for name in names {
+            // One lock for each route, because Raft waits for the queue.
+            let mail = amount_of_mail(&lock(&self.queue), &name);
+            routes.push((name, mail));
+            tokio::task::consume_budget().await;
+        }
+        routes.sort_by_key(|(_, mail)| Reverse(*mail));
+        routes
+    }
+
+    /// Tries the destinations of `domains`, each once. The result lacks those that were not tried.
+    pub(super) async fn try_domains(&self, domains: Vec<String>) -> BTreeMap<String, Result<(), String>> {
+        let (mut hops, mut covered) = (Vec::new(), BTreeMap::<DestinationId, Vec<String>>::new());
+        for domain in domains {
+            let Some(hop) = next_hop(&lock(&self.queue), &domain) else { continue };
+            let same = covered.entry(hop.destination.clone()).or_default();
+            hops.extend(same.is_empty().then_some(hop));
+            same.push(domain);
+            tokio::task::consume_budget().await;
+        }
+        hops.truncate(DESTINATIONS_MAX);
+        let attempts = futures_util::stream::iter(hops).map(|hop| async move {
+            let result = Box::pin(self.try_hosts(&hop, None)).await;
+            (hop.destination, result)
+        });
+        let results = attempts.buffer_unordered(CONCURRENCY).take_until(tokio::time::sleep(SURVEY_TIMEOUT));
+        let mut tried = BTreeMap::new();
+        for (destination, result) in results.collect::<Vec<_>>().await {
+            let Ok(verdict) = result else { continue };
+            let verdict =
+                verdict.map_err(|(ResolveError::Temporary(why) | ResolveError::Failed(why))| why.text);
+            let domains = covered.remove(&destination).into_iter().flatten();
+            tried.extend(domains.map(|domain| (domain, verdict.clone())));
+        }
+        tried
+    }
+}

@@ -1,0 +1,46 @@
+//! Replaces a leader that makes no progress, from a thread that shares nothing with delivery.
+//!
+//! Consensus has its own thread, so a leader whose other threads hang would keep its office.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_cluster::Cluster;
+use holdfast_control::operations::succession::successor;
+use holdfast_relay::deliver::engine::DeliveryEngine;
+
+/// Time without a sign of a quorum from which a lack of progress is not this node's fault.
+const QUORUM_AGE_MAX: Duration = Duration::from_secs(2);
+/// Time for the transactions that can still end. The next leader may repeat the others (P4).
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Starts the thread, which runs for as long as the process.
+pub(super) fn start(cluster: Cluster, delivery: Arc<DeliveryEngine>) -> std::io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+    let watch = move || runtime.block_on(watch(&cluster, &delivery));
+    std::thread::Builder::new().name("watchdog".into()).spawn(watch).map(drop)
+}
+
+async fn watch(cluster: &Cluster, delivery: &DeliveryEngine) {
+    let (pulse, mut was_stalled) = (delivery.pulse(), false);
+    loop {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        pulse.count_second(cluster.quorum_age() < QUORUM_AGE_MAX);
+        let stalled_s = pulse.stalled_s();
+        match (std::mem::replace(&mut was_stalled, stalled_s.is_some()), stalled_s) {
+            (false, Some(seconds)) => tracing::error!(seconds, "delivery makes no progress on this node"),
+            (true, None) => tracing::info!("delivery makes progress again"),
+            _ => {}
+        }
+        if was_stalled
+            && cluster.leading().is_some()
+            && let Some(to) = successor(&cluster.report().await)
+        {
+            tracing::warn!(to, "no progress: handing leadership over");
+            delivery.drain(DRAIN_TIMEOUT).await;
+            cluster.hand_over(Some(to), HAND_OVER_TIMEOUT).await;
+            delivery.resume();
+        }
+    }
+}
