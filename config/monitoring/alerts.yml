@@ -18,6 +18,22 @@ groups:
           summary: "{{ $labels.instance }} is down or accepts no mail. One more failure may stop mail."
           runbook: src/docs/alerts.md#holdfastnodedown
 
+      - alert: HoldfastStalled
+        expr: holdfast_stalled == 1
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "Delivery makes no progress on {{ $labels.instance }}."
+          runbook: src/docs/alerts.md#holdfaststalled
+
+      - alert: HoldfastMailStranded
+        expr: max by (cluster) (holdfast_stranded_domains) > 0
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "The leader of {{ $labels.cluster }} cannot reach {{ $value }} domains that other nodes reach."
+          runbook: src/docs/alerts.md#holdfastmailstranded
+
       - alert: HoldfastDiskLow
         expr: holdfast_disk_free_bytes < 4 * holdfast_disk_reserve_bytes
         for: 5m
@@ -90,6 +106,14 @@ groups:
         annotations:
           summary: "The leader of {{ $labels.cluster }} keeps changing."
           runbook: src/docs/alerts.md#holdfastleaderflapping
+
+      - alert: HoldfastOutputFailing
+        expr: holdfast_output_failing == 1 or increase(holdfast_output_dropped_lines_total[15m]) > 0
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The {{ $labels.output }} of {{ $labels.instance }} is blocked or drops lines."
+          runbook: src/docs/alerts.md#holdfastoutputfailing
 
       - alert: HoldfastErasureLate
         expr: min_over_time(holdfast_erase_backlog_bodies[10m]) > 1000

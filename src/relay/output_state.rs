@@ -1,4 +1,4 @@
-//! Pure. The state of an output beside the queue: the mail log, the diagnostics or the trace journal.
+//! Pure. The state of the mail log, the diagnostics or the trace journal.
 
 use std::time::Duration;
 

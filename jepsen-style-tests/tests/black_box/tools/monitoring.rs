@@ -16,7 +16,6 @@ const CONFIG: &str = include_str!("../../../../config/monitoring/prometheus.yml"
 const ALERTS: &str = include_str!("../../../../config/monitoring/alerts.yml");
 const DASHBOARD: &str = include_str!("../../../../config/monitoring/dashboard.json");
 const RUNBOOKS: &str = include_str!("../../../../src/docs/alerts.md");
-const REFERENCE: &str = include_str!("../../../../src/docs/metrics.md");
 
 struct Prometheus {
     process: Child,
@@ -91,9 +90,11 @@ fn each_alert_has_a_runbook() {
 
 /// For each alert, the minutes until it fires, and a series with its healthy and its bad values.
 /// `A+B` starts at A and grows by B each minute.
-const CAUSES: [(&str, u32, &str, &str, &str); 15] = [
+const CAUSES: &[(&str, u32, &str, &str, &str)] = &[
     ("NotAccepting", 1, "accepting", "1+0", "0+0"),
     ("NodeDown", 5, "accepting{instance='b'}", "1+0", "0+0"),
+    ("Stalled", 1, "stalled", "0+0", "1+0"),
+    ("MailStranded", 5, "stranded_domains", "0+0", "1+0"),
     ("DiskLow", 5, "disk_free_bytes", "400+0", "399+0"),
     ("QueueFull", 5, "queue_messages", "80+0", "81+0"),
     ("DestinationDown", 15, "route_down{hosts='h'}", "0+0", "1+0"),
@@ -103,6 +104,7 @@ const CAUSES: [(&str, u32, &str, &str, &str); 15] = [
     ("Slow", 16, "accept_duration_seconds_bucket{le='1'}", "0+100", "0+98"),
     ("PeerLagging", 10, "peer_lag_entries{peer='2'}", "10000+0", "10001+0"),
     ("LeaderFlapping", 12, "leader_changes_total", "9+0", "0+1"),
+    ("OutputFailing", 2, "output_dropped_lines_total{output='mail_log'}", "9+0", "9+1"),
     ("ErasureLate", 5, "erase_backlog_bodies", "1000+0", "1001+0"),
     ("DiskDamaged", 1, "scrub_damaged", "0+0", "1+0"),
     ("CertificateExpiring", 60, "certificates_expiring", "0+0", "1+0"),
@@ -219,7 +221,7 @@ fn assert_dashboard_and_manual(prometheus: &Prometheus) {
     let series = prometheus.query("last_over_time({__name__=~'holdfast_.+'}[5m])");
     let served =
         BTreeSet::from_iter(series.iter().map(|it| family(it["metric"]["__name__"].as_str().unwrap())));
-    assert_eq!(served, names(REFERENCE));
+    assert_eq!(served, names(RUNBOOKS));
     assert!(names(ALERTS).is_subset(&served));
 }
 
