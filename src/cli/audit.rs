@@ -216,7 +216,8 @@ fn print_acts(acts: &[AuditedAct]) {
         .right("messages", 8)
         .left("action", 0);
     println!("{}", table.heading());
-    for AuditedAct { record, time, operator, role, node, action, outcome, messages } in acts {
+    for AuditedAct { record, time, operator, role, node, action, changes, outcome, messages } in acts {
+        let action = &changes.as_ref().map_or(action.clone(), |changes| format!("{action} => {changes}"));
         println!(
             "{}",
             table.row(&[&or_dash(*record), time, operator, role, node, outcome, messages, action])

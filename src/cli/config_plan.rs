@@ -56,6 +56,10 @@ pub(super) struct Plan {
     pub(super) lines: Vec<String>,
     /// Losses that suggest a truncated or wrong file.
     pub(super) drastic: Vec<String>,
+    /// Everything that the change takes away or overwrites, apart from pauses.
+    pub(super) losses: Vec<String>,
+    /// The names of the pauses that it ends or rewords.
+    pub(super) lost_pauses: Vec<String>,
 }
 
 /// Lists the names whose values differ, with both values.
@@ -95,6 +99,7 @@ impl Plan {
                     .into_iter()
                     .chain(wanted.map(|because| line('+', because))),
             );
+            plan.lost_pauses.extend(now.map(|_| name.clone()));
             plan.request.pauses.insert(name.clone(), wanted.cloned());
         }
         plan.add_lists(cluster, wanted)?;
@@ -114,6 +119,12 @@ impl Plan {
                 Some(None) => RouteEdit::Hold,
                 None => RouteEdit::Remove,
             };
+            let lost = Vec::from_iter(old.iter().filter(|line| !new.contains(line)).map(String::as_str));
+            self.losses.extend(match wanted {
+                None => Some(format!("removes the route {name}")),
+                _ if lost.is_empty() => None,
+                _ => Some(format!("takes from the route {name}: {}", lost.join(", "))),
+            });
             removed += usize::from(wanted.is_none());
             self.request
                 .routes
@@ -142,6 +153,11 @@ impl Plan {
             }
             self.lines.push(format!("{} mailboxes.{}", mark(now, wanted), quoted(domain)));
             let Difference { added, removed, .. } = difference;
+            self.losses.extend(match wanted {
+                None => Some(format!("removes the mailbox list of {domain}")),
+                _ if removed.is_empty() => None,
+                _ => Some(format!("removes {} of the mailboxes of {domain}", removed.len())),
+            });
             for (sign, names) in [('-', &removed), ('+', &added)] {
                 self.lines.extend(names.iter().map(|name| format!("{sign}   {}", address(name, domain))));
             }

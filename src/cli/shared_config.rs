@@ -1,16 +1,18 @@
 //! `holdfast export`, `diff` and `apply`: the cluster's configuration as a file.
 #![expect(clippy::disallowed_methods, reason = "it reads the operator's file")]
 
-use std::io::Read;
+use std::io::{IsTerminal, Read};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
 use clap::Subcommand;
+use holdfast_control::admin::answers::pause::Pause;
 use holdfast_control::admin::api::LINE_BYTES_MAX;
 use holdfast_control::admin::client::{RequestFailed, Target};
 use holdfast_control::admin::config::ConfigRequest;
 use holdfast_control::admin::{calls, route_fallback};
+use holdfast_control::operations::audit::time_text;
 use holdfast_control::operations::shared_config::too_large;
 use holdfast_core::text::counted;
 use holdfast_relay::import::encoding;
@@ -19,9 +21,12 @@ use serde_json::json;
 use super::access::Access;
 use super::config_file::ConfigFile;
 use super::config_plan::{ClusterConfig, Plan};
+use super::print;
 
 /// Largest file: a million mailboxes of the greatest length fit.
 const FILE_BYTES_MAX: usize = 512 << 20;
+/// Losses that the question of `apply` names; it counts the others.
+const LOSSES_SHOWN_MAX: usize = 20;
 
 #[derive(Subcommand)]
 pub(super) enum ConfigCommand {
@@ -37,7 +42,8 @@ pub(super) enum ConfigCommand {
         #[command(flatten)]
         access: Access,
     },
-    /// Make the routes, pauses and mailbox lists match a file, in one atomic step
+    /// Make the routes, pauses and mailbox lists match a file, in one atomic step. At a terminal,
+    /// ask before anything is removed or overwritten
     Apply {
         /// The file; - reads standard input
         file: PathBuf,
@@ -47,6 +53,9 @@ pub(super) enum ConfigCommand {
         /// Proceed even if more than a fifth of the routes, or of a list, would be removed
         #[arg(long)]
         force: bool,
+        /// Do not ask
+        #[arg(long)]
+        yes: bool,
         #[command(flatten)]
         access: Access,
     },
@@ -67,9 +76,15 @@ pub(super) fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
             show(&plan, None, access.json);
             return Ok(ExitCode::from(u8::from(!plan.lines.is_empty())));
         }
-        ConfigCommand::Apply { file, dry_run, force, access } => {
-            let wanted = read(&file)?;
+        ConfigCommand::Apply { file, dry_run, force, yes, access } => {
+            let (wanted, reads_stdin) = (read(&file)?, file.as_os_str() == "-");
             let plan = Plan::of(&fetch(&access)?, &wanted)?;
+            let at_terminal =
+                std::io::stdin().is_terminal() || reads_stdin && std::io::stderr().is_terminal();
+            if at_terminal && !yes && !dry_run && !(plan.losses.is_empty() && plan.lost_pauses.is_empty()) {
+                return apply_if_confirmed(&plan, &wanted, force, reads_stdin, &access)
+                    .map(|()| ExitCode::SUCCESS);
+            }
             let applied = apply(&plan, &wanted, dry_run, force, &access);
             show(&plan, applied.is_ok().then_some(dry_run), access.json);
             applied?;
@@ -125,6 +140,49 @@ fn apply(
     })
 }
 
+/// Shows the differences and the losses among them, and asks. A change that would be refused is not offered.
+fn apply_if_confirmed(
+    plan: &Plan,
+    wanted: &ConfigFile,
+    force: bool,
+    reads_stdin: bool,
+    access: &Access,
+) -> anyhow::Result<()> {
+    if !access.json {
+        show(plan, None, false);
+    }
+    let applied = apply(plan, wanted, true, force, access).and_then(|()| {
+        print_losses(plan, access)?;
+        ensure!(print::confirm("Apply it?", reads_stdin), "nothing was changed; --yes confirms in advance");
+        // Pauses have no version, so the cluster would not notice one that was reworded meanwhile.
+        let is_same = Plan::of(&fetch(access)?, wanted)?.lines == plan.lines;
+        ensure!(is_same, "nothing was changed: the cluster was changed meanwhile; run it again");
+        apply(plan, wanted, false, force, access)
+    });
+    match access.json {
+        true => show(plan, applied.is_ok().then_some(false), true),
+        false if applied.is_ok() => print_result(plan, false),
+        false => {}
+    }
+    applied
+}
+
+fn print_losses(plan: &Plan, access: &Access) -> anyhow::Result<()> {
+    let running = access.call(Target::Leader, &calls::status())?.typed.pauses;
+    let pauses = running.iter().filter(|pause| plan.lost_pauses.contains(&pause.domain)).map(|pause| {
+        let Pause { domain, because, by, since } = pause;
+        let verb = if matches!(plan.request.pauses.get(domain), Some(None)) { "ends" } else { "rewords" };
+        format!("{verb} the pause of {domain}, set by {by} at {}: {because}", time_text(since * 1000))
+    });
+    let losses = Vec::from_iter(pauses.chain(plan.losses.iter().cloned()));
+    eprintln!("\nThis file");
+    losses.iter().take(LOSSES_SHOWN_MAX).for_each(|loss| eprintln!("  {loss}"));
+    if losses.len() > LOSSES_SHOWN_MAX {
+        eprintln!("  and {} more", losses.len() - LOSSES_SHOWN_MAX);
+    }
+    Ok(())
+}
+
 /// Prints the differences. `dry_run` is set if an `apply` has succeeded, and adds its result.
 fn show(plan: &Plan, dry_run: Option<bool>, json: bool) {
     let ConfigRequest { routes, pauses, mailboxes, .. } = &plan.request;
@@ -140,13 +198,19 @@ fn show(plan: &Plan, dry_run: Option<bool>, json: bool) {
         );
     }
     plan.lines.iter().for_each(|line| println!("{line}"));
+    if let Some(dry_run) = dry_run {
+        print_result(plan, dry_run);
+    }
+}
+
+fn print_result(plan: &Plan, dry_run: bool) {
+    let ConfigRequest { routes, pauses, mailboxes, .. } = &plan.request;
     let counts = [(routes.len(), "route"), (pauses.len(), "pause"), (mailboxes.len(), "mailbox list")];
     let changed =
         counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, noun)| counted(count, noun));
     match (dry_run, Vec::from_iter(changed).join(", ")) {
-        (None, _) => {}
-        (Some(_), changed) if changed.is_empty() => println!("nothing to change"),
-        (Some(true), changed) => println!("would change {changed}"),
-        (Some(false), changed) => println!("changed {changed}"),
+        (_, changed) if changed.is_empty() => println!("nothing to change"),
+        (true, changed) => println!("would change {changed}"),
+        (false, changed) => println!("changed {changed}"),
     }
 }

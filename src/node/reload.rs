@@ -151,6 +151,15 @@ impl Reload {
         Ok(true)
     }
 
+    /// Reopens the mail log under the settings in effect.
+    fn reopen_log(&mut self) {
+        let config = &self.newest.0;
+        match self.log.reopen(&config.log.name, config.log.format, &config.log_output()) {
+            Ok(()) => tracing::info!("the mail log was reopened"),
+            Err(e) => tracing::error!("the mail log stays in its old file: {}: {e}", config.log.output),
+        }
+    }
+
     /// Carries out an operator's request, and loads its result before answering.
     fn answer(
         &mut self,
@@ -270,6 +279,10 @@ pub(super) async fn until_stop(
             action = signals.next() => match action {
                 SignalAction::Stop => return,
                 SignalAction::Reload => {}
+                SignalAction::ReopenLog => {
+                    reload.reopen_log();
+                    continue;
+                }
             },
             Some((request, reply)) = pki_jobs.recv() => {
                 drop(reply.send(reload.answer(&mut store, &request)));
@@ -292,7 +305,11 @@ pub(super) async fn until_stop(
                     waiting.join(", ")
                 );
             }
-            Err(e) => tracing::error!("settings stay as they were: {e:#}"),
+            Err(e) => {
+                // The signal may come from a rotation, which must not depend on the node file.
+                reload.reopen_log();
+                tracing::error!("settings stay as they were: {e:#}");
+            }
         }
     }
 }

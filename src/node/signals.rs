@@ -1,4 +1,4 @@
-//! The signals that stop a node or reload its settings.
+//! The signals that stop a node, reload its settings or reopen its mail log.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -7,6 +7,7 @@ pub(crate) struct Signals {
     terminate: Signal,
     interrupt: Signal,
     hangup: Signal,
+    user: Signal,
 }
 
 /// What was said.
@@ -16,6 +17,8 @@ pub(crate) enum SignalAction {
     Stop,
     /// SIGHUP: read the settings again.
     Reload,
+    /// SIGUSR1: reopen the mail log, and nothing else.
+    ReopenLog,
 }
 
 impl Signals {
@@ -28,6 +31,7 @@ impl Signals {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
             hangup: signal(SignalKind::hangup())?,
+            user: signal(SignalKind::user_defined1())?,
         })
     }
 
@@ -37,6 +41,7 @@ impl Signals {
             _ = self.terminate.recv() => SignalAction::Stop,
             _ = self.interrupt.recv() => SignalAction::Stop,
             _ = self.hangup.recv() => SignalAction::Reload,
+            _ = self.user.recv() => SignalAction::ReopenLog,
         }
     }
 

@@ -16,6 +16,7 @@ use serde_json::json;
 
 use super::items::{Items, send};
 use crate::operations::Operations;
+use crate::operations::audit_recorder::Act;
 use crate::operations::error::OperationError;
 use crate::operations::settings_patch::{Limit, LimitsUpdate, RouteLifetime, SettingsPatch};
 use crate::operations::shared_config::new_pause;
@@ -180,12 +181,22 @@ pub(super) async fn export(operations: &Operations, items: &Items) -> Result<(),
     Ok(())
 }
 
-/// Checks and commits a change of the operator `by`.
+/// Checks and commits a change of the operator `by`. A dry run has no `act`.
 pub(super) async fn apply(
     operations: &Operations,
+    act: Option<&Act>,
     request: ConfigRequest,
     by: &str,
 ) -> Result<(), OperationError> {
-    let dry_run = request.dry_run;
-    operations.configure(request.parse(by)?, dry_run).await
+    if request.dry_run {
+        return operations.configure(request.parse(by)?, true).await;
+    }
+    let (act, change) = (Act::required(act)?, request.parse(by)?);
+    // Set first, because an interrupted change may have been committed.
+    act.set_changes(operations.audited_changes(&change).await?);
+    let result = operations.configure(change, false).await;
+    if !matches!(result, Ok(()) | Err(OperationError::OutcomeUnknown(_))) {
+        act.set_changes(None);
+    }
+    result
 }

@@ -8,9 +8,7 @@ use holdfast_relay::tls::operator::{Operator, Role};
 use serde_json::json;
 
 use super::answers::mailboxes::{List, ListChanged, ListItem};
-use super::answers::members::{
-    DrainItem, JoinItem, Location, MemberRemoved, MemberUpdated, Resumed, Transferred,
-};
+use super::answers::members::{DrainItem, Resumed, Transferred};
 use super::answers::pause::{Pause, PauseChanged};
 use super::answers::queue::{MessagesChanged, QueuedMessage};
 use super::answers::route_check::{CheckedDomain, CheckedHost};
@@ -23,7 +21,7 @@ use super::items::{Items, JsonSink, offer, send};
 use super::{audit, backup, config, drill, node, panel, pki, policy, trace};
 use crate::customers::Service;
 use crate::operations::Operations;
-use crate::operations::audit_recorder::Act;
+use crate::operations::audit_recorder::{Act, changes};
 use crate::operations::drain::DrainProgress;
 use crate::operations::error::OperationError;
 use crate::operations::queue_change::QueueAction;
@@ -69,11 +67,14 @@ async fn carry_out(
     items: &Items,
 ) -> Result<(), OperationError> {
     let own_id = operations.cluster.id();
+    let record = |change: Option<String>| act.into_iter().for_each(|act| act.set_changes(change.clone()));
     let result = match request {
         Request::Status => json!(Status::from(&operations.status().await)),
         Request::RouteList => return list_routes(operations, items).await,
         Request::RouteUpdate { domain, options } => {
-            json!(RouteChanged::from(&operations.set_route(&domain, &options).await?))
+            let set = operations.set_route(&domain, &options).await?;
+            record(set.audited());
+            json!(RouteChanged::from(&set))
         }
         Request::RouteSet { domain, to, tls, tls_min, lifetime_ms, pins, protocol, greylist } => {
             let options = SettingsPatch {
@@ -87,7 +88,7 @@ async fn carry_out(
                 greylist: Some(greylist),
                 ..SettingsPatch::default()
             };
-            return operations.set_route(&domain, &options).await.map(drop);
+            return operations.set_route(&domain, &options).await.map(|set| record(set.audited()));
         }
         Request::RouteCheck { domain } => {
             let check = operations.check_route(&domain, &JsonSink(items, &CheckedHost::from)).await?;
@@ -99,7 +100,10 @@ async fn carry_out(
         }
         Request::MailboxList { domain } => return list_mailboxes(operations, domain, items).await,
         Request::MailboxChange { domain, change, only_if } => {
+            let was = operations.audited_list_size(&domain).await?;
             let index = operations.change_mailboxes(&domain, change, LogIndex(only_if)).await?;
+            let now = operations.audited_list_size(&domain).await.ok();
+            record(now.map(|now| changes::mailboxes(&domain, &was, &now)));
             json!(ListChanged { changed_by: index.0 })
         }
         Request::QueueList(selector) => {
@@ -119,32 +123,28 @@ async fn carry_out(
             json!(Shape::from(&operations.delivery.shape(limit.min(SHAPE_DOMAINS_MAX))))
         }
         Request::RoutePause { domain, because } => {
-            json!(PauseChanged::from(
-                &operations.set_pause(&domain, because.as_deref(), &operator.name).await?
-            ))
+            let set = operations.set_pause(&domain, because.as_deref(), &operator.name).await?;
+            record(changes::pause(&set.name, set.was.as_ref(), because.as_deref()));
+            json!(PauseChanged::from(&set))
         }
         Request::ConfigExport => return Box::pin(config::export(operations, items)).await,
         Request::ConfigApply(request) => {
-            return Box::pin(config::apply(operations, request, &operator.name)).await;
+            return Box::pin(config::apply(operations, act, request, &operator.name)).await;
         }
         Request::PeerView => json!(operations.peer_view().await),
         Request::ClusterAdd(new) => {
-            let id = new.id;
-            let progress = |at: u64, of: u64| offer(items, JoinItem::Progress { id, at, of });
-            operations.add_member(new, &progress).await?;
-            json!(JoinItem::Added { added: id })
+            json!(node::add_member(operations, Act::required(act)?, new, items).await?)
         }
         Request::ClusterUpdate(update) => {
-            let updated = update.id;
-            let [was, now] = operations.update_member(update).await?.map(Location::from);
-            json!(MemberUpdated { updated, was, now })
+            json!(node::update_member(operations, Act::required(act)?, update).await?)
         }
         Request::ClusterRemove { id, force } => {
-            operations.remove_member(id, force).await?;
-            json!(MemberRemoved { removed: id })
+            json!(node::remove_member(operations, Act::required(act)?, id, force).await?)
         }
         Request::ClusterTransfer { to } => {
-            json!(Transferred { leader: operations.transfer_leadership(to).await? })
+            let leader = operations.transfer_leadership(to).await?;
+            record((leader != own_id).then(|| format!("leader: {own_id} -> {leader}")));
+            json!(Transferred { leader })
         }
         Request::NodeDrain { force } => {
             let progress = |DrainProgress { sessions, leads }| {

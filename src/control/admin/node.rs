@@ -1,13 +1,15 @@
-//! Requests about the files of the node that is asked.
+//! Requests about members, and about the files of the node that is asked.
 
 use holdfast_relay::tls::operator::Operator;
 use serde::{Deserialize, Serialize};
 
-use super::items::Items;
+use super::answers::members::{JoinItem, Location, MemberRemoved, MemberUpdated};
+use super::items::{Items, offer};
 use super::policy::Change;
 use crate::operations::Operations;
-use crate::operations::audit_recorder::Act;
+use crate::operations::audit_recorder::{Act, changes};
 use crate::operations::error::OperationError;
+use crate::operations::members::{MemberUpdate, NewMember};
 
 /// A request of this topic.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
@@ -30,4 +32,43 @@ pub(super) async fn answer(
     _items: &Items,
 ) -> Result<(), OperationError> {
     match request {}
+}
+
+/// Adds a member. One that stays a learner is recorded too.
+pub(super) async fn add_member(
+    operations: &Operations,
+    act: &Act,
+    new: NewMember,
+    items: &Items,
+) -> Result<JoinItem, OperationError> {
+    let (id, was) = (new.id, operations.cluster.members());
+    let progress = |at: u64, of: u64| offer(items, JoinItem::Progress { id, at, of });
+    let result = operations.add_member(new, &progress).await;
+    act.set_changes(changes::member(id, was.get(&id), operations.cluster.members().get(&id)));
+    result.map(|()| JoinItem::Added { added: id })
+}
+
+/// Changes a member's addresses or labels.
+pub(super) async fn update_member(
+    operations: &Operations,
+    act: &Act,
+    update: MemberUpdate,
+) -> Result<MemberUpdated, OperationError> {
+    let updated = update.id;
+    let [was, now] = operations.update_member(update).await?;
+    act.set_changes(changes::member(updated, Some(&was), Some(&now)));
+    Ok(MemberUpdated { updated, was: Location::from(was), now: Location::from(now) })
+}
+
+/// Removes a member. A removal that ends with a warning is recorded too.
+pub(super) async fn remove_member(
+    operations: &Operations,
+    act: &Act,
+    id: u64,
+    force: bool,
+) -> Result<MemberRemoved, OperationError> {
+    let was = operations.cluster.members();
+    let result = operations.remove_member(id, force).await;
+    act.set_changes(changes::member(id, was.get(&id), operations.cluster.members().get(&id)));
+    result.map(|()| MemberRemoved { removed: id })
 }

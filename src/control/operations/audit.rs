@@ -14,7 +14,7 @@ use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tls::operator::{Operator, Role, parse_name};
 
-use super::audit_recorder::unix_ms;
+use super::audit_recorder::{changes_in, unix_ms};
 use super::context::Operations;
 use super::error::OperationError;
 
@@ -38,6 +38,15 @@ pub struct ActSummary<'a> {
     pub started_unix_ms: u64,
     /// The event of its furthest stage.
     pub latest: &'a AuditEvent,
+    /// The event of its earliest stage.
+    pub first: &'a AuditEvent,
+}
+
+impl ActSummary<'_> {
+    /// Returns the old and new values, if the act recorded any.
+    pub fn changes(&self) -> Option<&str> {
+        changes_in(&self.first.action, &self.latest.action)
+    }
 }
 
 impl AuditTrail {
@@ -47,13 +56,16 @@ impl AuditTrail {
         let chained = self.records.iter().map(|record| (Some(record.number), &record.event));
         for (record, event) in chained.chain(self.spooled.iter().map(|event| (None, event))) {
             let place = *places.entry(event.act).or_insert_with(|| {
-                acts.push(ActSummary { record, started_unix_ms: event.unix_ms, latest: event });
+                acts.push(ActSummary { record, started_unix_ms: event.unix_ms, latest: event, first: event });
                 acts.len() - 1
             });
             let act = &mut acts[place];
             act.started_unix_ms = act.started_unix_ms.min(event.unix_ms);
             if event.stage > act.latest.stage {
                 act.latest = event;
+            }
+            if event.stage < act.first.stage {
+                act.first = event;
             }
         }
         acts.retain(|act| act.latest.unix_ms >= since_unix_ms);

@@ -1,7 +1,9 @@
 //! Records acts in the audit log: once before they take effect, and again with their outcome.
 //!
 //! An event that cannot be committed waits in the spool. A crash leaves an act without an outcome,
-//! never an effect without a record.
+//! never an effect without a record. The closing record also holds the old and new values.
+
+pub mod changes;
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -30,6 +32,12 @@ const EVENTS_PER_ENTRY: usize = 128;
 const NAME_BYTES_MAX: usize = 260;
 /// The rest of an event's texts, after the name and the role.
 const ACTION_BYTES_MAX: usize = EVENT_BYTES_MAX - NAME_BYTES_MAX - 40;
+/// The part of an action that a closing record repeats before the changes.
+const REPEATED_BYTES_MAX: usize = 120;
+/// Stands between an action and its changes.
+const CHANGES_MARK: &str = " => ";
+/// Most records for the changes of one act.
+const CHANGE_RECORDS_MAX: usize = 64;
 
 /// The part of the cluster that an act depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,7 +93,8 @@ impl AuditRecorder {
         }
         let started = started(self.cluster.id(), operator, action);
         let actor = Actor::new(&started.operator);
-        let act = Act { recorder: self.clone(), started: started.clone(), actor, is_finished: false };
+        let (recorder, changes) = (self.clone(), Mutex::default());
+        let act = Act { recorder, started: started.clone(), actor, changes, is_finished: false };
         if scope == Scope::Node || !self.has_log() {
             self.record(started).await;
         } else if !self.commit(Some(started), COMMIT_TIMEOUT).await {
@@ -144,6 +153,7 @@ pub struct Act {
     recorder: Arc<AuditRecorder>,
     started: AuditEvent,
     pub(super) actor: Actor,
+    changes: Mutex<Vec<String>>,
     is_finished: bool,
 }
 
@@ -162,10 +172,39 @@ impl Act {
         }
     }
 
+    /// Sets the old and new values for the closing record, as [`changes`] words them.
+    pub(crate) fn set_changes(&self, changes: impl IntoIterator<Item = String>) {
+        *lock(&self.changes) = changes.into_iter().map(|change| without_local_parts(&change)).collect();
+    }
+
     /// Records the outcome. An error's text is left out, because it may quote an address.
     pub async fn finish(mut self, error: Option<&OperationError>) {
         self.is_finished = true;
-        self.recorder.record(self.event(outcome(error))).await;
+        // A task of its own records all parts even if the request is cancelled.
+        drop(tokio::spawn(self.close(outcome(error))).await);
+    }
+
+    /// Records the closing event. Changes that it has no room for follow as acts of their own.
+    fn close(&self, stage: Stage) -> BoxFuture<'static, ()> {
+        let (recorder, closing) = (self.recorder.clone(), self.event(stage));
+        let first = changes_prefix(&closing.action);
+        let later = format!(
+            "{} (continued){CHANGES_MARK}",
+            closing.action.split([':', ' ']).next().unwrap_or_default()
+        );
+        let [first_bytes, later_bytes] =
+            [&first, &later].map(|prefix| ACTION_BYTES_MAX.saturating_sub(prefix.len()));
+        let parts = changes::pack(&lock(&self.changes), first_bytes, later_bytes, CHANGE_RECORDS_MAX);
+        Box::pin(async move {
+            let mut parts = parts.into_iter();
+            let text = |prefix: &str, part: String| printable(&format!("{prefix}{part}"), ACTION_BYTES_MAX);
+            let action = parts.next().map_or(closing.action.clone(), |part| text(&first, part));
+            recorder.record(AuditEvent { action, ..closing.clone() }).await;
+            for part in parts {
+                let action = text(&later, part);
+                recorder.record(AuditEvent { act: new_act(), action, messages: 0, ..closing.clone() }).await;
+            }
+        })
     }
 
     fn event(&self, stage: Stage) -> AuditEvent {
@@ -178,8 +217,7 @@ impl Drop for Act {
         if !self.is_finished
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
-            let (recorder, event) = (self.recorder.clone(), self.event(Stage::Interrupted));
-            runtime.spawn(async move { recorder.record(event).await });
+            runtime.spawn(self.close(Stage::Interrupted));
         }
     }
 }
@@ -216,10 +254,24 @@ impl StartupRecorder {
     }
 }
 
+/// Returns the start of a closing record that has changes.
+fn changes_prefix(action: &str) -> String {
+    printable(action, REPEATED_BYTES_MAX) + CHANGES_MARK
+}
+
+/// Returns the old and new values in the `closing` text of an act that began as `action`.
+pub(super) fn changes_in<'a>(action: &str, closing: &'a str) -> Option<&'a str> {
+    closing.strip_prefix(&changes_prefix(action))
+}
+
+fn new_act() -> u64 {
+    (u64::from(clock::random()) << 21) ^ u64::from(clock::random())
+}
+
 /// Returns the first event of a new act.
 fn started(node: u64, operator: &Operator, action: &str) -> AuditEvent {
     AuditEvent {
-        act: (u64::from(clock::random()) << 21) ^ u64::from(clock::random()),
+        act: new_act(),
         stage: Stage::Started,
         unix_ms: unix_ms(),
         node,

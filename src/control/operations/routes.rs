@@ -18,6 +18,7 @@ use holdfast_relay::sync::lock;
 use serde::{Deserialize, Serialize};
 
 use super::audit_recorder::Act;
+use super::audit_recorder::changes::{self, RouteState};
 use super::context::Operations;
 use super::error::OperationError;
 use super::queue::QueuePages;
@@ -56,6 +57,12 @@ pub struct RouteSet {
 }
 
 impl RouteSet {
+    /// Words the old and new values for the audit log.
+    pub(crate) fn audited(&self) -> Option<String> {
+        let was = RouteState::of(self.was.as_ref().map(|was| &was.route));
+        changes::route(&self.now.domain, was, RouteState::of(Some(&self.now.route)))
+    }
+
     /// Describes the change from `was` to `now`. `has_login` tells if a route has a login.
     pub(crate) fn new(
         domain: &str,
@@ -269,6 +276,9 @@ impl Operations {
         if !self.change_route(&domain, RouteChange::Hold, Some(entry.made_by), Fence::Any).await? {
             return Err(changed_meanwhile(&domain));
         }
+        let was = entry.route.clone();
+        let record = |now| act.set_changes(changes::route(&domain, RouteState::of(Some(&was)), now));
+        record(RouteState::Held);
         let held_by = self.held_by(&domain).ok_or_else(|| changed_meanwhile(&domain))?;
         let ids = self.waiting_under_route(&domain).await;
         let waiting = ids.len();
@@ -281,7 +291,9 @@ impl Operations {
             }
             QueuedMail::Refuse => {
                 let restore = entry.route.map_or(RouteChange::Hold, RouteChange::Set);
-                self.change_route(&domain, restore, Some(held_by), Fence::Any).await?;
+                if self.change_route(&domain, restore, Some(held_by), Fence::Any).await? {
+                    act.set_changes(None);
+                }
                 return Err(mail_waits(&domain, waiting));
             }
             QueuedMail::Bounce => self.bounce_held(&domain, held_by, act).await?,
@@ -289,6 +301,7 @@ impl Operations {
         if !self.change_route(&domain, RouteChange::Remove, Some(held_by), Fence::Any).await? {
             return Err(changed_meanwhile(&domain));
         }
+        record(RouteState::Absent);
         Ok(RouteRemoved { domain, held: 0, bounced })
     }
 

@@ -17,6 +17,7 @@ use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tenancy::domain::Owner;
 
+use super::audit_recorder::changes::{self, RouteState};
 use super::context::{Operations, postmaster_of};
 use super::error::OperationError;
 use super::queue::QueuePages;
@@ -109,6 +110,45 @@ impl Operations {
         }
         self.refuse_if_mail_waits(&change.routes).await?;
         if dry_run { self.configure_command(change).map(drop) } else { self.commit_config(change).await }
+    }
+
+    /// Words the values that `change` would replace, and its own. Pauses, then removals, come first.
+    ///
+    /// # Errors
+    /// If there is no quorum.
+    pub(crate) async fn audited_changes(&self, change: &ConfigChange) -> Result<Vec<String>, OperationError> {
+        self.catch_up(clock::after(READ_TIMEOUT)).await?;
+        let queue = lock(&self.queue);
+        let mut found = Vec::from_iter(change.pauses.iter().filter_map(|(name, now)| {
+            changes::pause(name, queue.pauses().running().get(name), now.as_ref().map(|now| &*now.because))
+        }));
+        let mut routes = Vec::from_iter(&change.routes);
+        routes.sort_by_key(|(_, (_, change))| matches!(change, RouteChange::Set(_)));
+        found.extend(routes.into_iter().filter_map(|(name, (_, change))| {
+            let now = match change {
+                RouteChange::Set(route) => RouteState::Set(route),
+                RouteChange::Hold => RouteState::Held,
+                RouteChange::Remove => RouteState::Absent,
+            };
+            changes::route(name, RouteState::of(queue.routes().get(name).map(|entry| &entry.route)), now)
+        }));
+        found.extend(change.mailboxes.iter().map(|(domain, (_, edit))| {
+            let was = queue.mailbox_lists().get(domain);
+            let now = edit.as_ref().map_or(changes::list_size(None), |edit| {
+                let (added, removed) = (edit.added.len(), edit.removed.len());
+                let size = (was.map_or(0, MailboxList::len) + added).saturating_sub(removed);
+                format!("{size} ({added} added, {removed} removed)")
+            });
+            changes::mailboxes(domain, &changes::list_size(was), &now)
+        }));
+        Ok(found)
+    }
+
+    /// Words the size of a domain's mailbox list for the audit log.
+    pub(crate) async fn audited_list_size(&self, domain: &str) -> Result<String, OperationError> {
+        let postmaster = postmaster_of(domain)?;
+        self.catch_up(clock::after(READ_TIMEOUT)).await?;
+        Ok(changes::list_size(lock(&self.queue).mailbox_lists().get(postmaster.domain())))
     }
 
     /// Returns the pause that covers a domain or a route, with its name.

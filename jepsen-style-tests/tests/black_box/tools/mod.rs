@@ -1,6 +1,7 @@
 //! The operators' tools: the queue, configuration as code, monitoring, `doctor`, `bench`, installation.
 
 mod bench;
+mod changes;
 mod configuration;
 mod doctor;
 mod installation;

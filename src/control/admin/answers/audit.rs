@@ -42,6 +42,9 @@ pub struct AuditedAct {
     pub node: u64,
     /// The act in the words of the command line.
     pub action: String,
+    /// The old and new values, if the act changed settings or members.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changes: Option<String>,
     /// The word of its last stage, or `unfinished`.
     pub outcome: String,
     /// Messages selected or changed.
@@ -73,13 +76,14 @@ pub struct NewRevocation {
 
 impl From<&ActSummary<'_>> for AuditedAct {
     fn from(summary: &ActSummary<'_>) -> AuditedAct {
-        let AuditEvent { stage, node, operator, role, action, messages, .. } = summary.latest.clone();
+        let AuditEvent { stage, node, operator, role, messages, .. } = summary.latest.clone();
         let outcome = match stage {
             Stage::Started | Stage::Selected => "unfinished",
             Stage::Done | Stage::Failed | Stage::Interrupted => stage.word(),
         };
         let (record, time) = (summary.record, time_text(summary.started_unix_ms));
-        AuditedAct { record, time, operator, role, node, action, outcome: outcome.into(), messages }
+        let (action, changes) = (summary.first.action.clone(), summary.changes().map(String::from));
+        AuditedAct { record, time, operator, role, node, action, changes, outcome: outcome.into(), messages }
     }
 }
 
