@@ -25,6 +25,8 @@ const SKEW_MAX_MS: i64 = 1000;
 
 /// The answers of one member.
 struct Answer {
+    /// Its admin address.
+    admin: String,
     /// The result of connecting to its peer port from this machine.
     peer_port: Result<(), String>,
     /// Its view, and the milliseconds by which its clock is ahead.
@@ -38,6 +40,13 @@ impl Answers {
     /// Returns this node's view if it is running.
     pub(super) fn own_view(&self, config: &Config) -> Option<&PeerView> {
         self.0.get(&config.node.id)?.view.as_ref().ok().map(|(view, _)| view)
+    }
+
+    /// Returns the admin address of each member that gave a view.
+    #[expect(dead_code, reason = "the check of routes will ask these members")]
+    pub(super) fn running(&self) -> BTreeMap<u64, String> {
+        let running = self.0.iter().filter(|(_, answer)| answer.view.is_ok());
+        running.map(|(id, answer)| (*id, answer.admin.clone())).collect()
     }
 
     fn views(&self) -> impl Iterator<Item = (u64, &PeerView, i64)> {
@@ -61,7 +70,7 @@ pub(super) async fn ask(config: &Config) -> Answers {
             }
             Err(why) => Err(why.clone()),
         };
-        (peer.id, Answer { peer_port, view })
+        (peer.id, Answer { admin: peer.admin.clone(), peer_port, view })
     };
     Answers(join_all(config.cluster.peers.iter().map(ask_one)).await.into_iter().collect())
 }

@@ -1,5 +1,6 @@
 //! The signals that stop a node, reload its settings or reopen its mail log.
 
+use holdfast_relay::maillog::diagnostics;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Each of these hears what is said after it was made.
@@ -48,7 +49,7 @@ impl Signals {
     /// Ends the process when it is to stop. Nothing is lost: a start bears to be cut off anywhere.
     pub(crate) async fn exit_on_stop(mut self, name: String) {
         while self.next().await != SignalAction::Stop {}
-        eprintln!("holdfast: {name}: stopped before it served");
+        diagnostics::line(&format!("holdfast: {name}: stopped before it served"));
         std::process::exit(0);
     }
 }

@@ -65,6 +65,8 @@ pub enum Request {
         /// The domain.
         domain: String,
     },
+    /// Tries all routes from the node that is asked. A member's certificate may ask for it too.
+    RouteSurvey,
     /// Removes a route.
     RouteRemove {
         /// The domain.

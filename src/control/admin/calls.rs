@@ -25,6 +25,7 @@ use super::answers::shape::Shape;
 use super::answers::status::Status;
 use super::api::Request;
 use super::audit::AuditRequest;
+use super::backup::BackupRequest;
 use super::config::{ConfigItem, ConfigRequest};
 use super::drill::{DrillAction, DrillRequest};
 use crate::operations::cluster_status::PeerView;
@@ -33,6 +34,7 @@ use crate::operations::drill::search::SearchResult;
 use crate::operations::members::{MemberUpdate, NewMember};
 use crate::operations::pki::{NodePki, PkiRequest};
 use crate::operations::queue_change::QueueAction;
+use crate::operations::route_survey::RouteSurvey;
 use crate::operations::routes::QueuedMail;
 use crate::operations::selector::Selector;
 use crate::operations::settings_patch::SettingsPatch;
@@ -135,6 +137,11 @@ pub fn config_apply(change: ConfigRequest) -> Call<Unread> {
 /// Tries a domain's hosts without sending mail.
 pub fn route_check(domain: String) -> Call<CheckItem> {
     call(Request::RouteCheck { domain })
+}
+
+/// Tries all routes from the node that is asked.
+pub fn route_survey() -> Call<RouteSurvey> {
+    call(Request::RouteSurvey)
 }
 
 /// Pauses delivery to a domain, or resumes it if `because` is `None`.
@@ -240,6 +247,11 @@ pub fn revoked() -> Call<RevokedOperator> {
 /// Reads or changes a node's certificates. The answer is their state afterwards.
 pub fn pki(request: PkiRequest) -> Call<NodePki> {
     call(Request::Pki(request))
+}
+
+/// Takes a step of a backup or restore.
+pub fn backup<A>(request: BackupRequest) -> Call<A> {
+    call(Request::Backup(request))
 }
 
 fn drill<A>(secret: &str, action: DrillAction) -> Call<A> {

@@ -94,6 +94,7 @@ async fn carry_out(
             let check = operations.check_route(&domain, &JsonSink(items, &CheckedHost::from)).await?;
             json!(CheckedDomain::new(&domain, check))
         }
+        Request::RouteSurvey => json!(Box::pin(operations.survey_routes()).await),
         Request::RouteRemove { domain, waiting } => {
             let removed = operations.remove_route(&domain, waiting, Act::required(act)?).await?;
             json!(RouteRemoved { domain: removed.domain, held: removed.held, bounced: removed.bounced })

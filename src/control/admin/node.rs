@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 
 use super::answers::members::{JoinItem, Location, MemberRemoved, MemberUpdated};
 use super::items::{Items, offer};
-use super::policy::Change;
 use crate::operations::Operations;
 use crate::operations::audit_recorder::{Act, changes};
 use crate::operations::error::OperationError;
@@ -15,13 +14,6 @@ use crate::operations::members::{MemberUpdate, NewMember};
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
 #[serde(tag = "action", rename_all = "snake_case", deny_unknown_fields)]
 pub enum NodeRequest {}
-
-impl NodeRequest {
-    /// Classifies the request. `None` means that it only reads.
-    pub(super) fn change(&self) -> Option<Change> {
-        match *self {}
-    }
-}
 
 /// Carries out one request.
 pub(super) async fn answer(

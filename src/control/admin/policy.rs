@@ -45,6 +45,7 @@ pub(super) fn change_of(request: &Request) -> Option<Change> {
         Request::Status
         | Request::RouteList
         | Request::RouteCheck { .. }
+        | Request::RouteSurvey
         | Request::MailboxList { .. }
         | Request::QueueList(_)
         | Request::QueueShape { .. }
@@ -61,7 +62,7 @@ pub(super) fn change_of(request: &Request) -> Option<Change> {
             ..
         }) => return None,
         Request::Backup(request) => return request.change(),
-        Request::Node(request) => return request.change(),
+        Request::Node(request) => match *request {},
         Request::QueueChange { action, selector, dry_run: false } => {
             let because =
                 if let QueueAction::Bounce(why) = action { because(why.as_deref()) } else { String::new() };

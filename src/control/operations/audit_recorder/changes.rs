@@ -1,6 +1,6 @@
 //! Pure. Words the old and new values of a change for the audit log, and fits them into records.
 //!
-//! Each change reads `SUBJECT: OLD -> NEW`, or `SUBJECT: KEY OLD -> NEW, ...`. Mailboxes are counted.
+//! A change reads `SUBJECT: OLD -> NEW` or `SUBJECT: KEY OLD -> NEW, ...`. Mailboxes are counted.
 
 use std::num::NonZeroU32;
 
