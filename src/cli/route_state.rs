@@ -11,7 +11,7 @@ use holdfast_control::admin::client::{RequestFailed, Target};
 use holdfast_control::operations::routes::route_name;
 use holdfast_core::text::or_dash;
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::access::{Access, block_on, client};
 
@@ -27,7 +27,7 @@ pub(super) fn check(domain: &str, access: &Access) -> anyhow::Result<ExitCode> {
         CheckItem::Host(host) => access.show(&item, |_| println!("{}", host_line(host))),
         CheckItem::Domain(checked) => last = Some((checked.clone(), item.json)),
     })?;
-    let (checked, mut json) = last.context("the leader gave no verdict")?;
+    let (checked, verdict) = last.context("the leader gave no verdict")?;
     let ask = async |node: &Node| {
         let answer = client.call(Target::At(node.id, node.admin.as_deref().unwrap_or_default()), &call).await;
         OtherNode::new(node.id, answer.map(|item| item.typed))
@@ -35,14 +35,23 @@ pub(super) fn check(domain: &str, access: &Access) -> anyhow::Result<ExitCode> {
     let others = status.nodes.iter().filter(|node| node.id != leader && checked.verdict != Verdict::Held);
     let others = block_on(Box::pin(async { Ok(join_all(others.map(ask)).await) }))?;
     if access.json {
-        (json["node"], json["other_nodes"]) = (leader.into(), json!(others));
-        println!("{json}");
+        println!("{}", json!(AllNodes { verdict, node: leader, other_nodes: &others }));
     } else {
         println!("{}", verdict_line(&checked));
         others.iter().for_each(|other| println!("{}", other.line()));
     }
     let mut verdicts = others.iter().filter_map(|other| other.verdict).chain([checked.verdict]);
     Ok(ExitCode::from(u8::from(verdicts.any(|verdict| verdict != Verdict::Good))))
+}
+
+/// The last line of the JSON output.
+#[derive(Serialize)]
+struct AllNodes<'a> {
+    /// The verdict of `node`, the leader, as it sent it.
+    #[serde(flatten)]
+    verdict: Value,
+    node: u64,
+    other_nodes: &'a [OtherNode],
 }
 
 /// The result at a node that does not lead.

@@ -32,13 +32,8 @@ fn of_leader(access: &Access) -> anyhow::Result<Item<Status>> {
         Err(why) => why,
     };
     eprintln!("holdfast: the leader does not answer, this is what another node knows: {why:#}");
-    let Item { typed, mut json } = first;
-    let problems = [format!("node {id} leads, but does not answer")].into_iter().chain(typed.problems);
-    (json["stale"], json["problems"]) = (true.into(), problems.collect());
-    for node in json["nodes"].as_array_mut().into_iter().flatten().filter(|node| node["id"] == id) {
-        node["healthy"] = false.into();
-    }
-    Ok(Item::read(json)?)
+    let typed = first.typed.with_silent_leader();
+    Ok(Item { json: serde_json::json!(typed), typed })
 }
 
 fn print(status: &Status) {

@@ -163,6 +163,16 @@ impl Status {
         is_current && self.accepting && self.problems.is_empty() && self.nodes.iter().all(|node| node.healthy)
     }
 
+    /// Marks a follower's status as second-hand, because the leader that it names does not answer.
+    #[must_use]
+    pub fn with_silent_leader(mut self) -> Status {
+        for leader in self.nodes.iter_mut().filter(|node| Some(node.id) == self.leader) {
+            leader.healthy = false;
+            self.problems.insert(0, format!("node {} leads, but does not answer", leader.id));
+        }
+        Status { stale: true, ..self }
+    }
+
     /// Returns the member `id`.
     pub fn node(&self, id: u64) -> Option<&Node> {
         self.nodes.iter().find(|node| node.id == id)
