@@ -1,4 +1,4 @@
-//! Gathers the nodes' state after a drill: waiting mail, readable bodies and the ledger.
+//! Gathers the nodes' state after a drill: waiting mail, readable bodies, routes and the ledger.
 
 use std::time::Duration;
 
@@ -9,12 +9,15 @@ use holdfast_control::operations::drill::search::SearchResult;
 use holdfast_relay::clock;
 use tokio::time::sleep;
 
-use super::history::{Balance, Evidence};
+use super::history::{Balance, Evidence, Setup};
 use super::journal::Journal;
 use super::link::{Link, POLL_INTERVAL};
+use super::routes;
 
 /// First pause between two searches. It doubles, because a search reads whole files.
 const SEARCH_PAUSE: Duration = Duration::from_secs(1);
+/// Pause before routes that have stopped working are tried once more.
+const ROUTE_RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// Waits up to `limit` for the drill's mail to leave the queue, and returns the number left.
 /// `None` if no leader tells, or the drill has ended.
@@ -30,7 +33,7 @@ pub(super) async fn drain(link: &Link, limit: Duration) -> Option<usize> {
 }
 
 /// Waits for delivery and erasure, and reads all nodes.
-pub(super) async fn gather(link: &Link, journal: &Journal, limit: Duration) -> Evidence {
+pub(super) async fn gather(link: &Link, journal: &Journal, setup: &Setup, limit: Duration) -> Evidence {
     journal.event("sending has ended; waiting for the last deliveries");
     let waiting = drain(link, limit).await;
     let applied = link.poll_all().await.values().map(|view| view.applied).max().unwrap_or(0);
@@ -44,6 +47,15 @@ pub(super) async fn gather(link: &Link, journal: &Journal, limit: Duration) -> E
                 Err(error) => journal.event(&format!("node {} was not searched: {error:#}", member.id)),
             }
         }
+    }
+    journal.event("trying the real routes again");
+    evidence.routes = Box::pin(link.survey_routes()).await;
+    // One failed connection is no broken route.
+    if !routes::failures(&setup.routes, &evidence.routes, &evidence.routes.surveys.keys().copied().collect())
+        .is_empty()
+    {
+        sleep(ROUTE_RETRY_PAUSE).await;
+        evidence.routes = Box::pin(link.survey_routes()).await;
     }
     evidence.after = Balance::of_all(&link.poll_all().await);
     evidence

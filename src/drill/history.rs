@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_control::operations::drill::inspect::{DrillMember, NodeView};
 use holdfast_control::operations::drill::search::SearchResult;
+use holdfast_control::operations::route_survey::RouteSurvey;
 use holdfast_core::queue::ledger::Ledger;
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +20,21 @@ pub(super) struct Setup {
     pub(super) before: Vec<Balance>,
     /// The nodes whose search found the control messages while these were queued.
     pub(super) search_proven: BTreeSet<u64>,
+    #[serde(default)]
+    pub(super) routes: Routes,
+}
+
+/// The real routes at one time, as each node that answered finds them.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Routes {
+    pub(super) leader: Option<u64>,
+    pub(super) surveys: BTreeMap<u64, RouteSurvey>,
+}
+
+impl Routes {
+    pub(super) fn of_leader(&self) -> Option<&RouteSurvey> {
+        self.surveys.get(&self.leader?)
+    }
 }
 
 /// One node's count of all mail in the cluster.
@@ -118,6 +134,9 @@ pub(super) struct Sample {
     pub(super) node: u64,
     pub(super) at_ms: u64,
     pub(super) state: NodeState,
+    /// True if the node answered that it has no contact with a majority.
+    #[serde(default)]
+    pub(super) lacks_quorum: bool,
     /// The term that the node leads.
     pub(super) leads: Option<u64>,
     /// Messages in the whole queue.
@@ -197,7 +216,25 @@ impl History {
         spans
     }
 
-    /// Returns the attempts at nodes that no fault hit. An own drill has only the polls to go by.
+    /// Sums the time in which no node led, and most nodes were silent or lacked a quorum.
+    /// An election alone is no such time.
+    pub(super) fn no_quorum_ms(&self) -> u64 {
+        let mut samples = Vec::from_iter(&self.samples);
+        samples.sort_by_key(|sample| sample.at_ms);
+        let count = samples.iter().map(|sample| sample.node).collect::<BTreeSet<_>>().len();
+        let (mut latest, mut sum_ms) = (BTreeMap::new(), 0);
+        for (sample, next) in samples.iter().zip(samples.iter().skip(1)) {
+            latest.insert(sample.node, *sample);
+            let out = latest.values().filter(|it| it.state == NodeState::Silent || it.lacks_quorum).count();
+            if 2 * out >= count && latest.values().all(|it| it.leads.is_none()) {
+                sum_ms += next.at_ms - sample.at_ms;
+            }
+        }
+        sum_ms
+    }
+
+    /// Returns the attempts at nodes that no fault hit. An own drill has only the polls to go by:
+    /// a node lives while it answers them, even if it takes no mail.
     pub(super) fn at_living_nodes(&self) -> Vec<&Sent> {
         let mut outages = Vec::new();
         for fault in &self.faults {
@@ -206,7 +243,7 @@ impl History {
         }
         if self.faults.is_empty() {
             for node in self.samples.iter().map(|sample| sample.node).collect::<BTreeSet<_>>() {
-                let down = self.states(node).into_iter().filter(|(state, ..)| !state.is_serving());
+                let down = self.states(node).into_iter().filter(|(state, ..)| *state == NodeState::Silent);
                 outages.extend(down.map(|(_, from, to)| {
                     (node, from.saturating_sub(OUTAGE_MARGIN_MS), to.saturating_add(OUTAGE_MARGIN_MS))
                 }));
@@ -230,4 +267,5 @@ pub(super) struct Evidence {
     pub(super) waiting: Option<usize>,
     pub(super) searches: BTreeMap<u64, SearchResult>,
     pub(super) after: Vec<Balance>,
+    pub(super) routes: Routes,
 }

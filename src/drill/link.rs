@@ -14,6 +14,8 @@ use holdfast_relay::clock;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
+use super::history::Routes;
+
 /// Time after which a polled node counts as silent.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time to wait for an election.
@@ -53,10 +55,14 @@ impl Link {
 
     /// Waits for a leader, and returns the last item of its answer.
     pub(super) async fn call_leader<A: DeserializeOwned>(&self, call: &Call<A>) -> anyhow::Result<Item<A>> {
+        self.call(self.leader().await?, call).await
+    }
+
+    async fn leader(&self) -> anyhow::Result<u64> {
         let deadline = clock::after(LEADER_TIMEOUT);
         loop {
             if let Some(leader) = leader_among(&self.poll_all().await) {
-                return self.call(leader, call).await;
+                return Ok(leader);
             }
             anyhow::ensure!(clock::now() < deadline, "no leader answers");
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -76,6 +82,14 @@ impl Link {
     pub(super) async fn poll_all(&self) -> BTreeMap<u64, NodeView> {
         let views = join_all(self.members.iter().map(|member| self.poll(member.id))).await;
         self.members.iter().zip(views).filter_map(|(member, view)| Some((member.id, view?))).collect()
+    }
+
+    /// Has every node that answers try the real routes.
+    pub(super) async fn survey_routes(&self) -> Routes {
+        let (views, call) = (self.poll_all().await, calls::route_survey());
+        let surveys = join_all(views.keys().map(|id| self.call(*id, &call))).await;
+        let surveys = views.keys().zip(surveys).filter_map(|(id, survey)| Some((*id, survey.ok()?.typed)));
+        Routes { leader: self.leader().await.ok(), surveys: surveys.collect() }
     }
 
     /// Searches a node's files for the bodies of this drill, which is `age_ms` old.

@@ -11,7 +11,7 @@
 //! | `faults`, `manual` | causing, confirming and healing a fault; faults that the operator causes |
 //! | `traffic`, `sink` | the drill's clients and its destination |
 //! | `history`, `journal`, `evidence` | the record; its writer; the nodes' final state |
-//! | `verdict`, `summary` | the judgement; the result as JSON and text |
+//! | `verdict`, `routes`, `summary` | the judgement; that of the real routes; the result as JSON and text |
 //! | `page`, `plot` | the HTML report |
 //! | `timer` | systemd units for regular drills |
 
@@ -25,6 +25,7 @@ mod manual;
 pub(crate) mod own;
 pub(crate) mod page;
 mod plot;
+mod routes;
 pub(crate) mod run;
 pub(crate) mod session;
 mod sink;

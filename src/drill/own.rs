@@ -25,8 +25,9 @@ const SETUP_FILE: &str = "drill.json";
 /// Holds one record a line.
 const JOURNAL_FILE: &str = "journal.jsonl";
 const LINE_BYTES_MAX: u64 = 1 << 20;
-/// Time that `send` waits for a sink that was started just before it.
-const SINK_TIMEOUT: Duration = Duration::from_secs(15);
+const SETUP_BYTES_MAX: u64 = 16 << 20;
+/// Time that `send` waits for a sink that was started just before it, and still tries the routes.
+const SINK_TIMEOUT: Duration = Duration::from_secs(75);
 /// Numbers left out between two runs of `send`. A killed run has not recorded its last messages.
 const NUMBER_GAP: u64 = 1000;
 
@@ -133,7 +134,7 @@ pub(crate) async fn judge(
     let setup = Setup { members: members.clone(), ..setup };
     let link = Link { client: link.client, secret: setup.secret.clone(), members };
     let journal = Journal::new(Some(setup.started_unix_ms), None, print);
-    let evidence = Box::pin(evidence::gather(&link, &journal, timeout)).await;
+    let evidence = Box::pin(evidence::gather(&link, &journal, &setup, timeout)).await;
     let mut history = read_history(dir)?;
     history.events.append(&mut journal.history().events);
     history.events.sort_by_key(|event| event.at_ms);
@@ -152,7 +153,7 @@ fn lock_setup(dir: &Path) -> anyhow::Result<(Setup, File)> {
     let file =
         file.with_context(|| format!("{name} holds no drill (start `holdfast drill sink {name}` first)"))?;
     ensure!(file.try_lock().is_ok(), "another `drill send` or `drill judge` uses {name}: wait for it");
-    let text = std::io::read_to_string((&file).take(LINE_BYTES_MAX))?;
+    let text = std::io::read_to_string((&file).take(SETUP_BYTES_MAX))?;
     Ok((serde_json::from_str(&text).with_context(|| format!("{name}/{SETUP_FILE} is damaged"))?, file))
 }
 

@@ -60,10 +60,11 @@ pub(crate) fn render(summary: &Summary) -> String {
 }
 
 fn verdict(summary: &Summary) -> Markup {
-    let (class, symbol, _) = look(summary.verdict);
+    let had_outage = summary.verdict == Verdict::Kept && !summary.is_flawless();
+    let (class, symbol, _) = if had_outage { ("warn", "!", "") } else { look(summary.verdict) };
     html! {
         div class={ "verdict " (class) } {
-            strong { (symbol) " " (summary.headline()) }
+            strong { (symbol) " " (summary.headline) }
             @if let Some(why) = &summary.interrupted { p { (sentence(why)) } }
             @if summary.verdict == Verdict::Kept {
                 p {

@@ -66,7 +66,7 @@ async fn exercise(session: &Session, setup: &Setup, plan: &Plan) -> anyhow::Resu
     };
     let faults = async { Box::pin(cause_faults(session, plan)).await.map(|()| traffic.stop()) };
     futures_util::future::try_join(send, faults).await?;
-    Ok(Box::pin(evidence::gather(&session.link, &session.journal, plan.timeout)).await)
+    Ok(Box::pin(evidence::gather(&session.link, &session.journal, setup, plan.timeout)).await)
 }
 
 async fn cause_faults(session: &Session, plan: &Plan) -> anyhow::Result<()> {

@@ -124,6 +124,7 @@ impl Session {
             "the leader delivers nothing to {}: see its mail log, and --sink",
             self.sink.address
         );
+        journal.progress("trying the real routes from every node");
         Ok(Setup {
             secret: link.secret.clone(),
             cluster: survey.cluster,
@@ -132,6 +133,7 @@ impl Session {
             smtp,
             before: Balance::of_all(&link.poll_all().await),
             search_proven,
+            routes: Box::pin(link.survey_routes()).await,
         })
     }
 
@@ -165,6 +167,7 @@ impl Session {
                 node,
                 at_ms: if view.is_some() { self.journal.now_ms() } else { asked_ms },
                 state: NodeState::of(view.as_ref()),
+                lacks_quorum: view.as_ref().is_some_and(|view| !view.has_quorum),
                 leads: view.as_ref().filter(|view| view.leads).map(|view| view.term),
                 waiting: view.as_ref().map_or(0, |view| view.waiting),
             }));

@@ -4,7 +4,7 @@ use chrono::{DateTime, SecondsFormat};
 use holdfast_control::operations::drill::record::DrillRecord;
 use holdfast_control::operations::drill::search::SearchResult;
 use holdfast_core::queue::drill_domain;
-use holdfast_core::text::{Table, measured_duration};
+use holdfast_core::text::{Table, counted, measured_duration};
 use serde::Serialize;
 
 use super::catalog::Scenario;
@@ -14,6 +14,9 @@ use super::verdict::{Check, Figures, Judge, Verdict};
 /// Most points of a plot.
 const POINTS_MAX: u64 = 240;
 const STEP_MIN_MS: u64 = 500;
+/// Times from which a lost quorum, and a pause in delivery, stand in the headline.
+const NO_QUORUM_NOTED_FROM_MS: u64 = 1000;
+const PAUSE_NOTED_FROM_MS: u64 = 10_000;
 const OWN_METHOD: &str = "Any faults were the operator's own. The timeline shows what the drill saw of them.";
 
 #[derive(Serialize)]
@@ -28,6 +31,8 @@ pub(crate) struct Summary {
     /// RFC 3339, in UTC.
     pub(crate) started: String,
     pub(crate) verdict: Verdict,
+    /// The verdict in words, behind any outage.
+    pub(super) headline: String,
     pub(super) interrupted: Option<String>,
     #[serde(flatten)]
     pub(super) figures: Figures,
@@ -116,7 +121,7 @@ impl Summary {
     pub(crate) fn record(&self) -> DrillRecord {
         DrillRecord {
             drill: self.feed.as_ref().map_or(self.drill.into(), |feed| format!("{} {feed}", self.drill)),
-            title: self.title.into(),
+            title: self.outage().map_or(self.title.into(), |outage| format!("{}. {outage}", self.title)),
             started_at: self.started.clone().try_into().unwrap_or_default(),
             verdict: self.verdict,
         }
@@ -150,7 +155,8 @@ impl Summary {
         });
         let drill = scenario.map(|scenario| scenario.drill);
         let started = DateTime::from_timestamp_millis(setup.started_unix_ms).unwrap_or_default();
-        Summary {
+        let summary = Summary {
+            headline: String::new(),
             drill: drill.map_or("own", |drill| drill.name),
             feed: scenario.map(|scenario| scenario.label.clone()).filter(|label| !label.is_empty()),
             title: drill.map_or("The operator's own scenario", |drill| drill.title),
@@ -169,19 +175,41 @@ impl Summary {
             nodes: nodes.collect(),
             timeline: history.events.clone(),
             series,
+        };
+        Summary { headline: summary.word_verdict(), ..summary }
+    }
+
+    /// Names the gravest outage that the drill saw and did not intend.
+    fn outage(&self) -> Option<String> {
+        let Figures { no_quorum_ms, not_accepted, delivery_pause_ms, .. } = self.figures;
+        let is_own = self.method == OWN_METHOD;
+        let pause_ms = delivery_pause_ms.filter(|ms| is_own && *ms >= PAUSE_NOTED_FROM_MS);
+        let no_quorum = format!("The cluster had no quorum for {}", measured_duration(no_quorum_ms));
+        (no_quorum_ms >= NO_QUORUM_NOTED_FROM_MS)
+            .then_some(no_quorum)
+            .or(pause_ms.map(|ms| format!("Delivery stood still for {}", measured_duration(ms))))
+            .or((is_own && not_accepted > 0)
+                .then(|| format!("Living nodes turned away {}", counted(not_accepted, "message"))))
+    }
+
+    fn word_verdict(&self) -> String {
+        match (self.outage(), self.verdict) {
+            (None, Verdict::Kept) => "All promises were kept".into(),
+            (None, Verdict::Unchecked) => "Not everything could be checked".into(),
+            (None, Verdict::Broken) => "A promise was broken".into(),
+            (Some(outage), Verdict::Kept) => format!("{outage}; no accepted mail was lost"),
+            (Some(outage), Verdict::Unchecked) => format!("{outage}, and not everything could be checked"),
+            (Some(outage), Verdict::Broken) => format!("{outage}, and a promise was broken"),
         }
     }
 
-    pub(super) fn headline(&self) -> &'static str {
-        match self.verdict {
-            Verdict::Kept => "All promises were kept",
-            Verdict::Unchecked => "Not everything could be checked",
-            Verdict::Broken => "A promise was broken",
-        }
+    /// True if all promises were kept without an outage.
+    pub(super) fn is_flawless(&self) -> bool {
+        self.verdict == Verdict::Kept && self.outage().is_none()
     }
 
     /// Returns each figure's label and value, and whether it is alarming.
-    pub(super) fn figure_rows(&self) -> [(&'static str, String, bool); 7] {
+    pub(super) fn figure_rows(&self) -> [(&'static str, String, bool); 9] {
         let figures = &self.figures;
         let count = |count: Option<usize>| count.map_or("unknown".into(), |count| count.to_string());
         let span = |ms: Option<u64>| ms.map_or("unknown".into(), measured_duration);
@@ -190,8 +218,10 @@ impl Summary {
             ("delivered", figures.delivered.to_string(), false),
             ("lost", count(figures.lost), figures.lost > Some(0)),
             ("delivered twice", figures.twice.to_string(), false),
+            ("turned away at a living node", figures.not_accepted.to_string(), figures.not_accepted > 0),
             ("longest wait at a living node", span(figures.longest_wait_ms), false),
             ("longest pause in delivery", span(figures.delivery_pause_ms), false),
+            ("time without a quorum", span(Some(figures.no_quorum_ms)), figures.no_quorum_ms > 0),
             ("bodies readable anywhere", count(figures.bodies_readable), figures.bodies_readable > Some(0)),
         ]
     }
@@ -224,7 +254,7 @@ impl Summary {
             };
             lines.push(format!("{word:<10}{promise}: {finding}"));
         }
-        lines.push(format!("\n{}.", self.headline()));
+        lines.push(format!("\n{}.", self.headline));
         lines.join("\n")
     }
 }

@@ -8,6 +8,7 @@ use holdfast_core::text::{counted, measured_duration};
 use serde::Serialize;
 
 use super::history::{Answer, Balance, Evidence, History, Setup};
+use super::routes;
 pub(crate) use holdfast_control::operations::drill::record::Verdict;
 
 /// Time around a change of leader in which a delivery's result may have been lost.
@@ -31,7 +32,11 @@ pub(super) struct Figures {
     pub(super) delivered: usize,
     pub(super) lost: Option<usize>,
     pub(super) twice: usize,
+    /// Attempts at living nodes that got no 250.
+    pub(super) not_accepted: usize,
+    /// The longest attempt at a living node.
     pub(super) longest_wait_ms: Option<u64>,
+    pub(super) no_quorum_ms: u64,
     pub(super) delivery_pause_ms: Option<u64>,
     /// Readable bodies, summed over the nodes.
     pub(super) bodies_readable: Option<usize>,
@@ -69,12 +74,15 @@ impl<'a> Judge<'a> {
 
     pub(super) fn figures(&self) -> Figures {
         let readable = self.evidence.searches.values().map(|search| search.readable).sum();
+        let attempts = self.history.at_living_nodes();
         Figures {
             accepted: self.accepted,
             delivered: self.accepted - self.missing.len(),
             lost: self.lost(),
             twice: self.repeated(&|_| true).len(),
-            longest_wait_ms: self.history.at_living_nodes().iter().map(|sent| sent.wait_ms()).max(),
+            not_accepted: attempts.iter().filter(|sent| !sent.is_accepted()).count(),
+            no_quorum_ms: self.history.no_quorum_ms(),
+            longest_wait_ms: attempts.iter().map(|sent| sent.wait_ms()).max(),
             delivery_pause_ms: self.delivery_pause_ms().filter(|_| self.missing.is_empty()),
             bodies_readable: (self.erasure().0 != Unchecked).then_some(readable),
         }
@@ -93,6 +101,8 @@ impl<'a> Judge<'a> {
             all.push(("service", "Living nodes keep serving", self.service()));
             all.push(("recovery", "The cluster recovers", self.recovery()));
         }
+        let routes = routes::judge(&self.setup.routes, &self.evidence.routes, &self.history.samples);
+        all.push(("routes", "Routes keep working", routes));
         let check = |(name, promise, (verdict, finding)): (_, _, Finding)| {
             let (verdict, finding) = match verdict {
                 Kept if self.evidence.interrupted.is_some() => {
@@ -308,10 +318,11 @@ impl<'a> Judge<'a> {
 mod tests {
     use holdfast_control::operations::drill::inspect::DrillMember;
     use holdfast_control::operations::drill::search::SearchResult;
+    use holdfast_control::operations::route_survey::RouteSurvey;
     use holdfast_core::queue::ledger::Ledger;
 
     use super::*;
-    use crate::drill::history::{FaultRecord, NodeState, Received, Sample, Sent};
+    use crate::drill::history::{FaultRecord, NodeState, Received, Routes, Sample, Sent};
 
     struct Case {
         setup: Setup,
@@ -334,8 +345,18 @@ mod tests {
                 ended_ms: n * 10_000 + 5,
                 answer: Answer::Accepted,
             };
-            let leads =
-                |node, at_ms| Sample { node, at_ms, state: NodeState::Leader, leads: Some(node), waiting: 0 };
+            let leads = |node, at_ms| Sample {
+                node,
+                at_ms,
+                state: NodeState::Leader,
+                lacks_quorum: false,
+                leads: Some(node),
+                waiting: 0,
+            };
+            let routes = |leader| {
+                let survey = RouteSurvey { routes: [("a.example".into(), None)].into(), untried: 0 };
+                Routes { leader: Some(leader), surveys: [1, 2, 3].map(|id| (id, survey.clone())).into() }
+            };
             let fault = FaultRecord {
                 nodes: [1].into(),
                 ordered_ms: 10_000,
@@ -350,6 +371,7 @@ mod tests {
                     smtp: [1, 2].map(|id| (id, String::new())).into(),
                     before: balances(5),
                     search_proven: [1, 2].into(),
+                    routes: routes(1),
                     ..Setup::default()
                 },
                 history: History {
@@ -366,6 +388,7 @@ mod tests {
                     waiting: Some(0),
                     searches: [1, 2].map(|id| (id, SearchResult::default())).into(),
                     after: balances(8),
+                    routes: routes(2),
                 },
             }
         }
@@ -383,6 +406,10 @@ mod tests {
         fn fail_at(&mut self, node: u64, at: u64) {
             let answer = Answer::Failed("reset".into());
             self.history.sent.push(Sent { number: 9, node, begun_ms: at, ended_ms: at, answer });
+        }
+
+        fn block(routes: &mut Routes, node: u64) {
+            routes.surveys.get_mut(&node).unwrap().routes.insert("a.example".into(), Some("refused".into()));
         }
 
         fn judge(&self) -> Judge<'_> {
@@ -403,6 +430,31 @@ mod tests {
             });
         }
         assert_eq!(case.judge().figures().longest_wait_ms, Some(1400));
+    }
+
+    #[test]
+    fn a_lost_quorum_shows_in_the_figures_of_an_own_drill_and_an_election_does_not() {
+        let figures = |silent: &[u64], lacks_quorum| {
+            let mut case = Case::good();
+            case.history.faults.clear();
+            case.history.samples.clear();
+            for (at_ms, node) in [0, 10_000, 19_000].into_iter().flat_map(|at| [(at, 1), (at, 2), (at, 3)]) {
+                let (state, lacks_quorum) = match node {
+                    _ if at_ms == 10_000 && silent.contains(&node) => (NodeState::Silent, false),
+                    _ if at_ms == 10_000 && lacks_quorum => (NodeState::Impaired, true),
+                    2 if at_ms != 10_000 => (NodeState::Leader, false),
+                    _ => (NodeState::Follower, false),
+                };
+                let leads = (state == NodeState::Leader).then_some(1);
+                case.history.samples.push(Sample { node, at_ms, state, lacks_quorum, leads, waiting: 0 });
+            }
+            case.history.sent[1].ended_ms = 19_722;
+            let figures = case.judge().figures();
+            (figures.no_quorum_ms, figures.longest_wait_ms)
+        };
+        assert_eq!(figures(&[1, 3], true), (9000, Some(9722)));
+        assert_eq!(figures(&[], true), (9000, Some(9722)));
+        assert_eq!(figures(&[2], false), (0, Some(5)));
     }
 
     #[test]
@@ -439,6 +491,17 @@ mod tests {
         check("service Broken", |c| c.fail_at(1, 17_000));
         check("service Broken", |c| c.fail_at(2, 12_000));
         check("service Broken", |c| c.history.faults[0].stalled = true);
+        check("routes Broken", |c| Case::block(&mut c.evidence.routes, 2));
+        check("routes Broken", |c| {
+            // Leadership has gone back, because only node 1 is admitted.
+            Case::block(&mut c.evidence.routes, 2);
+            c.evidence.routes.leader = Some(1);
+        });
+        check("", |c| Case::block(&mut c.evidence.routes, 3));
+        check("", |c| {
+            [&mut c.setup.routes, &mut c.evidence.routes].into_iter().for_each(|it| Case::block(it, 1))
+        });
+        check("routes Unchecked", |c| _ = c.evidence.routes.surveys.remove(&2));
         check("recovery Broken", |c| c.history.faults[0].recovered_ms = None);
         check("service Unchecked, recovery Unchecked", |c| c.history.faults[0].confirmed = false);
     }
