@@ -72,7 +72,7 @@ pub use machine::{
     AdmissionRefused, ApplyError, ApplyResult, Delta, LoadedState, RowSource, SnapshotChunk, SnapshotChunks,
     StateLoader, StateMachine, StateSnapshot,
 };
-pub use membership::ChangeError;
+pub use membership::{ChangeError, SettingsCheck};
 pub use peer::pending_handshakes::{HandshakeSlot, PendingHandshakes};
 pub use peer::tls::{PeerTls, TlsFault, node_name};
 pub use placement::receipt::Receipt;

@@ -123,6 +123,9 @@ fn can_join(
 /// See [`Cluster::add`].
 type OnProgress<'a> = Box<dyn Fn(u64, u64) -> bool + Send + 'a>;
 
+/// Judges the shared settings that an empty node sends. The error is the reason for refusing it.
+pub type SettingsCheck<'a> = &'a (dyn Fn(&BTreeMap<String, String>) -> Result<(), String> + Sync);
+
 /// A change of the membership that has begun.
 struct MembershipChange<'a> {
     _guard: tokio::sync::MutexGuard<'a, ()>,
@@ -195,7 +198,7 @@ impl Cluster {
     }
 
     /// Adds an empty node; only the leader can. `on_progress` receives the node's applied index and
-    /// the leader's last index, and returns false to stop waiting.
+    /// the leader's last index, and returns false to stop waiting. `check` runs before the node gets any entry.
     ///
     /// # Errors
     /// See [`ChangeError`]. `force` overrides what would leave too few nodes that answer.
@@ -205,9 +208,10 @@ impl Cluster {
         member: Member,
         force: bool,
         time_limit: Duration,
+        check: SettingsCheck<'a>,
         on_progress: impl Fn(u64, u64) -> bool + Send + 'a,
     ) -> BoxFuture<'a, Result<(), ChangeError>> {
-        self.add_boxed(id, member, force, time_limit, Box::new(on_progress))
+        self.add_boxed(id, member, force, time_limit, check, Box::new(on_progress))
     }
 
     #[inline(never)]
@@ -217,9 +221,10 @@ impl Cluster {
         member: Member,
         force: bool,
         time_limit: Duration,
+        check: SettingsCheck<'a>,
         on_progress: OnProgress<'a>,
     ) -> BoxFuture<'a, Result<(), ChangeError>> {
-        Box::pin(self.add_member(id, member, force, time_limit, on_progress))
+        Box::pin(self.add_member(id, member, force, time_limit, check, on_progress))
     }
 
     async fn add_member(
@@ -228,6 +233,7 @@ impl Cluster {
         member: Member,
         force: bool,
         time_limit: Duration,
+        check: SettingsCheck<'_>,
         on_progress: OnProgress<'_>,
     ) -> Result<(), ChangeError> {
         let mut change = self.begin_change()?;
@@ -263,7 +269,11 @@ impl Cluster {
                 format!("node {id} at {}: {why}; start it with an empty data directory first", member.address)
             };
             match peer.ask(PeerRequest::Past, Vec::new(), REQUEST_TIMEOUT).await {
-                Ok((PeerResponse::Past(FormationState::Pristine | FormationState::Prepared), _)) => {}
+                Ok((PeerResponse::Past(FormationState::Pristine | FormationState::Prepared), settings)) => {
+                    // Older versions send no settings.
+                    let settings = holdfast_storage::codec::decode("shared settings", &settings);
+                    check(&settings.unwrap_or_default()).map_err(ChangeError::Refused)?;
+                }
                 Ok((PeerResponse::Past(FormationState::Formed(_)), _)) => {
                     return refused(reach("it has data".into()));
                 }

@@ -139,6 +139,14 @@ groups:
           summary: "A certificate of {{ $labels.instance }} expires within 30 days."
           runbook: src/docs/alerts.md#holdfastcertificateexpiring
 
+      - alert: HoldfastReloadFailed
+        expr: holdfast_reload_failed > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} could not reload its files, and may not start again."
+          runbook: src/docs/alerts.md#holdfastreloadfailed
+
       - alert: HoldfastSettingsDiffer
         expr: max by (cluster) (holdfast_settings_checksum) != min by (cluster) (holdfast_settings_checksum)
         for: 1h

@@ -5,6 +5,7 @@ use holdfast_control::admin::answers::members::{DrainItem, JoinItem, MemberRemov
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::Target;
 use holdfast_control::operations::members::{MemberUpdate, NewMember};
+use holdfast_relay::config::host_of;
 
 use super::access::Access;
 use super::parse::host_and_port;
@@ -12,7 +13,7 @@ use super::{new_node, recover};
 
 #[derive(Subcommand)]
 pub(super) enum ClusterCommand {
-    /// Add a new node, which must be running with an empty data directory
+    /// Add a new node, which must be running with an empty data directory and the members' settings
     Add {
         /// The node's id: never used before, and higher than any member's
         id: u64,
@@ -31,7 +32,8 @@ pub(super) enum ClusterCommand {
         /// Label of its datacenter [default: the leader's]
         #[arg(long)]
         datacenter: Option<String>,
-        /// Proceed even if too few nodes would be reachable to accept mail
+        /// Proceed even if its settings differ from the members', or too few nodes would be
+        /// reachable to accept mail
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -88,14 +90,15 @@ pub(super) enum ClusterCommand {
 
 #[derive(Subcommand)]
 pub(super) enum NodeCommand {
-    /// Write one archive with the node file and certificate for a new machine
+    /// Write one archive with a running member's settings and a certificate for a new machine
     New(new_node::NewNode),
     /// Make a node refuse clients and give up leadership, and wait until it can be stopped. The
     /// node still votes and replicates; a restart ends the drain
     Drain {
         /// The node's id
         id: u64,
-        /// Proceed even if the other nodes could not accept mail without this node
+        /// Proceed even if the other nodes could not accept mail without this node, or it would not
+        /// start again
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -118,16 +121,20 @@ pub(super) fn run_cluster(command: ClusterCommand) -> anyhow::Result<()> {
             let new = NewMember { id, address, admin, datacenter, power, network, force };
             access.call_each(Target::Leader, &calls::cluster_add(new), &mut |item| {
                 access.show(&item, print_joining)
-            })
+            })?;
+            learn_members(&access);
+            Ok(())
         }
         ClusterCommand::Update { id, address, admin, power, network, datacenter, force, access } => {
             address.iter().chain(&admin).try_for_each(|text| check_address(text))?;
             let update = MemberUpdate { id, address, admin, datacenter, power, network, force };
             access.show(&access.call(Target::Leader, &calls::cluster_update(update))?, print_update);
+            learn_members(&access);
             Ok(())
         }
         ClusterCommand::Remove { id, force, access } => {
             access.show(&access.call(Target::Leader, &calls::cluster_remove(id, force))?, print_removal);
+            learn_members(&access);
             Ok(())
         }
         ClusterCommand::Recover(options) => recover::run(&options),
@@ -155,6 +162,11 @@ pub(super) fn run_node(command: NodeCommand) -> anyhow::Result<()> {
     }
 }
 
+/// Has the client remember the changed members. Any later command does so too, if this fails.
+fn learn_members(access: &Access) {
+    drop(access.call(Target::Leader, &calls::status()));
+}
+
 fn check_address(text: &str) -> anyhow::Result<()> {
     anyhow::ensure!(host_and_port(text)?.1.is_some(), "`{text}` has no port: write HOST:PORT");
     Ok(())
@@ -162,9 +174,7 @@ fn check_address(text: &str) -> anyhow::Result<()> {
 
 fn print_joining(item: &JoinItem) {
     match item {
-        JoinItem::Added { added } => {
-            println!("node {added} is a member; name it in the peers of every node file")
-        }
+        JoinItem::Added { added } => println!("node {added} is a member"),
         JoinItem::Progress { id, at, of } => eprintln!("node {id}: entry {at} of {of}"),
     }
 }
@@ -184,13 +194,20 @@ fn print_update(MemberUpdated { updated: id, was, now }: &MemberUpdated) {
             println!("node {id}: {name} {was} -> {now}");
         }
     }
-    println!("Make the same change in every node file, and send the running nodes SIGHUP.");
+    if (&was.address, &was.admin) != (&now.address, &now.admin) {
+        println!(
+            "Adapt `listen` and `hostname` in the file of node {id} if need be, and start it. `peers` needs no edit."
+        );
+    }
+    let host = host_of(&now.address);
+    if host != host_of(&was.address) {
+        println!("Then give it a certificate for {host}:\n  holdfast pki renew --node {id}");
+    }
 }
 
 fn print_removal(MemberRemoved { removed }: &MemberRemoved) {
     println!(
-        "node {removed} is no member any more. It stops by itself. Wipe its disk, which still holds mail, \
-         and take it out of the peers of every node file"
+        "node {removed} is no member any more. It stops by itself. Wipe its disk, which still holds mail"
     );
 }
 

@@ -1,4 +1,6 @@
 //! `holdfast node new`: packs the node file and certificate of a new node into one archive.
+//!
+//! The settings come from a running member. Its keys and passwords stay there, and are listed for copying.
 #![expect(clippy::disallowed_methods, reason = "this is the edge that writes a new node's files")]
 
 use std::collections::BTreeSet;
@@ -6,12 +8,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use holdfast_control::admin::answers::status::{Labels, Node};
+use holdfast_control::admin::answers::members::NodeSettings;
 use holdfast_control::admin::calls;
-use holdfast_control::admin::client::Target;
+use holdfast_control::admin::client::{Target, peers_of};
 use holdfast_relay::config::template::Template;
-use holdfast_relay::config::{Config, PeerSection, PlacementLabels};
+use holdfast_relay::config::{Config, PeerSection, PlacementLabels, host_of};
 use holdfast_relay::tls::cluster_ca::{Authority, write_new};
+use serde::Serialize;
 use serde_json::json;
 
 use super::access::Access;
@@ -30,6 +33,9 @@ pub(super) struct NewNode {
     /// The node that it replaces, whose labels it inherits
     #[arg(long, value_name = "ID")]
     in_place_of: Option<u64>,
+    /// The running member whose settings it gets [default: that of the node file, or else another]
+    #[arg(long, value_name = "ID")]
+    like: Option<u64>,
     /// Label of its power feed
     #[arg(long, required_unless_present = "in_place_of")]
     power: Option<String>,
@@ -46,6 +52,19 @@ pub(super) struct NewNode {
     access: Access,
 }
 
+/// A file that the new node needs and the archive lacks.
+#[derive(Serialize)]
+struct Needed {
+    /// Its path in the new node file.
+    file: String,
+    /// Its path on the member's machine.
+    source: String,
+    /// True if `cluster add` wants the same entries as the members have.
+    must_match: bool,
+    /// True for the at-rest key, which may be a new one.
+    is_at_rest_key: bool,
+}
+
 pub(super) fn run(new: &NewNode) -> anyhow::Result<()> {
     let NewNode { id, access, .. } = new;
     let (host, port) = match new.host.parse::<std::net::IpAddr>() {
@@ -53,14 +72,26 @@ pub(super) fn run(new: &NewNode) -> anyhow::Result<()> {
         Err(_) => host_and_port(&new.host)?,
     };
     ensure!(port.is_none(), "--host {}: leave the port out; ports come from the node file", new.host);
-    let (mut peers, leader) = members(access)?;
+    let status = access.call(Target::Leader, &calls::status())?.typed;
+    let mut peers = peers_of(&status).context("the leader is too old to name the members' addresses")?;
     let pki = new.dir.clone().unwrap_or_else(|| access.config.with_file_name("pki"));
     // Removed nodes leave their certificate, or their line in the node file.
     let issued = (1..=255).filter(|id| pki.join(format!("node-{id}.crt")).exists());
     let listed = Config::load(&access.config)?.cluster.peers;
     let highest = peers.iter().chain(&listed).map(|peer| peer.id).chain(issued).max().unwrap_or(0);
     ensure!(*id > highest, "ids are never used again: take {} or higher", highest + 1);
-    let template = Template::new(&std::fs::read_to_string(&access.config)?, *id, &host)?;
+    let answering = status.nodes.iter().filter(|node| !node.is_unreachable()).map(|node| node.id);
+    let running = running_settings(new, answering.collect())?;
+    let model = match &running {
+        Some(settings) => settings.clone(),
+        None => own_settings(access)?,
+    };
+    let member = peers.iter().find(|peer| peer.id == model.node).map_or("", |peer| host_of(&peer.address));
+    let origin = match running {
+        Some(_) => format!("node {} ({member})", model.node),
+        None => access.config.display().to_string(),
+    };
+    let template = Template::new(&model.text, &peers, *id, &host)?;
     let own = template.peer(placement(new, &peers)?);
     let replaced = peers.extract_if(.., |peer| Some(peer.id) == new.in_place_of).next();
     let is_taken = peers.iter().any(|peer| peer.address == own.address);
@@ -68,7 +99,7 @@ pub(super) fn run(new: &NewNode) -> anyhow::Result<()> {
     peers.push(own.clone());
 
     let (name, text) = (format!("node-{id}.toml"), template.node_file(&peers)?);
-    let mut config = Config::parse(&name, &text, Path::new(""))?;
+    let config = Config::parse(&name, &text, Path::new(""))?;
     let panel_host = PanelUrl::parse(&config.panel.url).ok().map(|url| url.host);
     let (certificate, key) = Authority::open(&pki)?.issue_node(*id, &host, panel_host.as_deref())?;
     let files = [
@@ -83,23 +114,70 @@ pub(super) fn run(new: &NewNode) -> anyhow::Result<()> {
         .with_context(|| format!("writing {} (see --output)", archive.display()))?;
     write_new(&pki.join(format!("node-{id}.crt")), &certificate, 0o644)?;
 
-    let data_dir = config.node.data_dir.clone();
-    let named = config.paths().filter(|path| **path != data_dir).map(|path| path.display().to_string());
-    let missing = named.filter(|path| !files.iter().any(|(name, ..)| name == path)).collect();
-    print_steps(new, &archive, &missing, &join_commands(&own, replaced.map(|peer| peer.id), leader));
+    let mut needed = needed_files(config, &model)?;
+    needed.retain(|needed| !files.iter().any(|(name, ..)| *name == needed.file));
+    let commands = join_commands(&own, replaced.map(|peer| peer.id), status.leader);
+    if access.json {
+        let (file, names) =
+            (archive.to_string_lossy(), BTreeSet::from_iter(needed.iter().map(|it| &it.file)));
+        let from = running.map(|settings| settings.node);
+        println!(
+            "{}",
+            json!({ "id": id, "file": file, "also_needs": names, "commands": commands, "settings_from": from, "copy": needed })
+        );
+    } else {
+        print_steps(new, &archive, &origin, &needed, &commands);
+    }
+    for drift in status.warnings.iter().filter(|warning| warning.contains(" differs: ")) {
+        eprintln!("warning: the members disagree, so choose the right one with --like: {drift}");
+    }
     Ok(())
 }
 
-/// Asks the cluster for its members and its leader. The node file's list may be out of date.
-fn members(access: &Access) -> anyhow::Result<(Vec<PeerSection>, Option<u64>)> {
-    let status = access.call(Target::Leader, &calls::status())?.typed;
-    let peer = |Node { id, address, admin, placement, .. }| {
-        let Labels { datacenter, power, network } = placement;
-        let placement = PlacementLabels { datacenter, power, network };
-        Some(PeerSection { id, address: address?, admin: admin?, placement })
-    };
-    let peers: Option<_> = status.nodes.into_iter().map(peer).collect();
-    Ok((peers.context("the leader is too old to name the members' addresses")?, status.leader))
+/// Asks a member for the settings in effect. Returns `None` if all run a version that cannot tell.
+fn running_settings(new: &NewNode, mut answering: Vec<u64>) -> anyhow::Result<Option<NodeSettings>> {
+    let ask = |id| new.access.call(Target::Member(id), &calls::node_settings()).map(|item| item.typed);
+    if let Some(id) = new.like {
+        return ask(id).map(Some).with_context(|| format!("--like {id}"));
+    }
+    let own = Config::load(&new.access.config)?.node.id;
+    answering.sort_by_key(|id| (Some(*id) == new.in_place_of, *id != own));
+    let mut failure = None;
+    for id in answering {
+        match ask(id) {
+            Ok(settings) => return Ok(Some(settings)),
+            Err(error) if error.to_string().starts_with("not a request") => {}
+            Err(error) => failure = Some(error),
+        }
+    }
+    failure.map_or(Ok(None), |error| Err(error.context("no member gave its settings")))
+}
+
+/// Reads the operator's node file in place of a member's settings.
+fn own_settings(access: &Access) -> anyhow::Result<NodeSettings> {
+    eprintln!(
+        "warning: the members run a version that does not tell its settings, so these come from {}. \
+         Compare the new file with a member's, above all key_file, relay_networks and the listeners",
+        access.config.display()
+    );
+    let Config { node, text, .. } = Config::load(&access.config)?;
+    Ok(NodeSettings { node: node.id, dir: String::new(), text })
+}
+
+/// Lists each file that `config` names once, with its path on the machine of `model`.
+fn needed_files(mut config: Config, model: &NodeSettings) -> anyhow::Result<Vec<Needed>> {
+    let mut member = Config::parse("the member's settings", &model.text, Path::new(&model.dir))?;
+    let users = config.smtp.listener.iter().filter_map(|listener| listener.users.clone());
+    let passwords = Vec::from_iter(users.chain([config.delivery.credentials.clone()]));
+    let (key, mut seen) = (config.storage.key_file.clone(), BTreeSet::from([config.node.data_dir.clone()]));
+    let paths = config.paths().zip(member.paths()).filter(|(path, _)| seen.insert(path.to_path_buf()));
+    let needed = paths.map(|(path, source)| Needed {
+        file: path.display().to_string(),
+        source: source.display().to_string(),
+        must_match: passwords.contains(path),
+        is_at_rest_key: *path == key,
+    });
+    Ok(needed.collect())
 }
 
 fn placement(new: &NewNode, members: &[PeerSection]) -> anyhow::Result<PlacementLabels> {
@@ -139,20 +217,24 @@ fn shell_word(text: &str) -> String {
     }
 }
 
-fn print_steps(new: &NewNode, archive: &Path, missing: &BTreeSet<String>, commands: &[String]) {
+fn print_steps(new: &NewNode, archive: &Path, origin: &str, needed: &[Needed], commands: &[String]) {
     let NewNode { id, host, .. } = new;
-    if new.access.json {
-        let file = archive.to_string_lossy();
-        return println!(
-            "{}",
-            json!({ "id": id, "file": file, "also_needs": missing, "commands": commands })
-        );
-    }
-    println!("wrote {}; it holds the private key of node {id}\n", archive.display());
+    println!(
+        "wrote {} with the settings of {origin}; it holds the private key of node {id}\n",
+        archive.display()
+    );
     println!("On {host}, in the directory for the node file:");
     println!("  tar xf {}", shell_word(&archive.file_name().unwrap_or_default().to_string_lossy()));
     println!("  # review hostname, listen, bind and public_addresses in node-{id}.toml");
-    missing.iter().for_each(|file| println!("  # provide {file}, which is not in the archive"));
+    for Needed { file, source, must_match, is_at_rest_key } in needed {
+        match (must_match, is_at_rest_key) {
+            (true, _) => println!("  # provide {file}: copy the member's {source} unchanged"),
+            (_, true) => {
+                println!("  # provide {file}: make a key with `openssl rand -hex 32`, closed to other users")
+            }
+            _ => println!("  # provide {file}: this machine's own, or a copy of the member's {source}"),
+        }
+    }
     println!("  holdfast run --config node-{id}.toml\n\nThen here:");
     commands.iter().for_each(|command| println!("  {command}"));
     println!("\nWith the Debian package, use `holdfast install` and systemctl in place of `tar` and `run`.");

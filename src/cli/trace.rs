@@ -112,11 +112,10 @@ fn trace(options: TraceOptions) -> anyhow::Result<()> {
     {
         bail!("{}: a receipt is .json or .html; for a PDF, print the page from a browser", file.display());
     }
-    let peers = Config::load(&access.config)?.cluster.peers.into_iter().map(|peer| (peer.id, peer.admin));
     let search = Search { query, since, limit: limit.into(), sign: !files.is_empty() };
     let client = client(&access)?;
     block_on(Box::pin(async {
-        let (receipt, errors) = gather(&client, peers.collect(), search).await?;
+        let (receipt, errors) = gather(&client, client.addresses(), search).await?;
         for (absent, error) in receipt.inquiry.absent.iter().zip(errors.values()) {
             match absent.cause {
                 AbsenceCause::Unreachable => eprintln!("holdfast: {error:#}"),

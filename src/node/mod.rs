@@ -9,9 +9,9 @@
 //! | `file_system` | refusing a disk on which erasure cannot work |
 //! | `mail_service` | start and stop of intake and delivery |
 //! | `panel` | start and settings of the panel |
-//! | `preflight` | reading the files that a start needs, without starting |
+//! | `preflight`, `start_check` | reading the files that a start needs; whether a restart would work |
 //! | `supervisor` | readiness and signs of life for systemd |
-//! | `signals`, `reload` | SIGTERM, SIGHUP and renewed certificates |
+//! | `signals`, `reload` | SIGTERM, SIGHUP, SIGUSR1, renewed certificates and changed members |
 //! | `certificate_store`, `expired` | installing certificates; waiting for one at the start |
 //! | `capacity`, `leadership` | disk space of the cluster; handing leadership over |
 //! | `watchdog` | replacing a leader that makes no progress |
@@ -39,6 +39,7 @@ mod reload;
 mod removal;
 mod settings;
 mod signals;
+mod start_check;
 mod status;
 mod supervisor;
 pub mod tls;
@@ -54,18 +55,17 @@ use holdfast_control::admin::server as admin_server;
 use holdfast_control::operations::Operations;
 use holdfast_control::operations::audit_recorder::AuditRecorder;
 use holdfast_control::operations::drill::state::DrillState;
-use holdfast_control::operations::node_file_facts::NodeFileFacts;
+use holdfast_control::operations::node_file_facts::{NodeFileFacts, StartCheckFn};
 use holdfast_control::operations::pki::PkiHandle;
 use holdfast_core::queue::Queue;
 use holdfast_relay::config::Config;
-use holdfast_relay::config::common::common_settings;
+use holdfast_relay::config::common::joining_name;
 use holdfast_relay::counters::Counters;
 use holdfast_relay::deliver::tls::report_sender;
 use holdfast_relay::maillog::{MailLog, diagnostics};
 use holdfast_relay::receive::not_accepting::Readiness;
 use holdfast_relay::receive::{health, listener};
 use holdfast_relay::reloadable::Reloadable;
-use holdfast_relay::tls::certificate;
 use holdfast_relay::trace::journal::Journal;
 use holdfast_relay::trace::signature::Signer;
 use holdfast_storage::disk::os::OsDisk;
@@ -76,6 +76,7 @@ use rustix::process::{Resource, getrlimit, setrlimit, umask};
 
 use crate::node::reload::{FileStamps, Reload, stamps};
 use crate::node::signals::Signals;
+use crate::node::start_check::StartCheck;
 use crate::version::{COMMIT, VERSION};
 
 pub(crate) use listeners::all_listeners;
@@ -119,6 +120,9 @@ pub fn run(file: &Path) -> anyhow::Result<()> {
     // Taken before the files are read, so that no later change is missed.
     let stamps = stamps(&config);
     let (peer_tls, certificates) = tls::peer_tls(&config, &[])?;
+    preflight::read_mail_files(&config)?;
+    let (facts, key_ids) =
+        (reload::facts(file, &config, &config, certificates)?, start_check::key_ids(&config)?);
     let log = MailLog::open(&config.node.name, &config.log.name, config.log.format, &config.log_output())
         .with_context(|| format!("[log] output = {}", config.log.output))?;
     // Raised first, because the log keeps each segment open.
@@ -128,7 +132,9 @@ pub fn run(file: &Path) -> anyhow::Result<()> {
     let journal =
         Journal::open(data_dir, storage.keys.clone(), config.trace.clone(), reserve_bytes).start()?;
     let log = Arc::new(log.with_journal(journal.feed()));
-    let settings = cluster_settings(&config, peer_tls.clone(), storage, &log, &queue);
+    let mut settings = cluster_settings(&config, peer_tls.clone(), storage, &log, &queue);
+    settings.members = config.with_recorded_members().members();
+    settings.shared_settings.insert(joining_name(config.node.id), facts.settings.clone());
     let readiness = Arc::new(OnceLock::new());
     if let Some(address) = config.smtp.health {
         let listener = runtime.block_on(listener::bind(address)).map_err(anyhow::Error::msg)?;
@@ -140,7 +146,7 @@ pub fn run(file: &Path) -> anyhow::Result<()> {
     };
     stopping.abort();
     let node =
-        JoinedNode { file, config, stamps, peer_tls, certificates, log, counters, journal, queue, cluster };
+        JoinedNode { file, config, stamps, peer_tls, facts, key_ids, log, counters, journal, queue, cluster };
     runtime.block_on(node.serve(signals, &readiness))
 }
 
@@ -170,7 +176,9 @@ struct JoinedNode<'a> {
     config: Config,
     stamps: FileStamps,
     peer_tls: PeerTls,
-    certificates: Vec<certificate::Certificate>,
+    facts: NodeFileFacts,
+    /// The ids of the at-rest keys.
+    key_ids: Vec<String>,
     log: Arc<MailLog>,
     counters: Arc<Counters>,
     journal: Arc<Journal>,
@@ -186,20 +194,14 @@ impl JoinedNode<'_> {
             config,
             stamps,
             peer_tls,
-            certificates,
+            facts,
+            key_ids,
             log,
             counters,
             journal,
             queue,
             cluster,
         } = self;
-        let facts = NodeFileFacts {
-            config_hash: config.hash(),
-            members: config.members(),
-            certificates,
-            settings: common_settings(config.settings()),
-            reserve_bytes: config.storage.reserve_bytes.0,
-        };
         facts.misplaced(&cluster.members()).iter().for_each(|warning| tracing::warn!("{warning}"));
         let facts = Arc::new(Reloadable::new(facts));
         let mail = MailService::new(
@@ -213,6 +215,16 @@ impl JoinedNode<'_> {
         tokio::spawn(status::count_leader_changes(cluster.clone(), counters));
         tokio::spawn(cluster_readiness::run(cluster.clone(), mail.readiness.from_peers.clone()));
         let (pki, pki_jobs) = PkiHandle::channel();
+        let start_check = StartCheck {
+            file: file.into(),
+            started_with: config.clone(),
+            key_ids,
+            cluster: cluster.clone(),
+            delivery: mail.delivery.clone(),
+            listeners: mail.listeners.clone(),
+        };
+        let start_check: StartCheckFn = Arc::new(move || start_check.run().map_err(|why| format!("{why:#}")));
+        facts.set(NodeFileFacts { start_check: Some(start_check), ..NodeFileFacts::clone(&facts.get()) });
         let operations = Arc::new(Operations {
             pki,
             audit: AuditRecorder::start(cluster.clone(), queue.clone(), &config.node.data_dir),
@@ -250,7 +262,6 @@ impl JoinedNode<'_> {
             operations: operations.clone(),
             file: file.into(),
             started_with: config.clone(),
-            listeners: mail.listeners.clone(),
         };
         let faults = tokio::spawn(faults.serve());
         let reload = Reload {

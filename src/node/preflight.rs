@@ -16,13 +16,22 @@ use super::{at_rest_keys, tls};
 pub(crate) fn read_files(config: &Config) -> anyhow::Result<Vec<Certificate>> {
     let (_, certificates) = tls::peer_tls(config, &[])?;
     tls::admin_tls(config)?;
-    PanelSettings::load(config)?;
     at_rest_keys::keyring(&config.storage.key_file)?;
+    read_mail_files(config)?;
+    Ok(certificates)
+}
+
+/// Reads the files that a node uses only after it has joined, so that it never joins and then exits.
+///
+/// # Errors
+/// As [`read_files`].
+pub(super) fn read_mail_files(config: &Config) -> anyhow::Result<()> {
+    PanelSettings::load(config)?;
     tls::delivery_authorities(config)?;
     HostCredentials::read(&config.delivery.credentials)?;
     let config = &config.with_installed_certificates()?;
     for listener in all_listeners(config) {
         listeners::read_files(config, &listener).with_context(|| format!("listener {}", listener.name))?;
     }
-    Ok(certificates)
+    Ok(())
 }

@@ -1,27 +1,30 @@
 //! Reloads the node file and all certificates on SIGHUP, and the certificates when they change.
 //!
 //! A reload takes effect as a whole, or changes nothing and logs the reason. Open sessions and
-//! connections keep the settings they began with. Operators' `pki` requests run here too.
+//! connections keep the settings they began with. Operators' `pki` requests run here too,
+//! as do the reopening of the mail log and the recording of changed members.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
-use holdfast_cluster::PeerTls;
+use holdfast_cluster::{Cluster, Member, PeerTls};
 use holdfast_control::operations::Operations;
 use holdfast_control::operations::error::OperationError;
-use holdfast_control::operations::node_file_facts::NodeFileFacts;
+use holdfast_control::operations::node_file_facts::{NodeFileFacts, Reread};
 use holdfast_control::operations::pki::{NodePki, PkiJob, PkiRequest};
 use holdfast_relay::clock;
-use holdfast_relay::config::Config;
 use holdfast_relay::config::common::common_settings;
 use holdfast_relay::config::installed::Port;
+use holdfast_relay::config::{Config, host_of};
 use holdfast_relay::maillog::MailLog;
 use holdfast_relay::receive::context::ListenerContext;
 use holdfast_relay::reloadable::Reloadable;
+use holdfast_relay::tls::certificate::Certificate;
+use holdfast_relay::tls::x509::X509;
 use holdfast_relay::trace::signature::Signer;
 use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
@@ -85,6 +88,10 @@ const MEMBERSHIP: [&str; 2] = ["cluster.peers", "node.placement"];
 
 /// Pause between checks for changed certificate files.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// Pause between looks at the membership.
+const MEMBERS_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Most characters of a failure in the node's status.
+const FAILURE_CHARS_MAX: usize = 500;
 
 /// The parts of a running node that a reload replaces.
 pub(super) struct Reload {
@@ -155,9 +162,79 @@ impl Reload {
     fn reopen_log(&mut self) {
         let config = &self.newest.0;
         match self.log.reopen(&config.log.name, config.log.format, &config.log_output()) {
-            Ok(()) => tracing::info!("the mail log was reopened"),
-            Err(e) => tracing::error!("the mail log stays in its old file: {}: {e}", config.log.output),
+            Ok(()) => {
+                self.set_failure(Reread::MailLog, None);
+                tracing::info!("the mail log was reopened");
+            }
+            Err(e) => {
+                let failure = format!("the mail log stays in its old file: {}: {e}", config.log.output);
+                self.set_failure(Reread::MailLog, Some(&failure));
+                tracing::error!("{failure}");
+            }
         }
+    }
+
+    /// Reloads on SIGHUP, and reports the result.
+    fn on_hangup(&mut self) {
+        let result = self.run();
+        let failure = result
+            .as_ref()
+            .err()
+            .map(|e| format!("its last reload failed, and the settings stay as they were: {e:#}"));
+        self.set_failure(Reread::NodeFile, failure.as_deref());
+        match result {
+            Ok(waiting) if waiting.is_empty() => tracing::info!("settings and certificates were read again"),
+            Ok(waiting) => {
+                tracing::warn!(
+                    "settings and certificates were read again; changed, and waiting for the next start: {}",
+                    waiting.join(", ")
+                );
+            }
+            Err(e) => {
+                // The signal may come from a rotation, which must not depend on the node file.
+                self.reopen_log();
+                tracing::error!("settings stay as they were: {e:#}");
+            }
+        }
+    }
+
+    /// Looks for changed certificates, and reports the result.
+    fn on_poll(&mut self) {
+        let result = self.renew_certificates();
+        let failure = result
+            .as_ref()
+            .err()
+            .map(|e| format!("certificates or name servers have changed, and cannot be used yet: {e:#}"));
+        self.set_failure(Reread::Certificates, failure.as_deref());
+        if let Some(failure) = failure {
+            tracing::warn!("{failure}");
+        } else if matches!(result, Ok(true)) {
+            tracing::info!("certificates or name servers have changed, and were read again");
+        }
+    }
+
+    /// Publishes a failure in the node's status, or withdraws it.
+    fn set_failure(&self, reread: Reread, failure: Option<&str>) {
+        let mut facts = NodeFileFacts::clone(&self.operations.facts.get());
+        let printable = |c: char| if c.is_control() { ' ' } else { c };
+        match failure {
+            Some(text) => {
+                facts.failures.insert(reread, text.chars().take(FAILURE_CHARS_MAX).map(printable).collect())
+            }
+            None => facts.failures.remove(&reread),
+        };
+        self.operations.facts.set(facts);
+    }
+
+    /// Records the members in the data directory, and updates the facts that depend on them.
+    fn follow_members(&self, members: &BTreeMap<u64, Member>) {
+        let config = &self.newest.0;
+        if let Err(error) = config.record_members(members) {
+            tracing::warn!("the members cannot be recorded yet: {error:#}");
+        }
+        let facts = NodeFileFacts::clone(&self.operations.facts.get());
+        let (unnamed_host, members) = (unnamed_host(config, members), config.unconfirmed_members());
+        self.operations.facts.set(NodeFileFacts { members, unnamed_host, ..facts });
     }
 
     /// Carries out an operator's request, and loads its result before answering.
@@ -185,8 +262,10 @@ impl Reload {
             .partition(|own| own.setting.contains("[smtp") || own.setting.contains("[panel"));
         smtp.retain(|own| ports.iter().all(|port| port.path != own.path));
         let members = cluster.members().into_iter().map(|(id, member)| (id, member.admin)).collect();
+        let host = cluster.members().get(&cluster.id()).map(|own| host_of(&own.address).into());
         Ok(NodePki {
             smtp,
+            host,
             reload_error,
             members,
             applied_index: cluster.own_report().applied_index,
@@ -214,6 +293,7 @@ impl Reload {
         let contexts = self.factory.contexts(new)?;
         let old = self.operations.delivery.config();
         let setup = delivery_config(new, old.resolver.policies(), old.dialer.reports.clone())?;
+        let mut facts = facts(&self.file, &self.config, new, certificates)?;
         self.log
             .reopen(&new.log.name, new.log.format, &new.log_output())
             .with_context(|| format!("[log] output = {}", new.log.output))?;
@@ -222,20 +302,12 @@ impl Reload {
         self.panel.apply(panel);
         self.operations.signer.set(signer);
         self.operations.journal.set_retention(new.trace.clone());
-        let mut effective = self.config.clone();
-        effective.queue.lifetime = new.queue.lifetime;
-        effective.queue.delay_notice = new.queue.delay_notice;
-        effective.queue.messages_max = new.queue.messages_max;
-        effective.queue.notice_lifetime = new.queue.notice_lifetime;
-        effective.queue.notices_max = new.queue.notices_max;
-        effective.cluster.peers = new.cluster.peers.clone();
-        self.operations.facts.set(NodeFileFacts {
-            config_hash: effective.hash(),
-            members: new.members(),
-            certificates,
-            settings: common_settings(in_effect(&self.config, new)),
-            reserve_bytes: self.config.storage.reserve_bytes.0,
-        });
+        // Only a reload of the node file shows that the file is usable again.
+        let before = self.operations.facts.get();
+        (facts.failures, facts.start_check) = (before.failures.clone(), before.start_check.clone());
+        facts.failures.retain(|reread, _| *reread == Reread::NodeFile);
+        facts.unnamed_host = unnamed_host(new, &self.operations.cluster.members());
+        self.operations.facts.set(facts);
         let misplaced = self.operations.facts.get().misplaced(&self.operations.cluster.members());
         misplaced.iter().for_each(|warning| tracing::warn!("{warning}"));
         let lost_name_servers = old.resolver.has_name_servers() && !setup.resolver.has_name_servers();
@@ -273,45 +345,90 @@ pub(super) async fn until_stop(
     mut pki_jobs: mpsc::Receiver<PkiJob>,
     mut reload: Reload,
 ) {
-    let mut store = CertificateStore::default();
+    let (mut store, mut members) = (CertificateStore::default(), BTreeMap::new());
+    let cluster = reload.operations.cluster.clone();
     loop {
         tokio::select! {
             action = signals.next() => match action {
                 SignalAction::Stop => return,
-                SignalAction::Reload => {}
-                SignalAction::ReopenLog => {
-                    reload.reopen_log();
-                    continue;
-                }
+                SignalAction::Reload => reload.on_hangup(),
+                SignalAction::ReopenLog => reload.reopen_log(),
             },
-            Some((request, reply)) = pki_jobs.recv() => {
-                drop(reply.send(reload.answer(&mut store, &request)));
-                continue;
-            }
-            () = tokio::time::sleep(reload.pause()) => {
-                match reload.renew_certificates() {
-                    Ok(true) => tracing::info!("certificates or name servers have changed, and were read again"),
-                    Ok(false) => {}
-                    Err(e) => tracing::warn!("certificates or name servers have changed, and cannot be used yet: {e:#}"),
-                }
-                continue;
-            }
+            Some((request, reply)) = pki_jobs.recv() => drop(reply.send(reload.answer(&mut store, &request))),
+            changed = other_members(&cluster, &members) => members = changed,
+            () = tokio::time::sleep(reload.pause()) => reload.on_poll(),
         }
-        match reload.run() {
-            Ok(waiting) if waiting.is_empty() => tracing::info!("settings and certificates were read again"),
-            Ok(waiting) => {
-                tracing::warn!(
-                    "settings and certificates were read again; changed, and waiting for the next start: {}",
-                    waiting.join(", ")
-                );
-            }
-            Err(e) => {
-                // The signal may come from a rotation, which must not depend on the node file.
-                reload.reopen_log();
-                tracing::error!("settings stay as they were: {e:#}");
-            }
-        }
+        // Runs after each event, which repeats a failed write and confirms a reloaded file's entries.
+        reload.follow_members(&members);
     }
+}
+
+/// Waits until the log names other members than `known`, and returns them.
+async fn other_members(cluster: &Cluster, known: &BTreeMap<u64, Member>) -> BTreeMap<u64, Member> {
+    loop {
+        // Before its first entry, a node knows only the members in its file.
+        let has_log = *cluster.applied().borrow() > 0;
+        let members = cluster.members();
+        if has_log && members != *known {
+            return members;
+        }
+        tokio::time::sleep(MEMBERS_POLL_INTERVAL).await;
+    }
+}
+
+/// Returns this node's host if it has moved there, and its certificate names only the former one.
+fn unnamed_host(config: &Config, members: &BTreeMap<u64, Member>) -> Option<String> {
+    let former = config.cluster.peers.iter().find(|peer| peer.id == config.node.id)?;
+    let (former, host) = (host_of(&former.address), host_of(&members.get(&config.node.id)?.address));
+    if former == host {
+        return None;
+    }
+    let certificate = X509::read(&config.with_installed_certificates().ok()?.cluster.cert).ok()?;
+    (certificate.has_name(former) && !certificate.has_name(host)).then(|| host.into())
+}
+
+/// Returns the facts of a node that started with `old` and has last read `new` from `file`.
+///
+/// # Errors
+/// If a password file cannot be read.
+pub(super) fn facts(
+    file: &Path,
+    old: &Config,
+    new: &Config,
+    certificates: Vec<Certificate>,
+) -> anyhow::Result<NodeFileFacts> {
+    let mut effective = old.clone();
+    effective.queue = new.queue.clone();
+    effective.queue.erase_within = old.queue.erase_within;
+    effective.queue.accept_timeout = old.queue.accept_timeout;
+    Ok(NodeFileFacts {
+        config: Some(effective),
+        text: text_in_effect(old, new)?,
+        dir: std::path::absolute(file)?.parent().map(PathBuf::from).unwrap_or_default(),
+        start_check: None,
+        failures: BTreeMap::new(),
+        unnamed_host: None,
+        members: new.unconfirmed_members(),
+        certificates,
+        settings: common_settings(in_effect(old, new)) + &new.password_digests()?,
+        reserve_bytes: old.storage.reserve_bytes.0,
+    })
+}
+
+/// Returns the text of `new` without comments, and with the settings of `old` that need a restart.
+fn text_in_effect(old: &Config, new: &Config) -> anyhow::Result<String> {
+    let (before, mut file): (toml::Table, toml::Table) =
+        (toml::from_str(&old.text)?, toml::from_str(&new.text)?);
+    for (section, key) in waiting(old, new).iter().filter_map(|name| name.split_once('.')) {
+        let Some(keys) = file.entry(section).or_insert(toml::Table::new().into()).as_table_mut() else {
+            continue;
+        };
+        match before.get(section).and_then(|keys| keys.get(key)) {
+            Some(value) => keys.insert(key.into(), value.clone()),
+            None => keys.remove(key),
+        };
+    }
+    Ok(toml::to_string(&file)?)
 }
 
 /// Settings that differ and are not reloadable.
@@ -356,6 +473,8 @@ mod tests {
         );
         assert_eq!(waiting(&old, &new), ["queue.erase_within", "smtp.max_sessions"]);
         assert_eq!(waiting(&old, &old), [""; 0]);
+        let running = load(&text_in_effect(&old, &new).unwrap());
+        assert_eq!(running.settings(), in_effect(&old, &new));
         let known = old.settings();
         for name in RELOADABLE {
             assert!(known.keys().any(|key| key.starts_with(name)), "{name} is no setting");

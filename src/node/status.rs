@@ -58,7 +58,7 @@ pub(super) fn publish_status(
         let held = delivery.held();
         let drained = !admission.state().is_in_service();
         let facts = facts.get();
-        let (certificates, config_hash) = (facts.certificates.clone(), facts.config_hash.clone());
+        let (certificates, config_hash) = (facts.certificates.clone(), facts.config_hash(&cluster.members()));
         let level = holdfast_core::queue::feature_level::NEWEST;
         let counters = delivery.counters();
         let activity = NodeActivity {
@@ -86,6 +86,8 @@ pub(super) fn publish_status(
             hostname,
             version: VERSION.into(),
             settings: facts.settings.clone(),
+            reload_failures: facts.failures.values().cloned().collect(),
+            unnamed_host: facts.unnamed_host.clone(),
             activity: Some(activity),
             stalled_s: delivery.pulse().stalled_s(),
             outputs: outputs.map(|(name, state)| (name.into(), state)).into(),

@@ -109,7 +109,9 @@ impl Renewal<'_> {
     fn port(&self, id: u64, node: &NodePki, own: &PortPki) -> anyhow::Result<()> {
         let (PortPki { port, certificate: old, .. }, authority) = (own, &self.signer.authority);
         // A node must not obtain the name of an operator or of another node.
+        let host = node.host.as_deref().filter(|host| *port == Port::Cluster && !old.has_name(host));
         let mut reserved = old.names();
+        reserved.extend(host.map(String::from));
         reserved
             .retain(|name| name.to_ascii_lowercase().trim_end_matches('.').ends_with(".holdfast.internal"));
         ensure!(
@@ -127,10 +129,10 @@ impl Renewal<'_> {
         let successors = std::iter::successors(next(&first), next)
             .take_while(|dates| node.self_renew && dates.until <= authority.certificate().validity().until)
             .take(SUCCESSORS_MAX)
-            .map(|dates| authority.reissue(old, &key, dates))
+            .map(|dates| authority.reissue_at(old, host, &key, dates))
             .collect::<anyhow::Result<Vec<_>>>()?;
         let renews_until_unix_s = successors.last().map(|last| last.validity().until);
-        let certificate = authority.reissue(old, &key, first)?;
+        let certificate = authority.reissue_at(old, host, &key, first)?;
         self.members
             .ask(id, PkiRequest::Install { port: *port, certificate: certificate.clone(), successors })?;
         (self.progress)(Event::Renewed {
@@ -140,6 +142,11 @@ impl Renewal<'_> {
             renews_until_unix_s,
             new_key: self.terms.new_keys,
         });
+        if let Some(host) = host {
+            (self.progress)(Event::Note {
+                text: format!("node {id}: its certificate now also names {host}"),
+            });
+        }
         if node.is_waiting && *port == Port::Cluster {
             (self.progress)(Event::Starting { node: id });
         }

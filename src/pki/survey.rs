@@ -28,10 +28,11 @@ impl Members {
     /// Reads the operator's identity and authorities as they are now.
     pub(crate) fn connect(directory: &Directory) -> anyhow::Result<Members> {
         let Directory { config, identity, .. } = directory;
+        let client = AdminClient::for_renewal(config, identity, &directory.certificates("ca.crt")?)?;
         Ok(Members {
             runtime: tokio::runtime::Builder::new_current_thread().enable_all().build()?,
-            client: AdminClient::for_renewal(config, identity, &directory.certificates("ca.crt")?)?,
-            addresses: config.cluster.peers.iter().map(|peer| (peer.id, peer.admin.clone())).collect(),
+            addresses: client.addresses(),
+            client,
         })
     }
 

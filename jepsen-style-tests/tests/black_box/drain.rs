@@ -1,14 +1,14 @@
 //! A node that is taken out of service and back, as before its machine is worked on.
 
 use std::io::Read;
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{signal, wait_for};
+use jepsen_style_tests::tools::{secret, signal, wait_for};
 use serde_json::Value;
 
 fn node(nodes: &Nodes, words: &[&str], id: u64) -> (bool, String) {
@@ -113,4 +113,46 @@ fn a_drained_node_takes_no_mail_and_leads_only_if_it_must() {
     send(&nodes, first, "back");
     nodes.wait_drained(Duration::from_secs(20));
     assert_eq!(customer.count(), 3);
+}
+
+#[test]
+fn a_node_that_would_not_start_again_is_not_cleared() {
+    let mut nodes = Nodes::prepare(|_, text| text.replace("[storage]\n", "[storage]\nkey_file = \"key\"\n"));
+    secret(&nodes.dir().join("key"), &"5a".repeat(32));
+    secret(&nodes.dir().join("other-key"), &"6b".repeat(32));
+    (1..=3).for_each(|id| nodes.start(id));
+    nodes.wait_accepting();
+    nodes.wait_healthy();
+    let good = std::fs::read_to_string(nodes.config(2)).unwrap();
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let health = |address: String| format!("[smtp]\nhealth = \"{address}\"");
+    for (from, to, why) in [
+        ("[queue]", "[queue]\nlifetme = \"1d\"", "unknown field `lifetme`"),
+        ("tls_key = \"pki/node-2", "tls_key = \"pki/node-9", "node-9.key"),
+        ("[delivery]", "[delivery]\ncredentials = \"missing\"", "[delivery] credentials"),
+        ("node-2.maillog", "no/such/log", "[log] output"),
+        ("data/node-2", "data/node2", "the node's log is in"),
+        ("id = \"dc1-", "id = \"dc2-", "[cluster] id has changed"),
+        ("key_file = \"key\"", "key_file = \"other-key\"", "key_file no longer has"),
+        ("key_file = \"key\"", "", "key_file no longer has"),
+        ("[smtp]", &health(taken.local_addr().unwrap().to_string()), "cannot listen on"),
+        ("[smtp]", &health(nodes.smtp(2)), "two settings listen on"),
+    ] {
+        std::fs::write(nodes.config(2), good.replace(from, to)).unwrap();
+        let (done, said) = node(&nodes, &["drain"], 2);
+        println!("{said}");
+        assert!(!done && said.contains("would not start again") && said.contains(why), "{to}: {said}");
+    }
+    assert!(Client::connect(2, &nodes.smtp(2)).is_ok(), "it is still in service");
+    assert!(node(&nodes, &["drain", "--force"], 2).0);
+    assert!(!node(&nodes, &["drain"], 2).0, "nor is it cleared once it is drained");
+
+    // A change that a start can use is no obstacle.
+    secret(&nodes.dir().join("other-key"), &format!("{}\n{}\n", "6b".repeat(32), "5a".repeat(32)));
+    std::fs::write(nodes.config(2), good.replace("\"key\"", "\"other-key\"")).unwrap();
+    let (done, said) = node(&nodes, &["drain"], 2);
+    assert!(done, "{said}");
+    assert_eq!(nodes.stop(2), Some(0));
+    nodes.start(2);
+    nodes.wait_open(2);
 }

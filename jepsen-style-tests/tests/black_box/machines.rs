@@ -1,5 +1,7 @@
 //! Machines come, move and go: formation, `cluster update` and `node new`.
 
+mod replacement;
+
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use std::time::Duration;
@@ -10,6 +12,10 @@ use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::{free_port, program, wait_for};
+use rustls::client::verify_server_name;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::server::ParsedCertificate;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -69,7 +75,7 @@ fn a_node_moves_and_is_relabelled_under_its_id() {
     let leader = nodes.wait_leader();
     let (moved, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     let field = |id: u64, path| status["nodes"][id as usize - 1].pointer(path).unwrap().as_str().unwrap();
-    let address = format!("127.0.0.1:{}", free_port());
+    let address = format!("127.0.0.9:{}", free_port());
     let update = format!("cluster update {moved} --address {address}");
     assert_refused(&nodes, &update, "stop it first");
     assert_refused(&nodes, "cluster update 9 --power X", "node 9 is not a member");
@@ -82,12 +88,28 @@ fn a_node_moves_and_is_relabelled_under_its_id() {
         &format!("cluster update {moved} --address {}", field(third, "/address")),
         "has that address",
     );
-    let printed = run(&nodes, &format!("{update} --network moved")).unwrap();
+    let admin = field(moved, "/admin");
+    let printed = run(&nodes, &format!("{update} --admin {admin} --network moved")).unwrap();
     println!("{printed}");
     assert!(printed.contains(&format!("{} -> {address}", field(moved, "/address"))));
-    edit(&nodes, moved, field(moved, "/address"), &address);
+    let listen = |address: &str| format!("listen = \"{address}\"");
+    edit(&nodes, moved, &listen(field(moved, "/address")), &listen(&address));
     nodes.start(moved);
     nodes.wait_open(moved);
+
+    // Nobody has edited `peers`, and only the certificate is left to do.
+    let warnings = || nodes.status().unwrap()["warnings"].as_array().unwrap().clone();
+    wait_for(
+        "one warning",
+        TIMEOUT,
+        || matches!(&warnings()[..], [only] if only.as_str().unwrap().contains("does not name 127.0.0.9")),
+    );
+    let renew = printed.lines().find_map(|line| line.strip_prefix("  holdfast ")).unwrap();
+    println!("{}", run(&nodes, renew).unwrap());
+    assert!(warnings().is_empty(), "{:?}", warnings());
+    let installed = CertificateDer::from_pem_file(nodes.data(moved).join("pki/cluster.pem")).unwrap();
+    let name = ServerName::try_from("127.0.0.9").unwrap();
+    verify_server_name(&ParsedCertificate::try_from(&installed).unwrap(), &name).unwrap();
 
     // The moved node now counts, with its new label.
     nodes.kill(third);

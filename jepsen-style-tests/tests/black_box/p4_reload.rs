@@ -1,6 +1,7 @@
 //! SIGHUP: settings and certificates are read again, no session and no node ends, and a file that cannot be used changes nothing.
 
-use std::process::Command;
+use std::io::Read;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use jepsen_style_tests::checkers::history::Outcome;
@@ -181,4 +182,67 @@ fn egress_addresses_are_published() {
     }
     let table = nodes.ask(&["status"]).stdout;
     assert!(String::from_utf8_lossy(&table).contains("127.0.0.3"));
+}
+
+/// Runs the package's `postrotate` script for a service whose main process is `pid`.
+fn after_rotation(pid: u32) {
+    let file = include_str!("../../../config/debian/logrotate");
+    let script = file.split_once("postrotate").unwrap().1.split_once("endscript").unwrap().0;
+    let script = format!("systemctl() {{ echo {pid}; }}\n{script}");
+    assert!(Command::new("sh").args(["-ec", &script]).status().unwrap().success());
+}
+
+#[test]
+fn a_rotation_reads_no_settings_and_a_failed_reload_shows() {
+    let Some(curl) = program("curl") else { return };
+    let nodes = Nodes::start_all("127.0.0.1:1");
+    nodes.wait_healthy();
+    let logs_anew = |name: &str, tell: &dyn Fn()| {
+        let log = nodes.dir().join("node-2.maillog");
+        std::fs::rename(&log, log.with_extension(name)).unwrap();
+        let before = nodes.stderr(2).matches("the mail log was reopened").count();
+        tell();
+        wait_for("a new log", Duration::from_secs(20), || {
+            nodes.stderr(2).matches("the mail log was reopened").count() > before
+        });
+        let sent = Client::connect(2, &nodes.smtp(2)).unwrap().transact(name, &["r"], &message(name, 500));
+        wait_for("its line", Duration::from_secs(20), || {
+            nodes.maillog(2).contains(sent.id.as_ref().unwrap())
+        });
+    };
+    let shows_failure = || {
+        let port = nodes.smtp(2).rsplit_once(':').unwrap().1.parse::<u16>().unwrap() + 20;
+        let arguments = ["--silent", "--cacert", "pki/ca.crt", "--cert", "pki/operator.pem"];
+        let url = format!("https://127.0.0.1:{port}/metrics");
+        let metrics = Command::new(&curl).args(arguments).arg(url).current_dir(nodes.dir()).output().unwrap();
+        let metrics = String::from_utf8(metrics.stdout).unwrap();
+        let check = nodes.ask(&["status", "--check"]);
+        let status = String::from_utf8_lossy(&check.stdout);
+        println!("{status}");
+        let shows = status.contains("node 2: its last reload failed") && status.contains("lifetme");
+        assert!(metrics.contains(&format!("\nholdfast_reload_failed {}\n", u8::from(shows))), "{metrics}");
+        assert_eq!(check.status.success(), !shows);
+        shows
+    };
+    let good = std::fs::read_to_string(nodes.config(2)).unwrap();
+    std::fs::write(nodes.config(2), good.replace("[queue]", "[queue]\nlifetme = \"1d\"")).unwrap();
+    logs_anew("rotated", &|| after_rotation(nodes.pid(2).unwrap()));
+    assert!(!shows_failure() && !nodes.stderr(2).contains("lifetme"));
+    logs_anew("hangup", &|| hang_up(&nodes, 2, "settings stay as they were"));
+    assert!(shows_failure());
+    // A renewal reads the certificates again, which says nothing about the node file.
+    assert!(nodes.insist(&["pki", "renew", "--node", "2"]).status.success());
+    assert!(shows_failure());
+    std::fs::write(nodes.config(2), good).unwrap();
+    hang_up(&nodes, 2, READ);
+    assert!(!shows_failure());
+}
+
+#[test]
+fn a_rotation_sends_an_older_version_the_signal_that_it_survives() {
+    let script = "trap 'exit 7' HUP; echo; for n in $(seq 600); do sleep 0.1; done";
+    let mut older = Command::new("sh").args(["-c", script]).stdout(Stdio::piped()).spawn().unwrap();
+    older.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    after_rotation(older.id());
+    assert_eq!(older.wait().unwrap().code(), Some(7));
 }

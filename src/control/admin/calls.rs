@@ -16,7 +16,9 @@ use super::answers::audit::{AuditItem, AuditedAct, NewRevocation, RevokedOperato
 use super::answers::drill::DrillsEnded;
 use super::answers::invitation::StaffInvitation;
 use super::answers::mailboxes::{List, ListChanged, ListItem};
-use super::answers::members::{DrainItem, JoinItem, MemberRemoved, MemberUpdated, Resumed, Transferred};
+use super::answers::members::{
+    DrainItem, JoinItem, MemberRemoved, MemberUpdated, NodeSettings, Resumed, Transferred,
+};
 use super::answers::pause::PauseChanged;
 use super::answers::queue::{MessagesChanged, QueuedMessage};
 use super::answers::route_check::CheckItem;
@@ -28,6 +30,7 @@ use super::audit::AuditRequest;
 use super::backup::BackupRequest;
 use super::config::{ConfigItem, ConfigRequest};
 use super::drill::{DrillAction, DrillRequest};
+use super::node::NodeRequest;
 use crate::operations::cluster_status::PeerView;
 use crate::operations::drill::inspect::{NodeView, Survey};
 use crate::operations::drill::search::SearchResult;
@@ -207,6 +210,11 @@ pub fn cluster_transfer(to: Option<u64>) -> Call<Transferred> {
 /// Makes a node refuse clients and give up leadership.
 pub fn node_drain(force: bool) -> Call<DrainItem> {
     call(Request::NodeDrain { force })
+}
+
+/// Reads the settings that are in effect on a node.
+pub fn node_settings() -> Call<NodeSettings> {
+    call(Request::Node(NodeRequest::Settings))
 }
 
 /// Ends a node's drain.

@@ -1,16 +1,20 @@
 //! The client of the admin port. It tries the configured node first, then the other peers.
+//!
+//! Members that the node file lacks are remembered beside the operator's identity.
 #![expect(
     clippy::disallowed_methods,
     reason = "this is the edge to the nodes' admin ports, and to the operator's key"
 )]
 
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use futures_util::future::LocalBoxFuture;
-use holdfast_relay::config::Config;
+use holdfast_relay::config::known_members::KnownMembers;
+use holdfast_relay::config::{Config, PeerSection, PlacementLabels};
 use holdfast_relay::tls::certificate::Certificate;
 use holdfast_relay::tls::expiry_tolerant::ExpiryTolerant;
 use holdfast_relay::tls::x509::X509;
@@ -24,7 +28,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::answers::status::Status;
+use super::answers::status::{Labels, Node, Status};
 use super::api::{LINE_BYTES_MAX, Request, RequestError, ResponseLine};
 use super::calls::{Call, Item, Unreadable};
 
@@ -51,6 +55,44 @@ pub struct AdminClient {
     tls: TlsConnector,
     /// Admin addresses with node ids, the configured node first.
     nodes: Vec<(u64, String)>,
+    /// The file that remembers the members; none for a node's own certificate.
+    memory: Option<PathBuf>,
+    /// The node file's cluster and peers.
+    listed: KnownMembers,
+}
+
+/// Lists the members in `status`; `None` if it comes from a version that names no addresses.
+pub fn peers_of(status: &Status) -> Option<Vec<PeerSection>> {
+    let peer = |Node { id, address, admin, placement, .. }| {
+        let Labels { datacenter, power, network } = placement;
+        let placement = PlacementLabels { datacenter, power, network };
+        Some(PeerSection { id, address: address?, admin: admin?, placement })
+    };
+    status.nodes.iter().cloned().map(peer).collect()
+}
+
+/// Orders the admin addresses: the configured node, the other members, and last the former members.
+///
+/// The node file's address of a member precedes a remembered one, because it may be a tunnel.
+fn addresses_to_try(config: &Config, known: &[PeerSection]) -> Vec<(u64, String)> {
+    let (own, is_here) = (config.node.id, config.node.data_dir.exists());
+    let rank = |peer: &PeerSection| match known.iter().find(|known| known.id == peer.id) {
+        None if peer.id == own && (is_here || known.is_empty()) => 0,
+        None => 4,
+        Some(_) if peer.id == own => 0,
+        Some(known) if known.admin == peer.admin => 1,
+        Some(_) => 2,
+    };
+    let listed = config.cluster.peers.iter().map(|peer| (rank(peer), peer.id, &peer.admin));
+    let mut all = Vec::from_iter(listed.chain(known.iter().map(|peer| (3, peer.id, &peer.admin))));
+    all.sort();
+    let mut nodes = Vec::new();
+    for node in all.into_iter().map(|(_, id, admin)| (id, admin.clone())) {
+        if !nodes.contains(&node) {
+            nodes.push(node);
+        }
+    }
+    nodes
 }
 
 impl AdminClient {
@@ -117,10 +159,28 @@ impl AdminClient {
         if renewal.is_some() {
             tls.dangerous().set_certificate_verifier(Arc::new(ExpiryTolerant(verifier)));
         }
-        let mut nodes: Vec<(u64, String)> =
-            config.cluster.peers.iter().map(|p| (p.id, p.admin.clone())).collect();
-        nodes.sort_by_key(|(id, _)| (*id != config.node.id, *id));
-        Ok(AdminClient { tls: TlsConnector::from(Arc::new(tls)), nodes })
+        let (cluster, memory) =
+            (config.cluster.id.clone(), operator.map(|file| file.with_extension("members")));
+        let known = config.recorded_members().or_else(|| KnownMembers::read(memory.as_ref()?, &cluster));
+        let nodes = addresses_to_try(config, &known.unwrap_or_default().peers);
+        let listed = KnownMembers { cluster, peers: config.cluster.peers.clone(), confirmed: Vec::new() };
+        Ok(AdminClient { tls: TlsConnector::from(Arc::new(tls)), nodes, memory, listed })
+    }
+
+    /// Returns the likeliest admin address of each node that is or was a member.
+    pub fn addresses(&self) -> BTreeMap<u64, String> {
+        self.nodes.iter().rev().cloned().collect()
+    }
+
+    /// Remembers the members in `status`, once they differ from the node file's.
+    fn remember(&self, status: &Status) {
+        let (Some(file), Some(peers)) = (&self.memory, peers_of(status)) else { return };
+        let is_listed =
+            peers.len() == self.listed.peers.len() && peers.iter().all(|it| self.listed.peers.contains(it));
+        if !status.stale && status.cluster == self.listed.cluster && (!is_listed || file.exists()) {
+            // The directory may be read-only, and the command does not depend on the file.
+            drop(KnownMembers { peers, ..self.listed.clone() }.write(file));
+        }
     }
 
     /// Makes a call, and returns the last item of its answer. Earlier items only report progress.
@@ -171,7 +231,9 @@ impl AdminClient {
     async fn status(&self) -> anyhow::Result<Item<Status>> {
         let mut last = None;
         self.ask(&Request::Status, &mut |item| last = Some(item)).await?;
-        Ok(read_last(last)?)
+        let status = read_last(last)?;
+        self.remember(&status);
+        Ok(status)
     }
 
     /// Asks the first node that answers; `each` gets the items as they come.

@@ -121,6 +121,12 @@ impl Sample {
             "Checksum of the settings that all nodes should share.",
             checksum.into(),
         );
+        let has_failed = !self.status.reload_failures.is_empty();
+        out.one(
+            "reload_failed",
+            "Whether a reload of settings, certificates or the log has failed.",
+            has_failed.into(),
+        );
         let expiry = |c: &Certificate| {
             let file = quoted(&c.path.display().to_string());
             (format!("{{setting=\"{}\",file=\"{file}\"}}", quoted(&c.setting)), c.expires_unix_s as f64)

@@ -3,8 +3,8 @@
 use holdfast_relay::tls::operator::Operator;
 use serde::{Deserialize, Serialize};
 
-use super::answers::members::{JoinItem, Location, MemberRemoved, MemberUpdated};
-use super::items::{Items, offer};
+use super::answers::members::{JoinItem, Location, MemberRemoved, MemberUpdated, NodeSettings};
+use super::items::{Items, offer, send};
 use crate::operations::Operations;
 use crate::operations::audit_recorder::{Act, changes};
 use crate::operations::error::OperationError;
@@ -13,17 +13,26 @@ use crate::operations::members::{MemberUpdate, NewMember};
 /// A request of this topic.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
 #[serde(tag = "action", rename_all = "snake_case", deny_unknown_fields)]
-pub enum NodeRequest {}
+pub enum NodeRequest {
+    /// Reports the settings in effect. They name the files of keys and passwords, and hold none.
+    Settings,
+}
 
 /// Carries out one request.
 pub(super) async fn answer(
-    _operations: &Operations,
+    operations: &Operations,
     _operator: &Operator,
     _act: Option<&Act>,
     request: NodeRequest,
-    _items: &Items,
+    items: &Items,
 ) -> Result<(), OperationError> {
-    match request {}
+    match request {
+        NodeRequest::Settings => {
+            let facts = operations.facts.get();
+            let dir = facts.dir.to_string_lossy().into_owned();
+            send(items, NodeSettings { node: operations.cluster.id(), dir, text: facts.text.clone() }).await
+        }
+    }
 }
 
 /// Adds a member. One that stays a learner is recorded too.

@@ -11,6 +11,7 @@ use super::api::Request;
 use super::audit::AuditRequest;
 use super::config::ConfigRequest;
 use super::drill::{DrillAction, DrillRequest};
+use super::node::NodeRequest;
 use super::pki::PkiRequest;
 use super::trace::TraceRequest;
 use crate::operations::audit_recorder::Scope;
@@ -55,6 +56,7 @@ pub(super) fn change_of(request: &Request) -> Option<Change> {
         | Request::QueueChange { dry_run: true, .. }
         | Request::QueueRemove { dry_run: true, .. }
         | Request::Audit(AuditRequest::List { .. } | AuditRequest::Revoked)
+        | Request::Node(NodeRequest::Settings)
         | Request::Pki(PkiRequest::Status)
         | Request::Trace(TraceRequest::Find { .. } | TraceRequest::State { .. })
         | Request::Drill(DrillRequest {
@@ -62,7 +64,6 @@ pub(super) fn change_of(request: &Request) -> Option<Change> {
             ..
         }) => return None,
         Request::Backup(request) => return request.change(),
-        Request::Node(request) => match *request {},
         Request::QueueChange { action, selector, dry_run: false } => {
             let because =
                 if let QueueAction::Bounce(why) = action { because(why.as_deref()) } else { String::new() };

@@ -19,7 +19,7 @@ use tokio::time::timeout;
 
 use super::context::Operations;
 use super::drill::inspect::name_nodes;
-use super::node_file_facts::{NodeFileFacts, differing_settings, drift};
+use super::node_file_facts::{NodeFileFacts, differing_settings, drift, unnamed_hosts};
 use super::node_status::NodeStatus;
 use super::route_survey::RECENT_HOURS;
 
@@ -180,7 +180,7 @@ impl Operations {
         let none_accepts = !members.iter().any(MemberStatus::is_accepting);
         ClusterStatus {
             cluster_id: self.cluster_id.clone(),
-            config_hash: facts.config_hash.clone(),
+            config_hash: facts.config_hash(&self.cluster.members()),
             is_stale,
             leader: report.leader,
             term: report.term,
@@ -243,6 +243,7 @@ fn warnings(members: &[MemberStatus], facts: &NodeFileFacts) -> Vec<String> {
     });
     let members = members.iter().map(|m| (m.id, m.member.clone())).collect();
     certificates
+        .chain(unnamed_hosts(&statuses))
         .chain(differing_settings(&statuses))
         .chain(drift(&statuses))
         .chain(facts.misplaced(&members))

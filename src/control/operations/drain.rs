@@ -19,6 +19,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Longest pause between progress reports.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+/// Time for the start's checks, which read files and can hang on a frozen disk.
+const START_CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The work that keeps a draining node from being idle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +35,8 @@ impl Operations {
     /// Stops admitting clients, and waits until all sessions have ended and another node leads.
     ///
     /// # Errors
-    /// If the cluster needs this node and `force` is false, or the node does not become idle.
+    /// If the node does not become idle. Without `force`, also if the cluster needs it or it could not
+    /// start again.
     pub async fn drain(
         &self,
         force: bool,
@@ -47,6 +50,14 @@ impl Operations {
                 "once node {id} is stopped, {why}; bring others back first, or --force"
             ))
         };
+        let must_stay = |why| {
+            format!(
+                "do not stop node {id}, which would not start again: {why}\nCorrect that first, or say --force"
+            )
+        };
+        if !force {
+            self.check_start().await.map_err(|why| OperationError::Refused(must_stay(why)))?;
+        }
         if is_new && !force {
             self.may_be_stopped().await.map_err(refuse)?;
         }
@@ -61,7 +72,35 @@ impl Operations {
             admission.reopen();
             return Err(refuse(why));
         }
-        self.wait_until_idle(progress).await
+        self.wait_until_idle(progress).await?;
+        // The wait can take minutes, in which the files may have changed.
+        if !force && let Err(why) = self.check_start().await {
+            return Err(OperationError::Incomplete(format!(
+                "{}. It is drained until `node resume {id}`",
+                must_stay(why)
+            )));
+        }
+        Ok(())
+    }
+
+    /// Runs the checks of a start on the files as they are now.
+    ///
+    /// # Errors
+    /// The first obstacle.
+    pub async fn check_start(&self) -> Result<(), String> {
+        let check = self.facts.get().start_check.clone().ok_or("it has not finished starting")?;
+        // A runtime would wait at its end for a blocking task that hangs.
+        let (tell, told) = tokio::sync::oneshot::channel();
+        let runtime = tokio::runtime::Handle::current();
+        let thread = std::thread::Builder::new().name("start-check".into()).spawn(move || {
+            let _within = runtime.enter();
+            drop(tell.send(check()));
+        });
+        thread.map_err(|error| error.to_string())?;
+        match tokio::time::timeout(START_CHECK_TIMEOUT, told).await {
+            Ok(result) => result.map_err(|_| "its check broke off")?,
+            Err(_) => Err(format!("its files did not open within {} s", START_CHECK_TIMEOUT.as_secs())),
+        }
     }
 
     async fn wait_until_idle(&self, progress: &(dyn Fn(DrainProgress) + Sync)) -> Result<(), OperationError> {

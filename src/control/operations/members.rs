@@ -1,12 +1,16 @@
 //! Adds, updates and removes members, and transfers leadership.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use holdfast_cluster::{Member, Placement};
+use holdfast_relay::config::common::joining_name;
 use serde::{Deserialize, Serialize};
 
 use super::context::Operations;
 use super::error::OperationError;
+use super::node_file_facts::drift_of_new;
+use super::node_status::NodeStatus;
 use super::succession::{check_successor, successor};
 
 /// Time for a new member to catch up. After that it stays a learner until it is added again.
@@ -30,7 +34,7 @@ pub struct NewMember {
     pub power: String,
     /// Label of its network.
     pub network: String,
-    /// Adds the node even if too few nodes would answer to take mail.
+    /// Adds the node even if its settings drift, or too few nodes would answer to take mail.
     pub force: bool,
 }
 
@@ -70,6 +74,34 @@ impl MemberUpdate {
     }
 }
 
+/// Refuses the joining node `id` if it has `sent` a setting that none of the `members` has.
+fn check_drift(
+    id: u64,
+    sent: &BTreeMap<String, String>,
+    members: &[(u64, NodeStatus)],
+    force: bool,
+) -> Result<(), String> {
+    let Some(settings) = sent.get(&joining_name(id)) else {
+        tracing::warn!(
+            "node {id} runs an older version, whose settings `status` compares once it has joined"
+        );
+        return Ok(());
+    };
+    let differences = drift_of_new(id, settings, members);
+    if differences.is_empty() {
+        return Ok(());
+    }
+    if force {
+        tracing::warn!("node {id} is added by force, although {}", differences.join("; "));
+        return Ok(());
+    }
+    Err(format!(
+        "node {id} was not added and got no mail, because its settings differ from the members':\n  {}\n\
+         Correct its files and restart it, or say --force",
+        differences.join("\n  ")
+    ))
+}
+
 impl Operations {
     /// Changes a member's labels or addresses. Returns the member as it was and as it is.
     ///
@@ -93,7 +125,7 @@ impl Operations {
     /// `progress` gets the learner's log index and the leader's, and returns false to stop waiting.
     ///
     /// # Errors
-    /// If a label is empty, or the membership change is refused or does not finish.
+    /// If a label is empty, the settings drift, or the membership change is refused or does not finish.
     pub async fn add_member(
         &self,
         new: NewMember,
@@ -111,7 +143,11 @@ impl Operations {
             }
         }
         let member = Member { address, admin, placement: Placement { datacenter, power, network } };
-        Ok(self.cluster.add(id, member, force, CATCH_UP_TIMEOUT, progress).await?)
+        let report = self.cluster.report().await;
+        let status = |id: &u64| Some((*id, NodeStatus::of_member(&report, *id)?));
+        let members = Vec::from_iter(report.nodes.keys().filter_map(status));
+        let check = |sent: &BTreeMap<String, String>| check_drift(id, sent, &members, force);
+        Ok(self.cluster.add(id, member, force, CATCH_UP_TIMEOUT, &check, progress).await?)
     }
 
     /// Removes a node from the cluster.

@@ -1,18 +1,46 @@
 //! The facts from a node file that `status` shows, and their differences from the cluster's view.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use holdfast_cluster::{Member, Placement};
+use holdfast_relay::config::common::CONTENTS_SUFFIX;
+use holdfast_relay::config::{Config, PeerSection};
 use holdfast_relay::tls::certificate::Certificate;
 
 use super::node_status::NodeStatus;
 
+/// The occasions on which a running node reads its files again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reread {
+    /// SIGHUP.
+    NodeFile,
+    /// A changed certificate.
+    Certificates,
+    /// A rotation of the mail log.
+    MailLog,
+}
+
+/// Runs the checks of a start, and returns the first obstacle. It reads files, and so blocks.
+pub type StartCheckFn = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
+
 /// The facts from a node file that operators see.
-#[derive(Debug, Default)]
+#[derive(Clone, Default)]
 pub struct NodeFileFacts {
-    /// Hash of the shared settings.
-    pub config_hash: String,
-    /// The members with their addresses and labels, according to the node file.
+    /// The settings, of which those behind [`NodeFileFacts::config_hash`] are the ones in effect.
+    pub config: Option<Config>,
+    /// The settings in effect as a node file, with paths as they were written.
+    pub text: String,
+    /// The directory of the node file.
+    pub dir: PathBuf,
+    /// Tells if the node would start again; `None` until it serves.
+    pub start_check: Option<StartCheckFn>,
+    /// Each reread that failed and has not succeeded since, with its warning.
+    pub failures: BTreeMap<Reread, String>,
+    /// The host to which the node has moved, while its certificate names only the former one.
+    pub unnamed_host: Option<String>,
+    /// The node file's members, without those that once agreed with the cluster.
     pub members: BTreeMap<u64, Member>,
     /// The certificates that the node file names.
     pub certificates: Vec<Certificate>,
@@ -23,6 +51,11 @@ pub struct NodeFileFacts {
 }
 
 impl NodeFileFacts {
+    /// Hashes the shared settings. The cluster's `members` count, because nobody updates `peers`.
+    pub fn config_hash(&self, members: &BTreeMap<u64, Member>) -> String {
+        self.config.as_ref().map(|config| config.hash_with(&PeerSection::all_of(members))).unwrap_or_default()
+    }
+
     /// Warns of members whose address or labels in the node file differ from the cluster's.
     pub fn misplaced(&self, members: &BTreeMap<u64, Member>) -> Vec<String> {
         let differs = |(id, own): (&u64, &Member)| {
@@ -63,25 +96,59 @@ pub(crate) fn differing_settings(statuses: &[(u64, &NodeStatus)]) -> Option<Stri
     ))
 }
 
+/// Warns of each certificate that lacks its node's new host.
+pub(crate) fn unnamed_hosts(statuses: &[(u64, &NodeStatus)]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (id, status) in statuses {
+        warnings.extend(status.unnamed_host.iter().map(|host| {
+            format!("node {id} has moved, and its certificate does not name {host}: run `holdfast pki renew --node {id}`")
+        }));
+    }
+    warnings
+}
+
+/// The nodes that have each value of one setting.
+type NodesByValue<'a> = BTreeMap<&'a str, Vec<u64>>;
+
+/// Groups the lines of each node's [`NodeStatus::settings`] by name and value.
+fn by_setting<'a>(nodes: impl Iterator<Item = (u64, &'a str)>) -> BTreeMap<&'a str, NodesByValue<'a>> {
+    let mut settings = BTreeMap::<_, NodesByValue<'_>>::new();
+    for (id, lines) in nodes {
+        for (name, value) in lines.lines().filter_map(|line| line.split_once(" = ")) {
+            settings.entry(name).or_default().entry(value).or_default().push(id);
+        }
+    }
+    settings
+}
+
+/// Words a difference, beginning with the odd one out. A password file's digest is not shown.
+fn describe((name, values): (&str, NodesByValue<'_>)) -> String {
+    let mut values = Vec::from_iter(values);
+    values.sort_by_key(|(_, ids)| (ids.len(), ids.clone()));
+    let on = |ids: &[u64]| {
+        let plural = if ids.len() > 1 { "s" } else { "" };
+        format!("on node{plural} {}", Vec::from_iter(ids.iter().map(u64::to_string)).join(" and "))
+    };
+    if let Some(file) = name.strip_suffix(CONTENTS_SUFFIX) {
+        let groups = Vec::from_iter(values.iter().map(|(_, ids)| on(ids)));
+        return format!("{file} differs: the file has other entries {}", groups.join(" than "));
+    }
+    let groups = Vec::from_iter(values.iter().map(|(value, ids)| format!("{value} {}", on(ids))));
+    format!("{name} differs: {}", groups.join(", but "))
+}
+
 /// Names each setting in which the nodes differ, with each value and the nodes that have it.
 ///
 /// Only the nodes that have a setting are compared. Others run another version, or lack a listener.
 pub(crate) fn drift(statuses: &[(u64, &NodeStatus)]) -> Vec<String> {
-    let mut nodes_by_value: BTreeMap<&str, BTreeMap<&str, Vec<String>>> = BTreeMap::new();
-    for (id, status) in statuses {
-        for (name, value) in status.settings.lines().filter_map(|line| line.split_once(" = ")) {
-            nodes_by_value.entry(name).or_default().entry(value).or_default().push(id.to_string());
-        }
-    }
-    let differing = nodes_by_value.into_iter().filter(|(_, values)| values.len() > 1);
-    let describe = |(name, values): (&str, BTreeMap<&str, Vec<String>>)| {
-        let mut values = Vec::from_iter(values);
-        // The odd one out comes first.
-        values.sort_by_key(|(_, ids)| (ids.len(), ids.clone()));
-        let on = |(value, ids): (&str, Vec<String>)| {
-            format!("{value} on node{} {}", if ids.len() > 1 { "s" } else { "" }, ids.join(" and "))
-        };
-        format!("{name} differs: {}", Vec::from_iter(values.into_iter().map(on)).join(", but "))
-    };
-    differing.map(describe).collect()
+    let settings = by_setting(statuses.iter().map(|(id, status)| (*id, &*status.settings)));
+    settings.into_iter().filter(|(_, values)| values.len() > 1).map(describe).collect()
+}
+
+/// Names each of the `settings` of the joining node `id` whose value no member has.
+pub(crate) fn drift_of_new(id: u64, settings: &str, members: &[(u64, NodeStatus)]) -> Vec<String> {
+    let members = members.iter().map(|(id, status)| (*id, &*status.settings));
+    let is_alone = |values: &NodesByValue<'_>| values.len() > 1 && values.values().any(|ids| *ids == [id]);
+    let settings = by_setting(members.chain([(id, settings)]));
+    settings.into_iter().filter(|(_, values)| is_alone(values)).map(describe).collect()
 }

@@ -52,6 +52,12 @@ pub struct NodeStatus {
     /// The settings in effect that all nodes should share, one `name = value` a line.
     #[serde(default)]
     pub settings: String,
+    /// The reloads that failed and have not succeeded since.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reload_failures: Vec<String>,
+    /// The host to which the node has moved, while its certificate names only the former one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unnamed_host: Option<String>,
     /// The node's sessions and counters.
     #[serde(default)]
     pub activity: Option<NodeActivity>,
@@ -103,7 +109,7 @@ impl NodeStatus {
             let name = if name == "diagnostics" { "standard error".into() } else { name.replace('_', " ") };
             Some(format!("its {name} {}", state.problem.as_ref()?))
         });
-        stalled.into_iter().chain(outputs).collect()
+        stalled.into_iter().chain(outputs).chain(self.reload_failures.iter().cloned()).collect()
     }
 
     /// Encodes the status for the node's report.

@@ -65,6 +65,8 @@ pub struct NodePki {
     pub reload_error: Option<String>,
     /// The members' admin addresses; empty while the node is waiting.
     pub members: BTreeMap<u64, String>,
+    /// The host of the node's peer port, as the membership has it; `None` while the node is waiting.
+    pub host: Option<String>,
     /// For each revoked operator, the last time of issue that is refused, in Unix milliseconds.
     pub revoked: BTreeMap<String, u64>,
     /// The last entry that the node has applied, which tells how recent `members` is.

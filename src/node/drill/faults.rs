@@ -13,14 +13,11 @@ use holdfast_cluster::Cluster;
 use holdfast_control::operations::Operations;
 use holdfast_control::operations::drill::state::{Fault, FaultAction, FaultOrder};
 use holdfast_relay::config::Config;
-use holdfast_relay::maillog::MailLog;
 
 use super::helpers::{exec_node, stop_signal};
 use super::lifeline::Lifeline;
-use crate::node::listeners::ListenerFactory;
-use crate::node::settings::delivery_config;
 use crate::node::signals::Signals;
-use crate::node::{file_system, preflight, reload, supervisor};
+use crate::node::{reload, supervisor};
 
 /// A drill's demand that the node stop in good order and start again.
 pub(crate) struct Restart {
@@ -45,7 +42,6 @@ pub(in crate::node) struct Faults {
     /// The node file, which is read again for each fault.
     pub(crate) file: PathBuf,
     pub(crate) started_with: Config,
-    pub(crate) listeners: ListenerFactory,
 }
 
 impl Faults {
@@ -76,7 +72,7 @@ impl Faults {
     /// Checks an order and connects to the sink. An error's text follows the node's name.
     async fn prepare(&self, order: &FaultOrder) -> anyhow::Result<Lifeline> {
         if let FaultAction::Check(Some(fault)) | FaultAction::Arm(fault, _) = order.action {
-            self.check(fault)?;
+            self.check(fault).await?;
         }
         let unreachable = || {
             format!(
@@ -92,7 +88,7 @@ impl Faults {
     }
 
     /// Refuses a fault that the node file forbids, or from which the node would not come back.
-    fn check(&self, fault: Fault) -> anyhow::Result<()> {
+    async fn check(&self, fault: Fault) -> anyhow::Result<()> {
         const WOULD_NOT_START: &str = "would not start again";
         let config = Config::load(&self.file).context(WOULD_NOT_START)?;
         ensure!(
@@ -101,7 +97,7 @@ impl Faults {
             self.file.display()
         );
         if matches!(fault, Fault::Crash | Fault::Restart) {
-            self.load_for_start(&config).context(WOULD_NOT_START)?;
+            self.operations.check_start().await.map_err(anyhow::Error::msg).context(WOULD_NOT_START)?;
             let changed = reload::waiting(&self.started_with, &config);
             ensure!(changed.is_empty(), "has changed settings ({}): restart it first", changed.join(", "));
         }
@@ -115,16 +111,6 @@ impl Faults {
             "is process 1, which ignores SIGSTOP: run it under an init process"
         );
         Ok(())
-    }
-
-    /// Opens every file that a start needs, except the data directory.
-    fn load_for_start(&self, config: &Config) -> anyhow::Result<()> {
-        file_system::check(config)?;
-        preflight::read_files(config)?;
-        self.listeners.contexts(config)?;
-        delivery_config(config, self.operations.delivery.config().resolver.policies(), Arc::default())?;
-        let log = MailLog::open(&config.node.name, &config.log.name, config.log.format, &config.log_output());
-        log.map(drop).context("[log] output")
     }
 }
 

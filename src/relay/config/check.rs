@@ -280,7 +280,7 @@ fn check_networks(key: &'static str, list: &[String]) -> Result<(), InvalidSetti
 }
 
 /// Finds two addresses that cannot both be bound. The system decides whether `[::]` covers IPv4.
-fn clash(addresses: &[SocketAddr]) -> Option<(SocketAddr, SocketAddr)> {
+pub fn clash(addresses: &[SocketAddr]) -> Option<(SocketAddr, SocketAddr)> {
     let is_all = |one: &SocketAddr, other: &SocketAddr| {
         one == other || one.ip().is_unspecified() && one.is_ipv4() == other.is_ipv4()
     };

@@ -35,6 +35,8 @@ const PER_NODE: [&str; 23] = [
 /// Keys that name a file or an address. Nodes differ in the name, but should agree on having one.
 const PRESENT_OR_NOT: [&str; 7] =
     ["ca", "credentials", "key_file", "listen", "tls_cert", "trust_anchor", "users"];
+/// Ends the name of a line that has the digest of a password file.
+pub const CONTENTS_SUFFIX: &str = ".contents";
 /// Longest value. A longer one is cut, and ends with the checksum of the whole.
 const VALUE_CHARS_MAX: usize = 120;
 
@@ -50,6 +52,13 @@ impl Config {
         }
         all
     }
+}
+
+/// Returns the name under which node `id` sends its [`common_settings`] before it has joined.
+///
+/// No other node has this name, so a first formation does not compare the value.
+pub fn joining_name(id: u64) -> String {
+    format!("node.{id}.common")
 }
 
 /// Returns a line `name = value` for each of `settings` that all nodes should share.

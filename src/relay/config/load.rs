@@ -70,6 +70,7 @@ impl Config {
         let located =
             |(key, what): (&str, String)| error(line_of(text, key, &what), format!("{key}: {what}"));
         check(&config).map_err(located)?;
+        config.text = text.into();
         for path in config.paths() {
             if path.is_relative() {
                 *path = base.join(&*path);

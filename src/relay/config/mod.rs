@@ -9,12 +9,14 @@
 //! | `check`, `location` | validation; the line of an invalid setting |
 //! | `quantity`, `network` | durations, sizes and CIDR networks |
 //! | `installed` | renewed certificates that stand in for the named files |
-//! | `secret_file` | reading keys and passwords |
+//! | `known_members` | the present members, which stand in for `peers` |
+//! | `secret_file` | reading keys and passwords; their digests |
 
 pub mod check;
 pub mod common;
 pub mod drill;
 pub mod installed;
+pub mod known_members;
 mod load;
 mod location;
 pub mod network;
@@ -34,6 +36,7 @@ pub use node_file::Config;
 pub use quantity::{Size, Span};
 pub use sections::{
     AdminSection, ClusterSection, DeliverySection, DnsSection, Dnssec, EightBit, LogFormat, LogOutput,
-    LogSection, NodeSection, PeerSection, PlacementLabels, QueueSection, StorageSection, name_server,
+    LogSection, NodeSection, PeerSection, PlacementLabels, QueueSection, StorageSection, host_of,
+    name_server,
 };
 pub use smtp::{ListenerSection, ListenerTls, OutboundTls, SmtpSection};

@@ -56,6 +56,9 @@ pub struct Config {
     /// The customers' panel and API.
     #[serde(default)]
     pub panel: PanelSection,
+    /// The text from which these settings were read.
+    #[serde(skip)]
+    pub text: String,
 }
 
 impl Config {
@@ -188,8 +191,13 @@ impl Config {
 
     /// A hash of the settings that all nodes should share.
     pub fn hash(&self) -> String {
+        self.hash_with(&self.cluster.peers)
+    }
+
+    /// As [`Config::hash`], with `peers` in place of the node file's.
+    pub fn hash_with(&self, peers: &[PeerSection]) -> String {
         let c = &self.cluster;
-        let mut peers: Vec<&PeerSection> = c.peers.iter().collect();
+        let mut peers: Vec<&PeerSection> = peers.iter().collect();
         peers.sort_by_key(|peer| peer.id);
         let shared = (&c.id, &self.queue, peers, c.heartbeat, c.election_min, c.election_max);
         let text = serde_json::to_string(&shared).expect("settings have a form in JSON");

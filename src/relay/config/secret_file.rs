@@ -4,7 +4,15 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
+use argon2::Argon2;
+use holdfast_core::text::hex;
+
+use super::common::CONTENTS_SUFFIX;
+use super::node_file::Config;
+
+/// Bytes of a digest that leave the node: enough to notice a change, too few to confirm a guessed password.
+const DIGEST_BYTES: usize = 2;
 
 /// Reads the file that a setting names.
 ///
@@ -28,4 +36,55 @@ pub fn read(setting: &str, file: &Path) -> anyhow::Result<String> {
 pub fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let lines = text.lines().map(str::trim).zip(1..).map(|(line, number)| (number, line));
     lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
+}
+
+/// Hashes the entries in `text` with Argon2id. Their order, comments and the case of hosts do not count.
+fn digest(text: &str, cluster: &str) -> anyhow::Result<String> {
+    let normal = |(_, line): (usize, &str)| match line.split_once(char::is_whitespace) {
+        Some((host, rest)) => format!("{} {}", host.to_ascii_lowercase(), rest.trim()),
+        None => line.into(),
+    };
+    let mut entries = Vec::from_iter(lines(text).map(normal));
+    entries.sort();
+    let (salt, mut output) = (format!("holdfast drift {cluster}"), [0; 32]);
+    let hashed =
+        Argon2::default().hash_password_into(entries.join("\n").as_bytes(), salt.as_bytes(), &mut output);
+    hashed.map_err(|why| anyhow!("hashing a password file: {why}"))?;
+    Ok(hex(&output[..DIGEST_BYTES]))
+}
+
+impl Config {
+    /// Returns a line `name.contents = digest` for `credentials` and for each listener's `users`.
+    ///
+    /// # Errors
+    /// If a file cannot be read.
+    pub fn password_digests(&self) -> anyhow::Result<String> {
+        let credentials = Some(&self.delivery.credentials).filter(|file| !file.as_os_str().is_empty());
+        let users = self.smtp.listener.iter().filter_map(|listener| {
+            Some((format!("smtp.listener.{}.users", listener.name.escape_debug()), listener.users.as_ref()?))
+        });
+        let line = |(name, file): (String, &std::path::PathBuf)| {
+            Ok(format!("{name}{CONTENTS_SUFFIX} = {}\n", digest(&read(&name, file)?, &self.cluster.id)?))
+        };
+        credentials
+            .map(|file| ("delivery.credentials".into(), file))
+            .into_iter()
+            .chain(users)
+            .map(line)
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_digest_follows_the_entries_and_the_cluster() {
+        let of = |text, cluster| digest(text, cluster).unwrap();
+        let known = of("a.example ann:one\nb.example bob:two\n", "c");
+        assert_eq!(of("# relays\nB.example   bob:two\n\na.example ann:one", "c"), known);
+        assert_ne!(of("a.example ann:One\nb.example bob:two\n", "c"), known);
+        assert_ne!(of("a.example ann:one\nb.example bob:two\n", "d"), known);
+    }
 }

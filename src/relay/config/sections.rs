@@ -1,10 +1,11 @@
 //! Pure. The sections of the node file other than `[smtp]`, with their defaults.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use holdfast_cluster::Placement;
+use holdfast_cluster::{Member, Placement};
 use serde::{Deserialize, Serialize};
 
 use super::quantity::{Size, Span};
@@ -63,7 +64,7 @@ pub struct ClusterSection {
 }
 
 /// A peer.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a table")]
 pub struct PeerSection {
     /// The peer's node id.
@@ -74,6 +75,22 @@ pub struct PeerSection {
     pub admin: String,
     /// The peer's failure domains.
     pub placement: PlacementLabels,
+}
+
+impl PeerSection {
+    /// Returns the entries for the cluster's `members`.
+    pub fn all_of(members: &BTreeMap<u64, Member>) -> Vec<PeerSection> {
+        let entry = |(id, Member { address, admin, placement })| {
+            let Placement { datacenter, power, network } = placement;
+            PeerSection { id, address, admin, placement: PlacementLabels { datacenter, power, network } }
+        };
+        members.clone().into_iter().map(entry).collect()
+    }
+}
+
+/// Returns the host in `HOST:PORT`, without the brackets of an IPv6 address.
+pub fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
 }
 
 /// `[admin]`

@@ -6,7 +6,7 @@ use anyhow::Context;
 use toml::{Table, Value};
 
 use super::node_file::Config;
-use super::sections::{PeerSection, PlacementLabels};
+use super::sections::{PeerSection, PlacementLabels, host_of};
 
 /// Settings that hold addresses to listen on.
 const LISTEN_KEYS: [&str; 3] = ["listen", "health", "address"];
@@ -21,15 +21,16 @@ pub struct Template<'a> {
 }
 
 impl<'a> Template<'a> {
-    /// Takes the text of a valid node file.
-    pub fn new(text: &str, id: u64, host: &'a str) -> anyhow::Result<Template<'a>> {
-        Ok(Template { member: toml::from_str(text)?, table: toml::from_str(text)?, id, host })
+    /// Takes the text of a member's valid node file, whose `peers` may be older than `members`.
+    pub fn new(text: &str, members: &[PeerSection], id: u64, host: &'a str) -> anyhow::Result<Template<'a>> {
+        let mut member: Config = toml::from_str(text)?;
+        member.cluster.peers.splice(..0, members.iter().cloned());
+        Ok(Template { member, table: toml::from_str(text)?, id, host })
     }
 
     fn member_host(&self) -> &str {
         let own = self.member.cluster.peers.iter().find(|peer| peer.id == self.member.node.id);
-        own.and_then(|peer| peer.address.rsplit_once(':'))
-            .map_or("", |(host, _)| host.trim_matches(['[', ']']))
+        own.map_or("", |peer| host_of(&peer.address))
     }
 
     /// On the member's own machine, ports follow the node id, as `init` assigns them.
@@ -58,6 +59,12 @@ impl<'a> Template<'a> {
         let own = peers.iter().find(|peer| peer.id == self.id).context("the new node is no peer")?;
         let mut file = Value::Table(self.table.clone());
         self.adapt("", &mut file);
+        // A postmaster at the member's own name follows that name, as `init` writes it.
+        let smtp = &self.member.smtp;
+        if let Some(local) = smtp.postmaster.strip_suffix(&format!("@{}", smtp.hostname)) {
+            file["smtp"]["postmaster"] =
+                format!("{local}@{}", self.adapted("hostname", &smtp.hostname)).into();
+        }
         file["node"]["id"] = Value::try_from(self.id)?;
         file["node"]["name"] = format!("node-{}", self.id).into();
         file["node"]["placement"] = Value::try_from(&own.placement)?;

@@ -194,6 +194,23 @@ impl Authority {
         self.sign(subject_of(old)?, public_key, validity)
     }
 
+    /// As [`Authority::reissue`], with `host` as a further name.
+    ///
+    /// # Errors
+    /// If `host` is no name, or the subject or the key is of an unsupported kind.
+    pub fn reissue_at(
+        &self,
+        old: &X509,
+        host: Option<&str>,
+        public_key: &[u8],
+        validity: Validity,
+    ) -> anyhow::Result<X509> {
+        let mut params = subject_of(old)?;
+        let added = CertificateParams::new(Vec::from_iter(host.map(String::from)))?;
+        params.subject_alt_names.extend(added.subject_alt_names);
+        self.sign(params, public_key, validity)
+    }
+
     /// Certifies that `next` succeeds this authority. Nodes trust a new authority only with this.
     ///
     /// # Errors

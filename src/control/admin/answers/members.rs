@@ -48,6 +48,17 @@ pub struct Location {
     pub labels: Labels,
 }
 
+/// The settings that are in effect on a node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct NodeSettings {
+    /// The node's id.
+    pub node: u64,
+    /// The directory at which relative paths start on its machine.
+    pub dir: String,
+    /// The settings as a node file, without comments.
+    pub text: String,
+}
+
 /// The answer to `cluster_remove`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct MemberRemoved {
