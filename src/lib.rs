@@ -14,6 +14,7 @@
 //! version     the version and commit of this build
 //! pki         renewal of certificates and of their authority
 //! node        start, reload and stop
+//! backup      the file of a backup; taking and restoring one
 //! rescue      export and recovery from a surviving data directory
 //! testmail    a plain SMTP client and server for test mail
 //! drill       failover drills
@@ -24,6 +25,7 @@
 //! testing     tests: simulation, fuzzing and checks of the source tree
 //! ```
 
+mod backup;
 mod bench;
 pub mod cli;
 pub mod demo;

@@ -1,55 +1,32 @@
-//! Bundles: tar archives with a node file and its certificates. `holdfast install` unpacks them.
-//!
-//! | bundle | files |
-//! | --- | --- |
-//! | a node's | `node-N.toml`, `pki/ca.crt`, `pki/node-N.crt`, `pki/node-N.key` |
-//! | an operator's | one `node-N.toml`, `pki/ca.crt`, `pki/operator.pem` |
+//! Packs the bundles of a new cluster, and installs a bundle on its machine.
 #![expect(clippy::disallowed_methods, reason = "this is the edge that writes and unpacks bundles")]
 
-use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, Permissions};
-use std::io::{Read, Write};
+use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use holdfast_relay::clock;
 use holdfast_relay::config::Config;
+
+pub(super) use crate::pki::bundle::write;
+use crate::pki::bundle::{NODE_FILE, OPERATOR_FILE, is_secret, read};
 
 /// The directory of a node's files, as the Debian package's unit expects it.
 const NODE_DIR: &str = "/etc/holdfast";
-/// The name of an installed node file.
-const NODE_FILE: &str = "node.toml";
-const OPERATOR_FILE: &str = "pki/operator.pem";
-/// Most bytes of a bundle.
-const BUNDLE_BYTES_MAX: u64 = 4 << 20;
 
 /// The arguments of `install`.
 #[derive(Args)]
 pub(super) struct Options {
-    /// A bundle from `init --bundle` or `node new`
+    /// A bundle from `init --bundle`, `node new` or `pki rotate-ca`
     bundle: PathBuf,
     /// The directory to fill [default: /etc/holdfast; for an operator's bundle ~/.config/holdfast]
     #[arg(long)]
     dir: Option<PathBuf>,
-}
-
-/// Writes a private tar archive of names, contents and modes. Leaves no partial file.
-pub(super) fn write(path: &Path, files: &[(String, String, u32)]) -> std::io::Result<()> {
-    let mut archive = tar::Builder::new(Vec::new());
-    for (name, text, mode) in files {
-        let mut header = tar::Header::new_ustar();
-        header.set_size(text.len() as u64);
-        header.set_mode(*mode);
-        header.set_uid(0);
-        header.set_gid(0);
-        header.set_mtime(clock::unix_s());
-        archive.append_data(&mut header, name, text.as_bytes())?;
-    }
-    let bytes = archive.into_inner()?;
-    let mut file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-    file.write_all(&bytes).inspect_err(|_| drop(std::fs::remove_file(path)))
+    /// Replace the installed certificates and keys, and keep the installed node file
+    #[arg(long)]
+    replace_certificates: bool,
 }
 
 /// Packs the files that `init` wrote to `dir` into a bundle for each node and one for the operator.
@@ -77,45 +54,10 @@ pub(super) fn write_all(dir: &Path, ids: &[u64]) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn is_secret(name: &str) -> bool {
-    name.ends_with(".key") || name.ends_with(".pem")
-}
-
-/// Reads a bundle's files by the names under which they are installed.
-fn read(bundle: &Path) -> anyhow::Result<BTreeMap<String, String>> {
-    let is_plain = |name: &str| {
-        !name.starts_with('.') && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-.".contains(&b))
-    };
-    let mut files = BTreeMap::new();
-    for entry in tar::Archive::new(fs::File::open(bundle)?.take(BUNDLE_BYTES_MAX)).entries()? {
-        let mut entry = entry.ok().context("it is no tar archive, or is cut short")?;
-        if entry.header().entry_type().is_dir() {
-            continue;
-        }
-        let path = entry.path()?.to_string_lossy().trim_start_matches("./").to_owned();
-        let name = match path.strip_prefix("pki/") {
-            Some(name) => (is_plain(name) && !name.is_empty()).then(|| path.clone()),
-            None => (is_plain(&path) && path.ends_with(".toml")).then(|| NODE_FILE.into()),
-        };
-        let name = name.filter(|_| entry.header().entry_type().is_file());
-        let name = name.with_context(|| format!("it holds {path:?}, which belongs in no bundle"))?;
-        let mut text = String::new();
-        entry.read_to_string(&mut text).with_context(|| path.clone())?;
-        ensure!(text.len() as u64 == entry.size(), "it is cut short; copy it again");
-        ensure!(files.insert(name, text).is_none(), "it holds a second {path}; install one node's bundle");
-    }
-    let has_key = files.keys().any(|name| is_secret(name));
-    ensure!(
-        has_key && files.contains_key(NODE_FILE) && files.contains_key("pki/ca.crt"),
-        "it is no whole bundle from `init --bundle` or `node new`"
-    );
-    Ok(files)
-}
-
 /// Unpacks a bundle. Refuses before it writes anything if a file with other content is in the way.
 pub(super) fn install(options: &Options) -> anyhow::Result<()> {
     let name = options.bundle.display().to_string();
-    let files = read(&options.bundle).context(name.clone())?;
+    let mut files = read(&options.bundle).context(name.clone())?;
     let config = Config::parse(NODE_FILE, &files[NODE_FILE], Path::new("")).context(name)?;
     let is_operator = files.contains_key(OPERATOR_FILE);
     let dir = match &options.dir {
@@ -125,12 +67,19 @@ pub(super) fn install(options: &Options) -> anyhow::Result<()> {
         }
         None => NODE_DIR.into(),
     };
+    let keeps_node_file = options.replace_certificates && dir.join(NODE_FILE).exists();
+    if keeps_node_file {
+        check_same_owner(&dir, &config, is_operator)?;
+        files.remove(NODE_FILE);
+    }
     for (name, text) in &files {
         let path = dir.join(name);
-        let is_free = !path.exists() || fs::read_to_string(&path).is_ok_and(|present| present == *text);
+        let is_free = options.replace_certificates
+            || !path.exists()
+            || fs::read_to_string(&path).is_ok_and(|present| present == *text);
         ensure!(
             is_free,
-            "{} exists with other content: move it away, or use --dir; nothing was changed",
+            "{} exists with other content: move it away, or use --dir or --replace-certificates; nothing was changed",
             path.display()
         );
     }
@@ -143,6 +92,7 @@ pub(super) fn install(options: &Options) -> anyhow::Result<()> {
     let (file, cluster) =
         (std::path::absolute(dir.join(NODE_FILE))?.display().to_string(), config.cluster.id);
     match is_operator {
+        _ if keeps_node_file => println!("replaced the certificates in {}", dir.join("pki").display()),
         true => println!(
             "installed an operator's access to cluster {cluster}; next:\n  export HOLDFAST_CONFIG={file}\n  holdfast status"
         ),
@@ -153,6 +103,20 @@ pub(super) fn install(options: &Options) -> anyhow::Result<()> {
             config.node.id
         ),
     }
+    Ok(())
+}
+
+/// Refuses to mix the certificates of `bundled` with the node file of another node or cluster.
+fn check_same_owner(dir: &Path, bundled: &Config, is_operator: bool) -> anyhow::Result<()> {
+    let file = dir.join(NODE_FILE);
+    let Config { node, cluster, .. } = Config::load(&file)?;
+    ensure!(
+        cluster.id == bundled.cluster.id && (is_operator || node.id == bundled.node.id),
+        "{} is that of node {} of cluster {}, and the bundle is for another; nothing was changed",
+        file.display(),
+        node.id,
+        cluster.id
+    );
     Ok(())
 }
 

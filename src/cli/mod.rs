@@ -8,6 +8,7 @@
 //! | `queue`, `selection`, `shape`, `top`, `top_screen` | the queue, and its live view |
 //! | `shared_config`, `config_file`, `config_plan` | `export`, `diff` and `apply` |
 //! | `drill`, `trace`, `audit`, `pki` | drills, proof, operators and certificates |
+//! | `backup` | `backup` and `restore` |
 //! | `bench` | load tests |
 //! | `init`, `new_node`, `bundle`, `store`, `tlsa` | commands that work on local files |
 //! | `export`, `recover`, `rescue_text` | rescue from a surviving data directory |
@@ -21,6 +22,7 @@ macro_rules! println {
 
 mod access;
 mod audit;
+mod backup;
 mod bench;
 mod bundle;
 mod config_file;
@@ -128,6 +130,8 @@ enum Command {
     Queue(queue::QueueCommand),
     #[command(flatten)]
     Config(shared_config::ConfigCommand),
+    #[command(flatten)]
+    Backup(backup::BackupCommand),
     /// Add, update and remove nodes, transfer leadership, and recover from a lost majority
     #[command(subcommand)]
     Cluster(members::ClusterCommand),
@@ -230,6 +234,7 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         }
         Command::Top(options) => top::run(&options)?,
         Command::Config(command) => return shared_config::run(command),
+        Command::Backup(command) => backup::run(&command)?,
         Command::Upgrade(command) => return upgrade::run(command),
         Command::Demo(options) => return demo::run(&options),
         Command::DemoCustomer(options) => demo::customer::run(&options)?,

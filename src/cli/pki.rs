@@ -99,7 +99,8 @@ impl Location {
     fn directory(&self) -> anyhow::Result<Directory> {
         let Location { dir, access } = self;
         let path = dir.clone().unwrap_or_else(|| access.config.with_file_name("pki"));
-        Ok(Directory { path, config: Config::load(&access.config)?, identity: access.identity_file() })
+        let (config, config_file) = (Config::load(&access.config)?, access.config.clone());
+        Ok(Directory { path, config, config_file, identity: access.identity_file() })
     }
 
     /// Prints an event. `indent` sets the details of a step apart from its title.

@@ -1,11 +1,14 @@
 //! Checks the keys and certificates, and whether the node's user may read them.
 
+use std::collections::BTreeMap;
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use holdfast_relay::config::installed::Port;
 use holdfast_relay::config::{Config, secret_file};
 use holdfast_relay::tls::certificate::{Certificate, Expiry};
+use holdfast_relay::tls::x509::X509;
 
 use super::finding::Findings;
 use crate::node::preflight;
@@ -18,6 +21,13 @@ pub(super) fn check(config: &Config, file: &Path, findings: &mut Findings) {
     match preflight::read_files(config) {
         Ok(certificates) => check_certificates(config, &certificates, findings),
         Err(why) => findings.fail(format!("{why:#}")),
+    }
+    for (file, why) in stale_files(config).unwrap_or_default() {
+        findings.warn(format!(
+            "{} is stale: {why}. The node would fall back on it if its data directory were lost; run \
+             `holdfast install BUNDLE --replace-certificates` with the bundle from `pki rotate-ca`",
+            file.display()
+        ));
     }
     findings.about("rights");
     for (setting, key) in config.tls_keys().into_iter().filter(|(_, key)| key.exists()) {
@@ -60,6 +70,28 @@ fn check_certificates(config: &Config, certificates: &[Certificate], findings: &
         }
         _ => {}
     }
+}
+
+/// Finds the files that the node file names, and that only work through their stand-ins.
+fn stale_files(config: &Config) -> anyhow::Result<BTreeMap<&Path, String>> {
+    let (effective, mut stale) = (config.with_installed_certificates()?, BTreeMap::new());
+    let issuers = [X509::read_all(&effective.cluster.ca)?, X509::read_all(&effective.admin.ca)?].concat();
+    for port in Port::ALL {
+        let (named, used) = (config.port_files(port), effective.port_files(port));
+        let (then, now) = (X509::read_all(named.ca)?, X509::read_all(used.ca)?);
+        if let Some(retired) = then.iter().find(|authority| !now.contains(authority)) {
+            stale.insert(named.ca, format!("it trusts the retired authority {}", retired.id()));
+        } else if let Some(new) = now.iter().find(|authority| !then.contains(authority)) {
+            stale.insert(named.ca, format!("it lacks the authority {}", new.id()));
+        }
+        if named.cert != used.cert {
+            let certificate = X509::read(named.cert)?;
+            if !issuers.iter().any(|issuer| certificate.is_signed_by(issuer)) {
+                stale.insert(named.cert, "it is from a retired authority".into());
+            }
+        }
+    }
+    Ok(stale)
 }
 
 /// Names `path`, or a directory above it, if its mode keeps the user and group of `owner` out.

@@ -30,6 +30,8 @@ use super::{capacity, feature_level, leadership};
 
 /// Time for a node to exit after SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(28);
+/// A file in the data directory. If it exists at the start, a blank cluster defers all mail.
+const AWAIT_RESTORE_FILE: &str = "await-restore";
 
 /// The mail-handling parts of a running node.
 pub(crate) struct MailService {
@@ -56,14 +58,16 @@ impl MailService {
         facts: Arc<Reloadable<NodeFileFacts>>,
     ) -> anyhow::Result<MailService> {
         let admission = Arc::new(Admission::new(config.smtp.stop_delay.0));
-        let intake = Arc::new(Intake::new(
+        let intake = Intake::new(
             cluster.clone(),
             queue.clone(),
             cluster.starts(),
             config.queue.accept_timeout.0,
             config.storage.reserve_bytes.0,
             config.smtp.receive_memory.0,
-        ));
+        );
+        let intake =
+            Arc::new(intake.expecting_restore(config.node.data_dir.join(AWAIT_RESTORE_FILE).exists()));
         let policies = Arc::new(StsCache::new(cluster.clone(), queue.clone()));
         let setup = delivery_config(config, policies, Arc::default())?;
         let ids = intake.clone();

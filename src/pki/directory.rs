@@ -19,6 +19,8 @@ pub(crate) struct Directory {
     pub(crate) path: PathBuf,
     /// The node file of any member.
     pub(crate) config: Config,
+    /// The path of that file.
+    pub(crate) config_file: PathBuf,
     /// The certificate and key of the operator who runs the command.
     pub(crate) identity: PathBuf,
 }

@@ -19,6 +19,7 @@ pub(crate) enum Event {
     Starting { node: u64 },
     Operator { name: String, role: String, file: PathBuf, expires_unix_s: i64, revoked: bool },
     Trusts { node: u64, authorities: Vec<String> },
+    Bundle { node: Option<u64>, file: PathBuf },
     Failed { node: u64, why: String },
     Note { text: String },
     Paused { dir: PathBuf },
@@ -43,6 +44,7 @@ impl fmt::Display for Event {
             Event::Trusts { node, authorities } => {
                 write!(f, "node {node}: trusts {}", authorities.join(" and "))
             }
+            Event::Bundle { file, .. } => write!(f, "{}: new bundle", file.display()),
             Event::Failed { node, why } => write!(f, "node {node}: FAILED: {why}"),
             Event::Note { text } => write!(f, "note: {text}"),
             Event::Paused { dir } => write!(
@@ -54,7 +56,8 @@ impl fmt::Display for Event {
             Event::Rotated { authority, dir } => write!(
                 f,
                 "done: the authority is {authority}. Back up the directory {}.\n\
-                 Operators and monitoring now need their new files and ca.crt from there.",
+                 Operators and monitoring now need their new files and ca.crt from there.\n\
+                 On each node, run `holdfast install BUNDLE --replace-certificates` with its new bundle.",
                 dir.display()
             ),
         }

@@ -9,10 +9,13 @@
 //! | `directory` | the authority's directory, and the operators' files in it |
 //! | `renewal` | `pki renew` |
 //! | `rotation` | `pki rotate-ca` |
+//! | `bundle`, `spare` | the format of bundles; the pairs and bundles that a rotation leaves for lost nodes |
 //! | `event` | the progress that both report |
 
+pub(crate) mod bundle;
 pub(crate) mod directory;
 pub(crate) mod event;
 pub(crate) mod renewal;
 pub(crate) mod rotation;
+mod spare;
 pub(crate) mod survey;

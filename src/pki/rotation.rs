@@ -6,7 +6,7 @@
 //! | 2 | | every member trusts both |
 //! | 3 | every member trusts both | `ca.key` is the new key; operators' files are reissued |
 //! | 4 | | every member has a new certificate |
-//! | 5 | no member has an old certificate | only the new one is trusted; `next-ca.pem` is gone |
+//! | 5 | no member has an old certificate | only the new one is trusted; bundles are new; `next-ca.pem` is gone |
 //!
 //! No progress is recorded. Each run goes through all steps, asks the nodes what they have, and
 //! does what is missing.
@@ -24,6 +24,7 @@ use holdfast_relay::tls::x509::{X509, bundle};
 use super::directory::Directory;
 use super::event::{Event, Progress};
 use super::renewal::{Renewal, Terms, each_node};
+use super::spare::Spares;
 use super::survey::{Members, Survey};
 
 /// Holds the old certificate, the new one, the endorsement and the new key during a rotation.
@@ -86,6 +87,7 @@ pub(crate) fn rotate(directory: &Directory, options: Options, progress: Progress
     rotation.reissue_nodes(&mut members)?;
     step(5, &format!("retire authority {old}"));
     rotation.retire(&mut members)?;
+    rotation.write_spares(members.survey())?;
     pem_file::remove(&file)?;
     progress(Event::Rotated { authority: next, dir });
     Ok(())
@@ -260,5 +262,22 @@ impl<'a> Rotation<'a> {
             false => self.report_trust(id, node),
         })?;
         self.replace_locally(std::slice::from_ref(self.next.certificate()))
+    }
+
+    /// Leaves the directory with all that is needed to rebuild the nodes under the new authority.
+    fn write_spares(&self, survey: Survey) -> anyhow::Result<()> {
+        self.on_all(&survey, &|_, _| Ok(()))?;
+        let Directory { path, config_file, .. } = self.directory;
+        let peer_certificate = |(id, node): (u64, Result<NodePki, String>)| {
+            let certificate = node.ok()?.ports.into_iter().next()?.certificate;
+            // The authority of the admin ports alone has no part in a bundle.
+            certificate.is_signed_by(self.next.certificate()).then_some((id, certificate))
+        };
+        let parent = |path: &Path| {
+            path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new(".")).to_path_buf()
+        };
+        let homes = vec![parent(path), parent(config_file)];
+        let spares = Spares { pki: path, homes, authority: &self.next, progress: self.progress };
+        spares.write(&survey.into_iter().filter_map(peer_certificate).collect())
     }
 }

@@ -11,6 +11,7 @@
 //! | key of a segment | `segment`, then its id in 8 bytes, little-endian |
 //! | key of an index row | `row`, then the message id in 16 bytes, little-endian |
 //! | key of a journal file | `journal`, then its number in 8 bytes, little-endian |
+//! | key of a backup's frame | `backup`, then the digest of the frames before it |
 //! | id of the at-rest key | `id`; the first 4 bytes of the output count |
 //!
 //! Each record's nonce has 95 bits from the system's generator. Segment ids are not unique enough:
@@ -193,6 +194,22 @@ impl Keyring {
     pub fn decrypt_journal(&self, id: KeyId, file: u64, encrypted: &[u8]) -> Option<Vec<u8>> {
         let (_, key) = self.keys.iter().find(|(other, _)| *other == id)?;
         open(&journal_key(key, file), encrypted)
+    }
+
+    /// True if the ring has key `id`.
+    pub fn has_key(&self, id: KeyId) -> bool {
+        self.keys.iter().any(|(other, _)| *other == id)
+    }
+
+    /// Encrypts the frame of a backup that follows `digest`. Returns `None` without an active key.
+    pub fn encrypt_backup(&self, digest: &[u8], plain: &[u8]) -> Option<Vec<u8>> {
+        self.keys.first().map(|(_, key)| seal(&derive(key, &[b"backup", digest]), plain))
+    }
+
+    /// Decrypts the frame of a backup that follows `digest`. Returns `None` unless key `id` opens it.
+    pub fn decrypt_backup(&self, id: KeyId, digest: &[u8], encrypted: &[u8]) -> Option<Vec<u8>> {
+        let (_, key) = self.keys.iter().find(|(other, _)| *other == id)?;
+        open(&derive(key, &[b"backup", digest]), encrypted)
     }
 }
 

@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const AUDIT_LEVEL: u64 = 9;
 
 /// Each line has the lowest role, a request, and the action that the audit log shows for it.
-/// `PEM` stands for a certificate, and `...` for the rest of an action.
+/// `PEM` stands for a certificate, `DIGEST` for a backup's id, and `...` for the rest of an action.
 const REQUESTS: &str = r#"
 read  | "status" |
 read  | "route_list" |
@@ -33,6 +33,7 @@ read  | "queue_change","action":"hold","selector":{"all":true},"dry_run":true |
 read  | "queue_shape","limit":1 |
 read  | "config_export" |
 read  | "peer_view" |
+read  | "route_survey" |
 read  | "audit","action":"list","since_unix_ms":0,"records":true |
 read  | "audit","action":"revoked" |
 read  | "trace","action":"find","query":"r@a.example","limit":1 |
@@ -74,6 +75,12 @@ admin | "drill","action":{"begin":["handover","127.0.0.1:1"]},"secret":"s" | dri
 admin | "drill","action":"end","secret":"s" | drill ...
 admin | "drill","action":"clean","secret":"s" | drill clean
 admin | "drill","action":{"record":{"drill":"own","title":"","started_at":"2030-01-01T00:00:00Z","verdict":"kept"}},"secret":"" | drill own: verdict ...
+admin | "backup","action":"take","allows_stale":false | backup
+admin | "backup","action":"confirm","taken_unix_ms":0 |
+admin | "backup","action":"check","backup":DIGEST,"tags":[] |
+admin | "backup","action":"begin","backup":DIGEST,"tags":[],"cluster":"c","taken_unix_ms":0 | restore: begin backup 070707070707 of cluster c, ...
+admin | "backup","action":"load","backup":DIGEST,"number":0,"part":"" |
+admin | "backup","action":"finish","backup":DIGEST,"parts":0 | restore: finish backup 070707070707
 admin | "node_drain","force":false | node drain
 admin | "node_resume" | node resume
 "#;
@@ -189,8 +196,14 @@ fn every_role_gets_exactly_its_requests_and_every_change_is_recorded() {
     std::fs::write(identity(&nodes, "node"), node.concat()).unwrap();
     let mut leader = nodes.wait_leader();
     let pem = Value::from(String::from_utf8_lossy(&node[0])).to_string();
-    let mut ask =
-        |name: &str, request: &str| leaders_answer(&nodes, &mut leader, name, &request.replace("PEM", &pem));
+    let mut ask = |name: &str, request: &str| {
+        leaders_answer(
+            &nodes,
+            &mut leader,
+            name,
+            &request.replace("DIGEST", &format!("{:?}", [7; 32])).replace("PEM", &pem),
+        )
+    };
 
     // A node lists the requests that it knows when it refuses another, so the table misses none.
     let (mut prefixes, table) = (vec![String::new()], REQUESTS.replace('{', ""));
@@ -222,7 +235,11 @@ fn every_role_gets_exactly_its_requests_and_every_change_is_recorded() {
         }
         assert!(ask("revoked", request).contains("was revoked by operator"), "{line}");
         // `doctor` asks for views with the node's own certificate.
-        assert_eq!(ask("node", request).contains("not an operator's"), !line.contains("peer_view"), "{line}");
+        assert_eq!(
+            ask("node", request).contains("not an operator's"),
+            !line.contains("peer_view") && !line.contains("route_survey"),
+            "{line}"
+        );
     }
     wait_for_act(&nodes, "admin: node resume: done 0");
     wait_for_act(&nodes, "admin: cluster transfer --to 9: failed 0");

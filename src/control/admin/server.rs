@@ -1,5 +1,6 @@
 //! The admin port. Requests need an operator's certificate from `[admin] ca`; `/metrics` needs any
-//! certificate from that authority that is not revoked. A member may also ask for `peer_view`.
+//! certificate from that authority that is not revoked. A member may also ask for `peer_view` and
+//! `route_survey`.
 #![expect(clippy::disallowed_methods, reason = "listeners bind")]
 
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use tokio_rustls::server::TlsStream;
 
 use super::api::{LINE_BYTES_MAX, Request, ResponseLine};
 use super::items::send;
-use super::{dispatch, metrics};
+use super::{backup, dispatch, metrics};
 use crate::customers::Service;
 use crate::operations::Operations;
 use crate::operations::error::OperationError;
@@ -106,6 +107,9 @@ async fn serve(
     let answer = async {
         let result = match (&operator, serde_json::from_str::<Request>(&line)) {
             (None, Ok(Request::PeerView)) if is_member() => send(&sender, operations.peer_view().await).await,
+            (None, Ok(Request::RouteSurvey)) if is_member() => {
+                send(&sender, Box::pin(operations.survey_routes()).await).await
+            }
             (None, _) => Err(OperationError::Refused("the certificate is not an operator's".into())),
             (Some(operator), Ok(request)) => {
                 Box::pin(dispatch::answer(&operations, &service, operator, request, &sender)).await
@@ -142,7 +146,9 @@ async fn serve(
 fn metrics_response(operations: &Operations, operator: Option<&Operator>, request: &str) -> String {
     match operator.map(|operator| operations.authorize(operator, Role::Read)) {
         Some(Err(why)) => respond(request, |_| Response::line("403 Forbidden", why)),
-        _ => metrics::answer(request, || sample(operations).text() + &operations.delivery.counters().text()),
+        _ => metrics::answer(request, || {
+            sample(operations).text() + &backup::gauge(operations) + &operations.delivery.counters().text()
+        }),
     }
 }
 

@@ -75,7 +75,10 @@ impl Operations {
         Box::pin(async move {
             let deadline = clock::after(COMMIT_TIMEOUT);
             match self.cluster.propose(command.encode().into(), Bytes::new(), fence, false, deadline).await {
-                Ok(proposed) => Ok((CommandResult::decode(&proposed.outcome), proposed.at.index)),
+                Ok(proposed) => match CommandResult::decode(&proposed.outcome) {
+                    Some(CommandResult::Restoring) => Err(restoring()),
+                    result => Ok((result, proposed.at.index)),
+                },
                 Err(ProposeError::Refused { outcome, .. }) => {
                     Ok((CommandResult::decode(&outcome), LogIndex(0)))
                 }
@@ -83,6 +86,11 @@ impl Operations {
             }
         })
     }
+}
+
+/// Returns the refusal of anything that an unfinished restore forbids.
+pub(super) fn restoring() -> OperationError {
+    OperationError::Refused("a restore is unfinished; wait for it, or run `holdfast restore` again".into())
 }
 
 /// Returns the postmaster of `domain`, which has the domain in the queue's normal form.

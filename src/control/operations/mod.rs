@@ -19,12 +19,14 @@
 //! | `drill` | failover drills |
 //! | `trace` | message traces |
 //! | `audit` | operators and the audit log |
+//! | `backup` | copy the state for a backup; restore one |
 //! | `pki` | the cluster's certificates |
 
 pub mod audit;
 pub mod audit_chain;
 pub mod audit_recorder;
 mod audit_spool;
+pub mod backup;
 pub mod cluster_status;
 pub(crate) mod context;
 pub mod drain;

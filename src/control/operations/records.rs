@@ -8,7 +8,7 @@ use holdfast_core::queue::answer::CommandResult;
 use holdfast_relay::clock;
 use holdfast_relay::deliver::engine::DeliveryEngine;
 
-use super::context::Operations;
+use super::context::{Operations, restoring};
 use super::error::OperationError;
 use super::routes::SETTINGS_NEED_UPGRADE;
 pub use holdfast_core::queue::notice::Notice;
@@ -52,13 +52,20 @@ impl Operations {
     /// Waits until this node has applied every change that was confirmed before the call.
     ///
     /// # Errors
-    /// [`OperationError::Unavailable`] without a quorum, or if this node is far behind.
+    /// [`OperationError::Unavailable`] without a quorum, if this node is far behind, or during a restore.
     pub fn read_barrier(&self) -> BoxFuture<'_, Result<(), OperationError>> {
-        Box::pin(read_barrier(&self.cluster))
+        Box::pin(async move {
+            read_barrier(&self.cluster).await?;
+            // Half of the records may lack what restricts the other half.
+            match self.readiness.intake.queue().is_restoring() {
+                true => Err(OperationError::Unavailable("the service is being restored".into())),
+                false => Ok(()),
+            }
+        })
     }
 }
 
-async fn read_barrier(cluster: &Cluster) -> Result<(), OperationError> {
+pub(super) async fn read_barrier(cluster: &Cluster) -> Result<(), OperationError> {
     match cluster.read_barrier(CATCH_UP_TIMEOUT).await {
         true => Ok(()),
         false => Err(OperationError::Unavailable("this node cannot confirm that it is up to date".into())),
@@ -142,6 +149,7 @@ fn committed_index(result: Option<CommandResult>) -> Result<LogIndex, OperationE
             "the cluster has no room for this change: try again later, or tell its operator".into(),
         ),
         Some(CommandResult::LevelTooLow) => LEVEL_TOO_LOW,
+        Some(CommandResult::Restoring) => restoring(),
         _ => ProposeError::OutcomeUnknown.into(),
     })
 }

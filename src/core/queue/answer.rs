@@ -29,6 +29,8 @@ pub enum CommandResult {
     LevelTooLow,
     /// The change of records took effect in this entry, which precedes any repeated proposal.
     Recorded(LogIndex),
+    /// A restore has begun, and no setting changes until it ends.
+    Restoring,
 }
 
 impl CommandResult {

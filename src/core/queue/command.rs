@@ -9,6 +9,7 @@ use super::config_change::ConfigChange;
 use super::feature_level;
 use super::message::{ClusterTime, Envelope, Extensions, MessageId};
 use super::record_change::RecordsCommand;
+use super::restore_step::RestoreStep;
 use super::tables::audit::AuditEvent;
 use super::tables::greylist::GreylistKey;
 use super::tables::mailboxes::ListChange;
@@ -137,6 +138,11 @@ pub enum Command {
         /// The tags that all members know.
         tags: Tags,
     },
+    /// Takes a step of a restore. Needs [`feature_level::RESTORE`].
+    Restore {
+        /// The step.
+        step: RestoreStep,
+    },
 }
 
 impl Command {
@@ -161,6 +167,7 @@ impl Command {
             Command::Policy { .. } => feature_level::POLICIES,
             Command::Audit { .. } | Command::Revoke { .. } => feature_level::AUDIT,
             Command::Hold { .. } => feature_level::HOLDS,
+            Command::Restore { .. } => feature_level::RESTORE,
             Command::Configure { change } => {
                 let routes = change.routes.values().map(|(_, change)| routes::required_level(change));
                 routes.fold(feature_level::CONFIGURE, u8::max)
@@ -183,10 +190,17 @@ impl Command {
             Command::Configure { change } => {
                 change.routes.values().flat_map(|(_, it)| it.required_tags()).collect()
             }
+            Command::Restore { step } => step.required_tags(),
             _ => Tags::new(),
         };
         tags.extend(self.envelope().iter().flat_map(|envelope| envelope.extensions.tagged.tags()));
         tags
+    }
+
+    /// True if the command changes a table that a restore replaces.
+    pub(super) fn conflicts_with_restore(&self) -> bool {
+        use Command::{Configure, Mailboxes, Records, Route};
+        matches!(self, Route { .. } | Mailboxes { .. } | Records { .. } | Configure { .. })
     }
 
     /// Returns the envelope of the message, DSN or notice that the command adds.

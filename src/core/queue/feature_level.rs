@@ -21,13 +21,14 @@
 //! | 11 | holds, pauses and atomic changes of the configuration; the submitter of each message |
 //! | 12 | in the small tables: the counts of a long queue, and the recent ids in packed pages |
 //! | 13 | [tagged fields](super::tagged) of settings and envelopes; routes in their own rows |
+//! | 14 | the steps of a restore, and the row of its state |
 //!
 //! A new field of a domain's settings or of an envelope needs a tag, and no level.
 
 /// The oldest level that is read, and the level of a cluster that was never raised.
 pub const OLDEST: u8 = 2;
 /// The newest level that this version knows.
-pub const NEWEST: u8 = 13;
+pub const NEWEST: u8 = 14;
 /// The level that routes with pinned keys need.
 pub const PINS: u8 = 3;
 /// The level that envelope extensions and non-ASCII addresses need.
@@ -64,6 +65,8 @@ pub const SUBMITTER: u8 = 11;
 pub const COUNTS: u8 = 12;
 /// The level that tagged fields need, and from which each route has its own row.
 pub const TAGS: u8 = 13;
+/// The level that a restore needs.
+pub const RESTORE: u8 = 14;
 
 /// True if this version can read data of `level`.
 pub fn is_known(level: u8) -> bool {

@@ -14,6 +14,7 @@
 //! | `tables` | routes, pauses, mailbox lists, greylist, MTA-STS policies, records, traffic counts |
 //! | `config_change`, `operator_commands` | an atomic change of routes, lists and pauses; its effect, and that of holds |
 //! | `record_change`, `notice` | an atomic change of records; the mail that belongs to it |
+//! | `service_state`, `restore_step`, `restore` | all state but mail, as items; the steps of a restore; their effect |
 //! | `ledger`, `drill_domain` | counters of accepted and settled mail; the domains of drills |
 //! | `backlog` | pending recipients by domain |
 //! | `changes` | the feed for the leader's scheduler |
@@ -54,9 +55,14 @@ pub mod pieces;
 pub mod record_change;
 #[cfg(test)]
 mod record_tests;
+mod restore;
+pub mod restore_step;
+#[cfg(test)]
+mod restore_tests;
 pub mod retry;
 mod route_options;
 mod salvage;
+pub mod service_state;
 pub mod settings;
 pub mod settlement;
 mod state;

@@ -18,14 +18,16 @@ use super::message::{ClusterTime, Envelope, Message, MessageId};
 use super::message_store::{MessageRows, MessageStore};
 use super::pieces::{PieceRef, Pieces};
 use super::record_change::{ListWrite, RecordsCommand, RouteWrite};
+use super::restore_step::RestoreStep;
 use super::settlement::{Dsn, RecipientOutcome};
 use super::state::Queue;
 use super::tables::RowTables;
 use super::tables::records::{HEADROOM_BYTES, TABLE_BYTES_MAX};
+use super::tables::restore_state::RestoreState;
 use super::tables::routes::{self, RouteChange, Routes};
 use super::tables::small_tables::SmallTables;
 use super::tagged::Tags;
-use super::{feature_level, known_tags, trace_ids};
+use super::{drill_domain, feature_level, known_tags, trace_ids};
 
 use crate::queue::pieces::PIECE_BYTES_MAX;
 
@@ -266,6 +268,9 @@ impl Queue {
         }
         if change == RouteChange::Remove {
             self.row_tables.traffic.forget(&domain);
+        } else if self.row_tables.restore.get() == RestoreState::Blank && !drill_domain::is_reserved(&domain)
+        {
+            self.row_tables.restore.set(RestoreState::Ordinary);
         }
         if self.row_tables.routes.change(at.index, self.tables.now, domain, change) {
             self.announce(Change::Routes(self.tables.now));
@@ -346,6 +351,9 @@ impl Queue {
 
     /// Raises the feature level and allows `tags`. Neither is ever taken back.
     fn raise(&mut self, level: u8, tags: Tags) -> CommandResult {
+        if level >= feature_level::RESTORE && self.is_blank() {
+            self.row_tables.restore.set(RestoreState::Blank);
+        }
         self.tables.raised_to = self.tables.raised_to.max(level);
         self.tables.tags.extend(tags);
         if level >= feature_level::LEDGER {
@@ -417,6 +425,10 @@ impl StateMachine for Queue {
                 self.tick(now, &mut erase);
                 CommandResult::Done
             }
+            Ok(command) if self.is_restoring() && command.conflicts_with_restore() => {
+                erase.extend(command.envelope().map(|_| at.index));
+                CommandResult::Restoring
+            }
             Ok(Command::Route { domain, change, only_if }) => self.change_route(at, domain, change, only_if),
             Ok(Command::Level { level }) => self.raise(level, Tags::new()),
             Ok(Command::Allow { level, tags }) => match known_tags::first_unknown(&tags) {
@@ -430,6 +442,7 @@ impl StateMachine for Queue {
             Ok(Command::Records { change }) => self.change_records(at, *change, &mut erase),
             Ok(Command::Hold { recipients, is_held }) => self.hold(recipients, is_held)?,
             Ok(Command::Configure { change }) => self.configure(at, change),
+            Ok(Command::Restore { step }) => self.restore_step(at.index, step),
             Ok(command) => {
                 let result = self.row_tables.apply(at.index, self.tables.now, command);
                 result.expect("every other command is listed in `row_tables!`")
@@ -478,6 +491,7 @@ impl StateMachine for Queue {
             Ok(Command::Configure { change }) => {
                 !self.no_room || change.list_edits().all(|(_, edit)| edit.added.is_empty())
             }
+            Ok(Command::Restore { step }) => !self.no_room || matches!(step, RestoreStep::Finish { .. }),
             Ok(command) => self.row_tables.admits(command, self.no_room),
             Err(_) => true,
         };

@@ -63,6 +63,8 @@ pub struct Intake {
     reserve_bytes: u64,
     memory: ReceiveMemory,
     partial_quota: Arc<PartialQuota>,
+    /// True if the operator has said that a blank cluster is to be restored.
+    expects_restore: bool,
 }
 
 impl Intake {
@@ -88,7 +90,19 @@ impl Intake {
             reserve_bytes,
             memory,
             partial_quota: unfinished,
+            expects_restore: false,
         }
+    }
+
+    /// Sets whether all mail is deferred while the cluster is blank.
+    pub fn expecting_restore(self, expects_restore: bool) -> Intake {
+        Intake { expects_restore, ..self }
+    }
+
+    /// True if mail must wait for a restore to begin or to end.
+    pub fn awaits_restore(&self) -> bool {
+        let queue = self.queue();
+        queue.is_restoring() || self.expects_restore && queue.is_blank()
     }
 
     /// Returns a fresh message id.

@@ -3,6 +3,7 @@
 //! | reason | source | SMTP clients get |
 //! | --- | --- | --- |
 //! | `Drained`, `Stopping` | [`Admission`] | 421, after `[smtp] stop_delay` |
+//! | `Restoring` | [`Intake::not_accepting`] | 451 to MAIL |
 //! | `DiskFull`, `ClusterFull` | [`Intake::not_accepting`] | 452 to MAIL |
 //! | `NoQuorum`, `NoPlacement` with one voter, `CatchingUp` | [`Intake::not_accepting`] | 451 to MAIL |
 //! | `NoQuorum`, on a cut-off leader | [`Intake::why_not`] | a delay, until the row above applies |
@@ -37,6 +38,8 @@ pub enum NotAccepting {
     Drained,
     /// The node is shutting down.
     Stopping,
+    /// A restore is awaited, or has begun and not ended.
+    Restoring,
     /// The node's free disk space is below `[storage] reserve_bytes`.
     DiskFull,
     /// Too few nodes have disk space, or the queue holds `[queue] messages_max`.
@@ -70,8 +73,14 @@ pub enum NotAccepting {
 
 impl NotAccepting {
     /// The reasons that a node publishes to its peers: those of [`Intake::not_accepting`].
-    const PUBLISHED: [Self; 5] =
-        [Self::DiskFull, Self::ClusterFull, Self::NoQuorum, Self::NoPlacement, Self::CatchingUp];
+    const PUBLISHED: [Self; 6] = [
+        Self::Restoring,
+        Self::DiskFull,
+        Self::ClusterFull,
+        Self::NoQuorum,
+        Self::NoPlacement,
+        Self::CatchingUp,
+    ];
 
     /// Returns true if disk space or queue space is lacking.
     pub fn is_no_room(&self) -> bool {
@@ -84,6 +93,7 @@ impl NotAccepting {
             Self::Starting => "starting",
             Self::Drained => "drained by an operator",
             Self::Stopping => "shutting down",
+            Self::Restoring => "waiting for `holdfast restore` to finish",
             Self::DiskFull => "no room: free disk space is below reserve_bytes",
             Self::ClusterFull => {
                 "no room: too few nodes have any to place a message on, or messages_max are in the queue"
@@ -164,6 +174,10 @@ impl Intake {
     /// Returns the first reason to refuse MAIL, with the reply.
     pub fn not_accepting(&self) -> Option<(NotAccepting, Reply)> {
         let no_room = || Reply::new(452, "4.3.1", "Error: no room, try again later");
+        if self.awaits_restore() {
+            let reply = Reply::new(451, "4.3.0", "Error: the service is being restored, try again later");
+            return Some((NotAccepting::Restoring, reply));
+        }
         if self.is_below_reserve() {
             return Some((NotAccepting::DiskFull, no_room()));
         }

@@ -6,6 +6,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | `error`, `ids`, `input`, `paging`, `timestamp`, `version` | types that all areas share |
+//! | `kind` | the kinds of records, and which are backed up |
 //! | `record`, `secret`, `view`, `transaction` | typed access to the table of records |
 //! | `permission`, `principal` | the matrix of roles; the rights of one caller |
 //! | `customer`, `domain`, `person`, `invitation`, `api_key`, `session` | records and their rules |
@@ -34,6 +35,7 @@ pub mod flow;
 mod ids;
 pub mod input;
 pub mod invitation;
+pub mod kind;
 pub mod login_link;
 pub mod mail;
 pub mod mailboxes;
@@ -64,7 +66,7 @@ pub use ids::{CustomerId, KeyId, PersonId, Realm};
 pub use paging::{Page, PageRequest};
 pub use permission::{Permission, Permissions, Role};
 pub use principal::{Credential, DomainAccess, Principal};
-pub use record::{Key, Prefix, encode_new};
+pub use record::{Key, Prefix, encode_new, is_too_new};
 pub use timestamp::Timestamp;
 pub use transaction::{Effects, Transaction};
 pub use version::{Version, Versioned};

@@ -69,6 +69,11 @@ fn parse(bytes: &[u8]) -> ServiceResult<Value> {
     }
 }
 
+/// True if a record needs a newer version than this one.
+pub fn is_too_new(bytes: &[u8]) -> bool {
+    memchr::memmem::find(bytes, b"\"needs\"").is_some() && parse(bytes).is_err()
+}
+
 pub(super) fn to_json<T: Serialize>(value: &T) -> Value {
     serde_json::to_value(value).expect("maps in records have string keys")
 }

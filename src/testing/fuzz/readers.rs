@@ -491,3 +491,38 @@ pub(super) fn relay_hosts(input: &[u8]) -> u64 {
     }
     kind(parsed.map(|(host, port)| (host.len().min(20), host.contains(':'), port == 25)))
 }
+
+/// A backup is read whatever its bytes, also behind digests that fit. What is read loads into a queue.
+pub(super) fn backups(input: &[u8]) -> u64 {
+    use holdfast_cluster::{LogPosition, StateMachine, Term};
+    use holdfast_core::queue::restore_step::RestoreStep;
+    use holdfast_core::queue::service_state::StatePart;
+    use holdfast_core::queue::{Command, Queue, feature_level, known_tags};
+
+    use crate::backup::contents::Contents;
+    use crate::backup::file::MAGIC;
+    use crate::backup::tests::{framed, header};
+
+    let files = [[MAGIC, input].concat(), framed(&[input, b""]), framed(&[header(), input, b""])];
+    let results = files.map(|file| Contents::read(&file[..], &Default::default(), None));
+    let Ok(part) = StatePart::decode(input) else {
+        assert!(input.is_empty() || results[2].is_err());
+        return kind(results.map(|result| result.map(drop).map_err(|why| std::mem::discriminant(&why))));
+    };
+    let items = Vec::from_iter(part.0.iter().map(std::mem::discriminant));
+    let (backup, mut queue) = ([0; 32], Queue::default());
+    let begin =
+        RestoreStep::Begin { backup, age_ms: 1, in_use_prefix: String::new(), tags: known_tags::all() };
+    let steps = [begin].into_iter().chain([0, 1].map(|number| RestoreStep::Load {
+        backup,
+        number,
+        part: part.clone(),
+    }));
+    let allow = Command::Allow { level: feature_level::NEWEST, tags: known_tags::all() };
+    for (index, command) in (1..).zip([allow].into_iter().chain(steps.map(|step| Command::Restore { step })))
+    {
+        queue.apply(LogPosition { term: Term(1), index: LogIndex(index) }, &command.encode(), 0).unwrap();
+        queue.delta();
+    }
+    kind((items, size(queue.service_state().count())))
+}

@@ -90,7 +90,7 @@ impl AuditEvent {
     }
 
     /// True if the texts are bounded and free of control characters, which separate hashed fields.
-    fn is_well_formed(&self) -> bool {
+    pub(crate) fn is_well_formed(&self) -> bool {
         let texts = [&self.operator, &self.role, &self.action];
         texts.iter().map(|text| text.len()).sum::<usize>() <= EVENT_BYTES_MAX
             && !texts.iter().any(|text| text.contains(char::is_control))
@@ -154,6 +154,8 @@ pub struct AuditLog {
     keys: BTreeSet<(u64, Stage)>,
     /// The numbers of the records in the last checkpoint.
     checkpointed: Range<u64>,
+    /// The lowest number that a restore has given to another record since then.
+    rewritten_from: Option<u64>,
 }
 
 impl AuditLog {
@@ -176,15 +178,53 @@ impl AuditLog {
     }
 
     fn append(&mut self, event: AuditEvent, records_max: usize) {
-        if !self.keys.insert(event.key()) {
-            return;
+        if !self.keys.contains(&event.key()) {
+            self.push(AuditRecord::after(self.records.back().map(Arc::as_ref), event), records_max);
         }
-        let record = AuditRecord::after(self.records.back().map(Arc::as_ref), event);
+    }
+
+    fn push(&mut self, record: AuditRecord, records_max: usize) {
+        self.keys.insert(record.event.key());
         self.records.push_back(Arc::new(record));
         if self.records.len() > records_max
             && let Some(oldest) = self.records.pop_front()
         {
             self.keys.remove(&oldest.event.key());
+        }
+    }
+
+    /// Removes the records after number `end`, and returns their events.
+    fn take_after(&mut self, end: u64) -> Vec<AuditEvent> {
+        self.rewritten_from = Some(self.rewritten_from.unwrap_or(u64::MAX).min(end + 1));
+        let later = self.records.split_off(self.records.partition_point(|record| record.number <= end));
+        for record in &later {
+            self.keys.remove(&record.event.key());
+        }
+        later.iter().map(|record| record.event.clone()).collect()
+    }
+
+    /// Puts a backup's records after number `end`, 0 at first, and returns the new end. They keep
+    /// their hashes, and the cluster's own records are chained after them.
+    pub(crate) fn insert_restored(&mut self, mut end: u64, records: Vec<AuditRecord>) -> u64 {
+        if records.is_empty() {
+            return end;
+        }
+        let own = self.take_after(end);
+        for record in records {
+            // A gap is closed, but the hash still shows it to `audit --verify`.
+            end = if end == 0 { record.number } else { end + 1 };
+            self.push(AuditRecord { number: end, ..record }, RECORDS_MAX);
+        }
+        own.into_iter().for_each(|event| self.append(event, RECORDS_MAX));
+        end
+    }
+
+    /// Drops an unfinished restore's records, which end at number `end`.
+    pub(crate) fn drop_restored(&mut self, end: u64) {
+        if end > 0 {
+            let own = self.take_after(end);
+            self.take_after(0);
+            own.into_iter().for_each(|event| self.append(event, RECORDS_MAX));
         }
     }
 
@@ -220,9 +260,11 @@ impl Table for AuditLog {
     fn delta(&mut self) -> RowChanges {
         let now = self.numbers();
         let before = std::mem::replace(&mut self.checkpointed, now.clone());
-        let first_new = self.records.partition_point(|record| record.number < before.end);
+        let changed_from = before.end.min(self.rewritten_from.take().unwrap_or(u64::MAX));
+        let first_new = self.records.partition_point(|record| record.number < changed_from);
         let rows = self.records.range(first_new..).map(|record| record.row());
-        (rows.collect(), (before.start..before.end.min(now.start)).map(row_key).collect())
+        let gone = (before.start..before.end.min(now.start)).chain(now.end.max(before.start)..before.end);
+        (rows.collect(), gone.map(row_key).collect())
     }
 
     fn snapshot(&self) -> impl Iterator<Item = SnapshotChunk> + Send + use<> {

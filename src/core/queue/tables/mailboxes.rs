@@ -306,6 +306,30 @@ impl Mailboxes {
         }
     }
 
+    /// Adds a backup's names, as item `ordinal` of entry `at`. Returns false for want of room.
+    pub(crate) fn extend(
+        &mut self,
+        at: LogIndex,
+        ordinal: u16,
+        domain: String,
+        names: Vec<String>,
+        is_enforced: bool,
+    ) -> bool {
+        let begun_by = LogIndex(at.0 | u64::from(ordinal) << 48);
+        let list = self.lists.entry(domain.clone()).or_insert_with(|| MailboxList::begin(begun_by));
+        (list.changed_by, list.is_enforced) = (at, is_enforced);
+        self.dirty.insert((domain.clone(), HEAD));
+        self.change(at, domain, ListChange::Add(names), at) == CommandResult::Done
+    }
+
+    /// Drops all lists, in entry `at`.
+    pub(crate) fn clear(&mut self, at: LogIndex) {
+        let all = Vec::from_iter(self.lists.iter().map(|(domain, list)| (domain.clone(), list.changed_by)));
+        for (domain, changed_by) in all {
+            self.change(at, domain, ListChange::Drop, changed_by);
+        }
+    }
+
     pub(crate) fn has_room(&self, domain: &str, names: &[String]) -> bool {
         let mut coming = [0; 256];
         names.iter().for_each(|name| coming[usize::from(bucket_of(name))] += 1);

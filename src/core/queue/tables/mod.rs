@@ -7,6 +7,8 @@
 //! | `table` | `trait Table`, for tables that are checkpointed row by row |
 //! | `mailboxes`, `greylist`, `audit`, `revocations`, `sts_policies` | one such table each |
 //! | `records`, `change_results`, `traffic` | such tables that the state machine changes itself |
+//! | `restore_state` | whether a restore is awaited or under way |
+//! | `saved` | `trait SavedTable`, for tables that are backed up |
 //! | `checkpointed_map` | a map of expiring rows, to build tables from |
 //! | `row_codec` | the encoding of rows |
 //!
@@ -20,9 +22,11 @@ pub mod greylist;
 pub mod mailboxes;
 pub mod pauses;
 pub mod records;
+pub mod restore_state;
 pub mod revocations;
 pub mod routes;
 pub(super) mod row_codec;
+mod saved;
 pub(super) mod small_tables;
 pub mod sts_policies;
 pub(super) mod table;
@@ -30,15 +34,27 @@ pub mod traffic;
 
 use holdfast_cluster::{Delta, LogIndex, RowSource, SnapshotChunk};
 
+use self::saved::SavedTable;
 use self::table::{TABLE_ROWS_FROM, Table};
 use super::answer::CommandResult;
 use super::command::Command;
 use super::message::ClusterTime;
+use super::service_state::StateItems;
 
-/// Defines `RowTables` from lines of `field: Table => Command::Variant { fields }`. A table
-/// without a command of its own has no arrow.
+/// Copies a `saved` table for a backup, and leaves an `unsaved` one out. No other word compiles.
+macro_rules! save {
+    (saved, $type:ty, $table:expr, $now:expr) => {
+        Some((!<$type>::IS_FIRST, $table.save($now)))
+    };
+    (unsaved, $type:ty, $table:expr, $now:expr) => {
+        None
+    };
+}
+
+/// Defines `RowTables` from lines of `saved field: Table => Command::Variant { fields }`. A table
+/// that is not backed up begins with `unsaved`. One without a command of its own has no arrow.
 macro_rules! row_tables {
-    ($($name:ident: $table:ty $(=> Command::$variant:ident { $($field:ident),+ })?,)+) => {
+    ($($backup:ident $name:ident: $table:ty $(=> Command::$variant:ident { $($field:ident),+ })?,)+) => {
         /// All tables with their own rows. Each method forwards to its namesake in [`Table`].
         #[derive(Default)]
         pub(crate) struct RowTables {
@@ -95,6 +111,14 @@ macro_rules! row_tables {
                 std::iter::empty()$(.chain(self.$name.snapshot()))+
             }
 
+            /// Copies the tables that are backed up.
+            pub(crate) fn save(&self, now: ClusterTime) -> StateItems {
+                let tables = [$(save!($backup, $table, self.$name, now)),+];
+                let mut tables: Vec<(bool, StateItems)> = tables.into_iter().flatten().collect();
+                tables.sort_by_key(|(is_later, _)| *is_later);
+                Box::new(tables.into_iter().flat_map(|(_, items)| items))
+            }
+
             pub(crate) fn load(rows: Option<&dyn RowSource>) -> Result<RowTables, String> {
                 Ok(RowTables { $($name: <$table>::load(rows)?,)+ })
             }
@@ -106,15 +130,16 @@ macro_rules! row_tables {
     };
 }
 
-// In the order of their row keys.
+// In the order of their row keys. Counts and cursors of mail are not backed up.
 row_tables! {
-    mailboxes: mailboxes::Mailboxes => Command::Mailboxes { domain, change, only_if },
-    greylist: greylist::Greylist => Command::Greylist { triplets, networks },
-    routes: routes::Routes,
-    audit: audit::AuditLog => Command::Audit { events },
-    revocations: revocations::Revocations => Command::Revoke { revocation },
-    records: records::Records,
-    change_results: change_results::ChangeResults,
-    traffic: traffic::Traffic,
-    policies: sts_policies::SharedStsPolicies => Command::Policy { fetched },
+    saved mailboxes: mailboxes::Mailboxes => Command::Mailboxes { domain, change, only_if },
+    unsaved greylist: greylist::Greylist => Command::Greylist { triplets, networks },
+    saved routes: routes::Routes,
+    saved audit: audit::AuditLog => Command::Audit { events },
+    saved revocations: revocations::Revocations => Command::Revoke { revocation },
+    saved records: records::Records,
+    unsaved change_results: change_results::ChangeResults,
+    unsaved traffic: traffic::Traffic,
+    unsaved restore: restore_state::RestoreTable,
+    saved policies: sts_policies::SharedStsPolicies => Command::Policy { fetched },
 }

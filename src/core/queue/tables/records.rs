@@ -127,6 +127,29 @@ impl Records {
         bytes <= self.bytes.max(bytes_max + headroom)
     }
 
+    /// True if `writes` keep the table within `bytes_max`, even if they replace nothing.
+    pub(crate) fn fits(&self, writes: &[RecordWrite], bytes_max: usize) -> bool {
+        let added = writes.iter().map(|write| size(&write.key, write.value.as_deref().unwrap_or_default()));
+        self.bytes + added.sum::<usize>() <= bytes_max
+    }
+
+    /// Returns writes that make all records again, each with the time that it has left at `now`.
+    pub(super) fn copy(&self, now: ClusterTime) -> impl Iterator<Item = RecordWrite> + Send + use<> {
+        let share = |(key, it): (&Arc<str>, &Record)| (key.clone(), it.value.clone(), it.expires_at);
+        Vec::from_iter(self.entries.iter().map(share)).into_iter().map(move |(key, value, end)| RecordWrite {
+            key: key.to_string(),
+            value: Some(value.to_vec()),
+            ttl_ms: end.map(|end| end.0.saturating_sub(now.0)),
+        })
+    }
+
+    /// Deletes all records.
+    pub(crate) fn clear(&mut self) {
+        let Records { entries, mut gone, .. } = std::mem::take(self);
+        gone.extend(entries.values().map(|record| record.row_key));
+        self.gone = gone;
+    }
+
     /// Applies the writes of log entry `at`, whose conditions the caller has checked.
     pub(crate) fn write(&mut self, at: LogIndex, now: ClusterTime, writes: Vec<RecordWrite>) {
         for (position, RecordWrite { key, value, ttl_ms }) in (0u128..).zip(writes) {

@@ -72,6 +72,16 @@ impl Revocations {
         self.0.entries().get(&key(name)).filter(|revocation| issued_unix_ms <= revocation.until_unix_ms)
     }
 
+    /// Adds a backup's revocation, unless a later one covers it. Returns false for want of room.
+    pub(crate) fn merge(&mut self, new: Revocation) -> bool {
+        let (key, known) = (key(&new.name), self.0.entries());
+        let has_room = known.len() < REVOCATIONS_MAX || known.contains_key(&key);
+        if has_room && self.covering(&new.name, new.until_unix_ms).is_none() {
+            self.0.insert(key, new);
+        }
+        has_room
+    }
+
     /// Returns all revocations, ordered by name.
     pub fn all(&self) -> Vec<Revocation> {
         let mut all: Vec<Revocation> = self.0.entries().values().cloned().collect();

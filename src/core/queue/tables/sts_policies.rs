@@ -86,6 +86,16 @@ impl SharedStsPolicies {
         self.known.entries().get(&key(domain)).filter(|known| known.expires_at() > now)
     }
 
+    /// Returns all policies, each dated 0 and valid for the time that it has left at `now`.
+    pub(super) fn copy(&self, now: ClusterTime) -> Vec<FetchedPolicy> {
+        let undated = |known: &FetchedPolicy| FetchedPolicy {
+            at: ClusterTime(0),
+            max_age_ms: known.expires_at().0.saturating_sub(now.0),
+            ..known.clone()
+        };
+        self.known.entries().values().map(undated).collect()
+    }
+
     /// True if `fetched` supersedes a stored policy, or is new and fits.
     pub(crate) fn would_change(&self, fetched: &FetchedPolicy) -> bool {
         match self.known.entries().get(&key(&fetched.domain)) {

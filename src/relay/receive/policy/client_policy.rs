@@ -81,13 +81,23 @@ impl SessionPolicy for ClientPolicy<'_> {
         if !may_relay && !self.context.intake.is_current() {
             return Err(RejectReason::RoutesIncomplete);
         }
-        let (is_routed, wants_greylist, listing) = {
+        let (is_routed, wants_greylist, listing, is_blank) = {
             let queue = self.context.intake.queue();
+            // The restore began after MAIL.
+            if queue.is_restoring() {
+                return Err(RejectReason::RoutesIncomplete);
+            }
             let route = queue.route(mailbox.domain()).filter(|(name, _)| *name != "*");
             let route = route.and_then(|(_, entry)| entry.route.as_ref());
-            (route.is_some(), route.is_some_and(|route| route.greylist), queue.lookup_mailbox(mailbox))
+            (
+                route.is_some(),
+                route.is_some_and(|route| route.greylist),
+                queue.lookup_mailbox(mailbox),
+                queue.is_blank(),
+            )
         };
-        let facts = DomainFacts { is_routed, listing, is_complete: Intake::is_recent(complete) };
+        // A blank cluster may have lost its routes with its disks.
+        let facts = DomainFacts { is_routed, listing, is_complete: !is_blank && Intake::is_recent(complete) };
         let right = recipient_policy::recipient(may_relay, facts)?;
         if !may_relay {
             self.check_untrusted(sender, mailbox, wants_greylist)?;

@@ -1,0 +1,15 @@
+//! The operator's side of backups: the file, and the requests that fill it and load it.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `file` | the format: header, frames, digests and encryption |
+//! | `contents` | reading a whole file, and counting what it holds |
+//! | `take` | `holdfast backup` |
+//! | `restore` | `holdfast restore` |
+
+pub(crate) mod contents;
+pub(crate) mod file;
+pub(crate) mod restore;
+pub(crate) mod take;
+#[cfg(test)]
+pub(crate) mod tests;

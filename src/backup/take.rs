@@ -1,0 +1,116 @@
+//! Takes a backup: writes a node's copy beside the target, syncs it, reads it back, and renames it.
+//!
+//! The target is therefore the previous file or a whole new one. Only a killed command leaves its
+//! partial file, which the next backup to that target reuses.
+#![expect(clippy::disallowed_methods, reason = "this is the edge that writes backups")]
+
+use std::fs::{self, File, Permissions};
+use std::io::{BufReader, Seek};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::path::Path;
+
+use anyhow::{Context, anyhow, bail, ensure};
+use data_encoding::BASE64;
+use holdfast_control::admin::backup::{BackupItem, BackupRequest};
+use holdfast_control::admin::calls::{self, Item, Unread};
+use holdfast_control::admin::client::{AdminClient, Target};
+use holdfast_storage::Keyring;
+use rustix::fs::OFlags;
+
+use super::contents::Contents;
+use super::file::{Reader, Writer};
+
+/// Writes a backup to `target`, and returns what it holds.
+pub(crate) async fn take(
+    client: &AdminClient,
+    target: &Path,
+    keys: &Keyring,
+    allows_stale: bool,
+) -> anyhow::Result<Contents> {
+    // Follows a symbolic link, so that the link stays.
+    let target = fs::canonicalize(target).unwrap_or_else(|_| target.into());
+    let name = target.display();
+    ensure!(!target.exists() || target.is_file(), "{name} is no regular file; name a file to write");
+    let partial = target.with_added_extension("partial");
+    let file = open_private(&partial).with_context(|| format!("writing {}", partial.display()))?;
+    let written = async {
+        let contents = fill(client, &file, keys, allows_stale).await?;
+        ensure!(
+            !contents.header.origin.is_blank || !holds_routes(&target),
+            "the cluster has never had a route, and {name} is the backup of one that had: restore it, or name another file"
+        );
+        fs::rename(&partial, &target).with_context(|| format!("writing {name}"))?;
+        Ok(contents)
+    };
+    let contents =
+        written.await.inspect_err(|_| drop(fs::remove_file(&partial))).context("no backup was written")?;
+    let dir = target.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    File::open(dir).and_then(|dir| dir.sync_all()).with_context(|| format!("syncing {}", dir.display()))?;
+    Ok(contents)
+}
+
+/// Opens an empty file that only this user can read, and only this process writes.
+fn open_private(path: &Path) -> anyhow::Result<File> {
+    let mut options = File::options();
+    options.read(true).write(true).create(true).truncate(false).mode(0o600);
+    let file = options.custom_flags(OFlags::NOFOLLOW.bits() as i32).open(path)?;
+    // Some network file systems cannot lock; only a held lock is an error.
+    let is_held = matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock));
+    // The holder may have renamed the file between this process's open and its lock.
+    let (opened, named) = (file.metadata()?, fs::symlink_metadata(path));
+    ensure!(!is_held && named.is_ok_and(|it| it.ino() == opened.ino()), "another backup is writing it");
+    ensure!(opened.len() == 0 || opened.mode() & 0o077 == 0, "other users may have opened it; remove it");
+    file.set_permissions(Permissions::from_mode(0o600))?;
+    file.set_len(0)?;
+    Ok(file)
+}
+
+fn holds_routes(path: &Path) -> bool {
+    File::open(path).is_ok_and(|file| Reader::open(file).is_ok_and(|reader| !reader.header.origin.is_blank))
+}
+
+async fn fill(
+    client: &AdminClient,
+    mut file: &File,
+    keys: &Keyring,
+    allows_stale: bool,
+) -> anyhow::Result<Contents> {
+    let (mut writer, mut written) = (None, Ok(()));
+    let mut write = |item: Item<BackupItem>| {
+        match (item.typed, &mut writer) {
+            (BackupItem::Origin(origin), None) => writer = Some(Writer::begin(file, origin, keys)?),
+            (BackupItem::Part(part), Some(writer)) => writer.part(&BASE64.decode(part.as_bytes())?)?,
+            _ => bail!("the node's answer is out of order"),
+        }
+        Ok(())
+    };
+    let mut each = |item| {
+        if written.is_ok() {
+            written = write(item);
+        }
+    };
+    let answered =
+        client.call_each(Target::Any, &calls::backup(BackupRequest::Take { allows_stale }), &mut each).await;
+    // The outcome is known, whatever became of the request: there is no file.
+    answered.map_err(|error| anyhow!(with_remedy(&format!("{error:#}"))))?;
+    written?;
+    writer.context("the node's answer is empty")?.finish()?.sync_all()?;
+    file.rewind()?;
+    Contents::read(BufReader::new(file), keys, None).context("reading it back")
+}
+
+fn with_remedy(error: &str) -> String {
+    match error.trim_end_matches(": whether it was done is not known") {
+        why if why.contains("unknown variant") => {
+            "the node runs a version without backups; upgrade it".into()
+        }
+        why if why.ends_with("is there a quorum?") => format!("{why} Without one, use --allow-stale"),
+        why => why.into(),
+    }
+}
+
+/// Tells the cluster that the backup exists, for the alert on its age.
+pub(crate) async fn confirm(client: &AdminClient, contents: &Contents) -> anyhow::Result<()> {
+    let request = BackupRequest::Confirm { taken_unix_ms: contents.header.origin.taken_unix_ms };
+    client.call_each(Target::Any, &calls::backup::<Unread>(request), &mut drop).await
+}

@@ -1,0 +1,234 @@
+//! `holdfast backup` and `holdfast restore`.
+#![expect(clippy::disallowed_methods, reason = "this is the edge that opens a backup")]
+
+use std::fs::File;
+use std::io::{BufReader, Seek};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use clap::{Args, Subcommand};
+use holdfast_control::admin::backup::short_id;
+use holdfast_control::operations::audit::time_text;
+use holdfast_control::operations::backup::{BackupOrigin, NotedMember, RestoreTarget};
+use holdfast_core::text::{counted, short_duration, thousands};
+use holdfast_relay::clock;
+use holdfast_relay::config::Config;
+use holdfast_relay::tls::operator::Operator;
+use holdfast_relay::tls::x509::X509;
+use holdfast_storage::encryption::{KeyId, Keyring};
+use serde_json::json;
+
+use super::access::{Access, block_on, client};
+use super::print;
+use crate::backup::contents::Contents;
+use crate::backup::{restore, take};
+use crate::node::at_rest_keys::named_keyring;
+
+#[derive(Subcommand)]
+pub(super) enum BackupCommand {
+    /// Write all replicated state but mail into one file: routes, lists, customers, people, keys,
+    /// revocations and the audit log
+    Backup {
+        /// Without a quorum, take what the answering node has, which may lack the last changes
+        #[arg(long)]
+        allow_stale: bool,
+        #[command(flatten)]
+        source: BackupFile,
+    },
+    /// Load a backup into a cluster that has no routes or customers yet. Run it again to continue
+    /// after an interruption
+    Restore(RestoreOptions),
+}
+
+#[derive(Args)]
+pub(super) struct BackupFile {
+    /// The backup
+    file: PathBuf,
+    /// The keys of an encrypted backup, in the format of `[storage] key_file`. The first encrypts
+    #[arg(long, value_name = "FILE", env = "HOLDFAST_BACKUP_KEY_FILE")]
+    key_file: Option<PathBuf>,
+    #[command(flatten)]
+    access: Access,
+}
+
+#[derive(Args)]
+pub(super) struct RestoreOptions {
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    yes: bool,
+    /// Check the file and the cluster, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Check only the file, and ask no node
+    #[arg(long, conflicts_with_all = ["yes", "dry_run", "from_cluster"])]
+    verify: bool,
+    /// Accept a backup of the cluster with this id, although it is another one
+    #[arg(long, value_name = "ID")]
+    from_cluster: Option<String>,
+    #[command(flatten)]
+    source: BackupFile,
+}
+
+impl BackupFile {
+    fn keys(&self) -> anyhow::Result<Keyring> {
+        named_keyring("--key-file", self.key_file.as_deref().unwrap_or(Path::new("")))
+    }
+
+    /// Prints the last line of a command, or with `--json` its only one.
+    fn conclude(&self, contents: &Contents, outcome: &str, text: &str) {
+        if !self.access.json {
+            return println!("{text}");
+        }
+        let Contents { header, id, bytes, counts, audit_head, .. } = contents;
+        let summary = json!({
+            "outcome": outcome, "file": self.file.to_string_lossy(), "id": short_id(id), "bytes": bytes,
+            "key": header.key.map(|id| KeyId(id).to_string()), "origin": header.origin, "counts": counts,
+            "audit_head": audit_head.as_ref().map(ToString::to_string),
+        });
+        println!("{summary}");
+    }
+
+    fn describe(&self, contents: &Contents) {
+        if self.access.json {
+            return;
+        }
+        let Contents { header, id, counts, .. } = contents;
+        let origin = &header.origin;
+        let count = |number: u64, noun: &str| counted(thousands(number), noun);
+        let irregular = |number: u64, one: &str, many: &str| {
+            format!("{} {}", thousands(number), if number == 1 { one } else { many })
+        };
+        let age = short_duration(clock::unix_s().saturating_sub(origin.taken_unix_ms / 1000));
+        let stale = if origin.is_stale { ", without a quorum" } else { "" };
+        let members = origin.members.iter().map(|(id, it)| format!("{id} at {}", it.address.escape_debug()));
+        println!("backup     {} of cluster {}", short_id(id), origin.cluster.escape_debug());
+        println!("taken      {}, {age} ago, on node {}{stale}", time_text(origin.taken_unix_ms), origin.node);
+        println!("members    {}", Vec::from_iter(members).join(", "));
+        let mailboxes = irregular(counts.mailboxes, "mailbox", "mailboxes");
+        println!(
+            "routing    {}, {mailboxes}, {}",
+            count(counts.routes, "route"),
+            count(counts.pauses, "pause")
+        );
+        let (people, keys) =
+            (irregular(counts.people, "person", "people"), count(counts.api_keys, "API key"));
+        println!("panel      {}, {people}, {keys}", count(counts.customers, "customer"));
+        let records = count(counts.audit_records, "audit record");
+        println!("operators  {}, {records}", count(counts.revocations, "revocation"));
+    }
+}
+
+pub(super) fn run(command: &BackupCommand) -> anyhow::Result<()> {
+    match command {
+        BackupCommand::Backup { allow_stale, source } => back_up(source, *allow_stale),
+        BackupCommand::Restore(options) => run_restore(options),
+    }
+}
+
+fn back_up(source: &BackupFile, allows_stale: bool) -> anyhow::Result<()> {
+    let (keys, client) = (source.keys()?, client(&source.access)?);
+    let contents = block_on(Box::pin(take::take(&client, &source.file, &keys, allows_stale)))?;
+    if !contents.header.origin.is_stale
+        && let Err(error) = block_on(Box::pin(take::confirm(&client, &contents)))
+    {
+        eprintln!("holdfast: the backup is whole, but the cluster has not noted it for its alert: {error:#}");
+    }
+    let protection = match contents.header.key {
+        Some(id) => format!("encrypted with key {}", KeyId(id)),
+        None => "not encrypted; it holds secrets".into(),
+    };
+    source.describe(&contents);
+    let (name, bytes) = (source.file.display(), thousands(contents.bytes));
+    source.conclude(&contents, "written", &format!("wrote {name}: {bytes} bytes, {protection}"));
+    Ok(())
+}
+
+fn run_restore(options: &RestoreOptions) -> anyhow::Result<()> {
+    let source = &options.source;
+    let (keys, name) = (source.keys()?, source.file.display());
+    let mut file = File::open(&source.file).with_context(|| format!("reading {name}"))?;
+    ensure!(
+        file.metadata()?.is_file(),
+        "{name} is no regular file; a backup is read twice, so copy it to one"
+    );
+    let operator = X509::read(&source.access.identity_file()).ok().and_then(|own| Operator::of(own.der()));
+    let contents = Contents::read(BufReader::new(&file), &keys, operator.as_ref())
+        .with_context(|| format!("{name} is refused, and nothing was changed"))?;
+    source.describe(&contents);
+    if options.verify {
+        print_changed_peers(&source.access, &contents.header.origin);
+        source.conclude(&contents, "verified", &format!("{name} is whole"));
+        return Ok(());
+    }
+    ensure!(
+        !contents.revokes_reader,
+        "the backup revokes your certificate, and nothing was changed: use another --identity"
+    );
+    let client = client(&source.access)?;
+    let target = block_on(Box::pin(restore::check(&client, &contents)))?;
+    compare(options, &contents, &target)?;
+    let cluster = &target.cluster;
+    if options.dry_run {
+        source.conclude(&contents, "checked", &format!("cluster {cluster} can take it; nothing was changed"));
+        return Ok(());
+    }
+    let question =
+        format!("Restore it into cluster {cluster}, in place of any staff and mailbox lists there?");
+    ensure!(
+        options.yes || print::confirm(&question, false),
+        "nothing was restored; --yes confirms in advance"
+    );
+    file.rewind()?;
+    block_on(Box::pin(restore::load(&client, BufReader::new(&file), &keys, &contents, &target)))?;
+    let taken = time_text(contents.header.origin.taken_unix_ms);
+    let text =
+        format!("restored into cluster {cluster}. Repeat all changes since {taken}, revocations first");
+    source.conclude(&contents, "restored", &text);
+    Ok(())
+}
+
+/// Prints the members as a node file lists them, if the node file lists others.
+fn print_changed_peers(access: &Access, origin: &BackupOrigin) {
+    let Ok(config) = Config::load(&access.config) else { return };
+    let listed = config.members().into_iter().map(|(id, member)| (id, member.into())).collect();
+    if access.json || config.cluster.id != origin.cluster || origin.members == listed {
+        return;
+    }
+    println!(
+        "{} lists other members; every empty node needs these under [cluster]:",
+        access.config.display()
+    );
+    println!("peers = [");
+    for (id, NotedMember { address, admin, labels: [datacenter, power, network] }) in &origin.members {
+        let [address, admin, datacenter, power, network] =
+            [address, admin, datacenter, power, network].map(|text| toml::Value::from(text.as_str()));
+        let placement = format!("{{ datacenter = {datacenter}, power = {power}, network = {network} }}");
+        println!("  {{ id = {id}, address = {address}, admin = {admin}, placement = {placement} }},");
+    }
+    println!("]");
+}
+
+/// Refuses the backup of another cluster, and warns of what else the operator may not expect.
+fn compare(options: &RestoreOptions, contents: &Contents, target: &RestoreTarget) -> anyhow::Result<()> {
+    let (origin, name) = (&contents.header.origin, options.source.file.display());
+    let (theirs, expected) =
+        (origin.cluster.escape_debug(), options.from_cluster.as_ref().unwrap_or(&target.cluster));
+    ensure!(
+        origin.cluster == *expected,
+        "{name} is refused, and nothing was changed: it is the backup of another cluster, {theirs}, not of \
+         {expected}; if you mean it, add --from-cluster {theirs}"
+    );
+    let retired = restore::retired_authority(&target.authorities, &origin.authorities);
+    if let Some(id) = retired.filter(|_| origin.cluster == target.cluster) {
+        eprintln!(
+            "holdfast: WARNING: the nodes trust authority {id}, which was retired before this backup. Install \
+             the bundles that `pki rotate-ca` wrote, or run it again"
+        );
+    }
+    if target.drops_other {
+        eprintln!("holdfast: this restore replaces the unfinished one of another backup");
+    } else if target.loaded_parts > 0 {
+        eprintln!("holdfast: continuing after part {} of {}", target.loaded_parts, contents.parts);
+    }
+    Ok(())
+}

@@ -1,0 +1,63 @@
+//! Pure. The kinds of records, and whether each is backed up. A kind is the first segment of a key.
+//!
+//! Counts, sessions and whatever describes queued mail are left out. A restored session or login
+//! link could be one that has ended since.
+
+/// Defines `Kind` from lines of `Variant "segment" saved`, or `unsaved`. No other word compiles.
+macro_rules! kinds {
+    (@saved) => { true };
+    (@unsaved) => { false };
+    ($($variant:ident $segment:literal $backup:ident,)+) => {
+        /// A kind of record.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Kind {
+            $(#[doc = concat!("The records under `", $segment, "/`.")] $variant,)+
+        }
+
+        impl Kind {
+            /// Returns the key, or the beginning of keys, that continues with `rest`.
+            pub fn key(self, rest: &str) -> String {
+                match self {
+                    $(Kind::$variant => format!("{}/{rest}", $segment),)+
+                }
+            }
+        }
+
+        /// True if the record `key` is backed up. One of a newer version's kind always is.
+        pub fn is_backed_up(key: &str) -> bool {
+            match key.split('/').next() {
+                $(Some($segment) => kinds!(@$backup),)+
+                _ => true,
+            }
+        }
+    };
+}
+
+kinds! {
+    Activity "activity" saved,
+    Address "address" saved,
+    Allowance "allowance" unsaved,
+    ApiKey "key" saved,
+    Backup "backup" unsaved,
+    Customer "customer" saved,
+    CustomerIndex "customer-index" saved,
+    Delivery "delivery" unsaved,
+    DeliveryAlarm "delivery-alarm" unsaved,
+    DeliveryRetry "delivery-retry" unsaved,
+    Domain "domain" saved,
+    Drill "drill" saved,
+    Egress "egress" saved,
+    Guard "guard" unsaved,
+    Invitation "invitation" saved,
+    KeyRealm "key-realm" saved,
+    ListChange "list-change" unsaved,
+    LoginLink "login-link" unsaved,
+    Owner "owner" saved,
+    Person "person" saved,
+    RelayAllowance "relay-allowance" unsaved,
+    RelayCheck "relay-check" saved,
+    Secret "secret" saved,
+    Session "session" unsaved,
+    TestMail "test-mail" unsaved,
+    TestMailWay "test-mail-way" unsaved,
+}
