@@ -26,12 +26,12 @@ pub(crate) fn read_files(config: &Config) -> anyhow::Result<Vec<Certificate>> {
 /// # Errors
 /// As [`read_files`].
 pub(super) fn read_mail_files(config: &Config) -> anyhow::Result<()> {
-    PanelSettings::load(config)?;
     tls::delivery_authorities(config)?;
     HostCredentials::read(&config.delivery.credentials)?;
-    let config = &config.with_installed_certificates()?;
-    for listener in all_listeners(config) {
-        listeners::read_files(config, &listener).with_context(|| format!("listener {}", listener.name))?;
+    let installed = &config.with_installed_certificates()?;
+    for listener in all_listeners(installed) {
+        listeners::read_files(installed, &listener).with_context(|| format!("listener {}", listener.name))?;
     }
-    Ok(())
+    // Comes last, because the panel borrows the listeners' certificates and would take the blame.
+    PanelSettings::load(config).map(drop)
 }

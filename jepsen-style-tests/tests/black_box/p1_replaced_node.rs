@@ -195,6 +195,10 @@ fn p9_a_damaged_node_asks_who_is_a_member_now() {
             std::fs::write(entry.path(), octets).unwrap();
         }
     }
+    // As if the last of the first members had moved, its file leads to nobody.
+    let (text, [_, peer, _]) =
+        (std::fs::read_to_string(nodes.config(damaged)).unwrap(), ports(&nodes, leader));
+    std::fs::write(nodes.config(damaged), text.replace(&format!(":{peer}\""), ":1\"")).unwrap();
     nodes.start(damaged);
     wait_for("the damaged node to be whole", Duration::from_secs(30), || {
         let status = nodes.status().unwrap_or_default();

@@ -161,8 +161,10 @@ impl AdminClient {
         }
         let (cluster, memory) =
             (config.cluster.id.clone(), operator.map(|file| file.with_extension("members")));
-        let known = config.recorded_members().or_else(|| KnownMembers::read(memory.as_ref()?, &cluster));
-        let nodes = addresses_to_try(config, &known.unwrap_or_default().peers);
+        let remembered = memory.as_ref().and_then(|file| KnownMembers::read(file, &cluster));
+        // Either list may be the older one.
+        let known = config.recorded_members().into_iter().chain(remembered).flat_map(|known| known.peers);
+        let nodes = addresses_to_try(config, &Vec::from_iter(known));
         let listed = KnownMembers { cluster, peers: config.cluster.peers.clone(), confirmed: Vec::new() };
         Ok(AdminClient { tls: TlsConnector::from(Arc::new(tls)), nodes, memory, listed })
     }
