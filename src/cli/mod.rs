@@ -64,6 +64,7 @@ use anyhow::Context;
 use clap::{CommandFactory, Parser, Subcommand};
 use holdfast_control::admin::client::RequestFailed;
 use holdfast_relay::config::Config;
+use holdfast_relay::maillog::diagnostics::{self, Diagnostics};
 use holdfast_relay::receive::policy::users;
 
 use self::access::Access;
@@ -199,11 +200,11 @@ enum TlsCommand {
 /// Runs the command line.
 pub fn main() -> ExitCode {
     let filter = log_filter::from_env();
-    tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_target(false).init();
+    tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| Diagnostics).with_target(false).init();
     match dispatch(Cli::parse().command) {
         Ok(code) => code,
         Err(e) => {
-            eprintln!("holdfast: {e:#}");
+            diagnostics::line(&format!("holdfast: {e:#}"));
             if e.is::<node::RemovedNode>() {
                 return ExitCode::from(node::RemovedNode::EXIT_STATUS);
             }

@@ -134,6 +134,8 @@ fn the_status_keeps_its_json() {
         why_not: Some("no quorum".to_string().into()),
         feature_level: 12,
         members: vec![reporting_member().0],
+        problems: Vec::new(),
+        stranded: Vec::new(),
         warnings: vec!["w".into()],
         queue: QueueStatus {
             totals: Totals { messages: 1, bytes: 2, deferred: 3 },
