@@ -7,6 +7,7 @@
 //! | `disk` | file system, free space, time of a sync |
 //! | `ports` | ports in use, another mail server, an open relay |
 //! | `peers` | connections both ways, labels, settings, clocks, open files |
+//! | `routes` | the routes, from every running node |
 //! | `names` | the node's name and address in DNS |
 //! | `finding` | results and their report |
 
@@ -16,6 +17,7 @@ mod finding;
 mod names;
 mod peers;
 mod ports;
+mod routes;
 
 use std::path::Path;
 
@@ -31,16 +33,18 @@ pub(crate) use finding::{Finding, lines};
 /// If the node file cannot be read, so that nothing else can be checked.
 pub(crate) fn examine(file: &Path) -> anyhow::Result<Vec<Finding>> {
     let config = Config::load_strict(file)?;
+    let known = config.with_recorded_members();
     // The loaders log warnings that are findings here.
     let _quiet = tracing::subscriber::set_default(tracing::subscriber::NoSubscriber::default());
     let mut findings = Findings::default();
     files::check(&config, file, &mut findings);
     disk::check(&config, findings.about("disk"));
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(Box::pin(async {
-        let answers = peers::ask(&config).await;
+        let answers = peers::ask(&known).await;
         let own = answers.own_view(&config);
         ports::check(&config, own.is_some(), &mut findings).await;
-        peers::check(&config, &answers, &mut findings);
+        peers::check(&known, &answers, &mut findings);
+        routes::check(&config, &answers.running(), findings.about("routes")).await;
         names::check(&config, own.map(|view| &view.egress[..]), findings.about("DNS")).await;
     }));
     Ok(findings.all)

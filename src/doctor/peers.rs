@@ -43,7 +43,6 @@ impl Answers {
     }
 
     /// Returns the admin address of each member that gave a view.
-    #[expect(dead_code, reason = "the check of routes will ask these members")]
     pub(super) fn running(&self) -> BTreeMap<u64, String> {
         let running = self.0.iter().filter(|(_, answer)| answer.view.is_ok());
         running.map(|(id, answer)| (*id, answer.admin.clone())).collect()
@@ -121,6 +120,9 @@ fn check_connections(config: &Config, answers: &Answers, findings: &mut Findings
         let (id, address, answer) = (peer.id, &peer.address, &answers.0[&peer.id]);
         match (&answer.peer_port, &answer.view) {
             (Ok(()), Ok(_)) => {}
+            (Ok(()), Err(why)) if why.contains("not an operator's") => {
+                findings.ok(format!("node {id} answers; it gives its view once this node is a member"))
+            }
             (Ok(()), Err(why)) => {
                 findings.warn(format!("node {id} has its peer port open, but gives no view: {why}"))
             }
@@ -139,7 +141,9 @@ fn check_connections(config: &Config, answers: &Answers, findings: &mut Findings
         }
         if !view.members.keys().eq(answers.0.keys()) {
             let members = Vec::from_iter(view.members.keys().map(u64::to_string)).join(", ");
-            findings.warn(format!("the members are {members}; correct [cluster] peers in this node's file"));
+            findings.warn(format!(
+                "the members are {members}; this node learns that once it runs as one of them"
+            ));
         }
     }
     findings.else_ok(match is_running(&own) {

@@ -1,0 +1,71 @@
+//! Has every running member try the routes, because any of them may lead.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::join_all;
+use holdfast_control::admin::calls;
+use holdfast_control::admin::client::{AdminClient, Target};
+use holdfast_control::operations::drill::inspect::name_nodes;
+use holdfast_control::operations::route_survey::RouteSurvey;
+use holdfast_core::text::counted;
+use holdfast_relay::config::Config;
+
+use super::finding::Findings;
+
+/// Failing routes that are named.
+const NAMED_MAX: usize = 20;
+
+/// Checks the routes from the members `running`, each given with its admin address.
+pub(super) async fn check(config: &Config, running: &BTreeMap<u64, String>, findings: &mut Findings) {
+    let Ok(client) = AdminClient::as_node(config) else { return };
+    let call = calls::route_survey();
+    let answers =
+        join_all(running.iter().map(|(id, admin)| client.call(Target::At(*id, admin), &call))).await;
+    let mut surveys = BTreeMap::new();
+    for (id, answer) in running.keys().zip(answers) {
+        match answer {
+            Ok(survey) => drop(surveys.insert(*id, survey.typed)),
+            Err(why) => findings.warn(format!("node {id} did not try the routes; is it upgraded? {why:#}")),
+        }
+    }
+    judge(&surveys, findings);
+}
+
+fn judge(surveys: &BTreeMap<u64, RouteSurvey>, findings: &mut Findings) {
+    let names: BTreeSet<&String> = surveys.values().flat_map(|survey| survey.routes.keys()).collect();
+    let mut failing = Vec::from_iter(names.iter().filter_map(|name| {
+        let results =
+            || surveys.iter().filter_map(|(id, survey)| Some((*id, survey.routes.get(*name)?.as_ref())));
+        let why = results().find_map(|(_, why)| why)?;
+        let nodes = |works| results().filter(|(_, why)| why.is_none() == works).map(|(id, _)| id).collect();
+        let (good, bad): (BTreeSet<u64>, BTreeSet<u64>) = (nodes(true), nodes(false));
+        Some((*name, good, bad, why))
+    }));
+    failing.sort_by_key(|(_, good, ..)| good.is_empty());
+    for (name, good, bad, why) in failing.iter().take(NAMED_MAX) {
+        if good.is_empty() {
+            findings.warn(format!("{name} takes mail from no node now: {why}"));
+        } else {
+            let (good, bad) = (name_nodes(good), name_nodes(bad));
+            findings.fail(format!(
+                "{name} takes mail from {good}, but not from {bad} ({why}); have it admit every node's address"
+            ));
+        }
+    }
+    if failing.len() > NAMED_MAX {
+        findings.warn(format!("{} more routes fail", failing.len() - NAMED_MAX));
+    }
+    if let Some(untried) = surveys.values().map(|survey| survey.untried).max().filter(|count| *count > 0) {
+        findings.warn(format!(
+            "{} with little mail were not tried; use `route check`",
+            counted(untried, "route")
+        ));
+    }
+    if !names.is_empty() {
+        findings.else_ok(format!(
+            "{} tried from each of {}",
+            counted(names.len(), "route"),
+            counted(surveys.len(), "node")
+        ));
+    }
+}
