@@ -1,5 +1,8 @@
 //! Prometheus scrapes real nodes with the files of `config/monitoring`.
 
+mod blocked_logs;
+mod stoppages;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
@@ -17,8 +20,17 @@ const ALERTS: &str = include_str!("../../../../config/monitoring/alerts.yml");
 const DASHBOARD: &str = include_str!("../../../../config/monitoring/dashboard.json");
 const RUNBOOKS: &str = include_str!("../../../../src/docs/alerts.md");
 
+/// A process that ends with the test.
+struct Background(Child);
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        drop((self.0.kill(), self.0.wait()));
+    }
+}
+
 struct Prometheus {
-    process: Child,
+    _process: Background,
     port: u16,
 }
 
@@ -39,7 +51,7 @@ impl Prometheus {
             .current_dir(nodes.dir())
             .stderr(Stdio::null())
             .spawn();
-        Prometheus { process: process.unwrap(), port }
+        Prometheus { _process: Background(process.unwrap()), port }
     }
 
     fn query(&self, expression: &str) -> Vec<Value> {
@@ -64,12 +76,6 @@ impl Prometheus {
     fn wait_alerts(&self, names: &str) {
         let expected = names.split_whitespace().map(|name| format!("Holdfast{name}")).collect();
         wait_for(&format!("exactly these alerts: {names}"), TIMEOUT, || self.alerts() == expected);
-    }
-}
-
-impl Drop for Prometheus {
-    fn drop(&mut self) {
-        drop((self.process.kill(), self.process.wait()));
     }
 }
 
@@ -108,6 +114,7 @@ const CAUSES: &[(&str, u32, &str, &str, &str)] = &[
     ("ErasureLate", 5, "erase_backlog_bodies", "1000+0", "1001+0"),
     ("DiskDamaged", 1, "scrub_damaged", "0+0", "1+0"),
     ("CertificateExpiring", 60, "certificates_expiring", "0+0", "1+0"),
+    ("ReloadFailed", 5, "reload_failed", "0+0", "1+0"),
     ("SettingsDiffer", 60, "settings_checksum{instance='b'}", "100+0", "7+0"),
 ];
 
