@@ -50,6 +50,7 @@ struct Shared {
     unanswered: Mutex<Vec<(Instant, String)>>,
     tries: Mutex<BTreeMap<String, usize>>,
     down: AtomicBool,
+    refusals: Mutex<BTreeMap<String, String>>,
     connections: AtomicUsize,
     commands: Mutex<Vec<String>>,
 }
@@ -103,6 +104,16 @@ impl Customer {
         self.shared.down.store(down, Ordering::SeqCst);
     }
 
+    /// Gives `reply` to each command that begins with `start`, such as `RCPT` or `MAIL FROM:<a@`, until
+    /// it is called with `None`. `GREETING` stands for the greeting.
+    pub fn set_refusal(&self, start: &str, reply: Option<&str>) {
+        let mut refusals = lock(&self.shared.refusals);
+        match reply {
+            Some(reply) => refusals.insert(start.into(), format!("{reply}\r\n")),
+            None => refusals.remove(start),
+        };
+    }
+
     /// What it does about chunks on each connection from now on.
     pub fn set_chunks(&self, chunks: Chunks) {
         *lock(&self.shared.chunks) = Some(chunks);
@@ -151,19 +162,28 @@ fn tried(shared: &Shared, recipient: &str) -> usize {
     *count
 }
 
+fn refusal(shared: &Shared, line: &str) -> Option<String> {
+    lock(&shared.refusals).iter().find(|(start, _)| line.starts_with(*start)).map(|(_, reply)| reply.clone())
+}
+
 fn serve(stream: TcpStream, shared: &Shared, chunks: Chunks) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
     let mut writer = stream.try_clone()?;
     let mut reader = BufReader::new(stream);
     let mut recipients: Vec<String> = Vec::new();
     let mut parts = Vec::new();
-    writer.write_all(b"220 customer.test.example ESMTP\r\n")?;
+    let greeting = refusal(shared, "GREETING").unwrap_or("220 customer.test.example ESMTP\r\n".into());
+    writer.write_all(greeting.as_bytes())?;
     loop {
         let mut line = String::new();
         if reader.read_line(&mut line)? == 0 || shared.down.load(Ordering::SeqCst) {
             return Ok(());
         }
         lock(&shared.commands).push(line.trim_end().to_string());
+        if let Some(reply) = refusal(shared, &line) {
+            writer.write_all(reply.as_bytes())?;
+            continue;
+        }
         let verb: String = line.chars().take(4).collect::<String>().to_ascii_uppercase();
         let reply = match verb.as_str() {
             "EHLO" => {

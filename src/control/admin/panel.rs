@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use holdfast_core::queue::tables::mailboxes::ListChange;
 use holdfast_relay::import::address;
+use holdfast_relay::tenancy::activity::Topic;
 use holdfast_relay::tenancy::{Role, ServiceError};
 
 use super::answers::invitation::StaffInvitation;
@@ -47,14 +48,15 @@ pub(super) async fn invite(
     })
 }
 
-/// Returns each domain that `request` changes, with the words for its customer.
-pub(super) fn activity_of(request: &Request) -> Vec<(String, String)> {
-    let one = |domain: &String, text: &str| vec![(domain.clone(), text.into())];
+/// Returns each domain that `request` changes, with the words and the topic for its customer.
+pub(super) fn activity_of(request: &Request) -> Vec<(String, String, Topic)> {
+    let under = |topic, domain: &String, text: &str| vec![(domain.clone(), text.into(), topic)];
+    let one = |domain: &String, text: &str| under(Topic::Access, domain, text);
     let pause =
         |because: &Option<String>| if because.is_some() { "Paused delivery" } else { "Resumed delivery" };
     let mail = |selector: &Selector, verb: &str| {
         let text = format!("Ran \"queue {verb}\" on waiting mail");
-        selector.to_domain.iter().flat_map(|domain| one(domain, &text)).collect()
+        selector.to_domain.iter().flat_map(|domain| under(Topic::Domains, domain, &text)).collect()
     };
     match request {
         Request::RouteUpdate { domain, .. } | Request::RouteSet { domain, .. } => {
@@ -63,9 +65,9 @@ pub(super) fn activity_of(request: &Request) -> Vec<(String, String)> {
         Request::RouteRemove { domain, .. } => one(domain, "Removed the relay"),
         Request::RoutePause { domain, because } => one(domain, pause(because)),
         Request::MailboxChange { domain, change: ListChange::Drop, .. } => {
-            one(domain, "Removed the mailbox list")
+            under(Topic::Mailboxes, domain, "Removed the mailbox list")
         }
-        Request::MailboxChange { domain, .. } => one(domain, "Changed the mailbox list"),
+        Request::MailboxChange { domain, .. } => under(Topic::Mailboxes, domain, "Changed the mailbox list"),
         Request::QueueChange { action, selector, dry_run: false } => mail(selector, action.words().0),
         Request::QueueRemove { selector, dry_run: false } => mail(selector, "remove"),
         Request::ConfigApply(change) if !change.dry_run => {
@@ -76,13 +78,17 @@ pub(super) fn activity_of(request: &Request) -> Vec<(String, String)> {
 }
 
 /// Adds entries to the activity of the domains' customers. The change stands even if that fails.
-pub(super) async fn record_activity(service: &Arc<Service>, operator: &str, entries: Vec<(String, String)>) {
-    for (typed, text) in entries {
+pub(super) async fn record_activity(
+    service: &Arc<Service>,
+    operator: &str,
+    entries: Vec<(String, String, Topic)>,
+) {
+    for (typed, text, topic) in entries {
         let Some(domain) = address::domain(&typed).ok().filter(|domain| service.has_owner(domain)) else {
             continue;
         };
         let recorded =
-            async { service.operator_caller(operator).await?.record_for_owner(&domain, &text).await };
+            async { service.operator_caller(operator).await?.record_for_owner(&domain, &text, topic).await };
         if let Err(error) = recorded.await {
             return tracing::warn!(%error, operator, "a change is in the audit log, but not in its customer's activity");
         }

@@ -7,12 +7,12 @@
 //! | customer's administrator, superuser, support with consent | all of the customer |
 //! | superuser | also those of staff |
 
-use holdfast_relay::tenancy::activity::{Activity, ActivityKind, Excerpt};
+use holdfast_relay::tenancy::activity::{self, Activity, ActivityKind, Excerpt, Reach, Topic};
 use holdfast_relay::tenancy::ownership;
 use holdfast_relay::tenancy::paging::SCAN_MAX;
 use holdfast_relay::tenancy::{Event, Page, PageRequest, Permission, Realm, Role, ServiceResult};
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::caller::Caller;
 use super::context::Service;
@@ -29,6 +29,19 @@ pub struct ActivityQuery {
     pub q: Option<String>,
     /// The only kind to return.
     pub kind: Option<ActivityKind>,
+    /// The only topic to return.
+    pub topic: Option<Topic>,
+}
+
+/// One page of the activity.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct ActivityPage {
+    /// The items.
+    pub items: Vec<Activity>,
+    /// The `after` of the next page; null on the last page. A short page may have a next one.
+    pub next: Option<String>,
+    /// How far back each topic reaches.
+    pub reach: Vec<Reach>,
 }
 
 impl ActivityQuery {
@@ -44,6 +57,8 @@ pub struct ActivityFilter {
     pub q: Option<String>,
     /// The only kind to export.
     pub kind: Option<ActivityKind>,
+    /// The only topic to export.
+    pub topic: Option<Topic>,
 }
 
 /// The log to read, and the part of it.
@@ -61,9 +76,9 @@ impl Service {
 
 impl Caller {
     /// Records an operator's change to `domain` for its customer, if it has one.
-    pub async fn record_for_owner(&self, domain: &str, text: &str) -> ServiceResult<()> {
+    pub async fn record_for_owner(&self, domain: &str, text: &str, topic: Topic) -> ServiceResult<()> {
         let Some(owner) = self.read(|view| ownership::owner(view, domain))? else { return Ok(()) };
-        self.change(|_| Ok(((), Event::customer(&owner.id, text).in_domain(domain)))).await
+        self.change(|_| Ok(((), Event::customer(&owner.id, text).in_domain(domain).under(topic)))).await
     }
 
     /// Returns a page of a customer's activity, or of the staff's for `None`.
@@ -71,11 +86,13 @@ impl Caller {
         &self,
         customer: Option<&str>,
         query: &ActivityQuery,
-    ) -> ServiceResult<Page<Activity>> {
+    ) -> ServiceResult<ActivityPage> {
         let scope = self.activity_scope(customer)?;
         let limit = query.page().limit()?;
         self.look(Event::new(&scope.realm, "Looked at the activity")).await?;
-        self.activity_page(&scope, query, limit)
+        let Page { items, next } = self.activity_page(&scope, query, limit)?;
+        let reach = self.read(|view| activity::reach(view, &scope.realm, self.principal.us_person))?;
+        Ok(ActivityPage { items, next, reach })
     }
 
     /// Returns a page of the caller's own acts, and of those about their account or mailbox.
@@ -92,7 +109,8 @@ impl Caller {
     ) -> ServiceResult<String> {
         let scope = self.activity_scope(customer)?;
         self.look(Event::new(&scope.realm, "Exported the activity")).await?;
-        let mut query = ActivityQuery { after: None, limit: None, q: filter.q, kind: filter.kind };
+        let mut query =
+            ActivityQuery { after: None, limit: None, q: filter.q, kind: filter.kind, topic: filter.topic };
         // The byte order mark makes Excel read UTF-8.
         let mut csv = String::from("\u{feff}Time,Kind,Actor,Staff,Client,Domain,Concerns,Act\r\n");
         loop {
@@ -118,8 +136,9 @@ impl Caller {
         limit: usize,
     ) -> ServiceResult<Page<Activity>> {
         let (me, request) = (&*self.principal, query.page());
-        let excerpt =
-            self.read(|view| Excerpt::read(view, &scope.realm, me.us_person, query.kind, &request))?;
+        let excerpt = self.read(|view| {
+            Excerpt::read(view, &scope.realm, me.us_person, (query.kind, query.topic), &request)
+        })?;
         let page = excerpt.page(limit, &|entry| {
             let in_domains =
                 me.domains.is_none() || entry.domain.as_ref().is_some_and(|name| me.covers(name));

@@ -21,6 +21,10 @@ const ATTEMPTS_MAX: u32 = 16;
 /// Growth of the longest random pause with each lost race.
 const PAUSE_STEP_MS: u32 = 15;
 
+/// The answer to every request while this node has no leader or no quorum.
+const NO_QUORUM: &str = "There is a fault on our side: this node cannot reach the rest of the cluster, so mail \
+                         may be delayed. Nothing was changed. Try again shortly.";
+
 /// The settings of the service, from `[panel]`.
 #[derive(Clone, Debug)]
 pub struct ServiceSettings {
@@ -67,7 +71,7 @@ impl Service {
 
     /// Waits until this node has every change that was confirmed on any node.
     pub(super) async fn catch_up(&self) -> ServiceResult<()> {
-        Ok(self.operations.read_barrier().await?)
+        self.operations.read_barrier().await.map_err(|_| ServiceError::Unavailable(NO_QUORUM.into()))
     }
 
     /// Runs `read` on this node's records while the queue is locked.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use holdfast_relay::tenancy::api_key::ApiKey;
 use holdfast_relay::tenancy::customer::Customer;
 use holdfast_relay::tenancy::domain::{self, Domain};
+use holdfast_relay::tenancy::domain_status::MailState;
 use holdfast_relay::tenancy::invitation::{self, Invitee};
 use holdfast_relay::tenancy::person::Person;
 use holdfast_relay::tenancy::{
@@ -96,6 +97,19 @@ pub struct CustomerSummary {
     pub domains: Vec<String>,
     /// The number of its domains.
     pub domain_count: usize,
+    /// The gravest status among its domains; null without a domain.
+    pub status: Option<GravestStatus>,
+}
+
+/// The status of the domain that most needs attention.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct GravestStatus {
+    /// The domain.
+    pub domain: String,
+    /// Its state.
+    pub state: MailState,
+    /// The state in a few words.
+    pub label: &'static str,
 }
 
 /// A new customer and its first invitation.
@@ -121,18 +135,41 @@ impl Caller {
     pub fn customers(&self, request: &PageRequest) -> ServiceResult<Page<CustomerSummary>> {
         self.principal.require(Permission::CustomersView)?;
         let page = self.read(|view| self.principal.customers(view, request))?;
-        let mut items = Vec::new();
+        let (mut items, is_interrupted) = (Vec::new(), self.is_interrupted());
         for customer in &page.items {
             // One lock for each customer, because Raft waits for the queue.
             let (customer, mut domains) = self.read(|view| {
                 Ok((CustomerInfo::new(view, customer), view.names(&Domain::prefix(&customer.id))))
             })?;
-            let domain_count = domains.len();
+            let (domain_count, status) =
+                (domains.len(), self.gravest_status(&customer.id, &domains, is_interrupted)?);
             domains.sort_by_cached_key(|name| !request.matches(name));
             domains.truncate(DOMAINS_SHOWN);
-            items.push(CustomerSummary { customer, domains, domain_count });
+            items.push(CustomerSummary { customer, domains, domain_count, status });
         }
         Ok(Page { items, next: page.next })
+    }
+
+    fn gravest_status(
+        &self,
+        customer: &CustomerId,
+        domains: &[String],
+        is_interrupted: bool,
+    ) -> ServiceResult<Option<GravestStatus>> {
+        let mut gravest: Option<GravestStatus> = None;
+        for name in domains {
+            let status = self.read(|view| {
+                let claim = view.get(&Domain::key(customer, name))?;
+                claim.map(|claim| self.status_of(view, &claim, is_interrupted)).transpose()
+            })?;
+            if let Some(status) =
+                status.filter(|it| gravest.as_ref().is_none_or(|other| it.state > other.state))
+            {
+                gravest =
+                    Some(GravestStatus { domain: name.clone(), state: status.state, label: status.label });
+            }
+        }
+        Ok(gravest)
     }
 
     /// True if the caller may restrict customers, and lift that.

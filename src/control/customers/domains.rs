@@ -6,9 +6,10 @@ use holdfast_core::queue::record_change::{ListWrite, RouteWrite};
 use holdfast_core::queue::tables::mailboxes::{ListChange, MailboxList};
 use holdfast_core::queue::tables::routes::RouteChange;
 use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::activity::ActivityKind;
+use holdfast_relay::tenancy::activity::{ActivityKind, Topic};
 use holdfast_relay::tenancy::dns_checks::{DnsRecord, StepState};
 use holdfast_relay::tenancy::domain::{self, Domain};
+use holdfast_relay::tenancy::domain_status::DomainStatus;
 use holdfast_relay::tenancy::{
     DomainAccess, Event, Page, PageRequest, Permission, ServiceError, ServiceResult, Timestamp, Version,
     Versioned, View, ownership,
@@ -36,6 +37,8 @@ pub struct DomainInfo {
     pub proof_record: DnsRecord,
     /// True if the domain is proven and has a relay.
     pub has_relay: bool,
+    /// Whether its mail arrives.
+    pub status: DomainStatus,
     /// Number of mailboxes; null unless the domain is proven and has a list in force.
     pub mailboxes: Option<usize>,
     /// True if the owners of listed mailboxes may log in by a link.
@@ -50,7 +53,7 @@ pub struct DomainInfo {
 }
 
 impl DomainInfo {
-    pub(super) fn of(view: &View<'_>, claim: &Domain) -> DomainInfo {
+    pub(super) fn of(view: &View<'_>, claim: &Domain, status: DomainStatus) -> DomainInfo {
         let owned = claim.proven_at.map(|_| view.queue());
         let route = owned.and_then(|queue| queue.route(&claim.name));
         let list = owned.and_then(|queue| queue.mailbox_lists().get(&claim.name));
@@ -61,16 +64,13 @@ impl DomainInfo {
             proven_at: claim.proven_at,
             proof_record: DnsRecord::proof(claim),
             has_relay: route.is_some_and(|(name, entry)| name != "*" && entry.route.is_some()),
+            status,
             mailboxes: list.filter(|list| list.is_enforced).map(MailboxList::len),
             mailbox_login: claim.mailbox_login,
             locked_down: claim.locked_down_at.is_some(),
             created_at: claim.created_at,
             settings: ShownSettings::of(view, claim),
         }
-    }
-
-    fn versioned(view: &View<'_>, claim: &Domain) -> ServiceResult<Versioned<DomainInfo>> {
-        DomainInfo::of(view, claim).with_version(view, claim)
     }
 
     fn with_version(self, view: &View<'_>, claim: &Domain) -> ServiceResult<Versioned<DomainInfo>> {
@@ -92,6 +92,15 @@ pub struct DomainUpdate {
 }
 
 impl Caller {
+    /// Describes a claim.
+    pub(super) fn domain_info(&self, view: &View<'_>, claim: &Domain) -> ServiceResult<DomainInfo> {
+        Ok(DomainInfo::of(view, claim, self.status_of(view, claim, self.is_interrupted())?))
+    }
+
+    fn versioned_info(&self, view: &View<'_>, claim: &Domain) -> ServiceResult<Versioned<DomainInfo>> {
+        self.domain_info(view, claim)?.with_version(view, claim)
+    }
+
     /// Returns a page of the customer's domains that the caller may view.
     pub async fn domains(&self, customer: &str, request: &PageRequest) -> ServiceResult<Page<DomainInfo>> {
         let (id, page) = self.read(|view| {
@@ -102,8 +111,19 @@ impl Caller {
                         || request.matches(&idna::domain_to_unicode(&claim.name).0))
             };
             let page = view.page(&Domain::prefix(&id), request, &keep)?;
-            Ok((id, page.map(|claim| DomainInfo::of(view, &claim))))
+            Ok((id, page))
         })?;
+        let is_interrupted = self.is_interrupted();
+        // One lock for each domain, because Raft waits for the queue.
+        let describe = |listed: &Domain| {
+            self.read(|view| {
+                let Some(claim) = view.get(&Domain::key(&id, &listed.name))? else { return Ok(None) };
+                Ok(Some(DomainInfo::of(view, &claim, self.status_of(view, &claim, is_interrupted)?)))
+            })
+        };
+        let items =
+            page.items.iter().filter_map(|it| describe(it).transpose()).collect::<ServiceResult<_>>()?;
+        let page = Page { items, next: page.next };
         self.look(Event::customer(&id, "Looked at the domains")).await?;
         Ok(page)
     }
@@ -117,7 +137,7 @@ impl Caller {
     ) -> ServiceResult<Versioned<DomainInfo>> {
         self.look_at_domain(customer, domain, permission, "the domain").await?;
         self.read(|view| {
-            DomainInfo::versioned(view, &self.principal.domain(view, customer, domain, permission)?.domain)
+            self.versioned_info(view, &self.principal.domain(view, customer, domain, permission)?.domain)
         })
     }
 
@@ -128,7 +148,7 @@ impl Caller {
             let claim = domain::claim(tx, &id, "name", name)?;
             let event =
                 Event::customer(&id, format!("Added the domain {}", claim.name)).in_domain(&claim.name);
-            Ok((DomainInfo::of(tx, &claim), event))
+            Ok((self.domain_info(tx, &claim)?, event.under(Topic::Domains)))
         })
         .await
     }
@@ -160,7 +180,7 @@ impl Caller {
                 ownership::grant(tx, &mut access.domain)?;
                 self.record(tx, ActivityKind::Change, access.event("Proved the domain by its TXT record"));
             }
-            DomainInfo::versioned(tx, &access.domain)
+            self.versioned_info(tx, &access.domain)
         });
         Ok(proven.await?.0)
     }
@@ -185,7 +205,7 @@ impl Caller {
                 ));
             }
             if access.is_owner() {
-                return DomainInfo::versioned(tx, &access.domain);
+                return self.versioned_info(tx, &access.domain);
             }
             let name = &access.domain.name;
             if let Some(owner) = ownership::owner(tx, name)? {
@@ -209,7 +229,7 @@ impl Caller {
             }
             ownership::grant(tx, &mut access.domain)?;
             self.record(tx, ActivityKind::Change, access.event("Assigned the domain without proof"));
-            DomainInfo::versioned(tx, &access.domain)
+            self.versioned_info(tx, &access.domain)
         });
         Ok(assigned.await?.0)
     }
@@ -226,7 +246,7 @@ impl Caller {
         update.settings.applied_to(&DomainSettings::default())?;
         let updated = self.commit(|tx| {
             let access = self.principal.domain(tx, customer, domain, Permission::DomainChange)?;
-            DomainInfo::versioned(tx, &access.domain)?.version.check(expected)?;
+            ShownSettings::of(tx, &access.domain).version(tx, &access.domain)?.check(expected)?;
             let (mut claim, mut acts) = (access.domain.clone(), Vec::new());
             if let Some(allows) = update.mailbox_login.filter(|allows| *allows != claim.mailbox_login) {
                 claim.mailbox_login = allows;
@@ -248,9 +268,12 @@ impl Caller {
             acts.extend(changes.iter().map(String::as_str));
             if !acts.is_empty() {
                 claim.save(tx)?;
-                self.record(tx, ActivityKind::Change, access.event(acts.join(". ")));
+                // Who may log in is a matter of people.
+                let is_routine = claim.mailbox_login == access.domain.mailbox_login;
+                let topic = if is_routine { Topic::Domains } else { Topic::Access };
+                self.record(tx, ActivityKind::Change, access.event(acts.join(". ")).under(topic));
             }
-            DomainInfo { settings, ..DomainInfo::of(tx, &claim) }.with_version(tx, &claim)
+            DomainInfo { settings, ..self.domain_info(tx, &claim)? }.with_version(tx, &claim)
         });
         Ok(updated.await?.0)
     }
@@ -267,7 +290,7 @@ impl Caller {
     ) -> ServiceResult<()> {
         let authorise = |view: &View<'_>| -> ServiceResult<(DomainAccess, _)> {
             let access = self.principal.domain(view, customer, domain, Permission::DomainsManage)?;
-            DomainInfo::versioned(view, &access.domain)?.version.check(expected)?;
+            ShownSettings::of(view, &access.domain).version(view, &access.domain)?.check(expected)?;
             let route = view.queue().routes().get(&access.domain.name).filter(|_| access.is_owner());
             Ok((access, route.map(|entry| entry.made_by)))
         };
@@ -298,7 +321,12 @@ impl Caller {
                 tx.change_list(ListWrite { domain: name.clone(), change: ListChange::Drop, only_if });
             }
             tx.delete(&Domain::key(&access.customer.id, name));
-            self.record(tx, ActivityKind::Change, access.event(format!("Removed the domain {name}")));
+            let topic = if access.is_owner() { Topic::Access } else { Topic::Domains };
+            self.record(
+                tx,
+                ActivityKind::Change,
+                access.event(format!("Removed the domain {name}")).under(topic),
+            );
             Ok(())
         });
         if let ((), Some(committed)) = removed.await? {

@@ -7,7 +7,7 @@ use holdfast_cluster::LogIndex;
 use holdfast_core::queue::record_change::ListWrite;
 use holdfast_core::queue::tables::mailboxes::{ListChange, MailboxList, address};
 use holdfast_relay::import::export;
-use holdfast_relay::tenancy::activity::ActivityKind;
+use holdfast_relay::tenancy::activity::{ActivityKind, Topic};
 use holdfast_relay::tenancy::mailboxes::{Edit, Force, LastChange, MailboxPlan, Planned, mailboxes};
 use holdfast_relay::tenancy::paging::cursor;
 use holdfast_relay::tenancy::{
@@ -152,7 +152,9 @@ impl Caller {
             self.record(
                 tx,
                 ActivityKind::Change,
-                access.event(format!("Deleted the list of {}", mailboxes(list.len()))),
+                access
+                    .event(format!("Deleted the list of {}", mailboxes(list.len())))
+                    .under(Topic::Mailboxes),
             );
             Ok(())
         });
@@ -227,7 +229,11 @@ impl Caller {
                     false => format!("Began to change {}", mailboxes(plan.added_count + plan.removed_count)),
                 };
                 if at == 0 || complete {
-                    self.record(tx, ActivityKind::Change, current.access.event(&text));
+                    self.record(
+                        tx,
+                        ActivityKind::Change,
+                        current.access.event(&text).under(Topic::Mailboxes),
+                    );
                 }
                 tx.put(&LastChange::key(claim), &LastChange { by: by.clone(), at: now, text, complete })
             });

@@ -11,6 +11,7 @@
 //! | `login_limits` | bounds on guesses, hashes and requests for links |
 //! | `domains`, `start`, `mailboxes` | claims and proofs; the five steps; lists of mailboxes |
 //! | `domain_dns`, `domain_settings` | lookups of a domain's TXT and MX records; its named settings |
+//! | `domain_status` | a domain's status for one caller |
 //! | `relay`, `relay_check`, `test_mail` | a domain's route and its check; a real test mail |
 //! | `cluster`, `cluster_health`, `egress` | the cluster at a glance; its verdict; our addresses |
 //! | `health` | readiness for load balancers; sessions without a quorum |
@@ -24,6 +25,7 @@ mod context;
 pub mod customer;
 mod domain_dns;
 pub mod domain_settings;
+mod domain_status;
 pub mod domains;
 pub mod egress;
 mod health;

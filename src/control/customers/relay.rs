@@ -8,9 +8,12 @@ use holdfast_cluster::LogIndex;
 use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::record_change::RouteWrite;
 use holdfast_core::queue::tables::routes::{Protocol, RouteChange, TlsPolicy};
+use holdfast_core::text::thousands;
 use holdfast_relay::deliver::host::guard::{Blocked, Guard};
 use holdfast_relay::deliver::host::own_addresses;
 use holdfast_relay::tenancy::activity::ActivityKind;
+use holdfast_relay::tenancy::domain_status::DomainStatus;
+pub use holdfast_relay::tenancy::domain_status::HELD;
 use holdfast_relay::tenancy::relay::{last_check, own_route, route_version};
 use holdfast_relay::tenancy::{
     DomainAccess, Permission, ServiceError, ServiceResult, Version, Versioned, View, relay_host,
@@ -20,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::caller::Caller;
-use super::relay_check::RelayReport;
+use super::relay_check::{FinishedCheck, RelayReport};
 use crate::operations::route_check::note_egress;
 
 /// Most hosts of a customer's route.
@@ -30,9 +33,6 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Most characters of a host that an error repeats.
 const QUOTED_CHARS_MAX: usize = 80;
 const LMTP_PORT: u16 = 24;
-
-/// The explanation of [`RelayState::Held`].
-pub const HELD: &str = "Mail for this domain is on hold, and new mail is refused. Ask support to release it.";
 
 /// Where a domain's mail goes.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
@@ -45,7 +45,9 @@ pub struct Relay {
     pub tls: RelayTls,
     /// True if an operator named the servers, so that the limits on addresses do not apply.
     pub set_by_operator: bool,
-    /// The last check of these settings.
+    /// Whether the domain's mail arrives.
+    pub status: DomainStatus,
+    /// The last check of these settings. `status` also knows what has happened since.
     pub check: Option<RelayReport>,
 }
 
@@ -114,60 +116,133 @@ pub struct RelayChange {
     pub tls: Option<RelayTls>,
 }
 
+/// The care with which a relay is saved.
+#[derive(Clone, Copy, Debug)]
+pub struct Saving {
+    /// True to check the servers even if no mail waits.
+    pub always_checks: bool,
+    /// True to save although a server refuses while mail waits.
+    pub force: bool,
+}
+
+/// The result of a request to set a relay.
+pub enum Saved {
+    /// The relay is saved.
+    Done(Box<Versioned<Relay>>),
+    /// Nothing is saved without `force`, for this reason.
+    Stopped(String),
+}
+
 impl Caller {
     /// Returns a domain's relay with its last check.
     pub async fn relay(&self, customer: &str, domain: &str) -> ServiceResult<Versioned<Relay>> {
         self.look_at_domain(customer, domain, Permission::RouteView, "the relay").await?;
         self.read(|view| {
-            relay_of(view, &self.principal.domain(view, customer, domain, Permission::RouteView)?)
+            self.relay_of(view, &self.principal.domain(view, customer, domain, Permission::RouteView)?)
         })
     }
 
     /// Sets a domain's relay. `version` may be missing only while there is none.
+    ///
+    /// While mail waits, new servers are checked first, and one that refuses stops the change.
     pub async fn set_relay(
         &self,
         customer: &str,
         domain: &str,
         change: &RelayChange,
         version: Option<&Version>,
-    ) -> ServiceResult<Versioned<Relay>> {
-        let access = |view: &View<'_>| self.principal.domain(view, customer, domain, Permission::RouteChange);
-        self.read(|view| access(view)?.require_owner())?;
+        saving: Saving,
+    ) -> ServiceResult<Saved> {
+        let access = |view: &View<'_>| {
+            let access = self.principal.domain(view, customer, domain, Permission::RouteChange)?;
+            access.require_owner().map(|()| access)
+        };
+        let name = &self.read(access)?.domain.name;
         let hosts = parse_hosts(&change.hosts)?;
         Box::pin(self.refuse_blocked(&hosts)).await?;
-        let config = self.service.operations.delivery.config();
-        let has_login = |host: &&(String, u16)| config.dialer.credentials.of(&host.0, host.1).is_some();
-        let saved = self.commit(|tx| {
-            let access = access(tx)?;
-            access.require_owner()?;
-            let name = &access.domain.name;
+        let new_route = |view: &View<'_>| self.new_route(view, name, &hosts, change.tls, version);
+        let planned = self.commit(|tx| {
+            let (access, route) = (access(tx)?, new_route(tx)?);
+            let is_at_stake = waiting_for_change(tx, name, &route)? > 0;
+            match (is_at_stake || saving.always_checks).then(|| self.plan_check(tx, &access, &route)) {
+                Some(Err(ServiceError::TooMany(_))) if saving.force || !is_at_stake => Ok(None),
+                planned => planned.transpose(),
+            }
+        });
+        let check = match planned.await?.0 {
+            Some(planned) => Some(Box::pin(planned.run(&self.service.operations)).await),
+            None => None,
+        };
+        let stopped = self.commit(|tx| {
+            let (access, route) = (access(tx)?, new_route(tx)?);
+            let waiting = waiting_for_change(tx, name, &route)?;
+            if let Some(why) = check.as_ref().filter(|_| !saving.force).and_then(|it| objection(it, waiting))
+            {
+                return Ok(Some(why));
+            }
+            check.as_ref().map(|check| check.store(tx, &access, Some(&route))).transpose()?;
             let (entry, current) = (tx.queue().routes().get(name), own_route(tx, name));
-            if entry.is_some() && current.is_none() {
-                return Err(ServiceError::Refused(HELD.into()));
-            }
-            if current.is_some() || version.is_some() {
-                route_version(tx, current)?.check(version)?;
-            }
-            // A guarded route gets no login, so such a host would refuse the domain's mail.
-            let mut free_hosts = current.iter().filter(|route| !route.guarded).flat_map(|route| &route.hosts);
-            if let Some(host) = free_hosts.find(|host| hosts.contains(host) && has_login(host)) {
-                return Err(ServiceError::Refused(format!(
-                    "Our staff set up a login for {}, which saving here would end. Ask support for the change.",
-                    relay_host::text(host)
-                )));
-            }
-            let route = merge(current, hosts.clone(), change.tls)?;
             if current != Some(&route) {
                 let before = current.map(|old| format!("; it was {}", summary(old))).unwrap_or_default();
-                let event = access.event(format!("Set the relay to {}{before}", summary(&route)));
+                let is_forced = check.as_ref().is_some_and(|check| objection(check, waiting).is_some());
+                let forced = if is_forced { ". Confirmed although a server refuses mail" } else { "" };
+                let event = access.event(format!("Set the relay to {}{before}{forced}", summary(&route)));
                 self.record(tx, ActivityKind::Change, event);
                 let only_if = Some(entry.map_or(LogIndex(0), |entry| entry.made_by));
                 tx.set_route(RouteWrite { domain: name.clone(), change: RouteChange::Set(route), only_if });
             }
-            Ok(())
+            Ok(None)
         });
-        saved.await?;
-        self.read(|view| relay_of(view, &access(view)?))
+        match stopped.await?.0 {
+            Some(why) => Ok(Saved::Stopped(why)),
+            None => Ok(Saved::Done(Box::new(self.read(|view| self.relay_of(view, &access(view)?))?))),
+        }
+    }
+
+    /// Returns the route that would replace the one of `version`.
+    fn new_route(
+        &self,
+        view: &View<'_>,
+        name: &str,
+        hosts: &[(String, u16)],
+        tls: Option<RelayTls>,
+        version: Option<&Version>,
+    ) -> ServiceResult<DomainSettings> {
+        let current = own_route(view, name);
+        if current.is_none() && view.queue().routes().contains_key(name) {
+            return Err(ServiceError::Refused(HELD.into()));
+        }
+        if current.is_some() || version.is_some() {
+            route_version(view, current)?.check(version)?;
+        }
+        // A guarded route gets no login, so such a host would refuse the domain's mail.
+        let config = self.service.operations.delivery.config();
+        let has_login = |host: &&(String, u16)| config.dialer.credentials.of(&host.0, host.1).is_some();
+        let mut free_hosts = current.iter().filter(|route| !route.guarded).flat_map(|route| &route.hosts);
+        if let Some(host) = free_hosts.find(|host| hosts.contains(host) && has_login(host)) {
+            return Err(ServiceError::Refused(format!(
+                "Our staff set up a login for {}, which saving here would end. Ask support for the change.",
+                relay_host::text(host)
+            )));
+        }
+        merge(current, hosts.to_vec(), tls)
+    }
+
+    fn relay_of(&self, view: &View<'_>, access: &DomainAccess) -> ServiceResult<Versioned<Relay>> {
+        let (state, name) = (relay_state(view, access), &access.domain.name);
+        let (route, check) = match state {
+            RelayState::Active => (own_route(view, name), last_check(view, &access.customer.id, name)?),
+            _ => (None, None),
+        };
+        let value = Relay {
+            state,
+            hosts: route.iter().flat_map(|route| &route.hosts).map(relay_host::text).collect(),
+            tls: route.and_then(|route| RelayTls::parse(route.tls.word())).unwrap_or(RelayTls::Verify),
+            set_by_operator: route.is_some_and(|route| !route.guarded),
+            status: self.status_of(view, &access.domain, self.is_interrupted())?,
+            check: check.map(RelayReport::of),
+        };
+        Ok(Versioned { value, version: route_version(view, route)? })
     }
 
     /// Refuses the hosts that have, at present, an address or port that the guard forbids.
@@ -218,20 +293,21 @@ pub(super) fn relay_state(view: &View<'_>, access: &DomainAccess) -> RelayState 
     }
 }
 
-fn relay_of(view: &View<'_>, access: &DomainAccess) -> ServiceResult<Versioned<Relay>> {
-    let (state, name) = (relay_state(view, access), &access.domain.name);
-    let (route, check) = match state {
-        RelayState::Active => (own_route(view, name), last_check(view, &access.customer.id, name)?),
-        _ => (None, None),
-    };
-    let value = Relay {
-        state,
-        hosts: route.iter().flat_map(|route| &route.hosts).map(relay_host::text).collect(),
-        tls: route.and_then(|route| RelayTls::parse(route.tls.word())).unwrap_or(RelayTls::Verify),
-        set_by_operator: route.is_some_and(|route| !route.guarded),
-        check: check.map(RelayReport::of),
-    };
-    Ok(Versioned { value, version: route_version(view, route)? })
+/// Counts the waiting recipients that `route` would send another way.
+fn waiting_for_change(view: &View<'_>, name: &str, route: &DomainSettings) -> ServiceResult<u64> {
+    let is_change = route_version(view, own_route(view, name))? != route_version(view, Some(route))?;
+    Ok(view.queue().backlog().of(name).filter(|_| is_change).map_or(0, |backlog| backlog.recipients))
+}
+
+/// Returns the reason to stop a change that sends the mail of `waiting` recipients to these hosts.
+fn objection(check: &FinishedCheck, waiting: u64) -> Option<String> {
+    let (host, reply) = check.refusal.as_ref().filter(|_| waiting > 0)?;
+    let recipients =
+        if waiting == 1 { "1 recipient".into() } else { format!("{} recipients", thousands(waiting)) };
+    Some(format!(
+        "The relay is not saved, because {host} refuses your mail: \"{reply}\". Mail for {recipients} waits \
+         with us. It would go to this server at once, and might be returned to its senders."
+    ))
 }
 
 /// Reads the hosts, without blank and repeated ones.

@@ -1,35 +1,48 @@
-//! Checks a customer's relay as `route check` does, and keeps the result.
+//! Checks a customer's relay as far as RCPT, and keeps the result. A good check releases the mail.
 //!
 //! The node that is asked connects, because any node may lead and must be let in.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use holdfast_core::queue::message::{Recipient, TlsRequest};
-use holdfast_relay::deliver::host::candidate::{Hosts, ResolveError};
-use holdfast_relay::deliver::host::next_hop::{NextHop, next_hop_for};
+use holdfast_core::queue::DomainSettings;
+use holdfast_core::queue::message::TlsRequest;
+use holdfast_core::smtp::address::Mailbox;
+use holdfast_relay::clock;
+use holdfast_relay::deliver::client::connection::{ConnectionError, Dialer};
+use holdfast_relay::deliver::client::recipient_probe::{ProbePlan, ProbeResult, probe};
+use holdfast_relay::deliver::host::candidate::{Host, Hosts, ResolveError};
+use holdfast_relay::deliver::host::next_hop::{NextHop, next_hop_under};
 use holdfast_relay::deliver::host::selection::HostAttempts;
-use holdfast_relay::maillog::sanitize;
+use holdfast_relay::deliver::tls::requirement::trust_word;
 use holdfast_relay::tenancy::activity::ActivityKind;
+use holdfast_relay::tenancy::evidence::{self, Outcome, Watch, without_addresses};
 use holdfast_relay::tenancy::relay::{CHECKS, ProbedHost, RelayCheck, own_route, route_version};
-use holdfast_relay::tenancy::relay_advice::explain;
-use holdfast_relay::tenancy::{Permission, ServiceError, ServiceResult, Timestamp, View};
+use holdfast_relay::tenancy::relay_advice::{UNKNOWN_POSTMASTER, explain};
+use holdfast_relay::tenancy::{
+    DomainAccess, Permission, ServiceError, ServiceResult, Timestamp, Transaction, Version, View,
+};
 use schemars::JsonSchema;
 use serde::Serialize;
+use tokio::time::timeout;
 
 use super::caller::Caller;
 use crate::operations::context::{Operations, postmaster_of};
-use crate::operations::route_check::{HostProbe, note_egress};
+use crate::operations::route_check::note_egress;
 
-/// Time for the hosts, which are tried at once while somebody waits for the page.
+/// Time for a session with each host, and again for its replies to MAIL and RCPT. The hosts are
+/// tried at once, while somebody waits for the page.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Most results that are kept.
 const RESULTS_MAX: usize = 12;
+/// Most recipients that are tried before the postmaster.
+const RECIPIENTS_MAX: usize = 4;
 
 /// The result of a relay's check.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct RelayReport {
-    /// True if a server was ready for mail. Only a test mail shows that it accepts a recipient.
+    /// True if a server accepted a recipient. Only a test mail shows that it takes a message.
     pub good: bool,
     /// The time of the check.
     pub checked_at: Timestamp,
@@ -46,7 +59,7 @@ pub struct HostReport {
     pub host: String,
     /// The address and port, if a connection was attempted.
     pub address: Option<String>,
-    /// True if the server was ready for mail.
+    /// True if the server accepted a recipient.
     pub good: bool,
     /// Protocol and cipher, if the connection was encrypted.
     pub tls: Option<String>,
@@ -61,14 +74,15 @@ pub struct HostReport {
 impl RelayReport {
     /// Puts a stored check into words.
     pub(super) fn of(check: RelayCheck) -> RelayReport {
-        let RelayCheck { good, checked_at, node, hosts, route: _ } = check;
+        let RelayCheck { good, checked_at, node, hosts, route: _, taken: _ } = check;
         RelayReport { good, checked_at, node, hosts: hosts.into_iter().map(HostReport::of).collect() }
     }
 }
 
 impl HostReport {
     fn of(host: ProbedHost) -> HostReport {
-        let (finding, remedy) = match host.problem.as_deref().map(explain) {
+        let advise = |problem| if host.is_unproven { UNKNOWN_POSTMASTER } else { explain(problem) };
+        let (finding, remedy) = match host.problem.as_deref().map(advise) {
             Some((finding, remedy)) => (finding, Some(remedy)),
             None if host.verified => ("The server answers, encrypted and with a valid certificate.", None),
             None if host.tls.is_some() => {
@@ -91,47 +105,63 @@ impl HostReport {
     }
 }
 
-impl Caller {
-    /// Connects to each server of a domain's relay without sending mail.
-    pub async fn check_relay(&self, customer: &str, domain: &str) -> ServiceResult<RelayReport> {
-        self.check_relay_as(customer, domain, Permission::RouteChange).await
-    }
+/// A check that has passed its limit and may run.
+pub(super) struct PlannedCheck {
+    next_hop: NextHop,
+    route: Version,
+    /// Addresses that should exist, the surest first.
+    recipients: Vec<Mailbox>,
+    postmaster: Mailbox,
+}
 
-    /// As [`Caller::check_relay`], for a caller who has `permission`.
-    pub(super) async fn check_relay_as(
-        &self,
-        customer: &str,
-        domain: &str,
-        permission: Permission,
-    ) -> ServiceResult<RelayReport> {
+/// The findings of a check that is not stored yet.
+pub(super) struct FinishedCheck {
+    route: Version,
+    node: u64,
+    good: bool,
+    hosts: Vec<ProbedHost>,
+    taken: Option<Mailbox>,
+    /// The first host that refused the session, the senders, or all recipients but the postmaster;
+    /// with its reply.
+    pub(super) refusal: Option<(String, String)>,
+}
+
+impl Caller {
+    /// Tries each server of a domain's relay as far as RCPT, without sending mail.
+    pub async fn check_relay(&self, customer: &str, domain: &str) -> ServiceResult<RelayReport> {
         let access = |view: &View<'_>| {
-            let access = self.principal.domain(view, customer, domain, permission)?;
+            let access = self.principal.domain(view, customer, domain, Permission::RouteChange)?;
             access.require_owner().map(|()| access)
         };
-        let allowed = self.commit(|tx| {
+        let planned = self.commit(|tx| {
             let access = access(tx)?;
-            let route = own_route(tx, &access.domain.name);
-            let postmaster = Recipient::new(postmaster_of(&access.domain.name)?, false);
-            let next_hop = route.and_then(|_| next_hop_for(tx.queue(), &postmaster, TlsRequest::None));
-            let next_hop = next_hop.ok_or_else(no_relay)?;
-            CHECKS.spend(tx, &access.customer.id.to_string())?;
-            self.record(tx, ActivityKind::Look, access.event("Checked the relay"));
-            Ok((next_hop, route_version(tx, route)?))
+            let route = own_route(tx, &access.domain.name).ok_or_else(no_relay)?;
+            self.plan_check(tx, &access, route)
         });
-        let ((next_hop, route), _) = allowed.await?;
-        let operations = &self.service.operations;
-        let (good, hosts) = Box::pin(probe_all(operations, &next_hop)).await;
+        let finished = Box::pin(planned.await?.0.run(&self.service.operations)).await;
         let kept = self.commit(|tx| {
-            let (access, node) = (access(tx)?, operations.cluster.id());
-            let check =
-                RelayCheck { route: route.clone(), checked_at: tx.now(), node, good, hosts: hosts.clone() };
-            // A slow check of an earlier route must not replace the check of the present one.
-            if route_version(tx, own_route(tx, &access.domain.name))? == route {
-                tx.put(&RelayCheck::key(&access.customer.id, &access.domain.name), &check)?;
-            }
-            Ok(check)
+            let access = access(tx)?;
+            finished.store(tx, &access, own_route(tx, &access.domain.name))
         });
         Ok(RelayReport::of(kept.await?.0))
+    }
+
+    /// Counts and records a check of `route`, which need not be saved yet.
+    pub(super) fn plan_check(
+        &self,
+        tx: &mut Transaction<'_>,
+        access: &DomainAccess,
+        route: &DomainSettings,
+    ) -> ServiceResult<PlannedCheck> {
+        let name = &access.domain.name;
+        CHECKS.spend(tx, &access.customer.id.to_string())?;
+        self.record(tx, ActivityKind::Look, access.event("Checked the relay"));
+        Ok(PlannedCheck {
+            next_hop: next_hop_under(Some(route), name, TlsRequest::None),
+            route: route_version(tx, Some(route))?,
+            recipients: known_recipients(tx, name)?,
+            postmaster: postmaster_of(name)?,
+        })
     }
 }
 
@@ -140,41 +170,136 @@ pub(super) fn no_relay() -> ServiceError {
     ServiceError::Refused("This domain has no active relay. Name your mail server first.".into())
 }
 
-/// Tries all hosts. Returns whether mail would go, and the results in the route's order.
-async fn probe_all(operations: &Operations, next_hop: &NextHop) -> (bool, Vec<ProbedHost>) {
-    let failed = |name, why: &str| ProbedHost { name, problem: Some(sanitize(why)), ..ProbedHost::default() };
-    note_egress(&operations.delivery, &operations.cluster.report().await);
-    let Hosts { hosts, rejected, error } = match operations.delivery.hosts(next_hop).await {
-        Ok(hosts) => hosts,
-        Err(ResolveError::Temporary(why) | ResolveError::Failed(why)) => {
-            return (false, vec![failed("MX".into(), &why.text)]);
+/// Lists addresses that the server took before, then that of a waiting mail, then listed ones.
+fn known_recipients(view: &View<'_>, domain: &str) -> ServiceResult<Vec<Mailbox>> {
+    let queue = view.queue();
+    let taken =
+        Watch::of(queue, domain).map(|watch| watch.taken(view, &watch.evidence(view)?)).transpose()?;
+    let waiting = queue.backlog().of(domain).and_then(|backlog| queue.message(backlog.sample?));
+    let waiting = waiting.iter().flat_map(|message| &message.envelope.recipients).map(|to| &to.address);
+    let waiting = waiting.filter(|to| to.domain() == domain && to.is_ascii()).take(1).cloned();
+    let mut known = Vec::new();
+    for address in
+        taken.into_iter().flatten().chain(waiting).chain(evidence::listed(queue, domain, RECIPIENTS_MAX))
+    {
+        if known.len() < RECIPIENTS_MAX && !known.contains(&address) {
+            known.push(address);
         }
-    };
-    let (mut attempts, mut is_good) = (HostAttempts::new(&rejected, error), false);
-    let mut results: Vec<_> =
-        rejected.into_iter().map(|host| (host.preference, failed(host.name, &host.why.text))).collect();
-    let probes: Vec<_> =
-        hosts.into_iter().map(|host| operations.probe(host, next_hop, PROBE_TIMEOUT)).collect();
-    for (HostProbe { host, session, .. }, error) in join_all(probes).await {
+    }
+    Ok(known)
+}
+
+impl FinishedCheck {
+    /// Writes the check if it is of `present`, the route after this change, and returns it.
+    pub(super) fn store(
+        &self,
+        tx: &mut Transaction<'_>,
+        access: &DomainAccess,
+        present: Option<&DomainSettings>,
+    ) -> ServiceResult<RelayCheck> {
+        let key = RelayCheck::key(&access.customer.id, &access.domain.name);
+        let taken = self.taken.as_ref().map(Mailbox::to_string).or(tx.get(&key)?.and_then(|last| last.taken));
+        let (route, hosts) = (self.route.clone(), self.hosts.clone());
+        let check =
+            RelayCheck { route, checked_at: tx.now(), node: self.node, good: self.good, hosts, taken };
+        // A slow check of an earlier route must not replace the check of the present one.
+        if route_version(tx, present)? == self.route {
+            tx.put(&key, &check)?;
+            if self.good && tx.queue().backlog().exact_count(&access.domain.name) != Some(0) {
+                evidence::request_retry(tx, &access.domain.name);
+            }
+        }
+        Ok(check)
+    }
+}
+
+impl PlannedCheck {
+    /// Tries all hosts, and lists their results in the route's order.
+    pub(super) async fn run(self, operations: &Operations) -> FinishedCheck {
+        let failed = |name, why: &str| ProbedHost {
+            name,
+            problem: Some(without_addresses(why)),
+            ..ProbedHost::default()
+        };
+        let (route, node) = (self.route.clone(), operations.cluster.id());
+        let mut check =
+            FinishedCheck { route, node, good: false, hosts: Vec::new(), taken: None, refusal: None };
+        note_egress(&operations.delivery, &operations.cluster.report().await);
+        let Hosts { hosts, rejected, error } = match operations.delivery.hosts(&self.next_hop).await {
+            Ok(hosts) => hosts,
+            Err(ResolveError::Temporary(why) | ResolveError::Failed(why)) => {
+                return FinishedCheck { hosts: vec![failed("MX".into(), &why.text)], ..check };
+            }
+        };
+        let mut attempts = HostAttempts::new(&rejected, error);
+        let mut results: Vec<_> =
+            rejected.into_iter().map(|host| (host.preference, failed(host.name, &host.why.text))).collect();
+        let probes: Vec<_> = hosts.iter().map(|host| self.try_host(operations, host)).collect();
+        for (host, (result, answers)) in hosts.iter().zip(join_all(probes).await) {
+            let refusal = result.problem.clone().filter(|it| Outcome::of_failure(it) == Outcome::Refused);
+            let refusal = refusal.or_else(|| self.refusal_of_all_but_postmaster(answers.as_ref().ok()?));
+            check.refusal = check.refusal.or(refusal.map(|reply| (host.name.clone(), reply)));
+            match answers {
+                _ if attempts.is_worse_than_self(host) => {}
+                Err(error) => attempts.fails(host, error),
+                Ok(ProbeResult { taken, .. }) => {
+                    check.good |= attempts.answers(host) && taken.is_some();
+                    check.taken = check.taken.or(taken);
+                }
+            }
+            results.push((host.preference, result));
+        }
+        results.sort_by_key(|(preference, _)| *preference);
+        // Further addresses of a host make room first, so that every host is shown.
+        while results.len() > RESULTS_MAX {
+            let further = (1..results.len()).rfind(|at| results[*at].1.name == results[at - 1].1.name);
+            results.remove(further.unwrap_or(RESULTS_MAX));
+        }
+        FinishedCheck { hosts: results.into_iter().map(|(_, result)| result).collect(), ..check }
+    }
+
+    /// Returns the reply of a host that lacks the domain's mailboxes, as a new server may.
+    fn refusal_of_all_but_postmaster(&self, answers: &ProbeResult) -> Option<String> {
+        let has_others = self.recipients.iter().any(|it| *it != self.postmaster);
+        let refusal = answers.refusal.as_deref().filter(|_| has_others);
+        refusal.filter(|_| answers.taken.as_ref() == Some(&self.postmaster)).map(without_addresses)
+    }
+
+    /// Connects, greets and encrypts as a delivery would, asks for the recipients, and quits.
+    async fn try_host(
+        &self,
+        operations: &Operations,
+        host: &Host,
+    ) -> (ProbedHost, Result<ProbeResult, ConnectionError>) {
+        let config = operations.delivery.config();
+        // Ignore the hints, because an earlier failure may have been repaired.
+        let dialer = Dialer { hints: Arc::default(), ..config.dialer_for(&self.next_hop).into_owned() };
         let mut result =
             ProbedHost { name: host.name.clone(), address: Some(host.address), ..ProbedHost::default() };
-        if let Some(session) = session {
-            result.verified = session.trust.is_some_and(|trust| trust != "Untrusted");
-            (result.tls, result.why_clear) = (session.tls, session.why_clear.as_deref().map(sanitize));
+        let opened = timeout(PROBE_TIMEOUT, dialer.open(host, self.next_hop.tls_min, Duration::MAX)).await;
+        let mut connection = match opened.unwrap_or_else(|_| Err(ConnectionError::no_answer(PROBE_TIMEOUT))) {
+            Ok(connection) => connection,
+            Err(error) => {
+                return (ProbedHost { problem: Some(without_addresses(&error.0.text)), ..result }, Err(error));
+            }
+        };
+        result.verified =
+            connection.tls.is_some() && trust_word(&host.tls_requirement, host.is_proven) != "Untrusted";
+        (result.tls, result.why_clear) =
+            (connection.tls.clone(), connection.why_clear.as_deref().map(without_addresses));
+        let senders = [config.settings.postmaster.as_str(), ""];
+        let plan =
+            ProbePlan { senders: &senders, recipients: &self.recipients, postmaster: Some(&self.postmaster) };
+        let answers = probe(&mut connection, &plan, clock::after(PROBE_TIMEOUT)).await;
+        connection.quit().await;
+        if answers.taken.is_none() {
+            let reply = if answers.is_refused { &answers.refusal } else { &answers.failure };
+            result.problem = Some(without_addresses(reply.as_deref().unwrap_or_default()));
+            result.is_unproven = self.recipients.is_empty()
+                && answers.is_refused
+                && answers.took_sender
+                && !answers.is_by_policy;
         }
-        result.problem = error.as_ref().map(|error| sanitize(&error.0.text));
-        match error {
-            _ if attempts.is_worse_than_self(&host) => {}
-            Some(error) => attempts.fails(&host, error),
-            None => is_good |= attempts.answers(&host),
-        }
-        results.push((host.preference, result));
+        (result, Ok(answers))
     }
-    results.sort_by_key(|(preference, _)| *preference);
-    // Further addresses of a host make room first, so that every host is shown.
-    while results.len() > RESULTS_MAX {
-        let further = (1..results.len()).rfind(|at| results[*at].1.name == results[at - 1].1.name);
-        results.remove(further.unwrap_or(RESULTS_MAX));
-    }
-    (is_good, results.into_iter().map(|(_, result)| result).collect())
 }

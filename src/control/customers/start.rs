@@ -3,9 +3,9 @@
 use holdfast_relay::tenancy::dns_checks::StepState::{Blocked, Done, Open, Problem};
 use holdfast_relay::tenancy::dns_checks::{DnsRecord, PublishedMx, StepCheck, judge_mx};
 use holdfast_relay::tenancy::domain::Domain;
-use holdfast_relay::tenancy::flow::Flow;
+use holdfast_relay::tenancy::domain_status::MailState;
 use holdfast_relay::tenancy::mailboxes::{LastChange, mailboxes};
-use holdfast_relay::tenancy::{Permission, ServiceResult, Versioned, View, relay};
+use holdfast_relay::tenancy::{Permission, ServiceResult, Versioned, View};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -22,7 +22,7 @@ pub struct DomainChecks {
     pub done: usize,
     /// Step 1: the domain is proven.
     pub proof: StepCheck,
-    /// Step 2: the customer's mail server passed its last check, and no mail is stuck.
+    /// Step 2: the domain's status is `ok`.
     pub relay: StepCheck,
     /// Step 3: the mailboxes are listed.
     pub mailboxes: StepCheck,
@@ -54,14 +54,15 @@ impl Caller {
         self.look_at_domain(customer, domain, Permission::DomainView, "the domain").await?;
         let (version, info, (relay, mailboxes), claim) = self.read(|view| {
             let claim = self.principal.domain(view, customer, domain, Permission::DomainView)?.domain;
+            let info = self.domain_info(view, &claim)?;
             let steps = match claim.proven_at {
-                Some(_) => (relay_step(view, &claim)?, mailboxes_step(view, &claim)?),
+                Some(_) => (relay_step(&info), mailboxes_step(view, &claim)?),
                 None => (
                     StepCheck::new(Blocked, "After step 1, name the server to which we pass your mail."),
                     StepCheck::new(Blocked, "After step 1, give us the addresses that exist."),
                 ),
             };
-            Ok((view.version(&claim)?, DomainInfo::of(view, &claim), steps, claim))
+            Ok((view.version(&claim)?, info, steps, claim))
         })?;
         let (config, ours, name) =
             (self.service.operations.delivery.config(), self.service.mx_hosts()?, &claim.name);
@@ -85,7 +86,7 @@ impl Caller {
             None if hides_mx => StepCheck::new(Blocked, "The MX records are checked after step 1."),
             None => StepCheck::new(Problem, NO_ANSWER),
         };
-        let warnings = found.as_deref().map(|found| warnings(&info, &relay, found)).unwrap_or_default();
+        let warnings = found.as_deref().map(|found| warnings(&info, found)).unwrap_or_default();
         if mx.is_done() && !info.has_relay {
             mx = StepCheck::new(Problem, "All MX records point here, but steps 1 and 2 must be done first.");
         }
@@ -109,28 +110,15 @@ impl Caller {
     }
 }
 
-fn relay_step(view: &View<'_>, claim: &Domain) -> ServiceResult<StepCheck> {
-    let Some(entry) = view.queue().routes().get(&claim.name) else {
-        return Ok(StepCheck::new(Open, "Name the server to which we pass your mail. We check it at once."));
-    };
-    let mut flow = Flow::default();
-    flow.add_domain(view, &claim.name);
-    Ok(match relay::last_check(view, &claim.customer, &claim.name)? {
-        _ if entry.route.is_none() => StepCheck::new(Problem, "The domain's mail is on hold. Ask support."),
-        _ if flow.domains_needing_attention > 0 => {
-            StepCheck::new(Problem, "Your mail server is not taking the mail that waits for it.")
+fn relay_step(domain: &DomainInfo) -> StepCheck {
+    match domain.status.state {
+        MailState::Setup if !domain.has_relay => {
+            StepCheck::new(Open, "Name the server to which we pass your mail. We check it at once.")
         }
-        _ if flow.recent(|hour| hour.bounced) > 0 && flow.last_day.delivered == 0 => {
-            StepCheck::new(Problem, "Your mail server has rejected all mail. A test mail shows its reply.")
-        }
-        None => StepCheck::new(Open, "Your mail server is named, but has not been checked yet."),
-        Some(check) if check.good => {
-            StepCheck::new(Done, format!("Your mail server answered on {}.", check.checked_at))
-        }
-        Some(check) => {
-            StepCheck::new(Problem, format!("Your mail server failed its check on {}.", check.checked_at))
-        }
-    })
+        MailState::Setup => StepCheck::new(Open, &domain.status.detail),
+        MailState::Ok => StepCheck::new(Done, &domain.status.detail),
+        _ => StepCheck::new(Problem, &domain.status.detail),
+    }
 }
 
 fn mailboxes_step(view: &View<'_>, claim: &Domain) -> ServiceResult<StepCheck> {
@@ -171,7 +159,7 @@ fn lockdown_step(claim: &Domain, mx: &StepCheck) -> StepCheck {
 }
 
 /// Warns of steps that were taken out of order.
-fn warnings(domain: &DomainInfo, relay: &StepCheck, found: &[PublishedMx]) -> Vec<String> {
+fn warnings(domain: &DomainInfo, found: &[PublishedMx]) -> Vec<String> {
     let points_here = found.iter().any(|mx| mx.ours);
     let all = [
         (
@@ -180,7 +168,7 @@ fn warnings(domain: &DomainInfo, relay: &StepCheck, found: &[PublishedMx]) -> Ve
              Finish them now, or change the MX back.",
         ),
         (
-            points_here && domain.has_relay && relay.state == Problem,
+            points_here && domain.status.state == MailState::Unreachable,
             "The MX points here, but your mail server has a problem. Mail waits with us until that is solved.",
         ),
         (

@@ -1,7 +1,7 @@
 //! Sends a real mail through the queue to a customer's own domain, and shows its way.
 
 use holdfast_core::queue::tables::mailboxes::MailboxLookup;
-use holdfast_relay::tenancy::activity::ActivityKind;
+use holdfast_relay::tenancy::activity::{ActivityKind, Topic};
 use holdfast_relay::tenancy::mail::Mail;
 use holdfast_relay::tenancy::relay::TEST_MAILS;
 use holdfast_relay::tenancy::relay_advice::explain;
@@ -70,7 +70,8 @@ impl Caller {
             let to = recipient(tx, &access.domain.name, &new.to)?;
             TEST_MAILS.spend(tx, &access.customer.id.to_string())?;
             let mail = SentMail::add(tx, &access.domain, to.to_string())?;
-            self.record(tx, ActivityKind::Change, access.event(format!("Sent a test mail to {to}")));
+            let event = access.event(format!("Sent a test mail to {to}")).under(Topic::Domains);
+            self.record(tx, ActivityKind::Change, event);
             let text = format!(
                 "This test mail was sent from the control panel.\n\n\
                  It has reached you, so we can relay mail for {} to your server.\n\

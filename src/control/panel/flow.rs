@@ -3,7 +3,7 @@
 use holdfast_relay::tenancy::flow::{Flow, MailCounts, WaitingDomain};
 use maud::{Markup, html};
 
-use super::ui::{self, Tone};
+use super::ui;
 
 /// Pixels from the plot's top to its baseline. Widths are percentages, so text never shrinks.
 const BASELINE: u64 = 140;
@@ -12,15 +12,7 @@ const BAR_HEIGHT_MAX: u64 = 120;
 
 /// Renders the mail of one domain.
 pub(super) fn domain_card(flow: &Flow) -> Markup {
-    let body = html! {
-        @for waiting in flow.domains.iter().filter(|waiting| waiting.needs_attention) {
-            (ui::callout(Tone::Warn, html! { p {
-                "Mail has been waiting since " (ui::time(waiting.oldest_at.0)) ". " (reason(waiting)) "."
-            } }))
-        }
-        (last_day(flow))
-    };
-    ui::card("Mail in the last 24 hours", body)
+    ui::card("Mail in the last 24 hours", last_day(flow))
 }
 
 /// Renders why mail waits.

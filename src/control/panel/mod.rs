@@ -12,7 +12,7 @@
 //! | `api/`, `payload` | API operations by area; their bodies and results |
 //! | `openapi`, `reference` | the API's description, as JSON and as a page |
 //! | `pages/`, `reply` | pages by area; their results |
-//! | `frame`, `navigation`, `form`, `ui`, `flow`, `assets` | the parts of a page |
+//! | `frame`, `navigation`, `form`, `ui`, `flow`, `status`, `assets` | the parts of a page |
 
 mod api;
 mod assets;
@@ -38,5 +38,6 @@ mod reply;
 mod response;
 mod routes;
 pub mod server;
+mod status;
 mod table;
 pub mod ui;

@@ -36,6 +36,9 @@ settings! {
         /// The character that begins a subaddress. Mail to a subaddress is accepted if the mailbox
         /// before that character is listed. Choose what the domain's mail server uses.
         10 subaddress_delimiter: Delimiter => Some("Subaddress delimiter"),
+        /// Lets mail wait while the hosts refuse even addresses that they took before, instead of
+        /// returning it. Customers' domains always have that.
+        11 wait_if_refused: bool => None,
     }
 }
 

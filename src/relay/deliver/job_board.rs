@@ -12,9 +12,11 @@
 //! Lock order: queue, scheduler, next hops, claims.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use holdfast_cluster::LogIndex;
+use holdfast_core::queue::message::TlsRequest;
 use holdfast_core::queue::tables::routes::Protocol;
 use holdfast_core::queue::{Change, Message, MessageId, Queue};
 use holdfast_storage::packed::PackedMap;
@@ -22,7 +24,7 @@ use holdfast_storage::packed::PackedMap;
 use super::attempt::NO_SESSION;
 use super::context::DeliveryContext;
 use super::diagnostic::DiagnosticCode;
-use super::host::next_hop::{NextHop, is_backscatter, next_hop_of};
+use super::host::next_hop::{NextHop, is_backscatter, next_hop_of, next_hop_under};
 use super::leadership::Leadership;
 use super::results::dsn_tracker::DsnTracker;
 use super::results::settle::Settler;
@@ -30,6 +32,8 @@ use crate::clock;
 use crate::mail_event::MailEvent;
 use crate::schedule::{DestinationId, Job, NoJob, Scheduler};
 use crate::sync::lock;
+use crate::tenancy::evidence::retry_requests;
+use crate::tenancy::test_mail::is_test_mail;
 
 /// Recipients per transaction: the number that every server must take (RFC 5321 §4.5.3.1.8).
 const RECIPIENTS_PER_TRANSACTION: usize = 100;
@@ -56,6 +60,8 @@ pub(crate) struct JobBoard {
     /// Claims outlive the term, because its workers may still wait for replies.
     claimed: Mutex<BTreeSet<(MessageId, u16)>>,
     held: Mutex<HeldMessages>,
+    /// The log index of the last request for a domain's retry that this term has followed.
+    retried_through: AtomicU64,
 }
 
 /// The messages with a held recipient.
@@ -107,13 +113,15 @@ impl Claims<'_> {
 
 impl JobBoard {
     pub(crate) fn new(context: Arc<DeliveryContext>, settler: Settler, dsns: Arc<DsnTracker>) -> JobBoard {
-        JobBoard { context, settler, dsns, claimed: Mutex::default(), held: Mutex::default() }
+        let (claimed, held, retried_through) = Default::default();
+        JobBoard { context, settler, dsns, claimed, held, retried_through }
     }
 
     /// Forgets everything that the next term's scan rebuilds.
     pub(crate) fn term_ended(&self) {
         lock(&self.held).clear();
         self.dsns.clear();
+        self.retried_through.store(0, Ordering::Relaxed);
     }
 
     /// Counts the messages with a held recipient, and the deferred ones among them.
@@ -240,6 +248,7 @@ impl JobBoard {
             let mut queue = lock(&self.context.queue);
             let Some(page) = queue.next_scan_page(SCAN_PAGE) else {
                 leadership.scan_finished();
+                self.follow_retry_requests(leadership, &queue);
                 return queue.has_changes();
             };
             (page, lock(&self.claimed).clone())
@@ -262,6 +271,22 @@ impl JobBoard {
             }
         }
         true
+    }
+
+    /// Ends the waits of the domains whose server was found repaired. The scheduler must have all jobs.
+    fn follow_retry_requests(&self, leadership: &Leadership, queue: &Queue) {
+        let followed = self.retried_through.load(Ordering::Relaxed);
+        for (domain, index) in retry_requests(queue).filter(|(_, index)| index.0 > followed) {
+            self.retried_through.fetch_max(index.0, Ordering::Relaxed);
+            let Some(route) = queue.route(domain).and_then(|(_, entry)| entry.route.as_ref()) else {
+                continue;
+            };
+            for tls in [TlsRequest::None, TlsRequest::Required, TlsRequest::Waived, TlsRequest::Encrypted] {
+                let destination = next_hop_under(Some(route), domain, tls).destination;
+                lock(&leadership.scheduler).release(&destination, self.context.now_ms());
+                leadership.job_signal.notify(&destination);
+            }
+        }
     }
 
     /// Applies the queue's changes since the last call, and logs the messages that left.
@@ -401,7 +426,12 @@ impl JobBoard {
             };
             lock(&leadership.next_hops).entry(destination.clone()).or_insert(next_hop);
             for recipients in recipients.chunks(per_job) {
-                scheduler.add_from_scan(&destination, Job::new(message, recipients.to_vec(), 0));
+                let (job, to) = (Job::new(message, recipients.to_vec(), 0), &message.envelope.recipients[0]);
+                // Somebody watches a test mail, and may just have repaired the server.
+                match to.attempts == 0 && is_test_mail(queue, to.address.domain(), message) {
+                    true => scheduler.add_first(&destination, job, now_ms),
+                    false => scheduler.add_from_scan(&destination, job),
+                }
             }
             leadership.job_signal.notify(&destination);
         }

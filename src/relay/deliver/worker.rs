@@ -3,6 +3,7 @@
 //! A worker connects, then repeats: claim a job, run the transaction, tell the scheduler how the
 //! host behaved, record the results.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -10,11 +11,13 @@ use std::time::{Duration, Instant};
 use holdfast_core::queue::Message;
 use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::queue::tables::routes::RouteLimits;
+use holdfast_core::smtp::address::Mailbox;
 use tokio::sync::watch;
 use tracing::Instrument;
 
 use super::attempt::{AttemptResult, AttemptSource, FollowUp, RespondingHost};
 use super::client::connection::Connection;
+use super::client::refusal::{Rejection, Verdict};
 use super::client::throttling::Throttling;
 use super::client::transaction::{self, TransactionContext, is_host_at_fault};
 use super::client::transaction_end::{DisconnectStage, Findings, TransactionEnd};
@@ -22,17 +25,19 @@ use super::connector::Connector;
 use super::context::DeliveryContext;
 use super::diagnostic::{Diagnostic, EnhancedStatus};
 use super::host::candidate::ResolveError;
+use super::host::next_hop::NextHop;
 use super::in_flight::{FinalDotGuard, InFlight};
 use super::job_board::{JobBoard, RECHECK_MS};
 use super::leader_actions::give_up::GiveUp;
 use super::leadership::{LEASE_POLL_INTERVAL, Leadership, may_deliver, pause_text};
-
+use super::results::evidence::Observer;
 use super::results::record::Results;
 use super::tls::requirement::{TlsRequirement, trust_word};
 use crate::clock;
 use crate::mail_event::MailEvent;
 use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId, Job, NoJob, Refusal, limits_of};
 use crate::sync::lock;
+use crate::tenancy::evidence::{Watch, listed};
 
 /// Time that an idle connection waits for the next job.
 const KEEPALIVE: Duration = Duration::from_secs(2);
@@ -102,7 +107,7 @@ impl Workers {
 struct Worker<'a> {
     context: &'a DeliveryContext,
     jobs: &'a JobBoard,
-    results: &'a Results,
+    results: &'a Arc<Results>,
     in_flight: &'a Arc<InFlight>,
     leadership: &'a Leadership,
     destination: &'a DestinationId,
@@ -124,21 +129,21 @@ impl Worker<'_> {
     async fn run(&self, connector: &Connector) {
         let next_hop = lock(&self.leadership.next_hops).get(self.destination).cloned();
         let started = clock::now();
-        let connected = match &next_hop {
-            Some(next_hop) => Some(connector.connect(next_hop, self.session).await),
-            None => None,
+        let Some(next_hop) = &next_hop else {
+            self.set_idle(false);
+            return self.reroute_jobs();
         };
+        let connected = connector.connect(next_hop, self.session).await;
         self.set_idle(false); // The scheduler counts a connecting worker as idle.
         match connected {
-            Some(Ok(connection)) => self.serve(connection, clock::now().duration_since(started)).await,
-            Some(Err(ResolveError::Temporary(why))) => self.defer_probe(&why).await,
-            Some(Err(ResolveError::Failed(why))) => self.fail_all_jobs(&why).await,
-            None => self.reroute_jobs(),
+            Ok(connection) => self.serve(next_hop, connection, clock::now().duration_since(started)).await,
+            Err(ResolveError::Temporary(why)) => self.defer_probe(next_hop, &why).await,
+            Err(ResolveError::Failed(why)) => self.fail_all_jobs(&why).await,
         }
     }
 
     /// Delivers jobs until the connection ends.
-    async fn serve(&self, mut connection: Connection, mut connect_time: Duration) {
+    async fn serve(&self, next_hop: &NextHop, mut connection: Connection, mut connect_time: Duration) {
         let (cluster, term) = (&self.context.cluster, self.leadership.term);
         connection.log_tls(&self.context.log, self.session);
         let opened = clock::now();
@@ -163,7 +168,10 @@ impl Worker<'_> {
             }
             let job = self.separate_domains(&connection, &message, job);
             // Only the first transaction logs the time spent connecting.
-            if !self.deliver(&mut connection, &message, job, std::mem::take(&mut connect_time)).await {
+            if !self
+                .deliver(next_hop, &mut connection, &message, job, std::mem::take(&mut connect_time))
+                .await
+            {
                 return;
             }
         }
@@ -240,6 +248,7 @@ impl Worker<'_> {
     /// Attempts one job and records its results. Returns true if the connection is still usable.
     async fn deliver(
         &self,
+        next_hop: &NextHop,
         connection: &mut Connection,
         message: &Message,
         job: Job,
@@ -247,10 +256,20 @@ impl Worker<'_> {
     ) -> bool {
         let open = self.in_flight.open();
         let started = clock::now();
-        let (end, findings, final_dot) = self.transact(connection, message, &job).await;
+        let (mut end, mut findings, final_dot) = self.transact(connection, message, &job).await;
         let transaction_time = clock::now().duration_since(started);
-        self.update_destination(connection, message, &job, &end, &findings);
         let is_usable = matches!(end, TransactionEnd::Done(_));
+        if let TransactionEnd::Done(results) | TransactionEnd::Lost(results, _) = &mut end {
+            if !findings.took_recipient && results.iter().any(AttemptResult::is_rejected_by_host) {
+                let usable = (&mut *connection, is_usable);
+                Box::pin(self.examine_rejections(next_hop, usable, message, results, &mut findings)).await;
+            }
+            self.results.observe(&self.observer(next_hop), message, results, &findings);
+        }
+        match findings.refuses_all {
+            true => self.report_refusal(next_hop, connection),
+            false => self.update_destination(connection, message, &job, &end, &findings),
+        }
         match end {
             // The host may still wait for data, so the connection is dropped.
             TransactionEnd::NotAttempted => self.requeue(job, Some(self.context.now_ms() + RECHECK_MS)),
@@ -301,6 +320,72 @@ impl Worker<'_> {
         drop(config);
         let span = tracing::debug_span!("transaction", id = %message.id);
         transaction::run(&context, connection, message, &job.recipients).instrument(span).await
+    }
+
+    /// Turns the rejections in watched domains into deferrals, unless the host takes other mail.
+    async fn examine_rejections(
+        &self,
+        next_hop: &NextHop,
+        (connection, is_usable): (&mut Connection, bool),
+        message: &Message,
+        results: &mut [AttemptResult],
+        findings: &mut Findings,
+    ) {
+        let address =
+            |result: &AttemptResult| &message.envelope.recipients[result.recipient as usize].address;
+        let rejected: Vec<&Mailbox> =
+            results.iter().filter(|it| it.is_rejected_by_host()).map(address).collect();
+        let domains: BTreeSet<&str> = rejected.iter().map(|to| to.domain()).collect();
+        for domain in domains {
+            let Some(mut recipients) = self.known_addresses(domain) else { continue };
+            if recipients.is_empty() && findings.took_sender {
+                continue;
+            }
+            recipients.sort_by_key(|known| rejected.contains(&known));
+            let postmaster =
+                Mailbox::parse(&format!("postmaster@{domain}")).ok().filter(|_| !recipients.is_empty());
+            let (config, postmaster) = (self.context.config.get(), postmaster.as_ref());
+            let rejection =
+                Rejection { config: &config, next_hop, message, recipients: &recipients, postmaster };
+            let verdict = rejection.judge(connection, is_usable && !connection.needs_new_connection).await;
+            findings.refuses_all |= verdict == Verdict::Refusing;
+            for result in results.iter_mut().filter(|it| it.is_rejected_by_host()) {
+                if verdict != Verdict::Rejected && address(result).domain() == domain {
+                    result.status = DeliveryStatus::Deferred;
+                }
+            }
+        }
+    }
+
+    /// Returns the addresses that a domain's server took before and, if any, one from its list.
+    /// `None` if the domain is not watched.
+    fn known_addresses(&self, domain: &str) -> Option<Vec<Mailbox>> {
+        let queue = lock(&self.context.queue);
+        let mut known =
+            self.results.evidence().taken(&queue, self.leadership.term, &Watch::of(&queue, domain)?);
+        if !known.is_empty() {
+            known.extend(listed(&queue, domain, known.len() + 1).into_iter().find(|it| !known.contains(it)));
+        }
+        Some(known)
+    }
+
+    /// Spares a host that refuses all mail: another host goes first, or else it is only probed.
+    fn report_refusal(&self, next_hop: &NextHop, connection: &mut Connection) {
+        connection.record_failure();
+        connection.needs_new_connection = true;
+        let mut scheduler = lock(&self.leadership.scheduler);
+        // An unguarded destination may serve other domains, whose mail the host still takes.
+        if connection.has_other_hosts || !next_hop.guarded {
+            return scheduler.answered(self.destination);
+        }
+        connection.reports_system_failure = true;
+        let why = format!("4.7.0 {} refuses all mail", connection.host.name);
+        let (now_ms, random) = (self.context.now_ms(), clock::random());
+        scheduler.failed_mid_transaction(self.destination, &why, SINGLE_MESSAGE_FAILURES_MAX, now_ms, random);
+    }
+
+    fn observer<'n>(&self, next_hop: &'n NextHop) -> Observer<'n> {
+        Observer { node: self.context.cluster.id(), term: self.leadership.term, next_hop }
     }
 
     /// Tells the scheduler how the host behaved, which raises or lowers the destination's
@@ -455,11 +540,13 @@ impl Worker<'_> {
     }
 
     /// Marks the destination as down. All its jobs wait, but only the first is logged as deferred.
-    async fn defer_probe(&self, why: &Diagnostic) {
+    async fn defer_probe(&self, next_hop: &NextHop, why: &Diagnostic) {
         if !self.report_unreachable(why) {
             return; // A connection opened at the same time has reported it.
         }
         let Some((message, job)) = self.claim() else { return };
+        let domain = message.envelope.recipients[job.recipients[0] as usize].address.domain();
+        self.results.observe_outage(&self.observer(next_hop), domain, why);
         let results = AttemptResult::for_all(&job.recipients, DeliveryStatus::Deferred, why);
         self.results
             .record(&message, results, &AttemptSource::local(self.session), self.leadership.term)

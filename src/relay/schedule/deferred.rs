@@ -170,6 +170,24 @@ impl DeferredJobs {
         last
     }
 
+    /// Takes out the jobs of `keys` in the page after `cursor`, and moves the cursor; to `None` at
+    /// the end.
+    pub(super) fn take_page_of(
+        &mut self,
+        keys: &BTreeSet<DestinationId>,
+        cursor: &mut Option<ReadyAt>,
+    ) -> Vec<(DestinationId, Job)> {
+        let numbers: BTreeSet<u32> =
+            keys.iter().filter_map(|key| self.names.numbers.get(key).copied()).collect();
+        let length = if numbers.is_empty() { 0 } else { PAGE_JOBS };
+        let page: Vec<ReadyAt> = self.by_time.after(*cursor).take(length).map(|(job, ())| job).collect();
+        *cursor = page.get(PAGE_JOBS - 1).copied();
+        page.into_iter()
+            .filter(|job| numbers.contains(&job.destination))
+            .filter_map(|job| self.take(job))
+            .collect()
+    }
+
     /// Takes out the jobs of message `id`.
     pub(super) fn take_of(&mut self, id: MessageId) -> Vec<(DestinationId, Job)> {
         let jobs: BTreeSet<ReadyAt> = waits_of(&self.waits, id).map(|(_, wait)| wait.ready_at(id)).collect();

@@ -61,6 +61,17 @@ pub struct Scheduler {
     open_backscatter: usize,
     /// Number of known destinations at which the idle ones are dropped next.
     cleanup_at: usize,
+    release: Release,
+}
+
+/// A pass over the deferred jobs, page by page, that makes those of some destinations ready.
+#[derive(Debug, Default)]
+struct Release {
+    /// The destinations of the running pass, and its position.
+    running: BTreeSet<DestinationId>,
+    cursor: Option<ReadyAt>,
+    /// The destinations of the next pass.
+    requested: BTreeSet<DestinationId>,
 }
 
 impl Scheduler {
@@ -80,6 +91,7 @@ impl Scheduler {
             open_unresponsive: 0,
             open_backscatter: 0,
             cleanup_at: CLEANUP_MIN,
+            release: Release::default(),
         }
     }
 
@@ -162,7 +174,7 @@ impl Scheduler {
 
     /// Makes the due jobs ready. Returns true if there were any.
     pub fn advance(&mut self, now_ms: u64) -> bool {
-        let mut any = false;
+        let mut any = self.release_page();
         while self.pauses.first().is_some_and(|(until_ms, _)| *until_ms <= now_ms)
             && let Some((_, key)) = self.pauses.pop_first()
         {
@@ -179,6 +191,46 @@ impl Scheduler {
             self.add(&key, job);
             any = true;
         }
+        any
+    }
+
+    /// Ends all waits of a destination: for a probe, for the end of a pause, and for retry times.
+    /// The deferred jobs become ready over the next calls of [`Scheduler::advance`].
+    pub fn release(&mut self, key: &DestinationId, now_ms: u64) {
+        self.try_now(key, now_ms);
+        if self.deferred.waits_for(key) {
+            self.release.requested.insert(key.clone());
+        }
+    }
+
+    /// Adds a job ahead of all others, and tries it at once even if its destination is down.
+    pub fn add_first(&mut self, key: &DestinationId, job: Job, now_ms: u64) {
+        self.destination(key).ready.push_front(job);
+        self.destination(key).probe_now(now_ms);
+        self.enqueue(key);
+    }
+
+    fn try_now(&mut self, key: &DestinationId, now_ms: u64) {
+        let Some(destination) = self.destinations.get_mut(key) else { return };
+        if let Some(throttle) = &mut destination.throttle {
+            throttle.resume(&mut destination.ready);
+        }
+        destination.probe_now(now_ms);
+        self.enqueue(key);
+    }
+
+    /// Continues the release of deferred jobs. Returns true if any became ready.
+    fn release_page(&mut self) -> bool {
+        let Release { running, cursor, requested } = &mut self.release;
+        if cursor.is_none() {
+            *running = std::mem::take(requested);
+        }
+        if running.is_empty() {
+            return false;
+        }
+        let jobs = self.deferred.take_page_of(running, cursor);
+        let any = !jobs.is_empty();
+        jobs.into_iter().for_each(|(key, job)| self.add(&key, job));
         any
     }
 
@@ -520,7 +572,8 @@ impl Scheduler {
             .filter_map(|probes| probes.first().map(|(at, _)| *at))
             .filter(|at| *at > now_ms);
         let pause_end = self.pauses.first().map(|(until_ms, _)| *until_ms);
-        self.deferred.first_at_ms().into_iter().chain(probes).chain(pause_end).min()
+        let release = (self.release.cursor.is_some() || !self.release.requested.is_empty()).then_some(now_ms);
+        self.deferred.first_at_ms().into_iter().chain(probes).chain(pause_end).chain(release).min()
     }
 
     /// Returns the time at which the last deferred job of message `id` is ready.

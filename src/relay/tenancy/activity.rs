@@ -1,7 +1,8 @@
 //! Pure. The activity: changes, looks, logins and refusals, for each customer and for staff.
 //!
-//! A log is a few bounded rings, so looks and refusals never push out changes. Entries are named
-//! by inverted time, newest first. They are written without a read and conflict with nothing.
+//! A log is a few bounded rings, one for each [`Topic`], so routine edits, looks and refusals never
+//! push out changes to relays, people or keys. Entries are named by inverted time, newest first.
+//! They are written without a read and conflict with nothing.
 //!
 //! Staff have a second log that only US persons read. It takes all that marked staff do, except
 //! changes to people: when they log in, and what they ask for, may concern restricted customers.
@@ -22,7 +23,7 @@ use super::transaction::Transaction;
 use super::view::View;
 
 /// Time for which an entry is kept, unless its ring overflows.
-const RETENTION_MS: u64 = 400 * 24 * 3_600_000;
+pub const RETENTION_DAYS: u64 = 400;
 /// Time within which the same look or refusal is recorded once.
 const REPEAT_US: i64 = 3_600_000_000;
 /// Most characters in the text of an entry. The rest is cut.
@@ -31,33 +32,93 @@ const TEXT_CHARS_MAX: usize = 400;
 const MARKED_LOG: &str = "marked-staff";
 
 /// A part of a log with its own bound.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Topic {
+    /// Changes to relays, people, keys and the customer, and domains that change hands.
+    Access,
+    /// New domains, their settings, test mails, and operators' work on waiting mail.
+    Domains,
+    /// Edits of mailbox lists.
+    Mailboxes,
+    /// Looks by staff.
+    StaffLooks,
+    /// Other looks.
+    Looks,
+    /// Logins and logouts.
+    Logins,
+    /// Refusals.
+    Refusals,
+}
+
+/// The entries of one topic.
 struct Ring {
+    topic: Topic,
+    /// The part of its records' keys.
     name: &'static str,
     kind: ActivityKind,
     entries_max: usize,
 }
 
-const CHANGES: Ring = Ring { name: "change", kind: ActivityKind::Change, entries_max: 2000 };
-const STAFF_LOOKS: Ring = Ring { name: "staff-look", kind: ActivityKind::Look, entries_max: 500 };
-const LOOKS: Ring = Ring { name: "look", kind: ActivityKind::Look, entries_max: 300 };
-const LOGINS: Ring = Ring { name: "login", kind: ActivityKind::Login, entries_max: 300 };
-const REFUSALS: Ring = Ring { name: "refusal", kind: ActivityKind::Refusal, entries_max: 100 };
-const RINGS: [Ring; 5] = [CHANGES, STAFF_LOOKS, LOOKS, LOGINS, REFUSALS];
+/// The rings, in the order of [`Topic`].
+const RINGS: [Ring; 7] = [
+    Ring { topic: Topic::Access, name: "change", kind: ActivityKind::Change, entries_max: 2000 },
+    Ring { topic: Topic::Domains, name: "domain", kind: ActivityKind::Change, entries_max: 2000 },
+    Ring { topic: Topic::Mailboxes, name: "mailbox", kind: ActivityKind::Change, entries_max: 2000 },
+    Ring { topic: Topic::StaffLooks, name: "staff-look", kind: ActivityKind::Look, entries_max: 500 },
+    Ring { topic: Topic::Looks, name: "look", kind: ActivityKind::Look, entries_max: 300 },
+    Ring { topic: Topic::Logins, name: "login", kind: ActivityKind::Login, entries_max: 300 },
+    Ring { topic: Topic::Refusals, name: "refusal", kind: ActivityKind::Refusal, entries_max: 100 },
+];
+/// Most entries that a new one displaces. Concurrent entries can overfill a ring.
+const DISPLACED_MAX: usize = 100;
 
 impl Ring {
-    fn of(kind: ActivityKind, actor: &Actor) -> Ring {
-        match kind {
-            ActivityKind::Change => CHANGES,
-            ActivityKind::Look if actor.is_staff => STAFF_LOOKS,
-            ActivityKind::Look => LOOKS,
-            ActivityKind::Login => LOGINS,
-            ActivityKind::Refusal => REFUSALS,
-        }
+    fn of(kind: ActivityKind, actor: &Actor, topic_of_change: Topic) -> &'static Ring {
+        let topic = match kind {
+            ActivityKind::Change => topic_of_change,
+            ActivityKind::Look if actor.is_staff => Topic::StaffLooks,
+            ActivityKind::Look => Topic::Looks,
+            ActivityKind::Login => Topic::Logins,
+            ActivityKind::Refusal => Topic::Refusals,
+        };
+        &RINGS[topic as usize]
     }
 
     fn prefix(&self, log: &str) -> String {
         format!("activity/{log}/{}/", self.name)
     }
+}
+
+/// How far back one topic of a log reaches.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct Reach {
+    /// The topic.
+    pub topic: Topic,
+    /// Most entries that are kept of it.
+    pub entries_max: usize,
+    /// The time before which entries may be missing, because the topic is full. If null, all of the
+    /// last 400 days are there.
+    pub complete_since: Option<Timestamp>,
+}
+
+/// Returns the reach of each topic. `us_person` adds the marked log.
+pub fn reach(view: &View<'_>, realm: &Realm, us_person: bool) -> ServiceResult<Vec<Reach>> {
+    let of_ring = |ring: &Ring| {
+        let mut complete_since = None;
+        for prefix in logs_of(realm, us_person).iter().map(|log| ring.prefix(log)) {
+            if let Some((_, oldest)) = view.scan(&prefix, None).nth(ring.entries_max - 1) {
+                complete_since = complete_since.max(Some(decode::<Activity>(oldest)?.at));
+            }
+        }
+        Ok(Reach { topic: ring.topic, entries_max: ring.entries_max, complete_since })
+    };
+    RINGS.iter().map(of_ring).collect()
+}
+
+fn logs_of(realm: &Realm, us_person: bool) -> Vec<String> {
+    let marked = (us_person && *realm == Realm::Staff).then(|| MARKED_LOG.into());
+    std::iter::once(realm.to_string()).chain(marked).collect()
 }
 
 /// The kind of an entry.
@@ -149,12 +210,13 @@ pub struct Event {
     domain: Option<String>,
     subject: Option<String>,
     text: String,
+    topic: Topic,
 }
 
 impl Event {
     /// Describes an act in `realm`.
     pub fn new(realm: &Realm, text: impl Into<String>) -> Event {
-        Event { realm: realm.clone(), domain: None, subject: None, text: text.into() }
+        Event { realm: realm.clone(), domain: None, subject: None, text: text.into(), topic: Topic::Access }
     }
 
     /// Describes an act that concerns a customer.
@@ -170,6 +232,11 @@ impl Event {
     /// Names the domain concerned, whose administrators then see the entry.
     pub fn in_domain(self, domain: &str) -> Event {
         Event { domain: Some(domain.into()), ..self }
+    }
+
+    /// Files a change under another topic than [`Topic::Access`].
+    pub fn under(self, topic: Topic) -> Event {
+        Event { topic, ..self }
     }
 
     /// Names the person or mailbox concerned, who then sees the entry.
@@ -198,11 +265,11 @@ pub fn record(
     client: Option<IpAddr>,
     event: Event,
 ) {
-    let Event { realm, domain, subject, text } = event;
+    let Event { realm, domain, subject, text, topic } = event;
     let changes_person = kind == ActivityKind::Change && subject.is_some();
     let is_marked = realm == Realm::Staff && actor.us_person && !changes_person;
     let log = if is_marked { MARKED_LOG.into() } else { realm.to_string() };
-    let (ring, text, now_us) = (Ring::of(kind, actor), one_line(&text), tx.wall.timestamp_micros());
+    let (ring, text, now_us) = (Ring::of(kind, actor, topic), one_line(&text), tx.wall.timestamp_micros());
     let prefix = ring.prefix(&log);
     let tag = if matches!(kind, ActivityKind::Look | ActivityKind::Refusal) {
         let tag = secret::hash(&to_json(&(actor, &domain, &subject, &text)).to_string());
@@ -215,7 +282,7 @@ pub fn record(
     } else {
         tx.new_token()
     };
-    let overflow = tx.scan(&prefix, None).skip(ring.entries_max - 1).take(REFUSALS.entries_max);
+    let overflow = tx.scan(&prefix, None).skip(ring.entries_max - 1).take(DISPLACED_MAX);
     for key in overflow.map(|(name, _)| format!("{prefix}{name}")).collect::<Vec<_>>() {
         tx.write(&key, None, None);
     }
@@ -229,7 +296,7 @@ pub fn record(
         domain.as_deref().unwrap_or("-"),
     ));
     let entry = Activity { at: tx.now(), kind, actor: actor.clone(), client, domain, subject, text };
-    tx.write(&key, Some(to_json(&entry).to_string().into_bytes()), Some(RETENTION_MS));
+    tx.write(&key, Some(to_json(&entry).to_string().into_bytes()), Some(RETENTION_DAYS * 86_400_000));
 }
 
 /// A stretch of a log, newest first. It is a copy, so that decoding does not hold up the queue.
@@ -241,12 +308,12 @@ impl Excerpt {
         view: &View<'_>,
         realm: &Realm,
         us_person: bool,
-        kind: Option<ActivityKind>,
+        (kind, topic): (Option<ActivityKind>, Option<Topic>),
         request: &PageRequest,
     ) -> ServiceResult<Excerpt> {
-        let mut logs = vec![realm.to_string()];
-        logs.extend((us_person && *realm == Realm::Staff).then(|| MARKED_LOG.into()));
+        let logs = logs_of(realm, us_person);
         let rings = RINGS.iter().filter(|ring| kind.is_none_or(|kind| kind == ring.kind));
+        let rings = rings.filter(|ring| topic.is_none_or(|topic| topic == ring.topic));
         let prefixes: Vec<String> = rings.flat_map(|ring| logs.iter().map(|log| ring.prefix(log))).collect();
         let after = request.position()?;
         let mut entries: Vec<_> =

@@ -10,13 +10,13 @@ use holdfast_core::queue::tables::traffic::{Day, HOURS};
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::domain_status::OVERDUE_S;
+use super::evidence::{Outcome, Watch, alarm_is_raised};
 use super::timestamp::Timestamp;
 use super::view::View;
 
 /// Domains that a [`Flow`] names.
 const DOMAINS_SHOWN_MAX: usize = 20;
-/// Wait after which mail needs attention although its server answers.
-const OVERDUE_S: u64 = 15 * 60;
 /// Hours, including the running one, in which a delivery counts as recent.
 const RECENT_HOURS: usize = 2;
 
@@ -43,6 +43,8 @@ pub enum WaitReason {
     Paused,
     /// The server replied with a temporary error.
     Deferred,
+    /// The server refuses us altogether.
+    Refused,
     /// The server takes no connection, or drops it.
     Unreachable,
     /// The server's name cannot be looked up.
@@ -75,6 +77,7 @@ impl WaitReason {
             WaitReason::Held => "Held until a relay is set",
             WaitReason::Paused => "Paused by our operators",
             WaitReason::Deferred => "The server asks us to try later",
+            WaitReason::Refused => "The server refuses all mail",
             WaitReason::Unreachable => "The server cannot be reached",
             WaitReason::Dns => "The server's name does not resolve",
             WaitReason::Tls => "The server lacks the required TLS",
@@ -207,6 +210,7 @@ impl Flow {
         let reason = match (is_held, is_paused) {
             (true, _) => WaitReason::Held,
             (_, true) => WaitReason::Paused,
+            _ if code.is_some() && is_refused(view, name) => WaitReason::Refused,
             _ => WaitReason::of(code),
         };
         let oldest_at = Timestamp(waiting.oldest_unix_s().unwrap_or_default());
@@ -236,6 +240,11 @@ impl Flow {
             self.domains.truncate(DOMAINS_SHOWN_MAX);
         }
     }
+}
+
+fn is_refused(view: &View<'_>, domain: &str) -> bool {
+    let watch = Watch::of(view.queue(), domain).filter(|watch| alarm_is_raised(view.queue(), watch.name));
+    watch.and_then(|watch| watch.evidence(view).ok()).is_some_and(|it| it.outcome == Some(Outcome::Refused))
 }
 
 fn recent_deliveries(view: &View<'_>, domain: &str) -> u64 {

@@ -18,6 +18,7 @@
 //! | `activity` | the record of changes, looks, logins and refusals |
 //! | `relay`, `relay_host`, `relay_advice` | a relay's last check; typed hosts; failures in plain words |
 //! | `test_mail` | test mails and their way |
+//! | `evidence`, `domain_status` | what last happened to a domain's mail; the one status that follows |
 //! | `flow` | the last day's mail, and what waits |
 //! | `egress`, `allow_rules` | our addresses; lines that admit them at a customer's server |
 //! | `mail` | the mail that belongs to a change |
@@ -29,8 +30,10 @@ pub mod api_key;
 pub mod customer;
 pub mod dns_checks;
 pub mod domain;
+pub mod domain_status;
 pub mod egress;
 mod error;
+pub mod evidence;
 pub mod flow;
 mod ids;
 pub mod input;

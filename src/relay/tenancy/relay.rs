@@ -27,6 +27,8 @@ pub struct RelayCheck {
     pub good: bool,
     /// One result for each address of each host.
     pub hosts: Vec<ProbedHost>,
+    /// The recipient that this check or an earlier one saw accepted.
+    pub taken: Option<String>,
 }
 
 /// The result for one address of a host.
@@ -44,6 +46,9 @@ pub struct ProbedHost {
     pub verified: bool,
     /// The TLS failure that led to plaintext.
     pub why_clear: Option<String>,
+    /// True if the problem is only that the host does not know the postmaster, the one address to try.
+    #[serde(default)]
+    pub is_unproven: bool,
 }
 
 impl RelayCheck {

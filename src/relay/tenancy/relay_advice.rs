@@ -138,6 +138,18 @@ const LATER: Advice = (
     "If this lasts, allow our addresses there, and exempt them from greylisting and rate limits.",
 );
 
+/// The advice when a check had only the postmaster's address to try, and the server lacks it.
+pub const UNKNOWN_POSTMASTER: Advice = (
+    "The server answers, but does not know the mailbox postmaster, and we have no other to try.",
+    "Send a test mail to an address that exists, or add your mailboxes and check again.",
+);
+
+/// True if a host refused the session permanently, in its greeting or at HELO or LHLO.
+pub fn is_turned_away(diagnostic: &str) -> bool {
+    let refusals = [" greeted with 5", " answered HELO with 5", " answered LHLO with 5"];
+    diagnostic.starts_with("4.4.2 ") && refusals.iter().any(|words| diagnostic.contains(words))
+}
+
 /// Explains a failure: a host's reply, or a diagnostic of this relay.
 pub fn explain(diagnostic: &str) -> Advice {
     let text = diagnostic.to_ascii_lowercase();

@@ -161,6 +161,14 @@ pub fn exist_for(queue: &Queue, domain: &str) -> bool {
     queue.records().range(SentMail::prefix(domain).as_str(), None).next().is_some()
 }
 
+/// True if `message` is a test mail to `domain`. Decodes no record.
+pub fn is_test_mail(queue: &Queue, domain: &str, message: &Message) -> bool {
+    message.envelope.extensions.guarded && {
+        let mut mails = queue.records().range(SentMail::prefix(domain).as_str(), None);
+        mails.any(|(_, record)| record.changed_by == message.accepted.1)
+    }
+}
+
 /// Notes an attempt at `message` in its way, if it is a test mail to `domain`.
 ///
 /// A failure to connect also counts for the domain's other waiting test mails, because only the

@@ -163,7 +163,8 @@ fn a_flood_of_refusals_is_bounded_and_displaces_nothing_else() {
         record(pause_s, kind, 0);
     }
     (0..150).for_each(|number| record(0, Refusal, number));
-    let excerpt = Excerpt::read(&bench.view(), &Realm::Staff, false, None, &PageRequest::default()).unwrap();
+    let excerpt =
+        Excerpt::read(&bench.view(), &Realm::Staff, false, (None, None), &PageRequest::default()).unwrap();
     let of = |kind| excerpt.page(500, &|entry| entry.kind == kind).unwrap().items;
     assert_eq!([Change, Look, Refusal].map(|kind| of(kind).len()), [2, 2, 100]);
     assert_eq!(of(Refusal)[0].text, "149");

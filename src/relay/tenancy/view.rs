@@ -70,6 +70,12 @@ impl<'a> View<'a> {
         self.bytes(key.as_str()).map(decode).transpose()
     }
 
+    /// Reads a committed record without making it a condition of the transaction.
+    pub fn peek<T: DeserializeOwned>(&self, key: &Key<T>) -> ServiceResult<Option<T>> {
+        self.touched.update(|touched| touched + 1);
+        self.queue.records().get(key.as_str()).map(|record| decode(&record.value)).transpose()
+    }
+
     /// Walks over the committed records of a list, and yields their names without `prefix`.
     pub(super) fn scan<'s>(
         &'s self,

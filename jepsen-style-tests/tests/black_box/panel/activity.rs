@@ -1,6 +1,6 @@
 //! The activity: its entries, their readers, and the export.
 
-use jepsen_style_tests::panel::{Api, Panel, Person, Tenant};
+use jepsen_style_tests::panel::{Api, Panel, Person, Request, Tenant};
 use serde_json::{Value, json};
 
 #[test]
@@ -34,6 +34,38 @@ fn the_name_of_a_marked_key_stays_with_marked_staff() {
     key.patch(&tenant.path, json!({ "name": "Bay Clinic" })).assert_ok();
     let actor = entries(panel.api(), &tenant, "kind=change")[0]["actor"]["name"].to_string();
     assert!(actor.contains("key ") && !actor.contains("Provisioning"), "{actor}");
+}
+
+#[test]
+fn mailbox_edits_never_displace_a_change_of_the_relay() {
+    let panel = Panel::start();
+    let tenant = panel.customer("Harbour Clinic", "clinic.example");
+    let (api, activity) = (panel.api(), format!("{}/activity", tenant.path));
+    super::relay::set(&panel, &tenant, &super::relay::server(&panel), "opportunistic").assert_ok();
+    // Edits of one list wait for each other, so four domains share the work.
+    let lists =
+        [0, 1, 2, 3].map(|n| format!("{}/mailboxes", panel.domain(&tenant, &format!("d{n}.example"))));
+    std::thread::scope(|scope| {
+        for (node, list) in [1, 2, 3, 1].into_iter().zip(&lists) {
+            scope.spawn(move || {
+                for n in 0..505 {
+                    let edit =
+                        Request::new("PUT", &format!("{list}/m{n}?force=true")).header("If-Match", "*");
+                    api.on(node).send(edit).assert_ok();
+                }
+            });
+        }
+    });
+    assert_eq!(entries(api, &tenant, "q=Set+the+relay").len(), 1);
+    let reach = api.get(&activity).json()["reach"].take();
+    let is_cut = |topic| {
+        reach.as_array().unwrap().iter().any(|it| it["topic"] == topic && it["complete_since"].is_string())
+    };
+    assert!(is_cut("mailboxes") && !is_cut("access"), "{reach}");
+    let browser = &panel.superuser().browser;
+    let page =
+        browser.open(&activity).assert_text("people and keys 400 days").assert_text("Mailbox edits To ");
+    browser.click(&page, "Relay, people and keys").assert_text("Set the relay");
 }
 
 /// Reads all pages of a customer's activity.

@@ -6,6 +6,7 @@ mod cluster;
 mod customers;
 mod demo;
 mod domain_settings;
+mod domain_status;
 mod domains;
 mod egress;
 mod every_route;

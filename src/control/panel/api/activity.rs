@@ -1,9 +1,6 @@
 //! API operations for the activity of a customer and of staff.
 
-use holdfast_relay::tenancy::Page;
-use holdfast_relay::tenancy::activity::Activity;
-
-use crate::customers::activity::{ActivityFilter, ActivityQuery};
+use crate::customers::activity::{ActivityFilter, ActivityPage, ActivityQuery};
 use crate::panel::prelude::*;
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -19,7 +16,7 @@ fn customer(cx: &Context) -> Option<&str> {
     (!cx.path().starts_with("/api/v1/staff/")).then(|| cx.param("customer"))
 }
 
-async fn list(cx: Context, query: ActivityQuery, (): ()) -> ApiResult<Json<Page<Activity>>> {
+async fn list(cx: Context, query: ActivityQuery, (): ()) -> ApiResult<Json<ActivityPage>> {
     Ok(Json(cx.caller()?.activity(customer(&cx), &query).await?))
 }
 

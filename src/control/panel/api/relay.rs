@@ -1,19 +1,30 @@
 //! API operations for a domain's relay.
 
-use crate::customers::relay::{Relay, RelayChange};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use crate::customers::relay::{Relay, RelayChange, Saved, Saving};
 use crate::customers::relay_check::RelayReport;
 use crate::panel::prelude::*;
+
+#[derive(Deserialize, JsonSchema)]
+struct Consent {
+    /// Saves the route even if a server refuses the mail that waits.
+    #[serde(default)]
+    force: bool,
+}
 
 pub(super) fn routes(routes: &mut Routes) {
     let path = "/api/v1/customers/{customer}/domains/{domain}/route";
     routes.get(path, "Get the route", get);
     routes.put(path, "Set the route", set).if_match().describe(
         "Servers need a public address and port 24, 25, 465, 587 or 2525. Waiting mail follows the new \
-         route at once. The first route of a domain needs no `If-Match`.",
+         route at once, so its servers are checked first, and one that refuses gets 409 unless `force` is set. \
+         The first route of a domain needs no `If-Match`.",
     );
     routes.post(&format!("{path}/check"), "Check the route", check).describe(
-        "Connects to each server without sending mail. A customer has 20 checks at once, and one more \
-         every 10 seconds.",
+        "Asks each server to accept a recipient, without sending mail. If one does, waiting mail is tried at \
+         once. A customer has 20 checks at once, and one more every 10 seconds.",
     );
 }
 
@@ -22,10 +33,15 @@ async fn get(cx: Context, (): (), (): ()) -> ApiResult<Tagged<Relay>> {
     Ok(Tagged(relay.version, relay.value))
 }
 
-async fn set(cx: Context, (): (), Json(change): Json<RelayChange>) -> ApiResult<Tagged<Relay>> {
+async fn set(cx: Context, consent: Consent, Json(change): Json<RelayChange>) -> ApiResult<Tagged<Relay>> {
     let (customer, domain) = (cx.param("customer"), cx.param("domain"));
-    let relay = cx.caller()?.set_relay(customer, domain, &change, cx.version().as_ref()).await?;
-    Ok(Tagged(relay.version, relay.value))
+    let saving = Saving { always_checks: false, force: consent.force };
+    match cx.caller()?.set_relay(customer, domain, &change, cx.version().as_ref(), saving).await? {
+        Saved::Done(relay) => Ok(Tagged(relay.version, relay.value)),
+        Saved::Stopped(why) => {
+            Err(ServiceError::Refused(format!("{why} To save it anyway, add `?force=true`.")).into())
+        }
+    }
 }
 
 async fn check(cx: Context, (): (), (): ()) -> ApiResult<Json<RelayReport>> {

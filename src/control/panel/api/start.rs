@@ -6,7 +6,7 @@ use crate::panel::prelude::*;
 pub(super) fn routes(routes: &mut Routes) {
     routes
         .get("/api/v1/customers/{customer}/domains/{domain}/checks", "Check the setup of a domain", checks)
-        .describe("Looks up the TXT and MX records now, and reports the last check of the relay.");
+        .describe("Looks up the TXT and MX records now, and reports the domain's status as step 2.");
 }
 
 async fn checks(cx: Context, (): (), (): ()) -> ApiResult<Json<DomainChecks>> {

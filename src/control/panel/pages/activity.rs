@@ -1,17 +1,21 @@
 //! Pages for the activity of a customer and of staff.
 
-use holdfast_relay::tenancy::activity::{Activity, ActivityKind};
+use holdfast_relay::tenancy::activity::{Activity, ActivityKind, RETENTION_DAYS, Reach, Topic};
 use holdfast_relay::tenancy::{ActorKind, PageRequest};
 
 use crate::customers::activity::{ActivityFilter, ActivityQuery};
 use crate::panel::prelude::*;
 
-const KINDS: [(Option<ActivityKind>, &str); 5] = [
-    (None, "All"),
-    (Some(ActivityKind::Change), "Changes"),
-    (Some(ActivityKind::Look), "Looks"),
-    (Some(ActivityKind::Login), "Logins"),
-    (Some(ActivityKind::Refusal), "Refusals"),
+/// A choice of entries: its part of the query, its label, and its kind or topic.
+type Filter = (&'static str, &'static str, Option<ActivityKind>, Option<Topic>);
+
+const FILTERS: [Filter; 6] = [
+    ("", "All", None, None),
+    ("kind=change", "Changes", Some(ActivityKind::Change), None),
+    ("topic=access", "Relay, people and keys", None, Some(Topic::Access)),
+    ("kind=look", "Looks", Some(ActivityKind::Look), None),
+    ("kind=login", "Logins", Some(ActivityKind::Login), None),
+    ("kind=refusal", "Refusals", Some(ActivityKind::Refusal), None),
 ];
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -25,26 +29,27 @@ fn customer(cx: &Context) -> Option<&str> {
     (!cx.path().starts_with("/staff/")).then(|| cx.param("customer"))
 }
 
-fn chosen_kind(cx: &Context) -> Option<ActivityKind> {
-    KINDS.iter().filter_map(|(kind, _)| *kind).find(|kind| kind.word() == cx.query("kind"))
+fn chosen_filter(cx: &Context) -> Filter {
+    let is_chosen = |it: &Filter| it.0.split_once('=').is_some_and(|(name, value)| cx.query(name) == value);
+    FILTERS.into_iter().find(is_chosen).unwrap_or(FILTERS[0])
 }
 
 /// Returns a link below this page that keeps the search.
-fn link(cx: &Context, below: &str, kind: Option<ActivityKind>) -> String {
-    let kind = kind.map(|kind| format!("kind={}", kind.word()));
+fn link(cx: &Context, below: &str, filter: &str) -> String {
+    let filter = (!filter.is_empty()).then(|| filter.to_string());
     let search = cx.page_request().q.map(|text| format!("q={}", encode(&text)));
-    let query = kind.into_iter().chain(search).collect::<Vec<_>>().join("&");
+    let query = filter.into_iter().chain(search).collect::<Vec<_>>().join("&");
     format!("{}{below}{}{query}", cx.path(), if query.is_empty() { "" } else { "?" })
 }
 
 async fn list(cx: Context) -> PageResult {
-    let (PageRequest { after, limit, q }, kind) = (cx.page_request(), chosen_kind(&cx));
-    let page = cx.caller()?.activity(customer(&cx), &ActivityQuery { after, limit, q, kind }).await?;
+    let (PageRequest { after, limit, q }, (chosen, _, kind, topic)) = (cx.page_request(), chosen_filter(&cx));
+    let page = cx.caller()?.activity(customer(&cx), &ActivityQuery { after, limit, q, kind, topic }).await?;
     let body = html! {
         (cx.search("Who or what"))
-        nav.actions aria-label="Kind of activity" { @for (other, label) in KINDS {
-            a.button.primary[other == kind] href=(link(&cx, "", other))
-                aria-current=[(other == kind).then_some("true")] { (label) }
+        nav.actions aria-label="Kind of activity" { @for (other, label, ..) in FILTERS {
+            a.button.primary[other == chosen] href=(link(&cx, "", other))
+                aria-current=[(other == chosen).then_some("true")] { (label) }
         } }
         @if !page.items.is_empty() {
             (table(&page.items))
@@ -61,14 +66,44 @@ async fn list(cx: Context) -> PageResult {
         }
         None => "Logins and changes among staff. What staff do at a customer is in that customer's activity.",
     };
-    let download = ui::link_button(&link(&cx, "/export", kind), "Download CSV");
-    Screen::new("Activity", ui::card("", body)).lead(lead).actions(download).ok()
+    let download = ui::link_button(&link(&cx, "/export", chosen), "Download CSV");
+    Screen::new("Activity", html! { (ui::card("", body)) (reach(&page.reach, customer(&cx).is_some())) })
+        .lead(lead)
+        .actions(download)
+        .ok()
 }
 
 async fn export(cx: Context) -> PageResult {
-    let filter = ActivityFilter { q: cx.page_request().q, kind: chosen_kind(&cx) };
+    let (.., kind, topic) = chosen_filter(&cx);
+    let filter = ActivityFilter { q: cx.page_request().q, kind, topic };
     let csv = cx.caller()?.export_activity(customer(&cx), filter).await?;
     Reply::download("activity.csv", "text/csv; charset=utf-8", csv.into_bytes()).ok()
+}
+
+/// Says how far back each topic reaches.
+fn reach(topics: &[Reach], is_of_customer: bool) -> Markup {
+    let row = |it: &Reach| {
+        let label = match it.topic {
+            Topic::Domains | Topic::Mailboxes | Topic::Looks if !is_of_customer => return None,
+            Topic::Access if !is_of_customer => "Changes",
+            Topic::Access => "Changes to relay, people and keys",
+            Topic::Domains => "Domain settings and test mails",
+            Topic::Mailboxes => "Mailbox edits",
+            Topic::StaffLooks => "Looks by staff",
+            Topic::Looks => "Other looks",
+            Topic::Logins => "Logins",
+            Topic::Refusals => "Refusals",
+        };
+        let back = it
+            .complete_since
+            .map_or(html! { (RETENTION_DAYS) " days" }, |at| html! { "To " (ui::time(at.0)) });
+        Some(vec![html! { (label) }, back, html! { (ui::number(it.entries_max as u64)) }])
+    };
+    let body = html! {
+        p { "Each topic keeps its own latest entries, so none pushes out another. Download what you need for longer." }
+        (ui::table("Topics", &["Topic", "Reaches back", "#Entries kept"], topics.iter().filter_map(row).collect()))
+    };
+    ui::card("How far back this reaches", body)
 }
 
 /// Renders entries of the activity.

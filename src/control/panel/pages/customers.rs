@@ -1,11 +1,13 @@
 //! Pages for customers: the list, the form that creates one, its settings and its removal.
 
+use holdfast_relay::tenancy::domain_status::MailState;
 use holdfast_relay::tenancy::{Permission, Version, Versioned};
 
 use crate::customers::customer::{
     CreatedCustomer, CustomerChange, CustomerInfo, CustomerSummary, NewCustomer,
 };
 use crate::panel::prelude::*;
+use crate::panel::status;
 
 const RESTRICTED: &str = "Restricted (ITAR)";
 const RESTRICTED_HINT: &str = "Only staff who are marked as US persons can see that this customer exists.";
@@ -27,7 +29,7 @@ async fn list(cx: Context) -> PageResult {
     let body = html! {
         (cx.search("Name or domain"))
         @if !page.items.is_empty() {
-            (ui::table("Customers", &["Name", "Domains", "Since"], page.items.iter().map(row).collect()))
+            (ui::table("Customers", &["Name", "Domains", "State", "Since"], page.items.iter().map(row).collect()))
         } @else if page.next.is_some() {
             (ui::empty("Nothing found so far", html! { "The next page searches further customers." }))
         } @else if request.q.is_some() {
@@ -45,14 +47,20 @@ async fn list(cx: Context) -> PageResult {
 }
 
 fn row(summary: &CustomerSummary) -> Vec<Markup> {
-    let CustomerSummary { customer, domains, domain_count } = summary;
+    let CustomerSummary { customer, domains, domain_count, status: gravest } = summary;
     let name = html! {
         a href=(format!("/customers/{}/domains", customer.id)) { (customer.name) }
         @if customer.restricted { " " (ui::badge(Tone::Warn, "Restricted")) }
     };
     let more = domain_count - domains.len();
     let domains = html! { (domains.join(", ")) @if more > 0 { span.muted { " and " (more) " more" } } };
-    vec![name, domains, ui::date(customer.created_at.0)]
+    let state = html! { @if let Some(gravest) = gravest {
+        (status::badge(gravest.state, gravest.label))
+        @if *domain_count > 1 && gravest.state != MailState::Ok {
+            " " a.small href={ "/customers/" (customer.id) "/domains/" (gravest.domain) } { (gravest.domain) }
+        }
+    } };
+    vec![name, domains, state, ui::date(customer.created_at.0)]
 }
 
 async fn new_form(cx: Context) -> PageResult {

@@ -8,6 +8,7 @@ use crate::customers::domain_settings::{SettingsChange, offered};
 use crate::customers::domains::{DomainInfo, DomainUpdate};
 use crate::panel::form::Form;
 use crate::panel::prelude::*;
+use crate::panel::status;
 
 /// The route of a domain's Start page, below which its other pages are.
 pub(super) const DOMAIN: &str = "/customers/{customer}/domains/{domain}";
@@ -83,11 +84,7 @@ fn row(path: &str, domain: &DomainInfo) -> Vec<Markup> {
         a href={ (path) "/" (domain.name) } { (domain.display_name) }
         @if domain.display_name != domain.name { " " span.muted.small { (domain.name) } }
     };
-    let state = match (domain.proven, domain.has_relay) {
-        (false, _) => ui::badge(Tone::Warn, "Needs proof"),
-        (true, false) => ui::badge(Tone::Warn, "Needs a relay"),
-        (true, true) => ui::badge(Tone::Good, "Accepts mail"),
-    };
+    let state = status::badge(domain.status.state, domain.status.label);
     let count = domain.mailboxes.map_or("No list".into(), |count| ui::number(count as u64));
     vec![name, state, html! { @if domain.proven { (count) } }]
 }

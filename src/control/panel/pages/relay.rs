@@ -1,10 +1,12 @@
 //! Pages for a domain's relay: its servers, their encryption, and the last check.
 
+use holdfast_relay::tenancy::domain_status::MailState;
 use holdfast_relay::tenancy::{Permission, Version, Versioned};
 
-use crate::customers::relay::{HELD, Relay, RelayChange, RelayState, RelayTls};
+use crate::customers::relay::{HELD, Relay, RelayChange, RelayState, RelayTls, Saved, Saving};
 use crate::customers::relay_check::{HostReport, RelayReport};
 use crate::panel::prelude::*;
+use crate::panel::status;
 
 const TLS_CHOICES: [(RelayTls, &str); 5] = [
     (RelayTls::Verify, "Always, and check the certificate (recommended)"),
@@ -42,13 +44,22 @@ pub(super) fn obstacle(cx: &Context, state: RelayState) -> Option<Markup> {
 }
 
 async fn show(cx: Context) -> PageResult {
+    page(cx, false).await
+}
+
+/// Renders the page. `is_stopped` asks for the confirmation of the posted servers.
+async fn page(cx: Context, is_stopped: bool) -> PageResult {
     let (caller, customer, domain) = (cx.caller()?, cx.param("customer"), cx.param("domain"));
     let Versioned { value: relay, version } = caller.relay(customer, domain).await?;
     let may_change = caller.may(customer, Permission::RouteChange);
-    let body = obstacle(&cx, relay.state).unwrap_or_else(|| {
-        let settings = if may_change { form(&cx, &relay, &version) } else { facts(&relay) };
+    let held = (relay.state == RelayState::Held).then(|| status::callout(&relay.status));
+    let body = held.or_else(|| obstacle(&cx, relay.state)).unwrap_or_else(|| {
+        let settings = if may_change { form(&cx, &relay, &version, is_stopped) } else { facts(&relay) };
         html! {
-            @if relay.state == RelayState::Active { (last_check(&cx, relay.check.as_ref(), may_change)) }
+            @if relay.state == RelayState::Active && !is_stopped {
+                (status::callout(&relay.status))
+                (last_check(&cx, &relay, may_change))
+            }
             (ui::card("Where to relay", settings))
         }
     });
@@ -59,15 +70,21 @@ async fn save(cx: Context) -> PageResult {
     let (caller, customer, domain) = (cx.caller()?, cx.param("customer"), cx.param("domain"));
     let hosts = cx.field("hosts").split(['\n', ',', ';']).map(Into::into).collect();
     let change = RelayChange { hosts, tls: RelayTls::parse(cx.field("tls")) };
-    if let Err(error) = caller.set_relay(customer, domain, &change, cx.version().as_ref()).await {
-        cx.reject(error)?;
-        return show(cx).await;
-    }
-    let notice = match caller.check_relay(customer, domain).await {
-        Ok(_) => "The relay is saved.",
-        Err(_) => "The relay is saved. It could not be checked now: check it in a moment.",
-    };
-    Reply::redirect(domain_page(&cx, "/relay")).notice(notice).ok()
+    let saving = Saving { always_checks: true, force: cx.checked("force") };
+    let (error, is_stopped) =
+        match caller.set_relay(customer, domain, &change, cx.version().as_ref(), saving).await {
+            Ok(Saved::Done(relay)) => {
+                let notice = match relay.value.check {
+                    Some(_) => "The relay is saved.",
+                    None => "The relay is saved. It could not be checked now: check it in a moment.",
+                };
+                return Reply::redirect(domain_page(&cx, "/relay")).notice(notice).ok();
+            }
+            Ok(Saved::Stopped(why)) => (ServiceError::Refused(why), true),
+            Err(error) => (error, false),
+        };
+    cx.reject(error)?;
+    page(cx, is_stopped).await
 }
 
 async fn check(cx: Context) -> PageResult {
@@ -78,7 +95,7 @@ async fn check(cx: Context) -> PageResult {
     Reply::redirect(domain_page(&cx, "/relay")).ok()
 }
 
-fn form(cx: &Context, relay: &Relay, version: &Version) -> Markup {
+fn form(cx: &Context, relay: &Relay, version: &Version, is_stopped: bool) -> Markup {
     let form = cx.form(&domain_page(cx, "/relay")).version(version);
     let form = form.with("hosts", relay.hosts.join("\n")).with("tls", relay.tls.word());
     let offered = TLS_CHOICES.iter().filter(|(tls, _)| *tls != RelayTls::None || *tls == relay.tls);
@@ -94,6 +111,10 @@ fn form(cx: &Context, relay: &Relay, version: &Version) -> Markup {
         }
         (hosts)
         (tls.hint("While no server meets your choice, your mail waits with us."))
+        @if is_stopped {
+            (form.checkbox("force", "Save although a server refuses the waiting mail")
+                .hint("Better let the server accept your domain from all our addresses first, and save again."))
+        }
         (ui::actions(ui::submit("Save and check")))
     })
 }
@@ -110,16 +131,22 @@ fn facts(relay: &Relay) -> Markup {
     ui::facts(vec![("Mail servers", hosts), ("Encryption", tls)])
 }
 
-fn last_check(cx: &Context, report: Option<&RelayReport>, may_change: bool) -> Markup {
+/// Renders the last check, unless newer evidence contradicts it.
+fn last_check(cx: &Context, relay: &Relay, may_change: bool) -> Markup {
+    let report: Option<&RelayReport> = relay.check.as_ref().filter(|_| relay.status.agrees_with_check);
     let title = match report {
         Some(report) if report.good => "Your server answers",
+        Some(_) if relay.status.state == MailState::Setup => "No recipient was accepted yet",
         Some(_) => "No server is ready for mail",
-        None => "Not checked yet",
+        None => "Check your server",
     };
-    let button = if report.is_some() { "Check again" } else { "Check now" };
+    let button = if relay.check.is_some() { "Check again" } else { "Check now" };
+    let test_mail = domain_page(cx, "/test-mail");
     let buttons = html! {
-        @if report.is_some_and(|report| report.good) {
-            (ui::primary_link(&domain_page(cx, "/test-mail"), "Send a test mail"))
+        @if matches!(relay.status.state, MailState::Ok | MailState::Rejecting) {
+            (ui::primary_link(&test_mail, "Send a test mail"))
+        } @else {
+            (ui::link_button(&test_mail, "Send a test mail"))
         }
         (cx.form(&domain_page(cx, "/relay/check")).button(button))
     };
@@ -128,11 +155,14 @@ fn last_check(cx: &Context, report: Option<&RelayReport>, may_change: bool) -> M
             @for host in &report.hosts { (host_result(host)) }
             p.muted {
                 "Checked " (ui::ago(report.checked_at.0)) " from node " (report.node) ". "
-                @if !report.good { "Your mail waits with us, and we keep trying. " }
                 "Mail may come from any of " a href="/addresses" { "our addresses" } "."
             }
         } @else {
-            p { "A check connects to each server without sending mail." }
+            p {
+                "A check asks each server to accept a recipient, and sends no mail. "
+                @if relay.status.waiting > 0 { "If one does, we send the waiting mail at once. " }
+                "Mail may come from any of " a href="/addresses" { "our addresses" } "."
+            }
         }
         @if may_change { (ui::actions(buttons)) }
     };

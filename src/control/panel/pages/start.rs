@@ -1,13 +1,14 @@
 //! The Start page: five steps from a claimed domain to relayed mail.
 
 use holdfast_relay::tenancy::dns_checks::{MX_PREFERENCE, StepCheck, StepState};
+use holdfast_relay::tenancy::domain_status::MailState;
 use holdfast_relay::tenancy::{Permission, Version, Versioned};
 
 use super::domains::{DOMAIN, below, may, place};
 use crate::customers::domains::DomainUpdate;
 use crate::customers::start::DomainChecks;
-use crate::panel::flow;
 use crate::panel::prelude::*;
+use crate::panel::{flow, status};
 
 /// Interval of reloads while the page waits for a DNS record. It leaves time to copy a value.
 const REFRESH_S: u64 = 30;
@@ -27,12 +28,17 @@ async fn start(cx: Context) -> PageResult {
     };
     // The figures come first once the setup is done.
     let (above, below_steps) = if checks.done == 5 { (traffic, None) } else { (None, traffic) };
+    let mail = &checks.domain.status;
+    let shows_status = mail.state != MailState::Setup;
     let steps = vec![
         step("Prove that the domain is yours", &checks.proof, proof(&cx, &checks)),
         step(
             "Tell us where to relay",
             &checks.relay,
-            html! { (finding(&checks.relay)) (relay(&cx, &checks)) },
+            html! {
+                @if shows_status { p { (status::badge(mail.state, mail.label)) } } @else { (finding(&checks.relay)) }
+                (relay(&cx, &checks))
+            },
         ),
         step(
             "Add your mailboxes",
@@ -43,6 +49,7 @@ async fn start(cx: Context) -> PageResult {
         step("Take mail from us alone", &checks.lockdown, lockdown(&cx, &checks, &version)),
     ];
     let body = html! {
+        @if checks.domain.has_relay || shows_status { (status::callout(mail)) }
         @for warning in &checks.warnings { (ui::callout(Tone::Bad, html! { p { (warning) } })) }
         (above.unwrap_or_default()) (ui::steps(steps)) (below_steps.unwrap_or_default())
     };
@@ -110,6 +117,9 @@ fn relay(cx: &Context, checks: &DomainChecks) -> Markup {
         checks.mx_found.iter().find(|mx| !mx.ours && !mx.host.is_empty() && !checks.domain.has_relay);
     let button = match checks.relay.state {
         StepState::Blocked => return html! {},
+        _ if matches!(checks.domain.status.state, MailState::Paused | MailState::Interrupted) => {
+            return html! {};
+        }
         _ if !may_change => ui::link_button(&page, "View the relay"),
         StepState::Done => ui::link_button(&below(cx, "/test-mail"), "Send a test mail"),
         StepState::Problem => ui::primary_link(&page, "See what is wrong"),

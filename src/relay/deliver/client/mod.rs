@@ -8,6 +8,8 @@
 //! | `envelope.rs` | EHLO capabilities; the MAIL and RCPT commands |
 //! | `body.rs` | the content, after DATA or in BDAT chunks |
 //! | `reply_policy.rs` | the meaning of a reply for a recipient |
+//! | `recipient_probe.rs` | asks a host for recipients without sending mail |
+//! | `refusal.rs` | whether a rejection concerns one mail, or the host refuses all |
 //! | `split.rs` | recipients that are sent again in smaller transactions |
 //! | `throttling.rs` | the replies that ask for less mail |
 //! | `transaction_end.rs` | the ways in which a transaction ends |
@@ -16,6 +18,8 @@ mod body;
 pub mod connection;
 pub mod credentials;
 pub mod envelope;
+pub mod recipient_probe;
+pub(crate) mod refusal;
 pub mod reply_policy;
 mod split;
 pub(crate) mod throttling;

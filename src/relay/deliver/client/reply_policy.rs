@@ -10,7 +10,7 @@
 //!
 //! "later" defers the recipient. "lost" also reports a disconnect to the scheduler, and the
 //! destination's other hosts are then tried first. `split.rs` has the exceptions for
-//! transactions with several recipients.
+//! transactions with several recipients, and `refusal.rs` those for a host that refuses all mail.
 
 use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::smtp::reply::ReceivedReply;

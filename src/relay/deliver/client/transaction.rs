@@ -278,7 +278,7 @@ impl OutboundTransaction<'_> {
             });
         };
         if !self.record_reply(Stage::Mail, reply, &envelope.recipients) {
-            self.connection.accepted_sender = true;
+            (self.connection.accepted_sender, self.findings.took_sender) = (true, true);
             (self.context.on_sender_accepted)();
             return Ok(true);
         }
@@ -307,6 +307,7 @@ impl OutboundTransaction<'_> {
             }
             if !self.record_reply(Stage::Rcpt, reply, &[recipient]) {
                 accepted.push(recipient);
+                self.findings.took_recipient = true;
             }
             check_not_closing(Stage::Rcpt, reply).inspect_err(|_| self.on_break(&accepted, unasked))?;
         }

@@ -30,6 +30,12 @@ pub(crate) struct Findings {
     pub(crate) throttling: Option<(Throttling, ReceivedReply)>,
     /// True if the host accepted a recipient and then broke off at another.
     pub(crate) blames_recipient: bool,
+    /// True if the host accepted MAIL.
+    pub(crate) took_sender: bool,
+    /// True if the host accepted any RCPT.
+    pub(crate) took_recipient: bool,
+    /// True if a probe after the transaction showed that the host refuses all mail.
+    pub(crate) refuses_all: bool,
 }
 
 /// The stage at which a connection was lost.

@@ -70,6 +70,11 @@ pub fn next_hop_for(queue: &Queue, recipient: &Recipient, tls_request: TlsReques
         None if recipient.relay_allowed => None,
         None => return None,
     };
+    Some(next_hop_under(route, domain, tls_request))
+}
+
+/// Returns the next hop of `domain` under `route`, which need not be in the table yet.
+pub fn next_hop_under(route: Option<&DomainSettings>, domain: &str, tls_request: TlsRequest) -> NextHop {
     let (tls, tls_min) = route.map_or_else(Default::default, |route| (route.tls, route.tls_min));
     let source = match route {
         Some(route) if !route.hosts.is_empty() => HostSource::Hosts(route.hosts.clone()),
@@ -99,7 +104,7 @@ pub fn next_hop_for(queue: &Queue, recipient: &Recipient, tls_request: TlsReques
         key.extend([GUARDED_LABEL, "=", domain]);
     }
     append_limits(&mut key, route.map(|route| route.limits).unwrap_or_default());
-    Some(NextHop { destination: key, source, tls, tls_min, pins, protocol, tls_request, guarded })
+    NextHop { destination: key, source, tls, tls_min, pins, protocol, tls_request, guarded }
 }
 
 /// Whether an operator has said where a domain's mail goes, by its own name or that of a parent.

@@ -7,6 +7,8 @@
 //! | `notify.rs` | makes or suppresses a DSN |
 //! | `settle.rs` | commits results to the Raft log |
 //! | `test_mail.rs` | replicates the attempts at customers' test mails |
+//! | `evidence.rs` | replicates what last happened to each customer's domain |
+//! | `record_change.rs` | the log entry of those two |
 //! | `dsn_tracker.rs` | the leader's in-memory state about DSNs |
 //! | `delay_notices.rs` | messages whose senders asked for a delay DSN |
 //! | `backscatter.rs` | the limit on DSNs to senders that may be forged |
@@ -14,8 +16,10 @@
 mod backscatter;
 mod delay_notices;
 pub(crate) mod dsn_tracker;
+pub(crate) mod evidence;
 pub(crate) mod log;
 pub(crate) mod notify;
 pub(crate) mod record;
+mod record_change;
 pub(crate) mod settle;
 mod test_mail;

@@ -7,19 +7,18 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use holdfast_cluster::{Bytes, Fence};
+use holdfast_core::queue::Message;
 use holdfast_core::queue::answer::CommandResult;
-use holdfast_core::queue::record_change::RecordsCommand;
 use holdfast_core::queue::settlement::DeliveryStatus;
-use holdfast_core::queue::{Command, Message, MessageId};
 
 use super::notify::Notifier;
+use super::record_change;
 use crate::clock;
 use crate::deliver::attempt::{AttemptResult, AttemptSource};
 use crate::deliver::context::DeliveryContext;
 use crate::maillog::sanitize;
 use crate::sync::lock;
 use crate::tenancy::test_mail::{Attempt, TestMailState, exist_for, note_attempt};
-use crate::tenancy::{Effects, Transaction, View};
 
 /// Longest delay of a settlement.
 const NOTE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -48,7 +47,9 @@ pub(super) fn note<'a>(
         }
         let (attempt, deadline) = (attempt(context.cluster.id(), result, source), clock::after(NOTE_TIMEOUT));
         for _ in 0..PROPOSALS_MAX {
-            let Some(command) = command(context, notifier.new_id(), domain, message, &attempt) else {
+            let Some(command) = record_change::command(context, notifier.new_id(), &mut |tx| {
+                note_attempt(tx, domain, message, &attempt)
+            }) else {
                 return;
             };
             let proposed = context.cluster.propose(command, Bytes::new(), Fence::Any, false, deadline).await;
@@ -79,22 +80,4 @@ fn attempt(node: u64, result: &AttemptResult, source: &AttemptSource) -> Attempt
         tls: host.and_then(|host| host.tls.clone()),
         reply: sanitize(&result.diagnostic.shortened(REPLY_CHARS_MAX).text),
     }
-}
-
-/// Returns the encoded change; `None` if there is nothing to note.
-fn command(
-    context: &DeliveryContext,
-    id: MessageId,
-    domain: &str,
-    message: &Message,
-    attempt: &Attempt,
-) -> Option<Bytes> {
-    let mut seed = [0; 32];
-    aws_lc_rs::rand::fill(&mut seed).ok()?;
-    let queue = lock(&context.queue);
-    let mut tx = Transaction::new(View::new(&queue, clock::wall()), seed).ok()?;
-    note_attempt(&mut tx, domain, message, attempt).ok()?;
-    let Effects { seen, writes, .. } = Some(tx.finish()).filter(|effects| !effects.is_empty())?;
-    let change = RecordsCommand { id, seen, writes, route: None, mailboxes: Vec::new(), notice: None };
-    Some(Command::Records { change: Box::new(change) }.encode().into())
 }

@@ -21,6 +21,24 @@ fn job(n: u16) -> Job {
 }
 
 #[test]
+fn a_release_ends_all_waits_of_one_destination_page_by_page() {
+    let mut s = scheduler();
+    let (repaired, other) = ("repaired".to_string(), "other".to_string());
+    for n in 0..12_000 {
+        s.add_later(if n % 2 == 0 { &repaired } else { &other }, job(n), 600_000);
+    }
+    s.not_reached(&repaired, "", 0, 0);
+    s.release(&repaired, 5);
+    let mut pages = 0;
+    while s.wakes_at_ms(5) == Some(5) {
+        pages += usize::from(s.advance(5));
+    }
+    assert_eq!((pages, s.open_next(5)), (3, Some(repaired.clone())));
+    assert_eq!(std::iter::from_fn(|| s.take(&repaired)).count(), 6000);
+    assert_eq!((s.take(&other), s.wakes_at_ms(5)), (None, Some(600_000)));
+}
+
+#[test]
 fn a_dead_destination_is_one_probe_per_interval_and_delays_nobody() {
     let mut s = scheduler();
     let (dead, alive) = ("dead".to_string(), "alive".to_string());

@@ -1,0 +1,45 @@
+//! Shows a domain's status, in the same words and colours on every page.
+
+use holdfast_relay::tenancy::domain_status::{DomainStatus, MailState};
+use maud::{Markup, html};
+
+use super::ui::{self, Tone};
+
+fn tone(state: MailState) -> Tone {
+    match state {
+        MailState::Ok => Tone::Good,
+        MailState::Setup => Tone::Info,
+        MailState::Delayed | MailState::Paused => Tone::Warn,
+        MailState::Interrupted | MailState::Unreachable | MailState::Refusing | MailState::Rejecting => {
+            Tone::Bad
+        }
+    }
+}
+
+/// Renders the status in a list.
+pub(super) fn badge(state: MailState, label: &str) -> Markup {
+    ui::badge(tone(state), label)
+}
+
+/// Renders the whole status.
+pub(super) fn callout(status: &DomainStatus) -> Markup {
+    let body = html! {
+        h2 id="domain-status" { (status.label) }
+        p { (status.detail) }
+        @if let Some(reply) = &status.reply {
+            // Our own diagnostics begin with an enhanced status code.
+            p {
+                @if reply.get(1..2) == Some(".") { "Our attempt ended with " } @else { "Your server said " }
+                code { (reply) }
+            }
+        }
+        @if let Some(remedy) = status.remedy.as_ref().filter(|_| status.state != MailState::Ok) { p { (remedy) } }
+        @if status.observed_at.is_some() || status.waiting > 0 {
+            p.small {
+                @if let Some(at) = status.observed_at { "Seen " (ui::ago(at.0)) ". " }
+                @if status.waiting > 0 { "Recipients waiting: " (ui::number(status.waiting)) "." }
+            }
+        }
+    };
+    ui::callout(tone(status.state), body)
+}

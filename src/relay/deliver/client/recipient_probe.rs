@@ -1,0 +1,138 @@
+//! Asks a host, as far as RCPT, whether it takes mail at all. Sends no DATA.
+//!
+//! The probe ends at the first recipient that is accepted. It tries several senders, because a host
+//! may block one sender, and may say so only at RCPT.
+
+use std::time::Instant;
+
+use holdfast_core::smtp::address::Mailbox;
+use holdfast_core::smtp::reply::ReceivedReply;
+
+use super::connection::Connection;
+use super::reply_policy::mentions;
+use crate::clock;
+use crate::deliver::diagnostic::EnhancedStatus;
+
+/// Recipients that each sender after the first tries. Hosts slow down or close after many errors.
+const REPEATED_MAX: usize = 2;
+
+/// The addresses to try.
+pub struct ProbePlan<'a> {
+    /// The senders, in order; an empty one is the null reverse-path.
+    pub senders: &'a [&'a str],
+    /// The recipients, in order.
+    pub recipients: &'a [Mailbox],
+    /// The last resort. Hosts exempt it from their policies, so it is skipped after a policy's refusal.
+    pub postmaster: Option<&'a Mailbox>,
+}
+
+/// A host's answers to a [`ProbePlan`].
+#[derive(Clone, Debug, Default)]
+pub struct ProbeResult {
+    /// The recipient that was accepted.
+    pub taken: Option<Mailbox>,
+    /// True if some sender got only permanent refusals.
+    pub is_refused: bool,
+    /// The first permanent refusal.
+    pub refusal: Option<String>,
+    /// True if some refusal was for a policy, not for an unknown mailbox.
+    pub is_by_policy: bool,
+    /// True if some sender was accepted.
+    pub took_sender: bool,
+    /// The first temporary reply, or the reason why the connection ended.
+    pub failure: Option<String>,
+    /// True if the connection is no longer usable.
+    pub is_cut: bool,
+}
+
+/// Runs `plan` over a connection that is ready for MAIL, until `deadline` at most.
+pub async fn probe(connection: &mut Connection, plan: &ProbePlan<'_>, deadline: Instant) -> ProbeResult {
+    let mut probe = Probe { connection, deadline, result: ProbeResult::default(), round: Round::default() };
+    let mut recipients: Vec<&Mailbox> =
+        plan.recipients.iter().filter(|it| Some(*it) != plan.postmaster).collect();
+    for sender in plan.senders {
+        probe.try_sender(sender, &recipients, plan.postmaster).await;
+        recipients.truncate(REPEATED_MAX);
+        let Round { refusals, deferrals, .. } = std::mem::take(&mut probe.round);
+        if !probe.result.is_cut {
+            probe.reset().await;
+        }
+        probe.result.is_refused |= refusals > 0 && deferrals == 0;
+        if probe.result.taken.is_some() || probe.result.is_cut {
+            break;
+        }
+    }
+    ProbeResult { is_refused: probe.result.is_refused && probe.result.taken.is_none(), ..probe.result }
+}
+
+/// The replies for one sender.
+#[derive(Default)]
+struct Round {
+    refusals: usize,
+    refusals_by_policy: usize,
+    deferrals: usize,
+}
+
+struct Probe<'a> {
+    connection: &'a mut Connection,
+    deadline: Instant,
+    result: ProbeResult,
+    round: Round,
+}
+
+impl Probe<'_> {
+    async fn try_sender(&mut self, sender: &str, recipients: &[&Mailbox], postmaster: Option<&Mailbox>) {
+        if !self.is_accepted(&format!("MAIL FROM:<{sender}>")).await {
+            return;
+        }
+        self.result.took_sender = true;
+        for (n, recipient) in recipients.iter().copied().chain(postmaster).enumerate() {
+            if self.result.is_cut || n > 0 && n == recipients.len() && self.round.refusals_by_policy == n {
+                return;
+            }
+            if self.is_accepted(&format!("RCPT TO:<{recipient}>")).await {
+                self.result.taken = Some(recipient.clone());
+                return;
+            }
+        }
+    }
+
+    /// Sends MAIL or RCPT, and notes any reply but an acceptance.
+    async fn is_accepted(&mut self, command: &str) -> bool {
+        let Some(reply) = self.ask(command).await else { return false };
+        match reply.code {
+            200..=299 => return true,
+            500..=599 => {
+                let is_by_policy = EnhancedStatus::of_reply(&reply).1 == 7 || mentions(&reply, &[" relay"]);
+                self.round.refusals += 1;
+                self.round.refusals_by_policy += usize::from(is_by_policy);
+                self.result.is_by_policy |= is_by_policy;
+                self.result.refusal.get_or_insert_with(|| reply.one_line());
+            }
+            code => {
+                // A host that closes after its refusals takes none of them back.
+                self.round.deferrals += usize::from(code != 421);
+                self.result.is_cut |= code == 421;
+                self.result.failure.get_or_insert_with(|| reply.one_line());
+            }
+        }
+        false
+    }
+
+    async fn reset(&mut self) {
+        self.result.is_cut |= self.ask("RSET").await.is_none_or(|reply| reply.code != 250);
+    }
+
+    async fn ask(&mut self, command: &str) -> Option<ReceivedReply> {
+        let time_left = self.deadline.saturating_duration_since(clock::now());
+        let replied = match self.connection.send(format!("{command}\r\n").as_bytes()).await {
+            Ok(()) => self.connection.reply(time_left).await,
+            Err(error) => Err(error),
+        };
+        if let Err(error) = &replied {
+            self.result.is_cut = true;
+            self.result.failure.get_or_insert_with(|| error.0.text.clone());
+        }
+        replied.ok().map(ReceivedReply::shortened)
+    }
+}

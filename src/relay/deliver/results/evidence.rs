@@ -1,0 +1,264 @@
+//! Gathers the [`Evidence`] of watched domains on the leader, and replicates it.
+//!
+//! No delivery waits for a write. News is written within [`WRITE_INTERVAL`], and a result that only
+//! repeats itself once a minute. A leader that dies loses that much.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
+use std::time::Duration;
+
+use holdfast_cluster::{Bytes, Fence, LogIndex, Term};
+use holdfast_core::queue::answer::CommandResult;
+use holdfast_core::queue::settlement::DeliveryStatus;
+use holdfast_core::queue::{Message, Queue};
+use holdfast_core::smtp::address::Mailbox;
+
+use super::notify::Notifier;
+use super::record_change;
+use crate::clock;
+use crate::deliver::attempt::AttemptResult;
+use crate::deliver::client::transaction_end::Findings;
+use crate::deliver::context::DeliveryContext;
+use crate::deliver::diagnostic::{Diagnostic, DiagnosticCode};
+use crate::deliver::host::next_hop::{NextHop, next_hop_under};
+use crate::sync::lock;
+use crate::tenancy::evidence::{Evidence, Observation, Outcome, Watch, request_retry};
+use crate::tenancy::relay::RelayCheck;
+use crate::tenancy::test_mail::is_test_mail;
+use crate::tenancy::{Key, ServiceResult, Timestamp, Transaction, View};
+
+/// Pause between two log entries with evidence.
+const WRITE_INTERVAL: Duration = Duration::from_millis(250);
+/// Time for one of them to commit.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Most domains in one entry, because the queue is locked while it is made.
+const WRITTEN_MAX: usize = 100;
+/// Time after which an unchanged result is written again.
+const REPEAT_S: u64 = 60;
+/// Notes from which the written ones are dropped. They are read again when needed.
+const NOTES_MAX: usize = 50_000;
+/// Most domains with waiting mail that are searched for those that share a dead destination.
+const SHARING_MAX: usize = 2000;
+
+/// The evidence of one term. Lock order: queue, notes.
+#[derive(Default)]
+pub(crate) struct EvidenceKeeper(Mutex<Notes>);
+
+#[derive(Default)]
+struct Notes {
+    term: u64,
+    by_name: BTreeMap<String, Note>,
+    /// Names whose news awaits its write, each with the domain whose mail is then retried.
+    unwritten: BTreeMap<String, Option<String>>,
+    /// True while a task runs [`EvidenceKeeper::write`].
+    is_writing: bool,
+}
+
+/// The evidence of one watch, ahead of its record.
+struct Note {
+    evidence: Evidence,
+    claim: LogIndex,
+    routed_by: LogIndex,
+    check_key: Option<Key<RelayCheck>>,
+    /// The time of the last news.
+    news_at: Timestamp,
+}
+
+impl Notes {
+    /// Returns the note of `watch`; `None` for a past term, or if its record is of a newer version.
+    fn of(&mut self, queue: &Queue, term: Term, watch: &Watch<'_>) -> Option<&mut Note> {
+        if term.0 > self.term {
+            *self = Notes { term: term.0, is_writing: self.is_writing, ..Notes::default() };
+        } else if term.0 < self.term {
+            return None;
+        }
+        if self.by_name.get(watch.name).is_none_or(|note| note.claim != watch.claim) {
+            if self.by_name.len() >= NOTES_MAX {
+                self.by_name.retain(|name, _| self.unwritten.contains_key(name));
+            }
+            let view = View::new(queue, clock::wall());
+            let (evidence, check_key) = (watch.evidence(&view).ok()?, watch.check_key(&view).ok()?);
+            let (claim, routed_by, news_at) = (watch.claim, watch.routed_by, evidence.at);
+            self.by_name.insert(watch.name.into(), Note { evidence, claim, routed_by, check_key, news_at });
+        }
+        let note = self.by_name.get_mut(watch.name)?;
+        if std::mem::replace(&mut note.routed_by, watch.routed_by) != watch.routed_by {
+            note.evidence = watch.adopt(std::mem::take(&mut note.evidence));
+        }
+        Some(note)
+    }
+
+    /// Returns true if the caller must start the task that writes.
+    fn needs_writer(&mut self) -> bool {
+        !self.unwritten.is_empty() && !std::mem::replace(&mut self.is_writing, true)
+    }
+}
+
+/// The origin of results.
+pub(crate) struct Observer<'a> {
+    pub(crate) node: u64,
+    pub(crate) term: Term,
+    pub(crate) next_hop: &'a NextHop,
+}
+
+impl Observer<'_> {
+    /// Returns the watch of `domain`, unless its mail now goes elsewhere.
+    fn watch<'q>(&self, queue: &'q Queue, domain: &'q str) -> Option<Watch<'q>> {
+        let present =
+            |watch: &Watch<'_>| next_hop_under(Some(watch.route), domain, self.next_hop.tls_request);
+        Watch::of(queue, domain).filter(|watch| present(watch).destination == self.next_hop.destination)
+    }
+}
+
+impl EvidenceKeeper {
+    /// Returns the addresses that the server of `watch` took before.
+    pub(crate) fn taken(&self, queue: &Queue, term: Term, watch: &Watch<'_>) -> Vec<Mailbox> {
+        let mut notes = lock(&self.0);
+        let Some(note) = notes.of(queue, term, watch) else { return Vec::new() };
+        watch.taken(&View::new(queue, clock::wall()), &note.evidence).unwrap_or_default()
+    }
+
+    /// Notes the results of a transaction. Returns true if [`EvidenceKeeper::write`] must be started.
+    pub(super) fn add_transaction(
+        &self,
+        queue: &Queue,
+        by: &Observer<'_>,
+        message: &Message,
+        results: &[AttemptResult],
+        findings: &Findings,
+    ) -> bool {
+        let is_delivered = |result: &&AttemptResult| result.status == DeliveryStatus::Delivered;
+        let mut needs_writer = false;
+        // A delivery comes last, because it outweighs the other recipients' failures.
+        for result in results.iter().filter(|it| !is_delivered(it)).chain(results.iter().filter(is_delivered))
+        {
+            let to = &message.envelope.recipients[result.recipient as usize].address;
+            let Some((watch, outcome)) = by.watch(queue, to.domain()).zip(outcome_of(result, findings))
+            else {
+                continue;
+            };
+            let seen = Observation { outcome, reply: &result.diagnostic.text, recipient: Some(to) };
+            let is_test = is_test_mail(queue, to.domain(), message);
+            needs_writer |= self.add(queue, by, &watch, seen, is_test);
+        }
+        needs_writer
+    }
+
+    /// Notes a failed connection for `domain`, and for the others whose mail waits for that host.
+    /// Returns true if [`EvidenceKeeper::write`] must be started.
+    pub(super) fn add_outage(
+        &self,
+        queue: &Queue,
+        by: &Observer<'_>,
+        domain: &str,
+        why: &Diagnostic,
+    ) -> bool {
+        let seen = Observation { outcome: Outcome::of_failure(&why.text), reply: &why.text, recipient: None };
+        let hosts_of = |name: &str| Some(&queue.route(name)?.1.route.as_ref()?.hosts);
+        let shared = hosts_of(domain).filter(|hosts| !hosts.is_empty() && !by.next_hop.guarded);
+        let others = queue.backlog().domains().take(shared.map_or(0, |_| SHARING_MAX)).map(|(name, _)| name);
+        let all: BTreeSet<&str> = others.filter(|name| hosts_of(name) == shared).chain([domain]).collect();
+        let mut needs_writer = false;
+        for watch in all.into_iter().filter_map(|name| by.watch(queue, name)) {
+            needs_writer |= self.add(queue, by, &watch, seen, false);
+        }
+        needs_writer
+    }
+
+    fn add(
+        &self,
+        queue: &Queue,
+        by: &Observer<'_>,
+        watch: &Watch<'_>,
+        seen: Observation<'_>,
+        is_test: bool,
+    ) -> bool {
+        let (mut notes, now) = (lock(&self.0), Timestamp::from(clock::wall()));
+        let Some(note) = notes.of(queue, by.term, watch) else { return false };
+        let gist = |it: &Evidence| (it.outcome, it.rejections, it.taken.len(), it.node);
+        let (before, reply_before) = (gist(&note.evidence), std::mem::take(&mut note.evidence.reply));
+        note.evidence.add(seen, now, by.node);
+        let is_delivered = seen.outcome == Outcome::Delivered;
+        let is_repaired = is_delivered && (is_test || before.0 == Some(Outcome::Refused));
+        let is_news = is_repaired
+            || gist(&note.evidence) != before
+            || !is_delivered && note.evidence.reply.get(..9) != reply_before.get(..9)
+            || now.0.abs_diff(note.news_at.0) >= REPEAT_S
+            || note.check_key.as_ref().is_some_and(|check| watch.is_checked_since(queue, check));
+        if is_news {
+            note.news_at = now;
+            let retried = notes.unwritten.entry(watch.name.into()).or_default();
+            if is_repaired {
+                *retried = seen.recipient.map(|to| to.domain().into());
+            }
+        }
+        notes.needs_writer()
+    }
+
+    /// Replicates the news, until there is none or this node no longer leads.
+    pub(super) async fn write(&self, context: &DeliveryContext, notifier: &Notifier) {
+        loop {
+            let (term, batch) = {
+                let mut notes = lock(&self.0);
+                if context.cluster.leading() != Some(Term(notes.term)) {
+                    notes.unwritten.clear();
+                }
+                if notes.unwritten.is_empty() {
+                    notes.is_writing = false;
+                    return;
+                }
+                let batch: Vec<_> =
+                    std::iter::from_fn(|| notes.unwritten.pop_first()).take(WRITTEN_MAX).collect();
+                (Term(notes.term), batch)
+            };
+            let id = notifier.new_id();
+            let command = record_change::command(context, id, &mut |tx| self.save(tx, term, &batch));
+            if let Some(command) = command {
+                let (fence, deadline) = (Fence::Term(term), clock::after(WRITE_TIMEOUT));
+                let proposed = context.cluster.propose(command, Bytes::new(), fence, false, deadline).await;
+                let result = proposed.ok().and_then(|done| CommandResult::decode(&done.outcome));
+                if !matches!(result, Some(CommandResult::Recorded(_))) {
+                    let mut notes = lock(&self.0);
+                    for (name, retried) in batch {
+                        let pending = notes.unwritten.entry(name).or_default();
+                        *pending = pending.take().or(retried);
+                    }
+                }
+            }
+            tokio::time::sleep(WRITE_INTERVAL).await;
+        }
+    }
+
+    fn save(
+        &self,
+        tx: &mut Transaction<'_>,
+        term: Term,
+        batch: &[(String, Option<String>)],
+    ) -> ServiceResult<()> {
+        let (queue, mut notes) = (tx.queue(), lock(&self.0));
+        for (name, retried) in batch {
+            let note = Watch::of(queue, name).and_then(|watch| notes.of(queue, term, &watch));
+            if let Some(note) = note {
+                note.evidence.save(tx, name)?;
+                retried.iter().for_each(|domain| request_retry(tx, domain));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns what a result tells about the server; `None` if this node caused it.
+fn outcome_of(result: &AttemptResult, findings: &Findings) -> Option<Outcome> {
+    let code = result.diagnostic.code;
+    Some(match result.status {
+        DeliveryStatus::Delivered => Outcome::Delivered,
+        DeliveryStatus::Failed if findings.took_recipient => Outcome::RejectedContent,
+        DeliveryStatus::Failed => Outcome::Rejected,
+        DeliveryStatus::Deferred if code.is_local_fault() => return None,
+        DeliveryStatus::Deferred if findings.refuses_all || code == DiagnosticCode::Reply(530) => {
+            Outcome::Refused
+        }
+        DeliveryStatus::Deferred => Outcome::Deferred,
+        DeliveryStatus::Expired | DeliveryStatus::Removed | DeliveryStatus::Delayed => return None,
+    })
+}

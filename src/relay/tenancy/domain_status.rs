@@ -1,0 +1,377 @@
+//! Pure. The one status of a domain, which every page and the API show. `judge` decides it.
+//!
+//! The first row that applies counts.
+//!
+//! | evidence | state |
+//! | --- | --- |
+//! | no proof, or no relay | `setup` |
+//! | an operator's pause or hold | `paused` |
+//! | the cluster accepts no mail | `interrupted` |
+//! | the newer of the last attempt and the last check failed | by the failure |
+//! | mail has waited too long, or still waits after a repair | `delayed` |
+//! | a delivery, or a good check | `ok` |
+//! | none | `setup` |
+
+use holdfast_core::text::thousands;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::domain::Domain;
+use super::error::ServiceResult;
+use super::evidence::{self, Evidence, Outcome, Watch};
+use super::relay::{RelayCheck, own_route, route_version};
+use super::relay_advice::{UNKNOWN_POSTMASTER, explain};
+use super::timestamp::Timestamp;
+use super::view::View;
+
+/// Wait after which mail needs attention although its server answers.
+pub(super) const OVERDUE_S: u64 = 15 * 60;
+/// The same for mail that nobody has tried. Arrivals are known to the minute.
+const UNTRIED_S: u64 = 3 * 60;
+/// Most alarms that [`alarms`] examines, because the queue is locked meanwhile.
+const ALARMS_MAX: usize = 200;
+
+/// The explanation for a domain whose route was removed with its mail held.
+pub const HELD: &str = "Mail for this domain is on hold, and new mail is refused. Ask support to release it.";
+const WAITS: &str = "Mail waits with us, and we keep trying.";
+
+/// The state of a domain's mail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum MailState {
+    /// The server took the last mail, or passed a newer check.
+    Ok,
+    /// The domain lacks its proof or its relay, or nothing is known of the relay yet.
+    Setup,
+    /// Mail waits although the server answers.
+    Delayed,
+    /// Our operators have paused or hold the mail.
+    Paused,
+    /// The service accepts no new mail. The fault is ours.
+    Interrupted,
+    /// No connection to the server comes about. Mail waits.
+    Unreachable,
+    /// The server refuses us altogether.
+    Refusing,
+    /// The server rejects one message after another, and these bounce.
+    Rejecting,
+}
+
+/// Whether a domain's mail arrives, by the newest evidence.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct DomainStatus {
+    /// The state.
+    pub state: MailState,
+    /// The state in a few words.
+    pub label: &'static str,
+    /// The finding, for people.
+    pub detail: String,
+    /// What to do about it.
+    pub remedy: Option<String>,
+    /// The server's reply to a failed attempt, or our reason if it gave none. Addresses lack their
+    /// local parts. Null for a key that may not view the relay.
+    pub reply: Option<String>,
+    /// The time of the attempt or check from which the state follows, to within a minute.
+    pub observed_at: Option<Timestamp>,
+    /// The recipients whose mail waits with us.
+    pub waiting: u64,
+    /// True if the relay's last check still tells how the server is.
+    #[serde(skip)]
+    pub agrees_with_check: bool,
+}
+
+impl DomainStatus {
+    /// Returns the status of a claim. `is_interrupted` says that the cluster accepts no mail.
+    ///
+    /// A claim without proof reads nothing, because the domain may be another customer's.
+    pub fn of(view: &View<'_>, claim: &Domain, is_interrupted: bool) -> ServiceResult<DomainStatus> {
+        if claim.proven_at.is_none() {
+            return Ok(Self::new(MailState::Setup, "Needs proof", "The domain is not proven yet."));
+        }
+        if view.queue().route(&claim.name).is_none_or(|(name, _)| name == "*") {
+            return Ok(Self::new(MailState::Setup, "Needs a relay", "No mail server is named yet."));
+        }
+        Ok(judge(&Facts { is_interrupted, ..Facts::read(view, &claim.name)? }))
+    }
+
+    fn new(state: MailState, label: &'static str, detail: impl Into<String>) -> DomainStatus {
+        let (detail, remedy, reply) = (detail.into(), None, None);
+        DomainStatus {
+            state,
+            label,
+            detail,
+            remedy,
+            reply,
+            observed_at: None,
+            waiting: 0,
+            agrees_with_check: false,
+        }
+    }
+
+    fn at(self, time: Timestamp) -> DomainStatus {
+        DomainStatus { observed_at: Some(time), ..self }
+    }
+
+    fn with_reply(self, reply: &str) -> DomainStatus {
+        DomainStatus { remedy: Some(explain(reply).1.into()), reply: Some(reply.into()), ..self }
+    }
+
+    /// True if mail does not arrive as it should, although the domain is set up.
+    pub fn is_trouble(&self) -> bool {
+        self.state > MailState::Setup
+    }
+}
+
+/// Lists the domains and routes whose server refuses us or rejects their mail.
+pub fn alarms(view: &View<'_>) -> Vec<(String, MailState)> {
+    let judged = evidence::alarmed(view.queue())
+        .filter(|name| Watch::of(view.queue(), name).is_some())
+        .take(ALARMS_MAX)
+        .filter_map(|name| Some((name.into(), judge(&Facts::read(view, name).ok()?).state)));
+    judged.filter(|(_, state)| matches!(state, MailState::Refusing | MailState::Rejecting)).collect()
+}
+
+/// Everything from which the status of a routed domain follows. All of it but the time and
+/// `is_interrupted` is replicated.
+#[derive(Clone, Default)]
+struct Facts {
+    now: Timestamp,
+    is_held: bool,
+    is_paused: bool,
+    is_interrupted: bool,
+    waiting: u64,
+    /// Waiting recipients that an operator holds.
+    on_hold: u64,
+    oldest_at: Option<Timestamp>,
+    /// True if any waiting recipient was tried.
+    is_tried: bool,
+    evidence: Evidence,
+    /// The last check of the present relay.
+    check: Option<RelayCheck>,
+    is_check_newer: bool,
+}
+
+impl Facts {
+    fn read(view: &View<'_>, name: &str) -> ServiceResult<Facts> {
+        let (queue, backlog) = (view.queue(), view.queue().backlog().of(name));
+        let mut facts = Facts {
+            now: view.now(),
+            is_held: queue.route(name).is_some_and(|(_, entry)| entry.route.is_none()),
+            is_paused: queue.pause_covering(name).is_some(),
+            waiting: backlog.map_or(0, |it| it.recipients),
+            on_hold: backlog.map_or(0, |it| it.on_hold),
+            oldest_at: backlog.and_then(|it| it.oldest_unix_s()).map(Timestamp),
+            is_tried: backlog.is_some_and(|it| it.usual_code().is_some()),
+            ..Facts::default()
+        };
+        let Some(watch) = Watch::of(queue, name) else { return Ok(facts) };
+        facts.evidence = watch.evidence(view)?;
+        if let Some(key) = watch.check_key(view)? {
+            let present = route_version(view, own_route(view, name))?;
+            facts.check = view.peek(&key)?.filter(|check| check.route == present);
+            facts.is_check_newer = facts.evidence.outcome.is_none() || watch.is_checked_since(queue, &key);
+        }
+        Ok(facts)
+    }
+
+    fn is_overdue(&self) -> bool {
+        let limit_s = if self.is_tried { OVERDUE_S } else { UNTRIED_S };
+        self.oldest_at.is_some_and(|oldest| self.now >= oldest.plus(limit_s))
+    }
+}
+
+fn judge(facts: &Facts) -> DomainStatus {
+    let server = of_server(facts);
+    let agrees_with_check = facts
+        .check
+        .as_ref()
+        .is_some_and(|check| server.agrees_with_check || check.good && server.state == MailState::Ok);
+    let status = match (on_our_side(facts), facts.oldest_at) {
+        (Some(ours), _) => ours,
+        (None, Some(oldest)) if !server.is_trouble() && facts.is_overdue() => match facts.is_tried {
+            true => delayed(format!("Some mail has been put off since {oldest}. We keep trying.")),
+            false => delayed(format!("Mail has waited for its turn with us since {oldest}.")),
+        },
+        (None, _) => server,
+    };
+    DomainStatus { waiting: facts.waiting, agrees_with_check, ..status }
+}
+
+fn on_our_side(facts: &Facts) -> Option<DomainStatus> {
+    let paused = |detail: &str| Some(DomainStatus::new(MailState::Paused, "Paused by us", detail));
+    if facts.is_held {
+        paused(HELD)
+    } else if facts.is_paused {
+        paused(
+            "Our operators have paused delivery to this domain. Its mail waits with us until they resume it.",
+        )
+    } else if facts.is_interrupted {
+        let detail = "We accept no new mail at the moment, because of a fault on our side. Senders keep \
+                      their mail and try again.";
+        Some(DomainStatus::new(MailState::Interrupted, "Fault on our side", detail))
+    } else if facts.on_hold > 0 && facts.on_hold == facts.waiting {
+        paused("Our operators hold the mail that waits for this domain. New mail is not affected.")
+    } else {
+        None
+    }
+}
+
+/// Judges the server by the newer of the last attempt and the last check.
+fn of_server(facts: &Facts) -> DomainStatus {
+    let evidence = &facts.evidence;
+    let is_beyond_checks = evidence.is_rejecting() && evidence.outcome == Some(Outcome::RejectedContent);
+    match &facts.check {
+        Some(check) if facts.is_check_newer && !(check.good && is_beyond_checks) => {
+            DomainStatus { agrees_with_check: true, ..of_check(facts, check).at(check.checked_at) }
+        }
+        _ => of_attempts(facts),
+    }
+}
+
+fn of_check(facts: &Facts, check: &RelayCheck) -> DomainStatus {
+    let failures = check.hosts.iter().filter_map(|host| Some((host, host.problem.as_deref()?)));
+    // A server that answered tells more than an address that did not.
+    let failure = failures.min_by_key(|(_, problem)| Outcome::of_failure(problem) == Outcome::Unreachable);
+    match failure.filter(|_| !check.good) {
+        Some((host, problem)) if host.is_unproven => {
+            let (detail, remedy) = UNKNOWN_POSTMASTER;
+            let status = DomainStatus::new(MailState::Setup, "Needs a test mail", detail).with_reply(problem);
+            DomainStatus { remedy: Some(remedy.into()), ..status }
+        }
+        Some((_, problem)) => match Outcome::of_failure(problem) {
+            Outcome::Refused => refusing("Your mail server refused us in the last check.".into()),
+            Outcome::Deferred => delayed("Your mail server asked us to try again later.".into()),
+            _ => unreachable(format!("Your mail server failed its check. {} {WAITS}", explain(problem).0)),
+        }
+        .with_reply(problem),
+        None if !check.good => unreachable(format!("Your mail server failed its check. {WAITS}")),
+        None if facts.is_tried => delayed("Your server answers. We are sending the mail that waits.".into()),
+        None => DomainStatus::new(MailState::Ok, "Ready", "Your server answers, and accepts a recipient."),
+    }
+}
+
+fn of_attempts(facts: &Facts) -> DomainStatus {
+    let Evidence { outcome, reply, at, since, node, rejections, delivered_at, .. } = &facts.evidence;
+    let unchecked = |detail: &str| DomainStatus::new(MailState::Setup, "Not checked", detail);
+    let Some(outcome) = outcome else {
+        return unchecked("Your mail server is named, but has not been checked yet.");
+    };
+    let rejected = match rejections {
+        1 => "the last recipient, whose mail was returned".into(),
+        _ => format!("the last {} recipients, whose mail was returned", thousands(*rejections)),
+    };
+    let status = match outcome {
+        Outcome::Delivered => {
+            return DomainStatus::new(MailState::Ok, "Delivering", "Your server takes your mail.").at(*at);
+        }
+        Outcome::Deferred if facts.waiting == 0 => {
+            return unchecked("Your mail server put off the last mail, which no longer waits. Check it.")
+                .at(*at);
+        }
+        Outcome::Deferred => delayed(format!("Your mail server asks us to try again later. {WAITS}")),
+        Outcome::Unreachable => unreachable(format!(
+            "Your mail server cannot be reached from our node {node}, since {since}. {} {WAITS}",
+            explain(reply).0
+        )),
+        Outcome::Refused => refusing(format!(
+            "Your mail server has refused all mail from us since {since}. We return none of it for that \
+             reason. {WAITS}"
+        )),
+        Outcome::Rejected | Outcome::RejectedContent => match delivered_at {
+            Some(last) if !facts.evidence.is_rejecting() => {
+                let detail = format!("Your server took mail on {last}. It rejected {rejected}.");
+                DomainStatus::new(MailState::Ok, "Delivering", detail)
+            }
+            _ => {
+                let detail = format!("Your mail server rejected {rejected}.");
+                DomainStatus::new(MailState::Rejecting, "Server rejects mail", detail)
+            }
+        },
+    };
+    status.with_reply(reply).at(*at)
+}
+
+fn delayed(detail: String) -> DomainStatus {
+    DomainStatus::new(MailState::Delayed, "Mail is delayed", detail)
+}
+
+fn unreachable(detail: String) -> DomainStatus {
+    DomainStatus::new(MailState::Unreachable, "Server unreachable", detail)
+}
+
+fn refusing(detail: String) -> DomainStatus {
+    DomainStatus::new(MailState::Refusing, "Server refuses us", detail)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::evidence::Observation;
+    use super::super::relay::ProbedHost;
+    use super::super::version::Version;
+    use super::*;
+
+    /// Returns the facts after `events`, which are separated by spaces.
+    fn after(events: &str) -> Facts {
+        let mut facts = Facts { now: Timestamp(10_000), ..Facts::default() };
+        for event in events.split_whitespace() {
+            if let Ok(outcome) = serde_json::from_value(event.into()) {
+                facts.evidence.add(Observation { outcome, reply: "reply", recipient: None }, facts.now, 1);
+                facts.is_check_newer = false;
+            } else if let Some(problem) = event.strip_prefix("check") {
+                let problem = problem.strip_prefix(':').map(String::from);
+                let (good, hosts) =
+                    (problem.is_none(), vec![ProbedHost { problem, ..ProbedHost::default() }]);
+                let (route, checked_at) = (Version(String::new()), facts.now);
+                facts.check = Some(RelayCheck { route, checked_at, node: 1, good, hosts, taken: None });
+                facts.is_check_newer = true;
+            } else {
+                match event {
+                    "waits" => (facts.waiting, facts.is_tried) = (2, true),
+                    "untried" => facts.waiting = 2,
+                    "5min" => facts.oldest_at = Some(Timestamp(9700)),
+                    "20min" => facts.oldest_at = Some(Timestamp(8800)),
+                    "pause" => facts.is_paused = true,
+                    "hold" => facts.on_hold = facts.waiting,
+                    "full" => facts.is_interrupted = true,
+                    _ => panic!("unknown event {event}"),
+                }
+            }
+        }
+        facts
+    }
+
+    #[test]
+    fn the_newest_evidence_decides() {
+        use MailState::*;
+        for (events, state, shows_check) in [
+            ("", Setup, false),
+            ("check", Ok, true),
+            ("check delivered", Ok, true),
+            ("check unreachable waits", Unreachable, false),
+            ("check refused waits", Refusing, false),
+            ("check deferred waits", Delayed, false),
+            ("delivered deferred", Setup, false),
+            ("check rejected", Rejecting, false),
+            ("delivered rejected rejected rejected rejected", Ok, false),
+            ("delivered rejected rejected rejected rejected rejected", Rejecting, false),
+            ("rejected check", Ok, true),
+            ("rejected_content check", Rejecting, false),
+            ("rejected_content delivered", Ok, false),
+            ("delivered check:4.4.1", Unreachable, true),
+            ("delivered check:550", Refusing, true),
+            ("delivered check:450", Delayed, true),
+            ("check:4.4.1 delivered", Ok, false),
+            ("refused waits check", Delayed, true),
+            ("delivered waits 5min", Ok, false),
+            ("delivered waits 20min", Delayed, false),
+            ("delivered untried 5min", Delayed, false),
+            ("unreachable waits 20min", Unreachable, false),
+            ("unreachable waits pause", Paused, false),
+            ("delivered waits hold 20min", Paused, false),
+            ("delivered full", Interrupted, false),
+        ] {
+            let status = judge(&after(events));
+            assert_eq!((status.state, status.agrees_with_check), (state, shows_check), "{events}");
+        }
+    }
+}
