@@ -280,7 +280,10 @@ impl PlannedCheck {
         let mut connection = match opened.unwrap_or_else(|_| Err(ConnectionError::no_answer(PROBE_TIMEOUT))) {
             Ok(connection) => connection,
             Err(error) => {
-                return (ProbedHost { problem: Some(without_addresses(&error.0.text)), ..result }, Err(error));
+                return (
+                    ProbedHost { problem: Some(without_addresses(&error.0.text)), ..result },
+                    Err(error),
+                );
             }
         };
         result.verified =

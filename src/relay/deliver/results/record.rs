@@ -11,13 +11,16 @@ use holdfast_core::queue::{Message, MessageId};
 
 use super::backscatter::DEFERRALS_MAX;
 use super::dsn_tracker::DsnTracker;
+use super::evidence::{EvidenceKeeper, Observer};
 use super::log::log_results;
 use super::notify::Notifier;
 use super::settle::{Settlement, Settler};
 use super::test_mail;
 use crate::clock;
 use crate::deliver::attempt::{AttemptResult, AttemptSource};
+use crate::deliver::client::transaction_end::Findings;
 use crate::deliver::context::DeliveryContext;
+use crate::deliver::diagnostic::Diagnostic;
 use crate::deliver::host::next_hop::is_backscatter;
 use crate::sync::lock;
 
@@ -27,6 +30,7 @@ pub(crate) struct Results {
     settler: Settler,
     notifier: Notifier,
     dsns: Arc<DsnTracker>,
+    evidence: EvidenceKeeper,
 }
 
 impl Results {
@@ -36,11 +40,40 @@ impl Results {
         notifier: Notifier,
         dsns: Arc<DsnTracker>,
     ) -> Results {
-        Results { context, settler, notifier, dsns }
+        Results { context, settler, notifier, dsns, evidence: EvidenceKeeper::default() }
     }
 
     pub(crate) fn dsns(&self) -> &DsnTracker {
         &self.dsns
+    }
+
+    pub(crate) fn evidence(&self) -> &EvidenceKeeper {
+        &self.evidence
+    }
+
+    /// Adds the results of a transaction to the evidence of their domains.
+    pub(crate) fn observe(
+        self: &Arc<Self>,
+        by: &Observer<'_>,
+        message: &Message,
+        results: &[AttemptResult],
+        findings: &Findings,
+    ) {
+        if self.evidence.add_transaction(&lock(&self.context.queue), by, message, results, findings) {
+            self.write_evidence();
+        }
+    }
+
+    /// Adds a failed connection to the evidence of the domains that wait for it.
+    pub(crate) fn observe_outage(self: &Arc<Self>, by: &Observer<'_>, domain: &str, why: &Diagnostic) {
+        if self.evidence.add_outage(&lock(&self.context.queue), by, domain, why) {
+            self.write_evidence();
+        }
+    }
+
+    fn write_evidence(self: &Arc<Self>) {
+        let results = self.clone();
+        tokio::spawn(async move { results.evidence.write(&results.context, &results.notifier).await });
     }
 
     /// True if no final result waits for its commit.
