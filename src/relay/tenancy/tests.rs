@@ -171,6 +171,26 @@ fn a_flood_of_refusals_is_bounded_and_displaces_nothing_else() {
 }
 
 #[test]
+fn mailbox_edits_displace_only_each_other_and_the_reach_says_so() {
+    use activity::Topic::{Access, Mailboxes};
+    let mut bench = Bench::new();
+    let actor = bench.support(false).0.person.actor();
+    let start_s = bench.now_s;
+    for topic in [Access].into_iter().chain([Mailboxes; 2010]) {
+        let event = Event::new(&Realm::Staff, "Did it").under(topic);
+        bench.change(|tx| activity::record(tx, ActivityKind::Change, &actor, None, event));
+        bench.now_s += 1;
+    }
+    let (view, request) = (bench.view(), PageRequest::default());
+    let reach = activity::reach(&view, &Realm::Staff, false).unwrap();
+    for (topic, count, since) in [(Access, 1, None), (Mailboxes, 2000, Some(Timestamp(start_s + 11)))] {
+        let excerpt = Excerpt::read(&view, &Realm::Staff, false, (None, Some(topic)), &request).unwrap();
+        assert_eq!(excerpt.page(5000, &|_| true).unwrap().items.len(), count);
+        assert_eq!((reach[topic as usize].topic, reach[topic as usize].complete_since), (topic, since));
+    }
+}
+
+#[test]
 fn a_long_search_continues_on_the_next_page() {
     let (mut bench, prefix) = (Bench::new(), Prefix::<usize>::new("number/".into()));
     let last = paging::SCAN_MAX;

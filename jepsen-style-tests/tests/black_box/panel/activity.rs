@@ -1,6 +1,6 @@
 //! The activity: its entries, their readers, and the export.
 
-use jepsen_style_tests::panel::{Api, Panel, Person, Request, Tenant};
+use jepsen_style_tests::panel::{Api, Panel, Person, Tenant};
 use serde_json::{Value, json};
 
 #[test]
@@ -36,36 +36,34 @@ fn the_name_of_a_marked_key_stays_with_marked_staff() {
     assert!(actor.contains("key ") && !actor.contains("Provisioning"), "{actor}");
 }
 
+/// The model's tests fill a topic; this one shows that each change goes to the right one.
 #[test]
-fn mailbox_edits_never_displace_a_change_of_the_relay() {
+fn routine_edits_are_kept_apart_from_changes_to_relay_people_and_keys() {
     let panel = Panel::start();
     let tenant = panel.customer("Harbour Clinic", "clinic.example");
-    let (api, activity) = (panel.api(), format!("{}/activity", tenant.path));
+    let (api, domain) = (panel.api(), &tenant.domain_path);
     super::relay::set(&panel, &tenant, &super::relay::server(&panel), "opportunistic").assert_ok();
-    // Edits of one list wait for each other, so four domains share the work.
-    let lists =
-        [0, 1, 2, 3].map(|n| format!("{}/mailboxes", panel.domain(&tenant, &format!("d{n}.example"))));
-    std::thread::scope(|scope| {
-        for (node, list) in [1, 2, 3, 1].into_iter().zip(&lists) {
-            scope.spawn(move || {
-                for n in 0..505 {
-                    let edit =
-                        Request::new("PUT", &format!("{list}/m{n}?force=true")).header("If-Match", "*");
-                    api.on(node).send(edit).assert_ok();
-                }
-            });
-        }
-    });
-    assert_eq!(entries(api, &tenant, "q=Set+the+relay").len(), 1);
-    let reach = api.get(&activity).json()["reach"].take();
-    let is_cut = |topic| {
-        reach.as_array().unwrap().iter().any(|it| it["topic"] == topic && it["complete_since"].is_string())
+    api.put(&format!("{domain}/mailboxes"), json!({ "addresses": ["ann"] })).assert_ok();
+    api.post(&format!("{domain}/route/test-mail"), json!({ "to": "ann" })).assert_ok();
+    assert!(panel.nodes.insist(&["mailbox", "add", "bob@clinic.example"]).status.success());
+    panel.invite(&tenant.path, "second", "customer_admin", &[]);
+    let verbs = |topic: &str| {
+        let all = entries(api, &tenant, &format!("topic={topic}"));
+        Vec::from_iter(all.iter().map(|it| it["text"].as_str().unwrap().split(' ').next().unwrap())).join(" ")
     };
-    assert!(is_cut("mailboxes") && !is_cut("access"), "{reach}");
-    let browser = &panel.superuser().browser;
+    assert_eq!(
+        ["access", "domains", "mailboxes"].map(verbs),
+        ["Invited Set Proved Created", "Sent", "Changed Added"]
+    );
+    let (browser, activity) = (&panel.superuser().browser, format!("{}/activity", tenant.path));
+    assert_eq!(
+        api.get(&activity).json()["reach"][0],
+        json!({ "topic": "access", "entries_max": 2000, "complete_since": null })
+    );
     let page =
-        browser.open(&activity).assert_text("people and keys 400 days").assert_text("Mailbox edits To ");
-    browser.click(&page, "Relay, people and keys").assert_text("Set the relay");
+        browser.open(&activity).assert_text("people and keys 400 days").assert_text("Sent a test mail");
+    let access = browser.click(&page, "Relay, people and keys").assert_text("Set the relay");
+    assert!(!access.body.contains("Sent a test mail"));
 }
 
 /// Reads all pages of a customer's activity.
