@@ -52,6 +52,7 @@ struct Shared {
     down: AtomicBool,
     refusals: Mutex<BTreeMap<String, String>>,
     connections: AtomicUsize,
+    closed: AtomicUsize,
     commands: Mutex<Vec<String>>,
 }
 
@@ -88,7 +89,10 @@ impl Customer {
                 let number = shared.connections.fetch_add(1, Ordering::SeqCst);
                 let every_other = if number.is_multiple_of(2) { Chunks::Taken } else { Chunks::NotOffered };
                 let chunks = lock(&shared.chunks).unwrap_or(every_other);
-                std::thread::spawn(move || drop(serve(stream, &shared, chunks)));
+                std::thread::spawn(move || {
+                    drop(serve(stream, &shared, chunks));
+                    shared.closed.fetch_add(1, Ordering::SeqCst);
+                });
             }
         });
         Customer { address, shared }
@@ -147,6 +151,11 @@ impl Customer {
     /// Connections so far.
     pub fn connections(&self) -> usize {
         self.shared.connections.load(Ordering::SeqCst)
+    }
+
+    /// True if no connection is open.
+    pub fn is_idle(&self) -> bool {
+        self.shared.closed.load(Ordering::SeqCst) == self.connections()
     }
 
     /// All command lines so far.

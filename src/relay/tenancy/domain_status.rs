@@ -7,6 +7,7 @@
 //! | no proof, or no relay | `setup` |
 //! | an operator's pause or hold | `paused` |
 //! | the cluster accepts no mail | `interrupted` |
+//! | the last attempt failed, but its mail no longer waits | `setup` |
 //! | the newer of the last attempt and the last check failed | by the failure |
 //! | mail has waited too long, or still waits after a repair | `delayed` |
 //! | a delivery, or a good check | `ok` |
@@ -140,6 +141,8 @@ struct Facts {
     is_paused: bool,
     is_interrupted: bool,
     waiting: u64,
+    /// True if certainly no mail waits. Under a wide route, or among too many domains, it is not counted.
+    is_drained: bool,
     /// Waiting recipients that an operator holds.
     on_hold: u64,
     oldest_at: Option<Timestamp>,
@@ -159,6 +162,7 @@ impl Facts {
             is_held: queue.route(name).is_some_and(|(_, entry)| entry.route.is_none()),
             is_paused: queue.pause_covering(name).is_some(),
             waiting: backlog.map_or(0, |it| it.recipients),
+            is_drained: !name.starts_with(['.', '*']) && queue.backlog().exact_count(name) == Some(0),
             on_hold: backlog.map_or(0, |it| it.on_hold),
             oldest_at: backlog.and_then(|it| it.oldest_unix_s()).map(Timestamp),
             is_tried: backlog.is_some_and(|it| it.usual_code().is_some()),
@@ -264,10 +268,10 @@ fn of_attempts(facts: &Facts) -> DomainStatus {
         Outcome::Delivered => {
             return DomainStatus::new(MailState::Ok, "Delivering", "Your server takes your mail.").at(*at);
         }
-        Outcome::Deferred if facts.waiting == 0 => {
-            return unchecked("Your mail server put off the last mail, which no longer waits. Check it.")
-                .at(*at);
-        }
+        // The mail expired or was removed, or the leader died between its delivery and the evidence.
+        Outcome::Deferred | Outcome::Unreachable | Outcome::Refused if facts.is_drained => unchecked(
+            "The last attempt that we know of failed, but no mail waits any more. Check your server.",
+        ),
         Outcome::Deferred => delayed(format!("Your mail server asks us to try again later. {WAITS}")),
         Outcome::Unreachable => unreachable(format!(
             "Your mail server cannot be reached from our node {node}, since {since}. {} {WAITS}",
@@ -333,6 +337,7 @@ mod tests {
                     "pause" => facts.is_paused = true,
                     "hold" => facts.on_hold = facts.waiting,
                     "full" => facts.is_interrupted = true,
+                    "drained" => facts.is_drained = true,
                     _ => panic!("unknown event {event}"),
                 }
             }
@@ -350,7 +355,8 @@ mod tests {
             ("check unreachable waits", Unreachable, false),
             ("check refused waits", Refusing, false),
             ("check deferred waits", Delayed, false),
-            ("delivered deferred", Setup, false),
+            ("delivered deferred drained", Setup, false),
+            ("delivered unreachable drained", Setup, false),
             ("check rejected", Rejecting, false),
             ("delivered rejected rejected rejected rejected", Ok, false),
             ("delivered rejected rejected rejected rejected rejected", Rejecting, false),

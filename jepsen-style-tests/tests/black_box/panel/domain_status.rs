@@ -137,9 +137,7 @@ fn mail_waits_for_a_server_that_refuses_addresses_that_it_took() {
     for (n, (command, reply)) in
         (1..).zip([("RCPT", UNKNOWN), ("MAIL", DENIED), ("GREETING", "554 5.7.0 go away")])
     {
-        wait_for("idle connections to end", PATIENCE, || {
-            server.commands().iter().filter(|it| *it == "QUIT").count() == server.connections()
-        });
+        wait_for("idle connections to end", PATIENCE, || server.is_idle());
         server.set_refusal(command, Some(reply));
         world.send(&["bob", "ann", "cy"]);
         world.expect("refusing", 3, reply);
@@ -242,9 +240,7 @@ fn a_good_check_or_a_test_mail_releases_the_waiting_mail() {
         for (command, reply, state) in
             [("RCPT", "450 4.2.0 busy", "delayed"), ("GREETING", "421 4.3.2 down", "unreachable")]
         {
-            wait_for("idle connections to end", PATIENCE, || {
-                server.commands().iter().filter(|it| *it == "QUIT").count() == server.connections()
-            });
+            wait_for("idle connections to end", PATIENCE, || server.is_idle());
             server.set_refusal(command, Some(reply));
             world.send(&["ann", "ann"]);
             world.expect(state, 2, reply);
