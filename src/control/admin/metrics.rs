@@ -11,6 +11,7 @@ use holdfast_core::queue::Totals;
 use holdfast_relay::deliver::shape::DomainShape;
 use holdfast_relay::http::responder::{Response, respond};
 use holdfast_relay::output_state::OutputState;
+use holdfast_relay::tenancy::domain_status::MailState;
 use holdfast_relay::tls::certificate::Certificate;
 
 use crate::operations::node_status::NodeStatus;
@@ -35,6 +36,8 @@ pub(super) struct Sample {
     pub(super) oldest_ms: u64,
     /// On the leader: hosts of routes that cannot be reached, and why.
     pub(super) routes_down: BTreeMap<String, Arc<str>>,
+    /// The domains and routes whose server refuses us or rejects their mail.
+    pub(super) alarms: Vec<(String, MailState)>,
     /// On the leader: the domains with the most waiting mail.
     pub(super) domains: Vec<DomainShape>,
     /// On the leader: the last index that each other member has synced.
@@ -179,6 +182,12 @@ impl Sample {
         };
         let help = "A route whose hosts could not be reached when they were last tried. Leader only.";
         out.family("route_down", help, self.routes_down.iter().map(down).collect());
+        let alarm = |(domain, state): &(String, MailState)| {
+            let state = if *state == MailState::Refusing { "refusing" } else { "rejecting" };
+            (format!("{{domain=\"{}\",state=\"{state}\"}}", quoted(domain)), 1.0)
+        };
+        let help = "A domain whose server refuses us altogether, or rejects one message after another.";
+        out.family("domain_refused", help, self.alarms.iter().map(alarm).collect());
         let by_domain = |value: fn(&DomainShape) -> u64| {
             self.domains
                 .iter()

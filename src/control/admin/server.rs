@@ -7,10 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::{PendingHandshakes, node_name};
+use holdfast_relay::clock;
 use holdfast_relay::http::responder::{Response, respond};
 use holdfast_relay::receive::not_accepting::NotAccepting;
 use holdfast_relay::reloadable::Reloadable;
 use holdfast_relay::sync::lock;
+use holdfast_relay::tenancy::{View, domain_status};
 use holdfast_relay::tls::certificate::names;
 use holdfast_relay::tls::operator::{Operator, Role};
 use serde_json::Value;
@@ -161,6 +163,7 @@ fn sample(operations: &Operations) -> metrics::Sample {
         let queue = lock(&operations.queue);
         (queue.pauses().running().len(), queue.level())
     };
+    let alarms = domain_status::alarms(&View::new(&lock(&operations.queue), clock::wall()));
     let (leads, matched) = (node.role == "leader", cluster.matched());
     let peers = members.keys().filter(|id| leads && **id != node.id);
     metrics::Sample {
@@ -171,6 +174,7 @@ fn sample(operations: &Operations) -> metrics::Sample {
         totals,
         oldest_ms,
         routes_down: delivery.routes_down(),
+        alarms,
         domains: if leads { delivery.shape(metrics::DOMAINS_MAX).domains } else { Vec::new() },
         matched: peers.map(|id| (*id, matched.get(id).copied().unwrap_or(0))).collect(),
         members: members.len(),

@@ -1,4 +1,4 @@
-//! Pure. What last happened to a domain's mail, replicated so that every node and leader knows it.
+//! Pure. The latest results of a domain's mail, replicated so that every node and leader has them.
 //!
 //! Customers' domains have evidence, and routes with `wait_if_refused`. These records describe
 //! mail, so they belong in no backup.

@@ -1,12 +1,14 @@
 //! A domain's one status, a server that refuses all mail, and the release after a repair.
 
+use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::panel::{Browser, PATIENCE, Panel, Response, Tenant};
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{free_port, wait_for};
+use jepsen_style_tests::tools::{free_port, program, wait_for};
 use serde_json::{Value, json};
 
 use super::relay::{lead, server, set};
@@ -53,6 +55,22 @@ impl World {
 
     fn check(&self) -> Response {
         self.panel.api().post(&self.path("/route/check"), Value::Null).assert_ok()
+    }
+
+    /// Waits until the metrics of all nodes have just these alarms of domains.
+    fn wait_alarms(&self, curl: &Path, expected: &[&str]) {
+        for node in 1..=3 {
+            let port = self.panel.nodes.smtp(node).rsplit_once(':').unwrap().1.parse::<u16>().unwrap() + 20;
+            let mut command = Command::new(curl);
+            command.current_dir(self.panel.nodes.dir().join("pki"));
+            command.args(["-sf", "--cacert", "ca.crt", "--cert", "operator.pem"]);
+            command.arg(format!("https://127.0.0.1:{port}/metrics"));
+            wait_for(&format!("the alarms {expected:?}"), PATIENCE, || {
+                let text = String::from_utf8(command.output().unwrap().stdout).unwrap();
+                let alarms = text.lines().filter_map(|line| line.strip_prefix("holdfast_domain_refused"));
+                !text.is_empty() && alarms.eq(expected.iter().copied())
+            });
+        }
     }
 
     fn count(&self, status: &str) -> usize {
@@ -166,7 +184,8 @@ fn mail_waits_for_a_server_that_refuses_addresses_that_it_took() {
 }
 
 #[test]
-fn an_operators_route_waits_for_a_refusing_server_only_if_it_asks() {
+fn a_refusing_server_raises_an_alarm_for_customers_and_for_routes_that_ask() {
+    let Some(curl) = program("curl") else { return };
     let world = World::start("250ms");
     let (nodes, server) = (&world.panel.nodes, &world.other);
     nodes.wait_level(13);
@@ -175,7 +194,7 @@ fn an_operators_route_waits_for_a_refusing_server_only_if_it_asks() {
     wait_for("the setting", PATIENCE, || {
         nodes.ask(&["route", "set", ".asks.example", "--wait-if-refused", "true"]).status.success()
     });
-    world.send(&["ann@plain.example", "ann@a.asks.example"]);
+    world.send(&["ann@plain.example", "ann@a.asks.example", "ann"]);
     nodes.wait_drained(PATIENCE);
     server.set_refusal("RCPT", Some(DENIED));
     world.send(&["bob@plain.example", "bob@b.asks.example"]);
@@ -184,9 +203,14 @@ fn an_operators_route_waits_for_a_refusing_server_only_if_it_asks() {
         let has = |to, status| logs.lines().any(|line| line.contains(to) && line.contains(status));
         has("to=<bob@plain", "status=bounced") && has("to=<bob@b.asks", "status=deferred")
     });
+    world.send(&["no"; 5]);
+    let refusing = r#"{domain=".asks.example",state="refusing"} 1"#;
+    world.wait_alarms(&curl, &[refusing, r#"{domain="acme.example",state="rejecting"} 1"#]);
+
     // The first delivery after the refusals releases the mail that waits.
     server.set_refusal("RCPT", None);
-    world.send(&["cy@b.asks.example"]);
+    world.send(&["cy@b.asks.example", "ann"]);
+    world.wait_alarms(&curl, &[]);
     wait_for("the mail that waited", PATIENCE, || server.count() == 4);
 }
 
