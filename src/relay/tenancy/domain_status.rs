@@ -223,7 +223,9 @@ fn on_our_side(facts: &Facts) -> Option<DomainStatus> {
 /// Judges the server by the newer of the last attempt and the last check.
 fn of_server(facts: &Facts) -> DomainStatus {
     let evidence = &facts.evidence;
-    let is_beyond_checks = evidence.is_rejecting() && evidence.outcome == Some(Outcome::RejectedContent);
+    // A good check adds nothing to a delivery, and cannot see a rejection of content.
+    let is_beyond_checks = evidence.outcome == Some(Outcome::Delivered)
+        || evidence.is_rejecting() && evidence.outcome == Some(Outcome::RejectedContent);
     match &facts.check {
         Some(check) if facts.is_check_newer && !(check.good && is_beyond_checks) => {
             DomainStatus { agrees_with_check: true, ..of_check(facts, check).at(check.checked_at) }
