@@ -4,6 +4,7 @@
 //! Both are caches: if one is missing, unreadable or of another cluster, the node file counts.
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use holdfast_cluster::Member;
@@ -13,6 +14,7 @@ use super::node_file::Config;
 use super::sections::PeerSection;
 use crate::tls::pem_file;
 
+const FILE_MODE: u32 = 0o600;
 const HEAD: &str = "# The members of the cluster, as Holdfast last saw them. Do not edit.\n\n";
 
 /// The members at the last look.
@@ -34,15 +36,15 @@ impl KnownMembers {
         (known.cluster == cluster && !known.peers.is_empty()).then_some(known)
     }
 
-    /// Replaces `file` atomically, unless it has this list already.
+    /// Replaces `file` atomically, unless it has this list already, and closes it to other users.
     ///
     /// # Errors
     /// If the system refuses.
     pub fn write(&self, file: &Path) -> anyhow::Result<()> {
-        if KnownMembers::read(file, &self.cluster).as_ref() == Some(self) {
-            return Ok(());
+        if KnownMembers::read(file, &self.cluster).as_ref() != Some(self) {
+            pem_file::replace(file, &format!("{HEAD}{}", toml::to_string(self)?), FILE_MODE)?;
         }
-        pem_file::replace(file, &format!("{HEAD}{}", toml::to_string(self)?), 0o600)
+        Ok(std::fs::set_permissions(file, PermissionsExt::from_mode(FILE_MODE))?)
     }
 }
 
