@@ -7,8 +7,10 @@ use futures_util::future::{FutureExt, ready};
 use holdfast_cluster::ClusterReport;
 use holdfast_core::queue::message::{Recipient, TlsRequest};
 use holdfast_core::queue::tables::pauses::RoutePause;
+use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::clock;
-use holdfast_relay::deliver::client::connection::{ConnectionError, Dialer};
+use holdfast_relay::deliver::client::connection::{Connection, ConnectionError, Dialer};
+use holdfast_relay::deliver::client::recipient_probe::{self, ProbePlan};
 use holdfast_relay::deliver::engine::DeliveryEngine;
 use holdfast_relay::deliver::host::candidate::{Host, Hosts, RejectedHost, ResolveError};
 use holdfast_relay::deliver::host::next_hop::{NextHop, next_hop_for};
@@ -16,6 +18,8 @@ use holdfast_relay::deliver::host::selection::HostAttempts;
 use holdfast_relay::deliver::tls::requirement::trust_word;
 use holdfast_relay::schedule::DestinationId;
 use holdfast_relay::sync::lock;
+use holdfast_relay::tenancy::View;
+use holdfast_relay::tenancy::evidence::{Watch, without_addresses};
 use tokio::time::timeout;
 
 use super::context::{Operations, Sink, postmaster_of};
@@ -26,7 +30,8 @@ use super::routes::route_name;
 /// Time for one host. Longer than a failing handshake, after which mail may go in plaintext, and
 /// shorter than the command line waits for a line.
 const HOST_TIMEOUT: Duration = Duration::from_secs(50);
-
+/// Time for its replies to MAIL and RCPT.
+const RECIPIENTS_TIMEOUT: Duration = Duration::from_secs(8);
 /// Time for one host when many domains are tried.
 const QUICK_HOST_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -116,7 +121,7 @@ impl Operations {
         let Some((route, target)) = found else {
             return Ok(RouteCheck::Held);
         };
-        let verdict = self.try_hosts(&target, Some(sink)).await?;
+        let verdict = self.try_hosts(mailbox.domain(), &target, Some(sink)).await?;
         Ok(RouteCheck::Tried {
             domain: mailbox.domain().into(),
             route,
@@ -129,10 +134,12 @@ impl Operations {
     /// Tries all hosts for a `sink`. Without one it is less patient, and stops at the first good host.
     pub(super) async fn try_hosts(
         &self,
+        domain: &str,
         target: &NextHop,
         sink: Option<&dyn Sink<HostCheck>>,
     ) -> Result<Result<(), ResolveError>, OperationError> {
         let time_limit = if sink.is_some() { HOST_TIMEOUT } else { QUICK_HOST_TIMEOUT };
+        let taken = self.taken_before(domain);
         let report = |check| sink.map_or_else(|| ready(Ok(())).boxed(), |sink| sink.send(check));
         let found = self.delivery.hosts(target).await;
         let Hosts { hosts, rejected: refused, error: last } =
@@ -151,7 +158,7 @@ impl Operations {
                 report(HostCheck { name, problem: Some(WOULD_LOOP.into()), probe: None }).await?;
                 continue;
             }
-            let (probe, error) = Box::pin(self.probe(host, target, time_limit)).await;
+            let (probe, error) = Box::pin(self.probe(host, target, &taken, time_limit)).await;
             let mut problem = error.as_ref().map(|error| error.0.text.clone());
             match error {
                 None if tried.answers(&probe.host) => is_good = true,
@@ -163,11 +170,30 @@ impl Operations {
         Ok(if is_good { Ok(()) } else { Err(tried.verdict(target, &lock(&self.queue))) })
     }
 
-    /// Connects, greets and encrypts as a delivery would, then quits.
-    pub(crate) async fn probe(
+    /// Returns addresses that the domain's server has taken, if the domain keeps such evidence.
+    fn taken_before(&self, domain: &str) -> Vec<Mailbox> {
+        let queue = lock(&self.queue);
+        let view = View::new(&queue, clock::wall());
+        let taken = |watch: Watch<'_>| watch.taken(&view, &watch.evidence(&view).ok()?).ok();
+        Watch::of(&queue, domain).and_then(taken).unwrap_or_default()
+    }
+
+    /// Asks for addresses that were `taken` before, and returns the error if the host refuses them all.
+    async fn refusal(&self, connection: &mut Connection, taken: &[Mailbox]) -> Option<ConnectionError> {
+        let (postmaster, config) = (postmaster_of(taken.first()?.domain()).ok(), self.delivery.config());
+        let senders = [config.settings.postmaster.as_str(), ""];
+        let plan = ProbePlan { senders: &senders, recipients: taken, postmaster: postmaster.as_ref() };
+        let answers = recipient_probe::probe(connection, &plan, clock::after(RECIPIENTS_TIMEOUT)).await;
+        let reply = answers.refusal.filter(|_| answers.is_refused)?;
+        Some(ConnectionError::refuses_all(&without_addresses(&reply)))
+    }
+
+    /// Connects, greets and encrypts as a delivery would, asks for the addresses `taken`, and quits.
+    async fn probe(
         &self,
         host: Host,
         next_hop: &NextHop,
+        taken: &[Mailbox],
         time_limit: Duration,
     ) -> (HostProbe, Option<ConnectionError>) {
         let began = clock::now();
@@ -178,14 +204,15 @@ impl Operations {
         let opened = opened.unwrap_or_else(|_| Err(ConnectionError::no_answer(time_limit)));
         let took = clock::now().duration_since(began);
         match opened {
-            Ok(connection) => {
+            Ok(mut connection) => {
                 let session = ProbedSession {
                     tls: connection.tls.clone(),
                     trust: connection.tls.as_ref().map(|_| trust_word(&host.tls_requirement, host.is_proven)),
                     why_clear: connection.why_clear.clone(),
                 };
+                let refusal = self.refusal(&mut connection, taken).await;
                 connection.quit().await;
-                (HostProbe { host, took, session: Some(session) }, None)
+                (HostProbe { host, took, session: Some(session) }, refusal)
             }
             Err(error) => (HostProbe { host, took, session: None }, Some(error)),
         }

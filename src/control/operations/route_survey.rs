@@ -102,13 +102,13 @@ impl Operations {
         for domain in domains {
             let Some(hop) = next_hop(&lock(&self.queue), &domain) else { continue };
             let same = covered.entry(hop.destination.clone()).or_default();
-            hops.extend(same.is_empty().then_some(hop));
+            hops.extend(same.is_empty().then(|| (domain.clone(), hop)));
             same.push(domain);
             tokio::task::consume_budget().await;
         }
         hops.truncate(DESTINATIONS_MAX);
-        let attempts = futures_util::stream::iter(hops).map(|hop| async move {
-            let result = Box::pin(self.try_hosts(&hop, None)).await;
+        let attempts = futures_util::stream::iter(hops).map(|(domain, hop)| async move {
+            let result = Box::pin(self.try_hosts(&domain, &hop, None)).await;
             (hop.destination, result)
         });
         let results = attempts.buffer_unordered(CONCURRENCY).take_until(tokio::time::sleep(SURVEY_TIMEOUT));

@@ -121,6 +121,11 @@ impl ConnectionError {
         broken(EnhancedStatus::BAD_CONNECTION, format!("no answer within {} s", waited.as_secs()))
     }
 
+    /// Returns the error for a host that gave `reply` to addresses that it took before.
+    pub fn refuses_all(reply: &str) -> ConnectionError {
+        broken(EnhancedStatus::BLOCKED, format!("it refuses addresses that it took before: {reply}"))
+    }
+
     /// Appends `more` to the text.
     fn and(self, more: &str) -> ConnectionError {
         // A parenthesis would end the status in the mail log, and a long greeting must not inflate
