@@ -66,6 +66,18 @@ stoppages! {
         status_says: "clinic.example",
         drill_says: BROKEN,
     },
+    destination_rejecting: Stoppage {
+        inflict: |world| world.clinic.server.set_refusal("RCPT", Some("550 5.7.1 relaying denied")),
+        heal: |world| world.clinic.server.set_refusal("RCPT", None),
+        lights: Lights {
+            alerts: "DestinationDown ServerRefuses",
+            domain_state: "refusing",
+            domain_page: "Server refuses us",
+            ..WAITING
+        },
+        status_says: "clinic.example",
+        drill_says: BROKEN,
+    },
     firewalled_for_the_leader: Stoppage {
         inflict: World::shut_leader_out,
         heal: |world| world.clinic.block(&[]),
@@ -142,7 +154,9 @@ fn hold(stoppage: &Stoppage) {
     let headline = early.unwrap_or_else(|| world.judge_drill());
     assert!(headline.starts_with(stoppage.drill_says), "{headline}");
 
+    // The cluster page remembers a broken drill.
+    let cluster_page = if headline == BROKEN { WAITING.cluster_page } else { GREEN.cluster_page };
     world.send();
-    world.wait_for(&GREEN);
+    world.wait_for(&Lights { cluster_page, ..GREEN });
     world.assert_nothing_lost();
 }

@@ -109,6 +109,8 @@ impl World {
         let panel = Panel::start_with(&|id, text| {
             text.replace("[delivery]\n", &format!("[delivery]\nbind = [\"{}\"]\n", source_of(id)))
                 .replace("[smtp]\n", &format!("[smtp]\nhealth = \"{}\"\n", health[id as usize - 1]))
+                // A busy machine must not cause an election.
+                .replace("[cluster]\n", "[cluster]\nelection_min = \"1500ms\"\nelection_max = \"2500ms\"\n")
                 .replace("extra_ports = [", &format!("extra_ports = [{}, ", clinic.port))
         });
         let tenant = panel.customer("Clinic", DOMAIN);
