@@ -154,3 +154,11 @@ groups:
         annotations:
           summary: "The node files of {{ $labels.cluster }} differ."
           runbook: src/docs/alerts.md#holdfastsettingsdiffer
+
+      - alert: HoldfastBackupOld
+        expr: time() - max by (cluster) (holdfast_backup_timestamp_seconds) > 25 * 3600
+        for: 1h
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }} has no backup from the last 26 hours."
+          runbook: src/docs/alerts.md#holdfastbackupold

@@ -34,6 +34,7 @@ read  | "queue_shape","limit":1 |
 read  | "config_export" |
 read  | "peer_view" |
 read  | "route_survey" |
+read  | "node","action":"settings" |
 read  | "audit","action":"list","since_unix_ms":0,"records":true |
 read  | "audit","action":"revoked" |
 read  | "trace","action":"find","query":"r@a.example","limit":1 |

@@ -12,7 +12,7 @@ use jepsen_style_tests::checkers::history::{Outcome, Sent};
 use jepsen_style_tests::panel::{PATIENCE, Panel};
 use jepsen_style_tests::run::nodes::{Nodes, binary};
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{secret, wait_for};
+use jepsen_style_tests::tools::{program, secret, wait_for};
 use serde_json::{Value, json};
 
 const MANUAL: &str = include_str!("../../../src/docs/backup.md");
@@ -295,6 +295,34 @@ fn an_empty_cluster_defers_strangers_and_refuses_a_bad_backup_whole() {
     );
     wait_reply(&nodes, 1, "ann@example.org", 250);
     wait_reply(&nodes, 1, "a@example.net", 550);
+}
+
+#[test]
+fn the_timers_unit_writes_an_encrypted_backup_and_deletes_old_ones_only_then() {
+    let Some(_) = program("find") else { return };
+    let nodes = Nodes::start_all("127.0.0.1:1");
+    let unit =
+        include_str!("../../../config/debian/holdfast-backup.service").replace("/etc/holdfast-backup/", "");
+    let line = |line: &str| match line.split_once('=')? {
+        ("Environment", setting) => Some(format!("export {setting}\n")),
+        ("ExecStart" | "ExecStartPost", command) => {
+            Some(command.replace("$$", "$").replace("%%", "%") + "\n")
+        }
+        _ => None,
+    };
+    let script = String::from_iter(unit.lines().filter_map(line));
+    let script = script.replace("/usr/bin/holdfast", binary().canonicalize().unwrap().to_str().unwrap());
+    let service = format!("export STATE_DIRECTORY=state\n{script}");
+    run(
+        &nodes,
+        "cp node-1.toml node.toml; mkdir state; touch -d '20 days ago' state/1Z.backup state/notes",
+        0,
+    );
+    assert_refused(&nodes, &service, "backup.key");
+    assert_eq!(run(&nodes, "ls state", 0), "1Z.backup\nnotes\n");
+    secret(&nodes.dir().join("backup.key"), &"5a".repeat(32));
+    assert!(run(&nodes, &service, 0).contains("encrypted with key"));
+    run(&nodes, "test -e state/notes; holdfast restore state/*.backup --key-file backup.key --verify", 0);
 }
 
 #[test]

@@ -13,7 +13,6 @@ use holdfast_relay::tls::operator::{Operator, Role};
 use serde::{Deserialize, Serialize};
 
 use super::items::{Items, send};
-use super::policy::Change;
 use crate::operations::Operations;
 use crate::operations::audit::time_text;
 use crate::operations::audit_recorder::{Act, Scope};
@@ -89,9 +88,9 @@ pub fn short_id(backup: &BackupId) -> String {
 }
 
 impl BackupRequest {
-    /// Classifies the request. `None` means that it is not recorded.
-    pub(super) fn change(&self) -> Option<Change> {
-        let (scope, action) = match self {
+    /// Returns the request's scope and its words for the audit log; `None` if it is not recorded.
+    pub(super) fn recorded_as(&self) -> Option<(Scope, String)> {
+        Some(match self {
             Self::Confirm { .. } | Self::Check { .. } | Self::Load { .. } => return None,
             Self::Take { allows_stale: false } => (Scope::Quorum, "backup".into()),
             Self::Take { allows_stale: true } => (Scope::Node, "backup --allow-stale".into()),
@@ -102,8 +101,7 @@ impl BackupRequest {
             Self::Finish { backup, .. } => {
                 (Scope::Quorum, format!("restore: finish backup {}", short_id(backup)))
             }
-        };
-        Some(Change { role: Role::Admin, scope, action })
+        })
     }
 }
 

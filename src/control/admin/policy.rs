@@ -63,7 +63,8 @@ pub(super) fn change_of(request: &Request) -> Option<Change> {
             action: Survey | CheckCluster(_) | Poll | CheckNode(_) | Count | Search(_),
             ..
         }) => return None,
-        Request::Backup(request) => return request.change(),
+        // `backup::answer` asks for this role also where nothing is recorded.
+        Request::Backup(request) => request.recorded_as().map(|(scope, action)| (Admin, scope, action))?,
         Request::QueueChange { action, selector, dry_run: false } => {
             let because =
                 if let QueueAction::Bounce(why) = action { because(why.as_deref()) } else { String::new() };

@@ -7,7 +7,7 @@ use holdfast_cluster::{LogIndex, StateMachine};
 
 use super::answer::CommandResult::{Conflict, Done, Restoring};
 use super::config_change::ConfigChange;
-use super::fixture::{Checkpointed, World, read, records_entry, restore, write};
+use super::fixture::{Checkpointed, World, notice, read, records_entry, restore, write};
 use super::golden::assert_golden;
 use super::message::ClusterTime;
 use super::record_change::RecordChange;
@@ -157,6 +157,18 @@ fn another_backup_replaces_an_unfinished_one_and_own_audit_records_follow_it() {
         matches!(item, StateItem::Revocation(_) | StateItem::Pause(..) | StateItem::Policy(_))
     };
     assert!(first.iter().all(|item| items.contains(item) == is_merged(&item)));
+}
+
+#[test]
+fn p3_a_restore_keeps_waiting_mail_and_erases_that_of_a_change_that_it_refuses() {
+    let (mut node, steps) = (Node::new(), steps(1, &in_use("a").items(), 100, 0));
+    node.0.accept(7, 1);
+    node.restore(steps[0].clone());
+    let (change, body_bytes) =
+        records_entry(2, RecordChange { notice: Some(notice()), ..RecordChange::default() });
+    assert_eq!(node.0.apply(change, body_bytes), Restoring);
+    steps.into_iter().for_each(|step| assert_eq!(node.restore(step), Done));
+    assert_eq!((node.queue().totals().messages, node.0.bodies.len()), (1, 1));
 }
 
 #[test]

@@ -117,6 +117,9 @@ fn the_package_has_a_hardened_unit_and_the_programs_help() {
     in_root(
         "systemd-analyze security --offline=true --threshold=19 $PWD/lib/systemd/system/holdfast.service",
     );
+    let units = "$PWD/lib/systemd/system/holdfast-backup";
+    in_root(&format!("systemd-analyze security --offline=true --threshold=25 {units}.service"));
+    in_root(&format!("systemd-analyze calendar $(sed -n s/OnCalendar=//p {units}.timer)"));
     in_root(
         "usr/bin/holdfast --version; test -f etc/logrotate.d/holdfast -a -f usr/share/holdfast/alerts.yml",
     );
