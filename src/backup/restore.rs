@@ -32,7 +32,7 @@ async fn insist(client: &AdminClient, request: BackupRequest) -> anyhow::Result<
                 bail!("the node runs a version without backups; upgrade it");
             }
             Some(failed) if !failed.0.unknown => return Err(error),
-            _ if clock::now() >= deadline => return Err(error),
+            _ if clock::now() >= deadline || error.to_string().contains("certificate") => return Err(error),
             _ if has_waited => {}
             _ => eprintln!("holdfast: waiting up to {} s for the cluster", STEP_TIMEOUT.as_secs()),
         }

@@ -1,12 +1,12 @@
 //! Takes a backup: writes a node's copy beside the target, syncs it, reads it back, and renames it.
 //!
 //! The target is therefore the previous file or a whole new one. Only a killed command leaves its
-//! partial file, which the next backup to that target reuses.
+//! partial file, which the next backup to that target removes.
 #![expect(clippy::disallowed_methods, reason = "this is the edge that writes backups")]
 
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File};
 use std::io::{BufReader, Seek};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -15,7 +15,6 @@ use holdfast_control::admin::backup::{BackupItem, BackupRequest};
 use holdfast_control::admin::calls::{self, Item, Unread};
 use holdfast_control::admin::client::{AdminClient, Target};
 use holdfast_storage::Keyring;
-use rustix::fs::OFlags;
 
 use super::contents::Contents;
 use super::file::{Reader, Writer};
@@ -32,7 +31,7 @@ pub(crate) async fn take(
     let name = target.display();
     ensure!(!target.exists() || target.is_file(), "{name} is no regular file; name a file to write");
     let partial = target.with_added_extension("partial");
-    let file = open_private(&partial).with_context(|| format!("writing {}", partial.display()))?;
+    let file = create_private(&partial).with_context(|| format!("writing {}", partial.display()))?;
     let written = async {
         let contents = fill(client, &file, keys, allows_stale).await?;
         ensure!(
@@ -49,20 +48,22 @@ pub(crate) async fn take(
     Ok(contents)
 }
 
-/// Opens an empty file that only this user can read, and only this process writes.
-fn open_private(path: &Path) -> anyhow::Result<File> {
-    let mut options = File::options();
-    options.read(true).write(true).create(true).truncate(false).mode(0o600);
-    let file = options.custom_flags(OFlags::NOFOLLOW.bits() as i32).open(path)?;
+/// Creates a file that only this user can read, in place of one that a killed command left.
+fn create_private(path: &Path) -> anyhow::Result<File> {
     // Some network file systems cannot lock; only a held lock is an error.
-    let is_held = matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock));
-    // The holder may have renamed the file between this process's open and its lock.
-    let (opened, named) = (file.metadata()?, fs::symlink_metadata(path));
-    ensure!(!is_held && named.is_ok_and(|it| it.ino() == opened.ino()), "another backup is writing it");
-    ensure!(opened.len() == 0 || opened.mode() & 0o077 == 0, "other users may have opened it; remove it");
-    file.set_permissions(Permissions::from_mode(0o600))?;
-    file.set_len(0)?;
-    Ok(file)
+    let lock = |file: &File| {
+        let is_held = matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock));
+        let is_replaced = fs::metadata(path).map(|it| it.ino()).ok() != Some(file.metadata()?.ino());
+        ensure!(!is_held && !is_replaced, "another backup is writing it");
+        Ok(())
+    };
+    if path.is_file() {
+        let left = File::open(path)?;
+        lock(&left)?;
+        fs::remove_file(path)?;
+    }
+    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(path)?;
+    lock(&file).map(|()| file)
 }
 
 fn holds_routes(path: &Path) -> bool {

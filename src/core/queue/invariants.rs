@@ -454,10 +454,12 @@ mod tests {
             for w in [&mut plain, &mut w] {
                 w.apply(Command::Level { level: crate::queue::feature_level::NEWEST }, 0);
             }
-            let empty = w.queue.encoded_tables();
+            let first = w.queue.delta();
+            rows.write(first.rows, first.gone);
+            w.queue.checkpointed();
             let mut under_way = None;
             // The newest complete checkpoint's tables and body indexes, and the commands since.
-            let mut base = (empty, w.index, w.bodies.clone());
+            let mut base = (first.tables, w.index, w.bodies.clone());
             let mut since: Vec<(Command, u32)> = Vec::new();
             for (n, what) in steps {
                 let command = |what: u8| {

@@ -232,6 +232,5 @@ fn golden_restore() {
         node.apply(command);
         encodings.push((format!("{name}-row"), row(&node)));
     }
-    encodings.iter().for_each(|(name, bytes)| println!("GOLD {name} {}", crate::text::hex(bytes)));
     encodings.iter().for_each(|(name, bytes)| assert_golden(name, bytes));
 }

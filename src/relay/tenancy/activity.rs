@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::error::ServiceResult;
 use super::ids::{CustomerId, Realm};
 use super::input::is_unprintable;
+use super::kind::Kind;
 use super::paging::{Page, PageRequest, SCAN_MAX, cursor};
 use super::record::{decode, to_json};
 use super::secret;
@@ -86,7 +87,7 @@ impl Ring {
     }
 
     fn prefix(&self, log: &str) -> String {
-        format!("activity/{log}/{}/", self.name)
+        Kind::Activity.key(&format!("{log}/{}/", self.name))
     }
 }
 
@@ -339,7 +340,7 @@ impl Excerpt {
 
 /// Deletes the entries of a customer that is being removed.
 pub fn erase(tx: &mut Transaction<'_>, customer: &CustomerId) {
-    let prefix = format!("activity/{customer}/");
+    let prefix = Kind::Activity.key(&format!("{customer}/"));
     for name in tx.names_under(&prefix) {
         tx.write(&format!("{prefix}{name}"), None, None);
     }

@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::error::{ServiceError, ServiceResult};
+use super::kind::Kind;
 use super::record::Key;
 use super::secret;
 use super::timestamp::Timestamp;
@@ -39,10 +40,12 @@ struct Counter {
 impl Allowance {
     /// Counts a use by `holder`, or fails with the time until one returns.
     pub fn spend(&self, tx: &mut Transaction<'_>, holder: &str) -> ServiceResult<()> {
-        let key = Key::<Counter>::new(match self.renewal {
-            Renewal::AllAfter(_) => format!("allowance/{}/{}", self.purpose, secret::hash(holder)),
-            Renewal::OneEvery(_) => format!("relay-allowance/{holder}/{}", self.purpose),
-        });
+        let key: Key<Counter> = match self.renewal {
+            Renewal::AllAfter(_) => {
+                Key::new(Kind::Allowance, &format!("{}/{}", self.purpose, secret::hash(holder)))
+            }
+            Renewal::OneEvery(_) => Key::new(Kind::RelayAllowance, &format!("{holder}/{}", self.purpose)),
+        };
         let now = tx.now();
         let running = tx.get(&key)?.filter(|counter| now < counter.until);
         let (counter, wait_s) = match self.renewal {

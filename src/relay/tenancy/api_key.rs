@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::ServiceResult;
 use super::ids::{KeyId, Realm};
+use super::kind::Kind;
 use super::permission::Permissions;
 use super::person::PersonRef;
 use super::record::{Key, Prefix};
@@ -49,7 +50,7 @@ pub struct ApiKey {
 impl ApiKey {
     /// Returns the list of a realm's keys, by id.
     pub fn prefix(realm: &Realm) -> Prefix<ApiKey> {
-        Prefix::new(format!("key/{realm}/"))
+        Prefix::new(Kind::ApiKey, &format!("{realm}/"))
     }
 
     /// Returns the key of the record.
@@ -59,7 +60,7 @@ impl ApiKey {
 
     /// Returns the index entry. It is found by the secret, so an id alone reveals nothing.
     fn realm_key(secret_hash: &str) -> Key<Realm> {
-        Key::new(format!("key-realm/{secret_hash}"))
+        Key::new(Kind::KeyRealm, secret_hash)
     }
 
     /// Returns the bearer token, given the secret whose hash the key holds.

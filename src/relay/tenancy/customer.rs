@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::ServiceResult;
 use super::ids::CustomerId;
+use super::kind::Kind;
 use super::record::{Key, Prefix};
 use super::timestamp::Timestamp;
 use super::transaction::Transaction;
@@ -33,12 +34,12 @@ pub struct Customer {
 impl Customer {
     /// Returns the key. Restricted customers have their own, which unmarked staff never look up.
     fn key(id: &CustomerId, restricted: bool) -> Key<Customer> {
-        Key::new(format!("customer/{}/{id}", if restricted { "restricted" } else { "open" }))
+        Key::new(Kind::Customer, &format!("{}/{id}", if restricted { "restricted" } else { "open" }))
     }
 
     /// Returns the index of all customers, or of those that are not restricted.
     pub fn index(with_restricted: bool) -> Prefix<CustomerId> {
-        Prefix::new(format!("customer-index/{}/", if with_restricted { "all" } else { "open" }))
+        Prefix::new(Kind::CustomerIndex, &format!("{}/", if with_restricted { "all" } else { "open" }))
     }
 
     /// Reads a customer, restricted or not. Requests go through `Principal::customer` instead.

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::error::{ServiceError, ServiceResult, sentence};
 use super::ids::CustomerId;
 use super::input;
+use super::kind::Kind;
 use super::record::{Key, Prefix};
 use super::timestamp::Timestamp;
 use super::transaction::Transaction;
@@ -38,7 +39,7 @@ pub struct Domain {
 impl Domain {
     /// Returns the list of a customer's claims, by name.
     pub fn prefix(customer: &CustomerId) -> Prefix<Domain> {
-        Prefix::new(format!("domain/{customer}/"))
+        Prefix::new(Kind::Domain, &format!("{customer}/"))
     }
 
     /// Returns the key of a claim.
@@ -62,7 +63,7 @@ pub struct Owner {
 impl Owner {
     /// Returns the key of a domain's owner.
     pub fn key(name: &str) -> Key<Owner> {
-        Key::new(format!("owner/{name}"))
+        Key::new(Kind::Owner, name)
     }
 }
 

@@ -10,6 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::error::{ServiceError, ServiceResult};
+use super::kind::Kind;
 use super::record::{Key, Prefix};
 use super::timestamp::Timestamp;
 use super::transaction::Transaction;
@@ -35,7 +36,7 @@ pub struct EgressRecord {
 impl EgressRecord {
     /// Returns the record's key.
     pub fn key() -> Key<EgressRecord> {
-        Key::new("egress/members".into())
+        Key::new(Kind::Egress, "members")
     }
 
     /// Returns the record after a poll of all members.
@@ -92,7 +93,7 @@ pub struct Announcement {
 
 impl PlannedAddress {
     fn prefix() -> Prefix<PlannedAddress> {
-        Prefix::new("egress/planned/".into())
+        Prefix::new(Kind::Egress, "planned/")
     }
 
     /// Returns the key of an address's plan.

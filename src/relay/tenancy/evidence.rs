@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::domain::Owner;
 use super::error::ServiceResult;
+use super::kind::Kind;
 use super::record::{Key, to_json};
 use super::relay::RelayCheck;
 use super::timestamp::Timestamp;
@@ -144,11 +145,11 @@ impl Evidence {
 }
 
 fn key(name: &str) -> Key<Evidence> {
-    Key::new(format!("delivery/{name}"))
+    Key::new(Kind::Delivery, name)
 }
 
 fn alarm_key(name: &str) -> Key<()> {
-    Key::new(format!("{ALARMS}{name}"))
+    Key::new(Kind::DeliveryAlarm, name)
 }
 
 /// A domain or route that has evidence.

@@ -9,6 +9,7 @@ use super::domain::Owner;
 use super::error::{ServiceError, ServiceResult};
 use super::ids::Realm;
 use super::input;
+use super::kind::Kind;
 use super::mail::Mail;
 use super::permission::Role;
 use super::person::{OpenInvitation, PEOPLE_MAX, Person, PersonRef};
@@ -86,7 +87,7 @@ impl Invited {
 }
 
 fn key(token_hash: &str) -> Key<PersonRef> {
-    Key::new(format!("invitation/{token_hash}"))
+    Key::new(Kind::Invitation, token_hash)
 }
 
 /// Creates a person with an open invitation. `field` names the address in errors.

@@ -8,6 +8,7 @@ use super::allowance::{Allowance, Renewal};
 use super::domain::Owner;
 use super::error::ServiceError::{self, NotFound};
 use super::error::ServiceResult;
+use super::kind::Kind;
 use super::mail::Mail;
 use super::principal::Principal;
 use super::record::Key;
@@ -32,7 +33,7 @@ struct LoginLink {
 }
 
 fn key(token: &str) -> Key<LoginLink> {
-    Key::new(format!("login-link/{}", secret::hash(token)))
+    Key::new(Kind::LoginLink, &secret::hash(token))
 }
 
 /// Mails a link if `mailbox` may log in. The result must not reach the one who asked.

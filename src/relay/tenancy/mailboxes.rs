@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::domain::Domain;
 use super::error::{ServiceError, ServiceResult, sentence};
+use super::kind::Kind;
 use super::record::Key;
 use super::timestamp::Timestamp;
 use super::view::View;
@@ -124,7 +125,7 @@ pub struct LastChange {
 impl LastChange {
     /// Returns the key of a domain's last change.
     pub fn key(claim: &Domain) -> Key<LastChange> {
-        Key::new(format!("list-change/{}/{}", claim.customer, claim.name))
+        Key::new(Kind::ListChange, &format!("{}/{}", claim.customer, claim.name))
     }
 
     /// Reads the last change, unless an operator has changed the list since.

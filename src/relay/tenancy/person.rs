@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::activity::{Actor, ActorKind};
 use super::error::ServiceResult;
 use super::ids::{PersonId, Realm};
+use super::kind::Kind;
 use super::permission::Role;
 use super::record::{Key, Prefix};
 use super::secret;
@@ -35,7 +36,7 @@ impl PersonRef {
 
     /// Returns the list of all people with `address`, by realm.
     pub fn by_address(address: &str) -> Prefix<PersonRef> {
-        Prefix::new(format!("address/{}/", secret::hash(address)))
+        Prefix::new(Kind::Address, &format!("{}/", secret::hash(address)))
     }
 
     /// Returns the entry of [`PersonRef::by_address`] for one realm.
@@ -85,7 +86,7 @@ pub struct Person {
 impl Person {
     /// Returns the list of a realm's people, by id.
     pub fn prefix(realm: &Realm) -> Prefix<Person> {
-        Prefix::new(format!("person/{realm}/"))
+        Prefix::new(Kind::Person, &format!("{realm}/"))
     }
 
     /// Returns the key of a person.

@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::error::{ServiceError, ServiceResult};
+use super::kind::Kind;
 
 /// The highest `needs` that this version understands.
 const MODEL_VERSION: u64 = 1;
@@ -22,9 +23,9 @@ const MODEL_VERSION: u64 = 1;
 pub struct Key<T>(String, PhantomData<fn() -> T>);
 
 impl<T> Key<T> {
-    /// Declares that the record `key` holds a `T`.
-    pub fn new(key: String) -> Key<T> {
-        Key(key, PhantomData)
+    /// Declares that the record `name` of `kind` holds a `T`.
+    pub fn new(kind: Kind, name: &str) -> Key<T> {
+        Key(kind.key(name), PhantomData)
     }
 
     /// Returns the key in the table.
@@ -38,15 +39,16 @@ impl<T> Key<T> {
 pub struct Prefix<T>(String, PhantomData<fn() -> T>);
 
 impl<T> Prefix<T> {
-    /// Declares a list. `prefix` ends with a slash.
-    pub fn new(prefix: String) -> Prefix<T> {
+    /// Declares a list. `path` is empty or ends with a slash.
+    pub fn new(kind: Kind, path: &str) -> Prefix<T> {
+        let prefix = kind.key(path);
         debug_assert!(prefix.ends_with('/'));
         Prefix(prefix, PhantomData)
     }
 
     /// Returns the key of the item `name`.
     pub fn key(&self, name: &str) -> Key<T> {
-        Key::new(format!("{}{name}", self.0))
+        Key(format!("{}{name}", self.0), PhantomData)
     }
 
     /// Returns the prefix in the table.

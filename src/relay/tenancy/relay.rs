@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::allowance::{Allowance, Renewal};
 use super::error::ServiceResult;
 use super::ids::CustomerId;
+use super::kind::Kind;
 use super::record::Key;
 use super::timestamp::Timestamp;
 use super::transaction::Transaction;
@@ -54,7 +55,7 @@ pub struct ProbedHost {
 impl RelayCheck {
     /// Returns the key of a domain's last check.
     pub fn key(customer: &CustomerId, domain: &str) -> Key<RelayCheck> {
-        Key::new(format!("relay-check/{customer}/{domain}"))
+        Key::new(Kind::RelayCheck, &format!("{customer}/{domain}"))
     }
 }
 

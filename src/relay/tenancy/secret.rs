@@ -4,6 +4,7 @@ use aws_lc_rs::{constant_time, digest, hmac};
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 
+use super::kind::Kind;
 use super::record::Key;
 
 /// The key of all keyed hashes. The first change creates it.
@@ -14,7 +15,7 @@ pub(super) struct ClusterSecret {
 
 impl ClusterSecret {
     pub(super) fn key() -> Key<ClusterSecret> {
-        Key::new("secret/cluster".into())
+        Key::new(Kind::Secret, "cluster")
     }
 }
 

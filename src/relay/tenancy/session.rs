@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::ServiceResult;
 use super::ids::CustomerId;
+use super::kind::Kind;
 use super::person::PersonRef;
 use super::record::{Key, Prefix};
 use super::secret;
@@ -46,7 +47,7 @@ impl Subject {
 
     /// Returns the list of the subject's sessions, by id.
     pub fn sessions(&self) -> Prefix<Session> {
-        Prefix::new(format!("session/{}/", self.holder()))
+        Prefix::new(Kind::Session, &format!("{}/", self.holder()))
     }
 }
 
@@ -74,7 +75,7 @@ impl Session {
     /// Returns the key to which a cookie leads.
     pub fn key_of_cookie(cookie: &str) -> Key<Session> {
         let (holder, secret) = cookie.split_once('.').unwrap_or_default();
-        Key::new(format!("session/{holder}/{}", secret::hash(secret)))
+        Key::new(Kind::Session, &format!("{holder}/{}", secret::hash(secret)))
     }
 }
 

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::domain::Domain;
 use super::error::ServiceResult;
+use super::kind::Kind;
 use super::record::{Key, Prefix};
 use super::timestamp::Timestamp;
 use super::transaction::Transaction;
@@ -86,7 +87,7 @@ pub enum TestMailState {
 
 impl SentMail {
     fn prefix(domain: &str) -> Prefix<SentMail> {
-        Prefix::new(format!("test-mail/{domain}/"))
+        Prefix::new(Kind::TestMail, &format!("{domain}/"))
     }
 
     /// Returns the test mails of a claim.
@@ -113,7 +114,7 @@ impl SentMail {
     }
 
     fn way_key(&self) -> Key<Way> {
-        Key::new(format!("test-mail-way/{}", self.id))
+        Key::new(Kind::TestMailWay, &self.id)
     }
 
     /// Reads the mail's way.

@@ -11,6 +11,7 @@ use super::activity::{self, ActivityKind, Excerpt};
 use super::customer::Customer;
 use super::domain::Domain;
 use super::invitation::{self, Invited, Invitee};
+use super::kind::Kind;
 use super::session::{self, Session, Subject};
 use super::*;
 
@@ -90,7 +91,7 @@ impl Bench {
 fn fields_of_a_newer_version_are_kept_or_stop_this_one() {
     let mut bench = Bench::new();
     let customer = Customer { restricted: true, ..bench.customer(false) };
-    let key = |part| Key::<Value>::new(format!("customer/{part}/{}", customer.id));
+    let key = |part| Key::<Value>::new(Kind::Customer, &format!("{part}/{}", customer.id));
     let extend = |tx: &mut Transaction<'_>, part, field: &str| {
         let mut value = tx.get(&key(part)).unwrap().unwrap();
         value[field] = json!(99);
@@ -192,7 +193,7 @@ fn mailbox_edits_displace_only_each_other_and_the_reach_says_so() {
 
 #[test]
 fn a_long_search_continues_on_the_next_page() {
-    let (mut bench, prefix) = (Bench::new(), Prefix::<usize>::new("number/".into()));
+    let (mut bench, prefix) = (Bench::new(), Prefix::<usize>::new(Kind::Drill, ""));
     let last = paging::SCAN_MAX;
     bench.change(|tx| (0..=last).try_for_each(|n| tx.put(&prefix.key(&format!("{n:05}")), &n))).unwrap();
     let page =

@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 
 use super::error::{ServiceError, ServiceResult};
 use super::ids::ID_BYTES;
+use super::kind::Kind;
 use super::mail::Mail;
 use super::record::{Key, Prefix, encode};
 use super::secret::{self, ClusterSecret};
@@ -126,7 +127,7 @@ impl<'a> Transaction<'a> {
 
     /// Conflicts with every other change that guards this list. Reads alone miss a new item.
     pub fn guard<T>(&mut self, prefix: &Prefix<T>) {
-        let key = format!("guard/{}", prefix.as_str());
+        let key = Kind::Guard.key(prefix.as_str());
         self.bytes(&key);
         self.write(&key, Some(b"{}".to_vec()), Some(GUARD_TTL_MS));
     }

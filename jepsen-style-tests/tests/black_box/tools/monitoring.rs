@@ -116,6 +116,7 @@ const CAUSES: &[(&str, u32, &str, &str, &str)] = &[
     ("CertificateExpiring", 60, "certificates_expiring", "0+0", "1+0"),
     ("ReloadFailed", 5, "reload_failed", "0+0", "1+0"),
     ("SettingsDiffer", 60, "settings_checksum{instance='b'}", "100+0", "7+0"),
+    ("BackupOld", 26 * 60 + 1, "backup_timestamp_seconds", "0+60", "0+0"),
 ];
 
 /// The series with which the alerts compare their causes.
@@ -164,6 +165,8 @@ fn prometheus_counts_the_mail_and_raises_alerts() {
     let admins = Vec::from_iter(members.iter().map(|node| node["admin"].as_str().unwrap().to_owned()));
     let prometheus = Prometheus::start(&nodes, &admins);
     prometheus.wait("sum(holdfast_accepting) == 3");
+    prometheus.wait_alerts("BackupOld");
+    run(&nodes, &format!("backup {}/dc1.backup", nodes.dir().display()));
     prometheus.wait_alerts("");
 
     nodes.route("client.test.example", customer.address());

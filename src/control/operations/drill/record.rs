@@ -1,6 +1,7 @@
 //! Keeps the verdicts of the last drills in the table of records, for the panel.
 
 use holdfast_relay::sync::lock;
+use holdfast_relay::tenancy::kind::Kind;
 use holdfast_relay::tenancy::{Prefix, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -42,7 +43,7 @@ pub struct DrillRecord {
 impl DrillRecord {
     /// Returns the list of drills, newest first.
     pub fn prefix() -> Prefix<DrillRecord> {
-        Prefix::new("drill/".into())
+        Prefix::new(Kind::Drill, "")
     }
 }
 

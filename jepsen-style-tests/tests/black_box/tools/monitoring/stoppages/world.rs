@@ -122,6 +122,8 @@ impl World {
         );
         let members = panel.nodes.wait_healthy()["nodes"].as_array().unwrap().clone();
         let admins = Vec::from_iter(members.iter().map(|node| node["admin"].as_str().unwrap().to_owned()));
+        let backup = panel.nodes.dir().join("dc1.backup").display().to_string();
+        assert!(panel.nodes.insist(&["backup", &backup]).status.success());
         let prometheus = Prometheus::start(&panel.nodes, &admins);
         prometheus.wait("sum(holdfast_accepting) == 3");
         let leader = panel.nodes.wait_leader();
