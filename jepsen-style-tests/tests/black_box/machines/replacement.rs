@@ -148,7 +148,7 @@ fn p1_the_runbook_replaces_a_node_as_it_stands() {
     judge(&[before, after], &customer.taken()).assert_good();
     // The operator's file now names no node that runs.
     nodes.kill(2);
-    assert!(shell("holdfast status; holdfast pki status || true\n").contains("127.0.0.4"));
+    assert!(shell("holdfast status; holdfast pki status || true\n").contains("trusted by node 4"));
 }
 
 #[test]
