@@ -1,6 +1,6 @@
 //! `holdfast node new`: packs the node file and certificate of a new node into one archive.
 //!
-//! The settings come from a running member. Its keys and passwords stay there, and are listed for copying.
+//! The settings come from a running member. Its keys and passwords are only listed.
 #![expect(clippy::disallowed_methods, reason = "this is the edge that writes a new node's files")]
 
 use std::collections::BTreeSet;

@@ -139,7 +139,7 @@ pub enum Request {
     },
     /// Makes this node refuse clients and give up leadership.
     NodeDrain {
-        /// Drains the node even if the others could not take mail without it.
+        /// Drains the node even if the others could not take mail without it, or it would not start again.
         force: bool,
     },
     /// Ends this node's drain.

@@ -1,6 +1,6 @@
 //! Remembers the cluster's members, so that `[cluster] peers` needs no edit after they change.
 //!
-//! A node keeps the list in its data directory, and commands keep it beside the operator's identity.
+//! A node keeps the list in its data directory, and commands beside the operator's identity.
 //! Both are caches: if one is missing, unreadable or of another cluster, the node file counts.
 
 use std::collections::BTreeMap;
