@@ -14,7 +14,7 @@ struct Stoppage {
     lights: Lights<'static>,
     /// Words in the output of `status`.
     status_says: &'static str,
-    /// The start of the headline of a drill that ran meanwhile.
+    /// Words in the headline of a drill that ran meanwhile.
     drill_says: &'static str,
 }
 
@@ -115,7 +115,8 @@ stoppages! {
             domain_page: "Fault on our side",
         },
         status_says: "NOT accepting mail: no room",
-        drill_says: "Living nodes turned away",
+        // The outage in front is refused mail, or a quorum that a restart beside full nodes has cost.
+        drill_says: "; no accepted mail was lost",
     },
     no_quorum: Stoppage {
         inflict: World::kill_others,
@@ -152,7 +153,7 @@ fn hold(stoppage: &Stoppage) {
     (stoppage.heal)(&mut world);
     world.wait_until_whole();
     let headline = early.unwrap_or_else(|| world.judge_drill());
-    assert!(headline.starts_with(stoppage.drill_says), "{headline}");
+    assert!(headline.contains(stoppage.drill_says), "{headline}");
 
     // The cluster page remembers a broken drill.
     let cluster_page = if headline == BROKEN { WAITING.cluster_page } else { GREEN.cluster_page };
