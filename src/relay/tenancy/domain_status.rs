@@ -148,6 +148,8 @@ struct Facts {
     oldest_at: Option<Timestamp>,
     /// True if any waiting recipient was tried.
     is_tried: bool,
+    /// The last reply to one of them, if mail is overdue.
+    overdue_reply: Option<String>,
     evidence: Evidence,
     /// The last check of the present relay.
     check: Option<RelayCheck>,
@@ -168,6 +170,12 @@ impl Facts {
             is_tried: backlog.is_some_and(|it| it.usual_code().is_some()),
             ..Facts::default()
         };
+        let sample = backlog.filter(|_| facts.is_overdue()).and_then(|it| queue.message(it.sample?));
+        facts.overdue_reply = sample.and_then(|message| {
+            let mut waiting = message.unsettled().map(|n| &message.envelope.recipients[usize::from(n)]);
+            let tried = waiting.find(|to| to.address.domain() == name && !to.last_reply.is_empty())?;
+            Some(evidence::without_addresses(&tried.last_reply))
+        });
         let Some(watch) = Watch::of(queue, name) else { return Ok(facts) };
         facts.evidence = watch.evidence(view)?;
         if let Some(key) = watch.check_key(view)? {
@@ -193,7 +201,10 @@ fn judge(facts: &Facts) -> DomainStatus {
     let status = match (on_our_side(facts), facts.oldest_at) {
         (Some(ours), _) => ours,
         (None, Some(oldest)) if !server.is_trouble() && facts.is_overdue() => match facts.is_tried {
-            true => delayed(format!("Some mail has been put off since {oldest}. We keep trying.")),
+            true => DomainStatus {
+                reply: facts.overdue_reply.clone(),
+                ..delayed(format!("Some mail has been put off since {oldest}. We keep trying."))
+            },
             false => delayed(format!("Mail has waited for its turn with us since {oldest}.")),
         },
         (None, _) => server,
@@ -251,7 +262,11 @@ fn of_check(facts: &Facts, check: &RelayCheck) -> DomainStatus {
         }
         .with_reply(problem),
         None if !check.good => unreachable(format!("Your mail server failed its check. {WAITS}")),
-        None if facts.is_tried => delayed("Your server answers. We are sending the mail that waits.".into()),
+        None if facts.is_tried => {
+            delayed("Your server passed its check. We are trying the mail that waits.".into())
+        }
+        // An earlier version's check ended before MAIL.
+        None if check.taken.is_none() => DomainStatus::new(MailState::Ok, "Ready", "Your server answers."),
         None => DomainStatus::new(MailState::Ok, "Ready", "Your server answers, and accepts a recipient."),
     }
 }

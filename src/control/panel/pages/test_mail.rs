@@ -115,9 +115,11 @@ fn state_words(state: TestMailState) -> (Tone, &'static str) {
 fn hand_off(mail: &TestMail) -> Markup {
     let outlook = match mail.state {
         TestMailState::Waiting if mail.attempts.is_empty() => {
-            "The first attempt is under way, or follows the mail that is ahead of this one."
+            "The first attempt is under way, unless our operators have paused delivery."
         }
-        TestMailState::Waiting => "We keep trying, and try at once if you change the relay.",
+        TestMailState::Waiting => {
+            "We keep trying, and try at once after a good check or a change of the relay."
+        }
         TestMailState::Delivered => {
             "If it is not in the inbox, look in the junk folder and the server's log."
         }
