@@ -5,7 +5,8 @@ use maud::{Markup, html};
 
 use super::ui::{self, Tone};
 
-fn tone(state: MailState) -> Tone {
+/// Returns the colour of a state.
+pub(super) fn tone(state: MailState) -> Tone {
     match state {
         MailState::Ok => Tone::Good,
         MailState::Setup => Tone::Info,

@@ -295,8 +295,8 @@ fn of_attempts(facts: &Facts) -> DomainStatus {
             explain(reply).0
         )),
         Outcome::Refused => refusing(format!(
-            "Your mail server has refused all mail from us since {since}. We return none of it for that \
-             reason. {WAITS}"
+            "Your mail server has refused all mail from us since {since}. We keep that mail instead of returning it, \
+             and go on trying."
         )),
         Outcome::Rejected | Outcome::RejectedContent => match delivered_at {
             Some(last) if !facts.evidence.is_rejecting() => {

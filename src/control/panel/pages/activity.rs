@@ -51,6 +51,12 @@ async fn list(cx: Context) -> PageResult {
             a.button.primary[other == chosen] href=(link(&cx, "", other))
                 aria-current=[(other == chosen).then_some("true")] { (label) }
         } }
+        p.muted.small {
+            @match page.reach.iter().filter_map(|it| it.complete_since).max() {
+                Some(since) => { "Everything since " (ui::time(since.0)) " is here, and some topics reach " a href="#reach" { "further back" } "." }
+                None => { "Everything of the last " (RETENTION_DAYS) " days is here." }
+            }
+        }
         @if !page.items.is_empty() {
             (table(&page.items))
         } @else if page.next.is_some() {
@@ -100,7 +106,7 @@ fn reach(topics: &[Reach], is_of_customer: bool) -> Markup {
         Some(vec![html! { (label) }, back, html! { (ui::number(it.entries_max as u64)) }])
     };
     let body = html! {
-        p { "Each topic keeps its own latest entries, so none pushes out another. Download what you need for longer." }
+        p id="reach" { "Each topic keeps its own latest entries, so none pushes out another. Download what you need for longer." }
         (ui::table("Topics", &["Topic", "Reaches back", "#Entries kept"], topics.iter().filter_map(row).collect()))
     };
     ui::card("How far back this reaches", body)

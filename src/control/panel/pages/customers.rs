@@ -29,7 +29,7 @@ async fn list(cx: Context) -> PageResult {
     let body = html! {
         (cx.search("Name or domain"))
         @if !page.items.is_empty() {
-            (ui::table("Customers", &["Name", "Domains", "State", "Since"], page.items.iter().map(row).collect()))
+            (ui::table("Customers", &["Name", "Domains", "Since", "State"], page.items.iter().map(row).collect()))
         } @else if page.next.is_some() {
             (ui::empty("Nothing found so far", html! { "The next page searches further customers." }))
         } @else if request.q.is_some() {
@@ -60,7 +60,7 @@ fn row(summary: &CustomerSummary) -> Vec<Markup> {
             " " a.small href={ "/customers/" (customer.id) "/domains/" (gravest.domain) } { (gravest.domain) }
         }
     } };
-    vec![name, domains, state, ui::date(customer.created_at.0)]
+    vec![name, domains, ui::date(customer.created_at.0), state]
 }
 
 async fn new_form(cx: Context) -> PageResult {

@@ -81,7 +81,7 @@ async fn list(cx: Context) -> PageResult {
                     code { "postmaster" } " is always accepted, and "
                     @for (n, delimiter) in domain.settings.0.subaddress_delimiter.characters().iter().enumerate() {
                         @if n > 0 { " or " }
-                        code { "name" (delimiter) "tag" }
+                        code { "name" (delimiter) "news" }
                     }
                     " counts as " code { "name" } ". "
                     @if may_change { a href=(below(&cx, "/mailboxes/delete")) { "Delete the whole list…" } }

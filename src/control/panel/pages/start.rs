@@ -29,17 +29,9 @@ async fn start(cx: Context) -> PageResult {
     // The figures come first once the setup is done.
     let (above, below_steps) = if checks.done == 5 { (traffic, None) } else { (None, traffic) };
     let mail = &checks.domain.status;
-    let shows_status = mail.state != MailState::Setup;
     let steps = vec![
         step("Prove that the domain is yours", &checks.proof, proof(&cx, &checks)),
-        step(
-            "Tell us where to relay",
-            &checks.relay,
-            html! {
-                @if shows_status { p { (status::badge(mail.state, mail.label)) } } @else { (finding(&checks.relay)) }
-                (relay(&cx, &checks))
-            },
-        ),
+        relay_step(&cx, &checks),
         step(
             "Add your mailboxes",
             &checks.mailboxes,
@@ -49,7 +41,7 @@ async fn start(cx: Context) -> PageResult {
         step("Take mail from us alone", &checks.lockdown, lockdown(&cx, &checks, &version)),
     ];
     let body = html! {
-        @if checks.domain.has_relay || shows_status { (status::callout(mail)) }
+        @if checks.domain.has_relay || mail.is_trouble() { (status::callout(mail)) }
         @for warning in &checks.warnings { (ui::callout(Tone::Bad, html! { p { (warning) } })) }
         (above.unwrap_or_default()) (ui::steps(steps)) (below_steps.unwrap_or_default())
     };
@@ -111,15 +103,27 @@ fn proof(cx: &Context, checks: &DomainChecks) -> Markup {
     }
 }
 
+/// Renders step 2. In trouble it takes the label of the status, which stands above the steps.
+fn relay_step(cx: &Context, checks: &DomainChecks) -> ui::Step {
+    let (title, mail) = ("Tell us where to relay", &checks.domain.status);
+    let body = match mail.state {
+        MailState::Ok | MailState::Setup => {
+            return step(title, &checks.relay, html! { (finding(&checks.relay)) (relay(cx, checks)) });
+        }
+        MailState::Paused | MailState::Interrupted => {
+            html! { p { "The cause is with us, not with your server." } }
+        }
+        _ => relay(cx, checks),
+    };
+    ui::Step { title: title.into(), tone: status::tone(mail.state), state: mail.label.into(), body }
+}
+
 fn relay(cx: &Context, checks: &DomainChecks) -> Markup {
     let (page, may_change) = (below(cx, "/relay"), may(cx, Permission::RouteChange));
     let present =
         checks.mx_found.iter().find(|mx| !mx.ours && !mx.host.is_empty() && !checks.domain.has_relay);
     let button = match checks.relay.state {
         StepState::Blocked => return html! {},
-        _ if matches!(checks.domain.status.state, MailState::Paused | MailState::Interrupted) => {
-            return html! {};
-        }
         _ if !may_change => ui::link_button(&page, "View the relay"),
         StepState::Done => ui::link_button(&below(cx, "/test-mail"), "Send a test mail"),
         StepState::Problem => ui::primary_link(&page, "See what is wrong"),
