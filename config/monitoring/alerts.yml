@@ -34,6 +34,14 @@ groups:
           summary: "The leader of {{ $labels.cluster }} cannot reach {{ $value }} domains that other nodes reach."
           runbook: src/docs/alerts.md#holdfastmailstranded
 
+      - alert: HoldfastServerRefuses
+        expr: max by (cluster, domain) (holdfast_domain_refused{state="refusing"}) == 1
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "The server of {{ $labels.domain }} refuses all mail."
+          runbook: src/docs/alerts.md#holdfastserverrefuses
+
       - alert: HoldfastDiskLow
         expr: holdfast_disk_free_bytes < 4 * holdfast_disk_reserve_bytes
         for: 5m
@@ -57,6 +65,14 @@ groups:
         annotations:
           summary: "{{ $labels.hosts }} cannot be reached."
           runbook: src/docs/alerts.md#holdfastdestinationdown
+
+      - alert: HoldfastServerRejects
+        expr: max by (cluster, domain) (holdfast_domain_refused{state="rejecting"}) == 1
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The server of {{ $labels.domain }} rejects one message after another."
+          runbook: src/docs/alerts.md#holdfastserverrejects
 
       - alert: HoldfastMailOld
         expr: max by (cluster) (holdfast_queue_oldest_age_seconds / holdfast_queue_lifetime_seconds) > 0.5
