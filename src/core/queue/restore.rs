@@ -7,7 +7,7 @@
 //! | audit records | chained again, after those of the backup |
 //! | mail and its counts | untouched |
 //!
-//! Between `Begin` and `Finish` no mail is taken and no setting changes, because the state is partial.
+//! Between `Begin` and `Finish` the state is partial, so no mail is taken and no setting changes.
 
 use std::collections::BTreeMap;
 

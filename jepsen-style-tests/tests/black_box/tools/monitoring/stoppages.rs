@@ -2,8 +2,6 @@
 
 mod world;
 
-use jepsen_style_tests::tools::programs;
-
 use self::world::{Lights, World};
 
 /// One way to stop mail.
@@ -136,8 +134,7 @@ stoppages! {
 }
 
 fn hold(stoppage: &Stoppage) {
-    let Some(()) = programs(&["prometheus", "promtool", "curl", "bash", "strace", "mkfifo"]) else { return };
-    let mut world = World::start();
+    let Some(mut world) = World::start() else { return };
     world.send();
     world.wait_for(&GREEN);
     world.begin_drill();

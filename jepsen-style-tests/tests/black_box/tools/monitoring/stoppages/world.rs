@@ -13,7 +13,7 @@ use jepsen_style_tests::panel::{Browser, Panel, Response};
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::{binary, holdfast};
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{free_port, signal, wait_for};
+use jepsen_style_tests::tools::{free_port, programs, signal, wait_for};
 use serde_json::{Value, json};
 
 use crate::tools::monitoring::{Background, Prometheus};
@@ -103,7 +103,9 @@ pub(super) struct World {
 }
 
 impl World {
-    pub(super) fn start() -> World {
+    /// Returns `None` if a program is missing.
+    pub(super) fn start() -> Option<World> {
+        programs(&["prometheus", "promtool", "curl", "bash", "strace", "mkfifo"])?;
         let (clinic, health) =
             (Site::start(), Vec::from_iter((0..3).map(|_| format!("127.0.0.1:{}", free_port()))));
         let panel = Panel::start_with(&|id, text| {
@@ -130,7 +132,7 @@ impl World {
         let witness = leader % 3 + 1;
         let (staff, administrator) =
             (panel.superuser().browser.on(witness), panel.administrator(&tenant).browser.on(witness));
-        World {
+        Some(World {
             tracer: None,
             drill: Vec::new(),
             prometheus,
@@ -145,7 +147,7 @@ impl World {
             pipe: None,
             sent: 0,
             accepted: BTreeSet::new(),
-        }
+        })
     }
 
     fn command(&self, words: &str) -> Command {
