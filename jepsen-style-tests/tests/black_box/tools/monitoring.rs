@@ -172,7 +172,9 @@ fn prometheus_counts_the_mail_and_raises_alerts() {
     prometheus.wait_alerts("");
 
     nodes.route("client.test.example", customer.address());
-    nodes.route("down.example", NOWHERE);
+    let refusing = Customer::start();
+    refusing.set_refusal("GREETING", Some("554 5.7.1 go away"));
+    nodes.set_route("down.example", &["--to", refusing.address(), "--wait-if-refused", "true"]);
     nodes.route("paused.example", NOWHERE);
     run(&nodes, "route pause paused.example --because test");
     send(&nodes, "app", "waits", &["a", "b", "a@down.example"], 900);
@@ -201,7 +203,7 @@ fn prometheus_counts_the_mail_and_raises_alerts() {
     ] {
         prometheus.wait(&format!("sum(holdfast_{series}) {condition}"));
     }
-    prometheus.wait_alerts("DestinationDown MailHeld");
+    prometheus.wait_alerts("DestinationDown MailHeld ServerRefuses");
     assert_dashboard_and_manual(&prometheus);
     let identity = "--cacert pki/ca.crt --cert pki/operator-prometheus.pem";
     for admin in &admins {
@@ -212,7 +214,7 @@ fn prometheus_counts_the_mail_and_raises_alerts() {
     }
 
     nodes.kill(3);
-    prometheus.wait_alerts("DestinationDown MailHeld NodeDown");
+    prometheus.wait_alerts("DestinationDown MailHeld NodeDown ServerRefuses");
     nodes.kill(2);
     prometheus.wait("ALERTS{alertname='HoldfastNotAccepting'}");
 }
