@@ -135,6 +135,19 @@ fn while_sending(addresses: [String; 3], work: impl FnOnce(&dyn Fn(&str, Outcome
     std::mem::take(&mut history.lock().unwrap())
 }
 
+/// Removes each `status`, which follows from the mail and is not backed up.
+fn without_status(value: Value) -> Value {
+    match value {
+        Value::Array(items) => items.into_iter().map(without_status).collect(),
+        Value::Object(fields) => fields
+            .into_iter()
+            .filter(|(key, _)| key != "status")
+            .map(|(key, it)| (key, without_status(it)))
+            .collect(),
+        other => other,
+    }
+}
+
 #[test]
 fn the_runbook_restores_the_service_after_a_rotation_and_no_sender_gets_a_5yz() {
     let mut panel = Panel::start();
@@ -154,7 +167,7 @@ fn the_runbook_restores_the_service_after_a_rotation_and_no_sender_gets_a_5yz() 
     };
     assert_eq!(stale_files(nodes), 2);
     let views = ["/customers".to_string(), acme.domain_path.clone(), format!("{}/people", acme.path)];
-    let seen = || views.each_ref().map(|path| api.get(path).assert_ok().json().to_string());
+    let seen = || views.each_ref().map(|path| without_status(api.get(path).assert_ok().json()));
     let (before, exported) = (seen(), run(nodes, "holdfast export; holdfast route list", 0));
     let mut head = Value::Null;
 
