@@ -403,10 +403,12 @@ fn who_is_nobody_may_send_nowhere_else() {
         "\n[[smtp.listener]]\nname = \"balanced\"\naddress = \"{address}\"\nproxy_from = [\"127.0.0.0/8\"]\n\
          relay_networks = [\"127.0.0.0/8\"]\nxclient_from = [\"127.0.0.1\"]\n"
     );
-    let _nodes = Nodes::start_with(|id, text| {
+    let nodes = Nodes::start_with(|id, text| {
         let text = text.replace("[smtp]", "[smtp]\nmax_sessions_per_client = 4");
         if id == 1 { text + &listener } else { text }
     });
+    // A cluster that has never had a route only defers.
+    nodes.route("test.example", "127.0.0.1:1");
     let session = b"EHLO c.example\r\nMAIL FROM:<a@b.example>\r\nRCPT TO:<u@elsewhere.example>\r\nQUIT\r\n";
     let says = |header: &[u8]| {
         let mut stream = TcpStream::connect(&address).unwrap();
