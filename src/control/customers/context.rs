@@ -14,7 +14,7 @@ use holdfast_relay::tenancy::{Effects, ServiceError, ServiceResult, Transaction,
 use super::login_limits::LoginLimits;
 use crate::operations::context::Operations;
 use crate::operations::error::OperationError;
-use crate::operations::records::{Committed, Notice, RecordChange};
+use crate::operations::records::{Committed, Notice, RESTORING, RecordChange};
 
 /// Attempts at a change that keeps losing races.
 const ATTEMPTS_MAX: u32 = 16;
@@ -149,6 +149,9 @@ impl From<OperationError> for ServiceError {
                 "The change was not confirmed in time. Check whether it took effect before you repeat it."
                     .into(),
             ),
+            OperationError::Unavailable(text) if text == RESTORING => {
+                ServiceError::Unavailable("The service is being restored. Try again shortly.".into())
+            }
             OperationError::NotLeader | OperationError::Unavailable(_) | OperationError::Cancelled => {
                 ServiceError::Unavailable(
                     "This node cannot reach the rest of the cluster. Nothing was changed. Try again shortly."

@@ -23,6 +23,8 @@ use holdfast_relay::receive::intake::Intake;
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time for this node to catch up with the leader. It outlasts an election.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(8);
+/// The reason why records are unavailable during a restore.
+pub(crate) const RESTORING: &str = "the service is being restored";
 const LEVEL_TOO_LOW: OperationError = OperationError::LevelTooLow("the panel and its API");
 
 // The queue must remember a change for as long as its proposal is repeated.
@@ -58,7 +60,7 @@ impl Operations {
             read_barrier(&self.cluster).await?;
             // Half of the records may lack what restricts the other half.
             match self.readiness.intake.queue().is_restoring() {
-                true => Err(OperationError::Unavailable("the service is being restored".into())),
+                true => Err(OperationError::Unavailable(RESTORING.into())),
                 false => Ok(()),
             }
         })
