@@ -203,6 +203,13 @@ fn p1_the_tagged_settings_of_feature_level_13_survive_an_upgrade() {
     }
 }
 
+#[test]
+fn p1_the_tables_of_feature_level_14_survive_an_upgrade() {
+    if kept::can_be_opened() {
+        assert_everything("feature-14");
+    }
+}
+
 /// Checks all that `examples/keep.rs` writes.
 fn assert_everything(archive: &str) {
     let (panel, files) = open_with_panel(archive);
