@@ -111,8 +111,8 @@ enum Command {
     },
     /// Show the cluster, its leader, its nodes and the queue
     Status {
-        /// Exit with 1 if mail is not being accepted, a node is unhealthy or a certificate has
-        /// expired; otherwise with 2 if a certificate expires within 30 days
+        /// Exit with 1 if mail is not being accepted, a node is unhealthy, the view is stale, there is
+        /// a problem or a certificate has expired; otherwise with 2 if a certificate expires within 30 days
         #[arg(long)]
         check: bool,
         #[command(flatten)]

@@ -44,8 +44,8 @@ pub(super) enum RouteCommand {
         #[command(flatten)]
         access: Access,
     },
-    /// Try a domain's hosts and their TLS without sending mail. Exit with 1 unless mail could be
-    /// delivered now
+    /// Try a domain's hosts and their TLS from every node, without sending mail. Exit with 1 unless
+    /// mail could be delivered now, whichever node leads
     Check {
         /// The domain
         domain: String,
