@@ -143,6 +143,12 @@ pub(super) struct Sample {
     pub(super) waiting: u64,
 }
 
+impl Sample {
+    fn is_silent(&self) -> bool {
+        self.state == NodeState::Silent
+    }
+}
+
 /// A line of the timeline.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Event {
@@ -216,17 +222,31 @@ impl History {
         spans
     }
 
-    /// Sums the time in which no node led, and most nodes were silent or lacked a quorum.
+    /// Sums the time in which some node answered, none led, and most were silent or lacked a quorum.
     /// An election alone is no such time.
     pub(super) fn no_quorum_ms(&self) -> u64 {
+        self.time_while(&|nodes| {
+            let out = nodes.iter().filter(|it| it.is_silent() || it.lacks_quorum).count();
+            let has_witness = !nodes.iter().all(Sample::is_silent);
+            has_witness && 2 * out >= nodes.len() && nodes.iter().all(|it| it.leads.is_none())
+        })
+    }
+
+    /// Sums the time in which no node answered. The fault may have been on the drill's own side.
+    pub(super) fn no_answer_ms(&self) -> u64 {
+        self.time_while(&|nodes| nodes.iter().all(Sample::is_silent))
+    }
+
+    /// Sums the time in which `holds` is true of the latest sample of each node.
+    fn time_while(&self, holds: &dyn Fn(&[Sample]) -> bool) -> u64 {
         let mut samples = Vec::from_iter(&self.samples);
         samples.sort_by_key(|sample| sample.at_ms);
         let count = samples.iter().map(|sample| sample.node).collect::<BTreeSet<_>>().len();
-        let (mut latest, mut sum_ms) = (BTreeMap::new(), 0);
+        let (mut latest, mut sum_ms) = (Vec::<Sample>::new(), 0);
         for (sample, next) in samples.iter().zip(samples.iter().skip(1)) {
-            latest.insert(sample.node, *sample);
-            let out = latest.values().filter(|it| it.state == NodeState::Silent || it.lacks_quorum).count();
-            if 2 * out >= count && latest.values().all(|it| it.leads.is_none()) {
+            latest.retain(|older| older.node != sample.node);
+            latest.push(**sample);
+            if latest.len() == count && holds(&latest) {
                 sum_ms += next.at_ms - sample.at_ms;
             }
         }

@@ -14,7 +14,7 @@ use super::verdict::{Check, Figures, Judge, Verdict};
 /// Most points of a plot.
 const POINTS_MAX: u64 = 240;
 const STEP_MIN_MS: u64 = 500;
-/// Times from which a lost quorum, and a pause in delivery, stand in the headline.
+/// Times from which a lost quorum or silence, and a pause in delivery, stand in the headline.
 const NO_QUORUM_NOTED_FROM_MS: u64 = 1000;
 const PAUSE_NOTED_FROM_MS: u64 = 10_000;
 const OWN_METHOD: &str = "Any faults were the operator's own. The timeline shows what the drill saw of them.";
@@ -181,12 +181,14 @@ impl Summary {
 
     /// Names the gravest outage that the drill saw and did not intend.
     fn outage(&self) -> Option<String> {
-        let Figures { no_quorum_ms, not_accepted, delivery_pause_ms, .. } = self.figures;
+        let Figures { no_quorum_ms, no_answer_ms, not_accepted, delivery_pause_ms, .. } = self.figures;
         let is_own = self.method == OWN_METHOD;
         let pause_ms = delivery_pause_ms.filter(|ms| is_own && *ms >= PAUSE_NOTED_FROM_MS);
         let no_quorum = format!("The cluster had no quorum for {}", measured_duration(no_quorum_ms));
         (no_quorum_ms >= NO_QUORUM_NOTED_FROM_MS)
             .then_some(no_quorum)
+            .or((no_answer_ms >= NO_QUORUM_NOTED_FROM_MS)
+                .then(|| format!("No node answered for {}", measured_duration(no_answer_ms))))
             .or(pause_ms.map(|ms| format!("Delivery stood still for {}", measured_duration(ms))))
             .or((is_own && not_accepted > 0)
                 .then(|| format!("Living nodes turned away {}", counted(not_accepted, "message"))))

@@ -37,6 +37,7 @@ pub(super) struct Figures {
     /// The longest attempt at a living node.
     pub(super) longest_wait_ms: Option<u64>,
     pub(super) no_quorum_ms: u64,
+    pub(super) no_answer_ms: u64,
     pub(super) delivery_pause_ms: Option<u64>,
     /// Readable bodies, summed over the nodes.
     pub(super) bodies_readable: Option<usize>,
@@ -81,6 +82,7 @@ impl<'a> Judge<'a> {
             lost: self.lost(),
             twice: self.repeated(&|_| true).len(),
             not_accepted: attempts.iter().filter(|sent| !sent.is_accepted()).count(),
+            no_answer_ms: self.history.no_answer_ms(),
             no_quorum_ms: self.history.no_quorum_ms(),
             longest_wait_ms: attempts.iter().map(|sent| sent.wait_ms()).max(),
             delivery_pause_ms: self.delivery_pause_ms().filter(|_| self.missing.is_empty()),
@@ -455,6 +457,7 @@ mod tests {
         assert_eq!(figures(&[1, 3], true), (9000, Some(9722)));
         assert_eq!(figures(&[], true), (9000, Some(9722)));
         assert_eq!(figures(&[2], false), (0, Some(5)));
+        assert_eq!(figures(&[1, 2, 3], false).0, 0, "the drill itself may be cut off");
     }
 
     #[test]
