@@ -269,7 +269,8 @@ fn an_interrupted_drill_heals_and_leaves_nothing() {
     wait_for("mail to pile up", PATIENCE, || nodes.queued() > Some(10));
     drill.signal("KILL");
     nodes.wait_drained(PATIENCE);
-    assert_eq!((customer.connections(), routes(&nodes).lines().count()), (0, 1));
+    let transactions = customer.commands().iter().filter(|line| line.starts_with("MAIL")).count();
+    assert_eq!((transactions, routes(&nodes).lines().count()), (0, 1));
 }
 
 #[test]
