@@ -81,7 +81,8 @@ pub(super) fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
             let plan = Plan::of(&fetch(&access)?, &wanted)?;
             let at_terminal =
                 std::io::stdin().is_terminal() || reads_stdin && std::io::stderr().is_terminal();
-            if at_terminal && !yes && !dry_run && !(plan.losses.is_empty() && plan.lost_pauses.is_empty()) {
+            let has_losses = !plan.losses.is_empty() || !plan.lost_pauses.is_empty();
+            if at_terminal && has_losses && !yes && !dry_run {
                 return apply_if_confirmed(&plan, &wanted, force, reads_stdin, &access)
                     .map(|()| ExitCode::SUCCESS);
             }

@@ -241,7 +241,12 @@ fn a_rotation_reads_no_settings_and_a_failed_reload_shows() {
 #[test]
 fn a_rotation_sends_an_older_version_the_signal_that_it_survives() {
     let script = "trap 'exit 7' HUP; echo; for n in $(seq 600); do sleep 0.1; done";
-    let mut older = Command::new("sh").args(["-c", script]).stdout(Stdio::piped()).spawn().unwrap();
+    // Under `nohup` the shell would inherit an ignored SIGHUP, which it cannot trap.
+    let mut older = Command::new("env")
+        .args(["--default-signal=HUP", "sh", "-c", script])
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
     older.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
     after_rotation(older.id());
     assert_eq!(older.wait().unwrap().code(), Some(7));

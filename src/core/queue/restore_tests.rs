@@ -194,7 +194,7 @@ fn lifetimes_go_on_from_the_time_of_the_backup() {
     source.apply(Command::Tick { now: ClusterTime(1000) });
     for (age_ms, later_ms, is_left) in [(3000, 4999, true), (3000, 5000, false), (8000, 0, false)] {
         let mut node = Node::new();
-        steps(1, &source.items(), 100, age_ms).into_iter().for_each(|step| drop(node.restore(step)));
+        steps(1, &source.items(), 100, age_ms).into_iter().for_each(|step| _ = node.restore(step));
         node.apply(Command::Tick { now: ClusterTime(later_ms) });
         let left =
             (node.queue().records().get("a").is_some(), node.queue().sts_policy("a.example").is_some());

@@ -80,7 +80,7 @@ fn a_customer_sets_the_subaddress_delimiter_by_api_and_in_the_panel() {
     assert_eq!(form.value("subaddress_delimiter"), Some("-"));
     admin.submit(form.set("subaddress_delimiter", "+-")).assert_text("The settings are saved");
     wait_delimiters(&panel, "d.example", "+-");
-    admin.open(&format!("{path}/mailboxes")).assert_text("name+tag or name-tag counts as name");
+    admin.open(&format!("{path}/mailboxes")).assert_text("name+news or name-news counts as name");
     admin.open(&format!("{}/activity", tenant.path)).assert_text("from - to +-");
 
     // A claim without a proof learns nothing of the owner's settings, and changes none.
