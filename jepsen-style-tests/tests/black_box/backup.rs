@@ -224,7 +224,7 @@ fn lost_cluster() -> Nodes {
     let names = String::from_iter((0..6000).map(|number| format!("{number:060}@test.example\n")));
     fs::write(nodes.dir().join("names"), names).unwrap();
     let setup = "cp node-1.toml operator.toml; holdfast mailbox load test.example names
-                 holdfast pki operator helper --role queue; holdfast backup full.backup";
+                 holdfast pki operator clerk --role queue; holdfast backup full.backup";
     run(&nodes, setup, 0);
     assert_refused(&nodes, "holdfast restore full.backup --yes", "has routes or customers");
     lose_all_disks(&mut nodes);
@@ -288,7 +288,7 @@ fn an_empty_cluster_defers_strangers_and_refuses_a_bad_backup_whole() {
     for command in ["backup other.backup", "restore full.backup --yes"] {
         assert_refused(
             &nodes,
-            &format!("holdfast {command} --identity pki/operator-helper.pem"),
+            &format!("holdfast {command} --identity pki/operator-clerk.pem"),
             "role admin",
         );
     }
