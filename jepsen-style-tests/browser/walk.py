@@ -200,13 +200,14 @@ def come_back(person, key):
     person.see("All five steps are done")
 
 
-with {"mouse": Mouse, "keyboard": Keyboard}[FACTS["device"]]() as person:
-    accept_invitation(person, FACTS["invitation"])
-    create_customer(person)
-    key = accept_invitation(person, re.search(r"https://\S+", ask("read mail", ADMINISTRATOR))[0])
-    prove_domain(person)
-    name_relay(person)
-    load_mailboxes_while_the_node_dies(person)
-    send_test_mail(person)
-    switch_mx(person)
-    come_back(person, key)
+if __name__ == "__main__":
+    with {"mouse": Mouse, "keyboard": Keyboard}[FACTS["device"]]() as person:
+        accept_invitation(person, FACTS["invitation"])
+        create_customer(person)
+        key = accept_invitation(person, re.search(r"https://\S+", ask("read mail", ADMINISTRATOR))[0])
+        prove_domain(person)
+        name_relay(person)
+        load_mailboxes_while_the_node_dies(person)
+        send_test_mail(person)
+        switch_mx(person)
+        come_back(person, key)

@@ -41,16 +41,23 @@ impl Chromium {
         let mut command = Command::new("setpriv");
         command.args(["--bounding-set", "-sys_nice"]).arg(&self.python);
         command.arg("-B").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("browser").join(script));
-        command.env("HOLDFAST_AXE", &self.axe).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = command.spawn().expect("Python starts");
+        command.env("HOLDFAST_AXE", &self.axe);
+        panel.converse(command, &facts);
+    }
+}
+
+impl Panel {
+    /// Runs a script that reads `facts` and asks for what happens outside it. Panics if it fails.
+    pub fn converse(&mut self, mut script: Command, facts: &Value) {
+        let mut child = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("Python starts");
         let (mut input, output) = child.stdin.take().zip(child.stdout.take()).expect("both are pipes");
         writeln!(input, "{facts}").expect("the script reads its facts");
         for line in BufReader::new(output).lines().map_while(Result::ok) {
             let words: Vec<String> = serde_json::from_str(&line).expect("an array of strings");
             let words: Vec<&str> = words.iter().map(String::as_str).collect();
-            writeln!(input, "{}", answer(panel, &words)).expect("the script reads the answer");
+            writeln!(input, "{}", answer(self, &words)).expect("the script reads the answer");
         }
-        assert!(child.wait().expect("it was started").success(), "{script} failed");
+        assert!(child.wait().expect("it was started").success(), "{script:?} failed");
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub mod dovecot;
 pub mod exim;
+pub mod haproxy;
 pub mod knot;
 pub mod name_server;
 pub mod odd_host;

@@ -48,7 +48,10 @@ pub(super) async fn answer(
         None => None,
     };
     let for_customers = panel::activity_of(&request);
-    let result = Box::pin(carry_out(operations, service, operator, act.as_ref(), request, items)).await;
+    let result = match Box::pin(panel::end_lapsed_logins(service, &request)).await {
+        Ok(()) => Box::pin(carry_out(operations, service, operator, act.as_ref(), request, items)).await,
+        Err(error) => Err(error),
+    };
     if result.is_ok() {
         Box::pin(panel::record_activity(service, &operator.name, for_customers)).await;
     }

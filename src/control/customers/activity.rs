@@ -139,6 +139,7 @@ impl Caller {
         let excerpt = self.read(|view| {
             Excerpt::read(view, &scope.realm, me.us_person, (query.kind, query.topic), &request)
         })?;
+        let matches = request.matcher();
         let page = excerpt.page(limit, &|entry| {
             let in_domains =
                 me.domains.is_none() || entry.domain.as_ref().is_some_and(|name| me.covers(name));
@@ -147,7 +148,7 @@ impl Caller {
             // Two keys may share name and maker, so the name gives a key nothing beyond its domains.
             let is_own = entry.concerns(&me.actor) && (me.key.is_none() || in_domains);
             (is_own || (!scope.only_own && in_domains))
-                && texts.into_iter().flatten().any(|text| request.matches(text))
+                && (query.q.is_none() || texts.into_iter().flatten().any(|text| matches(text)))
         })?;
         // Customers learn which member of staff acted, but not from where.
         Ok(page.map(|entry| Activity {

@@ -10,6 +10,7 @@ use holdfast_relay::tenancy::customer::Customer;
 use holdfast_relay::tenancy::session::Session;
 use holdfast_relay::tenancy::{
     Credential, DomainAccess, Event, Permission, Principal, ServiceError, ServiceResult, Transaction, View,
+    sent_forms,
 };
 
 use super::context::Service;
@@ -25,6 +26,8 @@ pub struct Caller {
     credential: Credential,
     /// True if this node could not confirm that its records are current.
     pub(super) is_stale: bool,
+    /// The id of the form that the caller is sending, if it must take effect only once.
+    form: Option<String>,
 }
 
 impl Service {
@@ -63,7 +66,7 @@ impl Service {
 
     fn caller(self: &Arc<Self>, credential: Credential, client: Option<IpAddr>) -> ServiceResult<Caller> {
         let principal = Arc::new(self.read(|view| Principal::resolve(view, &credential))?);
-        Ok(Caller { service: self.clone(), principal, client, credential, is_stale: false })
+        Ok(Caller { service: self.clone(), principal, client, credential, is_stale: false, form: None })
     }
 }
 
@@ -71,6 +74,12 @@ impl Caller {
     /// Returns the caller's identity and rights, from which pages choose what they offer.
     pub fn principal(&self) -> &Principal {
         &self.principal
+    }
+
+    /// Returns the caller as the sender of the form `id`, if that is not empty. A change then fails
+    /// with [`ServiceError::Changed`] if the form has made one before.
+    pub fn sending(&self, id: &str) -> Caller {
+        Caller { form: (!id.is_empty()).then(|| id.into()), ..self.clone() }
     }
 
     /// Returns a customer that the caller sees, for headings and navigation. Records no look.
@@ -102,6 +111,9 @@ impl Caller {
         mut step: impl FnMut(&mut Transaction<'_>) -> ServiceResult<(T, Event)> + Send,
     ) -> ServiceResult<T> {
         let recorded = self.commit(|tx| {
+            if let Some((session, form)) = self.principal.session.as_ref().zip(self.form.as_ref()) {
+                sent_forms::add(tx, session, form)?;
+            }
             let (value, event) = step(tx)?;
             self.record(tx, ActivityKind::Change, event);
             Ok(value)

@@ -143,7 +143,8 @@ impl Caller {
             })?;
             let (domain_count, status) =
                 (domains.len(), self.gravest_status(&customer.id, &domains, is_interrupted)?);
-            domains.sort_by_cached_key(|name| !request.matches(name));
+            let matches = request.matcher();
+            domains.sort_by_cached_key(|name| !matches(name));
             domains.truncate(DOMAINS_SHOWN);
             items.push(CustomerSummary { customer, domains, domain_count, status });
         }

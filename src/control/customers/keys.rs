@@ -117,7 +117,9 @@ impl Caller {
             let realm = self.principal.realm(view, customer, Permission::KeysManage)?;
             let mut items = Vec::new();
             for key in view.all(&ApiKey::prefix(&realm))? {
-                if self.sees_key(view, &key)? && request.matches(&key.name) {
+                if self.sees_key(view, &key)?
+                    && (request.matches(&key.name) || request.names_id(key.id.as_str()))
+                {
                     items.push((format!("{}  {}", key.name.to_lowercase(), key.id), info(view, key)?));
                 }
             }

@@ -10,10 +10,10 @@ use holdfast_relay::tenancy::activity::{self, ActivityKind};
 use holdfast_relay::tenancy::person::{Person, PersonRef};
 use holdfast_relay::tenancy::session::{self, Subject};
 use holdfast_relay::tenancy::throttle::Pair;
-use holdfast_relay::tenancy::totp::{KEY_BYTES, TotpKey};
+use holdfast_relay::tenancy::totp::TotpKey;
 use holdfast_relay::tenancy::{
-    Event, Principal, Role, ServiceError, ServiceResult, Transaction, View, input, invitation, login_link,
-    password, secret,
+    Event, Principal, Role, ServiceError, ServiceResult, Transaction, View, input, invitation, lapsed_logins,
+    login_link, password, pasted, secret,
 };
 
 use super::context::Service;
@@ -26,7 +26,7 @@ pub struct Invitation {
     pub role: Role,
     /// The customer's name; `None` for staff.
     pub customer_name: Option<String>,
-    /// A key for the second factor. It is new each time, so the inviter's link does not reveal it.
+    /// A key for the second factor. Each browser gets its own, so the inviter's link does not reveal it.
     pub key: TotpKey,
 }
 
@@ -51,15 +51,14 @@ impl NewPassword<'_> {
 }
 
 impl Service {
-    /// Reads an invitation, which stays open.
-    pub async fn invitation(&self, token: &str) -> ServiceResult<Invitation> {
+    /// Reads an invitation, which stays open. Its key is the same for as long as `browser_secret` is.
+    pub async fn invitation(&self, token: &str, browser_secret: &str) -> ServiceResult<Invitation> {
         self.catch_up().await?;
-        let mut key = TotpKey([0; KEY_BYTES]);
-        aws_lc_rs::rand::fill(&mut key.0)
-            .map_err(|_| ServiceError::Unavailable("This node has no random numbers.".into()))?;
         self.read(|view| {
             let person = invitation::find(view, token)?;
             let principal = Principal::of_subject(view, &person.subject()).or(Err(ServiceError::NotFound))?;
+            let hash = view.keyed_hash("second factor", format!("{token}/{browser_secret}").as_bytes())?;
+            let key = TotpKey(std::array::from_fn(|at| hash[at]));
             Ok(Invitation {
                 address: person.address,
                 role: person.role,
@@ -78,7 +77,7 @@ impl Service {
         code: &str,
         client: IpAddr,
     ) -> ServiceResult<String> {
-        let address = self.invitation(token).await?.address;
+        let address = self.invitation(token, "").await?.address;
         let step = self.read(|view| {
             let step = TotpKey::parse(key).and_then(|key| key.verify(code, view.now().0, 0));
             let fault =
@@ -164,7 +163,7 @@ impl Service {
 
     /// Mails a login link if the mailbox may log in. Returns without having looked anything up.
     pub async fn request_link(self: &Arc<Self>, address: &str, client: IpAddr) -> ServiceResult<()> {
-        let mailbox = Mailbox::parse_international(address.trim()).map_err(|_| {
+        let mailbox = Mailbox::parse_international(&pasted::address(address)).map_err(|_| {
             ServiceError::invalid("address", "Enter one email address, such as sales@example.com.")
         })?;
         self.catch_up().await?;
@@ -183,6 +182,15 @@ impl Service {
     pub async fn link_address(&self, token: &str) -> ServiceResult<String> {
         self.catch_up().await?;
         self.read(|view| Ok(Principal::of_subject(view, &login_link::find(view, token)?)?.actor.name))
+    }
+
+    /// Ends the logins of `domain` that have lapsed. Precedes each change that could revive them.
+    pub async fn end_lapsed_logins(&self, domain: &str) -> ServiceResult<()> {
+        if self.has_owner(domain) {
+            self.catch_up().await?;
+            while self.commit(|tx| lapsed_logins::end_some(tx, domain)).await?.1.is_some() {}
+        }
+        Ok(())
     }
 
     /// Uses a login link up. Returns a session cookie.

@@ -66,7 +66,7 @@ impl Caller {
         self.look_at_domain(customer, domain, Permission::MailboxesView, "the mailboxes").await?;
         let CurrentList { access, list, version, last_change, .. } =
             self.read(|view| self.current_list(view, customer, domain, Permission::MailboxesView))?;
-        let (after, limit, search) = (request.position()?, request.limit()?, request.search());
+        let (after, limit, search) = (request.position()?, request.limit()?, request.address_search());
         let enforced = list.as_ref().is_some_and(|list| list.is_enforced);
         let mut page = MailboxPage {
             items: Vec::new(),
@@ -124,6 +124,9 @@ impl Caller {
             current.version.check(expected)?;
             let Planned { plan, entries, .. } = self.plan_edit(&current, edit.clone()).await?;
             plan.check_consent(force)?;
+            if plan.added_count > 0 {
+                self.service.end_lapsed_logins(&current.access.domain.name).await?;
+            }
             // A task of its own finishes the change even if the client hangs up.
             let stored = tokio::spawn(self.clone().store_entries(current, plan, entries));
             match stored.await.map_err(|_| stopping())? {

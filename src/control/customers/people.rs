@@ -127,8 +127,10 @@ impl Caller {
     ) -> ServiceResult<Page<PersonInfo>> {
         let (realm, page) = self.read(|view| {
             let realm = self.principal.realm(view, customer, Permission::PeopleManage)?;
-            let found =
-                view.all(&Person::prefix(&realm))?.into_iter().filter(|it| request.matches(&it.address));
+            let found = view
+                .all(&Person::prefix(&realm))?
+                .into_iter()
+                .filter(|it| request.matches(&it.address) || request.names_id(it.id.as_str()));
             let items = found.map(|person| (person.address.clone(), PersonInfo::of(person, view.now())));
             Ok((realm, Page::of(items.collect(), request)?))
         })?;

@@ -16,7 +16,7 @@ use holdfast_relay::tenancy::domain_status::DomainStatus;
 pub use holdfast_relay::tenancy::domain_status::HELD;
 use holdfast_relay::tenancy::relay::{last_check, own_route, route_version};
 use holdfast_relay::tenancy::{
-    DomainAccess, Permission, ServiceError, ServiceResult, Version, Versioned, View, relay_host,
+    DomainAccess, Permission, ServiceError, ServiceResult, Version, Versioned, View, pasted, relay_host,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -319,7 +319,7 @@ fn parse_hosts(typed: &[String]) -> ServiceResult<Vec<(String, u16)>> {
     }
     let (mut hosts, mut errors) = (Vec::new(), Vec::new());
     for text in typed {
-        match relay_host::parse(text) {
+        match relay_host::parse(pasted::host(text)) {
             Ok(host) if hosts.contains(&host) => {}
             Ok(host) => hosts.push(host),
             Err(remedy) => {

@@ -14,7 +14,10 @@ use super::relay_check::no_relay;
 use holdfast_core::smtp::address::Mailbox;
 pub use holdfast_relay::tenancy::test_mail::TestMailState;
 use holdfast_relay::tenancy::test_mail::{Attempt, SentMail, Way};
-use holdfast_relay::tenancy::{Page, PageRequest, Permission, ServiceError, ServiceResult, Timestamp, View};
+use holdfast_relay::tenancy::unicode::readable;
+use holdfast_relay::tenancy::{
+    Page, PageRequest, Permission, ServiceError, ServiceResult, Timestamp, View, pasted,
+};
 
 /// The request for a test mail.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
@@ -72,15 +75,14 @@ impl Caller {
             let mail = SentMail::add(tx, &access.domain, to.to_string())?;
             let event = access.event(format!("Sent a test mail to {to}")).under(Topic::Domains);
             self.record(tx, ActivityKind::Change, event);
+            let name = readable(to.domain()).into_owned();
             let text = format!(
                 "This test mail was sent from the control panel.\n\n\
-                 It has reached you, so we can relay mail for {} to your server.\n\
+                 It has reached you, so we can relay mail for {name} to your server.\n\
                  There is nothing that you need to do.\n\nSent: {}\nTest: {}\n",
-                to.domain(),
-                mail.sent_at,
-                mail.id
+                mail.sent_at, mail.id
             );
-            tx.send(Mail { subject: format!("Test mail for {}", to.domain()), to, text });
+            tx.send(Mail { subject: format!("Test mail for {name}"), to, text });
             Ok(mail)
         });
         let (mail, committed) = sent.await?;
@@ -126,8 +128,8 @@ impl Caller {
 
 /// Checks that `typed` is an address of `domain` for which mail from outside would be accepted.
 fn recipient(view: &View<'_>, domain: &str, typed: &str) -> ServiceResult<Mailbox> {
-    let typed = typed.trim();
-    let whole = if typed.contains('@') { typed.into() } else { format!("{typed}@{domain}") };
+    let typed = pasted::address(typed);
+    let whole = if typed.contains('@') { typed.into_owned() } else { format!("{typed}@{domain}") };
     // Some servers forward such a local part to another domain.
     let is_own = |to: &Mailbox| to.domain() == domain && !to.local().contains(['%', '!', '@']);
     let Some(to) = Mailbox::parse_international(&whole).ok().filter(is_own) else {

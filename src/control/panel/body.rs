@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::body::{Body, HttpBody};
 use axum::extract::{DefaultBodyLimit, FromRequest, Multipart, Request};
@@ -10,6 +10,7 @@ use bytes::Bytes;
 use holdfast_relay::clock;
 use holdfast_relay::receive::limits::sessions::{ClientClass, SessionLimits, SessionSlot};
 use http_body_util::BodyExt;
+use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::failure::{Failure, Kind};
@@ -25,6 +26,10 @@ const UPLOADS_MAX: (usize, usize) = (7, 2);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Bytes that earn a body another second.
 const BYTES_PER_S_MIN: usize = 64 << 10;
+/// Time in which a closing connection must show that a refused body is still coming.
+const LINGER: Duration = Duration::from_secs(2);
+/// Longest time for discarding a refused body: that of the slowest upload. Then the connection is reset.
+const DISCARD_MAX: Duration = Duration::from_secs((UPLOAD_BYTES_MAX / BYTES_PER_S_MIN) as u64 + 30);
 
 /// A file from a form.
 pub struct Upload {
@@ -61,8 +66,7 @@ impl BodyReader {
         }
         let (began, mut bytes, mut slot) = (clock::now(), Vec::new(), None);
         loop {
-            let earned = Duration::from_secs((bytes.len() / BYTES_PER_S_MIN) as u64);
-            let deadline = (began + earned).min(clock::now()) + PAUSE_MAX;
+            let deadline = deadline(began, bytes.len());
             let data = match tokio::time::timeout_at(deadline.into(), body.frame()).await {
                 Ok(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
                 Ok(None) => return Ok(ReceivedBody { bytes: bytes.into(), _slot: slot }),
@@ -87,6 +91,26 @@ impl BodyReader {
                 slot = Some(free.ok_or_else(busy)?);
             }
             bytes.extend_from_slice(&data);
+        }
+    }
+}
+
+/// Returns the time by which more of a body must arrive.
+fn deadline(began: Instant, received_bytes: usize) -> Instant {
+    let earned = Duration::from_secs((received_bytes / BYTES_PER_S_MIN) as u64);
+    (began + earned).min(clock::now()) + PAUSE_MAX
+}
+
+/// Discards input for as long as it comes at a body's pace. Many clients read no answer before
+/// they have sent everything.
+pub(super) async fn discard(stream: &mut (impl AsyncRead + Unpin)) {
+    let (began, mut buffer, mut total) = (clock::now(), vec![0; 16 << 10], 0);
+    let mut until = began + LINGER;
+    while let Ok(Ok(length @ 1..)) = tokio::time::timeout_at(until.into(), stream.read(&mut buffer)).await {
+        total += length;
+        until = deadline(began, total).min(began + DISCARD_MAX);
+        if until <= clock::now() {
+            return;
         }
     }
 }

@@ -9,7 +9,7 @@ use maud::{Markup, html};
 
 use super::body::{self, ReceivedBody, Upload};
 use super::failure::{Failure, Kind};
-use super::form::{Form, FormState, VERSION_FIELD};
+use super::form::{Form, FormState, ID_FIELD, VERSION_FIELD};
 use super::input::{self, Fields};
 use super::ui;
 use crate::customers::{Caller, Service};
@@ -42,6 +42,16 @@ impl Context {
     /// Returns the caller. Only a public route can be without one.
     pub fn caller(&self) -> Result<&Caller, Failure> {
         self.0.caller.as_ref().ok_or_else(|| ServiceError::Unauthenticated.into())
+    }
+
+    /// Returns the caller for a form that is marked with [`Form::once`].
+    pub fn caller_once(&self) -> Result<Caller, Failure> {
+        Ok(self.caller()?.sending(self.field(ID_FIELD)))
+    }
+
+    /// Returns a secret that stays the same for this browser, on every node.
+    pub fn browser_secret(&self) -> &str {
+        &self.0.forms.token
     }
 
     /// Returns the operations that need no login.
@@ -83,7 +93,8 @@ impl Context {
     /// Returns the version that the caller saw, from `If-Match` or from the form.
     pub fn version(&self) -> Option<Version> {
         if self.0.headers.contains_key("if-match") {
-            return Some(Version(input::entity_tag(self.0.header("if-match")).into()));
+            let lines = self.0.headers.get_all("if-match").into_iter().filter_map(|line| line.to_str().ok());
+            return Some(Version::any_of(lines.flat_map(|line| line.split(',')).map(input::entity_tag)));
         }
         Some(Version(self.field(VERSION_FIELD).into())).filter(|version| !version.0.is_empty())
     }

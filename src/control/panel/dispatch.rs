@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use axum::extract::{FromRequestParts, MatchedPath, RawPathParams, Request};
 use axum::http::request::Parts;
 use axum::response::Response;
@@ -78,6 +78,7 @@ impl Dispatcher {
             (secret.is_none(), secret.map_or_else(cookies::new_visitor, str::to_string));
         let posted_to = (head.method == "POST").then(|| parts.path.clone());
         let mut forms = FormState { token: cookies::form_token(&secret), posted_to, ..FormState::default() };
+        let has_body = !body.is_end_stream();
         let admitted = match route {
             Some(route) => self.admit(route, &mut head, body, &mut parts, &mut forms).await.map(|()| route),
             None => Err(self.no_route(&mut parts, at_path.is_empty()).await),
@@ -101,6 +102,10 @@ impl Dispatcher {
         let is_page = route.is_some_and(|route| matches!(route.handler, Handler::Page(_)));
         if is_new_visitor && is_page && response.status() == 200 {
             cookies::set(&mut response, cookies::VISITOR, &secret);
+        }
+        // The connection ends after an unread body, so a client must not send its next request there.
+        if has_body && cx.0.body.bytes.is_empty() {
+            add_header(&mut response, "connection", "close");
         }
         secure(&mut response);
         response
@@ -144,10 +149,10 @@ impl Dispatcher {
         };
         let params = RawPathParams::from_request_parts(head, &()).await.map_err(|_| Failure::not_found())?;
         parts.params = Fields(params.iter().map(|(name, value)| (name.into(), value.into())).collect());
+        if let Handler::Api(_, signature) = &route.handler {
+            signature.check_query(&mut parts.query, route.method == "GET")?;
+        }
         if route.method != "GET" {
-            if let Handler::Api(_, signature) = &route.handler {
-                signature.check_query(&parts.query)?;
-            }
             parts.body = self.bodies.read(body, route.body_bytes_max, parts.client).await?;
         }
         if is_form {
@@ -176,8 +181,12 @@ impl Dispatcher {
 
     fn is_same_origin(&self, parts: &RequestParts) -> bool {
         let origin = parts.header("origin");
+        // `Referrer-Policy: no-referrer` hides the origin. No page can set `Sec-Fetch-Site`.
+        if matches!(origin, "" | "null") {
+            return parts.header("sec-fetch-site") == "same-origin";
+        }
         let is_host = origin.strip_prefix("https://").is_some_and(|host| host == parts.header("host"));
-        is_host || !origin.is_empty() && origin.eq_ignore_ascii_case(&self.service.settings().url)
+        is_host || origin.eq_ignore_ascii_case(&self.service.settings().url)
     }
 
     async fn by_session(&self, parts: &RequestParts, needs_quorum: bool) -> Result<Caller, ServiceError> {

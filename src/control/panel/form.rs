@@ -6,8 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock};
 
+use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tenancy::Version;
+use holdfast_relay::tenancy::unicode::readable;
 use maud::{Markup, Render, html};
 
 use super::failure::{Failure, Kind};
@@ -18,6 +20,8 @@ use super::ui;
 pub(super) const TOKEN_FIELD: &str = "form_token";
 /// The hidden field with the version that the user saw.
 pub(super) const VERSION_FIELD: &str = "version";
+/// The hidden field by which a form that is sent again is known.
+pub(super) const ID_FIELD: &str = "form_id";
 
 /// The state that all forms of one response share.
 #[derive(Default)]
@@ -97,11 +101,12 @@ pub struct Form {
     action: String,
     stored: BTreeMap<String, Vec<String>>,
     version: Option<String>,
+    id: Option<String>,
 }
 
 impl Form {
     pub(super) fn new(state: Arc<FormState>, action: &str) -> Form {
-        Form { state, action: action.into(), stored: BTreeMap::new(), version: None }
+        Form { state, action: action.into(), stored: BTreeMap::new(), version: None, id: None }
     }
 
     /// Sets the stored value of a field.
@@ -127,6 +132,12 @@ impl Form {
         let keeps_seen = self.was_posted() && !self.state.has_conflict() && !seen.is_empty();
         self.version = Some(if keeps_seen { seen.into() } else { version.to_string() });
         self
+    }
+
+    /// Lets the form take effect only once. Needed where its answer is a page, which a reload posts again.
+    pub fn once(self) -> Form {
+        let id = (0..4).map(|_| format!("{:08x}", clock::random())).collect();
+        Form { id: Some(id), ..self }
     }
 
     /// True if this request posted this form.
@@ -221,6 +232,7 @@ impl Form {
             form method="post" action=(self.action) class=[class] enctype=[encoding] novalidate {
                 (ui::hidden(TOKEN_FIELD, &self.state.token))
                 @if let Some(version) = &self.version { (ui::hidden(VERSION_FIELD, version)) }
+                @if let Some(id) = &self.id { (ui::hidden(ID_FIELD, id)) }
                 (body)
             }
         }
@@ -263,7 +275,7 @@ pub struct Field<'a> {
 impl Field<'_> {
     /// Adds an explanation below the label.
     pub fn hint(mut self, text: impl Into<String>) -> Self {
-        self.options.hint = Some(text.into());
+        self.options.hint = Some(readable(&text.into()).into_owned());
         self
     }
 

@@ -10,6 +10,7 @@ use super::navigation::{Link, Navigation};
 use super::reply::{Content, Reply, Screen};
 use super::response::{self, add_header};
 use super::ui::{self, Tone};
+use super::unicode::readable_page;
 use super::{assets, cookies};
 
 const HTML: &str = "text/html; charset=utf-8";
@@ -52,7 +53,7 @@ pub(super) fn fail(cx: &Context, failure: &Failure) -> Response {
         (ui::actions(ui::link_button("/", "Go to the home page")))
     };
     let screen = Screen::new(failure.kind.title(), ui::card("", body)).narrow();
-    response::build(failure.kind.status(), HTML, document(cx, &Navigation::menu(cx), &screen, "").0)
+    response::build(failure.kind.status(), HTML, document(cx, &Navigation::menu(cx), &screen, ""))
 }
 
 fn to_login(cx: &Context, is_post: bool) -> Response {
@@ -89,7 +90,7 @@ fn show(cx: &Context, mut screen: Screen, own_notice: Option<String>) -> Respons
     };
     let (status, prefix) =
         forms.rejection.get().map_or((200, ""), |failure| (failure.kind.status(), "Error: "));
-    let mut response = response::build(status, HTML, document(cx, &Navigation::of(cx), &screen, prefix).0);
+    let mut response = response::build(status, HTML, document(cx, &Navigation::of(cx), &screen, prefix));
     if left_notice.is_some() {
         cookies::set(&mut response, cookies::NOTICE, "");
     }
@@ -103,13 +104,15 @@ fn is_refreshing(cx: &Context) -> bool {
     cx.query("refresh") != "off"
 }
 
-fn document(cx: &Context, navigation: &Navigation, screen: &Screen, title_prefix: &str) -> Markup {
-    html! {
+fn document(cx: &Context, navigation: &Navigation, screen: &Screen, title_prefix: &str) -> String {
+    let page = html! {
         (DOCTYPE)
         html lang="en" {
             head {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
+                // Outranks a proxy's header, under which forms would not name their origin and page.
+                meta name="referrer" content="same-origin";
                 title {
                     (title_prefix) (screen.title)
                     @if let Some(place) = navigation.crumbs.last() { " · " (place.label) }
@@ -129,7 +132,8 @@ fn document(cx: &Context, navigation: &Navigation, screen: &Screen, title_prefix
                 } }
             }
         }
-    }
+    };
+    readable_page(page.0)
 }
 
 fn header(cx: &Context, navigation: &Navigation) -> Markup {

@@ -1,5 +1,6 @@
 //! Pure. Readers of cookies, entity tags, queries, forms and JSON bodies.
 
+use std::borrow::Cow;
 use std::fmt::Write;
 
 use serde::de::DeserializeOwned;
@@ -55,11 +56,25 @@ impl Fields {
 
 /// Reads a JSON body. An error names the field, or else line and column.
 pub fn json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure> {
-    let mut reader = serde_json::Deserializer::from_slice(bytes);
+    let damaged = || Failure::malformed("The body is UTF-16, but damaged or cut short. Send it as UTF-8.");
+    let bytes = without_mark(bytes).ok_or_else(damaged)?;
+    let mut reader = serde_json::Deserializer::from_slice(&bytes);
     let value = serde_path_to_error::deserialize(&mut reader)
         .map_err(|error| json_failure(&error.path().to_string(), error.inner()))?;
     reader.end().map_err(|error| json_failure("", &error))?;
     Ok(value)
+}
+
+/// Returns UTF-8 without the byte order mark, which Windows writes before UTF-8 and UTF-16.
+fn without_mark(bytes: &[u8]) -> Option<Cow<'_, [u8]>> {
+    let (rest, unit): (_, fn([u8; 2]) -> u16) = match bytes {
+        [0xff, 0xfe, rest @ ..] => (rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => (rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => return Some(rest.into()),
+    };
+    let (pairs, []) = rest.as_chunks::<2>() else { return None };
+    let text: Result<String, _> = char::decode_utf16(pairs.iter().copied().map(unit)).collect();
+    Some(text.ok()?.into_bytes().into())
 }
 
 fn json_failure(path: &str, error: &serde_json::Error) -> Failure {
@@ -92,9 +107,11 @@ pub fn bearer(header: &str) -> Option<&str> {
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
-/// Reads one entity tag, with or without quotes. A compressing proxy may have marked it as weak.
+/// Reads one entity tag, with or without quotes. A compressing proxy may have marked it as weak,
+/// or added its coding.
 pub fn entity_tag(header: &str) -> &str {
-    header.trim().trim_start_matches("W/").trim_matches('"')
+    let tag = header.trim().trim_start_matches("W/").trim_matches('"');
+    ["-gzip", "-br", "-zstd"].iter().find_map(|coding| tag.strip_suffix(coding)).unwrap_or(tag)
 }
 
 /// Returns `target` if browsers take it for a path on this site.

@@ -12,6 +12,7 @@
 //! | `api/`, `payload` | API operations by area; their bodies and results |
 //! | `openapi`, `reference` | the API's description, as JSON and as a page |
 //! | `pages/`, `reply` | pages by area; their results |
+//! | `unicode` | international domains in a finished page |
 //! | `frame`, `navigation`, `form`, `ui`, `flow`, `status`, `assets` | the parts of a page |
 
 mod api;
@@ -41,3 +42,4 @@ pub mod server;
 mod status;
 mod table;
 pub mod ui;
+mod unicode;

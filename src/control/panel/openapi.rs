@@ -2,7 +2,7 @@
 
 use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::failure::{Kind, PROBLEM_JSON, Problem};
 use super::payload::{described, with_header};
@@ -42,7 +42,7 @@ pub(super) fn describe(routes: &Routes) -> Value {
         }
         failures[kind.code()] = response;
     }
-    json!({
+    let mut description = json!({
         "openapi": "3.1.0",
         "info": { "title": "Holdfast API", "version": "1", "description": CONVENTIONS },
         "tags": tags,
@@ -53,7 +53,44 @@ pub(super) fn describe(routes: &Routes) -> Value {
             "responses": failures,
             "securitySchemes": { "key": { "type": "http", "scheme": "bearer", "bearerFormat": "hf_ID_SECRET" } },
         },
-    })
+    });
+    simplify(&mut description);
+    description
+}
+
+/// Rewrites each schema below `value` into the forms that client generators know.
+fn simplify(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(simplify),
+        Value::Object(schema) => {
+            schema.values_mut().for_each(simplify);
+            join_constants(schema);
+        }
+        _ => {}
+    }
+}
+
+/// Turns a `oneOf` of words into an `enum`. The meaning of each word moves into the description.
+fn join_constants(schema: &mut Map<String, Value>) {
+    let Some(Value::Array(choices)) = schema.get("oneOf") else { return };
+    let (mut words, mut meanings) = (Vec::new(), String::new());
+    for choice in choices {
+        match (&choice["const"], &choice["enum"]) {
+            (Value::String(word), _) => {
+                words.push(json!(word));
+                meanings.extend(choice["description"].as_str().map(|text| format!("\n- `{word}`: {text}")));
+            }
+            (_, Value::Array(plain)) => words.extend(plain.iter().cloned()),
+            _ => return,
+        }
+    }
+    let own = schema.get("description").and_then(Value::as_str).unwrap_or_default();
+    let description = json!(format!("{own}\n{meanings}").trim_end());
+    schema.remove("oneOf");
+    schema.extend(
+        [("type", json!("string")), ("enum", words.into()), ("description", description)]
+            .map(|(key, value)| (key.into(), value)),
+    );
 }
 
 fn operation(
@@ -128,7 +165,8 @@ fn parameters(route: &Route, query: &Value) -> Vec<Value> {
         );
     }
     if route.takes_version {
-        let description = "The `ETag` that you last read. Required unless the operation says otherwise.";
+        let description =
+            "The `ETag` that you last read, or a list of them. Required unless the operation says otherwise.";
         add("If-Match", "header", false, description, json!({ "type": "string" }));
     }
     all

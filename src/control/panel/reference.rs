@@ -152,7 +152,10 @@ impl<'a> Reference<'a> {
 
 fn row(name: &str, is_required: bool, kind: &str, meaning: &str) -> Vec<Markup> {
     let name = html! { code { (name) } @if is_required { " " span.small.muted { "required" } } };
-    vec![name, html! { span.muted { (kind) } }, ui::prose(meaning)]
+    // The meanings of an enum's words follow as a list in Markdown.
+    let mut parts = meaning.split("\n- ").map(|part| ui::prose(part.trim_end()));
+    let meaning = html! { (parts.next().unwrap_or_default()) @for word in parts { div.small { (word) } } };
+    vec![name, html! { span.muted { (kind) } }, meaning]
 }
 
 fn variants(schema: &Value) -> impl Iterator<Item = &Value> {

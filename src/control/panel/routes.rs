@@ -36,17 +36,46 @@ pub(super) struct Signature {
 }
 
 impl Signature {
-    /// Refuses unknown query parameters. Ignoring a misspelt `dry_run` would carry the change out.
-    pub(super) fn check_query(&self, query: &Fields) -> Result<(), Failure> {
-        let schema = (self.query)(&mut SchemaGenerator::default());
-        let known = schema.get("properties").and_then(Value::as_object);
-        let known: Vec<&str> = known.into_iter().flatten().map(|(name, _)| name.as_str()).collect();
-        let Some((name, _)) = query.0.iter().find(|(name, _)| !known.contains(&name.as_str())) else {
+    /// Refuses unknown query parameters, and respells flags as their type reads them.
+    ///
+    /// Ignoring a misspelt `dry_run` would carry the change out. Ignoring `page` would repeat the
+    /// first page without end. A read may have `_`, with which libraries get past caches.
+    pub(super) fn check_query(&self, query: &mut Fields, is_read: bool) -> Result<(), Failure> {
+        query.0.retain(|(name, _)| !(is_read && name == "_"));
+        if query.0.is_empty() {
             return Ok(());
-        };
-        let known = if known.is_empty() { "none".into() } else { known.join(", ") };
-        Err(Failure::invalid(name, format!("This operation has no such parameter. It takes {known}.")))
+        }
+        let schema = (self.query)(&mut SchemaGenerator::default());
+        let known = schema.get("properties").and_then(Value::as_object).cloned().unwrap_or_default();
+        for (name, value) in &mut query.0 {
+            match known.get(name) {
+                Some(parameter) if parameter["type"] == "boolean" => *value = flag(name, value)?.to_string(),
+                Some(_) => {}
+                None => {
+                    return Err(unknown_parameter(name, &Vec::from_iter(known.keys().map(String::as_str))));
+                }
+            }
+        }
+        Ok(())
     }
+}
+
+/// Reads a flag as common languages write one.
+fn flag(name: &str, value: &str) -> Result<bool, Failure> {
+    match value.to_ascii_lowercase().as_str() {
+        "true" | "1" | "yes" | "on" => Ok(true),
+        "false" | "0" | "no" | "off" => Ok(false),
+        _ => Err(Failure::invalid(name, "Write `true` or `false`.")),
+    }
+}
+
+fn unknown_parameter(name: &str, known: &[&str]) -> Failure {
+    let names = if known.is_empty() { "none".into() } else { known.join(", ") };
+    let paging = match known.contains(&"after") {
+        true => " For the next page, pass `next` of the answer as `after`.",
+        false => "",
+    };
+    Failure::invalid(name, format!("This operation has no such parameter. It takes {names}.{paging}"))
 }
 
 /// One method at one path.

@@ -13,7 +13,7 @@ use axum::Router;
 use holdfast_cluster::net::{Listener, Stream};
 use holdfast_relay::config::network::Network;
 use holdfast_relay::receive::limits::sessions::{ClientClass, SessionLimits};
-use holdfast_relay::receive::proxy;
+use holdfast_relay::receive::{proxy, tls};
 use holdfast_relay::reloadable::Reloadable;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -26,8 +26,8 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::dispatch;
 use super::refusal_log::RefusalLog;
+use super::{body, dispatch};
 use crate::customers::Service;
 
 /// Time for the first byte, and again for the TLS handshake.
@@ -42,8 +42,6 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 const REUSE_MAX: Duration = Duration::from_mins(5);
 /// Time for the request that is under way then: enough for the slowest upload and its handler.
 const LAST_REQUEST_MAX: Duration = Duration::from_mins(12);
-/// Time for discarding unread input, which would otherwise reset the connection and lose the answer.
-const LINGER: Duration = Duration::from_secs(2);
 /// The first byte of a TLS handshake (RFC 8446 §5.1).
 const TLS_HANDSHAKE: u8 = 22;
 /// Threads for password hashes and large imports. Further work waits.
@@ -131,7 +129,7 @@ impl Server {
             Ok(Ok([_])) => return self.answer_plain_http(stream, client).await,
             _ => return,
         }
-        match timeout(HANDSHAKE_TIMEOUT, settings.tls.accept(stream)).await {
+        match timeout(HANDSHAKE_TIMEOUT, Box::pin(tls::accept(&settings.tls, stream))).await {
             Ok(Ok(stream)) => Box::pin(self.serve(stream, client)).await,
             Ok(Err(error)) => self.refuse(client, &format!("TLS: {error}")),
             Err(_) => self.refuse(client, "no TLS handshake in time"),
@@ -179,7 +177,8 @@ impl Server {
     }
 }
 
+/// Closes a connection. Unread input would reset it, and the client would lose the answer.
 async fn linger(mut stream: BufReader<Stream>) {
     drop(stream.shutdown().await);
-    drop(timeout(LINGER, tokio::io::copy(&mut stream, &mut tokio::io::sink())).await);
+    body::discard(&mut stream).await;
 }

@@ -334,7 +334,7 @@ impl Client {
         let acceptor = context.tls.as_ref().ok_or("no certificate")?;
         let time_max = IO_TIMEOUT.min(self.idle_limit(context).silence);
         let plaintext = std::mem::replace(&mut self.stream, Box::new(tokio::io::empty()));
-        let handshake = timeout(time_max, acceptor.accept(plaintext)).await;
+        let handshake = timeout(time_max, Box::pin(super::tls::accept(acceptor, plaintext))).await;
         self.wait_for_name().await;
         let stream = match handshake
             .map_err(|_| "timed out".to_owned())

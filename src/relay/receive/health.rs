@@ -2,24 +2,29 @@
 //!
 //! The port speaks plain HTTP to anybody and reveals nothing else. It answers before the node has
 //! joined its cluster, so that a supervisor does not kill a slow start.
+//!
+//! A PROXY header before the request is skipped, whoever sends it: no answer depends on the client.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use holdfast_cluster::PendingHandshakes;
 use holdfast_cluster::net::{Listener, Stream};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::timeout;
 
 use super::not_accepting::{NotAccepting, Readiness};
+use super::proxy;
 use crate::http::responder::{Response, respond};
 
 /// Concurrent requests; one more replaces the oldest.
 const REQUESTS_MAX: usize = 256;
 /// Time for a client to send its request and read the answer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Bytes within which the request line must end. The rest is not read.
-const REQUEST_BYTES_MAX: usize = 512;
+/// Bytes within which the request line must end.
+const LINE_BYTES_MAX: usize = 512;
+/// Bytes after the request line that are discarded. Unread ones would reset the connection.
+const REST_BYTES_MAX: u64 = 32 << 10;
 
 /// Serves the health port. The node counts as starting until `readiness` is set.
 pub async fn run(listener: Listener, readiness: Arc<OnceLock<Readiness>>) {
@@ -38,16 +43,32 @@ pub async fn run(listener: Listener, readiness: Arc<OnceLock<Readiness>>) {
     }
 }
 
-async fn serve(mut stream: Stream, why_not: impl Fn() -> Option<NotAccepting>) -> std::io::Result<()> {
-    let mut request = Vec::with_capacity(REQUEST_BYTES_MAX);
-    while !request.contains(&b'\n') && request.len() < REQUEST_BYTES_MAX {
-        if stream.read_buf(&mut request).await? == 0 {
-            return Ok(());
-        }
+async fn serve(stream: Stream, why_not: impl Fn() -> Option<NotAccepting>) -> std::io::Result<()> {
+    let mut stream = BufReader::with_capacity(LINE_BYTES_MAX, stream);
+    let line = request_line(&mut stream).await?;
+    stream.write_all(answer(&line, why_not).as_bytes()).await?;
+    stream.shutdown().await?;
+    tokio::io::copy_buf(&mut stream.take(REST_BYTES_MAX), &mut tokio::io::sink()).await.map(drop)
+}
+
+/// Reads the request line, after any PROXY header.
+async fn request_line(stream: &mut (impl AsyncBufRead + Unpin)) -> std::io::Result<String> {
+    let mut line = read_line(stream).await?;
+    if proxy::begins_header(&line) {
+        let mut whole = line.as_slice().chain(&mut *stream);
+        proxy::read_header(&mut whole).await.map_err(std::io::Error::other)?;
+        line = read_line(stream).await?;
     }
-    let line = request.split(|b| *b == b'\n').next().unwrap_or_default();
-    stream.write_all(answer(&String::from_utf8_lossy(line), why_not).as_bytes()).await?;
-    stream.shutdown().await
+    Ok(String::from_utf8_lossy(&line).into_owned())
+}
+
+async fn read_line(stream: &mut (impl AsyncBufRead + Unpin)) -> std::io::Result<Vec<u8>> {
+    let mut line = Vec::new();
+    stream.take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line).await?;
+    match line.ends_with(b"\n") || line.len() == LINE_BYTES_MAX {
+        true => Ok(line),
+        false => Err(std::io::ErrorKind::UnexpectedEof.into()),
+    }
 }
 
 fn answer(request: &str, why_not: impl Fn() -> Option<NotAccepting>) -> String {

@@ -34,7 +34,13 @@ pub async fn read(stream: &mut (impl AsyncRead + Unpin)) -> Result<Option<Socket
     parse(&header)
 }
 
-async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> Result<Vec<u8>, String> {
+/// True if `line`, the first of a connection, begins a header of either version.
+pub(super) fn begins_header(line: &[u8]) -> bool {
+    line.starts_with(b"PROXY ") || line == &SIGNATURE[..2]
+}
+
+/// Reads the octets of a header, and judges none of its addresses.
+pub(super) async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> Result<Vec<u8>, String> {
     let lost = |e: std::io::Error| format!("in the PROXY header: {e}");
     let mut header = vec![0; SIGNATURE.len()];
     stream.read_exact(&mut header).await.map_err(lost)?;

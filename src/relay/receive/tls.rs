@@ -3,13 +3,14 @@
 //! A client gets the first certificate that matches its SNI name (RFC 6066 §3), or else the first
 //! of all. Certificates whose signature schemes it does not support are skipped.
 
+mod server_name;
+
 use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context;
 use holdfast_core::queue::tables::routes::TlsMin;
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ClientHello, NoClientAuth, ResolvesServerCert};
@@ -17,6 +18,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use tokio_rustls::TlsAcceptor;
 
+pub use self::server_name::accept;
 use crate::tls::certificate;
 use crate::tls::raw_key::RawKeyVerifier;
 
@@ -33,7 +35,7 @@ pub fn acceptor(
     if certificates.is_empty() {
         return Ok(None);
     }
-    let provider = Arc::new(aws_lc_rs::default_provider());
+    let provider = Arc::new(server_name::provider());
     let own = |(cert, key): &(&Path, &Path)| {
         let own = CertifiedKey::from_der(
             certificate::chain("tls_cert", cert)?,
@@ -109,7 +111,7 @@ impl ClientCertVerifier for ClientKeyVerifier {
         cert: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls12(message, cert, signed)
+        self.0.verify_tls12(&server_name::as_sent(message), cert, signed)
     }
 
     fn verify_tls13_signature(
@@ -129,6 +131,7 @@ impl ClientCertVerifier for ClientKeyVerifier {
 #[cfg(test)]
 mod tests {
     use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_RSA_SHA256, SignatureAlgorithm};
+    use rustls::crypto::aws_lc_rs;
     use rustls::pki_types::PrivatePkcs8KeyDer;
     use rustls::version::TLS12;
     use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection};

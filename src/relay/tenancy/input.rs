@@ -4,6 +4,7 @@ use holdfast_core::queue::drill_domain;
 use holdfast_core::smtp::address::{Mailbox, is_host_name};
 
 use super::error::{ServiceError, ServiceResult};
+use super::pasted;
 
 /// Most characters in the name of a customer, person or key.
 pub const NAME_CHARS_MAX: usize = 100;
@@ -48,7 +49,7 @@ pub fn domain(field: &str, typed: &str) -> ServiceResult<String> {
 /// Checks the address of a person. Returns it in lower case, with A-labels.
 pub fn address(field: &str, typed: &str) -> ServiceResult<String> {
     let is_plain = |mailbox: &Mailbox| mailbox.is_ascii() && !mailbox.local().starts_with('"');
-    match Mailbox::parse_international(typed.trim()) {
+    match Mailbox::parse_international(&pasted::address(typed)) {
         Ok(mailbox) if is_plain(&mailbox) && domain(field, mailbox.domain()).is_ok() => {
             Ok(mailbox.to_string().to_ascii_lowercase())
         }

@@ -57,6 +57,7 @@ kinds! {
     RelayAllowance "relay-allowance" unsaved,
     RelayCheck "relay-check" saved,
     Secret "secret" saved,
+    SentForms "sent-forms" unsaved,
     Session "session" unsaved,
     TestMail "test-mail" unsaved,
     TestMailWay "test-mail-way" unsaved,

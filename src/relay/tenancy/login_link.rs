@@ -16,6 +16,7 @@ use super::secret;
 use super::session::Subject;
 use super::timestamp::Timestamp;
 use super::transaction::Transaction;
+use super::unicode::readable;
 use super::view::View;
 
 /// Lifetime of a link.
@@ -46,8 +47,9 @@ pub fn send(tx: &mut Transaction<'_>, mailbox: &Mailbox, url: &str) -> ServiceRe
     PER_CUSTOMER.spend(tx, customer.as_str())?;
     let (token, expires_at) = (tx.new_token(), tx.now().plus(LINK_MINUTES * 60));
     tx.put_until(&key(&token), &LoginLink { subject, expires_at }, expires_at)?;
+    let shown = readable(&address);
     let text = format!(
-        "Open this link to log in to Holdfast as {address}:\n\n{url}/link/{token}\n\n\
+        "Open this link to log in to Holdfast as {shown}:\n\n{url}/link/{token}\n\n\
          The link works once, for {LINK_MINUTES} minutes. Do not pass it on.\n\
          If you did not ask for it, ignore this message.\n"
     );

@@ -6,14 +6,17 @@
 //! | file | content |
 //! | --- | --- |
 //! | `error`, `ids`, `input`, `paging`, `timestamp`, `version` | types that all areas share |
+//! | `pasted`, `unicode` | addresses and hosts as people paste them; domains as people read them |
 //! | `kind` | the kinds of records, and which are backed up |
 //! | `record`, `secret`, `view`, `transaction` | typed access to the table of records |
 //! | `permission`, `principal` | the matrix of roles; the rights of one caller |
 //! | `customer`, `domain`, `person`, `invitation`, `api_key`, `session` | records and their rules |
+//! | `customer_search` | the customers that a search means |
 //! | `ownership`, `dns_checks` | who gets a domain; its TXT and MX records |
 //! | `mailboxes` | the plan for a change to a mailbox list |
 //! | `roster` | changes to people; the last administrator stays |
 //! | `password`, `totp`, `login_link` | proofs of identity |
+//! | `lapsed_logins`, `sent_forms` | logins that must not come back; forms that must not count twice |
 //! | `throttle`, `allowance` | bounds on guesses and on mail |
 //! | `activity` | the record of changes, looks, logins and refusals |
 //! | `relay`, `relay_host`, `relay_advice` | a relay's last check; typed hosts; failures in plain words |
@@ -28,6 +31,7 @@ pub mod allow_rules;
 pub mod allowance;
 pub mod api_key;
 pub mod customer;
+mod customer_search;
 pub mod dns_checks;
 pub mod domain;
 pub mod domain_status;
@@ -39,12 +43,14 @@ mod ids;
 pub mod input;
 pub mod invitation;
 pub mod kind;
+pub mod lapsed_logins;
 pub mod login_link;
 pub mod mail;
 pub mod mailboxes;
 pub mod ownership;
 pub mod paging;
 pub mod password;
+pub mod pasted;
 mod permission;
 pub mod person;
 mod principal;
@@ -54,12 +60,14 @@ pub mod relay_advice;
 pub mod relay_host;
 pub mod roster;
 pub mod secret;
+pub mod sent_forms;
 pub mod session;
 pub mod test_mail;
 pub mod throttle;
 mod timestamp;
 pub mod totp;
 mod transaction;
+pub mod unicode;
 mod version;
 mod view;
 

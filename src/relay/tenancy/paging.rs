@@ -5,6 +5,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::error::{ServiceError, ServiceResult};
+use super::pasted;
+use super::unicode::readable;
 
 /// Items on a page unless the request says otherwise.
 pub const LIMIT_DEFAULT: usize = 100;
@@ -48,9 +50,29 @@ impl PageRequest {
         self.q.as_deref().unwrap_or_default().trim().to_lowercase()
     }
 
-    /// True if `text` contains the search text.
+    /// Returns the address in the search text, or else that text.
+    pub fn address_search(&self) -> String {
+        pasted::address(&self.search()).into_owned()
+    }
+
+    /// True if `text` contains the search text, or the address or domain in it, in either spelling.
     pub fn matches(&self, text: &str) -> bool {
-        self.q.is_none() || text.to_lowercase().contains(&self.search())
+        self.q.is_none() || self.matcher()(text)
+    }
+
+    /// Returns [`PageRequest::matches`] for many texts.
+    pub fn matcher(&self) -> impl Fn(&str) -> bool + use<> {
+        let typed = self.search();
+        let meant = readable(&pasted::search(&typed)).into_owned();
+        move |text: &str| {
+            let text = text.to_lowercase();
+            text.contains(&typed) || readable(&text).contains(&meant)
+        }
+    }
+
+    /// True if the search text has `id` in it, as a pasted link does.
+    pub fn names_id(&self, id: &str) -> bool {
+        self.search().contains(id)
     }
 }
 

@@ -10,6 +10,7 @@ use holdfast_core::smtp::address::Mailbox;
 use super::activity::{Actor, ActorKind, Event};
 use super::api_key::ApiKey;
 use super::customer::Customer;
+use super::customer_search::CustomerSearch;
 use super::domain::Domain;
 use super::error::ServiceError::{self, NotFound, Unauthenticated};
 use super::error::ServiceResult;
@@ -269,16 +270,16 @@ impl Principal {
         Ok(DomainAccess { customer, domain })
     }
 
-    /// Reads a page of the customers that staff see, by name. The search covers names and domains.
+    /// Reads a page of the customers that staff see, by name.
     pub fn customers(&self, view: &View<'_>, request: &PageRequest) -> ServiceResult<Page<Customer>> {
         if !self.is_staff() {
             return Err(NotFound);
         }
-        let search = request.search();
+        let (lists_all, search) = (request.search().is_empty(), CustomerSearch::new(request));
         let matches = |id: &CustomerId| {
-            search.is_empty()
-                || view.scan(Domain::prefix(id).as_str(), None).any(|(name, _)| name.contains(&search))
-                || self.visible_customer(view, id.as_str()).is_ok_and(|it| request.matches(&it.name))
+            lists_all
+                || search.leads_to(view, id)
+                || self.visible_customer(view, id.as_str()).is_ok_and(|it| (search.matches)(&it.name))
         };
         let page = view.page(&Customer::index(self.us_person), request, &matches)?;
         let items = page.items.iter().map(|id| self.visible_customer(view, id.as_str()));

@@ -10,6 +10,7 @@ use super::error::{ServiceError, ServiceResult};
 use super::ids::Realm;
 use super::input;
 use super::invitation::{self, Invited};
+use super::pasted;
 use super::permission::Role;
 use super::person::Person;
 use super::session::{self, Subject};
@@ -48,7 +49,7 @@ pub fn check_domains(view: &View<'_>, realm: &Realm, typed: &[String]) -> Servic
         return Err(ServiceError::invalid("domains", format!("Name at most {DOMAINS_MAX} domains.")));
     }
     let check = |typed: &String| {
-        let name = input::domain("domains", typed)?;
+        let name = input::domain("domains", pasted::host(typed))?;
         match realm.customer() {
             Some(customer) if view.get(&Domain::key(customer, &name))?.is_none() => {
                 Err(ServiceError::invalid(

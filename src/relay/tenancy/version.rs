@@ -12,11 +12,16 @@ use super::error::{ServiceError, ServiceResult};
 pub struct Version(pub String);
 
 impl Version {
+    /// Returns the expectation that any one of `tags` meets.
+    pub fn any_of<'a>(tags: impl Iterator<Item = &'a str>) -> Version {
+        Version(Vec::from_iter(tags).join(","))
+    }
+
     /// Checks that the caller saw this version. `*` matches any (RFC 9110 §13.1.1).
     pub fn check(&self, expected: Option<&Version>) -> ServiceResult<()> {
         match expected {
             None => Err(ServiceError::VersionRequired),
-            Some(expected) if expected == self || expected.0 == "*" => Ok(()),
+            Some(expected) if expected.0 == "*" || expected.0.split(',').any(|tag| tag == self.0) => Ok(()),
             Some(_) => Err(ServiceError::Changed),
         }
     }

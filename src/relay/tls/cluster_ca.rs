@@ -153,6 +153,8 @@ impl Authority {
         public_key: &[u8],
         validity: Validity,
     ) -> anyhow::Result<X509> {
+        // Both key identifiers, which strict verifiers demand (RFC 5280 §4.2.1.1 and §4.2.1.2).
+        (params.use_authority_key_identifier_extension, params.is_ca) = (true, IsCa::ExplicitNoCa);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];

@@ -2,6 +2,7 @@
 
 mod account;
 mod activity;
+mod clients;
 mod cluster;
 mod customers;
 mod demo;
@@ -16,6 +17,7 @@ mod keys;
 mod login;
 mod mailboxes;
 mod openapi;
+mod pasting;
 mod people;
 mod records;
 mod relay;

@@ -9,7 +9,7 @@ use crate::panel::prelude::*;
 
 pub(super) fn routes(routes: &mut Routes) {
     let (all, one) = ("/api/v1/customers", "/api/v1/customers/{customer}");
-    routes.get(all, "List customers", list).describe("For staff. `q` searches names and domains.");
+    routes.get(all, "List customers", list).describe("For staff. `q` takes a part of a name or domain, a whole mail address, or the id of a customer, person or key.");
     routes
         .post(all, "Create a customer", create)
         .describe("Claims the first domain and mails the administrator's invitation in the same change.");

@@ -27,13 +27,13 @@ async fn list(cx: Context) -> PageResult {
     let (caller, request) = (cx.caller()?, cx.page_request());
     let page = caller.customers(&request)?;
     let body = html! {
-        (cx.search("Name or domain"))
+        (cx.search("Name, domain, address or id"))
         @if !page.items.is_empty() {
             (ui::table("Customers", &["Name", "Domains", "Since", "State"], page.items.iter().map(row).collect()))
         } @else if page.next.is_some() {
             (ui::empty("Nothing found so far", html! { "The next page searches further customers." }))
         } @else if request.q.is_some() {
-            (ui::empty("No customer found", html! { "Try a part of the name or of a domain." }))
+            (ui::empty("No customer found", html! { "Try a part of the name or of a domain. An address or id must be whole." }))
         } @else {
             (ui::empty("No customers yet", html! { "A new one needs a name, a domain and an administrator." }))
         }

@@ -82,7 +82,7 @@ async fn list(cx: Context) -> PageResult {
 fn row(path: &str, domain: &DomainInfo) -> Vec<Markup> {
     let name = html! {
         a href={ (path) "/" (domain.name) } { (domain.display_name) }
-        @if domain.display_name != domain.name { " " span.muted.small { (domain.name) } }
+        @if domain.display_name != domain.name { " " code.muted.small { (domain.name) } }
     };
     let state = status::badge(domain.status.state, domain.status.label);
     let count = domain.mailboxes.map_or("No list".into(), |count| ui::number(count as u64));
@@ -120,7 +120,9 @@ async fn settings(cx: Context) -> PageResult {
         })))
         @if !domain.proven && caller.may_assign_domains() {
             (ui::card("Assign without proof", assignment.post(html! {
-                p { "Make sure first that " (domain.name) " belongs to this customer. The customer gets its "
+                p { "Make sure first that " (domain.display_name)
+                    @if domain.display_name != domain.name { " (" code { (domain.name) } ")" }
+                    " belongs to this customer. The customer gets its "
                     "route, its mailboxes and any mail that waits for it." }
                 (assignment.checkbox("take_over", "Take it away from another customer who owns it"))
                 (ui::actions(ui::submit("Assign domain")))

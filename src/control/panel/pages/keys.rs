@@ -4,6 +4,7 @@ use holdfast_relay::clock;
 use holdfast_relay::tenancy::{Permission, Timestamp};
 
 use crate::customers::keys::{CreatedKey, DAYS_DEFAULT, DAYS_MAX, KeyInfo, KeyState, NewKey};
+use crate::panel::failure::Kind;
 use crate::panel::prelude::*;
 use crate::panel::realm::{BASES, customer, path};
 
@@ -88,7 +89,7 @@ async fn key_form(cx: Context) -> PageResult {
     let permissions: Vec<_> = grantable.permissions.iter().map(|it| (it.word(), it.label())).collect();
     let domains: Vec<_> = grantable.domains.iter().map(|name| (name, name)).collect();
     let access = [("all", "Everything that I may do"), ("chosen", "Only the permissions ticked below")];
-    let form = cx.form(cx.path()).with("access", "chosen").with("days", DAYS_DEFAULT);
+    let form = cx.form(cx.path()).once().with("access", "chosen").with("days", DAYS_DEFAULT);
     let fields = html! {
         (form.input("name", "Name").autocomplete("off").hint("The program that will use the key."))
         (form.radios("access", "Access", &access))
@@ -134,9 +135,14 @@ fn posted_key(cx: &Context) -> Result<NewKey, Failure> {
 
 async fn create(cx: Context) -> PageResult {
     let created =
-        async { Ok::<_, Failure>(cx.caller()?.create_key(customer(&cx), &posted_key(&cx)?).await?) };
+        async { Ok::<_, Failure>(cx.caller_once()?.create_key(customer(&cx), &posted_key(&cx)?).await?) };
     match created.await {
         Ok(created) => return show_secret(&cx, &created),
+        Err(failure) if failure.kind == Kind::Changed => {
+            let notice = "This key was created before, and cannot be shown again. If you have not copied it, \
+                          revoke it and create another.";
+            return Reply::redirect(path(&cx, "keys")).notice(notice).ok();
+        }
         Err(error) => cx.reject(error)?,
     }
     key_form(cx).await

@@ -5,6 +5,7 @@
 use holdfast_relay::tenancy::login_link::LINK_MINUTES;
 use holdfast_relay::tenancy::password::CHARS_MIN;
 use holdfast_relay::tenancy::totp::TotpKey;
+use holdfast_relay::tenancy::unicode::readable;
 use qrcodegen::{QrCode, QrCodeEcc};
 
 use crate::customers::login::NewPassword;
@@ -105,13 +106,14 @@ fn dead_login_link(error: ServiceError) -> Failure {
 }
 
 async fn invitation(cx: Context) -> PageResult {
-    let invitation = cx.service().invitation(cx.param("token")).await.map_err(dead_invitation)?;
+    let invitation =
+        cx.service().invitation(cx.param("token"), cx.browser_secret()).await.map_err(dead_invitation)?;
     // A rejected form keeps its key, which the app has already scanned.
     let key = TotpKey::parse(cx.field("key")).unwrap_or(invitation.key);
     // Some apps overwrite an entry of the same name, and an address may have several accounts.
     let account =
         format!("{} ({:.40})", invitation.address, invitation.customer_name.as_deref().unwrap_or("staff"));
-    let (form, uri) = (cx.form(cx.path()), key.uri(&account));
+    let (form, uri) = (cx.form(cx.path()), key.uri(&readable(&account)));
     let second_factor = html! {
         p { "Scan this with an authenticator app. You will need a code from it each time you log in." }
         (qr_code(&uri))

@@ -231,7 +231,7 @@ async fn update(cx: Context) -> PageResult {
 }
 
 async fn confirm_reset(cx: Context) -> PageResult {
-    let (person, form) = (read(&cx).await?.value, cx.form(cx.path()));
+    let (person, form) = (read(&cx).await?.value, cx.form(cx.path()).once());
     cx.caller()?.may_handle(person.role, person.us_person)?;
     let consequences = html! {
         p { strong { (person.address) } " gets a new invitation by email." }
@@ -252,8 +252,12 @@ async fn confirm_reset(cx: Context) -> PageResult {
 }
 
 async fn reset(cx: Context) -> PageResult {
-    match cx.caller()?.reset_person(customer(&cx), cx.param("person"), cx.field("code")).await {
+    match cx.caller_once()?.reset_person(customer(&cx), cx.param("person"), cx.field("code")).await {
         Ok(invitation) => return sent(&cx, &invitation),
+        Err(ServiceError::Changed) => {
+            let notice = "This invitation was made before. Its link cannot be shown again.";
+            return Reply::redirect(path(&cx, "people")).notice(notice).ok();
+        }
         Err(error) => cx.reject(error)?,
     }
     confirm_reset(cx).await

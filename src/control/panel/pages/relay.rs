@@ -1,6 +1,7 @@
 //! Pages for a domain's relay: its servers, their encryption, and the last check.
 
 use holdfast_relay::tenancy::domain_status::MailState;
+use holdfast_relay::tenancy::unicode::readable;
 use holdfast_relay::tenancy::{Permission, Version, Versioned};
 
 use crate::customers::relay::{HELD, Relay, RelayChange, RelayState, RelayTls, Saved, Saving};
@@ -97,7 +98,7 @@ async fn check(cx: Context) -> PageResult {
 
 fn form(cx: &Context, relay: &Relay, version: &Version, is_stopped: bool) -> Markup {
     let form = cx.form(&domain_page(cx, "/relay")).version(version);
-    let form = form.with("hosts", relay.hosts.join("\n")).with("tls", relay.tls.word());
+    let form = form.with("hosts", readable(&relay.hosts.join("\n"))).with("tls", relay.tls.word());
     let offered = TLS_CHOICES.iter().filter(|(tls, _)| *tls != RelayTls::None || *tls == relay.tls);
     let choices: Vec<_> = offered.map(|(tls, label)| (tls.word(), *label)).collect();
     let hosts = form.textarea("hosts", "Mail servers").rows(relay.hosts.len().max(3) as u32).mono().hint(
@@ -125,7 +126,7 @@ fn facts(relay: &Relay) -> Markup {
     }
     let hosts = html! {
         @if relay.hosts.is_empty() { "The domain's MX" }
-        @for host in &relay.hosts { div { code { (host) } } }
+        @for host in &relay.hosts { div { code { (readable(host)) } } }
     };
     let tls = html! { @for (tls, label) in TLS_CHOICES { @if tls == relay.tls { (label) } } };
     ui::facts(vec![("Mail servers", hosts), ("Encryption", tls)])

@@ -1,5 +1,6 @@
 //! Pages for test mails: the form with the latest ones, and the way of one.
 
+use holdfast_relay::tenancy::unicode::readable;
 use holdfast_relay::tenancy::{PageRequest, Permission};
 
 use super::relay::{domain_page, obstacle};
@@ -22,7 +23,7 @@ async fn list(cx: Context) -> PageResult {
     let mails = caller.test_mails(customer, domain, &PageRequest::default()).await?.items;
     let state = caller.relay(customer, domain).await?.value.state;
     let path = domain_page(&cx, "/test-mail");
-    let form = cx.form(&path).with("to", mails.first().map_or("", |mail| &mail.to));
+    let form = cx.form(&path).with("to", readable(mails.first().map_or("", |mail| &mail.to)));
     let row = |mail: &TestMail| {
         let (tone, word) = state_words(mail.state);
         let link = html! { a href={ (path) "/" (mail.id) } { (mail.to) } };
