@@ -6,11 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::Cluster;
-use holdfast_control::operations::succession::successor;
+use holdfast_control::operations::succession::{QUORUM_AGE_MAX, successor};
 use holdfast_relay::deliver::engine::DeliveryEngine;
 
-/// Time without a sign of a quorum from which a lack of progress is not this node's fault.
-const QUORUM_AGE_MAX: Duration = Duration::from_secs(2);
 /// Time for the transactions that can still end. The next leader may repeat the others (P4).
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(10);

@@ -167,7 +167,7 @@ impl Caller {
             return Err(ServiceError::Refused(finding.detail));
         }
         let is_free = self.read(|view| ownership::is_free(view, &checked.name))?
-            && !self.has_stranded_mail(&checked.name).await;
+            && !self.has_mail_of_earlier_route(&checked.name).await;
         let proven = self.commit(|tx| {
             let mut access = self.principal.domain(tx, customer, domain, Permission::DomainChange)?;
             if access.domain.proof_token != checked.proof_token {
@@ -351,7 +351,7 @@ impl Caller {
     }
 
     /// True if mail waits that was accepted for an earlier route. A new owner must not get it.
-    async fn has_stranded_mail(&self, name: &str) -> bool {
+    async fn has_mail_of_earlier_route(&self, name: &str) -> bool {
         // The duration of a scan would show other customers' mail.
         if lock(&self.service.operations.queue).backlog().exact_count(name) == Some(0) {
             return false;

@@ -13,6 +13,7 @@ use holdfast_relay::deliver::reach::Stranded;
 use holdfast_relay::deliver::shape::{DomainShape, DomainState};
 use holdfast_relay::receive::not_accepting::NotAccepting;
 use holdfast_relay::sync::lock;
+use holdfast_relay::tenancy::flow::RECENT_HOURS;
 use rustix::process::{Resource, getrlimit};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -21,7 +22,6 @@ use super::context::Operations;
 use super::drill::inspect::name_nodes;
 use super::node_file_facts::{NodeFileFacts, differing_settings, drift, unnamed_hosts};
 use super::node_status::NodeStatus;
-use super::route_survey::RECENT_HOURS;
 
 /// Time that a follower scans for held messages before it reports their number as unknown.
 const COUNT_HELD_TIMEOUT: Duration = Duration::from_secs(3);

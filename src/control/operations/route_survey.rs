@@ -11,6 +11,7 @@ use holdfast_relay::deliver::host::candidate::ResolveError;
 use holdfast_relay::deliver::host::next_hop::{NextHop, next_hop_for};
 use holdfast_relay::schedule::DestinationId;
 use holdfast_relay::sync::lock;
+use holdfast_relay::tenancy::flow::recent_deliveries;
 use serde::{Deserialize, Serialize};
 
 use super::context::{Operations, postmaster_of};
@@ -20,8 +21,6 @@ const DESTINATIONS_MAX: usize = 1000;
 const CONCURRENCY: usize = 64;
 /// Time for a whole survey. It is shorter than the command line waits for a line.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(45);
-/// Hours, including the running one, whose deliveries count as recent.
-pub(super) const RECENT_HOURS: usize = 2;
 
 /// The routes as one node finds them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,10 +40,6 @@ pub(super) fn next_hop(queue: &Queue, domain: &str) -> Option<NextHop> {
 pub(super) fn amount_of_mail(queue: &Queue, domain: &str) -> u64 {
     recent_deliveries(queue, Some(domain))
         + queue.backlog().of(domain).map_or(0, |backlog| backlog.recipients)
-}
-
-fn recent_deliveries(queue: &Queue, domain: Option<&str>) -> u64 {
-    queue.traffic(domain).iter().rev().take(RECENT_HOURS).map(|hour| hour.delivered).sum()
 }
 
 /// Returns a domain that the route `name` covers.

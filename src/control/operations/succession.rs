@@ -8,12 +8,15 @@
 //! | leader drained, or its disk lags | [`replacement`] | most free space, not drained |
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use holdfast_cluster::{ClusterReport, FOLLOWER, LogIndex, Placement};
 
 use super::error::OperationError;
 use super::node_status::NodeStatus;
 
+/// Time without a sign of a quorum from which a node counts as cut off, and not as stalled.
+pub const QUORUM_AGE_MAX: Duration = Duration::from_secs(2);
 /// Log entries that the next leader may lack. A transfer to a lagging node cannot be taken back.
 const SUCCESSOR_LAG_ENTRIES_MAX: u64 = 1000;
 

@@ -5,6 +5,7 @@
 
 use std::cmp::Reverse;
 
+use holdfast_core::queue::Queue;
 use holdfast_core::queue::backlog::DomainBacklog;
 use holdfast_core::queue::tables::traffic::{Day, HOURS};
 use schemars::JsonSchema;
@@ -18,7 +19,7 @@ use super::view::View;
 /// Domains that a [`Flow`] names.
 const DOMAINS_SHOWN_MAX: usize = 20;
 /// Hours, including the running one, in which a delivery counts as recent.
-const RECENT_HOURS: usize = 2;
+pub const RECENT_HOURS: usize = 2;
 
 /// Counts of recipients.
 #[derive(Clone, Copy, Debug, Default, Serialize, JsonSchema)]
@@ -173,7 +174,7 @@ impl Flow {
                 outages.iter().find(|(down, ..)| Some(*down) == route(&untried.domain))
             {
                 self.domains_needing_attention += u64::from(!untried.needs_attention);
-                self.delivered_before_failure += recent_deliveries(view, &untried.domain);
+                self.delivered_before_failure += recent_deliveries(view.queue(), Some(&untried.domain));
                 (untried.reason, untried.code, untried.needs_attention) = (*reason, code.clone(), true);
             }
         }
@@ -216,7 +217,7 @@ impl Flow {
         let oldest_at = Timestamp(waiting.oldest_unix_s().unwrap_or_default());
         let fails = !matches!(reason, WaitReason::Queued | WaitReason::Deferred);
         if fails && route.is_some() {
-            self.delivered_before_failure += recent_deliveries(view, name);
+            self.delivered_before_failure += recent_deliveries(view.queue(), Some(name));
         }
         // Some notices to strangers' domains always wait, and must not raise an alarm.
         let needs_attention = route.is_some() && (fails || view.now() >= oldest_at.plus(OVERDUE_S));
@@ -247,6 +248,7 @@ fn is_refused(view: &View<'_>, domain: &str) -> bool {
     watch.and_then(|watch| watch.evidence(view).ok()).is_some_and(|it| it.outcome == Some(Outcome::Refused))
 }
 
-fn recent_deliveries(view: &View<'_>, domain: &str) -> u64 {
-    view.queue().traffic(Some(domain)).iter().rev().take(RECENT_HOURS).map(|hour| hour.delivered).sum()
+/// Counts the recipients that were delivered within [`RECENT_HOURS`], in `domain` or in all domains.
+pub fn recent_deliveries(queue: &Queue, domain: Option<&str>) -> u64 {
+    queue.traffic(domain).iter().rev().take(RECENT_HOURS).map(|hour| hour.delivered).sum()
 }

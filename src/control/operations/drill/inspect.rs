@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::LazyLock;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use holdfast_core::queue::drill_domain;
 use holdfast_core::queue::ledger::Ledger;
@@ -13,9 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::operations::context::Operations;
 use crate::operations::error::OperationError;
+use crate::operations::succession::QUORUM_AGE_MAX;
 
-/// Time without a sign of a quorum after which a node is shown as cut off.
-const QUORUM_AGE_MAX: Duration = Duration::from_secs(2);
 /// Log entries that a member may lack when a drill begins.
 const LAG_ENTRIES_MAX: u64 = 10_000;
 

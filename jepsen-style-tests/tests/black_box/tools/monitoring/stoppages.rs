@@ -144,6 +144,9 @@ fn hold(stoppage: &Stoppage) {
     world.wait_for(&stoppage.lights);
     let status = world.status_text();
     assert!(status.contains(stoppage.status_says), "{status}");
+    if stoppage.lights.alerts.contains("MailStranded") {
+        world.assert_hidden_when_restricted();
+    }
 
     // A drill finds a broken route at its end. It can gather its other evidence only from whole nodes.
     let early = (stoppage.drill_says == BROKEN).then(|| world.judge_drill());

@@ -90,6 +90,7 @@ pub(super) struct World {
     prometheus: Prometheus,
     panel: Panel,
     pub(super) clinic: Site,
+    customer_path: String,
     domain_path: String,
     staff: Browser,
     administrator: Browser,
@@ -138,6 +139,7 @@ impl World {
             prometheus,
             panel,
             clinic,
+            customer_path: tenant.path,
             domain_path: tenant.domain_path,
             staff,
             administrator,
@@ -329,6 +331,17 @@ impl World {
         let recipients = Vec::from_iter((0..20).map(|n| format!("r{n}@busy.example")));
         assert!(self.offer(&Vec::from_iter(recipients.iter().map(String::as_str))));
         wait_for("the busy domain's mail", PATIENCE, || busy.server.count() == recipients.len());
+    }
+
+    /// Restricts the customer. Only marked staff may then see that its mail stands still.
+    pub(super) fn assert_hidden_when_restricted(&self) {
+        let support = self.panel.staff("unmarked", &[]).browser.on(self.witness);
+        support.open("/cluster").assert_text(DOMAIN);
+        self.panel.api().patch(&self.customer_path, json!({ "restricted": true })).assert_ok();
+        self.staff.open("/cluster").assert_text(DOMAIN);
+        let page = support.open("/cluster");
+        assert_eq!(page.text_of("verdict"), "Mail flows");
+        assert!(!page.body.contains("clinic"), "{}", page.body);
     }
 
     fn edit(&self, id: u64, old: &str, new: &str) {
