@@ -9,6 +9,7 @@ use super::error::{ServiceError, ServiceResult, sentence};
 use super::ids::CustomerId;
 use super::input;
 use super::kind::Kind;
+use super::pasted;
 use super::record::{Key, Prefix};
 use super::timestamp::Timestamp;
 use super::transaction::Transaction;
@@ -69,8 +70,8 @@ impl Owner {
 
 /// Reads the domain that was typed into `field`, also from a pasted URL or mail address.
 pub fn parse_claim(field: &str, typed: &str) -> ServiceResult<String> {
-    let name =
-        claimed_domain(typed).map_err(|error| ServiceError::invalid(field, sentence(&error.to_string())))?;
+    let name = claimed_domain(typed).or_else(|error| claimed_domain(&pasted::name(typed)).or(Err(error)));
+    let name = name.map_err(|error| ServiceError::invalid(field, sentence(&error.to_string())))?;
     input::domain(field, &name)
 }
 

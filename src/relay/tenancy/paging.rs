@@ -63,7 +63,7 @@ impl PageRequest {
     /// Returns [`PageRequest::matches`] for many texts.
     pub fn matcher(&self) -> impl Fn(&str) -> bool + use<> {
         let typed = self.search();
-        let meant = readable(&pasted::search(&typed)).into_owned();
+        let meant = readable(&pasted::name(&typed)).into_owned();
         move |text: &str| {
             let text = text.to_lowercase();
             text.contains(&typed) || readable(&text).contains(&meant)

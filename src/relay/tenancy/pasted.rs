@@ -30,20 +30,25 @@ pub fn address(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// Returns the host of a web address. Its port is that of a web server, and is left out too.
+/// Returns the host of a web address, whose scheme a browser may have hidden. The port is that of a
+/// web server, and is left out too.
 pub fn host(text: &str) -> &str {
     let text = trim(text);
     let is_web = |scheme: &str| scheme.eq_ignore_ascii_case("https") || scheme.eq_ignore_ascii_case("http");
-    let Some((_, rest)) = text.split_once("://").filter(|(scheme, _)| is_web(scheme)) else { return text };
+    // Digits after the slash make a network.
+    let has_path = |(host, path): (&str, &str)| host.contains('.') && !path.starts_with(char::is_numeric);
+    let rest = match text.split_once("://") {
+        Some((scheme, rest)) if is_web(scheme) => rest,
+        None if !text.contains([' ', '@']) && text.split_once('/').is_some_and(has_path) => text,
+        _ => return text,
+    };
     let authority = rest.split(['/', '?', '#']).next().unwrap_or(rest);
-    authority
-        .rsplit_once(':')
-        .filter(|(_, port)| port.parse::<u16>().is_ok())
-        .map_or(authority, |(host, _)| host)
+    let with_port = authority.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
+    with_port.map_or(authority, |(host, _)| host)
 }
 
-/// Returns the address or domain that a search means. A final dot stays unless it ends a whole domain.
-pub fn search(text: &str) -> String {
+/// Returns the address or domain that `text` means. A final dot stays unless it ends a whole domain.
+pub fn name(text: &str) -> String {
     let address = address(text);
     let host = host(&address);
     let name = if host.len() < address.len() { host.strip_prefix("www.").unwrap_or(host) } else { host };
@@ -89,13 +94,16 @@ mod tests {
         for (typed, meant) in [
             ("https://www.a.example:8443/contact?x=1", "a.example"),
             ("http://[2001:db8::1]/", "[2001:db8::1]"),
+            ("mail.a.example/owa", "mail.a.example"),
+            ("192.0.2.0/24", "192.0.2.0/24"),
+            ("nord a/s", "nord a/s"),
             ("a.example.", "a.example"),
             ("www.a.example", "www.a.example"),
             ("clinic.", "clinic."),
             ("st. mary inc.", "st. mary inc."),
             ("https://", "https://"),
         ] {
-            assert_eq!(search(typed), meant);
+            assert_eq!(name(typed), meant);
         }
     }
 }

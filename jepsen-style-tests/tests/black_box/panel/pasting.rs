@@ -40,8 +40,14 @@ fn forms_take_what_is_pasted(panel: &Panel, shop: &Tenant) {
         json!({ "name": "Sync", "permissions": ["route_view"], "domains": ["https://Bücher.example/"] });
     assert_eq!(api.post(&format!("{}/keys", shop.path), limited).string("/domains/0"), DOMAIN);
 
+    let claimed = api.post(&format!("{}/domains", shop.path), json!({ "name": "www.shop.example/about" }));
+    assert_eq!(claimed.string("/name"), "shop.example");
+
     let mailboxes = json!({ "addresses": ["sales", "info", "a", "b", "c", "d"] });
     api.put(&format!("{}/mailboxes", shop.domain_path), mailboxes).assert_ok();
+    let form = browser.open(&format!("{}/mailboxes/add", shop.domain_path)).form("Show what");
+    let preview = browser.submit(form.set("addresses", "Help Desk <help@bücher.example>"));
+    preview.assert_ok().assert_text("New in the list help@bücher.example");
     let sent = api.post(&format!("{route}/test-mail"), json!({ "to": "a@bücher.example (Sales)" }));
     assert_eq!(sent.string("/to"), format!("a@{DOMAIN}"));
     assert!(panel.wait_mail("a@", 0).body.contains("mail for b"), "the mail shows an A-label");
@@ -89,7 +95,8 @@ fn no_page_shows_an_a_label(panel: &Panel, shop: &Tenant) {
         at += 1;
         let page = browser.open(&path).assert_ok();
         let outside = page.body.split("<code").map(|part| part.split_once("</code>").map_or(part, |it| it.1));
-        let text = Response { body: outside.collect(), ..page.clone() }.text();
+        let text =
+            Response { body: outside.collect(), ..page.clone() }.text().replace(&shop.administrator, "");
         assert!(!page.is_html() || !text.contains("xn--"), "{path}: {text}");
         for (_, link) in page.links() {
             if link.starts_with(&shop.path) && !link.contains(['?', '#']) && !paths.contains(&link) {
