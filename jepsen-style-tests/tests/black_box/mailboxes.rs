@@ -13,8 +13,12 @@ use jepsen_style_tests::tools::wait_for;
 const MAILBOXES: usize = 10_000;
 
 fn rcpt(nodes: &Nodes, id: u64, recipient: &str) -> Option<u16> {
+    rcpt_from(nodes, id, "sender@client.test.example", recipient)
+}
+
+fn rcpt_from(nodes: &Nodes, id: u64, sender: &str, recipient: &str) -> Option<u16> {
     let mut client = Client::connect(id, &nodes.smtp(id)).ok()?;
-    match client.say("MAIL FROM:<sender@client.test.example>\r\n").ok()? {
+    match client.say(&format!("MAIL FROM:<{sender}>\r\n")).ok()? {
         250 => client.say(&format!("RCPT TO:<{recipient}>\r\n")).ok(),
         code => Some(code),
     }
@@ -55,6 +59,16 @@ fn unknown_mailboxes_are_refused_at_once() {
             assert_eq!(rcpt(&nodes, id, &format!("{known}@test.example")), Some(250), "{known} at node {id}");
         }
         assert_eq!(rcpt(&nodes, id, "eve@other.example"), Some(250), "another domain");
+    }
+    for (sender, tagged, code) in [
+        ("", "prvs=0987fedcba=User7+news", 250),
+        ("away@client.test.example", "btv1==417c0ffee12==user7", 250),
+        ("", "prvs=0987fedcba=eve", 550),
+        ("", "SRS0=x9Qz=4K=far.example=eve", 250),
+        ("", "SRS1=b2Lm=hop.example==x9Qz=4K=far.example=eve", 250),
+        ("eve@client.test.example", "SRS0=x9Qz=4K=far.example=eve", 550),
+    ] {
+        assert_eq!(rcpt_from(&nodes, 1, sender, &format!("{tagged}@test.example")), Some(code), "{tagged}");
     }
 
     write(MAILBOXES / 2);

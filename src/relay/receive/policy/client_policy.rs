@@ -13,6 +13,7 @@ use holdfast_core::smtp::address::{Mailbox, ReversePath};
 use holdfast_core::smtp::reply::Reply;
 
 use super::recipient_policy::{self, DomainFacts, RejectReason, RelayRight};
+use super::return_tags;
 use crate::config::OutboundTls;
 use crate::receive::client::Client;
 use crate::receive::context::ListenerContext;
@@ -92,7 +93,7 @@ impl SessionPolicy for ClientPolicy<'_> {
             (
                 route.is_some(),
                 route.is_some_and(|route| route.greylist),
-                queue.lookup_mailbox(mailbox),
+                return_tags::look_up(sender, mailbox, |to| queue.lookup_mailbox(to)),
                 queue.is_blank(),
             )
         };

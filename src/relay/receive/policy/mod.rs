@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `client_policy` | the right to relay, and the order of checks on a recipient |
 //! | `recipient_policy` | the rule for routes and mailbox lists (pure) |
+//! | `return_tags` | the mailbox within a BATV tag, and SRS (pure) |
 //! | `dnsbl` | DNS block lists |
 //! | `greylist` | greylisting |
 //! | `users` | accounts for AUTH |
@@ -12,4 +13,5 @@ pub(crate) mod client_policy;
 pub mod dnsbl;
 pub mod greylist;
 pub mod recipient_policy;
+mod return_tags;
 pub mod users;
