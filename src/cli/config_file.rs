@@ -12,7 +12,6 @@ use holdfast_control::operations::routes::route_name;
 use holdfast_control::operations::settings_patch::{Limit, LimitsUpdate, RouteLifetime, SettingsPatch};
 use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::named_setting::NamedValues;
-use holdfast_core::queue::tables::mailboxes;
 use holdfast_core::queue::tables::routes::{Protocol, TlsMin, TlsPolicy};
 use holdfast_core::text::hex;
 use holdfast_relay::config::Span;
@@ -224,8 +223,7 @@ impl ConfigFile {
         }
         for (domain, names) in &self.mailboxes {
             lines.push(format!("{} = [", quoted(domain)));
-            lines
-                .extend(names.iter().map(|name| format!("  {},", quoted(&mailboxes::address(name, domain)))));
+            lines.extend(names.iter().map(|name| format!("  {},", quoted(&address::written(name, domain)))));
             lines.push("]".into());
         }
         lines
@@ -235,7 +233,7 @@ impl ConfigFile {
 /// Parses a mailbox of `domain`. An exported address stays as it is, however odd its characters.
 fn mailbox_name(typed: &str, domain: &str) -> anyhow::Result<String> {
     match ListEntry::literal(typed) {
-        Ok(entry) if mailboxes::address(&entry.name, domain) == typed && typed.is_ascii() => Ok(entry.name),
+        Ok(entry) if address::written(&entry.name, domain) == typed && typed.is_ascii() => Ok(entry.name),
         _ => address::name_in(typed, domain),
     }
 }

@@ -27,7 +27,7 @@ pub(super) enum MailboxCommand {
     Load {
         /// The domain
         domain: String,
-        /// A CSV export, plain list or Postfix table; - reads standard input. @DOMAIN is a catch-all
+        /// A CSV, .xlsx or LDIF export, or a list of Postfix, cPanel or Zimbra; - reads standard input. @DOMAIN is a catch-all
         file: PathBuf,
         /// Read this column, by heading or by number from 1; repeat for several [default: detected]
         #[arg(long = "column", value_name = "COLUMN")]

@@ -13,6 +13,16 @@ use super::input;
 use super::response::{self, JSON};
 
 const CSV: &str = "text/csv";
+/// The type of a file in any format.
+const BINARY: &str = "application/octet-stream";
+/// Further types that clients give a list of mailboxes. Its content decides how it is read.
+const FILE_TYPES: [&str; 5] = [
+    "application/vnd.ms-excel",
+    "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet",
+    "text/plain",
+    "text/tab-separated-values",
+    "text/x-ldif",
+];
 
 /// The result of an API handler.
 pub type ApiResult<T> = Result<T, Failure>;
@@ -33,7 +43,7 @@ pub struct Csv(pub Vec<u8>);
 pub enum JsonOrCsv<T> {
     /// `application/json`
     Json(T),
-    /// `text/csv`
+    /// `text/csv`, or the type of another file
     Csv(Bytes),
 }
 
@@ -79,14 +89,16 @@ impl<T: DeserializeOwned + JsonSchema> RequestBody for JsonOrCsv<T> {
     fn read(media_type: &str, bytes: &Bytes) -> ApiResult<Self> {
         match media_type {
             JSON => input::json(bytes).map(JsonOrCsv::Json),
-            CSV => Ok(JsonOrCsv::Csv(bytes.clone())),
-            _ => Err(unsupported("application/json or text/csv")),
+            CSV | BINARY => Ok(JsonOrCsv::Csv(bytes.clone())),
+            _ if FILE_TYPES.contains(&media_type) => Ok(JsonOrCsv::Csv(bytes.clone())),
+            _ => Err(unsupported("application/json, text/csv or application/octet-stream")),
         }
     }
 
     fn describe(schemas: &mut SchemaGenerator) -> Option<Value> {
         Some(
-            json!({ JSON: { "schema": schemas.subschema_for::<T>() }, CSV: { "schema": { "type": "string" } } }),
+            json!({ JSON: { "schema": schemas.subschema_for::<T>() }, CSV: { "schema": { "type": "string" } },
+                BINARY: { "schema": { "type": "string", "format": "binary" } } }),
         )
     }
 }

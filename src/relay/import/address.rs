@@ -1,7 +1,7 @@
 //! Pure. Parses one address or domain that was typed or pasted.
 
 use anyhow::{anyhow, bail, ensure};
-use holdfast_core::queue::tables::mailboxes::{NAME_BYTES_MAX, name};
+use holdfast_core::queue::tables::mailboxes::{NAME_BYTES_MAX, address, name};
 use holdfast_core::smtp::address::{Mailbox, is_host_name};
 
 /// Characters of bad input that an error repeats.
@@ -119,9 +119,17 @@ pub fn name_in(text: &str, domain: &str) -> anyhow::Result<String> {
         false => ListEntry::parse(&format!("{}@{domain}", trim(text)))?,
     };
     // An empty item must not become the catch-all.
-    ensure!(!entry.name.is_empty() || text.contains('@'), "an address is empty; write it like name@{domain}");
+    ensure!(
+        !entry.name.is_empty() || text.contains(['@', '*']),
+        "an address is empty; write it like name@{domain}"
+    );
     ensure!(entry.domain == domain, "{} is not of {domain}; correct it, or leave it out", shown(text));
     Ok(entry.name)
+}
+
+/// Writes a list's name so that [`ListEntry::parse`] reads it back. A mailbox named `*` is quoted.
+pub fn written(name: &str, domain: &str) -> String {
+    if name == "*" { format!("\"*\"@{domain}") } else { address(name, domain) }
 }
 
 /// An entry of a mailbox list.
@@ -134,7 +142,7 @@ pub struct ListEntry {
 }
 
 impl ListEntry {
-    /// Parses an address, or `@DOMAIN` for a catch-all.
+    /// Parses an address, or `@DOMAIN` or `*@DOMAIN` for a catch-all.
     ///
     /// # Errors
     /// If `text` is no address, or hides a character that no sender would type.
@@ -155,7 +163,7 @@ impl ListEntry {
             "{} contains U+FFFD REPLACEMENT CHARACTER, left by a wrong encoding; retype the address",
             shown(address)
         );
-        ListEntry::literal(address)
+        ListEntry::literal(if address.starts_with("*@") { &address[1..] } else { address })
     }
 
     /// Parses an address exactly as it is written.

@@ -1,6 +1,6 @@
 //! Pure. Writes a mailbox list as CSV that loads again unchanged and holds no formula.
 
-use holdfast_core::queue::tables::mailboxes::address;
+use super::address::written;
 
 /// Returns a file with one column. Its byte order mark makes Excel read it as UTF-8.
 ///
@@ -8,7 +8,7 @@ use holdfast_core::queue::tables::mailboxes::address;
 /// with any sign gets angle brackets. The usual apostrophe would be part of a valid address.
 pub fn csv<'a>(names: impl Iterator<Item = &'a str>, domain: &str) -> String {
     let mut text = String::from("\u{feff}Address\r\n");
-    for address in names.map(|name| address(name, domain)) {
+    for address in names.map(|name| written(name, domain)) {
         text += &match address.chars().next() {
             Some('"') => format!("\"{}\"", address.replace('"', "\"\"")),
             Some(first) if first.is_alphanumeric() => address,

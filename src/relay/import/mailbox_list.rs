@@ -2,29 +2,28 @@
 //!
 //! A mailbox that is missed here is refused for good, so every doubt becomes an error or a note.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use anyhow::{Context, bail, ensure};
-use holdfast_core::queue::tables::mailboxes::address;
+use anyhow::{Context, ensure};
 
-use super::address::{after, name_in, shown, trim};
-use super::cell::{entries, has_addresses, is_proxy_list, split};
+use super::address::{name_in, shown, trim};
+use super::cell::split;
 use super::encoding::decode;
-use super::table::{Table, heading_key, is_address_heading};
+use super::reading::{Reading, mentions};
+use super::table::{ROWS_MAX, Table};
+use super::workbook::{self, Budget, Sheet};
+use super::{attributes, columns, forwarders};
 
 /// Largest file.
 pub const FILE_BYTES_MAX: usize = 1 << 30;
-/// Columns that a message names.
-const COLUMNS_SHOWN: usize = 8;
-/// Parts of the headings of alias columns.
-const ALIAS_HEADINGS: [&str; 4] = ["alias", "proxyaddress", "emailaddresses", "mailalternateaddress"];
-/// Parts of the headings of columns that hold somebody else's address.
-const CONTACT_HEADINGS: [&str; 3] = ["manager", "forward", "recovery"];
-
 /// Most lines of a customer's file. Each costs about 200 bytes of memory on a node.
 const CUSTOMER_LINES_MAX: usize = 400_000;
 /// Most bytes in a line of a customer's file, which bounds the number of its columns.
 const CUSTOMER_LINE_BYTES_MAX: usize = 256 << 10;
+/// Most cells of a customer's file.
+const CUSTOMER_CELLS_MAX: usize = 16 * CUSTOMER_LINES_MAX;
+/// Most bytes of XML in a customer's workbook. Its cells may hold half as much text.
+const CUSTOMER_WORKBOOK_BYTES_MAX: usize = 64 << 20;
 /// Most columns that a customer names.
 const CUSTOMER_COLUMNS_MAX: usize = 32;
 
@@ -41,7 +40,7 @@ pub enum Interface {
 }
 
 impl Interface {
-    fn skip_advice(self) -> &'static str {
+    pub(super) fn skip_advice(self) -> &'static str {
         match self {
             Self::CommandLine => "say --skip-other-domains",
             Self::Panel => "tick “Skip addresses of other domains”",
@@ -49,7 +48,7 @@ impl Interface {
         }
     }
 
-    fn column_option(self) -> &'static str {
+    pub(super) fn column_option(self) -> &'static str {
         match self {
             Self::CommandLine => "--column",
             Self::Panel => "the field “Columns”",
@@ -57,14 +56,22 @@ impl Interface {
         }
     }
 
-    fn column_advice(self) -> String {
+    pub(super) fn column_advice(self) -> String {
         match self {
             Self::CommandLine => "name one with --column, or repeat it".into(),
             Self::Panel | Self::Api => format!("name one or more in {}", self.column_option()),
         }
     }
 
-    fn empty_advice(self, domain: &str) -> String {
+    fn workbook_budget(self) -> Budget {
+        let (xml_bytes, rows, cells) = match self {
+            Self::CommandLine => (FILE_BYTES_MAX, ROWS_MAX, 16 * ROWS_MAX),
+            Self::Panel | Self::Api => (CUSTOMER_WORKBOOK_BYTES_MAX, CUSTOMER_LINES_MAX, CUSTOMER_CELLS_MAX),
+        };
+        Budget { xml_bytes, text_bytes: xml_bytes / 2, rows, cells }
+    }
+
+    pub(super) fn empty_advice(self, domain: &str) -> String {
         match self {
             Self::CommandLine => format!("to have no list any more, say `holdfast mailbox drop {domain}`"),
             Self::Panel | Self::Api => format!("write them in full, like name@{domain}"),
@@ -115,66 +122,104 @@ pub struct ImportedList {
 /// If the file is ambiguous or has a bad address; the message names the line and the remedy.
 pub fn read(bytes: &[u8], domain: &str, options: &ImportOptions) -> anyhow::Result<ImportedList> {
     ensure!(bytes.len() <= FILE_BYTES_MAX, "it is larger than 1 GiB; export only the address columns");
-    let text = decode(bytes)?;
-    if options.interface != Interface::CommandLine {
-        check_customer_bounds(&text)?;
+    ensure!(
+        !bytes.starts_with(b"\xd0\xcf\x11\xe0"),
+        "it is a workbook in the old .xls format, or has a password; save it as .xlsx without one, or as CSV UTF-8"
+    );
+    let mut reading = Reading::new(domain, options);
+    match workbook::is_archive(bytes) {
+        true => read_workbook(bytes, &mut reading)?,
+        false => read_text(&decode(bytes)?, &mut reading)?,
     }
-    let table = Table::parse(&text)?;
-    let open_line =
-        table.rows.last().filter(|_| options.reports_cut && !text.ends_with('\n')).map(|row| row.line);
-    drop(text);
-    let mut list = ImportedList::default();
-    let columns = match options.columns.is_empty() {
-        true => find_columns(&table, domain, options.interface, &mut list.notes)?,
-        false => options.columns.iter().map(|name| named_column(&table, name)).collect::<Result<_, _>>()?,
-    };
-    check_headings(&table, &columns, domain)?;
-    list.cut_short = open_line.and_then(|line| short_last_row(&table, line));
-    let aliases: BTreeSet<_> =
-        columns.iter().copied().filter(|at| is_headed(&table, *at, &ALIAS_HEADINGS)).collect();
-    let (mut skipped, mut example) = (0, None);
-    for row in &table.rows {
-        for column in columns.range(..row.cells.len()) {
-            let (line, cell) = (row.line, row.cell(*column));
-            // An unquoted X.400 address spreads over several columns.
-            if *column > 0
-                && table.heading(*column).is_empty()
-                && is_proxy_list(row.cell(0))
-                && !cell.contains('@')
-            {
-                continue;
-            }
-            let ends_file = open_line == Some(line) && *column + 1 == row.cells.len();
-            if ends_file && !list.names.is_empty() && is_incomplete(cell, domain) {
-                list.cut_short =
-                    Some(format!("line {line} ends with the incomplete address {}", shown(cell)));
-                continue;
-            }
-            for entry in entries(cell).with_context(|| format!("line {line}"))? {
-                if entry.domain == domain {
-                    list.names.insert(entry.name);
-                    continue;
-                }
-                let address = address(&entry.name, &entry.domain);
-                ensure!(
-                    options.skip_other_domains || aliases.contains(column) || is_proxy_list(cell),
-                    "line {line}: {address} is not of {domain}; correct it, or {}",
-                    options.interface.skip_advice()
-                );
-                skipped += 1;
-                example.get_or_insert_with(|| format!("{address} in line {line}"));
-            }
+    reading.finish()
+}
+
+fn read_text(text: &str, reading: &mut Reading<'_>) -> anyhow::Result<()> {
+    if reading.options.interface != Interface::CommandLine {
+        check_customer_bounds(text)?;
+    }
+    let is_open = reading.options.reports_cut && !text.ends_with('\n');
+    let last_line = is_open.then(|| text.lines().count() as u64);
+    if attributes::is_list(text) {
+        return attributes::read(text, last_line, reading);
+    }
+    if forwarders::is_table(text) {
+        return forwarders::read(text, last_line, reading);
+    }
+    let table = Table::parse(text)?;
+    let open_line = table.rows.last().filter(|_| is_open).map(|row| row.line);
+    let first_line = table.header.as_ref().map_or(0, |header| header.line);
+    columns::read(table, open_line, reading)?;
+    for (line, content) in (1..).zip(text.lines()) {
+        if !is_remark(content, line < first_line) {
+            reading.search(line, content);
         }
     }
-    list.notes.extend(
-        example.map(|example| format!("addresses of other domains skipped: {skipped}, such as {example}")),
-    );
-    ensure!(
-        !list.names.is_empty(),
-        "it has no addresses of {domain}: {}",
-        options.interface.empty_advice(domain)
-    );
-    Ok(list)
+    Ok(())
+}
+
+/// True for a comment, and for a sentence above the header, such as `Exported by it@example.org`.
+fn is_remark(text: &str, is_title: bool) -> bool {
+    let start = text.split('@').next().unwrap_or(text);
+    trim(text).starts_with('#') || is_title && start.split(' ').count() > 2
+}
+
+/// Reads each visible sheet that has addresses of the domain. Without any, reads the first with text.
+fn read_workbook(bytes: &[u8], reading: &mut Reading<'_>) -> anyhow::Result<()> {
+    let (domain, options) = (reading.domain, reading.options);
+    let mut tables = Vec::new();
+    for Sheet { name, is_hidden, rows, uncomputed } in
+        workbook::sheets(bytes, options.interface.workbook_budget())?
+    {
+        let name = shown(&name);
+        if let Some(line) = uncomputed {
+            reading.note(format!(
+                "sheet {name}, line {line}: a formula has no stored result and was not read; save the workbook in a spreadsheet program"
+            ));
+        }
+        let has_domain =
+            rows.iter().flat_map(|row| &row.cells).any(|cell| mentions(cell, domain).next().is_some());
+        if !rows.is_empty() {
+            let table = Table::below_titles(rows, b'\t');
+            let objection = match is_hidden {
+                true => Some("it is hidden".to_string()),
+                false if !has_domain => Some(format!("it has no addresses of {domain}")),
+                false if !columns::has_all(&table, &options.columns) => {
+                    Some("it lacks a chosen column".into())
+                }
+                false => None,
+            };
+            tables.push((name, table, is_hidden, objection));
+        }
+    }
+    if tables.iter().all(|(.., objection)| objection.is_some())
+        && let Some((.., objection)) = tables.iter_mut().find(|(_, _, is_hidden, _)| !is_hidden)
+    {
+        *objection = None;
+    }
+    let (has_several, mut read, mut texts) = (tables.len() > 1, Vec::new(), Vec::new());
+    for (name, table, _, objection) in tables {
+        if let Some(why) = objection {
+            reading.list.notes.push(format!("sheet {name} was not read, because {why}"));
+            continue;
+        }
+        reading.place = if has_several { format!("sheet {name}, ") } else { String::new() };
+        let titles = table.titles.iter().filter(|row| !is_remark(row.cell(0), true));
+        let rows = titles.chain(&table.header).chain(&table.rows);
+        let lines = rows.map(|row| (row.line, Vec::from_iter(&row.cells).join("\t")));
+        texts.push((reading.place.clone(), lines.filter(|(_, text)| text.contains('@')).collect::<Vec<_>>()));
+        match columns::read(table, None, reading) {
+            Err(error) if has_several => return Err(error.context(format!("sheet {name}"))),
+            result => result?,
+        }
+        read.push(name);
+    }
+    for (place, lines) in texts {
+        reading.place = place;
+        lines.iter().for_each(|(line, text)| reading.search(*line, text));
+    }
+    reading.list.notes.extend((read.len() > 1).then(|| format!("the sheets {} were read", read.join(", "))));
+    Ok(())
 }
 
 /// Reads addresses that a customer typed. A name without `@` is of `domain`.
@@ -206,139 +251,6 @@ fn check_customer_bounds(text: &str) -> anyhow::Result<()> {
         );
     }
     let marks = text.bytes().filter(|byte| b"@,;|\t".contains(byte)).count();
-    ensure!(marks <= 16 * CUSTOMER_LINES_MAX, "it has too many cells; export only the address columns");
+    ensure!(marks <= CUSTOMER_CELLS_MAX, "it has too many cells; export only the address columns");
     Ok(())
-}
-
-/// Refuses a header that is a first address without its `@`.
-fn check_headings(table: &Table, columns: &BTreeSet<usize>, domain: &str) -> anyhow::Result<()> {
-    for heading in columns.iter().map(|at| table.heading(*at)) {
-        let name = heading.to_lowercase().strip_suffix(domain).map(str::len);
-        ensure!(
-            name.is_none_or(|length| length == 0) || heading.contains(' '),
-            "line {}: {} has no @; write it like name@{domain}, or delete the line",
-            table.header.as_ref().map_or(1, |header| header.line),
-            shown(heading)
-        );
-    }
-    Ok(())
-}
-
-/// Describes a last row that has fewer cells than each row between it and the header.
-fn short_last_row(table: &Table, line: u64) -> Option<String> {
-    let (last, above) = table.rows.split_last()?;
-    let is_short = table.header.is_some() && above.iter().all(|row| row.cells.len() > last.cells.len());
-    (is_short && !above.is_empty()).then(|| format!("line {line} ends before its last column"))
-}
-
-/// True if the cell stops before the `@` of an address, or within `domain`.
-fn is_incomplete(cell: &str, domain: &str) -> bool {
-    match cell.rsplit_once('@') {
-        Some((_, end)) if end.len() < domain.len() && after(domain, end).is_some() => true,
-        _ => entries(cell).is_err() && !has_addresses(cell),
-    }
-}
-
-/// The addresses that one column holds.
-#[derive(Default)]
-struct Column {
-    /// Names in the wanted domain.
-    names: BTreeSet<String>,
-    has_proxy_lists: bool,
-}
-
-/// Returns the columns with addresses of `domain`, by position.
-fn address_columns(table: &Table, domain: &str) -> BTreeMap<usize, Column> {
-    let mut columns = BTreeMap::<usize, Column>::new();
-    let cells = table.rows.iter().flat_map(|row| row.cells.iter().enumerate());
-    for (at, cell) in cells.filter(|(_, cell)| cell.contains('@')) {
-        let names: Vec<String> = match entries(cell) {
-            Ok(found) => {
-                found.into_iter().filter(|entry| entry.domain == domain).map(|entry| entry.name).collect()
-            }
-            // Counting a flawed address gets its column read, and the flaw reported.
-            Err(_) if table.is_one_line() || has_addresses(cell) || is_proxy_list(cell) => vec![cell.into()],
-            Err(_) => continue,
-        };
-        if !names.is_empty() {
-            let column = columns.entry(at).or_default();
-            column.names.extend(names);
-            column.has_proxy_lists |= is_proxy_list(cell);
-        }
-    }
-    columns
-}
-
-/// Chooses the alias columns and one main column.
-fn find_columns(
-    table: &Table,
-    domain: &str,
-    interface: Interface,
-    notes: &mut Vec<String>,
-) -> anyhow::Result<BTreeSet<usize>> {
-    let columns = address_columns(table, domain);
-    if columns.is_empty() {
-        // Reading the likeliest column yields the error with its line.
-        let first = table.rows.iter().find_map(|row| row.cells.iter().position(|cell| cell.contains('@')));
-        return Ok(first.into_iter().collect());
-    }
-    let is_one_line = table.is_one_line();
-    let own =
-        columns.keys().copied().filter(|at| columns.len() == 1 || !is_headed(table, *at, &CONTACT_HEADINGS));
-    let (mut chosen, plain): (BTreeSet<usize>, BTreeSet<usize>) = own
-        .partition(|at| is_one_line || columns[at].has_proxy_lists || is_headed(table, *at, &ALIAS_HEADINGS));
-    let unread = |chosen: &BTreeSet<usize>| -> BTreeSet<usize> {
-        let read: BTreeSet<&String> = chosen.iter().flat_map(|at| &columns[at].names).collect();
-        columns
-            .keys()
-            .copied()
-            .filter(|at| !columns[at].names.iter().all(|name| read.contains(name)))
-            .collect()
-    };
-    // Comma-separated with the addresses first is Holdfast's own format, whatever follows.
-    let mut headed = plain.iter().filter(|at| is_address_heading(table.heading(**at)));
-    if table.separator == b',' && plain.contains(&0) && headed.next().is_none_or(|at| *at == 0) {
-        chosen.insert(0);
-    } else {
-        chosen.extend(plain.iter().rev().max_by_key(|at| columns[at].names.len()));
-        if !unread(&chosen).is_disjoint(&plain) {
-            let count = if plain.len() == 2 { "two".into() } else { plain.len().to_string() };
-            bail!("{count} columns have addresses: {}: {}", interface.column_advice(), labels(table, &plain));
-        }
-    }
-    let unread = unread(&chosen);
-    if !unread.is_empty() {
-        notes.push(format!(
-            "column {} has further addresses and was not read; {} chooses the columns",
-            labels(table, &unread),
-            interface.column_option()
-        ));
-    }
-    Ok(chosen)
-}
-
-fn named_column(table: &Table, name: &str) -> anyhow::Result<usize> {
-    let width = table.header.iter().chain(&table.rows).map(|row| row.cells.len()).max().unwrap_or(0);
-    let key = heading_key(name);
-    let by_heading = (0..width).find(|at| !key.is_empty() && heading_key(table.heading(*at)) == key);
-    let by_number =
-        name.parse::<usize>().ok().filter(|number| (1..=width).contains(number)).map(|number| number - 1);
-    by_heading.or(by_number).with_context(|| {
-        format!("it has no column {}; choose from {}", shown(name), labels(table, &(0..width).collect()))
-    })
-}
-
-fn is_headed(table: &Table, column: usize, parts: &[&str]) -> bool {
-    let key = heading_key(table.heading(column));
-    parts.iter().any(|part| key.contains(part))
-}
-
-/// Lists columns by number and heading.
-fn labels(table: &Table, columns: &BTreeSet<usize>) -> String {
-    let label = |at: &usize| match table.heading(*at) {
-        "" => (at + 1).to_string(),
-        heading => format!("{} {}", at + 1, shown(heading)),
-    };
-    let more = (columns.len() > COLUMNS_SHOWN).then(|| "...".to_string());
-    columns.iter().take(COLUMNS_SHOWN).map(label).chain(more).collect::<Vec<_>>().join(", ")
 }

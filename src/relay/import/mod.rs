@@ -6,16 +6,26 @@
 //! | `cell` | the addresses in one cell of a table |
 //! | `encoding` | from bytes to text |
 //! | `table` | from text to rows: separator, titles and header |
-//! | `mailbox_list` | from rows to mailboxes: the choice of columns |
+//! | `workbook` | from an `.xlsx` file to rows |
+//! | `columns` | the choice of columns |
+//! | `attributes` | LDIF, Zimbra's lists and PowerShell's `Format-List` |
+//! | `forwarders` | cPanel's forwarders and `/etc/aliases` |
+//! | `reading` | the names and notes so far; the search for addresses that were left out |
+//! | `mailbox_list` | from a file to mailboxes: the choice of format, options and bounds |
 //! | `difference` | from two lists to the steps between them; the one-fifth rule |
 //! | `export` | from a list to CSV |
 
 pub mod address;
+mod attributes;
 mod cell;
+mod columns;
 pub mod difference;
 pub mod encoding;
 pub mod export;
+mod forwarders;
 pub mod mailbox_list;
+mod reading;
 mod table;
 #[cfg(test)]
 mod tests;
+pub mod workbook;

@@ -10,7 +10,7 @@ use super::cell::has_addresses;
 const SEPARATORS: [u8; 5] = *b",;\t| ";
 /// Lines with an `@` on which the separators are tried.
 const SAMPLE_LINES: usize = 200;
-const ROWS_MAX: usize = 4 * MAILBOXES_MAX;
+pub(super) const ROWS_MAX: usize = 4 * MAILBOXES_MAX;
 /// Headings of address columns, as [`heading_key`] writes them.
 const HEADINGS: [&str; 9] = [
     "address",
@@ -23,6 +23,21 @@ const HEADINGS: [&str; 9] = [
     "primarysmtpaddress",
     "proxyaddresses",
 ];
+/// Headings of columns with the names before the `@`.
+const NAME_HEADINGS: [&str; 12] = [
+    "account",
+    "alias",
+    "aliases",
+    "localpart",
+    "login",
+    "mailboxes",
+    "mailnickname",
+    "name",
+    "samaccountname",
+    "uid",
+    "user",
+    "username",
+];
 
 pub(super) struct Row {
     /// Number of the row's first line in the file.
@@ -33,6 +48,17 @@ pub(super) struct Row {
 impl Row {
     pub(super) fn cell(&self, column: usize) -> &str {
         trim(self.cells.get(column).unwrap_or_default())
+    }
+
+    /// Returns the text of a row that has a single filled cell.
+    fn lone_cell(&self) -> Option<&str> {
+        let mut filled = self.cells.iter().map(trim).filter(|cell| !cell.is_empty());
+        filled.next().filter(|_| filled.next().is_none())
+    }
+
+    /// Returns the row's only text if that could be the name of a mailbox.
+    pub(super) fn lone_name(&self) -> Option<&str> {
+        self.lone_cell().filter(|cell| cell.chars().all(|c| c.is_alphanumeric() || "._-".contains(c)))
     }
 
     fn has_addresses(&self) -> bool {
@@ -49,6 +75,8 @@ impl Row {
 
 pub(super) struct Table {
     pub(super) separator: u8,
+    /// The rows above the header.
+    pub(super) titles: Vec<Row>,
     pub(super) header: Option<Row>,
     /// The rows below the header.
     pub(super) rows: Vec<Row>,
@@ -81,17 +109,36 @@ impl Table {
     }
 
     /// Finds the header above the first address: by a known heading, else the last row without `@`.
-    fn below_titles(mut rows: Vec<Row>, separator: u8) -> Table {
+    pub(super) fn below_titles(mut rows: Vec<Row>, separator: u8) -> Table {
         rows.retain(|row| !row.is_filler());
-        let top = &rows[..rows.iter().position(Row::has_addresses).unwrap_or(rows.len())];
-        let at = top.iter().rposition(|row| row.cells.iter().any(is_address_heading));
-        let at = at.or_else(|| top.iter().rposition(|row| !row.cells.as_slice().contains('@')));
-        let header = at.and_then(|at| rows.drain(..=at).next_back());
+        let at = if rows.iter().any(|row| row.cells.as_slice().contains('@')) {
+            let top = &rows[..rows.iter().position(Row::has_addresses).unwrap_or(rows.len())];
+            let at = top.iter().rposition(|row| row.cells.iter().any(is_address_heading));
+            at.or_else(|| top.iter().rposition(|row| !row.cells.as_slice().contains('@')))
+        } else {
+            // Among bare names, `mail` and `user` are mailboxes unless they come first.
+            let is_header =
+                |row: &Row| row.cells.iter().any(|it| is_address_heading(it) || is_name_heading(it));
+            let is_title = |row: &Row| row.lone_cell().is_some_and(|cell| cell.contains(' '));
+            rows.iter().position(|row| is_header(row) || !is_title(row)).filter(|at| is_header(&rows[*at]))
+        };
+        let mut titles: Vec<Row> = rows.drain(..at.map_or(0, |at| at + 1)).collect();
+        let header = titles.pop();
         if let Some(header) = &header {
             // Joined exports repeat it.
             rows.retain(|row| !row.cells.iter().map(trim).eq(header.cells.iter().map(trim)));
         }
-        Table { separator, header, rows }
+        Table { separator, titles, header, rows }
+    }
+
+    /// True if no row has an `@`.
+    pub(super) fn is_bare(&self) -> bool {
+        !self.rows.iter().any(|row| row.cells.as_slice().contains('@'))
+    }
+
+    /// Returns the number of columns.
+    pub(super) fn width(&self) -> usize {
+        self.header.iter().chain(&self.rows).map(|row| row.cells.len()).max().unwrap_or(0)
     }
 
     /// True for a single row without a header, in which each cell is an entry.
@@ -118,6 +165,11 @@ pub(super) fn heading_key(heading: &str) -> String {
 /// True for a heading such as `Email`.
 pub(super) fn is_address_heading(heading: &str) -> bool {
     HEADINGS.contains(&heading_key(heading).as_str())
+}
+
+/// True for a heading such as `Username`.
+pub(super) fn is_name_heading(heading: &str) -> bool {
+    NAME_HEADINGS.contains(&heading_key(heading).as_str())
 }
 
 /// Puts tabs between columns that are aligned under a rule of dashes, as PowerShell prints them.

@@ -1,8 +1,8 @@
 //! Tests of mailbox files in the forms that other programs write.
 
 use super::address::claimed_domain;
-use super::export;
-use super::mailbox_list::{ImportOptions, Interface, read};
+use super::mailbox_list::{ImportOptions, Interface, read, read_typed};
+use super::{export, workbook};
 
 /// Returns the names and notes, or the error.
 fn with(options: &ImportOptions, file: impl AsRef<[u8]>) -> String {
@@ -147,7 +147,7 @@ fn options_settle_a_doubt() {
 fn an_export_holds_no_formula_and_loads_again_unchanged() {
     let signs = || "=+-@\"'\\,;| <>{}#.:`aü＝“".chars();
     let pairs = signs().flat_map(|a| signs().flat_map(move |b| [format!("{a}{b}x"), format!("{a}x{b}")]));
-    for name in pairs.chain(["", "smtp:a", "mailto:a?b", "sep=a", "a@d.example b"].map(String::from)) {
+    for name in pairs.chain(["", "*", "smtp:a", "mailto:a?b", "sep=a", "a@d.example b"].map(String::from)) {
         let file = export::csv([name.as_str()].into_iter(), "d.example");
         let line = file.lines().nth(1).unwrap();
         assert!(
@@ -204,4 +204,183 @@ fn domains_are_claimed_as_people_type_them() {
     ] {
         assert!(claimed_domain(typed).is_err(), "{typed}");
     }
+}
+
+#[test]
+fn aliases_are_read_in_brackets_and_between_any_separators() {
+    for aliases in [
+        r#"["SMTP:a@d.example","smtp:b@d.example","X500:/o=Org/cn=a","smtp:c@d.example"]"#,
+        r#"[ "sip:x@d.example", "smtp:b@d.example", "smtp:c@d.example" ]"#,
+        "['smtp:b@d.example', 'smtp:c@d.example']",
+        "['b@d.example', 'c@d.example']",
+        r#"@("b@d.example", "c@d.example")"#,
+        "[b@d.example c@d.example]",
+        "(b@d.example; c@d.example)",
+        "b@d.example (c@d.example)",
+        "b@d.example|c@d.example",
+        "b@d.example | c@d.example",
+        "b@d.example / c@d.example",
+        "b@d.example+c@d.example",
+        "smtp:b@d.example#smtp:c@d.example",
+        "B <b@d.example>|C <c@d.example>",
+    ] {
+        for heading in ["proxyAddresses", "Aliases"] {
+            let cell = aliases.replace('"', "\"\"");
+            let file = format!(
+                "Name,Mail,{heading}\nA,a@d.example,\"{cell}\"\nB,b@d.example,[]\nC,a@d.example,n/a\n"
+            );
+            assert_eq!(names(&file), "a b c", "{file}");
+        }
+    }
+}
+
+#[test]
+fn directories_are_read_attribute_by_attribute() {
+    for file in [
+        "version: 1\n\n# a, staff\ndn: uid=a,dc=d\nmail: a@d.example\njpegPhoto:: /9j/4A==\nmailAlternateAddress: b@d.e\n \
+         xample\n\ndn:: dWlkPWM=\nmailLocalAddress;x-old:: Y0BkLmV4YW1wbGU=\n\nsearch: 2\nresult: 0 Success\n",
+        "dn: CN=A\r\nchangetype: add\r\nproxyAddresses: X400:C=US;A= ;P=Org\r\nproxyAddresses: SMTP:a@d.example\r\n\
+         proxyAddresses: sip:x@d.example\r\nproxyAddresses: smtp:b@d.example\r\n\r\ndn: CN=C\r\nMAIL:c@d.example",
+        "# name a@d.example\nzimbraMailAlias: b@d.example\nzimbraPrefMailSignature: Yours\nA\n\n\
+         # distributionList c@d.example memberCount=1\nzimbraAliasTargetId: 7f\n\nmembers\na@d.example\n",
+        "\nName           : A Doe\nAlias          : ad\nEmailAddresses : {SMTP:a@d.example, smtp:b@d.ex\n                 \
+         ample}\n\nName           : C\nEmailAddresses : {SMTP:c@d.example}\n",
+        "mail: a@d.example\nmail: b@d.example\nmail: c@d.example\n",
+    ] {
+        assert_eq!(names(file), "a b c", "{file}");
+    }
+    assert_eq!(names("# name a@d.example\nzimbraMailCatchAllAddress: @d.example\n"), " a");
+    let options = ImportOptions { columns: vec!["UID".into()], ..ImportOptions::default() };
+    assert!(with(&options, "dn: uid=a\nuid: a\nmail: b@d.example\n").starts_with("a names without"));
+}
+
+#[test]
+fn forwarders_and_bare_names_are_read_with_a_note() {
+    for (file, start) in [
+        (
+            "a@d.example: b@d.example,x@e.example\nc@d.example: \"|/bin/x\"\n*: :fail: No one\n",
+            "a b c it lists",
+        ),
+        (
+            "a@d.example: x@e.example,\n\tb@d.example\nc@d.example\nx@d.example: :fail: Gone\n",
+            "a b c it lists",
+        ),
+        ("a@d.example -> b@d.example\nc@d.example => x@e.example\n", "a b c it lists"),
+        ("# local\na: root\nb:\tc@d.example, /var/x\n", "a b c it lists"),
+        ("a@d.example: :blackhole:\n*: owner\n", " a line 2: `*` is a catch-all"),
+        ("A\nb\n\nc\n", "a b c names without a domain that were read as addresses of d.example: 3"),
+        ("a, b, c", "a b c names without"),
+        ("a OK\nb OK\nc OK\n", "a b c names without"),
+        ("a\tOK\nmail\tOK\n", "a mail names without"),
+        ("Our staff\nUsername\na\nmail\nuser\n", "a mail user names without"),
+        ("Name;Login;Aliases\nA Doe;a;b, c\n", "a b c names without"),
+        ("user\na\n", "a line 1: `user` was taken for a heading"),
+        ("Name,Room\nA,1\nB,2\n", "error: it has no addresses of d.example; if a column has the names"),
+        ("a\nA Doe\n", "error: line 2: `A Doe` is no mailbox"),
+        ("a\nb.d.example\n", "error: line 2"),
+        ("error: denied\n", "error: line 1"),
+    ] {
+        assert!(names(file).starts_with(start), "{file:?}: {}", names(file));
+    }
+    let options = ImportOptions { columns: vec!["Konto".into()], ..ImportOptions::default() };
+    for file in ["Ort;Konto\nUlm;a\nKiel;b\n", "Konto;Privat\na;x@e.example\nb;\n"] {
+        assert!(with(&options, file).starts_with("a b names without"), "{file}");
+    }
+}
+
+#[test]
+fn a_star_is_the_catch_all() {
+    assert_eq!(
+        [names("a@d.example\n*@D.example\n"), names("a@d.example OK\n*@d.example OK\n")],
+        [" a", " a"]
+    );
+    assert_eq!(Vec::from_iter(read_typed("*\n*@d.example", "d.example").unwrap()), [""]);
+    assert!(names("a-*@d.example\n").contains("not a pattern"));
+}
+
+#[test]
+fn no_address_or_alias_is_dropped_in_silence() {
+    let missed = "further addresses of d.example that were not read: 1, such as `b@d.example` in line";
+    for (file, part) in [
+        ("Mail,Remark\na@d.example,also gets B@D.example's mail\n", missed),
+        ("Mail,Aliases\na@d.example,alias=b@d.example!\n", missed),
+        ("a@d.example REDIRECT b@d.example\n", missed),
+        ("proxyAddresses\nSMTP:a@d.example;alias:b@d.example\n", missed),
+        ("b@d.example (old)\nMail\na@d.example\n", missed),
+        ("dn: cn=a\nmail: a@d.example\nuserPrincipalName: b@d.ex\n ample\n", missed),
+        ("b\nc\na@d.example\n", "line 1: `b` was taken for a heading"),
+        ("Mail,Aliases\na@d.example,b\n", "column 2 `Aliases` may have further aliases"),
+        ("Mail,Aliases\na@d.example,b@e.example\n", "column 2 `Aliases` may have further aliases"),
+        ("Mail,OtherMails\na@d.example,System.String[]\n", "column 2 `OtherMails` may have further aliases"),
+        ("Mail,Aliases\na@d.example,System.Object[]\n", "error: line 2: PowerShell wrote the type name"),
+        ("Mail,X\na@d.example,Microsoft.Exchange.Data.ProxyAddressCollection\n", "the type name"),
+        (
+            "Mail        EmailAdd...\n----        -----------\na@d.example {smtp:bb...\n",
+            "line 3: this PowerShell table is truncated",
+        ),
+        (
+            "Name Mail\n---- ----\nA    a@d.example\nB    bbbbbbbbbb…\n",
+            "line 4: this PowerShell table is truncated",
+        ),
+        ("Name Mail\n---- ----\nA    aaaa@d.e...\n", "line 3: this PowerShell table is truncated"),
+        ("Name : A\nEmailAddresses : {SMTP:a@d.example, smtp:b@d.example...}\n", "table is truncated"),
+        ("dn: cn=a\nmail: a@d.example\n\nresult: 4 Size limit exceeded\n", "error: line 4: the search ended"),
+        (
+            "dn: cn=a\nchangetype: modify\ndelete: mail\nmail: a@d.example\n",
+            "error: line 2: `modify` changes",
+        ),
+        ("dn: cn=a\nmail:: YUBkL\n", "error: line 2: mail is damaged"),
+        ("dn: cn=a\nmail: a@e.example\n", "error: line 2: a@e.example is not of d.example"),
+    ] {
+        assert!(names(file).contains(part), "{file:?}: {}", names(file));
+    }
+    for file in [
+        "Name,Alias,Mail,Groups\nA Do...,A,a@d.example,System.Object[]\n",
+        "Mail,Site\na@d.example,https://d.example/ x@d.example.org\n",
+    ] {
+        assert_eq!(names(file), "a", "{file}");
+    }
+    let options = ImportOptions { columns: vec!["Mail".into()], ..ImportOptions::default() };
+    assert!(
+        with(&options, "Mail,Aliases\na@d.example,System.Object[]\n").starts_with("a column 2 `Aliases` may")
+    );
+    let list = read(
+        "Mail,Remark\na@bücher.example,see b@Bücher.example".as_bytes(),
+        "xn--bcher-kva.example",
+        &ImportOptions::default(),
+    );
+    assert_eq!(list.unwrap().notes.len(), 1);
+}
+
+#[test]
+fn a_workbook_is_read_within_its_bounds() {
+    let row = |cells: &str| format!("<row>{cells}</row>");
+    let shared = row("<c t='s'><v>0</v></c>");
+    let strings = "<si><r><t>a&#64;d</t></r><r><t>.example</t></r><rPh><t>x</t></rPh></si><si/>";
+    let inline =
+        "<x:row r='7'><x:c t='inlineStr'><x:is><x:t><![CDATA[b@d.example]]></x:t></x:is></x:c></x:row>";
+    let computed = row("<c r='A8' t='str'><f>B8&amp;C8</f><v>c@d.example</v></c><c r='XFD8'/>");
+    assert_eq!(names(workbook::pack(strings, &format!("{shared}{inline}{computed}"))), "a b c");
+
+    let options = ImportOptions { interface: Interface::Api, ..ImportOptions::default() };
+    let long = format!("<si><t>{}</t></si>", "x".repeat(100_000));
+    for (strings, rows, part) in [
+        (strings, shared.clone() + &row("<c><f>B1</f><v/></c>"), "line 2: a formula has no stored result"),
+        (strings, shared.clone() + &inline.replace("b@", "b b@"), "error: line 7"),
+        (strings, row("<c t='s'><v>2</v></c>"), "no readable .xlsx file"),
+        (strings, row("<c r='ZZZZ1'><v>1</v></c>"), "no readable .xlsx file"),
+        (strings, row("<c><v>&big;</v></c>"), "no readable .xlsx file"),
+        (strings, "<a>".repeat(100) + &"</a>".repeat(100), "no readable .xlsx file"),
+        (strings, row("<c r='XFD1'><v>1</v></c>").repeat(400), "too many cells"),
+        (&long, shared.repeat(400), "too much text"),
+    ] {
+        let said = with(&options, workbook::pack(strings, &rows));
+        assert!(said.contains(part), "{part}: {said}");
+    }
+    let spaces = workbook::pack(strings, &" ".repeat(200_000));
+    let budget = workbook::Budget { xml_bytes: 100_000, text_bytes: 99, rows: 1, cells: 99 };
+    let refusal = |file: &[u8]| workbook::sheets(file, budget).err().unwrap().to_string();
+    assert!(spaces.len() < 5000 && refusal(&spaces).contains("too much content when it is unpacked"));
+    assert!(refusal(&workbook::pack(strings, &shared.repeat(2))).contains("too many rows"));
+    assert!(names(b"\xd0\xcf\x11\xe0").contains("old .xls format, or has a password"));
 }

@@ -14,7 +14,7 @@ use super::kind::Kind;
 use super::record::Key;
 use super::timestamp::Timestamp;
 use super::view::View;
-use crate::import::address::{ListEntry, name_in};
+use crate::import::address::{ListEntry, name_in, written};
 use crate::import::difference::Difference;
 use crate::import::mailbox_list::{self, ImportOptions};
 
@@ -222,8 +222,10 @@ impl Edit {
             }
             Source::Items(items) if items.len() > CUSTOMER_MAILBOXES_MAX => return Err(self.too_many()),
             Source::Items(items) => {
-                // A list from an older version may hold names with invisible characters.
-                let name = |item: &String| match (!item.is_ascii()).then(|| ListEntry::literal(item)) {
+                // A list from an older version may hold names with invisible characters, or `*`.
+                let is_odd =
+                    |item: &String| !item.is_ascii() || self.mode == Mode::Remove && item.starts_with('*');
+                let name = |item: &String| match is_odd(item).then(|| ListEntry::literal(item)) {
                     Some(Ok(entry)) if entry.domain == domain && is_listed(&entry.name) => Ok(entry.name),
                     _ => name_in(item, domain).map_err(|error| invalid(error.to_string())),
                 };
@@ -270,7 +272,7 @@ impl Edit {
 impl Planned {
     /// Returns the given addresses, one on each line.
     pub fn address_lines(&self) -> String {
-        self.names.iter().map(|name| address(name, &self.domain) + "\n").collect()
+        self.names.iter().map(|name| written(name, &self.domain) + "\n").collect()
     }
 }
 

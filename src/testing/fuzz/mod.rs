@@ -83,6 +83,7 @@ readers!(
     policies,
     traces,
     mailbox_files,
+    mailbox_workbooks,
     relay_hosts,
     notices,
     http_fields,
@@ -97,7 +98,7 @@ fn run(name: &str, reader: Reader, corpus: &str) {
         return;
     }
     // These readers parse each input several times, or with unoptimised libraries.
-    let is_slow = ["mailbox_files", "backups"].contains(&name) || name.starts_with("http_");
+    let is_slow = name == "backups" || name.starts_with("mailbox_") || name.starts_with("http_");
     let usual = if is_slow { INPUTS / 20 } else { INPUTS };
     let inputs = std::env::var("HOLDFAST_FUZZ").ok().and_then(|text| text.parse().ok()).unwrap_or(usual);
     let seed = std::env::var("HOLDFAST_SEED").ok().and_then(|text| text.parse().ok());

@@ -28,6 +28,7 @@ use holdfast_relay::deliver::tls::mta_sts::{Policy, record_id};
 use holdfast_relay::dns::answer::{follow, is_expansion, is_of_zone_above};
 use holdfast_relay::import::address::claimed_domain;
 use holdfast_relay::import::mailbox_list::{self, ImportOptions};
+use holdfast_relay::import::workbook;
 use holdfast_relay::mail_event::{Lines, MailEvent, Peer, Record, sanitize};
 use holdfast_relay::receive::proxy;
 use holdfast_relay::receive::refused_command::RefusedCommand;
@@ -429,16 +430,36 @@ pub(super) fn notices(input: &[u8]) -> u64 {
 pub(super) fn mailbox_files(input: &[u8]) -> u64 {
     let typed = String::from_utf8_lossy(input);
     if let Ok(names) = mailbox_list::read_typed(&typed, "d.example") {
-        assert!(!names.contains("") || typed.contains('@'), "a catch-all that nobody typed");
+        assert!(!names.contains("") || typed.contains(['@', '*']), "a catch-all that nobody typed");
     }
     if let Ok(domain) = claimed_domain(typed.lines().last().unwrap_or_default()) {
         assert!(domain.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)));
     }
+    mailbox_list_of(input)
+}
+
+/// Checks a workbook's XML, which a checksum would shield, and then its archive.
+///
+/// The input has the shared strings, a line end, the rows, and after a NUL patches for the archive.
+pub(super) fn mailbox_workbooks(input: &[u8]) -> u64 {
+    let (xml, patches) = input.split_at(memchr::memchr(0, input).unwrap_or(input.len()));
+    let xml = String::from_utf8_lossy(xml);
+    let (strings, rows) = xml.split_once('\n').unwrap_or(("", &xml));
+    let mut file = workbook::pack(strings, rows);
+    for [high, low, byte] in patches.get(1..).unwrap_or_default().as_chunks::<3>().0 {
+        let from_end = usize::from(u16::from_be_bytes([*high, *low])) % file.len();
+        *file.iter_mut().nth_back(from_end).expect("it is within the file") = *byte;
+    }
+    mailbox_list_of(&file)
+}
+
+fn mailbox_list_of(input: &[u8]) -> u64 {
     let options = ImportOptions { reports_cut: input.len().is_multiple_of(2), ..ImportOptions::default() };
     match mailbox_list::read(input, "d.example", &options) {
         Ok(list) => {
             let is_hidden = |c: char| c.is_control() || "\u{a0}\u{ad}\u{200b}\u{feff}".contains(c);
             assert!(!list.names.is_empty() && !list.names.iter().any(|name| name.contains(is_hidden)));
+            assert!(!list.notes.iter().any(|note| note.contains(char::is_control)), "{:?}", list.notes);
             kind((list.names.len().min(5), list.notes.len()))
         }
         Err(error) => {

@@ -1,7 +1,9 @@
 //! Tests of mailbox lists in the panel and the API.
 
+use std::process::Command;
+
 use jepsen_style_tests::panel::{Api, Browser, PATIENCE, Panel, Request, Response};
-use jepsen_style_tests::tools::wait_for;
+use jepsen_style_tests::tools::{unpacked, wait_for};
 use serde_json::{Value, json};
 
 use super::domains::wait_rcpt;
@@ -56,6 +58,79 @@ fn mailboxes_change_after_a_preview() {
     let question = lists.admin.click(&lists.admin.open(&lists.path), "Delete the whole list");
     lists.admin.submit(question.form("Delete list")).assert_text("No list yet");
     wait_rcpt(&lists.panel, "anybody@d.example", 250);
+}
+
+/// Writes workbooks with two libraries, and one whose sheet expands a thousandfold.
+const WORKBOOKS: &str = r#"
+import openpyxl, xlsxwriter, zipfile
+book = openpyxl.Workbook()
+for row in [['Staff of 2030'], [], ['Room', 'E-Mail', 'Aliases'], [7, 'A@d.example', 'b@d.example\nc@d.example']]:
+    book.active.append(row)
+book.save('openpyxl.xlsx')
+book = xlsxwriter.Workbook('sheets.xlsx')
+book.add_worksheet('Read me').write('A1', 'Ask IT & Co')
+people, groups, former = (book.add_worksheet(name) for name in ['People', 'Groups', 'Former'])
+people.write_url('C3', 'mailto:a@d.example')
+people.write_rich_string('C4', 'b', book.add_format({'bold': True}), '@d.example')
+groups.write_formula('A1', '="c"&"@d.example"', None, 'c@d.example')
+former.write('A1', 'x@d.example')
+former.hide()
+book.close()
+with zipfile.ZipFile('sheets.xlsx') as small, zipfile.ZipFile('huge.xlsx', 'w', zipfile.ZIP_DEFLATED) as huge:
+    for name in small.namelist():
+        huge.writestr(name, small.read(name) + b' ' * (65 << 20 if name.endswith('sheet2.xml') else 0))
+"#;
+
+#[test]
+fn command_line_api_and_panel_read_a_file_alike() {
+    let Some(python) = unpacked("openpyxl and XlsxWriter", "HOLDFAST_PYTHON", "python/bin/python") else {
+        return;
+    };
+    let lists = Lists::start();
+    let dir = lists.panel.nodes.dir();
+    assert!(Command::new(python).args(["-c", WORKBOOKS]).current_dir(dir).status().unwrap().success());
+    for (name, text) in [
+        (
+            "ldif",
+            "dn: uid=a\nmail: a@d.example\nmailAlternateAddress: b@d.example\n\ndn: uid=c\nmail: c@d.example\n",
+        ),
+        ("valiases", "a@d.example: b@d.example\nc@d.example: x@e.example\n*: :fail:\n"),
+        ("names", "a\nb\nc\n"),
+    ] {
+        std::fs::write(dir.join(name), text).unwrap();
+    }
+    let put = |media_type: &str, file: &[u8]| {
+        lists.api.send(Request::new("PUT", &format!("{}?dry_run=true", lists.path)).body(media_type, file))
+    };
+    for (name, media_type, note) in [
+        ("openpyxl.xlsx", "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet", ""),
+        ("sheets.xlsx", "application/octet-stream", "was not read, because it is hidden"),
+        ("ldif", "text/plain", ""),
+        ("valiases", "text/csv", "lists forwarders"),
+        ("names", "text/plain", "without a domain"),
+    ] {
+        let (path, file) = (dir.join(name).display().to_string(), std::fs::read(dir.join(name)).unwrap());
+        let plan = put(media_type, &file).assert_text(note).json();
+        assert_eq!(plan["added"], json!(["a@d.example", "b@d.example", "c@d.example"]), "{name}");
+        assert_eq!(plan["notes"] == json!([]), note.is_empty(), "{plan}");
+        lists
+            .upload(file)
+            .assert_text("New in the list a@d.example b@d.example c@d.example")
+            .assert_text(note);
+        let load = lists.panel.nodes.insist(&["mailbox", "load", "d.example", &path, "--dry-run"]);
+        assert!(
+            load.stdout.ends_with(b"less\n  + a@d.example\n  + b@d.example\n  + c@d.example\n"),
+            "{load:?}"
+        );
+        assert!(String::from_utf8_lossy(&load.stderr).contains(note), "{load:?}");
+    }
+    let huge = std::fs::read(dir.join("huge.xlsx")).unwrap();
+    put("application/octet-stream", &huge)
+        .assert_status(422)
+        .assert_text("too much content when it is unpacked");
+
+    lists.put("", "a@d.example\n*@d.example\n").assert_text("catch-all");
+    assert_eq!(lists.api.get(&lists.path).json()["catch_all"], true);
 }
 
 fn exports_of_other_programs_are_read(lists: &Lists) {

@@ -16,7 +16,7 @@ use crate::panel::prelude::*;
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct MailboxAddresses {
-    /// Addresses, or their parts before the @. `@DOMAIN` is a catch-all.
+    /// Addresses, or their parts before the @. `@DOMAIN` or `*@DOMAIN` is a catch-all.
     #[serde(deserialize_with = "bounded")]
     #[schemars(length(min = 1))]
     addresses: Vec<String>,
@@ -40,10 +40,10 @@ struct ImportTerms {
     /// Proceeds despite `needs_force`, as when over a fifth of the list would go.
     #[serde(default)]
     force: bool,
-    /// CSV only: headings or numbers of the columns to read, with commas between. Default: detected.
+    /// Files only: headings or numbers of the columns to read, with commas between. Default: detected.
     #[serde(default)]
     columns: String,
-    /// CSV only: skips addresses of other domains instead of refusing the file.
+    /// Files only: skips addresses of other domains instead of refusing the file.
     #[serde(default)]
     skip_other_domains: bool,
 }
@@ -56,7 +56,8 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.get(all, "List mailboxes", list);
     routes.put(all, "Replace all mailboxes", replace).upload().if_match().describe(
         "Mail to any other address is refused from then on. A list that would remove over a fifth of the \
-         mailboxes gets 409, which names them.",
+         mailboxes gets 409, which names them. A file may be CSV, `.xlsx`, LDIF or a plain list; read the \
+         `notes` of the answer for what was left out.",
     );
     routes
         .post(all, "Add mailboxes", add)

@@ -176,7 +176,7 @@ async fn import_form(cx: Context) -> PageResult {
     let file_hint = match cx.file("file") {
         Some(file) => format!("You sent {}. Browsers do not keep a file, so choose it again.", file.name),
         None => {
-            "A CSV export of Exchange, Google Workspace or Excel, a Postfix table, or a plain list.".into()
+            "An Excel workbook, a CSV or LDIF export, a list from Zimbra, cPanel or Postfix, or plain addresses.".into()
         }
     };
     let body = html! {

@@ -1,0 +1,170 @@
+//! Pure. Reads lists with one attribute on each line: LDIF (RFC 2849), the output of Zimbra's
+//! `zmprov`, and PowerShell's `Format-List`.
+
+use std::borrow::Cow;
+
+use anyhow::{Context, bail, ensure};
+
+use super::address::{shown, trim};
+use super::cell::{is_truncated, is_type_name};
+use super::columns::is_alias_heading;
+use super::reading::{Reading, Role};
+use super::table::{heading_key, is_address_heading};
+
+/// Attributes with further addresses, besides those that are named like a column of aliases.
+const ALIAS_ATTRIBUTES: [&str; 6] = [
+    "mailacceptinggeneralid",
+    "mailalternativeaddress",
+    "maillocaladdress",
+    "mailprimaryaddress",
+    "zimbramailcatchalladdress",
+    "zimbramaildeliveryaddress",
+];
+/// The starts of the line with which Zimbra opens an account or a group.
+const ZIMBRA_HEADS: [&str; 2] = ["# name ", "# distributionList "];
+
+/// One line, with its continuations.
+struct Attribute<'t> {
+    line: u64,
+    /// Empty for a line that is no attribute.
+    name: &'t str,
+    /// All that follows the colon.
+    value: Cow<'t, str>,
+    /// The number of the entry that it belongs to.
+    entry: usize,
+}
+
+/// Splits `name: value`, `name;option:: value` and `Name   : value`.
+fn split(line: &str) -> Option<(&str, &str)> {
+    let (name, value) = line.split_once(':')?;
+    let is_name = name.starts_with(|c: char| c.is_ascii_alphabetic())
+        && name.trim_end().bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_;=*".contains(&byte));
+    let is_type = ["smtp", "mailto"].iter().any(|word| name.eq_ignore_ascii_case(word));
+    (is_name && !is_type).then(|| (name.split([';', ' ']).next().unwrap_or(name), value))
+}
+
+fn zimbra_head(line: &str) -> Option<&str> {
+    let rest = ZIMBRA_HEADS.iter().find_map(|head| line.strip_prefix(head))?;
+    rest.split(' ').next().filter(|address| address.contains('@'))
+}
+
+fn holds_aliases(name: &str) -> bool {
+    is_alias_heading(name) || ALIAS_ATTRIBUTES.contains(&heading_key(name).as_str())
+}
+
+/// True if `text` is such a list.
+pub(super) fn is_list(text: &str) -> bool {
+    let plain = text.lines().filter(|line| !trim(line).is_empty() && !line.starts_with(['#', ' ']));
+    let Some((first, _)) = plain.clone().next().and_then(split) else { return false };
+    if text.lines().any(|line| line.starts_with("dn:") || zimbra_head(line).is_some()) {
+        return true;
+    }
+    let mut attributes = plain.clone().filter_map(split);
+    let is_for_mail = |(name, _): (&str, &str)| is_address_heading(name) || holds_aliases(name);
+    // `/etc/aliases` looks alike, but has each name once and in lower case.
+    let is_unlike_aliases = attributes.clone().all(is_for_mail)
+        || attributes.clone().skip(1).any(|(name, _)| name == first)
+        || attributes
+            .clone()
+            .any(|(name, _)| name.contains(char::is_lowercase) && name.contains(char::is_uppercase));
+    is_unlike_aliases
+        && plain.clone().all(|line| split(line).is_some())
+        && attributes.any(|attribute| is_for_mail(attribute) && attribute.1.contains('@'))
+}
+
+fn unfold(text: &str) -> Vec<Attribute<'_>> {
+    let (mut all, mut entry) = (Vec::<Attribute<'_>>::new(), 0);
+    // PowerShell indents a continuation, whereas LDIF marks it with one space.
+    let (mut is_open, mut is_indented) = (false, false);
+    for (line, content) in (1..).zip(text.lines()) {
+        if let Some(rest) = content.strip_prefix(' ').filter(|_| !trim(content).is_empty()) {
+            if let Some(last) = all.last_mut().filter(|_| is_open) {
+                last.value.to_mut().push_str(if is_indented { rest.trim_start() } else { rest });
+            }
+            continue;
+        }
+        let head = zimbra_head(content);
+        entry += usize::from(head.is_some() || trim(content).is_empty());
+        is_open = head.is_some() || !content.starts_with('#') && !trim(content).is_empty();
+        if is_open {
+            let (name, value) =
+                head.map(|address| ("mail", address)).or(split(content)).unwrap_or(("", content));
+            is_indented = content.split_once(':').is_some_and(|(name, _)| name.ends_with(' '));
+            all.push(Attribute { line, name, value: value.into(), entry });
+        }
+    }
+    all
+}
+
+impl Attribute<'_> {
+    fn is(&self, name: &str) -> bool {
+        self.name.eq_ignore_ascii_case(name)
+    }
+
+    /// Returns the value, decoded if it follows two colons.
+    fn text(&self) -> anyhow::Result<Cow<'_, str>> {
+        let (line, name) = (self.line, self.name);
+        ensure!(
+            !self.value.starts_with('<') || self.value.contains('@'),
+            "line {line}: {name} refers to another file; write the address itself"
+        );
+        let Some(encoded) = self.value.strip_prefix(':') else { return Ok(trim(&self.value).into()) };
+        let bytes = data_encoding::BASE64.decode(trim(encoded).as_bytes()).ok();
+        let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
+        Ok(text
+            .with_context(|| format!("line {line}: {name} is damaged or cut short; export the list again"))?
+            .into())
+    }
+
+    /// Refuses a file of changes, and a search that the directory broke off.
+    fn check_export(&self) -> anyhow::Result<()> {
+        let (line, value) = (self.line, trim(&self.value));
+        if self.is("changetype") && !value.to_ascii_lowercase().ends_with("add") {
+            bail!("line {line}: {} changes a directory; export its entries instead", shown(value));
+        }
+        if self.is("result") && value.starts_with(|c| ('1'..='9').contains(&c)) {
+            bail!(
+                "line {line}: the search ended with {}, so addresses are missing; search in pages, with `-E pr=500/noprompt`",
+                shown(value)
+            );
+        }
+        Ok(())
+    }
+}
+
+/// Reads the addresses of all entries. `open_line` is the last line, if that has no line end.
+pub(super) fn read(text: &str, open_line: Option<u64>, reading: &mut Reading<'_>) -> anyhow::Result<()> {
+    let all = unfold(text);
+    let named = &reading.options.columns;
+    if let Some(absent) = named.iter().find(|name| !all.iter().any(|attribute| attribute.is(name))) {
+        bail!("it has no attribute {}; name one such as `mail`, or none", shown(absent));
+    }
+    let mut entry_with_address = None;
+    for attribute in &all {
+        attribute.check_export()?;
+        let Attribute { line, name, entry, .. } = *attribute;
+        let is_postal = attribute.is("address") && !attribute.value.contains('@');
+        let is_main = is_address_heading(name) && !is_postal;
+        let is_named = named.iter().any(|name| attribute.is(name));
+        if !is_named && (!named.is_empty() || !is_main && !holds_aliases(name)) {
+            continue;
+        }
+        let value = attribute.text()?;
+        let is_lost = is_truncated(&value) || is_type_name(&value);
+        let role = match value.contains('@') || value.contains(':') || is_lost {
+            false if is_named || attribute.is("mailAlias") => Role::Name,
+            // Names such as `zimbraAliasTargetId` hold no address.
+            false if !is_main => continue,
+            // Zimbra repeats the aliases under `mail`.
+            _ if holds_aliases(name) || entry_with_address.replace(entry) == Some(entry) => Role::Alias,
+            _ => Role::Mailbox,
+        };
+        if is_main || is_lost || role == Role::Name || value.contains('@') {
+            reading.take(line, &value, role, open_line == Some(line))?;
+        }
+    }
+    for attribute in &all {
+        reading.search(attribute.line, &attribute.text().unwrap_or_default());
+    }
+    Ok(())
+}

@@ -1,0 +1,214 @@
+//! Pure. Collects the names of a file in any format, and finds the addresses that were left out.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, ensure};
+use holdfast_core::queue::tables::mailboxes::{NAME_BYTES_MAX, address};
+
+use super::address::{self, after, name_in, shown};
+use super::cell::{
+    ends_with_other_type, entries, has_addresses, is_proxy_list, is_truncated, is_type_name, split,
+};
+use super::mailbox_list::{ImportOptions, ImportedList};
+
+/// Bytes behind an `@` that are compared with the domain.
+const DOMAIN_BYTES_MAX: usize = 512;
+
+/// The meaning of a cell.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    /// Addresses that must be of the domain.
+    Mailbox,
+    /// Addresses that may be of other domains too.
+    Alias,
+    /// The parts before the `@`.
+    Name,
+}
+
+/// A number of like cases, and the first of them.
+#[derive(Default)]
+struct Tally(usize, Option<String>);
+
+impl Tally {
+    fn add(&mut self, example: impl FnOnce() -> String) {
+        self.0 += 1;
+        self.1.get_or_insert_with(example);
+    }
+
+    fn note(self, what: &str) -> Option<String> {
+        self.1.map(|example| format!("{what}: {}, such as {example}", self.0))
+    }
+}
+
+/// The state of one import.
+pub(super) struct Reading<'a> {
+    /// The domain, in the queue's form.
+    pub(super) domain: &'a str,
+    pub(super) options: &'a ImportOptions,
+    pub(super) list: ImportedList,
+    /// The start of notes about a workbook's present sheet.
+    pub(super) place: String,
+    /// Names that were left out, and that a note accounts for.
+    explained: BTreeSet<String>,
+    foreign: Tally,
+    completed: Tally,
+    starred: Tally,
+    missed: Tally,
+}
+
+impl<'a> Reading<'a> {
+    pub(super) fn new(domain: &'a str, options: &'a ImportOptions) -> Reading<'a> {
+        let (list, place, explained, foreign, completed, starred, missed) = Default::default();
+        Reading { domain, options, list, place, explained, foreign, completed, starred, missed }
+    }
+
+    pub(super) fn note(&mut self, text: String) {
+        self.list.notes.push(format!("{}{text}", self.place));
+    }
+
+    /// Records names that a note accounts for.
+    pub(super) fn explain(&mut self, names: impl Iterator<Item = String>) {
+        self.explained.extend(names);
+    }
+
+    /// True if the name was read, or a note accounts for it.
+    pub(super) fn knows(&self, name: &str) -> bool {
+        self.list.names.contains(name) || self.explained.contains(name)
+    }
+
+    /// Reads a cell. One that `ends_file` may be cut short.
+    pub(super) fn take(&mut self, line: u64, cell: &str, role: Role, ends_file: bool) -> anyhow::Result<()> {
+        let domain = self.domain;
+        self.check_whole(line, cell)?;
+        if role == Role::Name {
+            return self.take_names(line, cell);
+        }
+        if ends_file && !self.list.names.is_empty() && is_incomplete(cell, domain) {
+            self.list.cut_short =
+                Some(format!("line {line} ends with the incomplete address {}", shown(cell)));
+            return Ok(());
+        }
+        for entry in entries(cell).with_context(|| format!("line {line}"))? {
+            if entry.domain == domain {
+                self.insert(line, entry.name);
+                continue;
+            }
+            let address = address(&entry.name, &entry.domain);
+            ensure!(
+                self.options.skip_other_domains || role == Role::Alias || is_proxy_list(cell),
+                "line {line}: {address} is not of {domain}; correct it, or {}",
+                self.options.interface.skip_advice()
+            );
+            self.foreign.add(|| format!("{address} in {}line {line}", self.place));
+        }
+        Ok(())
+    }
+
+    fn take_names(&mut self, line: u64, cell: &str) -> anyhow::Result<()> {
+        let domain = self.domain;
+        // Postfix's tables have a value behind each key.
+        for part in split(cell.strip_suffix(" OK").unwrap_or(cell)) {
+            let name =
+                name_in(part, domain).ok().filter(|name| !name.ends_with(domain)).with_context(|| {
+                    format!("line {line}: {} is no mailbox; write it like name@{domain}", shown(part))
+                })?;
+            self.completed.add(|| address(&name, domain));
+            self.insert(line, name);
+        }
+        Ok(())
+    }
+
+    fn insert(&mut self, line: u64, name: String) {
+        if name.contains('*') {
+            self.starred.add(|| format!("{} in {}line {line}", shown(&name), self.place));
+        }
+        self.list.names.insert(name);
+    }
+
+    /// Refuses a cell in which PowerShell has left addresses out.
+    pub(super) fn check_whole(&self, line: u64, cell: &str) -> anyhow::Result<()> {
+        const REMEDY: &str = "use Export-Csv, and select a list of addresses like \
+                              @{n='proxyAddresses';e={$_.proxyAddresses -join ';'}}";
+        let cell_end = || shown(cell.rsplit([' ', ';']).next().unwrap_or(cell));
+        ensure!(
+            !is_truncated(cell),
+            "line {line}: this PowerShell table is truncated at {}, so addresses are missing; {REMEDY}",
+            cell_end()
+        );
+        ensure!(
+            !is_type_name(cell),
+            "line {line}: PowerShell wrote the type name {} in place of the aliases; {REMEDY}",
+            shown(cell)
+        );
+        Ok(())
+    }
+
+    /// Counts the addresses of the domain in `text` that were not read, and that no note accounts for.
+    pub(super) fn search(&mut self, line: u64, text: &str) {
+        if !text.contains('@') || !self.options.columns.is_empty() {
+            return;
+        }
+        let text = text.to_lowercase();
+        // A quoted name may itself look like an address.
+        let from = text.rfind("\"@").map_or(0, |at| at + 2);
+        let is_link = text.contains("mailto:");
+        for at in mentions(&text, self.domain).filter(|at| *at >= from) {
+            let before = &text[text.ceil_char_boundary(at.saturating_sub(NAME_BYTES_MAX + 1))..at];
+            let is_in_name = |c: char| c.is_alphanumeric() || "._-+%'".contains(c);
+            let start = before.trim_end_matches(is_in_name);
+            let name = before[start.len()..].trim_start_matches('\'');
+            let mut wider =
+                start.rmatch_indices(|c| !is_in_name(c)).map(|(at, sign)| at + sign.len()).chain([0]);
+            let is_read = self.knows(name)
+                || wider.any(|at| self.knows(&before[at..]))
+                || start.ends_with('@') && name.split_once('+').is_some_and(|(_, next)| self.knows(next))
+                || is_link && name.contains('%');
+            if !is_read && !ends_with_other_type(start) {
+                self.missed.add(|| {
+                    format!("{} in {}line {line}", shown(&format!("{name}@{}", self.domain)), self.place)
+                });
+                self.explained.insert(name.into());
+            }
+        }
+    }
+
+    /// Returns the list with its notes.
+    pub(super) fn finish(self) -> anyhow::Result<ImportedList> {
+        let Reading { domain, options, mut list, foreign, completed, starred, missed, .. } = self;
+        ensure!(
+            !list.names.is_empty(),
+            "it has no addresses of {domain}: {}",
+            options.interface.empty_advice(domain)
+        );
+        let missed = missed.note(&format!("further addresses of {domain} that were not read"));
+        let notes = [
+            foreign.note("addresses of other domains skipped"),
+            completed.note(&format!("names without a domain that were read as addresses of {domain}")),
+            starred.note("names in which `*` is an ordinary character, not a pattern"),
+            missed.map(|note| note + "; put each that receives mail on a line of its own"),
+        ];
+        list.notes.extend(notes.into_iter().flatten());
+        Ok(list)
+    }
+}
+
+/// Returns the position of each `@` in `text` that is followed by `domain`.
+pub(super) fn mentions<'t>(text: &'t str, domain: &'t str) -> impl Iterator<Item = usize> + 't {
+    text.match_indices('@').map(|(at, _)| at).filter(move |at| {
+        let rest = &text[at + 1..text.floor_char_boundary(at + 1 + DOMAIN_BYTES_MAX)];
+        let end = rest.find(|c: char| !c.is_alphanumeric() && !".-".contains(c)).unwrap_or(rest.len());
+        let name = rest[..end].trim_end_matches('.');
+        name.eq_ignore_ascii_case(domain)
+            || !name.is_ascii()
+                && domain.contains("xn--")
+                && address::domain(name).is_ok_and(|it| it == domain)
+    })
+}
+
+/// True if the cell stops before the `@` of an address, or within `domain`.
+fn is_incomplete(cell: &str, domain: &str) -> bool {
+    match cell.rsplit_once('@') {
+        Some((_, end)) if end.len() < domain.len() && after(domain, end).is_some() => true,
+        _ => entries(cell).is_err() && !has_addresses(cell),
+    }
+}
