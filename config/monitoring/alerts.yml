@@ -152,7 +152,7 @@ groups:
         for: 1h
         labels: { severity: ticket }
         annotations:
-          summary: "A certificate of {{ $labels.instance }} expires within 30 days."
+          summary: "A certificate of {{ $labels.instance }} will soon expire."
           runbook: src/docs/alerts.md#holdfastcertificateexpiring
 
       - alert: HoldfastReloadFailed

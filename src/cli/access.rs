@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use anyhow::{anyhow, ensure};
 use clap::Args;
 use futures_util::future::LocalBoxFuture;
 use holdfast_control::admin::calls::{Call, Item};
@@ -9,13 +10,19 @@ use holdfast_control::admin::client::{AdminClient, Target};
 use holdfast_relay::config::Config;
 use serde::de::DeserializeOwned;
 
+/// The node file on a node's own machine.
+pub(super) const INSTALLED_NODE_FILE: &str = "/etc/holdfast/node.toml";
+/// The directory, below the home directory, that an operator's bundle is installed in.
+pub(super) const OPERATOR_DIR: &str = ".config/holdfast";
+const IDENTITY_FILE: &str = "pki/operator.pem";
+
 /// The options of every command that talks to a running cluster.
 #[derive(Args, Clone)]
 pub(super) struct Access {
     /// The node file of any member
-    #[arg(long, env = "HOLDFAST_CONFIG")]
+    #[arg(long, env = "HOLDFAST_CONFIG", default_value = INSTALLED_NODE_FILE)]
     pub(super) config: PathBuf,
-    /// The operator's certificate and key [default: pki/operator.pem beside the node file]
+    /// The operator's certificate and key [default: pki/operator.pem beside the node file, or on a node in ~/.config/holdfast]
     #[arg(long, env = "HOLDFAST_IDENTITY")]
     pub(super) identity: Option<PathBuf>,
     /// Print JSON
@@ -26,7 +33,15 @@ pub(super) struct Access {
 impl Access {
     /// Returns the file with the operator's certificate and key.
     pub(super) fn identity_file(&self) -> PathBuf {
-        self.identity.clone().unwrap_or_else(|| self.config.with_file_name("pki/operator.pem"))
+        self.identity.clone().unwrap_or_else(|| {
+            let beside = self.config.with_file_name(IDENTITY_FILE);
+            let own = std::env::home_dir().map(|home| home.join(OPERATOR_DIR).join(IDENTITY_FILE));
+            own.filter(|own| self.is_on_node() && !beside.exists() && own.exists()).unwrap_or(beside)
+        })
+    }
+
+    fn is_on_node(&self) -> bool {
+        self.config.as_os_str() == INSTALLED_NODE_FILE
     }
 
     /// Makes a call, and returns the last item of its answer.
@@ -55,7 +70,27 @@ impl Access {
 }
 
 pub(super) fn client(access: &Access) -> anyhow::Result<AdminClient> {
-    AdminClient::new(&Config::load(&access.config)?, &access.identity_file())
+    let config = Config::load(&access.config).map_err(|error| match access.config.try_exists() {
+        Ok(false) if access.is_on_node() => anyhow!(
+            "this machine has no {INSTALLED_NODE_FILE}; name a node file with --config or HOLDFAST_CONFIG, \
+             such as ~/{OPERATOR_DIR}/node.toml from an operator's bundle"
+        ),
+        Err(_) if access.is_on_node() => anyhow!(
+            "this user may not read {INSTALLED_NODE_FILE}; use sudo, or name the node file of an operator's \
+             bundle with --config or HOLDFAST_CONFIG"
+        ),
+        _ => error.into(),
+    })?;
+    let identity = access.identity_file();
+    ensure!(
+        access.identity.is_some() || identity.try_exists().unwrap_or(true),
+        "this command needs an operator's identity, and there is no {}; a node's own key gives no such rights.\n\
+         Name an operator's certificate and key with --identity or HOLDFAST_IDENTITY, or run `holdfast install \
+         operator.tar`.\n`holdfast pki operator NAME --role read` issues one on the machine that has ca.key. \
+         `holdfast doctor` checks this node without one.",
+        identity.display()
+    );
+    AdminClient::new(&config, &identity)
 }
 
 pub(super) fn block_on<T>(request: LocalBoxFuture<'_, anyhow::Result<T>>) -> anyhow::Result<T> {

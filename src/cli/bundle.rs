@@ -10,6 +10,7 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use holdfast_relay::config::Config;
 
+use super::access::OPERATOR_DIR;
 pub(super) use crate::pki::bundle::write;
 use crate::pki::bundle::{NODE_FILE, OPERATOR_FILE, is_secret, read};
 
@@ -63,7 +64,7 @@ pub(super) fn install(options: &Options) -> anyhow::Result<()> {
     let dir = match &options.dir {
         Some(dir) => dir.clone(),
         None if is_operator => {
-            std::env::home_dir().context("there is no home directory; use --dir")?.join(".config/holdfast")
+            std::env::home_dir().context("there is no home directory; use --dir")?.join(OPERATOR_DIR)
         }
         None => NODE_DIR.into(),
     };

@@ -66,8 +66,9 @@ use holdfast_control::admin::client::RequestFailed;
 use holdfast_relay::config::Config;
 use holdfast_relay::maillog::diagnostics::{self, Diagnostics};
 use holdfast_relay::receive::policy::users;
+use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 
-use self::access::Access;
+use self::access::{Access, INSTALLED_NODE_FILE};
 use crate::version::VERSION;
 use crate::{demo, doctor, node};
 
@@ -97,13 +98,13 @@ enum Command {
     /// Check a node file and print the effective settings, without reading the files it names
     Check {
         /// The node file
-        #[arg(long, env = "HOLDFAST_CONFIG")]
+        #[arg(long, env = "HOLDFAST_CONFIG", default_value = INSTALLED_NODE_FILE)]
         config: PathBuf,
     },
     /// Check a node's machine, its files and its peers. Exit with 1 if something fails
     Doctor {
         /// The node file
-        #[arg(long, env = "HOLDFAST_CONFIG", default_value = "/etc/holdfast/node.toml")]
+        #[arg(long, env = "HOLDFAST_CONFIG", default_value = INSTALLED_NODE_FILE)]
         config: PathBuf,
         /// Print JSON
         #[arg(long)]
@@ -112,7 +113,7 @@ enum Command {
     /// Show the cluster, its leader, its nodes and the queue
     Status {
         /// Exit with 1 if mail is not being accepted, a node is unhealthy, the view is stale, there is
-        /// a problem or a certificate has expired; otherwise with 2 if a certificate expires within 30 days
+        /// a problem or a certificate has expired; otherwise with 2 if a certificate will soon expire
         #[arg(long)]
         check: bool,
         #[command(flatten)]
@@ -192,7 +193,7 @@ enum TlsCommand {
         #[arg(long)]
         next: Option<PathBuf>,
         /// The node file
-        #[arg(long, env = "HOLDFAST_CONFIG")]
+        #[arg(long, env = "HOLDFAST_CONFIG", default_value = INSTALLED_NODE_FILE)]
         config: PathBuf,
     },
 }
@@ -201,6 +202,7 @@ enum TlsCommand {
 pub fn main() -> ExitCode {
     let filter = log_filter::from_env();
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| Diagnostics).with_target(false).init();
+    forbid_core_dumps();
     match dispatch(Cli::parse().command) {
         Ok(code) => code,
         Err(e) => {
@@ -211,6 +213,17 @@ pub fn main() -> ExitCode {
             let unknown = e.downcast_ref::<RequestFailed>().is_some_and(|refused| refused.0.unknown);
             ExitCode::from(if unknown { 3 } else { 1 })
         }
+    }
+}
+
+/// Keeps mail and keys in memory out of crash reports, unless `HOLDFAST_DUMPABLE` is 1.
+///
+/// The kernel ignores a core limit of 0 when it pipes the dump to a program such as apport.
+fn forbid_core_dumps() {
+    if std::env::var_os("HOLDFAST_DUMPABLE").is_none_or(|value| value != "1")
+        && let Err(why) = set_dumpable_behavior(DumpableBehavior::NotDumpable)
+    {
+        tracing::warn!("a crash may leave this process's memory in a core dump: {why}");
     }
 }
 

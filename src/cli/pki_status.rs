@@ -9,7 +9,7 @@ use holdfast_relay::clock;
 use holdfast_relay::config::installed::Port;
 use holdfast_relay::tls::certificate::{Certificate, Expiry, date};
 use holdfast_relay::tls::cluster_ca::RETIRED_FILE;
-use holdfast_relay::tls::x509::X509;
+use holdfast_relay::tls::x509::{Validity, X509};
 use serde::Serialize;
 use serde_json::json;
 
@@ -34,26 +34,22 @@ struct Row {
 }
 
 impl Row {
-    fn new(kind: &'static str, name: String, expires_unix_s: i64, note: String) -> Row {
-        let (state, trusted_by) = (Expiry::of(expires_unix_s, None), Vec::new());
+    fn new(kind: &'static str, name: String, validity: Validity, note: String) -> Row {
+        let (expires_unix_s, state, trusted_by) = (validity.until, Expiry::of(validity, None), Vec::new());
         let (node, id, authority, renews_unix_s) = (None, None, None, None);
         Row { kind, name, node, id, authority, expires_unix_s, state, renews_unix_s, trusted_by, note }
     }
 
     fn of(kind: &'static str, name: String, certificate: &X509, issuers: &[X509], note: String) -> Row {
         let authority = issuers.iter().find(|issuer| certificate.is_signed_by(issuer)).map(X509::id);
-        Row {
-            id: Some(certificate.id()),
-            authority,
-            ..Row::new(kind, name, certificate.validity().until, note)
-        }
+        Row { id: Some(certificate.id()), authority, ..Row::new(kind, name, certificate.validity(), note) }
     }
 }
 
 /// Returns the exit status of `status --check` for a cluster that is otherwise healthy.
 pub(super) fn check(status: &Status, identity: &Path) -> u8 {
     let certificates = status.nodes.iter().flat_map(|node| node.certificates.iter().flatten());
-    let own = X509::read(identity).map(|own| Expiry::of(own.validity().until, None));
+    let own = X509::read(identity).map(|own| Expiry::of(own.validity(), None));
     match certificates.map(Certificate::expiry).chain(own).max() {
         Some(Expiry::Expired) => 1,
         Some(Expiry::Expiring) => 2,
@@ -136,15 +132,14 @@ fn node_rows(id: u64, node: &NodePki, issuers: &[X509]) -> Vec<Row> {
         rows.push(Row {
             node: Some(id),
             renews_unix_s,
-            state: Expiry::of(validity.until, own.lasting_renewal()),
+            state: Expiry::of(validity, own.lasting_renewal()),
             ..row
         });
     }
     for own in &node.smtp {
         let (kind, name) =
             if own.setting.contains("[panel]") { ("panel", "panel") } else { ("smtp", "SMTP") };
-        let row =
-            Row::new(kind, format!("node {id} {name}"), own.expires_unix_s, own.path.display().to_string());
+        let row = Row::new(kind, format!("node {id} {name}"), own.validity(), own.path.display().to_string());
         rows.push(Row { node: Some(id), ..row });
     }
     rows

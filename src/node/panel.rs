@@ -33,6 +33,7 @@ impl PanelSettings {
             url: config.panel_url().unwrap_or_default(),
             sender: Mailbox::parse(config.panel_sender()).ok().context("[panel] sender is not an address")?,
             mx: config.panel.mx.clone(),
+            max_message_bytes: config.smtp.max_message_bytes.0,
         };
         let listener = ListenerSettings { tls, proxy_from: parse_networks(&config.panel.proxy_from) };
         Ok(PanelSettings { service, listener })

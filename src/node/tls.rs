@@ -158,10 +158,11 @@ pub fn delivery_authorities(config: &Config) -> anyhow::Result<Vec<CertificateDe
 mod tests {
     use holdfast_core::queue::tables::routes::TlsMin;
     use holdfast_relay::tls::cluster_ca::{Authority, write_new};
+    use holdfast_relay::tls::x509::{Validity, X509};
 
     use super::*;
 
-    /// Returns the warnings of node 1 with a certificate that is valid for `days`.
+    /// Returns the warnings of node 1 with a certificate of 825 days, of which `days` are left.
     fn load(days: i64) -> anyhow::Result<Vec<String>> {
         load_as(1, days, false)
     }
@@ -172,6 +173,9 @@ mod tests {
         std::fs::create_dir_all(&pki)?;
         let authority = Authority::create(&pki, "test")?;
         let (certificate, key) = authority.issue(vec![node_name(node)], "node", days)?;
+        let (fresh, until) = (X509::try_from(certificate)?, clock::unix_s() as i64 + days * 86_400);
+        let validity = Validity { from: until - 825 * 86_400, until };
+        let certificate = authority.reissue(&fresh, &fresh.public_key(), validity)?.pem();
         if other_authority {
             std::fs::remove_file(pki.join("ca.crt"))?;
             std::fs::remove_file(pki.join("ca.key"))?;

@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::machines::cgroup::Group;
 use crate::machines::hosts::Hosts;
 use crate::scratch::Scratch;
-use crate::tools::{LANES, is_installed, lane, signal, wait_for, waited};
+use crate::tools::{LANES, is_installed, lane, runs_as_root, signal, wait_for, waited};
 
 /// Connections that wait, and what an operator does, take no longer than this on a machine that is busy with something else.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -305,6 +305,8 @@ impl Nodes {
             let names = ["FAKETIME_DONT_FAKE_MONOTONIC", "NO_FAKE_STAT", "FAKETIME_CACHE_DURATION"];
             command.envs(names.map(|name| (name, "1")));
         }
+        // Only root may trace a process that forbids core dumps, or list its sockets.
+        command.envs((!runs_as_root()).then_some(("HOLDFAST_DUMPABLE", "1")));
         command.envs(self.log_filter.iter().map(|filter| ("HOLDFAST_LOG", filter)));
         let child = command
             .args(["run", "--config", &self.config(id)])

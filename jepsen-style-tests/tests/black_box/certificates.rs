@@ -150,8 +150,7 @@ fn renewal_and_an_interrupted_rotation_cost_no_mail() {
         assert!(run(&nodes, "pki renew --node 7", 1).contains("not a member"));
         run(&nodes, "pki renew --lifetime 20d", 0);
         assert_ne!(shown(&nodes, "serial"), serial);
-        assert_eq!(column(&nodes, "cluster", "state"), ["expiring", "valid", "valid"]);
-        wait_check(&nodes, 2);
+        assert_eq!(column(&nodes, "cluster", "state"), ["valid"; 3], "a short life has only begun");
         assert!(run(&nodes, "pki renew --all", 0).contains("operator-gone.pem: stays revoked"));
         run(&nodes, "trace r@test.example --limit 1 --receipt old.json", 0);
         wait_check(&nodes, 0);
@@ -245,13 +244,19 @@ fn a_separate_admin_authority_and_one_without_its_key_are_replaced() {
 
 /// Replaces a certificate in `pki/` by one with the same names and key that expired in 2021.
 fn expire(nodes: &Nodes, certificate: &str, key: &str) {
+    redate(nodes, certificate, key, ["2020-01-01", "2021-01-01"]);
+}
+
+/// Replaces a certificate in `pki/` by one for another period, whose ends are written for `date`.
+fn redate(nodes: &Nodes, certificate: &str, key: &str, [from, until]: [&str; 2]) {
     let script = format!(
         "printf '[c]\\ndatabase=index\\nserial=serial\\npolicy=p\\ncopy_extensions=copy\\n[p]\\ncommonName=supplied\\n' >ca.cnf
          : >index
          openssl pkey -in pki/{key} -out key
          openssl x509 -x509toreq -copy_extensions copy -in pki/{certificate} -signkey key -out request
          openssl ca -batch -notext -config ca.cnf -name c -md sha256 -rand_serial -outdir . -in request \
-           -cert pki/ca.crt -keyfile pki/ca.key -startdate 20200101000000Z -enddate 20210101000000Z \
+           -cert pki/ca.crt -keyfile pki/ca.key -startdate $(date -ud '{from}' +%Y%m%d%H%M%SZ) \
+           -enddate $(date -ud '{until}' +%Y%m%d%H%M%SZ) \
            -out pki/{certificate}
          [ {key} != {certificate} ] || cat key >>pki/{key}"
     );
@@ -303,7 +308,7 @@ fn only_nodes_that_are_allowed_to_renew_themselves_do() {
     wait_for("node 1 to renew itself", PATIENCE, || nodes.stderr(1).contains("renewed itself"));
     wait_for("node 3 to expire", PATIENCE, || {
         std::thread::sleep(Duration::from_secs(1));
-        column(&nodes, "cluster", "state") == ["expiring", "expired"]
+        column(&nodes, "cluster", "state") == ["valid", "expired"]
     });
     // Node 2 was down when its time came.
     nodes.start(2);
@@ -312,22 +317,33 @@ fn only_nodes_that_are_allowed_to_renew_themselves_do() {
     run(&nodes, "pki status", 0);
     run(&nodes, "status --check", 1);
     run(&nodes, "pki renew --node 3", 0);
-    // The successors of the others run out within the hour, until they get longer ones.
-    wait_check(&nodes, 2);
     run(&nodes, "pki renew --all --lifetime 20d", 0);
-    assert_eq!(column(&nodes, "cluster", "state"), ["valid", "valid", "expiring"]);
-    run(&nodes, "pki renew --node 3", 0);
+    assert_eq!(column(&nodes, "cluster", "state"), ["valid"; 3]);
     wait_check(&nodes, 0);
     assert_eq!(shell(nodes.dir(), "cat data/*/pki/*").matches("PRIVATE KEY").count(), 0);
 }
 
 #[test]
-fn an_expired_smtp_certificate_fails_the_check_of_a_healthy_cluster() {
+fn an_old_smtp_certificate_fails_the_check_of_a_healthy_cluster() {
     let Some(_) = program("openssl") else { return };
     let mut nodes =
         prepare(|_, text| text.replace("tls_cert = \"pki/node-2.crt", "tls_cert = \"pki/smtp.crt"));
     shell(nodes.dir(), "cp pki/node-2.crt pki/smtp.crt");
     restart_all(&mut nodes);
+    // The manual's hook installs each certificate of 64 days, as certbot would have it do.
+    let hook =
+        include_str!("../../../src/docs/tls.md").split("```").find(|block| block.contains("RENEWED_LINEAGE"));
+    let hook = hook.unwrap().trim_start_matches("sh").replace("/etc/holdfast/public.pem", "pki/smtp.crt");
+    let hook = hook.replace("-g holdfast", "");
+    for (period, state, code) in
+        [(["-49 days", "15 days"], "expiring", 2), (["-40 days", "24 days"], "valid", 0)]
+    {
+        shell(nodes.dir(), "cp pki/node-2.crt pki/fullchain.pem; cp pki/node-2.key pki/privkey.pem");
+        redate(&nodes, "fullchain.pem", "privkey.pem", period);
+        shell(nodes.dir(), &format!("RENEWED_LINEAGE=pki\n{hook}"));
+        assert_eq!(column(&nodes, "smtp", "state"), [state]);
+        wait_check(&nodes, code);
+    }
     expire(&nodes, "smtp.crt", "node-2.key");
     assert_eq!(column(&nodes, "smtp", "state"), ["expired"]);
     nodes.wait_healthy();

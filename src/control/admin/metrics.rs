@@ -137,7 +137,11 @@ impl Sample {
         let expiries = self.status.certificates.iter().map(expiry).collect();
         out.family("certificate_expiry_timestamp_seconds", "When a certificate ends, Unix time.", expiries);
         let expiring = self.status.certificates.iter().filter(|it| it.warning().is_some()).count();
-        out.one("certificates_expiring", "Certificates that need renewal within 30 days.", expiring as u64);
+        out.one(
+            "certificates_expiring",
+            "Certificates that will soon expire, or have expired.",
+            expiring as u64,
+        );
     }
 
     fn add_progress(&self, out: &mut Gauges) {
@@ -241,6 +245,7 @@ mod tests {
             NodeReport { role: "leader".into(), leader: Some(1), last_index: Some(7), ..Default::default() };
         let certificates = [Certificate {
             setting: "smtp.tls_cert".into(),
+            starts_unix_s: None,
             renews_unix_s: None,
             path: "a\"b\\c.crt".into(),
             expires_unix_s: 1_800_000_000,

@@ -110,7 +110,7 @@ impl<'a> Members<'a> {
         for member in &self.all {
             for own in member.status.iter().flat_map(|status| &status.certificates) {
                 let expires_at = Timestamp(own.expires_unix_s.max(0) as u64);
-                let state = Expiry::of(own.expires_unix_s, own.renews_unix_s);
+                let state = own.expiry();
                 let new =
                     CertificateInUse { nodes: BTreeSet::new(), settings: BTreeSet::new(), expires_at, state };
                 let certificate = found.entry((expires_at.0 / 86_400, state)).or_insert(new);
@@ -300,7 +300,13 @@ mod tests {
     fn each_trouble_shows_in_the_verdict() {
         let expire = |status: &mut NodeStatus| {
             let (setting, path) = Default::default();
-            status.certificates.push(Certificate { setting, path, expires_unix_s: 0, renews_unix_s: None });
+            status.certificates.push(Certificate {
+                setting,
+                path,
+                expires_unix_s: 0,
+                starts_unix_s: None,
+                renews_unix_s: None,
+            });
         };
         let fill = |status: &mut NodeStatus| status.why_not = Some(NotAccepting::ClusterFull);
         for ((health, findings), expected, text) in [

@@ -34,6 +34,8 @@ pub struct ServiceSettings {
     pub sender: Mailbox,
     /// The names that customers publish as MX; empty for the nodes' own names.
     pub mx: Vec<String>,
+    /// `[smtp] max_message_bytes`, which customers must know.
+    pub max_message_bytes: u64,
 }
 
 /// The entry point of the panel and its API on one node.

@@ -59,7 +59,7 @@ impl Service {
     pub async fn egress(&self) -> ServiceResult<Egress> {
         let deadline = clock::after(FIRST_POLL_TIMEOUT);
         while clock::now() < deadline {
-            if let Some(egress) = self.read(Egress::read)? {
+            if let Some(egress) = self.read(|view| Egress::read(view, self.settings().max_message_bytes))? {
                 return Ok(egress);
             }
             tokio::time::sleep(POLL_INTERVAL / 8).await;

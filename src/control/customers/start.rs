@@ -5,7 +5,7 @@ use holdfast_relay::tenancy::dns_checks::{DnsRecord, PublishedMx, StepCheck, jud
 use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::domain_status::MailState;
 use holdfast_relay::tenancy::mailboxes::{LastChange, mailboxes};
-use holdfast_relay::tenancy::{Permission, ServiceResult, Versioned, View};
+use holdfast_relay::tenancy::{Permission, ServiceResult, Versioned, View, allow_rules};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -32,6 +32,8 @@ pub struct DomainChecks {
     pub lockdown: StepCheck,
     /// Dangers to the domain's mail.
     pub warnings: Vec<String>,
+    /// The changes that the customer's server needs before step 4. We cannot check them.
+    pub before_mx: Vec<String>,
     /// The MX records to publish.
     pub mx_records: Vec<DnsRecord>,
     /// The MX records that the domain has now.
@@ -100,6 +102,7 @@ impl Caller {
             mx,
             lockdown,
             warnings,
+            before_mx: before_mx(self.service.settings().max_message_bytes),
             mx_records: ours.iter().map(|host| DnsRecord::mx(name, host)).collect(),
             mx_found: found.unwrap_or_default(),
             has_mta_sts: sts.is_ok_and(|texts| texts.iter().any(|text| text.starts_with("v=STSv1"))),
@@ -141,6 +144,23 @@ fn mailboxes_step(view: &View<'_>, claim: &Domain) -> ServiceResult<StepCheck> {
             format!("The list has {}. Mail to other addresses is refused.", mailboxes(list.len())),
         ),
     })
+}
+
+/// Lists the defaults of mail servers that would reject mail once it comes through us.
+fn before_mx(max_message_bytes: u64) -> Vec<String> {
+    vec![
+        "With Exchange Online, create a connector for our addresses with Enhanced Filtering. Without it, \
+         Microsoft takes us for the sender, and may reject good mail or file it as junk."
+            .into(),
+        "On any other server, exempt our addresses from SPF, DMARC, greylisting and rate limits. On MDaemon, \
+         that includes the SMTP Screen."
+            .into(),
+        format!(
+            "Let your server take messages of {} MiB, which is our limit with room for headers. Mail that \
+             it refuses as too large is returned.",
+            allow_rules::size_limit_mib(max_message_bytes)
+        ),
+    ]
 }
 
 fn lockdown_step(claim: &Domain, mx: &StepCheck) -> StepCheck {

@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 
 use holdfast_relay::config::installed::Port;
-use holdfast_relay::tls::certificate::Certificate;
+use holdfast_relay::tls::certificate::{Certificate, Expiry};
 use holdfast_relay::tls::operator::Operator;
-use holdfast_relay::tls::x509::X509;
+use holdfast_relay::tls::x509::{Validity, X509};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
@@ -91,9 +91,10 @@ pub struct PortPki {
 impl PortPki {
     /// Returns the time of the next self-renewal; `None` if the successors are about to run out.
     pub fn lasting_renewal(&self) -> Option<i64> {
-        let lasts =
-            self.renews_until.is_some_and(|end| !holdfast_relay::tls::certificate::Expiry::is_near(end));
-        lasts.then(|| self.certificate.validity().renewal_due())
+        let own = self.certificate.validity();
+        let last = |until: i64| Validity { from: until - (own.until - own.from), until };
+        let lasts = self.renews_until.is_some_and(|end| !Expiry::is_near(last(end)));
+        lasts.then(|| own.renewal_due())
     }
 
     /// Returns true if the port trusts the key of `authority`.

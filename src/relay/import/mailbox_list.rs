@@ -9,6 +9,7 @@ use anyhow::{Context, ensure};
 use super::address::{name_in, shown, trim};
 use super::cell::split;
 use super::encoding::decode;
+pub use super::options::{ImportOptions, ImportedList, Interface};
 use super::reading::{Reading, mentions};
 use super::table::{ROWS_MAX, Table};
 use super::workbook::{self, Budget, Sheet};
@@ -24,97 +25,6 @@ const CUSTOMER_LINE_BYTES_MAX: usize = 256 << 10;
 const CUSTOMER_CELLS_MAX: usize = 16 * CUSTOMER_LINES_MAX;
 /// Most bytes of XML in a customer's workbook. Its cells may hold half as much text.
 const CUSTOMER_WORKBOOK_BYTES_MAX: usize = 64 << 20;
-/// Most columns that a customer names.
-const CUSTOMER_COLUMNS_MAX: usize = 32;
-
-/// The way by which a file comes. Advice names the options as they are called there.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Interface {
-    /// `holdfast mailbox load`.
-    #[default]
-    CommandLine,
-    /// A form of the panel.
-    Panel,
-    /// The HTTP API.
-    Api,
-}
-
-impl Interface {
-    pub(super) fn skip_advice(self) -> &'static str {
-        match self {
-            Self::CommandLine => "say --skip-other-domains",
-            Self::Panel => "tick “Skip addresses of other domains”",
-            Self::Api => "set skip_other_domains=true",
-        }
-    }
-
-    pub(super) fn column_option(self) -> &'static str {
-        match self {
-            Self::CommandLine => "--column",
-            Self::Panel => "the field “Columns”",
-            Self::Api => "the parameter `columns`",
-        }
-    }
-
-    pub(super) fn column_advice(self) -> String {
-        match self {
-            Self::CommandLine => "name one with --column, or repeat it".into(),
-            Self::Panel | Self::Api => format!("name one or more in {}", self.column_option()),
-        }
-    }
-
-    fn workbook_budget(self) -> Budget {
-        let (xml_bytes, rows, cells) = match self {
-            Self::CommandLine => (FILE_BYTES_MAX, ROWS_MAX, 16 * ROWS_MAX),
-            Self::Panel | Self::Api => (CUSTOMER_WORKBOOK_BYTES_MAX, CUSTOMER_LINES_MAX, CUSTOMER_CELLS_MAX),
-        };
-        Budget { xml_bytes, text_bytes: xml_bytes / 2, rows, cells }
-    }
-
-    pub(super) fn empty_advice(self, domain: &str) -> String {
-        match self {
-            Self::CommandLine => format!("to have no list any more, say `holdfast mailbox drop {domain}`"),
-            Self::Panel | Self::Api => format!("write them in full, like name@{domain}"),
-        }
-    }
-}
-
-/// The user's choices for one file.
-#[derive(Clone, Debug, Default)]
-pub struct ImportOptions {
-    /// The columns to read, by heading or by number from 1. Empty: found by their addresses.
-    pub columns: Vec<String>,
-    /// Skips addresses of other domains instead of refusing the file.
-    pub skip_other_domains: bool,
-    /// The way by which the file comes.
-    pub interface: Interface,
-    /// Reports a broken last line in [`ImportedList::cut_short`] instead of refusing the file.
-    pub reports_cut: bool,
-}
-
-impl ImportOptions {
-    /// Builds a customer's choices. `columns` has commas between the columns.
-    pub fn of_customer(interface: Interface, columns: &str, skip_other_domains: bool) -> ImportOptions {
-        let columns = columns.splitn(CUSTOMER_COLUMNS_MAX, ',').map(trim).filter(|column| !column.is_empty());
-        ImportOptions {
-            columns: columns.map(String::from).collect(),
-            skip_other_domains,
-            interface,
-            reports_cut: false,
-        }
-    }
-}
-
-/// The content of a file.
-#[derive(Debug, Default)]
-pub struct ImportedList {
-    /// Normalized local parts; the empty name is the catch-all.
-    pub names: BTreeSet<String>,
-    /// Remarks for the operator on what was left out.
-    pub notes: Vec<String>,
-    /// The place where the file seems to be cut short.
-    pub cut_short: Option<String>,
-}
 
 /// Reads the mailboxes of `domain`, which is in the queue's form.
 ///
@@ -169,7 +79,7 @@ fn read_workbook(bytes: &[u8], reading: &mut Reading<'_>) -> anyhow::Result<()> 
     let (domain, options) = (reading.domain, reading.options);
     let mut tables = Vec::new();
     for Sheet { name, is_hidden, rows, uncomputed } in
-        workbook::sheets(bytes, options.interface.workbook_budget())?
+        workbook::sheets(bytes, workbook_budget(options.interface))?
     {
         let name = shown(&name);
         if let Some(line) = uncomputed {
@@ -253,4 +163,14 @@ fn check_customer_bounds(text: &str) -> anyhow::Result<()> {
     let marks = text.bytes().filter(|byte| b"@,;|\t".contains(byte)).count();
     ensure!(marks <= CUSTOMER_CELLS_MAX, "it has too many cells; export only the address columns");
     Ok(())
+}
+
+fn workbook_budget(interface: Interface) -> Budget {
+    let (xml_bytes, rows, cells) = match interface {
+        Interface::CommandLine => (FILE_BYTES_MAX, ROWS_MAX, 16 * ROWS_MAX),
+        Interface::Panel | Interface::Api => {
+            (CUSTOMER_WORKBOOK_BYTES_MAX, CUSTOMER_LINES_MAX, CUSTOMER_CELLS_MAX)
+        }
+    };
+    Budget { xml_bytes, text_bytes: xml_bytes / 2, rows, cells }
 }

@@ -11,7 +11,8 @@
 //! | `attributes` | LDIF, Zimbra's lists and PowerShell's `Format-List` |
 //! | `forwarders` | cPanel's forwarders and `/etc/aliases` |
 //! | `reading` | the names and notes so far; the search for addresses that were left out |
-//! | `mailbox_list` | from a file to mailboxes: the choice of format, options and bounds |
+//! | `mailbox_list` | from a file to mailboxes: the choice of format, and the bounds |
+//! | `options` | the choices of the user, and advice on them |
 //! | `difference` | from two lists to the steps between them; the one-fifth rule |
 //! | `export` | from a list to CSV |
 
@@ -24,6 +25,7 @@ pub mod encoding;
 pub mod export;
 mod forwarders;
 pub mod mailbox_list;
+mod options;
 mod reading;
 mod table;
 #[cfg(test)]

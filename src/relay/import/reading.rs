@@ -9,7 +9,7 @@ use super::address::{self, after, name_in, shown};
 use super::cell::{
     ends_with_other_type, entries, has_addresses, is_proxy_list, is_truncated, is_type_name, split,
 };
-use super::mailbox_list::{ImportOptions, ImportedList};
+use super::options::{ImportOptions, ImportedList};
 
 /// Bytes behind an `@` that are compared with the domain.
 const DOMAIN_BYTES_MAX: usize = 512;

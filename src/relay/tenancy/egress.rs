@@ -148,18 +148,25 @@ pub struct Egress {
     pub planned: Vec<PlannedAddress>,
     /// False while a node's address is unknown. Remove nothing from a firewall then.
     pub complete: bool,
+    /// The largest message that we accept. Your server must take it, with a few headers more.
+    pub max_message_bytes: u64,
 }
 
 impl Egress {
     /// Reads the addresses; `None` before the first poll of the members.
-    pub fn read(view: &View<'_>) -> ServiceResult<Option<Egress>> {
+    pub fn read(view: &View<'_>, max_message_bytes: u64) -> ServiceResult<Option<Egress>> {
         let Some(EgressRecord { members, since, .. }) = view.get(&EgressRecord::key())? else {
             return Ok(None);
         };
         let mut planned = view.all(&PlannedAddress::prefix())?;
         planned.sort_by_key(|planned| planned.address);
         let addresses = since.into_iter().map(|(address, since)| ActiveAddress { address, since }).collect();
-        Ok(Some(Egress { addresses, planned, complete: members.values().all(|own| !own.is_empty()) }))
+        Ok(Some(Egress {
+            addresses,
+            planned,
+            complete: members.values().all(|own| !own.is_empty()),
+            max_message_bytes,
+        }))
     }
 
     /// Returns the active and the planned addresses, IPv4 first.

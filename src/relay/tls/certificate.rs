@@ -10,12 +10,13 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde::{Deserialize, Serialize};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
+use super::x509::Validity;
 use crate::clock;
 
 /// The name that the certificate of an operator carries.
 pub const OPERATOR_NAME: &str = "operator.holdfast.internal";
 
-/// Days before its expiry from which a certificate causes a warning.
+/// Most days before its expiry from which a certificate causes a warning.
 const WARN_DAYS: i64 = 30;
 /// Delay after which a node's own renewal counts as failed.
 const RENEWAL_GRACE_S: i64 = 60;
@@ -55,25 +56,28 @@ pub fn date(unix_s: i64) -> String {
 pub enum Expiry {
     /// It needs no operator.
     Valid,
-    /// It expires within a month, and will not renew itself.
+    /// It is in its last 30 days and in the last quarter of its lifetime, and will not renew itself.
     Expiring,
     /// It has expired.
     Expired,
 }
 
 impl Expiry {
-    /// True if `unix_s` is so near that an operator should hear of it.
-    pub fn is_near(unix_s: i64) -> bool {
-        unix_s - (clock::unix_s() as i64) < WARN_DAYS * 86_400
+    /// True if the end of `validity` is so near that an operator should hear of it.
+    ///
+    /// ACME clients renew when a third of the lifetime is left, so only the last quarter counts.
+    pub fn is_near(validity: Validity) -> bool {
+        let notice_s = (WARN_DAYS * 86_400).min(validity.until.saturating_sub(validity.from) / 4);
+        validity.until - (clock::unix_s() as i64) < notice_s
     }
 
-    /// Returns the present state of a certificate with these times of expiry and self-renewal.
-    pub fn of(expires_unix_s: i64, renews_unix_s: Option<i64>) -> Expiry {
+    /// Returns the present state of a certificate with these dates and this time of self-renewal.
+    pub fn of(validity: Validity, renews_unix_s: Option<i64>) -> Expiry {
         let now = clock::unix_s() as i64;
         let will_renew = renews_unix_s.is_some_and(|due| now < due + RENEWAL_GRACE_S);
-        match expires_unix_s - now {
+        match validity.until - now {
             ..0 => Expiry::Expired,
-            _ if Expiry::is_near(expires_unix_s) && !will_renew => Expiry::Expiring,
+            _ if Expiry::is_near(validity) && !will_renew => Expiry::Expiring,
             _ => Expiry::Valid,
         }
     }
@@ -88,6 +92,9 @@ pub struct Certificate {
     pub path: PathBuf,
     /// Unix time, seconds.
     pub expires_unix_s: i64,
+    /// The start of its validity. An older node does not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub starts_unix_s: Option<i64>,
     /// Unix time at which the node changes to a successor, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub renews_unix_s: Option<i64>,
@@ -98,7 +105,14 @@ impl Certificate {
     pub fn of(setting: &str, path: &Path, chain: &[CertificateDer<'_>]) -> Option<Certificate> {
         let (_, leaf) = X509Certificate::from_der(chain.first()?).ok()?;
         let expires_unix_s = leaf.validity().not_after.timestamp();
-        Some(Certificate { setting: setting.into(), path: path.into(), expires_unix_s, renews_unix_s: None })
+        let starts_unix_s = Some(leaf.validity().not_before.timestamp());
+        Some(Certificate {
+            setting: setting.into(),
+            path: path.into(),
+            expires_unix_s,
+            starts_unix_s,
+            renews_unix_s: None,
+        })
     }
 
     /// Returns the days until expiry; negative after it.
@@ -106,9 +120,14 @@ impl Certificate {
         (self.expires_unix_s - clock::unix_s() as i64).div_euclid(86_400)
     }
 
+    /// Returns the certificate's dates. One with an unknown start counts as long-lived.
+    pub fn validity(&self) -> Validity {
+        Validity { from: self.starts_unix_s.unwrap_or(0), until: self.expires_unix_s }
+    }
+
     /// Returns the certificate's present state.
     pub fn expiry(&self) -> Expiry {
-        Expiry::of(self.expires_unix_s, self.renews_unix_s)
+        Expiry::of(self.validity(), self.renews_unix_s)
     }
 
     /// Returns a warning unless the certificate is [`Expiry::Valid`].
@@ -175,4 +194,30 @@ pub fn session_text(session: &rustls::CommonState) -> String {
     };
     let cipher = session.negotiated_cipher_suite().map(|c| format!("{:?}", c.suite()));
     format!("{version} with cipher {}", cipher.unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_warning_begins_at_30_days_or_a_quarter_of_the_lifetime() {
+        let now = clock::unix_s() as i64;
+        for (lifetime_h, notice_h) in
+            [(160, 40), (45 * 24, 270), (64 * 24, 16 * 24), (90 * 24, 540), (825 * 24, 720)]
+        {
+            let with_left = |hours: i64| {
+                let until = now + hours * 3600;
+                Expiry::of(Validity { from: until - lifetime_h * 3600, until }, None)
+            };
+            let states = [notice_h + 1, notice_h - 1, -1].map(with_left);
+            assert_eq!(states, [Expiry::Valid, Expiry::Expiring, Expiry::Expired], "{lifetime_h} h");
+        }
+        let of_an_older_node =
+            serde_json::json!({ "setting": "", "path": "", "expires_unix_s": now + 29 * 86_400 });
+        assert_eq!(
+            serde_json::from_value::<Certificate>(of_an_older_node).unwrap().expiry(),
+            Expiry::Expiring
+        );
+    }
 }

@@ -118,7 +118,9 @@ fn connect(from: &str, port: u16) -> std::io::Result<TcpStream> {
 
 #[test]
 fn postfix_and_nftables_admit_our_addresses_alone() {
-    if programs(&["nft", "ip", "postfix"]).is_none() || !network::is_own() {
+    if programs(&["nft", "ip", "postfix", "bash", "unshare", "mount", "python3"]).is_none()
+        || !network::is_own()
+    {
         return;
     }
     let panel = start();
@@ -130,19 +132,26 @@ fn postfix_and_nftables_admit_our_addresses_alone() {
     let clients =
         [("127.0.1.2", true), ("127.0.1.9", false), ("2001:db8::3", true), ("2001:db8::3:9", false)];
 
+    let (create, restrict) = (lines("New-Inbound"), lines("Set-Inbound"));
+    assert!(create.contains("-EFSkipLastIP $true") && !create.contains("-Restrict"), "{create}");
+    assert!(restrict.contains("-RestrictDomainsToIPAddresses $true"), "{restrict}");
+    assert_eq!(panel.api_with("").get("/egress").json()["max_message_bytes"], 50 << 20);
+
     let table = panel.nodes.dir().join("holdfast.cidr").display().to_string();
     std::fs::write(&table, lines("127.0.1.1 OK")).unwrap();
     let restrictions = lines("smtpd_client").replace("/etc/postfix/holdfast.cidr", &table);
     // XCLIENT stands in for the clients, because this Postfix listens on IPv4 alone.
     let settings = "mynetworks =\ninet_protocols = all\nrelay_domains = clinic.example\nsmtpd_authorized_xclient_hosts = 127.0.0.1";
-    let Some(_postfix) = Postfix::start_with(2525, &format!("{settings}\n{restrictions}\n")) else {
+    let Some(postfix) =
+        Postfix::start_with(2525, &format!("{settings}\n{restrictions}\n{}\n", lines("message_size")))
+    else {
         return;
     };
     for (from, is_ours) in clients {
         let (mut stream, mut reply) = (connect("127.0.0.1", 2525).unwrap(), [0; 512]);
         let xclient = format!("XCLIENT ADDR={}{from}\r\n", if from.contains(':') { "IPV6:" } else { "" });
-        for line in ["", &xclient, "HELO a.example\r\n", "MAIL FROM:<>\r\n", "RCPT TO:<a@clinic.example>\r\n"]
-        {
+        let largest = format!("MAIL FROM:<> SIZE={}\r\n", (50 << 20) + 2000);
+        for line in ["", &xclient, "HELO a.example\r\n", &largest, "RCPT TO:<a@clinic.example>\r\n"] {
             stream.write_all(line.as_bytes()).unwrap();
             assert!(stream.read(&mut reply).unwrap() > 3);
         }
@@ -154,7 +163,8 @@ fn postfix_and_nftables_admit_our_addresses_alone() {
         );
     }
 
-    let _servers = [25, 587].map(|port| TcpListener::bind(("::", port)).unwrap());
+    drop(postfix);
+    let _servers = [24, 25, 587, 2525].map(|port| TcpListener::bind(("::", port)).unwrap());
     let file = panel.nodes.dir().join("holdfast.nft");
     // The second load must replace the first.
     for rules in [lines("table inet").replace("127.0.1.2", "127.0.1.9"), lines("table inet").into()] {
@@ -165,6 +175,38 @@ fn postfix_and_nftables_admit_our_addresses_alone() {
         if from.contains(':') {
             run(Command::new("ip").args(["address", "add", from, "dev", "lo", "nodad"]));
         }
-        assert_eq!([25, 587].map(|port| connect(from, port).is_ok()), [is_ours, true], "{from}");
+        let open = [24, 25, 2525, 587].map(|port| connect(from, port).is_ok());
+        assert_eq!(open, [is_ours, is_ours, is_ours, true], "{from}");
     }
+    run(Command::new("unshare").args(["--net", "--mount", "bash", "-exc", PUBLISHED_PORT]).arg(&file));
 }
+
+/// Publishes a container's port 25 as Docker does, by destination NAT, and tries it from outside.
+const PUBLISHED_PORT: &str = r#"
+mount -t tmpfs none /run
+ip link set lo up
+echo 1 >/proc/sys/net/ipv4/ip_forward
+for side in outside:192.0.2 container:172.17.0; do
+  name=${side%:*} network=${side#*:}
+  ip netns add $name
+  ip link add $name type veth peer name eth0 netns $name
+  ip address add $network.1/24 dev $name
+  ip link set $name up
+  ip -n $name address add $network.9/24 dev eth0
+  ip -n $name link set eth0 up
+  ip -n $name route add default via $network.1
+  ip netns exec $name python3 -c "import os, socket, time
+server = socket.create_server(('', 25))
+if not os.fork():
+    while os.path.exists('/proc/$$'): time.sleep(0.1)" >/dev/null 2>&1
+done
+nft 'table ip nat { chain published { type nat hook prerouting priority dstnat;
+  fib daddr type local tcp dport 25 dnat to 172.17.0.9; }; }'
+reaches() { ip netns exec $1 python3 -c "import socket; socket.create_connection(('$3', 25), 30, ('$2', 0))"; }
+ip -n outside address add 192.0.2.3/24 dev eth0
+reaches outside 192.0.2.9 192.0.2.1
+nft -f "$0"
+if reaches outside 192.0.2.9 192.0.2.1; then exit 1; fi
+reaches outside 192.0.2.3 192.0.2.1
+reaches container 172.17.0.9 192.0.2.9
+"#;

@@ -42,6 +42,9 @@ fn start_ticks_five_steps_and_warns_of_a_wrong_mx() {
     admin.submit(admin.submit(import).form("Confirm")).assert_ok();
     panel.dns.set("_mta-sts.clinic.example", "TXT", &["v=STSv1; id=1"]);
     admin.open(path).assert_text("3 of 5").assert_text("mx2.service.example").assert_text("MTA-STS policy");
+    let steps = admin.open(path).assert_text("take messages of 51 MiB").text();
+    assert!(steps.find("Enhanced Filtering").unwrap() < steps.find("Replace all").unwrap(), "{steps}");
+    assert!(api.get(&format!("{path}/checks")).string("/before_mx/1").contains("SMTP Screen"));
 
     for (records, state, detail) in [
         (&[][..], "open", "no MX record"),

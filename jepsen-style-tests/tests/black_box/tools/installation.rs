@@ -1,8 +1,9 @@
 //! Bundles, the Debian package, and the notifications that systemd waits for.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::os::unix::net::UnixDatagram;
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 
@@ -56,7 +57,7 @@ fn succeeded(output: Output) -> String {
 
 #[test]
 fn bundles_make_a_cluster_that_reports_to_systemd() {
-    if !network::is_own() {
+    if programs(&["unshare", "mount"]).is_none() || !network::is_own() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
@@ -86,8 +87,49 @@ fn bundles_make_a_cluster_that_reports_to_systemd() {
     others.iter().chain([&first]).for_each(|node| drop(node.wait("READY=1")));
     let check = ["status", "--check", "--config", &path("operator/node.toml")];
     wait_for("a healthy cluster", TIMEOUT, || holdfast(&check).status.success());
+
+    // A mount namespace gives each command an `/etc` of its own.
+    let on_machine = |script: &str| {
+        let script = format!("mount -t tmpfs none /etc; {script}; exec \"$0\" status");
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "sh", "-ec", &script]).arg(binary().canonicalize().unwrap());
+        command
+            .current_dir(dir.path())
+            .env("HOME", path("home"))
+            .env_remove("HOLDFAST_CONFIG")
+            .output()
+            .unwrap()
+    };
+    assert_fails(&on_machine(":"), "name a node file with --config");
+    assert_fails(&on_machine("ln -s $PWD/node-1 /etc/holdfast"), "needs an operator's identity");
+    let with_bundle = on_machine("ln -s $PWD/node-1 /etc/holdfast; \"$0\" install cluster/operator.tar");
+    assert!(succeeded(with_bundle).contains("accepting mail"));
     assert!(signal("TERM", first.0.id()));
     first.wait("STOPPING=1");
+}
+
+/// The kernel gives the files in `/proc/PID` to root if it will not dump the process (proc_pid(5)).
+#[test]
+fn the_kernel_is_told_not_to_dump_the_program() {
+    let dir = tempfile::tempdir().unwrap();
+    let (program, is_root) = (dir.path().join("holdfast"), dir.path().metadata().unwrap().uid() == 0);
+    fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
+    succeeded(Command::new("cp").arg(binary()).arg(&program).output().unwrap());
+    for (dumpable, is_protected) in [("", true), ("1", false)] {
+        let mut command = Command::new(&program);
+        command.args(["password", "ann"]).env("HOLDFAST_DUMPABLE", dumpable).stdin(Stdio::piped());
+        if is_root {
+            command.uid(65534);
+        }
+        let mut child = command.spawn().unwrap();
+        let status = format!("/proc/{}/status", child.id());
+        wait_for("it to read its input", TIMEOUT, || {
+            fs::read_to_string(&status).unwrap().contains("S (sleeping)")
+        });
+        let owner = fs::metadata(&status).unwrap().uid();
+        drop((child.kill(), child.wait()));
+        assert_eq!(owner == 0, is_protected, "HOLDFAST_DUMPABLE={dumpable}");
+    }
 }
 
 #[test]

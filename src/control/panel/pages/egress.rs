@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use holdfast_relay::clock;
+use holdfast_relay::config::Size;
 use holdfast_relay::tenancy::egress::{Announcement, Egress};
 use holdfast_relay::tenancy::{Permission, allow_rules};
 
@@ -34,6 +35,7 @@ async fn show(cx: Context) -> PageResult {
         }
         @if !all.is_empty() { (ui::card("", table(&cx, &egress, may_plan))) }
         @if may_plan { (ui::card("Announce an address", announcement_form(&cx))) }
+        (preparation(&egress, &all))
         @if egress.complete { (rules(&all)) }
     };
     Screen::new("Our addresses", body)
@@ -77,20 +79,50 @@ fn announcement_form(cx: &Context) -> Markup {
     })
 }
 
+fn text(text: &str) -> Markup {
+    html! { p { (ui::prose(text)) } }
+}
+
+fn preparation(egress: &Egress, all: &BTreeSet<IpAddr>) -> Markup {
+    let limit = egress.max_message_bytes;
+    let connector = allow_rules::exchange_online(all).filter(|_| egress.complete);
+    let body = html! {
+        @if let Some(connector) = connector {
+            p {
+                strong { "Exchange Online " } "needs a connector with Enhanced Filtering, or it checks SPF and DMARC "
+                "against us instead of the sender. Run this in Exchange Online PowerShell. It refuses nobody yet."
+            }
+            (ui::copy("Create the connector", &connector.create))
+        }
+        p {
+            strong { "Other servers " } "must exempt our addresses from SPF, DMARC, greylisting and rate limits. "
+            "On MDaemon, add them to the exempt lists of SPF and DMARC Verification, and to the Dynamic Allow "
+            "List, which the SMTP Screen obeys."
+        }
+        p {
+            strong { "We accept messages of up to " (Size(limit).to_string()) ". " } "Let your server take "
+            (allow_rules::size_limit_mib(limit)) " MiB, because headers are added. Mail that it refuses is returned. "
+            "By default, Postfix takes 10 MB and Exchange Online 36 MB."
+        }
+        (ui::copy("For Postfix; keep a mailbox limit of your own if it is larger", &allow_rules::postfix_size(limit)))
+    };
+    ui::card("Before you change your MX", body)
+}
+
 fn rules(all: &BTreeSet<IpAddr>) -> Markup {
-    let text = |text: &str| html! { p { (ui::prose(text)) } };
     let plain: Vec<String> = all.iter().map(IpAddr::to_string).collect();
+    let other_firewalls =
+        format!("Any other firewall: allow TCP ports {} only from", allow_rules::CLOSED_PORTS);
     html! {
         (ui::callout(Tone::Info, text(
-            "Restrict your server only when the MX records of all its domains point to us and the old records \
-             have expired. It then refuses everybody else."
+            "The lines below restrict your server. Use them only when the MX records of all its domains point to \
+             us and the old records have expired. It then refuses everybody else."
         )))
-        @if let Some([create, update]) = allow_rules::exchange_online(all) {
+        @if let Some(connector) = allow_rules::exchange_online(all) {
             (ui::card("Exchange Online", html! {
-                (text("Run this in Exchange Online PowerShell. The connector covers your whole organisation."))
-                (ui::copy("Create the connector", &create))
-                (ui::copy("Update it when this list changes", &update))
-                (text("Turn on Enhanced Filtering for the connector, so that SPF is checked against the real sender."))
+                (text("The restriction covers your whole organisation."))
+                (ui::copy("Restrict the connector", &connector.restrict))
+                (ui::copy("Update it when this list changes", &connector.update))
                 @if all.iter().any(IpAddr::is_ipv6) {
                     (text("A connector takes no IPv6 addresses, so turn inbound IPv6 off for your domains."))
                 }
@@ -103,8 +135,12 @@ fn rules(all: &BTreeSet<IpAddr>) -> Markup {
         }))
         (ui::card("Firewall", html! {
             (text("Add your own senders, load the file with `nft -f`, and include it in `/etc/nftables.conf`."))
+            (text(
+                "It also covers ports that Docker publishes; add the networks of containers that send through the \
+                 host. Ports 465 and 587 stay open for your users, so make them demand a login of everybody but us."
+            ))
             (ui::copy("nftables", &allow_rules::nftables(all)))
-            (ui::copy("Any other firewall: allow TCP port 25 from", &plain.join("\n")))
+            (ui::copy(&other_firewalls, &plain.join("\n")))
         }))
     }
 }

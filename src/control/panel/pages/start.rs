@@ -152,6 +152,10 @@ fn mx(cx: &Context, checks: &DomainChecks) -> Markup {
         return ui::details("Our MX records", zone_file);
     }
     html! {
+        (ui::callout(Tone::Info, html! {
+            p { strong { "Prepare your server first. " } a href="/addresses" { "Our addresses" } " has lines to copy." }
+            ul { @for change in &checks.before_mx { li { (change) } } }
+        }))
         @if checks.has_mta_sts {
             (ui::callout(Tone::Warn, html! { p {
                 "This domain has an MTA-STS policy. Add our servers to it and change its id first, or senders "
