@@ -132,30 +132,33 @@ fn the_kernel_is_told_not_to_dump_the_program() {
     }
 }
 
+/// Builds the package in `dir`, and returns its path.
+fn build_package(dir: &Path) -> Option<String> {
+    programs(&["dpkg-shlibdeps", "dpkg-deb", "dpkg", "bash", "strip", "tar", "gzip"])?;
+    let build = concat!(env!("CARGO_MANIFEST_DIR"), "/../config/debian/build");
+    Some(succeeded(Command::new(build).arg(binary()).arg(dir).output().unwrap()).trim().into())
+}
+
+#[test]
+fn lintian_finds_no_error_in_the_package() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some(package) = programs(&["lintian"]).and_then(|_| build_package(dir.path())) else { return };
+    succeeded(Command::new("lintian").args(["--fail-on", "error", &package]).output().unwrap());
+}
+
 #[test]
 fn the_package_has_a_hardened_unit_and_the_programs_help() {
-    if programs(&[
-        "dpkg-shlibdeps",
-        "dpkg-deb",
-        "dpkg",
-        "systemd-analyze",
-        "bash",
-        "strip",
-        "tar",
-        "gzip",
-        "zcat",
-    ])
-    .is_none()
-    {
-        return;
-    }
-    let dir = tempfile::tempdir().unwrap();
-    let build = concat!(env!("CARGO_MANIFEST_DIR"), "/../config/debian/build");
-    let package = succeeded(Command::new(build).arg(binary()).arg(dir.path()).output().unwrap());
+    let (dir, tools) = (tempfile::tempdir().unwrap(), programs(&["systemd-analyze", "zcat", "perl"]));
+    let Some(package) = tools.and_then(|_| build_package(dir.path())) else { return };
     let in_root = |command: &str| {
         succeeded(Command::new("bash").args(["-ec", command]).current_dir(dir.path()).output().unwrap())
     };
-    in_root(&format!("dpkg-deb --extract {} .", package.trim()));
+    in_root(&format!("dpkg-deb --extract {package} .; test -d lib || ln -s usr/lib lib"));
+    // needrestart evaluates its settings as Perl, and skips a unit whose pattern has the value 0.
+    let skipped = r#"perl -e 'my %nrconf = (override_rc => { qr(^dbus) => 0 }); eval `cat etc/needrestart/conf.d/*`;
+        for my $unit (@ARGV) { print "$unit " if grep { $unit =~ $_ && !$nrconf{override_rc}{$_} } keys %{$nrconf{override_rc}} }
+        ' dbus.service holdfast.service holdfast-backup.service"#;
+    assert_eq!(in_root(skipped), "dbus.service holdfast.service ");
     in_root(
         "systemd-analyze security --offline=true --threshold=19 $PWD/lib/systemd/system/holdfast.service",
     );
