@@ -56,6 +56,10 @@ fn read_text(text: &str, reading: &mut Reading<'_>) -> anyhow::Result<()> {
     if forwarders::is_table(text) {
         return forwarders::read(text, last_line, reading);
     }
+    ensure!(
+        !text.contains("not fit into the display"),
+        "this PowerShell table is truncated: columns did not fit the screen; use Export-Csv"
+    );
     let table = Table::parse(text)?;
     let open_line = table.rows.last().filter(|_| is_open).map(|row| row.line);
     let first_line = table.header.as_ref().map_or(0, |header| header.line);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context, ensure};
 use holdfast_core::queue::tables::mailboxes::{NAME_BYTES_MAX, address};
 
-use super::address::{self, after, name_in, shown};
+use super::address::{self, after, name_in, shown, trim};
 use super::cell::{
     ends_with_other_type, entries, has_addresses, is_proxy_list, is_truncated, is_type_name, split,
 };
@@ -119,7 +119,7 @@ impl<'a> Reading<'a> {
     }
 
     fn insert(&mut self, line: u64, name: String) {
-        if name.contains('*') {
+        if name.len() > 1 && name.contains('*') {
             self.starred.add(|| format!("{} in {}line {line}", shown(&name), self.place));
         }
         self.list.names.insert(name);
@@ -156,7 +156,7 @@ impl<'a> Reading<'a> {
             let before = &text[text.ceil_char_boundary(at.saturating_sub(NAME_BYTES_MAX + 1))..at];
             let is_in_name = |c: char| c.is_alphanumeric() || "._-+%'".contains(c);
             let start = before.trim_end_matches(is_in_name);
-            let name = before[start.len()..].trim_start_matches('\'');
+            let name = trim(before[start.len()..].trim_start_matches('\''));
             let mut wider =
                 start.rmatch_indices(|c| !is_in_name(c)).map(|(at, sign)| at + sign.len()).chain([0]);
             let is_read = self.knows(name)

@@ -306,7 +306,7 @@ fn no_address_or_alias_is_dropped_in_silence() {
         ("Mail,Aliases\na@d.example,alias=b@d.example!\n", missed),
         ("a@d.example REDIRECT b@d.example\n", missed),
         ("proxyAddresses\nSMTP:a@d.example;alias:b@d.example\n", missed),
-        ("b@d.example (old)\nMail\na@d.example\n", missed),
+        ("B,b@d.example (old)\nName,Mail\nA,a@d.example\n", missed),
         ("dn: cn=a\nmail: a@d.example\nuserPrincipalName: b@d.ex\n ample\n", missed),
         ("b\nc\na@d.example\n", "line 1: `b` was taken for a heading"),
         ("Mail,Aliases\na@d.example,b\n", "column 2 `Aliases` may have further aliases"),
@@ -323,6 +323,10 @@ fn no_address_or_alias_is_dropped_in_silence() {
             "line 4: this PowerShell table is truncated",
         ),
         ("Name Mail\n---- ----\nA    aaaa@d.e...\n", "line 3: this PowerShell table is truncated"),
+        (
+            "WARNING: 2 columns do not fit into the display and were removed.\nMail\n----\na@d.example\n",
+            "truncated",
+        ),
         ("Name : A\nEmailAddresses : {SMTP:a@d.example, smtp:b@d.example...}\n", "table is truncated"),
         ("dn: cn=a\nmail: a@d.example\n\nresult: 4 Size limit exceeded\n", "error: line 4: the search ended"),
         (
