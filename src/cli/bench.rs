@@ -115,7 +115,7 @@ async fn watch_sink(listen: SocketAddr, starttls: bool) -> anyhow::Result<ExitCo
 
 /// Runs a load against `servers`, or against the sink if there are none.
 async fn measure(
-    mut servers: Vec<String>,
+    servers: Vec<String>,
     from: String,
     domain: String,
     sink: Option<SocketAddr>,
@@ -130,8 +130,10 @@ async fn measure(
     ensure!(Mailbox::parse(&from).is_ok(), "--from: `{from}` is no address; write it like name@bench.test");
     ensure!(Mailbox::parse(&format!("user@{domain}")).is_ok(), "--domain: `{domain}` is no ASCII domain");
     for server in &servers {
-        ensure!(parse::host_and_port(server)?.1.is_some(), "--to: `{server}` has no port; write {server}:25");
+        ensure!(parse::route_host(server)?.1.is_some(), "--to: `{server}` has no port; write {server}:25");
     }
+    let mut servers =
+        servers.iter().map(|server| parse::socket_text(server)).collect::<Result<Vec<_>, _>>()?;
     let run = Run::begin(messages);
     let sink = match sink {
         Some(address) => Some(Sink::start(address, starttls, run).await?),

@@ -19,7 +19,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::access::{Access, client};
-use super::parse::{host_and_port, span_ms};
+use super::parse::{socket_text, span_ms};
 use crate::drill::catalog::{self, Cause, Drill, Scenario};
 use crate::drill::journal::Printer;
 use crate::drill::run::Plan;
@@ -223,9 +223,10 @@ fn sink_address(text: &str) -> anyhow::Result<SocketAddr> {
 }
 
 fn smtp_address(text: &str) -> anyhow::Result<(u64, String)> {
-    let parts =
-        text.split_once('=').filter(|(_, address)| matches!(host_and_port(address), Ok((_, Some(_)))));
-    parts.and_then(|(id, address)| Some((id.parse().ok()?, address.into()))).context("must be ID=HOST:PORT")
+    let parts = text.split_once('=');
+    parts
+        .and_then(|(id, address)| Some((id.parse().ok()?, socket_text(address).ok()?)))
+        .context("must be ID=HOST:PORT")
 }
 
 impl From<LoadOptions> for Load {

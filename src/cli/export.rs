@@ -12,7 +12,7 @@ use holdfast_relay::maillog::sanitize;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::parse::host_and_port;
+use super::parse::route_host;
 use super::rescue_text::{loss, may_be_missing, print_extent, print_uncommitted};
 use crate::node::at_rest_keys;
 use crate::rescue::folder::Folder;
@@ -137,7 +137,7 @@ fn print_sent(counts: &RelayCounts, journal: &str) {
 
 impl ExportOptions {
     fn relay_settings(&self, relay: &str) -> anyhow::Result<RelaySettings> {
-        let (host, port) = host_and_port(relay)?;
+        let (host, port) = route_host(relay)?;
         if !is_domain(&self.helo) {
             bail!("--helo {}: not a host name", sanitize(&self.helo));
         }

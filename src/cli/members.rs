@@ -8,7 +8,7 @@ use holdfast_control::operations::members::{MemberUpdate, NewMember};
 use holdfast_relay::config::host_of;
 
 use super::access::Access;
-use super::parse::host_and_port;
+use super::parse::socket_text;
 use super::{new_node, recover};
 
 #[derive(Subcommand)]
@@ -116,8 +116,7 @@ pub(super) enum NodeCommand {
 pub(super) fn run_cluster(command: ClusterCommand) -> anyhow::Result<()> {
     match command {
         ClusterCommand::Add { id, address, admin, power, network, datacenter, force, access } => {
-            check_address(&address)?;
-            check_address(&admin)?;
+            let (address, admin) = (socket_text(&address)?, socket_text(&admin)?);
             let new = NewMember { id, address, admin, datacenter, power, network, force };
             access.call_each(Target::Leader, &calls::cluster_add(new), &mut |item| {
                 access.show(&item, print_joining)
@@ -126,7 +125,8 @@ pub(super) fn run_cluster(command: ClusterCommand) -> anyhow::Result<()> {
             Ok(())
         }
         ClusterCommand::Update { id, address, admin, power, network, datacenter, force, access } => {
-            address.iter().chain(&admin).try_for_each(|text| check_address(text))?;
+            let address = address.as_deref().map(socket_text).transpose()?;
+            let admin = admin.as_deref().map(socket_text).transpose()?;
             let update = MemberUpdate { id, address, admin, datacenter, power, network, force };
             access.show(&access.call(Target::Leader, &calls::cluster_update(update))?, print_update);
             learn_members(&access);
@@ -165,11 +165,6 @@ pub(super) fn run_node(command: NodeCommand) -> anyhow::Result<()> {
 /// Has the client remember the changed members. Any later command does so too, if this fails.
 fn learn_members(access: &Access) {
     drop(access.call(Target::Leader, &calls::status()));
-}
-
-fn check_address(text: &str) -> anyhow::Result<()> {
-    anyhow::ensure!(host_and_port(text)?.1.is_some(), "`{text}` has no port: write HOST:PORT");
-    Ok(())
 }
 
 fn print_joining(item: &JoinItem) {

@@ -20,7 +20,7 @@ use serde_json::json;
 use super::access::Access;
 use super::bundle;
 use super::init::panel_url::PanelUrl;
-use super::parse::host_and_port;
+use super::parse::route_host;
 
 #[derive(Args)]
 pub(super) struct NewNode {
@@ -69,7 +69,7 @@ pub(super) fn run(new: &NewNode) -> anyhow::Result<()> {
     let NewNode { id, access, .. } = new;
     let (host, port) = match new.host.parse::<std::net::IpAddr>() {
         Ok(ip) => (ip.to_string(), None),
-        Err(_) => host_and_port(&new.host)?,
+        Err(_) => route_host(&new.host)?,
     };
     ensure!(port.is_none(), "--host {}: leave the port out; ports come from the node file", new.host);
     let status = access.call(Target::Leader, &calls::status())?.typed;

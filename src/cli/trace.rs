@@ -11,6 +11,7 @@ use clap::{Args, Subcommand};
 use holdfast_control::admin::trace_client::{Search, gather};
 use holdfast_relay::clock;
 use holdfast_relay::config::{Config, Span};
+use holdfast_relay::maillog::diagnostics;
 use holdfast_relay::tls::certificate;
 use holdfast_relay::tls::cluster_ca::RETIRED_FILE;
 use holdfast_relay::trace::receipt::{AbsenceCause, Receipt};
@@ -118,8 +119,10 @@ fn trace(options: TraceOptions) -> anyhow::Result<()> {
         let (receipt, errors) = gather(&client, client.addresses(), search).await?;
         for (absent, error) in receipt.inquiry.absent.iter().zip(errors.values()) {
             match absent.cause {
-                AbsenceCause::Unreachable => eprintln!("holdfast: {error:#}"),
-                AbsenceCause::Failed => eprintln!("holdfast: node {}: {error:#}", absent.node),
+                AbsenceCause::Unreachable => diagnostics::line(&format!("holdfast: {error:#}")),
+                AbsenceCause::Failed => {
+                    diagnostics::line(&format!("holdfast: node {}: {error:#}", absent.node))
+                }
                 AbsenceCause::OldVersion => {}
             }
         }

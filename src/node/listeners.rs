@@ -10,6 +10,7 @@ use holdfast_relay::config::{Config, ListenerSection, ListenerTls, parse_network
 use holdfast_relay::counters::Counters;
 use holdfast_relay::dns::reverse::ReverseDns;
 use holdfast_relay::maillog::MailLog;
+use holdfast_relay::own_hosts::OwnHosts;
 use holdfast_relay::receive::context::ListenerContext;
 use holdfast_relay::receive::intake::Intake;
 use holdfast_relay::receive::limits::admission::AdmissionState;
@@ -37,6 +38,7 @@ pub(super) struct ListenerFactory {
     admission: watch::Receiver<AdmissionState>,
     rates: ClientRates,
     greylist: Arc<GreylistPolicy>,
+    own_hosts: Arc<OwnHosts>,
 }
 
 impl ListenerFactory {
@@ -45,6 +47,7 @@ impl ListenerFactory {
         log: Arc<MailLog>,
         counters: Arc<Counters>,
         readiness: &Readiness,
+        own_hosts: Arc<OwnHosts>,
     ) -> ListenerFactory {
         let Readiness { admission, intake, sessions, .. } = readiness.clone();
         let greylist = Arc::new(GreylistPolicy::new(intake.clone()));
@@ -57,6 +60,7 @@ impl ListenerFactory {
             admission: admission.watch(),
             rates: ClientRates::default(),
             greylist,
+            own_hosts,
         }
     }
 
@@ -99,6 +103,7 @@ impl ListenerFactory {
             hostname: smtp.hostname.clone(),
             cluster_marker: cluster_marker(config),
             postmaster,
+            own_hosts: self.own_hosts.clone(),
             message_bytes_max: smtp.max_message_bytes.0,
             starttls: tls.is_some() && listener.tls != ListenerTls::Implicit,
             require_tls: listener.tls == ListenerTls::Require,

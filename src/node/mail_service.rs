@@ -25,7 +25,7 @@ use holdfast_relay::reloadable::Reloadable;
 
 use super::listeners::ListenerFactory;
 use super::settings::delivery_config;
-use super::status::publish_status;
+use super::status::{learn_own_hosts, publish_status};
 use super::{capacity, feature_level, leadership};
 
 /// Time for a node to exit after SIGTERM.
@@ -80,13 +80,14 @@ impl MailService {
             Arc::new(SessionLimits::new(config.smtp.max_sessions, config.smtp.max_sessions_per_client));
         publish_status(&cluster, &delivery, &intake, admission.clone(), sessions.clone(), facts);
         tokio::spawn(feature_level::run(cluster.clone(), queue.clone()));
+        tokio::spawn(learn_own_hosts(cluster.clone(), delivery.own_hosts().clone()));
         let reserve = config.storage.reserve_bytes.0;
         let when_unfit =
             tokio::spawn(capacity::run(cluster.clone(), queue.clone(), delivery.clone(), reserve));
         let when_removed =
             tokio::spawn(leadership::hand_over_when_removed(cluster.clone(), delivery.clone()));
         let readiness = Readiness { admission, intake, from_peers: Arc::default(), sessions };
-        let listeners = ListenerFactory::start(log, counters, &readiness);
+        let listeners = ListenerFactory::start(log, counters, &readiness, delivery.own_hosts().clone());
         Ok(MailService {
             cluster,
             queue,

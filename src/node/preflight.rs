@@ -7,6 +7,7 @@ use holdfast_relay::tls::certificate::Certificate;
 
 use super::listeners::{self, all_listeners};
 use super::panel::PanelSettings;
+use super::settings::delivery_tls;
 use super::{at_rest_keys, tls};
 
 /// Returns the certificates that the node would use.
@@ -26,7 +27,7 @@ pub(crate) fn read_files(config: &Config) -> anyhow::Result<Vec<Certificate>> {
 /// # Errors
 /// As [`read_files`].
 pub(super) fn read_mail_files(config: &Config) -> anyhow::Result<()> {
-    tls::delivery_authorities(config)?;
+    delivery_tls(config)?;
     HostCredentials::read(&config.delivery.credentials)?;
     let installed = &config.with_installed_certificates()?;
     for listener in all_listeners(installed) {

@@ -6,6 +6,7 @@ use anyhow::Context;
 use holdfast_cluster::PeerTls;
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::retry::Backoff;
+use holdfast_core::queue::tables::routes::AddressFamily;
 use holdfast_relay::config::Config;
 use holdfast_relay::deliver::client::connection::Dialer;
 use holdfast_relay::deliver::client::credentials::HostCredentials;
@@ -17,7 +18,9 @@ use holdfast_relay::deliver::tls::client::ClientTls;
 use holdfast_relay::deliver::tls::report_counts::TlsReportCounts;
 use holdfast_relay::deliver::tls::sts_cache::StsCache;
 use holdfast_relay::maillog::MailLog;
+use holdfast_relay::own_hosts::Identity;
 use holdfast_relay::schedule;
+use holdfast_relay::tls::certificate;
 use holdfast_storage::disk::Disk;
 use holdfast_storage::{IndexStore, Keyring, Options};
 
@@ -79,6 +82,24 @@ pub(crate) fn cluster_marker(config: &Config) -> String {
     format!("Holdfast {:08x}", crc32fast::hash(config.cluster.id.as_bytes()))
 }
 
+/// Loads the TLS of delivery: without the client certificate, and with it if one is set.
+///
+/// # Errors
+/// If a file cannot be read, or the key does not fit.
+pub(crate) fn delivery_tls(config: &Config) -> anyhow::Result<(ClientTls, Option<ClientTls>)> {
+    let tls = ClientTls::new(delivery_authorities(config)?).context("[delivery] ca")?;
+    let (cert, key) = (&config.delivery.client_cert, &config.delivery.client_key);
+    if cert.as_os_str().is_empty() {
+        return Ok((tls, None));
+    }
+    let chain = certificate::chain("[delivery] client_cert", cert)?;
+    let presenting =
+        tls.presenting(chain, certificate::key("[delivery] client_key", key)?).with_context(|| {
+            format!("[delivery] client_cert = {}, client_key = {}", cert.display(), key.display())
+        })?;
+    Ok((tls, Some(presenting)))
+}
+
 /// Builds the configuration of delivery.
 ///
 /// # Errors
@@ -89,7 +110,7 @@ pub(crate) fn delivery_config(
     reports: Arc<TlsReportCounts>,
 ) -> anyhow::Result<DeliveryConfig> {
     let d = &config.delivery;
-    let tls = ClientTls::new(delivery_authorities(config)?).context("[delivery] ca")?;
+    let (tls, tls_with_certificate) = delivery_tls(config)?;
     let helo = if d.helo.is_empty() { config.smtp.hostname.clone() } else { d.helo.clone() };
     let dialer = Dialer {
         bind: d.bind.clone(),
@@ -122,9 +143,22 @@ pub(crate) fn delivery_config(
         retry: Backoff { min_ms: d.retry_min.ms(), max_ms: d.retry_max.ms() },
         limits: schedule::ConnectionLimits { connections_max: d.max_connections, per_destination: pace },
     };
-    let resolve = HostResolver::new(&config.dns, tls, policies).context("[dns]")?;
+    let binds_only_ipv6 = !d.bind.is_empty() && d.bind.iter().all(|address| address.is_ipv6());
+    let family = if binds_only_ipv6 { AddressFamily::PreferIpv6 } else { AddressFamily::PreferIpv4 };
+    let resolver =
+        HostResolver::new(&config.dns, tls, policies, d.address_family.or(family)).context("[dns]")?;
     let listeners = config.smtp.listener.iter().map(|listener| &listener.address).chain(&config.smtp.listen);
     let own: Vec<_> = listeners.map(|address| address.ip()).chain(d.bind.iter().copied()).collect();
     let guard = Guard::new(&config.panel.private_networks, &config.panel.extra_ports).with_own(&own);
-    Ok(DeliveryConfig { dialer, resolver: resolve, settings, guard, own_names: config.panel.mx.clone() })
+    let own_names = config.panel.mx.clone();
+    let identity = Identity {
+        names: own_names.iter().chain([&config.smtp.hostname, &dialer.helo]).cloned().collect(),
+        addresses: own
+            .iter()
+            .chain(&d.public_addresses)
+            .copied()
+            .filter(|it| !it.is_unspecified() && !it.is_loopback())
+            .collect(),
+    };
+    Ok(DeliveryConfig { dialer, resolver, settings, guard, own_names, identity, tls_with_certificate })
 }

@@ -9,6 +9,7 @@ use holdfast_control::operations::node_status::{AtRest, NodeActivity, NodeStatus
 use holdfast_relay::counters::Counters;
 use holdfast_relay::deliver::engine::DeliveryEngine;
 use holdfast_relay::maillog::diagnostics;
+use holdfast_relay::own_hosts::{Identity, OwnHosts};
 use holdfast_relay::receive::intake::Intake;
 use holdfast_relay::receive::limits::admission::Admission;
 use holdfast_relay::receive::limits::sessions::SessionLimits;
@@ -19,6 +20,26 @@ use crate::version::VERSION;
 
 /// Pause between looks at the leader. An election takes longer.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// First and longest pause between two rounds of asking the members for their names.
+const OWN_HOSTS_PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
+
+/// Keeps the members' names and addresses current. Followers need them too, for the postmaster.
+pub(super) async fn learn_own_hosts(cluster: Cluster, own_hosts: Arc<OwnHosts>) {
+    let (mut pause, pause_max) = OWN_HOSTS_PAUSES;
+    loop {
+        let report = cluster.report().await;
+        let identity = |status: NodeStatus| Identity {
+            names: Some(status.hostname).into_iter().filter(|name| !name.is_empty()).collect(),
+            addresses: status.egress.into_iter().collect(),
+        };
+        own_hosts.set_members(
+            report.nodes.keys().map(|id| (*id, NodeStatus::of_member(&report, *id).map(identity))),
+        );
+        tokio::time::sleep(pause).await;
+        pause = (pause * 3 / 2).min(pause_max);
+    }
+}
 
 /// Counts the changes of leader for as long as the node runs.
 pub(super) async fn count_leader_changes(cluster: Cluster, counters: Arc<Counters>) {

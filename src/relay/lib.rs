@@ -8,6 +8,8 @@
 //! ```text
 //! sync          mutex locking
 //! clock         time and randomness
+//! cause         errors of libraries and of the system, in plain words
+//! own_hosts     the cluster's own names and addresses
 //! reloadable    values that are replaced at run time
 //! output_state  the state of a log or journal
 //! report        the frame of HTML reports
@@ -26,6 +28,7 @@
 //! deliver       the leader's delivery engine and SMTP client
 //! ```
 
+pub mod cause;
 pub mod clock;
 pub mod config;
 pub mod counters;
@@ -36,6 +39,7 @@ pub mod import;
 pub mod mail_event;
 pub mod maillog;
 pub mod output_state;
+pub mod own_hosts;
 pub mod receive;
 pub mod reloadable;
 pub mod report;

@@ -137,8 +137,10 @@ impl<'a> Relay<'a> {
             is_best_mx: false,
             applied: None,
             must_require_tls: false,
+            seems_own: false,
         });
-        let hosts = hosts.collect();
+        let mut hosts = Vec::from_iter(hosts);
+        hosts.sort_by_key(|host| host.address.is_ipv6());
         Ok(Relay { survivor, journal, dialer, hosts, connection: None, counts: RelayCounts::default() })
     }
 

@@ -22,13 +22,23 @@ pub struct Knot {
 /// | `forged.test` | none | says that there are some |
 pub(crate) const ZONES: [&str; 3] = ["signed.test", "plain.test", "forged.test"];
 
+/// A zone that another program has signed.
+pub struct SignedZone {
+    /// Its name, without a final dot.
+    pub name: String,
+    /// Its file.
+    pub text: String,
+    /// Its delegation in `test`, if that is its parent.
+    pub delegation: String,
+}
+
 impl Knot {
     /// Serves these records, whose names are relative to the zone. `None` if Knot is not installed.
     ///
     /// # Panics
     /// If it does not start.
     pub fn start(records: &str) -> Option<Knot> {
-        Knot::start_as(records, true, None)
+        Knot::start_as(records, true, None, &[])
     }
 
     /// As [`Knot::start`], like a name server that strips all signatures.
@@ -36,7 +46,7 @@ impl Knot {
     /// # Panics
     /// If it does not start.
     pub fn start_stripped(records: &str) -> Option<Knot> {
-        Knot::start_as(records, false, None)
+        Knot::start_as(records, false, None, &[])
     }
 
     /// As [`Knot::start_stripped`], and serves `reverse` as the zone `arpa`.
@@ -44,10 +54,18 @@ impl Knot {
     /// # Panics
     /// If it does not start.
     pub fn start_with_reverse(records: &str, reverse: &str) -> Option<Knot> {
-        Knot::start_as(records, false, Some(reverse))
+        Knot::start_as(records, false, Some(reverse), &[])
     }
 
-    fn start_as(records: &str, signs: bool, reverse: Option<&str>) -> Option<Knot> {
+    /// As [`Knot::start`], and serves `more` zones below `test` as they are.
+    ///
+    /// # Panics
+    /// If it does not start.
+    pub fn start_with_zones(records: &str, more: &[SignedZone]) -> Option<Knot> {
+        Knot::start_as(records, true, None, more)
+    }
+
+    fn start_as(records: &str, signs: bool, reverse: Option<&str>, more: &[SignedZone]) -> Option<Knot> {
         let (knotd, keymgr) = (program("knotd")?, program("keymgr")?);
         let dir = tempfile::Builder::new().prefix("holdfast-knot-").tempdir().expect("a directory");
         let port = free_port();
@@ -72,6 +90,10 @@ impl Knot {
             let head = "$ORIGIN arpa.\n$TTL 60\n@ SOA ns.test. admin 1 3600 600 86400 60\n@ NS ns.test.\n";
             std::fs::write(dir.path().join("arpa"), [head, reverse].concat()).expect("the directory is ours");
         }
+        for SignedZone { name, text, .. } in more {
+            conf += &format!("  - domain: {name}\n    file: \"{root}/{name}\"\n");
+            std::fs::write(dir.path().join(name), text).expect("the directory is ours");
+        }
         let file = dir.path().join("knot.conf");
         std::fs::write(&file, conf).expect("the directory is ours");
         let ask = |args: &[&str]| {
@@ -93,6 +115,7 @@ impl Knot {
             parent += &ask(&["signed.test", "ds"]);
             parent += &format!("forged.test. DS 1 13 2 {}\n", "1".repeat(64));
         }
+        parent.extend(more.iter().map(|zone| zone.delegation.as_str()));
         std::fs::write(dir.path().join("test"), parent).expect("the directory is ours");
         let log = std::fs::File::create(dir.path().join("log")).expect("the directory is ours");
         let child = Command::new(knotd)
@@ -108,6 +131,7 @@ impl Knot {
             let log = std::fs::read_to_string(knot.dir.path().join("log")).unwrap_or_default();
             let serves = log.contains("server started")
                 && (reverse.is_none() || log.contains("[arpa.] loaded"))
+                && more.iter().all(|zone| log.contains(&format!("[{}.] loaded", zone.name)))
                 && ZONES.iter().all(|zone| log.contains(&format!("[{zone}.] loaded")));
             if !signs {
                 return serves;

@@ -1,12 +1,18 @@
 //! Where mail goes by DNS (RFC 5321 §5.1, RFC 7505), in a network of its own since an MX listens on port 25: by preference, past dead hosts, and never
 //! back to us. DNS is Knot.
 
+mod families;
+mod ourselves;
+mod relay_hosts;
+mod short_keys;
+
 use std::time::Duration;
 
 use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::machines::network;
 use jepsen_style_tests::peers::knot::Knot;
 use jepsen_style_tests::peers::name_server::{AAAA, Answer, in_front_of};
+use jepsen_style_tests::peers::odd_host;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
@@ -34,6 +40,31 @@ fn without_ipv6(name: &str, kind: u16) -> Answer {
         ("silent.plain.test", AAAA) => Answer::Silence,
         _ => Answer::Passed,
     }
+}
+
+/// Sends a small message to `to` through the first node.
+fn send_to(nodes: &Nodes, to: &str) {
+    odd_host::send(nodes, "one", &[to]);
+}
+
+/// Waits for a line about `to` in a mail log that has `words`, and returns all lines about it.
+fn wait_logged(nodes: &Nodes, to: &str, words: &str) -> String {
+    let (about, began) = (format!("to=<{to}>"), std::time::Instant::now());
+    loop {
+        let log = odd_host::log(nodes);
+        let lines = Vec::from_iter(log.lines().filter(|line| line.contains(&about))).join("\n");
+        if lines.contains(words) {
+            return lines;
+        }
+        assert!(began.elapsed() < Duration::from_secs(30), "{to}: wanted {words} in\n{lines}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+/// Runs a command, and returns all that it prints.
+fn printed(nodes: &Nodes, command: &str) -> String {
+    let output = nodes.ask(&Vec::from_iter(command.split(' ')));
+    String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 
 #[test]

@@ -13,6 +13,7 @@ use holdfast_relay::clock;
 use holdfast_relay::deliver::client::connection::{ConnectionError, Dialer};
 use holdfast_relay::deliver::client::recipient_probe::{ProbePlan, ProbeResult, probe};
 use holdfast_relay::deliver::host::candidate::{Host, Hosts, ResolveError};
+use holdfast_relay::deliver::host::family::may_depend_on_family;
 use holdfast_relay::deliver::host::next_hop::{NextHop, next_hop_under};
 use holdfast_relay::deliver::host::selection::HostAttempts;
 use holdfast_relay::deliver::tls::requirement::trust_word;
@@ -235,9 +236,16 @@ impl PlannedCheck {
         let mut results: Vec<_> =
             rejected.into_iter().map(|host| (host.preference, failed(host.name, &host.why.text))).collect();
         let probes: Vec<_> = hosts.iter().map(|host| self.try_host(operations, host)).collect();
-        for (host, (result, answers)) in hosts.iter().zip(join_all(probes).await) {
+        let probed = join_all(probes).await;
+        let takers =
+            hosts.iter().zip(&probed).filter(|(_, (_, it))| it.as_ref().is_ok_and(|it| it.taken.is_some()));
+        let takes_over_ipv6 = Vec::from_iter(takers.map(|(host, _)| host.address.is_ipv6()));
+        for (host, (result, answers)) in hosts.iter().zip(probed) {
             let refusal = result.problem.clone().filter(|it| Outcome::of_failure(it) == Outcome::Refused);
             let refusal = refusal.or_else(|| self.refusal_of_all_but_postmaster(answers.as_ref().ok()?));
+            // Delivery takes such mail to the other IP version.
+            let has_other_family = takes_over_ipv6.contains(&host.address.is_ipv4());
+            let refusal = refusal.filter(|reply| !(has_other_family && may_depend_on_family(reply)));
             check.refusal = check.refusal.or(refusal.map(|reply| (host.name.clone(), reply)));
             match answers {
                 _ if attempts.is_worse_than_self(host) => {}

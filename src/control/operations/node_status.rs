@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use holdfast_cluster::{ClusterReport, NodeReport};
 use holdfast_core::queue::tagged::Tags;
 use holdfast_core::text::short_duration;
+use holdfast_relay::cause::plain;
 use holdfast_relay::deliver::reach::Reach;
 use holdfast_relay::output_state::OutputState;
 use holdfast_relay::receive::not_accepting::NotAccepting;
@@ -109,7 +110,7 @@ impl NodeStatus {
             let name = if name == "diagnostics" { "standard error".into() } else { name.replace('_', " ") };
             Some(format!("its {name} {}", state.problem.as_ref()?))
         });
-        stalled.into_iter().chain(outputs).chain(self.reload_failures.iter().cloned()).collect()
+        stalled.into_iter().chain(outputs).chain(self.reload_failures.iter().cloned()).map(plain).collect()
     }
 
     /// Encodes the status for the node's report.

@@ -11,8 +11,8 @@ use holdfast_core::queue::command::Command;
 use holdfast_core::queue::drill_domain;
 use holdfast_core::queue::feature_level;
 use holdfast_core::queue::tables::routes::{RouteChange, TlsMin, TlsPolicy};
-use holdfast_core::smtp::address::is_domain;
 use holdfast_relay::clock;
+pub use holdfast_relay::config::host::ascii_name;
 use holdfast_relay::deliver::host::next_hop::unsettled_under;
 use holdfast_relay::sync::lock;
 use serde::{Deserialize, Serialize};
@@ -102,6 +102,10 @@ pub enum RouteNote {
     LoginLost,
     /// A host has a login, and the TLS policy does not verify its certificate.
     LoginUnverified,
+    /// The route has no login, and this warning is about one that may be meant for it.
+    LoginUnused(String),
+    /// The route asks for a client certificate, and this node has none.
+    NoClientCertificate,
     /// TLS 1.3 is the minimum, and TLS is opportunistic.
     TlsMinOpportunistic,
     /// TLS 1.3 is the minimum, and TLS is off.
@@ -118,6 +122,8 @@ impl fmt::Display for RouteNote {
             Self::LoginUnverified => {
                 "a host has a login, which is sent only after its certificate is verified: use --tls verify"
             }
+            Self::LoginUnused(warning) => warning,
+            Self::NoClientCertificate => "mail waits until [delivery] client_cert and client_key are set",
             Self::TlsMinOpportunistic => {
                 "--tls-min 1.3 counts only on port 465 and where DANE, MTA-STS or a message needs TLS: \
                  otherwise an older version is used rather than none; --tls require insists on it"
@@ -218,10 +224,40 @@ impl Operations {
             }
         };
         let was = entry.map(|entry| DomainRoute { domain: domain.into(), route: entry.route });
-        let set = RouteSet::new(domain, was, &route, update, &|route| self.has_login(route));
+        let mut set = RouteSet::new(domain, was, &route, update, &|route| self.has_login(route));
+        set.notes.extend(self.notes_on_node_file(domain, &route));
         *proposed = Some(set.clone());
         let is_committed = self.change_route(domain, RouteChange::Set(route), only_if, fence).await?;
         if is_committed { Ok(set) } else { Err(changed_meanwhile(domain)) }
+    }
+
+    /// Warns of each login in this node's `[delivery] credentials` that no route uses.
+    pub fn unused_logins(&self) -> Vec<String> {
+        self.unused_logins_beside(None).into_iter().map(|(_, warning)| warning).collect()
+    }
+
+    /// Lists the logins that no route but `left_out` uses, each with its host and its warning.
+    fn unused_logins_beside(&self, left_out: Option<&str>) -> Vec<(Option<String>, String)> {
+        let (config, queue) = (self.delivery.config(), lock(&self.queue));
+        let entries = queue.routes().iter().filter(|(name, _)| Some(name.as_str()) != left_out);
+        let free = entries.filter_map(|(_, entry)| entry.route.as_ref()).filter(|route| !route.guarded);
+        let unused = config.dialer.credentials.unused(free.flat_map(|route| &route.hosts));
+        unused.into_iter().map(|(host, warning)| (host.map(Into::into), warning)).collect()
+    }
+
+    /// Names what this node's files lack for `route`, and the logins that just miss it.
+    fn notes_on_node_file(&self, domain: &str, route: &DomainSettings) -> Vec<RouteNote> {
+        let lacks_certificate =
+            route.client_certificate && self.delivery.config().tls_with_certificate.is_none();
+        let mut notes = Vec::from_iter(lacks_certificate.then_some(RouteNote::NoClientCertificate));
+        if !route.guarded && !route.hosts.is_empty() && !self.has_login(route) {
+            let is_near = |host: &Option<String>| {
+                domain == "*" || route.hosts.iter().any(|(name, _)| Some(name) == host.as_ref())
+            };
+            let near = self.unused_logins_beside(Some(domain)).into_iter().filter(|(host, _)| is_near(host));
+            notes.extend(near.map(|(_, warning)| RouteNote::LoginUnused(warning)));
+        }
+        notes
     }
 
     fn has_login(&self, route: &DomainSettings) -> bool {
@@ -384,13 +420,6 @@ pub fn route_name(typed: &str) -> Result<String, OperationError> {
         None => ascii_name(text.strip_prefix('@').unwrap_or(text)),
     };
     name.ok_or_else(|| OperationError::Invalid(format!("`{typed}` is no domain, `.domain` or `*`")))
-}
-
-/// Returns a domain or host name in lower case, with A-labels and without a final dot.
-pub fn ascii_name(text: &str) -> Option<String> {
-    let name = if text.is_ascii() { text.to_ascii_lowercase() } else { idna::domain_to_ascii(text).ok()? };
-    let name = name.strip_suffix('.').unwrap_or(&name);
-    is_domain(name).then(|| name.into())
 }
 
 fn changed_meanwhile(domain: &str) -> OperationError {

@@ -118,6 +118,12 @@ pub enum InvalidRoute {
     /// The route's current pinned keys would no longer be checked.
     #[error("the route has pinned keys, which need --tls verify and --to: add --no-pin to drop them")]
     UnusedKeptPins,
+    /// The client certificate would go to hosts that others choose, or might not be sent.
+    #[error(
+        "a client certificate needs --to with hosts that no customer named, and --tls verify, dane or \
+         require: change that, or say --client-certificate false"
+    )]
+    ClientCertificate,
     /// The update asks for LMTP with SMTP hosts.
     #[error("--lmtp needs --to, and never port 25: that speaks SMTP (RFC 2033 §5)")]
     LmtpToSmtpHost,
@@ -189,6 +195,10 @@ impl SettingsPatch {
                 Some(_) => InvalidRoute::UnusedPins,
                 None => InvalidRoute::UnusedKeptPins,
             });
+        }
+        let may_be_clear = matches!(route.tls, TlsPolicy::None | TlsPolicy::Opportunistic);
+        if route.client_certificate && (is_mx || route.guarded || may_be_clear) {
+            return Err(InvalidRoute::ClientCertificate);
         }
         if route.protocol == Protocol::Lmtp && (is_mx || uses_port(route, SMTP_PORT)) {
             return Err(match self.protocol {

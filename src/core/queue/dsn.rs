@@ -2,9 +2,11 @@
 //! `Auto-Submitted` (RFC 3834 §5).
 //!
 //! A DSN returns the original header. It returns the body only on request (RFC 3461 §4.3), and
-//! only if the message is short and not confidential.
+//! only if the message is short and not confidential. A DSN is valid mail whatever it quotes: an
+//! invalid header is repaired, and an invalid body is left out.
 
 use super::message::{Message, MessageId};
+use super::quoting::{cut_point, fold, has_valid_lines, message_id, valid_header};
 use crate::smtp::dsn_options::{Ret, typed};
 
 /// Octets of the original header that a notice carries at the most.
@@ -84,12 +86,18 @@ pub fn compose(
     let DsnContext { id, hostname, date, arrival, confidential } = setting;
     let boundary = format!("{id}.{}", message.id);
     let asks_for_all = message.envelope.extensions.dsn.ret == Some(Ret::Full);
+    let header = header_of(original);
+    let body = &original[header.len()..];
     let is_whole = asks_for_all
         && action == DsnAction::Failed
         && !confidential
         && original.len() as u64 == message.size
-        && original.len() <= WHOLE_BYTES_MAX;
-    let returned = if is_whole { original } else { header_of(original) };
+        && original.len() <= WHOLE_BYTES_MAX
+        && has_valid_lines(body);
+    let mut returned = valid_header(header);
+    returned.extend_from_slice(if is_whole { body } else { b"" });
+    let thread = message_id(header).map(|id| format!("In-Reply-To: {id}\r\nReferences: {id}\r\n"));
+    let thread = thread.unwrap_or_default();
     let mut text = format!("This is the mail system at host {hostname}.\r\n\r\n{}\r\n\r\n", action.words());
     for told in recipients {
         let last =
@@ -98,7 +106,7 @@ pub fn compose(
     }
     let mut out = format!(
         "Date: {date}\r\nFrom: Mail Delivery System <MAILER-DAEMON@{hostname}>\r\nTo: <{to}>\r\n\
-         Subject: {}\r\nMessage-ID: <{id}@{hostname}>\r\n\
+         Subject: {}\r\nMessage-ID: <{id}@{hostname}>\r\n{thread}\
          Auto-Submitted: auto-replied\r\nMIME-Version: 1.0\r\n\
          Content-Type: multipart/report; report-type=delivery-status;\r\n boundary=\"{boundary}\"\r\n{}\r\n\
          This is a MIME-encapsulated message.\r\n\r\n--{boundary}\r\n\
@@ -137,7 +145,9 @@ pub fn compose(
             out += &format!("Remote-MTA: dns; {}\r\n", literal.as_ref().unwrap_or(remote));
         }
         if told.is_hosts_word {
-            out += &format!("Diagnostic-Code: smtp; {}\r\n", fold(&told.reply));
+            // A delivery status is ASCII (RFC 3464 §2.1). The first part has the exact words.
+            let reply = told.reply.replace(|c: char| !c.is_ascii(), "?");
+            out += &format!("Diagnostic-Code: smtp; {}\r\n", fold(&reply));
         }
         if let Some(until) = &told.until {
             out += &format!("Will-Retry-Until: {until}\r\n");
@@ -154,8 +164,9 @@ pub fn compose(
         "\r\n--{boundary}\r\nContent-Description: {description}\r\nContent-Type: {kind}\r\n{}\r\n",
         encoding(returned.is_ascii())
     );
-    let mut out = out.into_bytes();
-    out.extend_from_slice(returned);
+    // Addresses and envelope ids grow when they are escaped.
+    let mut out = valid_header(out.as_bytes());
+    out.extend_from_slice(&returned);
     out.extend_from_slice(format!("\r\n--{boundary}--\r\n").as_bytes());
     out
 }
@@ -235,25 +246,7 @@ pub fn identifying_headers(original: &[u8]) -> Vec<u8> {
     });
     let lines = lines.take(10 * IDENTIFYING_LINES_MAX);
     let cut = lines.map(|line| line.strip_suffix(b"\r").unwrap_or(line));
-    cut.flat_map(|line| [&line[..line.len().min(IDENTIFYING_LINE_BYTES_MAX)], b"\r\n"].concat()).collect()
-}
-
-/// Breaks long text into folded lines (RFC 5322 §2.2.3).
-fn fold(text: &str) -> String {
-    let mut out = String::new();
-    let mut column = 0;
-    for word in text.trim_end().split(' ') {
-        if column > 0 && column + word.len() > 70 {
-            out += "\r\n    ";
-            column = 0;
-        } else if column > 0 {
-            out.push(' ');
-            column += 1;
-        }
-        out += word;
-        column += word.len();
-    }
-    out
+    cut.flat_map(|line| [&line[..cut_point(line, IDENTIFYING_LINE_BYTES_MAX)], b"\r\n"].concat()).collect()
 }
 
 #[cfg(test)]
@@ -270,7 +263,6 @@ mod tests {
         assert_eq!(header_of(b"A: 1\r\nB: 2\r\n\r\nsecret"), b"A: 1\r\nB: 2\r\n");
         assert_eq!(header_of(b"A: 1\r\nB: cut of"), b"A: 1\r\n");
         assert_eq!(header_of(b"no line at all"), b"");
-        assert!(fold(&"word ".repeat(40)).lines().all(|l| l.len() <= 78));
     }
 
     #[test]
@@ -330,6 +322,26 @@ mod tests {
         }
         let long = [&mail[..], &[b'x'; WHOLE_BYTES_MAX]].concat();
         assert!(!told(Some(Ret::Full), false, DsnAction::Failed, &long).contains("secret"), "too long");
+    }
+
+    #[test]
+    fn a_notice_is_valid_whatever_it_quotes() {
+        let (words, solid) = ("<r@s.example> ".repeat(200), "\u{fc}".repeat(2000));
+        for (header, body, is_whole) in [
+            (words.as_str(), "", true),
+            (solid.as_str(), "", true),
+            ("a\0b\rc\nd", "", true),
+            ("", words.as_str(), false),
+            ("", "a\nb", false),
+            ("", "a\0b", false),
+        ] {
+            let mail = format!("X: {header}\r\nMessage-ID:\r\n <m@s.example>\r\n\r\nsecret{body}\r\n");
+            let text = told(Some(Ret::Full), false, DsnAction::Failed, mail.as_bytes());
+            assert!(has_valid_lines(text.as_bytes()), "{text}");
+            assert_eq!(text.contains("secret"), is_whole, "{text}");
+            let (own_header, _) = text.split_once("\r\n\r\n").unwrap();
+            assert!(own_header.contains("\r\nIn-Reply-To: <m@s.example>\r\nReferences: <m@s.example>\r\n"));
+        }
     }
 
     #[test]

@@ -13,6 +13,7 @@
 //! | `settlement`, `dsn`, `retry` | delivery results; the text of DSNs; backoff and expiry |
 //! | `tables` | routes, pauses, mailbox lists, greylist, MTA-STS policies, records, traffic counts |
 //! | `config_change`, `operator_commands` | an atomic change of routes, lists and pauses; its effect, and that of holds |
+//! | `quoting` | foreign text, made fit for a notice |
 //! | `record_change`, `notice` | an atomic change of records; the mail that belongs to it |
 //! | `service_state`, `restore_step`, `restore` | all state but mail, as items; the steps of a restore; their effect |
 //! | `ledger`, `drill_domain` | counters of accepted and settled mail; the domains of drills |
@@ -52,6 +53,7 @@ pub mod named_setting;
 pub mod notice;
 mod operator_commands;
 pub mod pieces;
+pub mod quoting;
 pub mod record_change;
 #[cfg(test)]
 mod record_tests;

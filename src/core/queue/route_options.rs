@@ -1,8 +1,10 @@
-//! Pure. The types of a route's options: TLS, protocol and limits.
+//! Pure. The types of a route's options: TLS, protocol, address family and limits.
 
+use std::net::IpAddr;
 use std::num::NonZeroU32;
 
 use bincode::{Decode, Encode};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A route's limits on delivery. The order of fields is part of the format.
@@ -32,6 +34,41 @@ pub enum Protocol {
     Smtp,
     /// LMTP (RFC 2033), with one final reply per recipient.
     Lmtp,
+}
+
+/// The IP versions that delivery uses. The order of variants is part of the format.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum AddressFamily {
+    /// No choice of its own
+    #[default]
+    Auto,
+    /// IPv4 first, then IPv6
+    PreferIpv4,
+    /// IPv6 first, then IPv4
+    PreferIpv6,
+    /// Only IPv4
+    Ipv4,
+    /// Only IPv6
+    Ipv6,
+}
+
+impl AddressFamily {
+    /// Returns this choice, or `other` if it makes none.
+    #[must_use]
+    pub fn or(self, other: AddressFamily) -> AddressFamily {
+        if self == AddressFamily::Auto { other } else { self }
+    }
+
+    /// True if `address` is of the family that goes first.
+    pub fn prefers(self, address: IpAddr) -> bool {
+        address.is_ipv6() == matches!(self, AddressFamily::PreferIpv6 | AddressFamily::Ipv6)
+    }
+
+    /// True if `address` may be used.
+    pub fn allows(self, address: IpAddr) -> bool {
+        self.prefers(address) || !matches!(self, AddressFamily::Ipv4 | AddressFamily::Ipv6)
+    }
 }
 
 /// Minimum TLS version. RFC 8996 forbids versions before 1.2.

@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::named_setting::{NamedSetting, NamedValues, quoted, settings};
-use super::route_options::{Protocol, RouteLimits, TlsMin, TlsPolicy};
+use super::route_options::{AddressFamily, Protocol, RouteLimits, TlsMin, TlsPolicy};
 use super::tagged::Tags;
 
 settings! {
@@ -39,6 +39,11 @@ settings! {
         /// Lets mail wait while the hosts refuse even addresses that they took before, instead of
         /// returning it. Customers' domains always have that.
         11 wait_if_refused: bool => None,
+        /// The IP versions by which the hosts are reached. With auto, the node file decides.
+        12 address_family: AddressFamily => None,
+        /// Presents the node file's client certificate to the hosts. Needs named hosts and
+        /// mandatory TLS.
+        13 client_certificate: bool => None,
     }
 }
 

@@ -98,6 +98,9 @@ fn check_names(smtp: &SmtpSection, delivery: &DeliverySection) -> Result<(), Inv
     if !delivery.helo.is_empty() && !is_domain(&delivery.helo) {
         return invalid("delivery.helo", "must be a host name or an address such as [192.0.2.1]");
     }
+    if delivery.client_cert.as_os_str().is_empty() != delivery.client_key.as_os_str().is_empty() {
+        return invalid("delivery.client_cert", "client_cert and client_key go together");
+    }
     if delivery.public_addresses.iter().any(|address| address.is_unspecified() || address.is_multicast()) {
         return invalid("delivery.public_addresses", "must list the addresses that destinations see");
     }

@@ -33,8 +33,17 @@ const PER_NODE: [&str; 23] = [
     "storage.",
 ];
 /// Keys that name a file or an address. Nodes differ in the name, but should agree on having one.
-const PRESENT_OR_NOT: [&str; 7] =
-    ["ca", "credentials", "key_file", "listen", "tls_cert", "trust_anchor", "users"];
+const PRESENT_OR_NOT: [&str; 9] = [
+    "ca",
+    "client_cert",
+    "client_key",
+    "credentials",
+    "key_file",
+    "listen",
+    "tls_cert",
+    "trust_anchor",
+    "users",
+];
 /// Ends the name of a line that has the digest of a password file.
 pub const CONTENTS_SUFFIX: &str = ".contents";
 /// Longest value. A longer one is cut, and ends with the checksum of the whole.

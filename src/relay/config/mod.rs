@@ -8,6 +8,7 @@
 //! | `template` | the file of a new node |
 //! | `check`, `location` | validation; the line of an invalid setting |
 //! | `quantity`, `network` | durations, sizes and CIDR networks |
+//! | `host` | a host with its port, as people write it |
 //! | `installed` | renewed certificates that stand in for the named files |
 //! | `known_members` | the present members, which stand in for `peers` |
 //! | `secret_file` | reading keys and passwords; their digests |
@@ -15,6 +16,7 @@
 pub mod check;
 pub mod common;
 pub mod drill;
+pub mod host;
 pub mod installed;
 pub mod known_members;
 mod load;

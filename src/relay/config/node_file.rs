@@ -81,20 +81,27 @@ impl Config {
             .listener
             .iter_mut()
             .flat_map(|l| l.tls_cert.iter_mut().chain(&mut l.tls_key).chain(&mut l.users));
-        let optional =
-            [&mut dns.trust_anchor, &mut delivery.ca, &mut delivery.credentials, &mut storage.key_file];
+        let optional = [
+            &mut dns.trust_anchor,
+            &mut delivery.ca,
+            &mut delivery.credentials,
+            &mut delivery.client_cert,
+            &mut delivery.client_key,
+            &mut storage.key_file,
+        ];
         let optional = optional.into_iter().filter(|path| !path.as_os_str().is_empty());
         own.into_iter().chain(tls).chain(by_name).chain(listeners).chain(optional)
     }
 
     /// Lists the TLS keys, each with the name of its setting.
     pub fn tls_keys(&self) -> Vec<(String, &Path)> {
-        let Config { cluster, admin, smtp, panel, .. } = self;
+        let Config { cluster, admin, smtp, panel, delivery, .. } = self;
         let own = [
             ("[cluster] key", Some(&cluster.key)),
             ("[admin] key", Some(&admin.key)),
             ("[smtp] tls_key", smtp.tls_key.as_ref()),
             ("[panel] tls_key", panel.tls_key.as_ref()),
+            ("[delivery] client_key", Some(&delivery.client_key).filter(|file| !file.as_os_str().is_empty())),
         ];
         let by_name = smtp.certificate.iter().map(|own| ("[[smtp.certificate]] key", Some(&own.key)));
         let listeners = smtp
@@ -112,7 +119,8 @@ impl Config {
         let resolver = dns.servers.is_empty().then_some("/etc/resolv.conf");
         let machines = resolver.into_iter().chain(["/etc/hosts"]).map(PathBuf::from);
         let own = [&cluster.ca, &cluster.cert, &cluster.key, &admin.ca, &admin.cert, &admin.key];
-        let more = Some(&delivery.ca).filter(|file| !file.as_os_str().is_empty());
+        let more = [&delivery.ca, &delivery.client_cert, &delivery.client_key];
+        let more = more.into_iter().filter(|file| !file.as_os_str().is_empty());
         let by_name = smtp.certificate.iter().flat_map(|own| [&own.cert, &own.key]);
         let listeners = smtp.listener.iter().flat_map(|l| l.tls_cert.iter().chain(&l.tls_key));
         let tls = smtp.tls_cert.iter().chain(&smtp.tls_key).chain(&panel.tls_cert).chain(&panel.tls_key);

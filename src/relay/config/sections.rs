@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use holdfast_cluster::{Member, Placement};
+use holdfast_core::queue::tables::routes::AddressFamily;
 use serde::{Deserialize, Serialize};
 
 use super::quantity::{Size, Span};
@@ -135,6 +136,8 @@ pub struct DeliverySection {
     pub bind: Vec<std::net::IpAddr>,
     /// The addresses that destinations see, if NAT changes the source addresses.
     pub public_addresses: Vec<std::net::IpAddr>,
+    /// The IP versions to use, unless a route chooses.
+    pub address_family: AddressFamily,
     /// Our name in EHLO; `[smtp] hostname` if empty.
     pub helo: String,
     /// Pause after the first failure of a message.
@@ -159,6 +162,10 @@ pub struct DeliverySection {
     pub ca: PathBuf,
     /// File of user names and passwords for SMTP AUTH; empty for none.
     pub credentials: PathBuf,
+    /// File of the certificate chain for routes with a client certificate; empty for none.
+    pub client_cert: PathBuf,
+    /// File of that certificate's key.
+    pub client_key: PathBuf,
     /// Sends TLS reports to domains that request them.
     pub tls_reports: bool,
     /// Handling of 8-bit mail for a host without 8BITMIME.
@@ -305,6 +312,7 @@ impl Default for DeliverySection {
         DeliverySection {
             bind: Vec::new(),
             public_addresses: Vec::new(),
+            address_family: AddressFamily::Auto,
             helo: String::new(),
             retry_min: seconds(60),
             retry_max: seconds(3600),
@@ -317,6 +325,8 @@ impl Default for DeliverySection {
             reply_timeout: seconds(600),
             ca: PathBuf::new(),
             credentials: PathBuf::new(),
+            client_cert: PathBuf::new(),
+            client_key: PathBuf::new(),
             tls_reports: true,
             eight_bit: EightBit::Send,
             utf8_header: EightBit::Send,

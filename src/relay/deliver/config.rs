@@ -10,8 +10,10 @@ use super::client::credentials::HostCredentials;
 use super::host::guard::Guard;
 use super::host::next_hop::{Lifetimes, NextHop};
 use super::host::resolve::HostResolver;
+use super::tls::client::ClientTls;
 use crate::clock;
 use crate::config::EightBit;
+use crate::own_hosts::Identity;
 use crate::schedule::ConnectionLimits;
 
 /// The settings, with the dialer and resolver built from the node file.
@@ -26,13 +28,21 @@ pub struct DeliveryConfig {
     pub guard: Guard,
     /// Public names of the cluster, whose addresses the guard forbids.
     pub own_names: Vec<String>,
+    /// The names and addresses of this node, as its file has them.
+    pub identity: Identity,
+    /// TLS that presents `[delivery] client_cert`, if that is set.
+    pub tls_with_certificate: Option<ClientTls>,
 }
 
 impl DeliveryConfig {
-    /// Returns the dialer for `next_hop`. A guarded one gets no login and shares no hints.
+    /// Returns the dialer for `next_hop`. A guarded one gets no login and no client certificate, and
+    /// shares no hints.
     pub fn dialer_for(&self, next_hop: &NextHop) -> Cow<'_, Dialer> {
         if !next_hop.guarded {
-            return Cow::Borrowed(&self.dialer);
+            return match self.tls_with_certificate.as_ref().filter(|_| next_hop.client_certificate) {
+                Some(tls) => Cow::Owned(Dialer { tls: tls.clone(), ..self.dialer.clone() }),
+                None => Cow::Borrowed(&self.dialer),
+            };
         }
         let hints = self.dialer.hints.of_guarded(&next_hop.destination, clock::now());
         Cow::Owned(Dialer { credentials: HostCredentials::default(), hints, ..self.dialer.clone() })

@@ -8,8 +8,9 @@ use super::client::connection::Connection;
 use super::context::DeliveryContext;
 use super::diagnostic::Diagnostic;
 use super::host::candidate::{Host, Hosts, ResolveError};
+use super::host::family::{OtherFamily, Refuser};
 use super::host::next_hop::NextHop;
-use super::host::selection::HostAttempts;
+use super::host::selection::{HostAttempts, put_self_in_place};
 
 use crate::clock;
 use crate::mail_event::MailEvent;
@@ -48,7 +49,14 @@ impl Connector {
         let failing: Vec<SocketAddr> =
             hosts.iter().filter(|h| failed_recently(h)).map(|h| h.address).collect();
         let (started, count) = (clock::now(), hosts.len());
-        hosts.sort_by_cached_key(|host| (failed_recently(host), host.preference));
+        let silent: Vec<Host> =
+            hosts.iter().filter(|host| dialer.hints.was_silent(host.address, started)).cloned().collect();
+        let avoided = self.context.families.avoided(&next_hop.destination, started);
+        hosts.sort_by_cached_key(|host| {
+            let is_wanted = avoided.is_some_and(|refuser| refuser.is_relieved_by(host));
+            (!is_wanted, failed_recently(host) || silent.contains(host), host.preference)
+        });
+        put_self_in_place(&mut hosts);
         let log_skipped = |(host, why): &(String, Diagnostic)| {
             self.context.log.write(
                 session,
@@ -57,13 +65,14 @@ impl Connector {
         };
         let mut skipped = Vec::new();
         let mut attempts = HostAttempts::new(&rejected, last);
-        for (n, host) in hosts.into_iter().enumerate() {
-            if attempts.is_worse_than_self(&host) {
+        let mut ipv4_down = None;
+        for (n, host) in hosts.iter().enumerate() {
+            if attempts.is_worse_than_self(host) {
                 continue;
             }
             let timeout = host_timeout(next_hop, started, n + 1 == count);
-            match dialer.open(&host, next_hop.tls_min, timeout).await {
-                Ok(connection) if !attempts.answers(&host) => connection.quit().await,
+            match dialer.open(host, next_hop.tls_min, timeout).await {
+                Ok(connection) if !attempts.answers(host) => connection.quit().await,
                 Ok(mut connection) => {
                     // A rejected host matters only if it would have been preferred.
                     for better in rejected.iter().filter(|other| other.preference < host.preference) {
@@ -72,16 +81,39 @@ impl Connector {
                     }
                     skipped.iter().take(SKIPPED_LINES_MAX).for_each(log_skipped);
                     connection.is_fallback_host = connection.skipped_tls()
-                        || attempts.has_missed_better(&host)
+                        || attempts.has_missed_better(host)
+                        || silent
+                            .iter()
+                            .any(|other| other.name != host.name && other.preference <= host.preference)
                         || failing.iter().any(|other| *other != host.address);
                     connection.has_other_hosts =
                         count - failing.len() > 1 && !failing.contains(&host.address);
+                    let relieves =
+                        |other: &&Host| Refuser::of(host).is_relieved_by(other) && !other.seems_own;
+                    let own = hosts
+                        .iter()
+                        .filter(|it| it.seems_own && !host.seems_own)
+                        .map(|it| it.preference)
+                        .min();
+                    let mut untried =
+                        hosts[n + 1..].iter().filter(|it| own.is_none_or(|own| it.preference < own));
+                    connection.other_family = match untried.find(relieves) {
+                        Some(other) => OtherFamily::Untried(other.address),
+                        None => ipv4_down
+                            .filter(|_| host.address.is_ipv6())
+                            .map_or(OtherFamily::None, OtherFamily::Down),
+                    };
+                    connection.avoided = avoided;
+                    dialer.hints.note_silence(host.address, false, clock::now());
                     return Ok(connection);
                 }
                 Err(why) => {
                     let relay = format!("{}[{}]:{}", host.name, host.address.ip(), host.address.port());
                     skipped.push((relay, why.0.clone()));
-                    attempts.fails(&host, why);
+                    if host.address.is_ipv4() && !why.0.code.is_permanent() {
+                        ipv4_down = Some(host.address);
+                    }
+                    attempts.fails(host, why);
                 }
             }
         }

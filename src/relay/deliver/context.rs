@@ -8,13 +8,17 @@ use holdfast_cluster::Cluster;
 use holdfast_core::queue::Queue;
 
 use super::config::DeliveryConfig;
+use super::diagnostic::{Diagnostic, EnhancedStatus};
 use super::host::candidate::{Hosts, ResolveError};
+use super::host::family::FamilyRefusals;
 use super::host::guard::Guard;
-use super::host::next_hop::NextHop;
-use super::host::own_addresses::OwnAddresses;
+use super::host::next_hop::{HostSource, NextHop};
+use super::host::own_addresses::{OwnAddresses, with_published};
+use super::host::selection::put_self_in_place;
 use crate::clock;
 use crate::counters::Counters;
 use crate::maillog::MailLog;
+use crate::own_hosts::OwnHosts;
 use crate::reloadable::Reloadable;
 
 /// The node, as delivery sees it.
@@ -26,6 +30,8 @@ pub(crate) struct DeliveryContext {
     pub(crate) config: Reloadable<DeliveryConfig>,
     pub(crate) started: Instant,
     pub(crate) own_addresses: OwnAddresses,
+    pub(crate) own_hosts: Arc<OwnHosts>,
+    pub(crate) families: FamilyRefusals,
 }
 
 impl DeliveryContext {
@@ -42,8 +48,19 @@ impl DeliveryContext {
     /// Resolves `next_hop` to the addresses to dial. Every connection and check begins here.
     pub(crate) fn hosts<'a>(&'a self, next_hop: &'a NextHop) -> BoxFuture<'a, Result<Hosts, ResolveError>> {
         Box::pin(async move {
+            let config = self.config.get();
+            if next_hop.client_certificate && config.tls_with_certificate.is_none() {
+                let why = "the route needs a client certificate: set [delivery] client_cert and client_key";
+                return Err(ResolveError::Temporary(Diagnostic::local(EnhancedStatus::LOGIN_FAILED, why)));
+            }
             let guard = if next_hop.guarded { Some(self.guard().await) } else { None };
-            self.config.get().resolver.hosts(next_hop, guard.as_ref()).await
+            let mut found = config.resolver.hosts(next_hop, guard.as_ref()).await?;
+            let has_choice = found.hosts.iter().any(|host| host.name != found.hosts[0].name);
+            if matches!(next_hop.source, HostSource::Mx(_)) && (has_choice || !found.rejected.is_empty()) {
+                found.mark_own(&with_published(self.own_hosts.all(), config.resolver.dns_and_tls().0).await);
+                put_self_in_place(&mut found.hosts);
+            }
+            Ok(found)
         })
     }
 

@@ -32,6 +32,7 @@ use super::worker::Workers;
 use crate::clock;
 use crate::counters::Counters;
 use crate::maillog::MailLog;
+use crate::own_hosts::OwnHosts;
 use crate::reloadable::Reloadable;
 use crate::sync::lock;
 
@@ -66,6 +67,8 @@ impl DeliveryEngine {
         config: DeliveryConfig,
     ) -> DeliveryEngine {
         let settler = Settler::new(cluster.clone(), queue.clone(), log.clone());
+        let own_hosts = Arc::new(OwnHosts::default());
+        own_hosts.set_local(config.identity.clone());
         let config = Reloadable::new(config);
         let context = Arc::new(DeliveryContext {
             cluster,
@@ -75,6 +78,8 @@ impl DeliveryEngine {
             config,
             started: clock::now(),
             own_addresses: Default::default(),
+            own_hosts,
+            families: Default::default(),
         });
         let dsns = Arc::new(DsnTracker::default());
         let notifier = Notifier::new(context.clone(), dsns.clone(), new_id);
@@ -133,7 +138,13 @@ impl DeliveryEngine {
 
     /// Replaces the configuration. Work in progress continues with the old one.
     pub fn set_config(&self, config: DeliveryConfig) {
+        self.context.own_hosts.set_local(config.identity.clone());
         self.context.config.set(config);
+    }
+
+    /// Returns the cluster's own names and addresses.
+    pub fn own_hosts(&self) -> &Arc<OwnHosts> {
+        &self.context.own_hosts
     }
 
     /// Returns the rules for hosts that customers name.

@@ -25,6 +25,7 @@ use super::connector::Connector;
 use super::context::DeliveryContext;
 use super::diagnostic::{Diagnostic, EnhancedStatus};
 use super::host::candidate::ResolveError;
+use super::host::family::{OtherFamily, Refuser, SecondChance, may_depend_on_family};
 use super::host::next_hop::NextHop;
 use super::in_flight::{FinalDotGuard, InFlight};
 use super::job_board::{JobBoard, RECHECK_MS};
@@ -200,6 +201,7 @@ impl Worker<'_> {
             if is_old
                 || is_used_up
                 || connection.needs_new_connection
+                || self.is_newly_avoided(connection)
                 || self.in_flight.is_paused()
                 || *term_ended.borrow()
             {
@@ -259,7 +261,13 @@ impl Worker<'_> {
         let (mut end, mut findings, final_dot) = self.transact(connection, message, &job).await;
         let transaction_time = clock::now().duration_since(started);
         let is_usable = matches!(end, TransactionEnd::Done(_));
+        let mut changes_family = false;
         if let TransactionEnd::Done(results) | TransactionEnd::Lost(results, _) = &mut end {
+            changes_family = self.try_other_family(connection, message, results, &mut findings);
+        }
+        if let (TransactionEnd::Done(results) | TransactionEnd::Lost(results, _), false) =
+            (&mut end, changes_family)
+        {
             if !findings.took_recipient && results.iter().any(AttemptResult::is_rejected_by_host) {
                 let usable = (&mut *connection, is_usable);
                 Box::pin(self.examine_rejections(next_hop, usable, message, results, &mut findings)).await;
@@ -267,6 +275,7 @@ impl Worker<'_> {
             self.results.observe(&self.observer(next_hop), message, results, &findings);
         }
         match findings.refuses_all {
+            _ if changes_family => lock(&self.leadership.scheduler).answered(self.destination),
             true => self.report_refusal(next_hop, connection),
             false => self.update_destination(connection, message, &job, &end, &findings),
         }
@@ -320,6 +329,49 @@ impl Worker<'_> {
         drop(config);
         let span = tracing::debug_span!("transaction", id = %message.id);
         transaction::run(&context, connection, message, &job.recipients).instrument(span).await
+    }
+
+    /// True if another connection has met a refusal of this one's IP version since it was opened.
+    fn is_newly_avoided(&self, connection: &Connection) -> bool {
+        let own = Some(Refuser::of(&connection.host));
+        matches!(connection.other_family, OtherFamily::Untried(_))
+            && connection.avoided != own
+            && self.context.families.avoided(self.destination, clock::now()) == own
+    }
+
+    /// Defers the refusals that the other IP version may not get. Returns true if all recipients go
+    /// there at once, so that this attempt says nothing about the destination.
+    fn try_other_family(
+        &self,
+        connection: &mut Connection,
+        message: &Message,
+        results: &mut [AttemptResult],
+        findings: &mut Findings,
+    ) -> bool {
+        let is_affected = |result: &AttemptResult| may_depend_on_family(&result.diagnostic.text);
+        if !results.iter().any(is_affected) {
+            return false;
+        }
+        let (by, other) = (Refuser::of(&connection.host), connection.other_family.if_routed());
+        let chance = self.context.families.judge((message.id, self.destination), by, other, clock::now());
+        if chance == SecondChance::None {
+            return false;
+        }
+        connection.needs_new_connection = true;
+        let mut affected = Vec::new();
+        for result in results.iter_mut().filter(|result| is_affected(result)) {
+            result.status = DeliveryStatus::Deferred;
+            affected.push(result.recipient);
+        }
+        if chance == SecondChance::Later {
+            return false;
+        }
+        let is_all = affected.len() == results.len();
+        findings.throttling = None;
+        findings.parts.iter_mut().for_each(|part| part.retain(|recipient| !affected.contains(recipient)));
+        findings.parts.retain(|part| !part.is_empty());
+        findings.parts.push(affected);
+        is_all
     }
 
     /// Turns the rejections in watched domains into deferrals, unless the host takes other mail.

@@ -8,6 +8,8 @@
 //! | --- | --- |
 //! | `resolvers` | the hickory resolvers and their caches |
 //! | `answer` | aliases, denials and the security status of an answer |
+//! | `unusable_keys` | zones that count as unsigned, because their keys are too short or odd |
+//! | `wording` | failures in plain words |
 //! | `reverse` | the names of SMTP clients |
 //! | `current` | records that have just been changed, past all caches |
 #![expect(clippy::disallowed_methods, reason = "the trust anchor is a file")]
@@ -16,6 +18,8 @@ pub mod answer;
 pub mod current;
 mod resolvers;
 pub mod reverse;
+mod unusable_keys;
+mod wording;
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
@@ -37,6 +41,7 @@ use self::answer::{
 use self::resolvers::{
     CACHED_ANSWERS_MAX, CachingResolver, NameServers, PlainResolver, ValidatingResolver, fully_qualified,
 };
+use self::wording::{BAD_NAME, describe, describe_code};
 use crate::clock;
 use crate::config::{DnsSection as Settings, Dnssec};
 use crate::sync::lock;
@@ -139,7 +144,7 @@ impl Dns {
                 Ok(Records { secure: false, begins_secure: false, ..found })
             }
             Err(NetError::Dns(DnsError::NoRecordsFound(answer))) => Err(denied(&answer)),
-            Err(e) => Err(LookupFailure::Failed(e.to_string())),
+            Err(e) => Err(LookupFailure::Failed(describe(&e))),
         }
     }
 
@@ -210,12 +215,15 @@ impl Dns {
                 return self.lookup_plain(name, kind).await.map_err(Into::into);
             }
             Err(e @ NetError::Dns(DnsError::DnssecBogus | DnsError::Nsec { .. })) => {
-                return self
-                    .wildcard_expansion(name, kind)
-                    .await
-                    .ok_or_else(|| Unproven::Bogus(e.to_string()));
+                if let Some(found) = self.wildcard_expansion(name, kind).await {
+                    return Ok(found);
+                }
+                return match Box::pin(self.despite_unusable_keys(name, kind)).await {
+                    Some(found) => found.map_err(Into::into),
+                    None => Err(Unproven::Bogus(describe(&e))),
+                };
             }
-            Err(e) => LookupFailure::Failed(e.to_string()),
+            Err(e) => LookupFailure::Failed(describe(&e)),
         };
         Err(failure.into())
     }
@@ -296,18 +304,18 @@ impl Dns {
         if let Ok(address) = name.parse() {
             return Ok(vec![address]);
         }
-        let name = Name::from_ascii(unambiguous(name)).map_err(|e| e.to_string())?;
+        let name = Name::from_ascii(unambiguous(name)).map_err(|_| BAD_NAME)?;
         // The resolver would wait for the name servers to supply the family that the file lacks.
         let listed = interleave_families(
-            [RecordType::AAAA, RecordType::A].map(|kind| self.listed(&name, kind)).into(),
+            [RecordType::A, RecordType::AAAA].map(|kind| self.listed(&name, kind)).into(),
         );
         if !listed.is_empty() {
             return Ok(listed);
         }
         let resolver = self.with_hosts.as_ref().ok_or("no name server is configured")?;
-        let found = resolver.lookup_ip(name.clone()).await.map_err(|e| e.to_string())?;
+        let found = resolver.lookup_ip(name.clone()).await.map_err(|e| describe(&e))?;
         let (v4, v6) = found.iter().partition(IpAddr::is_ipv4);
-        let addresses = interleave_families(vec![v6, v4]);
+        let addresses = interleave_families(vec![v4, v6]);
         if addresses.len() > RECORDS_MAX {
             for kind in [RecordType::A, RecordType::AAAA] {
                 resolver.clear_lookup_cache(name.clone(), kind);
@@ -333,7 +341,7 @@ impl Dns {
         let of = |found: Result<Records, LookupFailure>| {
             found.map(|found| found.records.iter().filter_map(address).collect()).unwrap_or_default()
         };
-        let addresses = interleave_families(vec![of(v6), of(v4)]);
+        let addresses = interleave_families(vec![of(v4), of(v6)]);
         if addresses.is_empty() { Err(failed.unwrap_or("has no address".into())) } else { Ok(addresses) }
     }
 
@@ -479,15 +487,15 @@ fn with_proofs() -> DnsRequestOptions {
 }
 
 async fn ask(resolver: &PlainResolver, name: &str, kind: RecordType) -> Result<DnsResponse, LookupFailure> {
-    let name = Name::from_ascii(fully_qualified(name)).map_err(|e| LookupFailure::Failed(e.to_string()))?;
+    let name = Name::from_ascii(fully_qualified(name)).map_err(|_| LookupFailure::Failed(BAD_NAME.into()))?;
     match resolver.lookup(Query::query(name, kind), with_proofs()).first_answer().await {
         Ok(answer) => match answer.metadata.response_code {
             ResponseCode::NoError => Ok(answer),
             ResponseCode::NXDomain => Err(LookupFailure::NoName),
-            code => Err(LookupFailure::Failed(format!("the resolver says {code}"))),
+            code => Err(LookupFailure::Failed(describe_code(code))),
         },
         Err(NetError::Dns(DnsError::NoRecordsFound(answer))) => Err(denied(&answer)),
-        Err(e) => Err(LookupFailure::Failed(e.to_string())),
+        Err(e) => Err(LookupFailure::Failed(describe(&e))),
     }
 }
 

@@ -8,6 +8,7 @@ use chrono::SecondsFormat;
 use holdfast_core::text::counted;
 
 use super::spool::{Output, Spool};
+use crate::cause::plain;
 use crate::clock;
 use crate::output_state::OutputState;
 
@@ -49,8 +50,11 @@ pub struct Diagnostics;
 
 impl Write for Diagnostics {
     fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
-        let Some(spool) = SPOOL.get() else { return io::stderr().write(lines) };
-        spool.append(|waiting| waiting.push_str(&String::from_utf8_lossy(lines)));
+        let text = plain(String::from_utf8_lossy(lines));
+        let Some(spool) = SPOOL.get() else {
+            return io::stderr().write_all(text.as_bytes()).map(|()| lines.len());
+        };
+        spool.append(|waiting| waiting.push_str(&text));
         spool.block_until_written();
         Ok(lines.len())
     }

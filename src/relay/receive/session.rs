@@ -32,6 +32,7 @@ use super::reject_replies::{
     bad_helo, bad_sequence, no_valid_recipients, not_offered, refusal, tls_required, to_recipient,
 };
 use super::transaction::{AcceptedRecipient, Transaction};
+use crate::own_hosts::OwnHosts;
 
 /// Errors after which the session is ended with 421.
 pub const ERRORS_MAX: u32 = 20;
@@ -59,6 +60,8 @@ pub struct SessionSettings {
     pub cluster_marker: String,
     /// The mailbox for `<Postmaster>`.
     pub postmaster: Mailbox,
+    /// The cluster's names and addresses, at which `postmaster` means the same mailbox.
+    pub own_hosts: std::sync::Arc<OwnHosts>,
     /// Largest message, in bytes.
     pub message_bytes_max: u64,
     /// Whether STARTTLS is offered.
@@ -619,21 +622,20 @@ impl Session {
         if recipients.len() >= RECIPIENTS_MAX || *recipient_bytes >= RECIPIENT_BYTES_MAX || is_much {
             return simple(452, "4.5.3", "Error: too many recipients");
         }
-        let (mailbox, right) = match recipient {
-            ForwardPath::Postmaster => {
-                let mailbox = self.settings.postmaster.clone();
-                // Without a route, mail for our own name would loop and bounce to a sender that may
-                // be forged.
-                let is_own = mailbox.domain().eq_ignore_ascii_case(&self.settings.hostname);
-                if is_own && !policy.has_route(mailbox.domain()) {
-                    *refused = Some(RejectReason::RoutesIncomplete);
-                    let text = "Error: no way is known to the postmaster yet, try again later";
-                    return simple(451, "4.3.5", text);
-                }
-                (mailbox, RelayRight::Anywhere)
-            }
+        let (postmaster, hostname) = (&self.settings.postmaster, &self.settings.hostname);
+        // Without a route, mail for our own name would loop and bounce to a sender that may be forged.
+        let reaches_postmaster =
+            || !postmaster.domain().eq_ignore_ascii_case(hostname) || policy.has_route(postmaster.domain());
+        let is_ours = |to: &Mailbox| {
+            to.local().eq_ignore_ascii_case("postmaster") && self.settings.own_hosts.has_domain(to.domain())
+        };
+        let named = match recipient {
+            ForwardPath::Postmaster => None,
             ForwardPath::Mailbox(mailbox) => match policy.recipient(sender, &mailbox, may_relay) {
-                Ok(right) => (mailbox, right),
+                // A route for the name itself goes first.
+                Err(RejectReason::Relaying) if is_ours(&mailbox) => None,
+                Ok(RelayRight::Anywhere) if is_ours(&mailbox) && reaches_postmaster() => None,
+                Ok(right) => Some((mailbox, right)),
                 Err(why) => {
                     // One deferred recipient is enough to make the reply to DATA temporary.
                     if !refused.as_ref().is_some_and(RejectReason::is_temporary) {
@@ -643,6 +645,11 @@ impl Session {
                 }
             },
         };
+        if named.is_none() && !reaches_postmaster() {
+            *refused = Some(RejectReason::RoutesIncomplete);
+            return simple(451, "4.3.5", "Error: no way is known to the postmaster yet, try again later");
+        }
+        let (mailbox, right) = named.unwrap_or_else(|| (postmaster.clone(), RelayRight::Anywhere));
         // A duplicate recipient gets one copy, with the DSN options given first.
         if recipients.iter().all(|known| known.mailbox != mailbox) {
             let orcpt = dsn.orcpt.as_ref().map_or(0, String::len);

@@ -4,12 +4,11 @@ use std::net::IpAddr;
 
 use holdfast_core::smtp::address::is_host_name;
 
+use crate::config::host::{self, service_port};
+
 const SMTP_PORT: u16 = 25;
 /// Longest text that is examined.
 const TYPED_BYTES_MAX: usize = 300;
-/// The names of ports, which also serve as URL schemes and Postfix transports.
-const SERVICES: [(&str, u16); 6] =
-    [("smtp", 25), ("relay", 25), ("lmtp", 24), ("smtps", 465), ("submissions", 465), ("submission", 587)];
 
 const MALFORMED: &str = "Enter a host such as mail.example.com or mail.example.com:2525, one on each line.";
 
@@ -50,21 +49,15 @@ pub fn text((host, port): &(String, u16)) -> String {
     if *port == SMTP_PORT { host } else { format!("{host}:{port}") }
 }
 
-fn service_port(word: &str) -> Option<u16> {
-    SERVICES.iter().find(|(name, _)| *name == word).map(|(_, port)| *port)
-}
-
 fn parse_port(word: &str) -> Result<u16, &'static str> {
-    let number = word.parse().ok().filter(|port| *port > 0);
-    number.or(service_port(word)).ok_or("Write the port as a number, such as 25.")
+    host::port(word).ok_or("Write the port as a number, such as 25.")
 }
 
 fn parse_host(text: &str) -> Result<String, &'static str> {
-    let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
-    if let Ok(address) = bare.strip_prefix("ipv6:").unwrap_or(bare).parse::<IpAddr>() {
+    let name = host::name(text).ok_or(MALFORMED)?;
+    if let Ok(address) = name.parse::<IpAddr>() {
         return Ok(address.to_canonical().to_string());
     }
-    let name = idna::domain_to_ascii(bare.strip_suffix('.').unwrap_or(bare)).or(Err(MALFORMED))?;
     match name.rsplit_once('.') {
         _ if !is_host_name(&name) => Err(MALFORMED),
         // A top-level domain begins with a letter, which rules out addresses such as 127.1.

@@ -15,7 +15,7 @@ use super::table::{RowChanges, Table, named_row_key, read_rows};
 use crate::queue::answer::CommandResult;
 use crate::queue::feature_level;
 use crate::queue::message::ClusterTime;
-pub use crate::queue::route_options::{Protocol, RouteLimits, TlsMin, TlsPolicy};
+pub use crate::queue::route_options::{AddressFamily, Protocol, RouteLimits, TlsMin, TlsPolicy};
 use crate::queue::settings::DomainSettings;
 use crate::queue::tagged::Tags;
 

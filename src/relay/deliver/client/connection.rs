@@ -20,9 +20,11 @@ use tokio_rustls::TlsConnector;
 
 use super::credentials::HostCredentials;
 use super::envelope::Capabilities;
+use super::remedy::explained;
 use crate::clock;
 use crate::deliver::diagnostic::{Diagnostic, EnhancedStatus};
 use crate::deliver::host::candidate::Host;
+use crate::deliver::host::family::{OtherFamily, Refuser};
 use crate::deliver::host::hints::HostHints;
 use crate::deliver::tls::client::{CertificateCheck, ClientTls};
 use crate::deliver::tls::report::TlsFailure;
@@ -72,6 +74,10 @@ pub struct Connection {
     pub is_fallback_host: bool,
     /// True if the destination has another host without recent failures.
     pub has_other_hosts: bool,
+    /// The destination's other IP version.
+    pub(crate) other_family: OtherFamily,
+    /// The refusal that counted when the host was chosen.
+    pub(crate) avoided: Option<Refuser>,
     /// Set if the session is plaintext although the host offers TLS.
     plaintext_cause: Option<PlaintextCause>,
     /// The error, if TLS failed.
@@ -137,6 +143,10 @@ impl ConnectionError {
 
 fn broken(status: EnhancedStatus, why: impl std::fmt::Display) -> ConnectionError {
     ConnectionError(Diagnostic::local(status, "")).and(&why.to_string())
+}
+
+fn reply_timed_out() -> ConnectionError {
+    broken(EnhancedStatus::BAD_CONNECTION, "timed out waiting for a reply")
 }
 
 impl Dialer {
@@ -269,12 +279,13 @@ impl Dialer {
 
     async fn connect(&self, host: &Host) -> Result<Connection, ConnectionError> {
         let lost = |e: std::io::Error| {
-            broken(EnhancedStatus::NO_ANSWER, format!("connect to {}: {e}", host.address))
+            broken(EnhancedStatus::NO_ANSWER, format!("connect to {}: {}", host.address, explained(&e)))
         };
         let connect = net::connect_from(self.source(host.address.ip()), host.address);
         let stream = timeout(self.connect_timeout, connect)
             .await
             .map_err(|_| {
+                self.hints.note_silence(host.address, true, clock::now());
                 broken(EnhancedStatus::NO_ANSWER, format!("connect to {}: timed out", host.address))
             })?
             .map_err(lost)?;
@@ -287,6 +298,8 @@ impl Dialer {
             offered: Capabilities::default(),
             is_fallback_host: false,
             has_other_hosts: false,
+            other_family: OtherFamily::None,
+            avoided: None,
             plaintext_cause: None,
             why_clear: None,
             awaits_command: false,
@@ -347,7 +360,9 @@ fn server_name(
 impl Connection {
     /// Waits for the host's greeting and greets it.
     async fn greet(mut self, dialer: &Dialer) -> Result<Connection, ConnectionError> {
-        let greeting = self.reply(dialer.reply_timeout / 2).await?;
+        let greeting = self.reply(dialer.reply_timeout / 2).await.inspect_err(|why| {
+            self.hints.note_silence(self.host.address, *why == reply_timed_out(), clock::now());
+        })?;
         let said = if greeting.code != 220 {
             Err(broken(
                 EnhancedStatus::BAD_CONNECTION,
@@ -530,7 +545,7 @@ impl Connection {
         let config = dialer
             .tls
             .config(check, tls_min)
-            .map_err(|e| broken(EnhancedStatus::TLS_FAILED, format!("TLS: {e}")))?;
+            .map_err(|e| broken(EnhancedStatus::TLS_FAILED, format!("TLS: {}", explained(&e))))?;
         let name = server_name(check, (&self.host.name, self.host.address.ip()))?;
         let handshake = TlsConnector::from(config).connect(name, self.stream);
         let stream = timeout(dialer.connect_timeout, handshake)
@@ -546,7 +561,7 @@ impl Connection {
                     true => EnhancedStatus::REQUIRETLS_UNMET,
                     false => EnhancedStatus::TLS_FAILED,
                 };
-                broken(status, format!("TLS handshake: {e}"))
+                broken(status, format!("TLS handshake: {}", explained(&e)))
             })?;
         dialer.reports.note(
             &self.host,
@@ -573,7 +588,7 @@ impl Connection {
             Ok(Ok(())) => Ok(()),
             Ok(Err(e)) => Err(broken(
                 EnhancedStatus::BAD_CONNECTION,
-                format!("lost connection with {}: {e}", self.host.name),
+                format!("lost connection with {}: {}", self.host.name, explained(&e)),
             )),
             Err(_) => {
                 Err(broken(EnhancedStatus::BAD_CONNECTION, format!("{} takes no data", self.host.name)))
@@ -618,15 +633,14 @@ impl Connection {
                     Err(e) => {
                         return Err(broken(
                             EnhancedStatus::BAD_CONNECTION,
-                            format!("lost connection with {}: {e}", self.host.name),
+                            format!("lost connection with {}: {}", self.host.name, explained(&e)),
                         ));
                     }
                 }
             }
         };
         let waited = timeout(time_limit, read).await;
-        waited
-            .unwrap_or_else(|_| Err(broken(EnhancedStatus::BAD_CONNECTION, "timed out waiting for a reply")))
+        waited.unwrap_or_else(|_| Err(reply_timed_out()))
     }
 
     /// Logs this connection's TLS under `session`.

@@ -3,17 +3,42 @@
 //! They go only to a host with a verified certificate, because an interceptor could otherwise read
 //! them.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context, bail};
 use holdfast_core::smtp::auth::Credentials;
 
-use crate::config::secret_file;
+use crate::config::{host, secret_file};
 
 /// What is said to whom.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct HostCredentials(BTreeMap<String, Credentials>);
+pub struct HostCredentials(Vec<Login>);
+
+/// One line of the file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Login {
+    line: usize,
+    /// The line's first word, in lower case.
+    written: String,
+    /// The host and port; `None` if the word is no host, as in Postfix's lines for a sender.
+    host: Option<(String, Option<u16>)>,
+    credentials: Credentials,
+}
+
+impl Login {
+    /// Ranks this line among those that match a host, best first; `None` if it does not match.
+    fn rank(&self, name: &str, port: u16) -> Option<u8> {
+        let (own, own_port) = self.host.as_ref()?;
+        match (host::is_same(own, name), own_port) {
+            _ if self.written.eq_ignore_ascii_case(&format!("{name}:{port}")) => Some(0),
+            (true, Some(own_port)) if *own_port == port => Some(1),
+            _ if self.written.eq_ignore_ascii_case(name) => Some(2),
+            (true, None) => Some(3),
+            _ => None,
+        }
+    }
+}
 
 impl HostCredentials {
     /// Reads the file; without one nobody is told anything.
@@ -30,7 +55,7 @@ impl HostCredentials {
 
     /// Lines `HOST[:PORT] NAME:PASSWORD`.
     fn parse(text: &str) -> anyhow::Result<HostCredentials> {
-        let mut all = BTreeMap::new();
+        let mut all = Vec::<Login>::new();
         for (number, line) in secret_file::lines(text) {
             let parts = line.split_once(char::is_whitespace);
             let parts = parts.and_then(|(host, rest)| Some((host, rest.trim().split_once(':')?)));
@@ -40,23 +65,73 @@ impl HostCredentials {
                 bail!("line {number} is not of the form HOST[:PORT] NAME:PASSWORD");
             };
             let credentials = Credentials { name: name.into(), password: password.into() };
-            if all.insert(host.to_ascii_lowercase(), credentials).is_some() {
+            let written = host.to_ascii_lowercase();
+            if all.iter().any(|login| login.written == written) {
                 bail!("line {number}: {host} is there twice");
             }
+            all.push(Login { line: number, host: host::parse(host), written, credentials });
         }
         Ok(HostCredentials(all))
     }
 
     /// What a host is told, by its name in the route.
     pub fn of(&self, host: &str, port: u16) -> Option<&Credentials> {
-        let host = host.to_ascii_lowercase();
-        self.0.get(&format!("{host}:{port}")).or_else(|| self.0.get(&host))
+        self.login(host, port).map(|login| &login.credentials)
+    }
+
+    fn login(&self, host: &str, port: u16) -> Option<&Login> {
+        let ranked = self.0.iter().filter_map(|login| Some((login.rank(host, port)?, login)));
+        ranked.min_by_key(|(rank, _)| *rank).map(|(_, login)| login)
+    }
+
+    /// Words a warning for each login that none of `hosts` gets, with that login's host.
+    pub fn unused<'a>(&self, hosts: impl Iterator<Item = &'a (String, u16)>) -> Vec<(Option<&str>, String)> {
+        if self.0.is_empty() {
+            return Vec::new();
+        }
+        let used = BTreeSet::from_iter(hosts.filter_map(|(name, port)| Some(self.login(name, *port)?.line)));
+        let unused = self.0.iter().filter(|login| !used.contains(&login.line));
+        let warnings = unused.map(|Login { line, written, host, .. }| {
+            let what = match host {
+                Some(_) => {
+                    format!("no route uses the login for {written}; correct its host and port, or remove it")
+                }
+                // The word may be a misplaced password.
+                None => "the login is not used, because the line does not begin with HOST[:PORT]".into(),
+            };
+            (
+                host.as_ref().map(|(name, _)| name.as_str()),
+                format!("[delivery] credentials, line {line}: {what}"),
+            )
+        });
+        warnings.collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_login_is_found_in_any_spelling_or_else_named() {
+        for (written, host) in [
+            ("[relay.example]:587", "relay.example"),
+            ("Relay.Example.:submission", "relay.example"),
+            ("[relay.example]", "relay.example"),
+            ("b\u{fc}cher.example", "xn--bcher-kva.example"),
+            ("[IPv6:2001:0db8::1]:587", "2001:db8::1"),
+            ("2001:db8::1:25", "2001:db8::1:25"),
+        ] {
+            let logins = HostCredentials::parse(&format!("{written} ann:x")).unwrap();
+            assert!(logins.of(host, 587).is_some() && logins.of("example", 587).is_none(), "{written}");
+        }
+        let logins =
+            HostCredentials::parse("[a.example]:587 a:x\na.example:587 b:x\nc:secret a.example:25").unwrap();
+        assert_eq!(logins.of("a.example", 587).unwrap().name, "b");
+        let unused = format!("{:?}", logins.unused([("a.example".into(), 587)].iter()));
+        assert!(unused.contains("line 1: no route uses the login for [a.example]:587"), "{unused}");
+        assert!(unused.contains("line 3") && !unused.contains("line 2") && !unused.contains("secret"));
+    }
 
     #[test]
     fn a_host_is_told_what_stands_behind_it() {

@@ -10,6 +10,7 @@
 //! | `reply_policy.rs` | the meaning of a reply for a recipient |
 //! | `recipient_probe.rs` | asks a host for recipients without sending mail |
 //! | `refusal.rs` | whether a rejection concerns one mail, or the host refuses all |
+//! | `remedy.rs` | the cause and remedy of a failed connection |
 //! | `split.rs` | recipients that are sent again in smaller transactions |
 //! | `throttling.rs` | the replies that ask for less mail |
 //! | `transaction_end.rs` | the ways in which a transaction ends |
@@ -20,6 +21,7 @@ pub mod credentials;
 pub mod envelope;
 pub mod recipient_probe;
 pub(crate) mod refusal;
+mod remedy;
 pub mod reply_policy;
 mod split;
 pub(crate) mod throttling;

@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use holdfast_core::queue::tables::routes::Protocol;
 
+use super::guard::Blocked;
 use crate::deliver::diagnostic::Diagnostic;
 use crate::deliver::tls::report::{AppliedTlsPolicy, TlsFailure};
 use crate::deliver::tls::requirement::TlsRequirement;
+use crate::own_hosts::Identity;
 
 /// A host to try, by its name and one address.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -34,6 +36,8 @@ pub struct Host {
     pub applied: Option<Arc<AppliedTlsPolicy>>,
     /// True if the host must offer REQUIRETLS (RFC 8689).
     pub must_require_tls: bool,
+    /// True for an MX with a name or address of this cluster. Only its greeting can disprove that.
+    pub seems_own: bool,
 }
 
 /// The reason that no host is usable.
@@ -86,6 +90,21 @@ pub struct Hosts {
 }
 
 impl Hosts {
+    /// Marks the MX hosts that have a name or address of `own`.
+    ///
+    /// One that cannot be tried rules out the hosts that are not preferred to it (RFC 5321 §5.1).
+    pub(crate) fn mark_own(&mut self, own: &Identity) {
+        for host in &mut self.hosts {
+            host.seems_own = own.has_name(&host.name) || own.addresses.contains(&host.address.ip());
+        }
+        let blocked_as_own = Blocked::Own.to_string();
+        let is_own =
+            |host: &&RejectedHost| own.has_name(&host.name) || host.why.text.ends_with(&blocked_as_own);
+        if let Some(preference) = self.rejected.iter().filter(is_own).map(|host| host.preference).min() {
+            self.hosts.retain(|host| host.preference < preference);
+        }
+    }
+
     pub(crate) fn reject(&mut self, host: RejectedHost) {
         self.error = Some(ResolveError::after(self.error.take(), host.why.clone()));
         self.rejected.push(host);

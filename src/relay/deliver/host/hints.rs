@@ -1,4 +1,5 @@
-//! Remembers how hosts behaved: BDAT support, failed TLS, lost connections, one domain at a time.
+//! Remembers how hosts behaved: BDAT support, failed TLS, silence, lost connections,
+//! one domain at a time.
 //!
 //! Hints are only an optimization. They are bounded, expire, and are lost at a restart or reload.
 
@@ -30,6 +31,7 @@ pub struct HostHints {
     chunks: HintTable,
     tls: HintTable,
     failures: HintTable,
+    silence: HintTable,
     single_domain: HintTable,
     /// The separate hints of guarded destinations, with their last use.
     guarded: Mutex<BTreeMap<String, (Arc<HostHints>, Instant)>>,
@@ -43,6 +45,7 @@ impl Default for HostHints {
             chunks: table(24 * 60),
             tls: table(15),
             failures: table(10),
+            silence: table(5),
             single_domain: table(24 * 60),
             guarded: Mutex::default(),
         }
@@ -117,6 +120,18 @@ impl HostHints {
     /// Whether one did lately: others are tried before it.
     pub fn failed_recently(&self, host: SocketAddr, now: Instant) -> bool {
         self.failures.get(("", host), now).is_some()
+    }
+
+    /// Remembers that the address timed out, or that it answered after that.
+    pub fn note_silence(&self, host: SocketAddr, is_silent: bool, now: Instant) {
+        if is_silent || self.was_silent(host, now) {
+            self.silence.note(("", host), is_silent, now);
+        }
+    }
+
+    /// True if the address has just timed out, so that others are tried before it.
+    pub fn was_silent(&self, host: SocketAddr, now: Instant) -> bool {
+        self.silence.get(("", host), now) == Some(true)
     }
 
     /// Remembers that the host takes one recipient domain per transaction, at all its addresses.

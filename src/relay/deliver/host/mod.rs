@@ -7,9 +7,11 @@
 //! | `candidate.rs` | the hosts that these lookups return |
 //! | `guard.rs`, `own_addresses.rs` | the addresses and ports that customers' hosts may have |
 //! | `selection.rs` | loop detection; the error if no host is usable |
+//! | `family.rs` | mail that a host refuses over one IP version |
 //! | `hints.rs` | remembered behaviour of hosts |
 
 pub mod candidate;
+pub mod family;
 pub mod guard;
 pub(crate) mod hints;
 pub mod next_hop;

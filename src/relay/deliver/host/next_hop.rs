@@ -11,7 +11,7 @@
 use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::message::{ClusterTime, Envelope, Recipient, TlsRequest};
 use holdfast_core::queue::retry::{GRACE_MS, is_expired};
-use holdfast_core::queue::tables::routes::{Protocol, TlsMin, TlsPolicy};
+use holdfast_core::queue::tables::routes::{AddressFamily, Protocol, TlsMin, TlsPolicy};
 use holdfast_core::queue::{Message, Queue};
 use holdfast_core::text::hex;
 
@@ -51,6 +51,10 @@ pub struct NextHop {
     pub tls_request: TlsRequest,
     /// True if a customer chose the hosts, so [`super::guard`] applies.
     pub guarded: bool,
+    /// The route's choice of IP versions.
+    pub address_family: AddressFamily,
+    /// True if the hosts get our client certificate. Only an operator's named hosts do.
+    pub client_certificate: bool,
 }
 
 /// How hosts are found.
@@ -103,8 +107,30 @@ pub fn next_hop_under(route: Option<&DomainSettings>, domain: &str, tls_request:
         // The domain keeps two customers' connections and failures apart, even at the same host.
         key.extend([GUARDED_LABEL, "=", domain]);
     }
+    let address_family = route.map_or(AddressFamily::Auto, |route| route.address_family);
+    key += match address_family {
+        AddressFamily::Auto => "",
+        AddressFamily::PreferIpv4 => "/prefer-ipv4",
+        AddressFamily::PreferIpv6 => "/prefer-ipv6",
+        AddressFamily::Ipv4 => "/ipv4",
+        AddressFamily::Ipv6 => "/ipv6",
+    };
+    let client_certificate =
+        route.is_some_and(|route| route.client_certificate && !guarded && !route.hosts.is_empty());
+    key += if client_certificate { "/client-certificate" } else { "" };
     append_limits(&mut key, route.map(|route| route.limits).unwrap_or_default());
-    NextHop { destination: key, source, tls, tls_min, pins, protocol, tls_request, guarded }
+    NextHop {
+        destination: key,
+        source,
+        tls,
+        tls_min,
+        pins,
+        protocol,
+        tls_request,
+        guarded,
+        address_family,
+        client_certificate,
+    }
 }
 
 /// Whether an operator has said where a domain's mail goes, by its own name or that of a parent.
@@ -294,6 +320,16 @@ mod tests {
         ] {
             assert_eq!(key(&changes, anywhere).as_deref(), expected, "{changes:?}, anywhere={anywhere}");
         }
+    }
+
+    #[test]
+    fn only_hosts_that_an_operator_named_get_the_client_certificate() {
+        let named = DomainSettings { hosts: vec![("h".into(), 25)], ..DomainSettings::default() };
+        let asks = DomainSettings { client_certificate: true, ..named.clone() };
+        let hop = |route: &DomainSettings| next_hop_under(Some(route), "a.example", TlsRequest::None);
+        assert!(hop(&asks).client_certificate && hop(&asks).destination != hop(&named).destination);
+        assert!(!hop(&DomainSettings { guarded: true, ..asks.clone() }).client_certificate);
+        assert!(!hop(&DomainSettings { hosts: Vec::new(), ..asks }).client_certificate);
     }
 
     /// P10: a notice to an address that a stranger made up waits for less long; one to a domain

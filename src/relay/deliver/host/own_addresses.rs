@@ -1,7 +1,7 @@
 //! Collects the cluster's own addresses, which the guard forbids even if they are public.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use super::guard::{Blocked, Guard};
 use crate::dns::Dns;
+use crate::own_hosts::{Identity, is_local};
 use crate::sync::lock;
 
 /// Time for the lookup of a member's name.
@@ -22,16 +23,12 @@ pub fn check(guard: &Guard, to: SocketAddr) -> Result<(), Blocked> {
     if is_local(to) { guard.clone().with_own(&[to.ip()]).check(to) } else { Ok(()) }
 }
 
-/// True if the system would reach `to` from that same address. Sends nothing.
-fn is_local(to: SocketAddr) -> bool {
-    let address = to.ip().to_canonical();
-    let any: IpAddr =
-        if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let source = UdpSocket::bind((any, 0)).and_then(|socket| {
-        socket.connect((address, to.port()))?;
-        socket.local_addr()
-    });
-    source.is_ok_and(|source| source.ip() == address)
+/// Adds to `own` the addresses that DNS gives for its names. Behind NAT these are the public ones.
+pub(crate) async fn with_published(mut own: Identity, dns: &Dns) -> Identity {
+    let lookups: Vec<_> = own.names.iter().map(|name| timeout(LOOKUP_TIMEOUT, dns.published(name))).collect();
+    let found = join_all(lookups).await;
+    own.addresses.extend(found.into_iter().flatten().flatten().flatten());
+    own
 }
 
 /// The last known addresses of each member. They outlast a failed lookup or a silent node.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use hickory_resolver::proto::rr::{RData, RecordType};
 use holdfast_core::queue::message::TlsRequest;
-use holdfast_core::queue::tables::routes::TlsPolicy;
+use holdfast_core::queue::tables::routes::{AddressFamily, TlsPolicy};
 use tokio::time::timeout;
 
 use super::candidate::{Host, Hosts, RejectedHost, ResolveError};
@@ -41,6 +41,8 @@ pub struct HostResolver {
     dns: Dns,
     tls: ClientTls,
     policies: Arc<StsCache>,
+    /// The IP versions for routes that choose none.
+    family: AddressFamily,
 }
 
 /// A host's preference, name and port.
@@ -84,6 +86,7 @@ struct DestinationFacts<'a> {
     /// The policy that sets how strictly DNS answers are validated.
     dns_policy: TlsPolicy,
     uses_tlsa: bool,
+    family: AddressFamily,
     mx: MxHosts,
     sts: StsLookup,
 }
@@ -92,6 +95,15 @@ impl DestinationFacts<'_> {
     /// Adds a host to `hosts`: once per address, or as rejected if the guard or TLS forbids it.
     fn add_host(&self, hosts: &mut Hosts, host: &ListedHost, mut addresses: Vec<IpAddr>, tlsa: &TlsaLookup) {
         let (next_hop, &(preference, ref name, port)) = (self.next_hop, host);
+        addresses.retain(|address| self.family.allows(*address));
+        if addresses.is_empty() {
+            let version = if self.family == AddressFamily::Ipv6 { 6 } else { 4 };
+            let why = format!(
+                "host {name}: it has no IPv{version} address, and the address family allows no other"
+            );
+            let why = Diagnostic::local(EnhancedStatus::NO_ADDRESS, &why);
+            return hosts.reject(RejectedHost { name: name.clone(), preference, why, tls_failure: None });
+        }
         if let Some(guard) = self.guard {
             let check = |address: &IpAddr| own_addresses::check(guard, SocketAddr::new(*address, port));
             let blocked = addresses.iter().find_map(|address| check(address).err());
@@ -139,6 +151,7 @@ impl DestinationFacts<'_> {
             is_best_mx: self.domain.is_some() && best == Some(preference),
             applied: applied.clone(),
             must_require_tls: next_hop.tls_request.is_required(),
+            seems_own: false,
         }));
     }
 
@@ -191,8 +204,9 @@ impl HostResolver {
         settings: &config::DnsSection,
         tls: ClientTls,
         policies: Arc<StsCache>,
+        family: AddressFamily,
     ) -> anyhow::Result<HostResolver> {
-        Ok(HostResolver { dns: Dns::new(settings)?, tls, policies })
+        Ok(HostResolver { dns: Dns::new(settings)?, tls, policies, family })
     }
 
     /// Returns the DNS and TLS clients, for HTTPS requests.
@@ -246,6 +260,7 @@ impl HostResolver {
                 Err(error) => hosts.reject(facts.unresolved(host, error)),
             }
         }
+        hosts.hosts.sort_by_key(|host| (host.preference, !facts.family.prefers(host.address.ip())));
         Ok(hosts)
     }
 
@@ -279,7 +294,8 @@ impl HostResolver {
         };
         let uses_tlsa = !is_waived
             && matches!((dns_policy, domain), (TlsPolicy::Dane, _) | (TlsPolicy::Opportunistic, Some(_)));
-        Ok(DestinationFacts { next_hop, guard, domain, dns_policy, uses_tlsa, mx, sts })
+        let family = next_hop.address_family.or(self.family);
+        Ok(DestinationFacts { next_hop, guard, domain, dns_policy, uses_tlsa, family, mx, sts })
     }
 
     /// Lists the hosts of a route, an address literal or a domain.
@@ -365,7 +381,7 @@ impl HostResolver {
             self.look_up(name, RecordType::AAAA, policy),
             self.look_up(name, RecordType::A, policy)
         );
-        for found in [v6, v4] {
+        for found in [v4, v6] {
             let found = match found {
                 Ok(found) => found,
                 Err(LookupFailure::NoRecords) => continue,

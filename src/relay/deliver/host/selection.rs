@@ -1,6 +1,8 @@
 //! Pure. Tracks the attempts at a destination's hosts, and decides the error if none is usable.
 //!
-//! Mail never goes to a host that would send it back to this relay (RFC 5321 §5.1).
+//! Mail never goes to a host that would send it back to this relay (RFC 5321 §5.1). This relay
+//! is known by its greeting. Behind NAT it may not reach itself, so a silent host with one of its
+//! names or addresses counts too. Such a guess only defers mail.
 
 use holdfast_core::queue::Queue;
 
@@ -14,6 +16,8 @@ use crate::deliver::tls::requirement::TlsRequirement;
 pub struct HostAttempts {
     /// This relay's preference, once it is found among the hosts.
     own_preference: Option<u16>,
+    /// True if this relay was found by a name or address alone.
+    is_guessed: bool,
     /// True while every host that answered is this relay, as the best MX.
     is_loop: bool,
     /// True if a host failed that may work later.
@@ -34,6 +38,13 @@ fn name_of(host: &Host) -> (String, u16) {
     (host.name.clone(), host.address.port())
 }
 
+/// Moves the hosts that seem to be this relay behind the better ones, and before all others.
+pub fn put_self_in_place(hosts: &mut [Host]) {
+    if let Some(own) = hosts.iter().filter(|host| host.seems_own).map(|host| host.preference).min() {
+        hosts.sort_by_key(|host| (host.preference.cmp(&own), host.preference == own && !host.seems_own));
+    }
+}
+
 impl HostAttempts {
     /// Starts with the `rejected` hosts and their combined `error`.
     pub fn new(rejected: &[RejectedHost], error: Option<ResolveError>) -> HostAttempts {
@@ -41,6 +52,7 @@ impl HostAttempts {
         let (rejected, reachable, unreachable) = (rejected.collect(), Vec::new(), Vec::new());
         HostAttempts {
             own_preference: None,
+            is_guessed: false,
             is_loop: true,
             has_temporary_failure: false,
             rejected,
@@ -52,13 +64,19 @@ impl HostAttempts {
 
     /// True if this relay is preferred to `host`, so mail sent there would come back.
     pub fn is_worse_than_self(&self, host: &Host) -> bool {
-        self.own_preference.is_some_and(|own_preference| host.preference > own_preference)
+        self.own_preference.is_some_and(|own| {
+            host.preference > own || (self.is_guessed && host.preference == own && !host.seems_own)
+        })
     }
 
     /// Records that `host` answered, and returns true if it gets the mail. A host with this relay's
     /// preference gets none, but disproves a loop.
     pub fn answers(&mut self, host: &Host) -> bool {
         self.mark_reachable(host);
+        // Another server answers at an address that seemed ours.
+        if host.seems_own && self.is_guessed {
+            (self.own_preference, self.is_guessed) = (None, false);
+        }
         let is_better = self.own_preference != Some(host.preference);
         self.is_loop &= is_better;
         is_better
@@ -72,6 +90,11 @@ impl HostAttempts {
     /// Records that `host` could not be used.
     pub fn fails(&mut self, host: &Host, why: ConnectionError) {
         let code = why.0.code;
+        let is_silent =
+            matches!(code, DiagnosticCode::Local(EnhancedStatus::NO_ANSWER | EnhancedStatus::BAD_CONNECTION));
+        if host.seems_own && is_silent {
+            return self.guess_self(host, &why.0);
+        }
         if code == DiagnosticCode::Local(EnhancedStatus::NO_ANSWER) && host.address.is_ipv6() {
             if !self.reachable.contains(&name_of(host)) {
                 self.unreachable.push((name_of(host), why.0));
@@ -81,13 +104,27 @@ impl HostAttempts {
         self.mark_reachable(host);
         let is_self = code == DiagnosticCode::Local(EnhancedStatus::ROUTING_LOOP);
         if is_self {
-            self.own_preference = Some(host.preference);
+            (self.own_preference, self.is_guessed) = (Some(host.preference), false);
         }
         // An unauthenticated greeting is no reason to bounce mail that requires TLS.
         self.is_loop &=
             is_self && host.is_best_mx && !matches!(host.tls_requirement, TlsRequirement::Always(_));
         self.has_temporary_failure |= !code.is_permanent();
         self.error = Some(ResolveError::after(self.error.take(), why.0));
+    }
+
+    /// Takes `host` for this relay. The failure of a better host stays the reason to wait.
+    fn guess_self(&mut self, host: &Host, why: &Diagnostic) {
+        if self.own_preference.is_none() {
+            (self.own_preference, self.is_guessed) = (Some(host.preference), true);
+        }
+        (self.is_loop, self.has_temporary_failure) = (false, true);
+        if !matches!(self.error, Some(ResolveError::Temporary(_))) {
+            let text =
+                format!("{} has a name or address of this relay, and is silent: {}", host.name, why.text);
+            self.error =
+                Some(ResolveError::Temporary(Diagnostic::local(EnhancedStatus::ROUTING_LOOP, &text)));
+        }
     }
 
     /// True if a host preferred to `host` may be usable later.
@@ -142,6 +179,7 @@ mod tests {
             is_best_mx: preference == 10,
             applied: None,
             must_require_tls: false,
+            seems_own: false,
         }
     }
 

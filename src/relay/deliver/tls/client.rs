@@ -8,10 +8,12 @@ use holdfast_core::queue::tables::routes::TlsMin;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
 use super::dane::{DaneAnchors, Verifier};
+use super::listed::WebPkiOrListed;
 use crate::clock;
 use crate::tls::certificate::versions;
 use crate::tls::raw_key::RawKeyVerifier;
@@ -77,11 +79,13 @@ pub struct ClientTls {
     /// Configurations that accept any certificate, indexed by [`TlsMin`].
     any: [Arc<ClientConfig>; 2],
     web_pki: [Arc<ClientConfig>; 2],
-    judge: Arc<WebPkiServerVerifier>,
+    judge: Arc<WebPkiOrListed>,
+    /// The client certificate, for hosts that ask for one.
+    own: Option<Arc<CertifiedKey>>,
 }
 
 impl ClientTls {
-    /// Trusts the roots that browsers trust, and the operator's authorities in `more`.
+    /// Trusts the roots that browsers trust, and the operator's authorities and certificates in `more`.
     ///
     /// # Errors
     /// Fails if `more` has an invalid authority, or the cryptography provider lacks TLS 1.2 or 1.3.
@@ -89,29 +93,41 @@ impl ClientTls {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let mut roots = RootCertStore::empty();
         roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
-        for authority in more {
-            roots.add(authority)?;
+        for authority in &more {
+            roots.add(authority.clone())?;
         }
-        let roots = Arc::new(roots);
-        let any = |oldest| {
-            verified_by(
-                &provider,
-                oldest,
-                Arc::new(AnyCertificate(RawKeyVerifier {
-                    provider: provider.clone(),
-                    accepts_short_rsa_keys: true,
-                })),
-            )
-        };
-        let judge = WebPkiServerVerifier::builder_with_provider(roots, provider.clone()).build();
-        let judge = judge.map_err(|e| rustls::Error::General(e.to_string()))?;
-        let web_pki = |oldest| verified_by(&provider, oldest, judge.clone());
-        Ok(ClientTls {
-            any: [any(TlsMin::Tls12)?, any(TlsMin::Tls13)?],
-            web_pki: [web_pki(TlsMin::Tls12)?, web_pki(TlsMin::Tls13)?],
-            provider: provider.clone(),
-            judge: judge.clone(),
-        })
+        let web_pki = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build();
+        let web_pki = web_pki.map_err(|e| rustls::Error::General(e.to_string()))?;
+        let signatures = RawKeyVerifier { provider: provider.clone(), accepts_short_rsa_keys: false };
+        ClientTls::build(provider, Arc::new(WebPkiOrListed { web_pki, listed: more, signatures }), None)
+    }
+
+    /// Returns configurations that present a client certificate. They share no session with these,
+    /// because a resumed session keeps its identity.
+    ///
+    /// # Errors
+    /// Fails if `key` is unusable or does not belong to `chain`.
+    pub fn presenting(
+        &self,
+        chain: Vec<CertificateDer<'static>>,
+        key: PrivateKeyDer<'static>,
+    ) -> Result<ClientTls, rustls::Error> {
+        let own = CertifiedKey::from_der(chain, key, &self.provider)?;
+        ClientTls::build(self.provider.clone(), self.judge.clone(), Some(Arc::new(own)))
+    }
+
+    fn build(
+        provider: Arc<CryptoProvider>,
+        judge: Arc<WebPkiOrListed>,
+        own: Option<Arc<CertifiedKey>>,
+    ) -> Result<ClientTls, rustls::Error> {
+        let signatures = RawKeyVerifier { provider: provider.clone(), accepts_short_rsa_keys: true };
+        let anybody = Arc::new(AnyCertificate(signatures));
+        let any = |oldest| verified_by(&provider, oldest, anybody.clone(), own.as_ref());
+        let web_pki = |oldest| verified_by(&provider, oldest, judge.clone(), own.as_ref());
+        let any = [any(TlsMin::Tls12)?, any(TlsMin::Tls13)?];
+        let web_pki = [web_pki(TlsMin::Tls12)?, web_pki(TlsMin::Tls13)?];
+        Ok(ClientTls { provider, any, web_pki, judge, own })
     }
 
     /// Checks against WebPKI a chain that the handshake accepted unchecked.
@@ -140,7 +156,7 @@ impl ClientTls {
                 let signatures =
                     RawKeyVerifier { provider: self.provider.clone(), accepts_short_rsa_keys: false };
                 let verifier = Arc::new(Verifier { anchors: anchors.clone(), signatures });
-                verified_by(&self.provider, oldest, verifier)
+                verified_by(&self.provider, oldest, verifier, self.own.as_ref())
             }
         }
     }
@@ -150,13 +166,16 @@ fn verified_by(
     provider: &Arc<CryptoProvider>,
     oldest: TlsMin,
     verifier: Arc<dyn ServerCertVerifier>,
+    own: Option<&Arc<CertifiedKey>>,
 ) -> Result<Arc<ClientConfig>, rustls::Error> {
     let config = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(versions(oldest))?
         .dangerous()
-        .with_custom_certificate_verifier(verifier)
-        .with_no_client_auth();
-    Ok(Arc::new(config))
+        .with_custom_certificate_verifier(verifier);
+    Ok(Arc::new(match own {
+        Some(own) => config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own.clone()))),
+        None => config.with_no_client_auth(),
+    }))
 }
 
 #[cfg(test)]

@@ -218,13 +218,13 @@ fn is_issued_by(
 }
 
 /// True if the common name matches `name`. A wildcard matches one label.
-fn is_named(common: &str, name: &str) -> bool {
+pub(super) fn is_named(common: &str, name: &str) -> bool {
     let rest = common.strip_prefix("*.").zip(name.split_once('.'));
     common.eq_ignore_ascii_case(name) || rest.is_some_and(|(own, (_, rest))| own.eq_ignore_ascii_case(rest))
 }
 
 /// Returns the common name, which counts only without subject alternative names (RFC 7672 §3.2.3).
-fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
+pub(super) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     if parsed.subject_alternative_name().ok()?.is_some() {
         return None;

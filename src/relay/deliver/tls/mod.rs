@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `requirement.rs` | decides which TLS a host must provide |
 //! | `client.rs` | TLS configurations and certificate checks |
+//! | `listed.rs` | trusts the hosts' own certificates in `[delivery] ca` |
 //! | `dane.rs` | matches certificates against TLSA records |
 //! | `mta_sts.rs`, `sts_cache.rs` | parse, fetch and cache MTA-STS policies |
 //! | `report.rs`, `report_counts.rs`, `report_sender.rs` | format, count and send TLS reports |
@@ -12,6 +13,7 @@
 pub mod client;
 pub mod dane;
 pub(crate) mod https;
+mod listed;
 pub mod mta_sts;
 pub mod report;
 pub mod report_counts;

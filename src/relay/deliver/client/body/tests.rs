@@ -72,6 +72,7 @@ fn connect(listener: &TcpListener) -> impl Future<Output = Connection> + use<> {
         is_best_mx: false,
         applied: None,
         must_require_tls: false,
+        seems_own: false,
     };
     async move { dialer.open(&host, TlsMin::default(), PATIENCE).await.map_err(|error| error.0.text).unwrap() }
 }

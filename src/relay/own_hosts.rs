@@ -1,0 +1,78 @@
+//! The names and addresses by which the cluster is known in mail (RFC 5321 §4.5.1, §5.1).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::sync::Mutex;
+
+use crate::sync::lock;
+
+/// Names and addresses.
+#[derive(Clone, Debug, Default)]
+pub struct Identity {
+    /// Host names.
+    pub names: BTreeSet<String>,
+    /// Addresses as others see them.
+    pub addresses: BTreeSet<IpAddr>,
+}
+
+impl Identity {
+    /// True if `name` is one of the names.
+    pub fn has_name(&self, name: &str) -> bool {
+        self.names.iter().any(|own| own.eq_ignore_ascii_case(name))
+    }
+}
+
+/// What this node's file says, and what the members last reported. A silent member is remembered.
+#[derive(Debug, Default)]
+pub struct OwnHosts {
+    local: Mutex<Identity>,
+    members: Mutex<BTreeMap<u64, Identity>>,
+}
+
+impl OwnHosts {
+    /// Replaces what this node's file says.
+    pub fn set_local(&self, identity: Identity) {
+        *lock(&self.local) = identity;
+    }
+
+    /// Notes each member's report, if it gave one, and forgets former members.
+    pub fn set_members(&self, reported: impl Iterator<Item = (u64, Option<Identity>)>) {
+        let mut members = lock(&self.members);
+        let mut before = std::mem::take(&mut *members);
+        members.extend(reported.filter_map(|(id, now)| Some((id, now.or_else(|| before.remove(&id))?))));
+    }
+
+    /// Returns all names and addresses.
+    pub fn all(&self) -> Identity {
+        let mut all = lock(&self.local).clone();
+        for member in lock(&self.members).values() {
+            all.names.extend(member.names.iter().cloned());
+            all.addresses.extend(&member.addresses);
+        }
+        all
+    }
+
+    /// True if the domain of a mailbox is one of the names, or a literal of one of the addresses.
+    pub fn has_domain(&self, domain: &str) -> bool {
+        let literal = domain.trim_matches(['[', ']']).to_ascii_lowercase();
+        match literal.trim_start_matches("ipv6:").parse::<IpAddr>() {
+            Ok(address) => self.all().addresses.contains(&address) || is_local(SocketAddr::new(address, 25)),
+            Err(_) => self.all().has_name(domain),
+        }
+    }
+}
+
+/// Returns the address from which the system would reach `to`; `None` without a route. Sends nothing.
+pub(crate) fn source_for(to: SocketAddr) -> Option<IpAddr> {
+    let address = to.ip().to_canonical();
+    let any: IpAddr =
+        if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect((address, to.port())).ok()?;
+    Some(socket.local_addr().ok()?.ip())
+}
+
+/// True if `to` is an address of this machine.
+pub(crate) fn is_local(to: SocketAddr) -> bool {
+    source_for(to) == Some(to.ip().to_canonical())
+}
