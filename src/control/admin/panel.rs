@@ -50,19 +50,9 @@ pub(super) async fn invite(
 
 /// Ends the logins that `request` would revive by listing their mailboxes again.
 pub(super) async fn end_lapsed_logins(service: &Service, request: &Request) -> Result<(), OperationError> {
-    let domains: Vec<&String> = match request {
-        Request::MailboxChange { domain, change: ListChange::Add(_), .. } => vec![domain],
-        Request::ConfigApply(change) if !change.dry_run => change.mailboxes.keys().collect(),
-        _ => Vec::new(),
-    };
-    for typed in domains {
-        let Ok(domain) = address::domain(typed) else { continue };
-        service
-            .end_lapsed_logins(&domain)
-            .await
-            .map_err(|error| OperationError::Unavailable(error.to_string()))?;
-    }
-    Ok(())
+    let Request::MailboxChange { domain, change: ListChange::Add(_), .. } = request else { return Ok(()) };
+    let Ok(domain) = address::domain(domain) else { return Ok(()) };
+    service.end_lapsed_logins(&domain).await.map_err(|error| OperationError::Unavailable(error.to_string()))
 }
 
 /// Returns each domain that `request` changes, with the words and the topic for its customer.

@@ -105,11 +105,8 @@ impl Caller {
     pub async fn domains(&self, customer: &str, request: &PageRequest) -> ServiceResult<Page<DomainInfo>> {
         let (id, page) = self.read(|view| {
             let id = self.principal.customer(view, customer, Permission::DomainView)?.id;
-            let keep = |claim: &Domain| {
-                self.principal.covers(&claim.name)
-                    && (request.matches(&claim.name)
-                        || request.matches(&idna::domain_to_unicode(&claim.name).0))
-            };
+            let matches = request.matcher();
+            let keep = |claim: &Domain| self.principal.covers(&claim.name) && matches(&claim.name);
             let page = view.page(&Domain::prefix(&id), request, &keep)?;
             Ok((id, page))
         })?;
@@ -244,6 +241,13 @@ impl Caller {
     ) -> ServiceResult<Versioned<DomainInfo>> {
         // A malformed request is refused before its version is looked at.
         update.settings.applied_to(&DomainSettings::default())?;
+        if update.mailbox_login == Some(true) {
+            let access =
+                self.read(|view| self.principal.domain(view, customer, domain, Permission::DomainChange))?;
+            if access.is_owner() && !access.domain.mailbox_login {
+                self.service.end_lapsed_logins(&access.domain.name).await?;
+            }
+        }
         let updated = self.commit(|tx| {
             let access = self.principal.domain(tx, customer, domain, Permission::DomainChange)?;
             ShownSettings::of(tx, &access.domain).version(tx, &access.domain)?.check(expected)?;

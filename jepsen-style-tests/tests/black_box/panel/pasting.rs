@@ -50,7 +50,7 @@ fn forms_take_what_is_pasted(panel: &Panel, shop: &Tenant) {
     preview.assert_ok().assert_text("New in the list help@bücher.example");
     let sent = api.post(&format!("{route}/test-mail"), json!({ "to": "a@bücher.example (Sales)" }));
     assert_eq!(sent.string("/to"), format!("a@{DOMAIN}"));
-    assert!(panel.wait_mail("a@", 0).body.contains("mail for b"), "the mail shows an A-label");
+    assert!(panel.wait_mail("a@", 0).body.contains("mail for bücher.example"), "the mail shows an A-label");
 }
 
 fn searches_take_what_is_pasted(panel: &Panel, shop: &Tenant) {
@@ -200,12 +200,10 @@ fn no_login_outlives_its_mailbox(panel: &Panel, shop: &Tenant) {
         run(&["mailbox", "remove", "--force", address]);
         run(&["mailbox", "add", address]);
     });
-    comes_back("d", &|address| {
-        let file = panel.nodes.dir().join("shared.toml");
-        std::fs::write(&file, panel.nodes.insist(&["export"]).stdout).unwrap();
-        run(&["mailbox", "remove", "--force", address]);
-        run(&["apply", "--yes", file.to_str().unwrap()]);
-    });
     assert!(is_logged_in(&colleague));
     comes_back("sales", &|_| [false, true].into_iter().for_each(allow));
+    comes_back("d", &|address| {
+        api.delete(&list).assert_ok();
+        api.put(&list, json!({ "addresses": [address] })).assert_ok();
+    });
 }
