@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use holdfast_cluster::{PeerTls, node_name};
-use holdfast_relay::clock;
 use holdfast_relay::config::{Config, secret_file};
 use holdfast_relay::tls::certificate::{Certificate, chain, key};
+use holdfast_relay::{cause, clock};
 use rustls::pki_types::CertificateDer;
 use rustls::server::WebPkiClientVerifier;
 use tokio_rustls::TlsAcceptor;
@@ -41,7 +41,9 @@ pub fn peer_tls(named: &Config, in_use: &[Certificate]) -> anyhow::Result<(PeerT
         config.smtp.certificate.iter().map(|own| ("[[smtp.certificate]] cert".to_string(), &own.cert));
     let admin = [("[admin] cert".to_string(), &config.admin.cert)];
     let panel = config.panel.tls_cert.iter().map(|path| ("[panel] tls_cert".to_string(), path));
-    for (setting, path) in smtp.chain(by_name).chain(listeners).chain(admin).chain(panel) {
+    let client = Some(&config.delivery.client_cert).filter(|path| !path.as_os_str().is_empty());
+    let client = client.map(|path| ("[delivery] client_cert".to_string(), path));
+    for (setting, path) in smtp.chain(by_name).chain(listeners).chain(admin).chain(panel).chain(client) {
         certificates.extend(Certificate::of(&setting, path, &chain(&setting, path)?));
     }
     add_issuers_and_renewals(named, config, &mut certificates);
@@ -120,6 +122,7 @@ fn verify_peer_chain(config: &Config, own: &[CertificateDer<'_>], at_unix_s: u64
     let at = rustls::pki_types::UnixTime::since_unix_epoch(std::time::Duration::from_secs(at_unix_s));
     let usage = webpki::KeyUsage::client_auth();
     leaf.verify_for_usage(algorithms, &anchors, &own[1..], at, usage, None, None)
+        .map_err(|error| anyhow::Error::msg(cause::meaning(&error.to_string())))
         .with_context(|| format!("{}: not under [cluster] ca = {}", context(), c.ca.display()))?;
     Ok(())
 }

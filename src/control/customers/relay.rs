@@ -215,9 +215,12 @@ impl Caller {
         if current.is_some() || version.is_some() {
             route_version(view, current)?.check(version)?;
         }
-        // A guarded route gets no login, so such a host would refuse the domain's mail.
+        // A guarded route gets no login or client certificate, so such a host would refuse its mail.
         let config = self.service.operations.delivery.config();
-        let has_login = |host: &&(String, u16)| config.dialer.credentials.of(&host.0, host.1).is_some();
+        let has_login = |host: &&(String, u16)| {
+            current.is_some_and(|route| route.client_certificate)
+                || config.dialer.credentials.of(&host.0, host.1).is_some()
+        };
         let mut free_hosts = current.iter().filter(|route| !route.guarded).flat_map(|route| &route.hosts);
         if let Some(host) = free_hosts.find(|host| hosts.contains(host) && has_login(host)) {
             return Err(ServiceError::Refused(format!(
@@ -363,7 +366,7 @@ fn merge(
     if has_new_host || tls != TlsPolicy::Verify {
         route.pins.clear();
     }
-    Ok(DomainSettings { hosts, tls, guarded: true, ..route })
+    Ok(DomainSettings { hosts, tls, guarded: true, client_certificate: false, ..route })
 }
 
 fn summary(route: &DomainSettings) -> String {

@@ -188,7 +188,11 @@ impl Operations {
             feature_level,
             problems: problems(&members),
             stranded,
-            warnings: warnings(&members, &facts).into_iter().chain(self.bouncing()).collect(),
+            warnings: warnings(&members, &facts)
+                .into_iter()
+                .chain(self.bouncing())
+                .chain(self.unused_logins())
+                .collect(),
             members,
             queue,
             pauses: lock(&self.queue).pauses().running().clone(),

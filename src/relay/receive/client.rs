@@ -15,6 +15,7 @@ use super::context::ListenerContext;
 use super::limits::pace::{IDLE_MAX_UNDER_LOAD, IdleLimit, POLL_INTERVAL, drain_time_left, is_too_slow};
 use super::refused_command::RefusedCommand;
 use super::session::SessionSettings;
+use crate::cause::plain;
 use crate::clock;
 use crate::mail_event::{Address, MailEvent, RefusalReason, RefusedEnvelope};
 use crate::tls::certificate;
@@ -120,7 +121,7 @@ impl Client {
         match self.stream.read_buf(&mut self.buffer).await {
             Ok(0) => Err("closed by the client".into()),
             Ok(_) => Ok(()),
-            Err(e) => Err(e.to_string()),
+            Err(e) => Err(plain(e)),
         }
     }
 
@@ -197,7 +198,7 @@ impl Client {
             self.stream.write_all(out.as_bytes()).await?;
             self.stream.flush().await
         };
-        timeout(IO_TIMEOUT, sent).await.map_err(|_| "the client reads no replies")?.map_err(|e| e.to_string())
+        timeout(IO_TIMEOUT, sent).await.map_err(|_| "the client reads no replies")?.map_err(plain)
     }
 
     /// True if this client is disconnected for sending out of turn.
@@ -276,7 +277,7 @@ impl Client {
     pub(crate) async fn close(&mut self, replies: &[Reply]) -> SessionResult {
         self.send(replies).await?;
         let closed = timeout(IO_TIMEOUT, self.stream.shutdown()).await;
-        closed.map_err(|_| "the connection does not close")?.map_err(|e| e.to_string())
+        closed.map_err(|_| "the connection does not close")?.map_err(plain)
     }
 
     /// Closes, then discards input for a while: unread input causes a reset, which loses `replies`.
@@ -336,9 +337,7 @@ impl Client {
         let plaintext = std::mem::replace(&mut self.stream, Box::new(tokio::io::empty()));
         let handshake = timeout(time_max, Box::pin(super::tls::accept(acceptor, plaintext))).await;
         self.wait_for_name().await;
-        let stream = match handshake
-            .map_err(|_| "timed out".to_owned())
-            .and_then(|done| done.map_err(|e| e.to_string()))
+        let stream = match handshake.map_err(|_| "timed out".to_owned()).and_then(|done| done.map_err(plain))
         {
             Ok(stream) => stream,
             Err(why) => {

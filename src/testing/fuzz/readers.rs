@@ -86,6 +86,7 @@ pub(super) fn session(input: &[u8]) -> u64 {
     let settings = SETTINGS.get_or_init(|| {
         [(false, false), (true, false), (false, true), (true, true)].map(|(logins, require_tls)| {
             Arc::new(SessionSettings {
+                own_hosts: Arc::default(),
                 hostname: "mx.test".into(),
                 cluster_marker: "Holdfast".into(),
                 postmaster: Mailbox::parse("postmaster@mx.test").unwrap(),
@@ -410,10 +411,13 @@ pub(super) fn notices(input: &[u8]) -> u64 {
             std::slice::from_ref(&told),
             original,
         );
-        let end = memchr::memmem::find(&octets, b"Content-Description: Undelivered Message\r\n");
-        let before = octets[..end.unwrap_or(0)].to_vec();
-        let lines =
-            before.split(|b| *b == b'\n').filter(|line| !line.starts_with(b"Content-Transfer-Encoding"));
+        assert!(holdfast_core::queue::quoting::has_valid_lines(&octets));
+        // The last part begins with the third description.
+        let end = memchr::memmem::find_iter(&octets, b"\nContent-Description: ").nth(2);
+        let follows_input = |line: &[u8]| {
+            ["Content-Transfer", "In-Reply-To", "References"].iter().any(|it| line.starts_with(it.as_bytes()))
+        };
+        let lines = octets[..end.unwrap_or(0)].split(|b| *b == b'\n').filter(|line| !follows_input(line));
         lines.map(<[u8]>::to_vec).collect::<Vec<_>>()
     };
     assert_eq!(notice(input), notice(&vec![b'x'; input.len()]));

@@ -70,8 +70,10 @@ fn postfix_with_a_self_signed_certificate_knows_us_by_ours() {
     }
     let unused = "line 1: no route uses the login for [smart.example.]:submission";
     assert!(printed(&nodes, "route set login.example --to smart.example").contains(unused));
+    assert!(printed(&nodes, "status").contains(unused));
     let fitting = printed(&nodes, "route set login.example --to smart.example:587");
     assert!(fitting.contains("a host has a login") && !fitting.contains(unused), "{fitting}");
+    wait_for("the warning to end", Duration::from_secs(20), || !printed(&nodes, "status").contains(unused));
 }
 
 #[test]
