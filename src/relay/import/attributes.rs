@@ -52,11 +52,18 @@ fn holds_aliases(name: &str) -> bool {
     is_alias_heading(name) || ALIAS_ATTRIBUTES.contains(&heading_key(name).as_str())
 }
 
+/// True for an attribute of aliases whose value is a mailbox even without an `@`.
+fn takes_bare_names(name: &str) -> bool {
+    ["mailalias", "address", "aliases"].iter().any(|end| heading_key(name).ends_with(end))
+}
+
 /// True if `text` is such a list.
 pub(super) fn is_list(text: &str) -> bool {
     let plain = text.lines().filter(|line| !trim(line).is_empty() && !line.starts_with(['#', ' ']));
-    let Some((first, _)) = plain.clone().next().and_then(split) else { return false };
-    if text.lines().any(|line| line.starts_with("dn:") || zimbra_head(line).is_some()) {
+    let has_head = text.lines().any(|line| line.starts_with("dn:") || zimbra_head(line).is_some());
+    let Some(first) = plain.clone().next() else { return has_head };
+    let Some((first, _)) = split(first) else { return false };
+    if has_head {
         return true;
     }
     let mut attributes = plain.clone().filter_map(split);
@@ -152,7 +159,7 @@ pub(super) fn read(text: &str, open_line: Option<u64>, reading: &mut Reading<'_>
         let value = attribute.text()?;
         let is_lost = is_truncated(&value) || is_type_name(&value);
         let role = match value.contains('@') || value.contains(':') || is_lost {
-            false if is_named || attribute.is("mailAlias") => Role::Name,
+            false if is_named || !is_main && takes_bare_names(name) => Role::Name,
             // Names such as `zimbraAliasTargetId` hold no address.
             false if !is_main => continue,
             // Zimbra repeats the aliases under `mail`.

@@ -99,10 +99,16 @@ fn review_unread(
             || key.ends_with("mails")
     };
     let for_addresses: BTreeSet<usize> = (0..table.width()).filter(is_for_addresses).collect();
+    // Exchange's `Alias` is a nickname. The addresses made from it are in its list of addresses.
+    let has_list = !aliases.is_disjoint(columns);
+    let nickname = aliases.iter().find(|at| has_list && heading_key(table.heading(**at)) == "alias");
     let mut unread = BTreeSet::new();
     for row in &table.rows {
         for at in (0..row.cells.len()).filter(|at| !columns.contains(at)) {
             let cell = row.cell(at);
+            if nickname == Some(&at) && !cell.contains('@') {
+                continue;
+            }
             let is_lost = is_truncated(cell) || is_type_name(cell);
             let had_aliases =
                 aliases.contains(&at) || is_proxy_list(cell) || cell.ends_with("AddressCollection");

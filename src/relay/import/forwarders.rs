@@ -68,7 +68,8 @@ pub(super) fn read(text: &str, open_line: Option<u64>, reading: &mut Reading<'_>
                 targets
             }
         };
-        for target in targets.split(',').map(trim).filter(|target| !target.starts_with(['|', '/', '"'])) {
+        let targets = targets.split(',').map(trim).filter(|target| !target.starts_with(['|', '/', '"']));
+        for target in targets.flat_map(str::split_whitespace) {
             if ListEntry::parse(target).is_ok_and(|entry| entry.domain == domain && !entry.name.is_empty()) {
                 reading.take(line, target, Role::Alias, false)?;
             }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use holdfast_core::queue::tables::mailboxes::{NAME_BYTES_MAX, address};
 
 use super::address::{self, after, name_in, shown, trim};
@@ -175,6 +175,9 @@ impl<'a> Reading<'a> {
     /// Returns the list with its notes.
     pub(super) fn finish(self) -> anyhow::Result<ImportedList> {
         let Reading { domain, options, mut list, foreign, completed, starred, missed, .. } = self;
+        if let Some(example) = missed.1.as_ref().filter(|_| list.names.is_empty()) {
+            bail!("its addresses, such as {example}, are in no known format; put each on a line of its own");
+        }
         ensure!(
             !list.names.is_empty(),
             "it has no addresses of {domain}: {}",

@@ -245,6 +245,7 @@ fn directories_are_read_attribute_by_attribute() {
          # distributionList c@d.example memberCount=1\nzimbraAliasTargetId: 7f\n\nmembers\na@d.example\n",
         "\nName           : A Doe\nAlias          : ad\nEmailAddresses : {SMTP:a@d.example, smtp:b@d.ex\n                 \
          ample}\n\nName           : C\nEmailAddresses : {SMTP:c@d.example}\n",
+        "# name a@d.example\n# name b@d.example\n\n# name c@d.example\n",
         "mail: a@d.example\nmail: b@d.example\nmail: c@d.example\n",
     ] {
         assert_eq!(names(file), "a b c", "{file}");
@@ -269,6 +270,8 @@ fn forwarders_and_bare_names_are_read_with_a_note() {
         ("# local\na: root\nb:\tc@d.example, /var/x\n", "a b c it lists"),
         ("a@d.example: :blackhole:\n*: owner\n", " a line 2: `*` is a catch-all"),
         ("A\nb\n\nc\n", "a b c names without a domain that were read as addresses of d.example: 3"),
+        ("dn: uid=a\nmail: a@d.example\nmailAlias: b\nmailLocalAddress: c\n", "a b c names without"),
+        ("a@d.example:b@d.example c@d.example\n", "a b c it lists"),
         ("a, b, c", "a b c names without"),
         ("a OK\nb OK\nc OK\n", "a b c names without"),
         ("a\tOK\nmail\tOK\n", "a mail names without"),
@@ -308,6 +311,7 @@ fn no_address_or_alias_is_dropped_in_silence() {
         ("proxyAddresses\nSMTP:a@d.example;alias:b@d.example\n", missed),
         ("B,b@d.example (old)\nName,Mail\nA,a@d.example\n", missed),
         ("dn: cn=a\nmail: a@d.example\nuserPrincipalName: b@d.ex\n ample\n", missed),
+        (r#"[{"mail":"b@d.example","proxies":["smtp:c@d.example"]}]"#, "in no known format"),
         ("b\nc\na@d.example\n", "line 1: `b` was taken for a heading"),
         ("Mail,Aliases\na@d.example,b\n", "column 2 `Aliases` may have further aliases"),
         ("Mail,Aliases\na@d.example,b@e.example\n", "column 2 `Aliases` may have further aliases"),
@@ -340,6 +344,7 @@ fn no_address_or_alias_is_dropped_in_silence() {
     }
     for file in [
         "Name,Alias,Mail,Groups\nA Do...,A,a@d.example,System.Object[]\n",
+        "Alias,EmailAddresses\nadoe,SMTP:a@d.example\n",
         "Mail,Site\na@d.example,https://d.example/ x@d.example.org\n",
     ] {
         assert_eq!(names(file), "a", "{file}");
