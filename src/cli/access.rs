@@ -1,6 +1,6 @@
 //! Connects a command to the admin port of a running cluster.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{anyhow, ensure};
 use clap::Args;
@@ -16,11 +16,17 @@ pub(super) const INSTALLED_NODE_FILE: &str = "/etc/holdfast/node.toml";
 pub(super) const OPERATOR_DIR: &str = ".config/holdfast";
 const IDENTITY_FILE: &str = "pki/operator.pem";
 
+/// Returns the installed node file on a node's machine, even if this user may not look at it.
+pub(super) fn installed_node_file() -> Option<&'static str> {
+    Path::new(INSTALLED_NODE_FILE).try_exists().unwrap_or(true).then_some(INSTALLED_NODE_FILE)
+}
+
 /// The options of every command that talks to a running cluster.
 #[derive(Args, Clone)]
 pub(super) struct Access {
-    /// The node file of any member
-    #[arg(long, env = "HOLDFAST_CONFIG", default_value = INSTALLED_NODE_FILE)]
+    /// The node file of any member; on a node, /etc/holdfast/node.toml by default
+    #[arg(long, env = "HOLDFAST_CONFIG", hide_default_value = true)]
+    #[arg(default_value = installed_node_file(), required = installed_node_file().is_none())]
     pub(super) config: PathBuf,
     /// The operator's certificate and key [default: pki/operator.pem beside the node file, or on a node in ~/.config/holdfast]
     #[arg(long, env = "HOLDFAST_IDENTITY")]
@@ -71,10 +77,6 @@ impl Access {
 
 pub(super) fn client(access: &Access) -> anyhow::Result<AdminClient> {
     let config = Config::load(&access.config).map_err(|error| match access.config.try_exists() {
-        Ok(false) if access.is_on_node() => anyhow!(
-            "this machine has no {INSTALLED_NODE_FILE}; name a node file with --config or HOLDFAST_CONFIG, \
-             such as ~/{OPERATOR_DIR}/node.toml from an operator's bundle"
-        ),
         Err(_) if access.is_on_node() => anyhow!(
             "this user may not read {INSTALLED_NODE_FILE}; use sudo, or name the node file of an operator's \
              bundle with --config or HOLDFAST_CONFIG"

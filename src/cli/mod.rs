@@ -68,7 +68,7 @@ use holdfast_relay::maillog::diagnostics::{self, Diagnostics};
 use holdfast_relay::receive::policy::users;
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 
-use self::access::{Access, INSTALLED_NODE_FILE};
+use self::access::{Access, INSTALLED_NODE_FILE, installed_node_file};
 use crate::version::VERSION;
 use crate::{demo, doctor, node};
 
@@ -97,8 +97,9 @@ enum Command {
     },
     /// Check a node file and print the effective settings, without reading the files it names
     Check {
-        /// The node file
-        #[arg(long, env = "HOLDFAST_CONFIG", default_value = INSTALLED_NODE_FILE)]
+        /// The node file; on a node, /etc/holdfast/node.toml by default
+        #[arg(long, env = "HOLDFAST_CONFIG", hide_default_value = true)]
+        #[arg(default_value = installed_node_file(), required = installed_node_file().is_none())]
         config: PathBuf,
     },
     /// Check a node's machine, its files and its peers. Exit with 1 if something fails
@@ -192,8 +193,9 @@ enum TlsCommand {
         /// Also print the record of this certificate, ahead of a rollover
         #[arg(long)]
         next: Option<PathBuf>,
-        /// The node file
-        #[arg(long, env = "HOLDFAST_CONFIG", default_value = INSTALLED_NODE_FILE)]
+        /// The node file; on a node, /etc/holdfast/node.toml by default
+        #[arg(long, env = "HOLDFAST_CONFIG", hide_default_value = true)]
+        #[arg(default_value = installed_node_file(), required = installed_node_file().is_none())]
         config: PathBuf,
     },
 }

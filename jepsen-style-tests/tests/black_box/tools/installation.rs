@@ -100,7 +100,7 @@ fn bundles_make_a_cluster_that_reports_to_systemd() {
             .output()
             .unwrap()
     };
-    assert_fails(&on_machine(":"), "name a node file with --config");
+    assert_eq!(on_machine(":").status.code(), Some(2), "elsewhere --config is required");
     assert_fails(&on_machine("ln -s $PWD/node-1 /etc/holdfast"), "needs an operator's identity");
     let with_bundle = on_machine("ln -s $PWD/node-1 /etc/holdfast; \"$0\" install cluster/operator.tar");
     assert!(succeeded(with_bundle).contains("accepting mail"));
