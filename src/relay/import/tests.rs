@@ -311,7 +311,7 @@ fn no_address_or_alias_is_dropped_in_silence() {
         ("proxyAddresses\nSMTP:a@d.example;alias:b@d.example\n", missed),
         ("B,b@d.example (old)\nName,Mail\nA,a@d.example\n", missed),
         ("dn: cn=a\nmail: a@d.example\nuserPrincipalName: b@d.ex\n ample\n", missed),
-        (r#"[{"mail":"b@d.example","proxies":["smtp:c@d.example"]}]"#, "in no known format"),
+        (r#"[{"mail":"b@d.example","proxyAddresses":["smtp:c@d.example"]}]"#, "in no known format"),
         ("b\nc\na@d.example\n", "line 1: `b` was taken for a heading"),
         ("Mail,Aliases\na@d.example,b\n", "column 2 `Aliases` may have further aliases"),
         ("Mail,Aliases\na@d.example,b@e.example\n", "column 2 `Aliases` may have further aliases"),
