@@ -138,7 +138,9 @@ fn issue(operator: &Operator, dir: &Path, json: bool) -> anyhow::Result<()> {
     if path.exists() {
         bail!("{file} exists: move it away first; it is valid until it expires or {name} is revoked");
     }
-    let (certificate, key) = Authority::open(dir)?.issue(operator.certificate_names(), name, VALID_DAYS)?;
+    let authority =
+        Authority::open(dir).context("the authority was not found; name its directory with --dir")?;
+    let (certificate, key) = authority.issue(operator.certificate_names(), name, VALID_DAYS)?;
     write_new(&path, &format!("{certificate}{key}"), 0o600)?;
     match json {
         true => println!("{}", json!({ "file": file, "name": name, "role": role })),

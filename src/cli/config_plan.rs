@@ -123,7 +123,7 @@ impl Plan {
             self.losses.extend(match wanted {
                 None => Some(format!("removes the route {name}")),
                 _ if lost.is_empty() => None,
-                _ => Some(format!("takes from the route {name}: {}", lost.join(", "))),
+                _ => Some(format!("changes the route {name}, which has {}", lost.join(", "))),
             });
             removed += usize::from(wanted.is_none());
             self.request

@@ -113,6 +113,11 @@ pub(super) fn run(new: &NewNode) -> anyhow::Result<()> {
     bundle::write(&archive, &files)
         .with_context(|| format!("writing {} (see --output)", archive.display()))?;
     write_new(&pki.join(format!("node-{id}.crt")), &certificate, 0o644)?;
+    // `pki rotate-ca` makes the node's next bundle from this copy, which holds no secret.
+    let (copy, (name, text, mode)) = (access.config.with_file_name(&files[0].0), &files[0]);
+    if !copy.exists() {
+        write_new(&copy, text, *mode).with_context(|| format!("keeping {name} for later bundles"))?;
+    }
 
     let mut needed = needed_files(config, &model)?;
     needed.retain(|needed| !files.iter().any(|(name, ..)| *name == needed.file));

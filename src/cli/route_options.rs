@@ -22,6 +22,7 @@ impl<T: Args> Args for WithNamed<T> {
             Arg::new(setting.name)
                 .long(setting.option())
                 .value_name("VALUE")
+                .allow_hyphen_values(true)
                 .groups(T::group_id())
                 .value_parser(|typed: &str| setting.parse(typed))
                 .help(format!("{} A new route has {default}{words}", setting.help()))

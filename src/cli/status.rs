@@ -43,6 +43,9 @@ fn print(status: &Status) {
         Some(why) => println!("NOT accepting mail: {why}"),
     }
     status.problems.iter().for_each(|problem| println!("PROBLEM: {problem}"));
+    for node in status.nodes.iter().filter(|node| node.is_unreachable() && Some(node.id) != status.leader) {
+        println!("PROBLEM: node {} does not answer", node.id);
+    }
     if status.stale && status.leader.and_then(|id| status.node(id)).is_some_and(|leader| !leader.healthy) {
         println!("stale: what follows is not the view of a working leader");
     } else if status.stale && status.leader.is_some() {

@@ -38,6 +38,14 @@ const QUICK_HOST_TIMEOUT: Duration = Duration::from_secs(15);
 /// The reason to skip an MX that is not preferred to this relay (RFC 5321 §5.1).
 const WOULD_LOOP: &str = "this relay is preferred to it, or as much: mail would come back";
 
+/// The recipients that a check asks a host for.
+enum Asked {
+    /// Addresses that the host took before; there may be none.
+    Taken(Vec<Mailbox>),
+    /// The postmaster, of a route that keeps no evidence. Only a denial of this node counts.
+    Postmaster(Mailbox),
+}
+
 /// The result for one host.
 pub struct HostCheck {
     /// The host's name.
@@ -139,7 +147,7 @@ impl Operations {
         sink: Option<&dyn Sink<HostCheck>>,
     ) -> Result<Result<(), ResolveError>, OperationError> {
         let time_limit = if sink.is_some() { HOST_TIMEOUT } else { QUICK_HOST_TIMEOUT };
-        let taken = self.taken_before(domain);
+        let asked = self.addresses_to_ask(domain);
         let report = |check| sink.map_or_else(|| ready(Ok(())).boxed(), |sink| sink.send(check));
         let found = self.delivery.hosts(target).await;
         let Hosts { hosts, rejected: refused, error: last } =
@@ -148,9 +156,9 @@ impl Operations {
         for RejectedHost { name, why, .. } in refused {
             report(HostCheck { name, problem: Some(why.text), probe: None }).await?;
         }
-        let mut is_good = false;
+        let (mut is_good, mut bounce) = (false, None);
         for host in hosts {
-            if is_good && sink.is_none() {
+            if (is_good || bounce.is_some()) && sink.is_none() {
                 break;
             }
             let name = host.name.clone();
@@ -158,42 +166,66 @@ impl Operations {
                 report(HostCheck { name, problem: Some(WOULD_LOOP.into()), probe: None }).await?;
                 continue;
             }
-            let (probe, error) = Box::pin(self.probe(host, target, &taken, time_limit)).await;
+            let (probe, error) = Box::pin(self.probe(host, target, &asked, time_limit)).await;
             let mut problem = error.as_ref().map(|error| error.0.text.clone());
             match error {
                 None if tried.answers(&probe.host) => is_good = true,
                 None => problem = Some(WOULD_LOOP.into()),
+                // A delivery tries no further host after a permanent reply.
+                Some(denial)
+                    if probe.session.is_some() && !is_good && matches!(asked, Asked::Postmaster(_)) =>
+                {
+                    bounce = bounce.or(Some(ResolveError::Failed(denial.0)));
+                }
                 Some(error) => tried.fails(&probe.host, error),
             }
             report(HostCheck { name, problem, probe: Some(probe) }).await?;
         }
-        Ok(if is_good { Ok(()) } else { Err(tried.verdict(target, &lock(&self.queue))) })
+        Ok(bounce
+            .or_else(|| (!is_good).then(|| tried.verdict(target, &lock(&self.queue))))
+            .map_or(Ok(()), Err))
     }
 
-    /// Returns addresses that the domain's server has taken, if the domain keeps such evidence.
-    fn taken_before(&self, domain: &str) -> Vec<Mailbox> {
+    fn addresses_to_ask(&self, domain: &str) -> Asked {
         let queue = lock(&self.queue);
         let view = View::new(&queue, clock::wall());
-        let taken = |watch: Watch<'_>| watch.taken(&view, &watch.evidence(&view).ok()?).ok();
-        Watch::of(&queue, domain).and_then(taken).unwrap_or_default()
+        if let Some(watch) = Watch::of(&queue, domain) {
+            let taken = watch.evidence(&view).and_then(|evidence| watch.taken(&view, &evidence));
+            return Asked::Taken(taken.unwrap_or_default());
+        }
+        // The domain under a wide route may be made up, and a stranger's MX is not ours to question.
+        let route = queue.route(domain).filter(|(name, _)| *name == domain);
+        let has_own_hosts =
+            route.and_then(|(_, it)| it.route.as_ref()).is_some_and(|it| !it.hosts.is_empty());
+        postmaster_of(domain)
+            .ok()
+            .filter(|_| has_own_hosts)
+            .map_or(Asked::Taken(Vec::new()), Asked::Postmaster)
     }
 
-    /// Asks for addresses that were `taken` before, and returns the error if the host refuses them all.
-    async fn refusal(&self, connection: &mut Connection, taken: &[Mailbox]) -> Option<ConnectionError> {
-        let (postmaster, config) = (postmaster_of(taken.first()?.domain()).ok(), self.delivery.config());
+    /// Asks for the addresses, and returns the error if the host's replies show that it refuses us.
+    async fn refusal(&self, connection: &mut Connection, asked: &Asked) -> Option<ConnectionError> {
+        let (recipients, postmaster) = match asked {
+            Asked::Taken(taken) => (&taken[..], postmaster_of(taken.first()?.domain()).ok()),
+            Asked::Postmaster(postmaster) => (&[][..], Some(postmaster.clone())),
+        };
+        let config = self.delivery.config();
         let senders = [config.settings.postmaster.as_str(), ""];
-        let plan = ProbePlan { senders: &senders, recipients: taken, postmaster: postmaster.as_ref() };
+        let plan = ProbePlan { senders: &senders, recipients, postmaster: postmaster.as_ref() };
         let answers = recipient_probe::probe(connection, &plan, clock::after(RECIPIENTS_TIMEOUT)).await;
-        let reply = answers.refusal.filter(|_| answers.is_refused)?;
-        Some(ConnectionError::refuses_all(&without_addresses(&reply)))
+        let reply = without_addresses(&answers.refusal.filter(|_| answers.is_refused)?);
+        match asked {
+            Asked::Taken(_) => Some(ConnectionError::refuses_all(&reply)),
+            Asked::Postmaster(_) => answers.denies_client.then(|| ConnectionError::denies_client(&reply)),
+        }
     }
 
-    /// Connects, greets and encrypts as a delivery would, asks for the addresses `taken`, and quits.
+    /// Connects, greets and encrypts as a delivery would, asks for the addresses, and quits.
     async fn probe(
         &self,
         host: Host,
         next_hop: &NextHop,
-        taken: &[Mailbox],
+        asked: &Asked,
         time_limit: Duration,
     ) -> (HostProbe, Option<ConnectionError>) {
         let began = clock::now();
@@ -210,7 +242,7 @@ impl Operations {
                     trust: connection.tls.as_ref().map(|_| trust_word(&host.tls_requirement, host.is_proven)),
                     why_clear: connection.why_clear.clone(),
                 };
-                let refusal = self.refusal(&mut connection, taken).await;
+                let refusal = self.refusal(&mut connection, asked).await;
                 connection.quit().await;
                 (HostProbe { host, took, session: Some(session) }, refusal)
             }

@@ -110,9 +110,11 @@ impl Operations {
         let mut tried = BTreeMap::new();
         for (destination, result) in results.collect::<Vec<_>>().await {
             let Ok(verdict) = result else { continue };
+            // A permanent failure may concern only the domain that was tried.
+            let count = if matches!(verdict, Err(ResolveError::Failed(_))) { 1 } else { usize::MAX };
             let verdict =
                 verdict.map_err(|(ResolveError::Temporary(why) | ResolveError::Failed(why))| why.text);
-            let domains = covered.remove(&destination).into_iter().flatten();
+            let domains = covered.remove(&destination).into_iter().flatten().take(count);
             tried.extend(domains.map(|domain| (domain, verdict.clone())));
         }
         tried

@@ -2,7 +2,7 @@
 //!
 //! | step | node | does |
 //! | --- | --- | --- |
-//! | 1 | leader | asks about the domains that have been down for [`DOUBT_AFTER`] |
+//! | 1 | leader | asks about the domains whose server has been down or refusing for [`DOUBT_AFTER`] |
 //! | 2 | followers | try them, and answer |
 //! | 3 | leader | tries those that a follower reached; if it still fails, they are stranded |
 //! | 4 | leader | asks also about the busiest domains that it serves |
@@ -17,6 +17,8 @@ use holdfast_relay::clock;
 use holdfast_relay::deliver::reach::{Reach, Stranded, Trade, best_trade};
 use holdfast_relay::deliver::shape::{DomainShape, DomainState};
 use holdfast_relay::sync::lock;
+use holdfast_relay::tenancy::View;
+use holdfast_relay::tenancy::evidence::is_refused;
 
 use super::context::Operations;
 use super::node_status::NodeStatus;
@@ -146,8 +148,15 @@ impl Watch {
             // Notices and guarded mail have destinations that strangers choose, and that nobody else may try.
             next_hop(&lock(&operations.queue), &it.domain).map(|hop| hop.destination) == it.destination
         };
+        // A host that refuses one domain may serve others, so its mail is only deferred.
+        let is_down = |it: &DomainShape| match it.state {
+            DomainState::Deferred => {
+                is_refused(&View::new(&lock(&operations.queue), clock::wall()), &it.domain)
+            }
+            state => state == DomainState::Down,
+        };
         let mut down = operations.delivery.shape(DOMAINS_SURVEYED).domains;
-        down.retain(|it| it.state == DomainState::Down && is_ordinary(it));
+        down.retain(|it| is_down(it) && is_ordinary(it));
         let (now, known) = (clock::now(), std::mem::take(&mut self.down_since));
         self.down_since
             .extend(down.iter().map(|it| (it.domain.clone(), *known.get(&it.domain).unwrap_or(&now))));

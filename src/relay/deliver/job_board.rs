@@ -32,7 +32,7 @@ use crate::clock;
 use crate::mail_event::MailEvent;
 use crate::schedule::{DestinationId, Job, NoJob, Scheduler};
 use crate::sync::lock;
-use crate::tenancy::evidence::retry_requests;
+use crate::tenancy::evidence::{alarmed, retry_requests};
 use crate::tenancy::test_mail::is_test_mail;
 
 /// Recipients per transaction: the number that every server must take (RFC 5321 §4.5.3.1.8).
@@ -60,7 +60,8 @@ pub(crate) struct JobBoard {
     /// Claims outlive the term, because its workers may still wait for replies.
     claimed: Mutex<BTreeSet<(MessageId, u16)>>,
     held: Mutex<HeldMessages>,
-    /// The log index of the last request for a domain's retry that this term has followed.
+    /// The log index of the last request for a domain's retry that this term has followed; 0 until
+    /// the term's first look.
     retried_through: AtomicU64,
 }
 
@@ -275,8 +276,11 @@ impl JobBoard {
 
     /// Ends the waits of the domains whose server was found repaired. The scheduler must have all jobs.
     fn follow_retry_requests(&self, leadership: &Leadership, queue: &Queue) {
-        let followed = self.retried_through.load(Ordering::Relaxed);
-        for (domain, index) in retry_requests(queue).filter(|(_, index)| index.0 > followed) {
+        let followed = self.retried_through.fetch_max(1, Ordering::Relaxed);
+        // A server that refused the last leader may admit this one.
+        let refusing =
+            (followed == 0).then(|| alarmed(queue)).into_iter().flatten().map(|it| (it, LogIndex(1)));
+        for (domain, index) in refusing.chain(retry_requests(queue)).filter(|(_, index)| index.0 > followed) {
             self.retried_through.fetch_max(index.0, Ordering::Relaxed);
             let Some(route) = queue.route(domain).and_then(|(_, entry)| entry.route.as_ref()) else {
                 continue;

@@ -301,7 +301,10 @@ pub fn record(
 }
 
 /// A stretch of a log, newest first. It is a copy, so that decoding does not hold up the queue.
-pub struct Excerpt(Vec<(String, Vec<u8>)>);
+pub struct Excerpt {
+    entries: Vec<(String, Vec<u8>)>,
+    scan_max: usize,
+}
 
 impl Excerpt {
     /// Copies the entries from which the page `request` is chosen. `us_person` adds the marked log.
@@ -320,17 +323,20 @@ impl Excerpt {
         let mut entries: Vec<_> =
             prefixes.iter().flat_map(|ring| view.scan(ring, after.as_deref())).collect();
         entries.sort_by_key(|(name, _)| *name);
-        entries.truncate(SCAN_MAX + 1);
-        Ok(Excerpt(entries.into_iter().map(|(name, bytes)| (name.into(), bytes.into())).collect()))
+        // A search covers the whole log, which the rings bound, so routine entries hide no others.
+        let is_search = request.q.as_ref().is_some_and(|text| !text.is_empty());
+        let scan_max = if is_search { entries.len() } else { SCAN_MAX };
+        let entries = entries.into_iter().take(scan_max + 1).map(|(name, bytes)| (name.into(), bytes.into()));
+        Ok(Excerpt { entries: entries.collect(), scan_max })
     }
 
     /// Returns the first `limit` entries that `keep` accepts.
     pub fn page(&self, limit: usize, keep: &dyn Fn(&Activity) -> bool) -> ServiceResult<Page<Activity>> {
         let mut items = Vec::new();
-        for (at, (_, bytes)) in self.0.iter().enumerate() {
+        for (at, (_, bytes)) in self.entries.iter().enumerate() {
             let entry = Some(decode(bytes)?).filter(keep);
-            if at == SCAN_MAX || (entry.is_some() && items.len() == limit) {
-                return Ok(Page { items, next: Some(cursor(&self.0[at.saturating_sub(1)].0)) });
+            if at == self.scan_max || (entry.is_some() && items.len() == limit) {
+                return Ok(Page { items, next: Some(cursor(&self.entries[at.saturating_sub(1)].0)) });
             }
             items.extend(entry);
         }

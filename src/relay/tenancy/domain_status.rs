@@ -34,6 +34,8 @@ const ALARMS_MAX: usize = 200;
 
 /// The explanation for a domain whose route was removed with its mail held.
 pub const HELD: &str = "Mail for this domain is on hold, and new mail is refused. Ask support to release it.";
+const CONTENT_REMEDY: &str = "Your server accepts the recipient, then rejects the message. Check its filters and \
+                              its size limit. Afterwards send a test mail, because a check sends no message.";
 const WAITS: &str = "Mail waits with us, and we keep trying.";
 
 /// The state of a domain's mail.
@@ -309,7 +311,11 @@ fn of_attempts(facts: &Facts) -> DomainStatus {
             }
         },
     };
-    status.with_reply(reply).at(*at)
+    let status = status.with_reply(reply).at(*at);
+    match outcome {
+        Outcome::RejectedContent => DomainStatus { remedy: Some(CONTENT_REMEDY.into()), ..status },
+        _ => status,
+    }
 }
 
 fn delayed(detail: String) -> DomainStatus {

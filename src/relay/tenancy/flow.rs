@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::domain_status::OVERDUE_S;
-use super::evidence::{Outcome, Watch, alarm_is_raised};
+use super::evidence::is_refused;
 use super::timestamp::Timestamp;
 use super::view::View;
 
@@ -241,11 +241,6 @@ impl Flow {
             self.domains.truncate(DOMAINS_SHOWN_MAX);
         }
     }
-}
-
-fn is_refused(view: &View<'_>, domain: &str) -> bool {
-    let watch = Watch::of(view.queue(), domain).filter(|watch| alarm_is_raised(view.queue(), watch.name));
-    watch.and_then(|watch| watch.evidence(view).ok()).is_some_and(|it| it.outcome == Some(Outcome::Refused))
 }
 
 /// Counts the recipients that were delivered within [`RECENT_HOURS`], in `domain` or in all domains.

@@ -189,6 +189,9 @@ fn mailbox_edits_displace_only_each_other_and_the_reach_says_so() {
         assert_eq!(excerpt.page(5000, &|_| true).unwrap().items.len(), count);
         assert_eq!((reach[topic as usize].topic, reach[topic as usize].complete_since), (topic, since));
     }
+    let search = PageRequest { q: Some("it".into()), ..request };
+    let excerpt = Excerpt::read(&view, &Realm::Staff, false, (None, None), &search).unwrap();
+    assert_eq!(excerpt.page(1, &|entry| entry.at == Timestamp(start_s)).unwrap().items.len(), 1);
 }
 
 #[test]

@@ -164,6 +164,7 @@ fn p3_a_node_whose_settings_drift_gets_no_mail_unless_forced() {
     let printed = run(&nodes, "node new 4 --host 127.0.0.1 --power D --network 4").unwrap();
     let add = printed.lines().find_map(|line| line.strip_prefix("  holdfast cluster ")).unwrap();
     let add = format!("cluster {add}");
+    assert!(nodes.dir().join("node-4.toml").exists(), "`pki rotate-ca` needs it for the node's bundle");
     assert!(
         Command::new("tar").args(["xf", "node-4.tar"]).current_dir(nodes.dir()).status().unwrap().success()
     );

@@ -22,7 +22,7 @@ use super::credentials::HostCredentials;
 use super::envelope::Capabilities;
 use super::remedy::explained;
 use crate::clock;
-use crate::deliver::diagnostic::{Diagnostic, EnhancedStatus};
+use crate::deliver::diagnostic::{Diagnostic, DiagnosticCode, EnhancedStatus};
 use crate::deliver::host::candidate::Host;
 use crate::deliver::host::family::{OtherFamily, Refuser};
 use crate::deliver::host::hints::HostHints;
@@ -130,6 +130,11 @@ impl ConnectionError {
     /// Returns the error for a host that gave `reply` to addresses that it took before.
     pub fn refuses_all(reply: &str) -> ConnectionError {
         broken(EnhancedStatus::BLOCKED, format!("it refuses addresses that it took before: {reply}"))
+    }
+
+    /// Returns the error for a host whose `reply` denies this node mail for the domain.
+    pub fn denies_client(reply: &str) -> ConnectionError {
+        ConnectionError(Diagnostic { code: DiagnosticCode::Reply(550), text: reply.into() })
     }
 
     /// Appends `more` to the text.

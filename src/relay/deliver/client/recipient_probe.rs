@@ -37,6 +37,8 @@ pub struct ProbeResult {
     pub refusal: Option<String>,
     /// True if some refusal was for a policy, not for an unknown mailbox.
     pub is_by_policy: bool,
+    /// True if some refusal says that this client may not send to the domain.
+    pub denies_client: bool,
     /// True if some sender was accepted.
     pub took_sender: bool,
     /// The first temporary reply, or the reason why the connection ended.
@@ -103,7 +105,11 @@ impl Probe<'_> {
         match reply.code {
             200..=299 => return true,
             500..=599 => {
-                let is_by_policy = EnhancedStatus::of_reply(&reply).1 == 7 || mentions(&reply, &[" relay"]);
+                // Postfix words an unknown mailbox as "unknown in relay recipient table".
+                let denies_relay = mentions(&reply, &[" relay"]) && !mentions(&reply, &["recipient table"]);
+                let is_by_policy = denies_relay || EnhancedStatus::of_reply(&reply).1 == 7;
+                self.result.denies_client |=
+                    denies_relay || mentions(&reply, &["client host", "attribution"]);
                 self.round.refusals += 1;
                 self.round.refusals_by_policy += usize::from(is_by_policy);
                 self.result.is_by_policy |= is_by_policy;

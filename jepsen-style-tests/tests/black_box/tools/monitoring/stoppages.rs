@@ -1,5 +1,7 @@
 //! The ways in which mail stops, and what each light says then, beside what a sink has received.
 
+mod relay_denied;
+mod site;
 mod world;
 
 use self::world::{Lights, World};

@@ -3,19 +3,18 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
-use std::net::{IpAddr, Shutdown, TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::process::{Command, Output, Stdio};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::panel::{Browser, Panel, Response};
-use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::{binary, holdfast};
 use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::{free_port, programs, signal, wait_for};
 use serde_json::{Value, json};
 
+use super::site::{Site, bind_to_source};
 use crate::tools::monitoring::{Background, Prometheus};
 use crate::tools::{run, said};
 
@@ -35,53 +34,6 @@ pub(super) struct Lights<'a> {
     /// The domain's state in the API, and its label on the customer's page; or the HTTP status.
     pub(super) domain_state: &'a str,
     pub(super) domain_page: &'a str,
-}
-
-/// A mail server behind a firewall that tells the nodes apart by their source addresses.
-pub(super) struct Site {
-    pub(super) server: Customer,
-    port: u16,
-    blocked: Arc<Mutex<Vec<IpAddr>>>,
-    open: Arc<Mutex<Vec<TcpStream>>>,
-}
-
-fn source_of(node: u64) -> IpAddr {
-    [127, 0, 0, 10 + node as u8].into()
-}
-
-impl Site {
-    fn start() -> Site {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let port = listener.local_addr().unwrap().port();
-        let site = Site { server: Customer::start(), port, blocked: Arc::default(), open: Arc::default() };
-        let (server, blocked, open) =
-            (site.server.address().to_owned(), site.blocked.clone(), site.open.clone());
-        std::thread::spawn(move || {
-            while let Ok((outside, from)) = listener.accept() {
-                let blocked = blocked.lock().unwrap();
-                if blocked.contains(&from.ip()) {
-                    continue;
-                }
-                let inside = TcpStream::connect(&server).unwrap();
-                open.lock().unwrap().push(outside.try_clone().unwrap());
-                for (from, to) in [(&outside, &inside), (&inside, &outside)] {
-                    let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
-                    std::thread::spawn(move || {
-                        drop((io::copy(&mut from, &mut to), to.shutdown(Shutdown::Both)))
-                    });
-                }
-            }
-        });
-        site
-    }
-
-    /// Admits all nodes but these, and ends the open connections.
-    pub(super) fn block(&self, nodes: &[u64]) {
-        *self.blocked.lock().unwrap() = nodes.iter().copied().map(source_of).collect();
-        for stream in self.open.lock().unwrap().drain(..).filter(|_| !nodes.is_empty()) {
-            drop(stream.shutdown(Shutdown::Both));
-        }
-    }
 }
 
 pub(super) struct World {
@@ -110,7 +62,7 @@ impl World {
         let (clinic, health) =
             (Site::start(), Vec::from_iter((0..3).map(|_| format!("127.0.0.1:{}", free_port()))));
         let panel = Panel::start_with(&|id, text| {
-            text.replace("[delivery]\n", &format!("[delivery]\nbind = [\"{}\"]\n", source_of(id)))
+            bind_to_source(id, &text)
                 .replace("[smtp]\n", &format!("[smtp]\nhealth = \"{}\"\n", health[id as usize - 1]))
                 // A busy machine must not cause an election.
                 .replace("[cluster]\n", "[cluster]\nelection_min = \"1500ms\"\nelection_max = \"2500ms\"\n")
