@@ -106,7 +106,7 @@ fn a_tls_policy_is_met_or_mail_waits() {
     };
 
     route(&at("wrong.signed"), &["--tls", "dane"]);
-    check("would wait: 4.7.5 TLS handshake: unexpected error: no TLSA record matches the certificate", 1);
+    check("would wait: 4.7.5 TLS handshake: no TLSA record matches the certificate", 1);
     send();
     wait_deferred(&nodes, "no TLSA record matches the certificate");
     let listed = nodes.ask(&["queue", "list", "--json"]).stdout;
