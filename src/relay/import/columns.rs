@@ -110,8 +110,9 @@ fn review_unread(
                 continue;
             }
             let is_lost = is_truncated(cell) || is_type_name(cell);
-            let had_aliases =
-                aliases.contains(&at) || is_proxy_list(cell) || cell.ends_with("AddressCollection");
+            let had_aliases = aliases.contains(&at)
+                || is_proxy_list(cell.trim_start_matches('{'))
+                || cell.ends_with("AddressCollection");
             if is_lost && had_aliases && reading.options.columns.is_empty() {
                 reading.check_whole(row.line, cell)?;
             }

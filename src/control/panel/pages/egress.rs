@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use holdfast_relay::clock;
-use holdfast_relay::config::Size;
 use holdfast_relay::tenancy::egress::{Announcement, Egress};
 use holdfast_relay::tenancy::{Permission, allow_rules};
 
@@ -85,6 +84,7 @@ fn text(text: &str) -> Markup {
 
 fn preparation(egress: &Egress, all: &BTreeSet<IpAddr>) -> Markup {
     let limit = egress.max_message_bytes;
+    let mebibytes = format!("{:.1}", limit as f64 / f64::from(1 << 20));
     let connector = allow_rules::exchange_online(all).filter(|_| egress.complete);
     let body = html! {
         @if let Some(connector) = connector {
@@ -100,7 +100,7 @@ fn preparation(egress: &Egress, all: &BTreeSet<IpAddr>) -> Markup {
             "List, which the SMTP Screen obeys."
         }
         p {
-            strong { "We accept messages of up to " (Size(limit).to_string()) ". " } "Let your server take "
+            strong { "We accept messages of up to " (mebibytes.trim_end_matches(".0")) " MiB. " } "Let your server take "
             (allow_rules::size_limit_mib(limit)) " MiB, because headers are added. Mail that it refuses is returned. "
             "By default, Postfix takes 10 MB and Exchange Online 36 MB."
         }
