@@ -287,7 +287,7 @@ impl World {
 
     /// Restricts the customer. Only marked staff may then see that its mail stands still.
     pub(super) fn assert_hidden_when_restricted(&self) {
-        let support = self.panel.staff("unmarked", &[]).browser.on(self.witness);
+        let support = self.panel.staff("unmarked", &["--support"]).browser.on(self.witness);
         support.open("/cluster").assert_text(DOMAIN);
         self.panel.api().patch(&self.customer_path, json!({ "restricted": true })).assert_ok();
         self.staff.open("/cluster").assert_text(DOMAIN);
