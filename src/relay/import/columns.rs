@@ -13,6 +13,8 @@ use super::table::{Table, heading_key, is_address_heading, is_name_heading};
 const COLUMNS_SHOWN: usize = 8;
 /// Parts of the headings of alias columns.
 const ALIAS_HEADINGS: [&str; 4] = ["alias", "proxyaddress", "emailaddresses", "mailalternateaddress"];
+/// Ends of the headings of other columns that may hold aliases.
+const LIST_HEADINGS: [&str; 3] = ["addresses", "mails", "nicknames"];
 /// Parts of the headings of columns that hold somebody else's address.
 const CONTACT_HEADINGS: [&str; 3] = ["manager", "forward", "recovery"];
 /// Cells that stand for "no alias".
@@ -91,13 +93,11 @@ fn review_unread(
     aliases: &BTreeSet<usize>,
     reading: &mut Reading<'_>,
 ) -> anyhow::Result<()> {
-    let is_for_addresses = |at: &usize| {
-        let key = heading_key(table.heading(*at));
-        aliases.contains(at)
-            || is_address_heading(&key)
-            || key.ends_with("addresses")
-            || key.ends_with("mails")
-    };
+    let is_plural =
+        |at: &usize| LIST_HEADINGS.iter().any(|end| heading_key(table.heading(*at)).ends_with(end));
+    let lists: BTreeSet<usize> = (0..table.width()).filter(is_plural).collect();
+    let is_for_addresses =
+        |at: &usize| aliases.contains(at) || lists.contains(at) || is_address_heading(table.heading(*at));
     let for_addresses: BTreeSet<usize> = (0..table.width()).filter(is_for_addresses).collect();
     // Exchange's `Alias` is a nickname. The addresses made from it are in its list of addresses.
     let has_list = !aliases.is_disjoint(columns);
@@ -117,8 +117,9 @@ fn review_unread(
                 reading.check_whole(row.line, cell)?;
             }
             let is_known = |part: &str| name_in(part, reading.domain).is_ok_and(|name| reading.knows(&name));
+            let may_be_aliases = aliases.contains(&at) || lists.contains(&at) && !cell.contains('@');
             if is_lost && for_addresses.contains(&at)
-                || aliases.contains(&at) && !is_placeholder(cell) && !split(cell).into_iter().all(is_known)
+                || may_be_aliases && !is_placeholder(cell) && !split(cell).into_iter().all(is_known)
             {
                 unread.insert(at);
             }
@@ -127,8 +128,9 @@ fn review_unread(
     if !unread.is_empty() {
         let option = reading.options.interface.column_option();
         let labels = labels(table, &unread);
+        let (noun, was) = if unread.len() == 1 { ("column", "was") } else { ("columns", "were") };
         reading.note(format!(
-            "column {labels} may have further aliases and was not read; {option} chooses the columns"
+            "{noun} {labels} may have further aliases and {was} not read; {option} chooses the columns"
         ));
     }
     Ok(())
@@ -246,8 +248,10 @@ fn find_columns(table: &Table, reading: &mut Reading<'_>) -> anyhow::Result<BTre
     let unread = unread(&chosen);
     if !unread.is_empty() {
         reading.explain(unread.iter().flat_map(|at| columns[at].names.iter().cloned()));
+        let (noun, has, was) =
+            if unread.len() == 1 { ("column", "has", "was") } else { ("columns", "have", "were") };
         reading.note(format!(
-            "column {} has further addresses and was not read; {} chooses the columns",
+            "{noun} {} {has} further addresses and {was} not read; {} chooses the columns",
             labels(table, &unread),
             interface.column_option()
         ));

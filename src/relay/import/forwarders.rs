@@ -18,7 +18,9 @@ fn split(line: &str) -> Option<(&str, &str)> {
             && !["smtp", "mailto", "sip", "x400", "x500"].contains(&key)
             && key.chars().all(|c| c.is_lowercase() || c.is_ascii_digit() || "._-".contains(c));
         let is_address = !key.contains([' ', ',', ';', '|']) && ListEntry::literal(key).is_ok();
-        (is_name || is_address || ["*", "MAILER-DAEMON"].contains(&key)).then_some((key, trim(targets)))
+        let is_quoted = key.len() > 2 && key.split('"').eq(["", key.trim_matches('"'), ""]);
+        (is_name || is_address || is_quoted || ["*", "MAILER-DAEMON"].contains(&key))
+            .then_some((key, trim(targets)))
     })
 }
 
@@ -76,7 +78,7 @@ pub(super) fn read(text: &str, open_line: Option<u64>, reading: &mut Reading<'_>
         }
     }
     reading.note(format!(
-        "it lists forwarders; they and their targets in {domain} were read, so add any mailbox that is neither"
+        "it lists forwarders; they and the targets that end in @{domain} were read, so add any other mailbox"
     ));
     if let Some((line, key)) = failing {
         reading.note(format!(

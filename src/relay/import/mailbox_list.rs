@@ -62,20 +62,10 @@ fn read_text(text: &str, reading: &mut Reading<'_>) -> anyhow::Result<()> {
     );
     let table = Table::parse(text)?;
     let open_line = table.rows.last().filter(|_| is_open).map(|row| row.line);
-    let first_line = table.header.as_ref().map_or(0, |header| header.line);
     columns::read(table, open_line, reading)?;
-    for (line, content) in (1..).zip(text.lines()) {
-        if !is_remark(content, line < first_line) {
-            reading.search(line, content);
-        }
-    }
+    let lines = (1..).zip(text.lines()).filter(|(_, content)| !trim(content).starts_with('#'));
+    lines.for_each(|(line, content)| reading.search(line, content));
     Ok(())
-}
-
-/// True for a comment, and for a sentence above the header, such as `Exported by it@example.org`.
-fn is_remark(text: &str, is_title: bool) -> bool {
-    let start = text.split('@').next().unwrap_or(text);
-    trim(text).starts_with('#') || is_title && start.split(' ').count() > 2
 }
 
 /// Reads each visible sheet that has addresses of the domain. Without any, reads the first with text.
@@ -118,8 +108,7 @@ fn read_workbook(bytes: &[u8], reading: &mut Reading<'_>) -> anyhow::Result<()> 
             continue;
         }
         reading.place = if has_several { format!("sheet {name}, ") } else { String::new() };
-        let titles = table.titles.iter().filter(|row| !is_remark(row.cell(0), true));
-        let rows = titles.chain(&table.header).chain(&table.rows);
+        let rows = table.titles.iter().chain(&table.header).chain(&table.rows);
         let lines = rows.map(|row| (row.line, Vec::from_iter(&row.cells).join("\t")));
         texts.push((reading.place.clone(), lines.filter(|(_, text)| text.contains('@')).collect::<Vec<_>>()));
         match columns::read(table, None, reading) {

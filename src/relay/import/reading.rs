@@ -119,7 +119,7 @@ impl<'a> Reading<'a> {
     }
 
     fn insert(&mut self, line: u64, name: String) {
-        if name.len() > 1 && name.contains('*') {
+        if name.len() > 1 && name.contains('*') || name == "%" {
             self.starred.add(|| format!("{} in {}line {line}", shown(&name), self.place));
         }
         self.list.names.insert(name);
@@ -187,7 +187,7 @@ impl<'a> Reading<'a> {
         let notes = [
             foreign.note("addresses of other domains skipped"),
             completed.note(&format!("names without a domain that were read as addresses of {domain}")),
-            starred.note("names in which `*` is an ordinary character, not a pattern"),
+            starred.note("names in which `*` or `%` is an ordinary character, not a pattern"),
             missed.map(|note| note + "; put each that receives mail on a line of its own"),
         ];
         list.notes.extend(notes.into_iter().flatten());

@@ -68,7 +68,11 @@ impl Row {
     /// True for empty rows, rules such as `-----`, and comments.
     fn is_filler(&self) -> bool {
         let is_numbering = self.cell(0) == "#" && self.cells.len() > 1;
-        let is_comment = self.cell(0).starts_with('#') && !is_numbering && !self.has_addresses();
+        // `#name@` may be an address, but `# name@` is one that was commented out.
+        let skipped = usize::from(self.cell(0).starts_with("# "));
+        let is_comment = self.cell(0).starts_with('#')
+            && !is_numbering
+            && !self.cells.iter().skip(skipped).any(has_addresses);
         is_comment || self.cells.iter().all(|cell| trim(cell).chars().all(|c| matches!(c, '-' | '`' | ' ')))
     }
 }

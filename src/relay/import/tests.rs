@@ -35,7 +35,7 @@ fn encoding_separator_title_and_column_order_change_nothing() {
         rows.iter_mut().for_each(|row| row.rotate_left(1));
         for separator in [",", ";", "\t", "|"] {
             for title in
-                ["", "#TYPE Mailbox\n", "Made by root@d.example today\n\n", &format!("sep={separator}\n")]
+                ["", "#TYPE Mailbox\n", "Made by root@e.example today\n\n", &format!("sep={separator}\n")]
             {
                 for (encode, end) in
                     encodings.iter().flat_map(|encode| ["\n", "\r\n", "\r"].map(|end| (encode, end)))
@@ -55,6 +55,7 @@ fn files_as_directories_export_them() {
         "a@d.example\nb@d.example\nc@d.example\n\x1a",
         "```\na@d.example,A\0\nb@d.example,B\nc@d.example,C\n```",
         "a@d.example, b@d.example, c@d.example",
+        "a@d.example\n# gone@d.example\nb@d.example\nc@d.example\n",
         "A, X <a@d.example>; B <b@d.example>; c@d.example",
         "Email\nA X <a@d.example>\n\"X, B\" <b@d.example>\nMAILTO:c@d.example?subject=x\n",
         "Doe, A <a@d.example>; Roe, B <b@d.example>; Poe, C <c@d.example>",
@@ -266,6 +267,7 @@ fn forwarders_and_bare_names_are_read_with_a_note() {
             "a@d.example: x@e.example,\n\tb@d.example\nc@d.example\nx@d.example: :fail: Gone\n",
             "a b c it lists",
         ),
+        ("a@d.example: b@d.example\nc: a@d.example\n\"front desk\": a\n", "a b c front desk it lists"),
         ("a@d.example -> b@d.example\nc@d.example => x@e.example\n", "a b c it lists"),
         ("# local\na: root\nb:\tc@d.example, /var/x\n", "a b c it lists"),
         ("a@d.example: :blackhole:\n*: owner\n", " a line 2: `*` is a catch-all"),
@@ -309,6 +311,14 @@ fn no_address_or_alias_is_dropped_in_silence() {
         ("Mail,Aliases\na@d.example,alias=b@d.example!\n", missed),
         ("a@d.example REDIRECT b@d.example\n", missed),
         ("proxyAddresses\nSMTP:a@d.example;alias:b@d.example\n", missed),
+        ("Sales Team b@d.example\nName,Mail\nA,a@d.example\n", missed),
+        ("Mail,Nicknames\na@d.example,b\n", "column 2 `Nicknames` may have further aliases"),
+        ("Mail,Other addresses,Aliases\na@d.example,b,c\n", "columns 2 `Other addresses`, 3 `Aliases` may"),
+        ("a@d.example\n%@d.example\n", "not a pattern"),
+        (
+            r#"[{"mail":"a@d.example","proxyAddresses":["SMTP:a@d.example"]},{"mail":"b@d.example"}]"#,
+            "known format",
+        ),
         ("B,b@d.example (old)\nName,Mail\nA,a@d.example\n", missed),
         ("dn: cn=a\nmail: a@d.example\nuserPrincipalName: b@d.ex\n ample\n", missed),
         (r#"[{"mail":"b@d.example","proxyAddresses":["smtp:c@d.example"]}]"#, "in no known format"),

@@ -114,6 +114,8 @@ fn p1_the_runbook_replaces_a_node_as_it_stands() {
     };
     start_configured(&mut nodes);
     nodes.route("test.example", customer.address());
+    // A login that no route uses would be a warning.
+    nodes.route("partner.example", "relay.example:587");
     let send = |id, address: &str, name| {
         let sent = Client::connect(id, address).unwrap().transact(name, &["r"], &message(name, 900));
         assert_eq!(sent.outcome, Outcome::Ok);

@@ -102,9 +102,9 @@ fn preparation(egress: &Egress, all: &BTreeSet<IpAddr>) -> Markup {
         p {
             strong { "We accept messages of up to " (mebibytes.trim_end_matches(".0")) " MiB. " } "Let your server take "
             (allow_rules::size_limit_mib(limit)) " MiB, because headers are added. Mail that it refuses is returned. "
-            "By default, Postfix takes 10 MB and Exchange Online 36 MB."
+            "By default, Postfix takes 10 MB and Exchange Online 36 MB. In Exchange, raise " code { "MaxReceiveSize" } "."
         }
-        (ui::copy("For Postfix; keep a mailbox limit of your own if it is larger", &allow_rules::postfix_size(limit)))
+        (ui::copy("/etc/postfix/main.cf; a mailbox limit may be any size above that of a message", &allow_rules::postfix_size(limit)))
     };
     ui::card("Before you change your MX", body)
 }
@@ -115,8 +115,8 @@ fn rules(all: &BTreeSet<IpAddr>) -> Markup {
         format!("Any other firewall: allow TCP ports {} only from", allow_rules::CLOSED_PORTS);
     html! {
         (ui::callout(Tone::Info, text(
-            "The lines below restrict your server. Use them only when the MX records of all its domains point to \
-             us and the old records have expired. It then refuses everybody else."
+            "The lines below make your server refuse everybody else. Use them only when the MX records of all its \
+             domains point to us and the old records have expired."
         )))
         @if let Some(connector) = allow_rules::exchange_online(all) {
             (ui::card("Exchange Online", html! {
@@ -134,7 +134,10 @@ fn rules(all: &BTreeSet<IpAddr>) -> Markup {
             (ui::copy("/etc/postfix/main.cf", allow_rules::POSTFIX_SETTING))
         }))
         (ui::card("Firewall", html! {
-            (text("Add your own senders, load the file with `nft -f`, and include it in `/etc/nftables.conf`."))
+            (text(
+                "Add your own senders, and this machine's own addresses if its programs send to those instead of \
+                 `localhost`. Load the file with `nft -f`, and include it in `/etc/nftables.conf`."
+            ))
             (text(
                 "It also covers ports that Docker publishes; add the networks of containers that send through the \
                  host. Ports 465 and 587 stay open for your users, so make them demand a login of everybody but us."
