@@ -217,8 +217,9 @@ fn p1_a_snapshot_that_breaks_off_goes_on_where_it_was() {
     // The second one leads since, and knows of each message when it is due.
     assert!(first_grew < 64 << 10 && second_grew < (64 << 10) + bodies, "{first_grew} and {second_grew} KiB");
     assert!(whole.saturating_sub(rest) < 64 << 10, "{whole} KiB, and {rest} KiB after it");
-    // What a node takes anyway, and what it knows of each message.
-    assert!(whole < (128 << 10) + 3 * bodies, "{whole} KiB");
+    // What a node takes anyway, and what it knows of each message. Pages of the program do not count.
+    let data = whole - kib(&nodes, asleep, "RssFile");
+    assert!(data < (96 << 10) + 3 * bodies, "{data} KiB");
     nodes.route("test.example", customer.address());
     nodes.wait_drained(Duration::from_secs(60 + mib as u64));
     judge(&history, &customer.taken()).assert_good();
