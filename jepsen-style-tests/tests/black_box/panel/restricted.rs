@@ -150,7 +150,10 @@ impl World {
             domain: domain.into(),
             items: hidden.items.clone(),
         };
-        let queries = ["q=falcon", "q=example&limit=1", "limit=2", &format!("q={}", hidden.customer)];
+        let [by_id, by_person, by_key, by_address] =
+            [hidden.customer.as_str(), &hidden.items[0], &hidden.items[1], ADMINISTRATOR]
+                .map(|it| format!("q={it}"));
+        let queries = ["q=falcon", "q=example&limit=1", "limit=2", &by_id, &by_person, &by_key, &by_address];
         let mut searches = Vec::new();
         for list in ["/customers", "/staff/people"] {
             searches.extend(
