@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use holdfast_core::queue::MessageId;
 use holdfast_core::queue::tables::routes::Protocol;
+use holdfast_core::queue::{Envelope, MessageId};
 
 use super::values::{
     Act, Address, Decider, Delays, Greeting, HostTls, NoticeKind, Peer, RefusalReason, RefusedEnvelope,
@@ -44,11 +44,32 @@ pub enum MailEvent<'a> {
     /// A message entered the queue, or an attempt took it up.
     Active { id: MessageId, sender: Address<'a>, size_bytes: u64, recipient_count: usize },
     /// A message is synced on `nodes`, at log index `index`. Their labels are joined by `+`.
-    Durable { id: MessageId, nodes: Vec<u64>, power: &'a str, network: &'a str, index: u64 },
+    /// In a fleet, `copies` names the first keeper that has it, or is `none`.
+    Durable {
+        id: MessageId,
+        nodes: Vec<u64>,
+        power: &'a str,
+        network: &'a str,
+        index: u64,
+        copies: Option<&'a str>,
+    },
     /// The client is about to get this reply to its message.
     Acknowledged { id: MessageId, code: u16, text: &'a str },
     /// A message's recipients, for the journal alone. The panel's mail has no `greeting`.
     Envelope { id: MessageId, greeting: Option<Greeting<'a>>, recipients: Vec<Address<'a>> },
+
+    /// This keeper has synced a copy of a message of the cluster `from` on `nodes`.
+    CopyKept { id: MessageId, from: &'a str, nodes: Vec<u64> },
+    /// The keeper `to` has confirmed a copy that no client waited for.
+    Copied { id: MessageId, to: &'a str },
+    /// This keeper let go of its copy, on the word of the cluster `by`.
+    CopyDropped { id: MessageId, by: &'a str },
+    /// This cluster became the home of a message of the cluster `from`.
+    Adopted { id: MessageId, from: &'a str },
+    /// The cluster `to` became the home of a message of this cluster, which keeps a copy.
+    Ceded { id: MessageId, to: &'a str },
+    /// Sender and size of another cluster's message, for the journal alone.
+    Summary { id: MessageId, sender: Address<'a>, size_bytes: u64 },
 
     /// A connection went to a later host than `host`.
     HostSkipped { protocol: Protocol, host: &'a str, reason: &'a str },
@@ -99,7 +120,16 @@ pub enum MailEvent<'a> {
     Other { id: MessageId, text: &'a str },
 }
 
-impl MailEvent<'_> {
+impl<'a> MailEvent<'a> {
+    /// Returns the events by which a trace finds a message after its home's journal is lost.
+    pub fn describing(id: MessageId, envelope: &'a Envelope, size_bytes: u64) -> [MailEvent<'a>; 2] {
+        let recipients = envelope.recipients.iter().map(|to| (&to.address).into()).collect();
+        [
+            MailEvent::Summary { id, sender: (&envelope.sender).into(), size_bytes },
+            MailEvent::Envelope { id, greeting: None, recipients },
+        ]
+    }
+
     /// Returns the service under which the event is logged.
     pub fn service(&self) -> Service {
         match self {
@@ -128,9 +158,17 @@ impl MailEvent<'_> {
             Self::Notice { .. } | Self::NoticeDiscarded { .. } | Self::NoticeWithheld { .. } => {
                 Service::Bounce
             }
-            Self::Durable { .. } | Self::LinesDropped { .. } => Service::Cluster,
+            Self::Durable { .. }
+            | Self::CopyKept { .. }
+            | Self::Copied { .. }
+            | Self::CopyDropped { .. }
+            | Self::Adopted { .. }
+            | Self::Ceded { .. }
+            | Self::LinesDropped { .. } => Service::Cluster,
             Self::Erased { .. } => Service::Erase,
-            Self::Envelope { .. } | Self::Connection { .. } | Self::Other { .. } => Service::Trace,
+            Self::Envelope { .. } | Self::Summary { .. } | Self::Connection { .. } | Self::Other { .. } => {
+                Service::Trace
+            }
         }
     }
 
@@ -155,6 +193,12 @@ impl MailEvent<'_> {
             | Self::Durable { id, .. }
             | Self::Acknowledged { id, .. }
             | Self::Envelope { id, .. }
+            | Self::CopyKept { id, .. }
+            | Self::Copied { id, .. }
+            | Self::CopyDropped { id, .. }
+            | Self::Adopted { id, .. }
+            | Self::Ceded { id, .. }
+            | Self::Summary { id, .. }
             | Self::Connection { id, .. }
             | Self::Attempt { id, .. }
             | Self::Paused { id, .. }

@@ -53,6 +53,12 @@ kinds! {
     NoticeWithheld = b'W',
     Removed = b'S',
     Erased = b'F',
+    CopyKept = b'G',
+    Copied = b'H',
+    CopyDropped = b'I',
+    Adopted = b'J',
+    Ceded = b'L',
+    Summary = b'B',
     Other = b'Z',
 }
 
@@ -69,6 +75,9 @@ pub(super) enum Key {
     Text,
     Client = b'c',
     Code = b'k',
+    Copies = b'C',
+    /// The other cluster in an event of a fleet.
+    Datacenter = b'D',
     Delay = b'd',
     Delays = b'y',
     Dsn = b'q',
@@ -110,6 +119,8 @@ impl Key {
             Key::Text => "text",
             Key::Client => "client",
             Key::Code => "reply",
+            Key::Copies => "copies",
+            Key::Datacenter => "datacenter",
             Key::Delay => "delay",
             Key::Delays => "delays",
             Key::Dsn => "dsn",

@@ -105,11 +105,22 @@ fn event<'a>(id: MessageId, kind: Kind, fields: &Fields<'a>) -> Option<MailEvent
         },
         Kind::Durable => MailEvent::Durable {
             id,
-            nodes: fields.get(Key::Nodes)?.split('+').filter_map(|node| node.parse().ok()).collect(),
+            nodes: nodes(fields)?,
             power: fields.get(Key::Power)?,
             network: fields.get(Key::Network)?,
             index: number(fields, Key::Index)?,
+            copies: fields.get(Key::Copies),
         },
+        Kind::CopyKept => {
+            MailEvent::CopyKept { id, from: fields.get(Key::Datacenter)?, nodes: nodes(fields)? }
+        }
+        Kind::Copied => MailEvent::Copied { id, to: fields.get(Key::Datacenter)? },
+        Kind::CopyDropped => MailEvent::CopyDropped { id, by: fields.get(Key::Datacenter)? },
+        Kind::Adopted => MailEvent::Adopted { id, from: fields.get(Key::Datacenter)? },
+        Kind::Ceded => MailEvent::Ceded { id, to: fields.get(Key::Datacenter)? },
+        Kind::Summary => {
+            MailEvent::Summary { id, sender: address(Key::From)?, size_bytes: number(fields, Key::Size)? }
+        }
         Kind::Acknowledged => {
             MailEvent::Acknowledged { id, code: number(fields, Key::Code)?, text: fields.get(Key::Reply)? }
         }
@@ -161,6 +172,10 @@ fn event<'a>(id: MessageId, kind: Kind, fields: &Fields<'a>) -> Option<MailEvent
 
 fn number<T: FromStr>(fields: &Fields<'_>, key: Key) -> Option<T> {
     fields.get(key)?.parse().ok()
+}
+
+fn nodes(fields: &Fields<'_>) -> Option<Vec<u64>> {
+    Some(fields.get(Key::Nodes)?.split('+').filter_map(|node| node.parse().ok()).collect())
 }
 
 fn delays(fields: &Fields<'_>) -> Option<Delays> {

@@ -65,11 +65,26 @@ impl<'a> Writer<'a> {
                 self.field(", nrcpt=", Key::RecipientCount, recipient_count);
                 (self.parenthesis(|line| line.put("queue active")), Some(Kind::Active))
             }
-            MailEvent::Durable { ref nodes, power, network, index, .. } => {
+            MailEvent::Durable { ref nodes, power, network, index, copies, .. } => {
                 self.put("durable, nodes=").span(Key::Nodes, |line| line.joined(nodes));
                 self.field(", power=", Key::Power, OneLine(power));
                 self.field(", network=", Key::Network, OneLine(network));
-                (self.field(", index=", Key::Index, index), Some(Kind::Durable))
+                self.field(", index=", Key::Index, index);
+                (self.optional(", copies=", Key::Copies, copies.map(OneLine)), Some(Kind::Durable))
+            }
+            MailEvent::CopyKept { from, ref nodes, .. } => {
+                self.datacenter("copy kept, from=", from).put(", nodes=");
+                (self.span(Key::Nodes, |line| line.joined(nodes)), Some(Kind::CopyKept))
+            }
+            MailEvent::Copied { to, .. } => (self.datacenter("copied, keeper=", to), Some(Kind::Copied)),
+            MailEvent::CopyDropped { by, .. } => {
+                (self.datacenter("copy dropped, by=", by), Some(Kind::CopyDropped))
+            }
+            MailEvent::Adopted { from, .. } => (self.datacenter("adopted, from=", from), Some(Kind::Adopted)),
+            MailEvent::Ceded { to, .. } => (self.datacenter("ceded, heir=", to), Some(Kind::Ceded)),
+            MailEvent::Summary { sender, size_bytes, .. } => {
+                self.field("summary, from=<", Key::From, sender);
+                (self.field(">, size=", Key::Size, size_bytes), Some(Kind::Summary))
             }
             MailEvent::Acknowledged { code, text, .. } => {
                 self.field("acknowledged, reply=", Key::Code, code);
@@ -175,6 +190,10 @@ impl<'a> Writer<'a> {
         self.put("message-id=").span(Key::MessageIdHeader, |line| {
             line.field(open, Key::BareMessageId, OneLine(bare)).show("", OneLine(close))
         })
+    }
+
+    fn datacenter(&mut self, before: &str, name: &str) -> &mut Self {
+        self.field(before, Key::Datacenter, OneLine(name))
     }
 
     fn joined(&mut self, nodes: &[u64]) -> &mut Self {

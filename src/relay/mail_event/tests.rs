@@ -78,7 +78,7 @@ fn examples() -> Vec<MailEvent<'static>> {
         MessageIdHeader { id, value: "<>" },
         Active { id, sender, size_bytes: 422, recipient_count: 2 },
         Active { id, sender: Address::default(), size_bytes: 422, recipient_count: 1 },
-        Durable { id, nodes: vec![1, 2], power: "A+B", network: "1+2", index: 19 },
+        Durable { id, nodes: vec![1, 2], power: "A+B", network: "1+2", index: 19, copies: None },
         Acknowledged { id, code: 250, text: "2.0.0 Ok: queued as 0000000000000001" },
         Envelope {
             id,
@@ -119,6 +119,20 @@ fn examples() -> Vec<MailEvent<'static>> {
     ]
 }
 
+/// Lists the events of a fleet, which end the golden file. No version wrote them without a layout.
+fn fleet_examples() -> Vec<MailEvent<'static>> {
+    let id = ID;
+    vec![
+        Durable { id, nodes: vec![1, 2], power: "A+B", network: "1+2", index: 19, copies: Some("lv") },
+        CopyKept { id, from: "la", nodes: vec![2, 3] },
+        Copied { id, to: "lv" },
+        CopyDropped { id, by: "la" },
+        Adopted { id, from: "ny" },
+        Ceded { id, to: "la" },
+        Summary { id, sender: "s@o.example".into(), size_bytes: 422 },
+    ]
+}
+
 /// Returns the service and line of `event`, its JSON, and its record with the time 7.
 fn render(event: &MailEvent<'_>) -> (String, Value, String) {
     let (mut lines, mut record) = (Lines::default(), String::new());
@@ -137,8 +151,9 @@ fn read(records: &str) -> Vec<MailEvent<'_>> {
 /// Log analysers and journals depend on these bytes. If this fails, undo the change.
 #[test]
 fn every_event_has_its_golden_line_json_and_layout() {
-    assert_eq!(GOLDEN.split("\n\n").count(), examples().len());
-    for (event, expected) in examples().iter().zip(GOLDEN.split("\n\n")) {
+    let examples = [examples(), fleet_examples()].concat();
+    assert_eq!(GOLDEN.split("\n\n").count(), examples.len());
+    for (event, expected) in examples.iter().zip(GOLDEN.split("\n\n")) {
         let (line, json, record) = render(event);
         let json = (event.service() != Service::Trace).then(|| json.to_string());
         let found: Vec<_> =
@@ -158,6 +173,9 @@ fn a_record_leads_back_to_its_event_with_and_without_its_layout() {
             expected,
             "as an older version writes it"
         );
+    }
+    for event in fleet_examples() {
+        assert_eq!(read(&render(&event).2), [event]);
     }
     let over_lmtp = Paused { id: ID, protocol: Lmtp, description: "paused" };
     assert_eq!(read(&render(&over_lmtp).2), [over_lmtp]);

@@ -86,5 +86,6 @@ fn add_durable(batch: &mut Batch<'_>, id: MessageId, receipt: &Receipt) {
         power: &join(|member| &member.placement.power),
         network: &join(|member| &member.placement.network),
         index: receipt.index().0,
+        copies: None,
     });
 }

@@ -46,9 +46,12 @@ pub fn account<'a>(id: MessageId, events: impl IntoIterator<Item = (Time, MailEv
                 (account.sender, account.size) = (Some(sender.to_string()), Some(size_bytes));
                 connection = None;
             }
+            MailEvent::Summary { sender, size_bytes, .. } => {
+                (account.sender, account.size) = (Some(sender.to_string()), Some(size_bytes));
+            }
             MailEvent::Envelope { greeting, recipients, .. } => {
                 account.recipients = recipients.iter().map(Address::to_string).collect();
-                for event in &mut account.events {
+                for event in account.events.iter_mut().filter(|_| greeting.is_some()) {
                     if let Step::Received { helo, tls, .. } = &mut event.step {
                         *helo = greeting.map(|greeting| greeting.helo.into());
                         *tls = greeting.map(|greeting| greeting.tls.unwrap_or("none").into());
