@@ -12,7 +12,7 @@
 //! | `bench` | load tests |
 //! | `init`, `new_node`, `bundle`, `store`, `tlsa` | commands that work on local files |
 //! | `export`, `recover`, `rescue_text` | rescue from a surviving data directory |
-//! | `access` | the connection to the admin port |
+//! | `access`, `fleet_directory` | the connection to the admin port, of one cluster or of each in a fleet |
 //! | `parse`, `print` | argument values and output |
 
 /// Replaces the standard macro, which panics when a reader such as `head` closes the pipe.
@@ -29,6 +29,8 @@ mod config_file;
 mod config_plan;
 mod drill;
 mod export;
+#[allow(dead_code)]
+mod fleet_directory;
 pub(crate) mod init;
 mod log_filter;
 mod mailboxes;

@@ -2,8 +2,9 @@
 
 use std::net::IpAddr;
 
+use holdfast_core::queue::MessageId;
+use holdfast_core::queue::message::Envelope;
 use holdfast_core::queue::tables::routes::Protocol;
-use holdfast_core::queue::{Envelope, MessageId};
 
 use super::values::{
     Act, Address, Decider, Delays, Greeting, HostTls, NoticeKind, Peer, RefusalReason, RefusedEnvelope,
