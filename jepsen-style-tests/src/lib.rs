@@ -3,10 +3,11 @@
 //!
 //! `run` is a whole run of the command, `nemesis` what it breaks, `workload` what senders do, `verdict` and `report` what comes of it.
 //! `nodes` runs the cluster, `sender` is a strict client, `customer` a scripted destination; `history` is what happened and
-//! `checkers` what it means. A test breaks something and asks the checkers.
+//! `checkers` what it means. A test breaks something and asks the checkers. `fleet` does the same for several datacenters.
 
 pub mod bench;
 pub mod checkers;
+pub mod fleet;
 pub mod folder;
 pub mod kept;
 pub mod machines;

@@ -42,27 +42,16 @@ impl Panel {
 
     /// As [`Panel::start`], after `edit` has changed each node file. Its last section is `[panel]`.
     pub fn start_with(edit: &dyn Fn(u64, String) -> String) -> Panel {
-        let (dns, server) = (ZoneServer::start(), Customer::start());
-        dns.set("relay.example", "A", &["127.0.0.1"]);
-        let endpoint =
-            Endpoint::new((0..3).map(|_| SocketAddr::from(([127, 0, 0, 1], free_port()))).collect());
-        let nodes = Nodes::start_with(|id, text| {
-            let sections: Vec<_> =
-                text.split("\n[").filter(|section| !section.starts_with("panel]")).collect();
-            let text = format!(
-                "{}\n[dns]\nservers = [\"{}\"]\ndnssec = \"off\"\n\n\
-                 [panel]\nlisten = \"{}\"\nurl = \"{ORIGIN}\"\nsender = \"panel@{PEOPLE}\"\n\
-                 private_networks = [\"127.0.0.1/32\"]\nextra_ports = [{}]\n",
-                sections.join("\n["),
-                dns.address(),
-                endpoint.address(id),
-                port_of(&server),
-            );
-            edit(id, text)
-        });
+        let surroundings = Surroundings::start(3);
+        let nodes = Nodes::start_with(|id, text| edit(id, surroundings.node_file(id, &text)));
         nodes.wait_level(FEATURE_LEVEL);
-        nodes.route(PEOPLE, server.address());
-        Panel { nodes, dns, server, endpoint, superuser: OnceLock::new(), api: OnceLock::new() }
+        nodes.route(PEOPLE, surroundings.server.address());
+        surroundings.around(nodes)
+    }
+
+    /// Adds the panel to the file of the node that [`Panel::endpoint`] knows by `number`.
+    pub(crate) fn node_file(&self, number: u64, text: &str) -> String {
+        node_file(text, &self.dns, &self.server, self.endpoint.address(number))
     }
 
     /// The port of [`Panel::server`].
@@ -101,4 +90,44 @@ impl Panel {
 
 fn port_of(server: &Customer) -> u16 {
     server.address().parse::<SocketAddr>().expect("it is bound").port()
+}
+
+/// What a panel needs before its nodes start.
+pub(crate) struct Surroundings {
+    dns: ZoneServer,
+    server: Customer,
+    endpoint: Endpoint,
+}
+
+impl Surroundings {
+    /// Starts both servers, and finds ports for `count` nodes.
+    pub(crate) fn start(count: usize) -> Surroundings {
+        let (dns, server) = (ZoneServer::start(), Customer::start());
+        dns.set("relay.example", "A", &["127.0.0.1"]);
+        let addresses = (0..count).map(|_| SocketAddr::from(([127, 0, 0, 1], free_port())));
+        Surroundings { dns, server, endpoint: Endpoint::new(addresses.collect()) }
+    }
+
+    /// Adds the panel to the file of the node with this number.
+    pub(crate) fn node_file(&self, number: u64, text: &str) -> String {
+        node_file(text, &self.dns, &self.server, self.endpoint.address(number))
+    }
+
+    /// The panel of `nodes`, whose files come from [`Surroundings::node_file`].
+    pub(crate) fn around(self, nodes: Nodes) -> Panel {
+        let Surroundings { dns, server, endpoint } = self;
+        Panel { nodes, dns, server, endpoint, superuser: OnceLock::new(), api: OnceLock::new() }
+    }
+}
+
+fn node_file(text: &str, dns: &ZoneServer, server: &Customer, listen: SocketAddr) -> String {
+    let sections: Vec<_> = text.split("\n[").filter(|section| !section.starts_with("panel]")).collect();
+    format!(
+        "{}\n[dns]\nservers = [\"{}\"]\ndnssec = \"off\"\n\n\
+         [panel]\nlisten = \"{listen}\"\nurl = \"{ORIGIN}\"\nsender = \"panel@{PEOPLE}\"\n\
+         private_networks = [\"127.0.0.1/32\"]\nextra_ports = [{}]\n",
+        sections.join("\n["),
+        dns.address(),
+        port_of(server),
+    )
 }

@@ -29,6 +29,7 @@ mod totp;
 pub use api::Api;
 pub use browser::Browser;
 pub use chromium::Chromium;
+pub(crate) use cluster::Surroundings;
 pub use cluster::{PATIENCE, PEOPLE, Panel};
 pub use form::Form;
 pub use http::{Endpoint, HOST, ORIGIN, Request, Response};

@@ -619,12 +619,12 @@ fn mend(links: &dyn Links) {
     assert!(links.mend().is_ok(), "the links cannot be mended");
 }
 
-fn filler(nodes: &Nodes, id: u64) -> PathBuf {
+pub(crate) fn filler(nodes: &Nodes, id: u64) -> PathBuf {
     nodes.data(id).join("filler")
 }
 
 /// Takes all the room there is.
-fn fill(path: &Path) -> std::io::Result<()> {
+pub(crate) fn fill(path: &Path) -> std::io::Result<()> {
     let mut file = std::fs::File::create(path)?;
     let mut piece = vec![1; 1 << 20];
     // A disk that has this much more room is none that was made to be filled.

@@ -62,6 +62,10 @@ pub struct Nodes {
     end_with_us: bool,
     /// `HOLDFAST_LOG` for the nodes.
     log_filter: Option<String>,
+    /// The one machine of [`Hosts`] that runs all nodes, as in a datacenter of a fleet.
+    machine: Option<u64>,
+    /// `HOLDFAST_FLEET` for operators' commands.
+    fleet_dir: Option<PathBuf>,
 }
 
 impl Nodes {
@@ -119,6 +123,35 @@ impl Nodes {
         nodes
     }
 
+    /// Files for the three nodes of a datacenter, on `machine` or else on loopback. `words` go to `init`.
+    pub(crate) fn prepare_datacenter(
+        base_port: u16,
+        machine: Option<u64>,
+        words: &[&str],
+        edit: impl Fn(u64, String) -> String,
+    ) -> Nodes {
+        let dir = Scratch::new();
+        let (path, port, host) = (dir.path().display().to_string(), base_port.to_string(), host_of(machine));
+        let output = holdfast(
+            &[&["init", &path, "--base-port", &port, "--host", &host, "--no-panel"], words].concat(),
+        );
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        // Clients of a machine are remote, which the missing port says.
+        let mut nodes = Nodes::with_settings(3, dir, machine.is_none().then_some(base_port), edit);
+        (nodes.base_port, nodes.machine) = (Some(base_port), machine);
+        nodes
+    }
+
+    /// The port to which each node's ports are added.
+    pub(crate) fn base_port(&self) -> Option<u16> {
+        self.base_port
+    }
+
+    /// Sets `HOLDFAST_FLEET` for each command from now on.
+    pub(crate) fn set_fleet_dir(&mut self, dir: &Path) {
+        self.fleet_dir = Some(dir.into());
+    }
+
     /// As [`Nodes::prepare`], each node on a machine of its own.
     ///
     /// # Panics
@@ -173,6 +206,8 @@ impl Nodes {
             faketime: None,
             end_with_us: false,
             log_filter: None,
+            machine: None,
+            fleet_dir: None,
         }
     }
 
@@ -273,7 +308,7 @@ impl Nodes {
     /// Where a node takes mail.
     pub fn smtp(&self, id: u64) -> String {
         match self.base_port {
-            Some(base) => format!("127.0.0.1:{}", base + id as u16),
+            Some(base) => format!("{}:{}", host_of(self.machine), base + id as u16),
             None => format!("{}:25", Hosts::address(id)),
         }
     }
@@ -286,15 +321,16 @@ impl Nodes {
         self.opened.insert(id, self.times_opened(id));
         let log = self.dir.path().join(format!("node-{id}.stderr"));
         let stderr = std::fs::OpenOptions::new().create(true).append(true).open(log).expect("a log file");
-        let mut command = match self.base_port {
-            Some(_) if self.end_with_us && is_installed("setpriv") => {
+        let machine = self.machine.or(self.base_port.is_none().then_some(id));
+        let mut command = match machine {
+            None if self.end_with_us && is_installed("setpriv") => {
                 let mut command = Command::new("setpriv");
                 command.args(["--pdeathsig", "KILL"]).arg(&self.program);
                 command
             }
-            Some(_) => Command::new(&self.program),
-            None => {
-                let mut command = Hosts::command(id);
+            None => Command::new(&self.program),
+            Some(machine) => {
+                let mut command = Hosts::command(machine);
                 command.arg(&self.program);
                 command
             }
@@ -341,6 +377,12 @@ impl Nodes {
         }
     }
 
+    /// SIGKILL for all nodes at the same moment.
+    pub fn kill_all(&mut self) {
+        self.running.values_mut().for_each(|child| drop(child.kill()));
+        std::mem::take(&mut self.running).values_mut().for_each(|child| drop(child.wait()));
+    }
+
     /// Stops a node's process where it stands, or lets it go on.
     pub fn pause(&self, id: u64, pauses: bool) {
         if let Some(pid) = self.pid(id) {
@@ -372,11 +414,16 @@ impl Nodes {
 
     /// Runs an operator's command against a running node.
     pub fn ask(&self, args: &[&str]) -> Output {
+        self.command(args).output().expect("the binary runs")
+    }
+
+    /// Prepares an operator's command against a running node.
+    pub fn command(&self, args: &[&str]) -> Command {
         let id = self.running.keys().next().copied().unwrap_or(1);
-        let config = self.config(id);
-        let mut all = args.to_vec();
-        all.extend(["--config", &config]);
-        holdfast(&all)
+        let mut command = Command::new(binary());
+        command.args(args).args(["--config", &self.config(id)]).stdin(Stdio::null());
+        command.envs(self.fleet_dir.iter().map(|dir| ("HOLDFAST_FLEET", dir)));
+        command
     }
 
     /// As [`Nodes::ask`], again for as long as nobody leads: nothing was done then.
@@ -498,7 +545,7 @@ impl Nodes {
     }
 
     /// Whether [`Nodes::pause`] stopped it (proc_pid_stat(5)).
-    fn is_paused(&self, id: u64) -> bool {
+    pub(crate) fn is_paused(&self, id: u64) -> bool {
         let stat = self.pid(id).and_then(|pid| std::fs::read_to_string(format!("/proc/{pid}/stat")).ok());
         stat.is_some_and(|stat| stat.rsplit(") ").next().is_some_and(|rest| rest.starts_with('T')))
     }
@@ -548,6 +595,10 @@ impl Drop for Nodes {
     }
 }
 
+fn host_of(machine: Option<u64>) -> String {
+    machine.map_or("127.0.0.1".into(), |machine| Hosts::address(machine).to_string())
+}
+
 /// As [`wait_for`], but polls less often, because each `status` starts a process.
 fn wait_for_status(what: &str, patience: Duration, mut condition: impl FnMut() -> bool) {
     wait_for(what, patience, || {
@@ -561,7 +612,7 @@ fn wait_for_status(what: &str, patience: Duration, mut condition: impl FnMut() -
 
 /// Ports such that base + 1 to base + 23 are free now. The listeners of the tests bind before they are used, and a test that
 /// runs beside this one draws from other ranges.
-fn free_base_port() -> u16 {
+pub(crate) fn free_base_port() -> u16 {
     static CLUSTERS: AtomicU16 = AtomicU16::new(0);
     // Each cluster of this process begins to look elsewhere: the ports of one that is starting are not taken yet.
     let own = CLUSTERS.fetch_add(1, Ordering::SeqCst).wrapping_mul(29);

@@ -54,7 +54,7 @@ pub(crate) struct Relays {
 }
 
 /// A node, where its peers call it, and where it listens.
-type Listener = (u64, u16, u16);
+pub(crate) type Listener = (u64, u16, u16);
 
 /// A node's file, in which it listens elsewhere than where its peers call it.
 pub(crate) fn behind(id: u64, text: &str) -> String {
@@ -86,7 +86,8 @@ impl Relays {
         Relays::with(&listeners, seed, Box::new(move |port, own| caller(&dir, port, own)))
     }
 
-    fn with(
+    /// With these listeners; `who` names the caller by its port and the listener's.
+    pub(crate) fn with(
         listeners: &[Listener],
         seed: u64,
         who: Box<dyn Fn(u16, u16) -> Option<u64> + Send + Sync>,
@@ -233,17 +234,21 @@ impl Shared {
 
 /// The node that has the end `port` of a connection to our port `own`.
 fn caller(dir: &Path, port: u16, own: u16) -> Option<u64> {
+    caller_by(port, own, |file| {
+        file.strip_prefix(dir).ok()?.to_str()?.strip_prefix("node-")?.strip_suffix(".toml")?.parse().ok()
+    })
+}
+
+/// The number that `number_of` gives to a word in the command line of the process that has the end `port` of a
+/// connection to our port `own`.
+pub(crate) fn caller_by(port: u16, own: u16, number_of: impl Fn(&Path) -> Option<u64>) -> Option<u64> {
     let text = std::fs::read_to_string("/proc/net/tcp").ok()?;
     let inode = inode(&text, port, own)?;
     let socket = PathBuf::from(format!("socket:[{inode}]"));
-    let processes = std::fs::read_dir("/proc").ok()?.flatten().map(|entry| entry.path());
-    processes.filter(|process| has_open(process, &socket)).find_map(|process| {
-        let words = std::fs::read(process.join("cmdline")).ok()?;
-        let words: Vec<&[u8]> = words.split(|octet| *octet == 0).collect();
-        words.iter().find_map(|word| {
-            let file = Path::new(std::str::from_utf8(word).ok()?).strip_prefix(dir).ok()?;
-            file.to_str()?.strip_prefix("node-")?.strip_suffix(".toml")?.parse().ok()
-        })
+    std::fs::read_dir("/proc").ok()?.flatten().map(|entry| entry.path()).find_map(|process| {
+        let words = std::fs::read_to_string(process.join("cmdline")).ok()?;
+        let number = words.split('\0').find_map(|word| number_of(Path::new(word)))?;
+        has_open(&process, &socket).then_some(number)
     })
 }
 

@@ -8,6 +8,7 @@ mod drain;
 mod drills;
 mod file_modes;
 mod file_systems;
+mod fleet;
 mod front_door;
 mod hostile_clients;
 mod interrupted;

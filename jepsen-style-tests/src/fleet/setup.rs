@@ -1,0 +1,153 @@
+//! What a fleet is made of: its datacenters, the network between them, and their node files.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use crate::machines::hosts::Hosts;
+use crate::machines::links::Links;
+use crate::machines::wires::Quality;
+use crate::run::relays::{Listener, Relays, caller_by};
+use crate::tools::lock;
+
+/// Node N is called at its base port + `CALLED` + N. `init` would use the range of the next cluster.
+const CALLED: u16 = 6;
+/// Behind a relay, node N listens at its base port + `BEHIND` + N.
+const BEHIND: u16 = 26;
+
+/// Changes the file of a datacenter's node.
+type Edit = Box<dyn Fn(&str, u64, String) -> String + Send>;
+
+/// The choices for a fleet.
+pub struct Setup {
+    pub(super) names: Vec<String>,
+    pub(super) has_panel: bool,
+    pub(super) has_small_disks: bool,
+    pub(super) round_trips_ms: Option<[u64; 3]>,
+    pub(super) regions: Vec<(String, String)>,
+    pub(super) edit: Edit,
+}
+
+impl Setup {
+    /// Datacenters with these names, on loopback. The first becomes the primary.
+    pub fn new(names: &[&str]) -> Setup {
+        Setup {
+            names: names.iter().map(|name| name.to_string()).collect(),
+            has_panel: false,
+            has_small_disks: false,
+            round_trips_ms: None,
+            regions: Vec::new(),
+            edit: Box::new(|_, _, text| text),
+        }
+    }
+
+    /// Each node serves the panel. Needs loopback.
+    pub fn with_panel(self) -> Setup {
+        Setup { has_panel: true, ..self }
+    }
+
+    /// Each node has a disk that can be filled to its last block. Needs `hosts::are_own`.
+    pub fn with_small_disks(self) -> Setup {
+        Setup { has_small_disks: true, ..self }
+    }
+
+    /// Each datacenter has a network namespace, with these round trips: first to second, first to third,
+    /// second to third. Needs `hosts::are_own`, and destinations that listen at [`Hosts::OUTSIDE`].
+    pub fn apart(self, round_trips_ms: [u64; 3]) -> Setup {
+        Setup { round_trips_ms: Some(round_trips_ms), ..self }
+    }
+
+    /// Passes `--region` to the `init` of one datacenter.
+    pub fn with_region(mut self, name: &str, region: &str) -> Setup {
+        self.regions.push((name.into(), region.into()));
+        self
+    }
+
+    /// Changes each node file, given the datacenter's name and the node's id.
+    pub fn with_edit(self, edit: impl Fn(&str, u64, String) -> String + Send + 'static) -> Setup {
+        Setup { edit: Box::new(edit), ..self }
+    }
+}
+
+/// What lies between the datacenters, which it numbers from 1.
+pub(super) enum Network {
+    /// Relays in front of each node's link, and the directory of each datacenter's cluster.
+    Loopback(Relays, Arc<Mutex<Vec<(PathBuf, u64)>>>),
+    /// One machine for each datacenter, and the round trips between them.
+    Machines(Hosts, [u64; 3]),
+}
+
+impl Network {
+    /// Connects the datacenters that have these base ports.
+    pub(super) fn start(setup: &Setup, base_ports: &[u16]) -> Network {
+        let Some(round_trips_ms) = setup.round_trips_ms else {
+            let listeners: Vec<Listener> = (1..)
+                .zip(base_ports)
+                .flat_map(|(number, base)| {
+                    (1..=3).map(move |n| (number, base + CALLED + n, base + BEHIND + n))
+                })
+                .collect();
+            let dirs = Arc::<Mutex<Vec<(PathBuf, u64)>>>::default();
+            let known = dirs.clone();
+            let who = move |port, own| {
+                let dirs = lock(&known).clone();
+                caller_by(port, own, |word| Some(dirs.iter().find(|(dir, _)| word.starts_with(dir))?.1))
+            };
+            return Network::Loopback(Relays::with(&listeners, 0, Box::new(who)).expect("free ports"), dirs);
+        };
+        let wires = (round_trips_ms != [0; 3]).then_some(0);
+        let hosts = Hosts::new(3, wires).expect("machines of our own");
+        let network = Network::Machines(hosts, round_trips_ms);
+        network.mend();
+        network
+    }
+
+    /// Notes that the processes with a file in `dir` belong to datacenter `number`.
+    pub(super) fn enter(&self, dir: &Path, number: u64) {
+        if let Network::Loopback(_, dirs) = self {
+            lock(dirs).push((dir.into(), number));
+        }
+    }
+
+    /// The machine of a datacenter, if it has one.
+    pub(super) fn machine(&self, number: u64) -> Option<u64> {
+        matches!(self, Network::Machines(..)).then_some(number)
+    }
+
+    pub(super) fn links(&self) -> &dyn Links {
+        match self {
+            Network::Loopback(relays, _) => relays,
+            Network::Machines(hosts, _) => hosts,
+        }
+    }
+
+    /// Undoes all cuts, and keeps the distances.
+    pub(super) fn mend(&self) {
+        self.links().mend().expect("the links are ours");
+        let Network::Machines(hosts, round_trips_ms) = self else { return };
+        for ((a, b), ms) in
+            [(1, 2), (1, 3), (2, 3)].into_iter().zip(round_trips_ms).filter(|(_, ms)| **ms > 0)
+        {
+            let delay = Duration::from_millis(*ms) / 2;
+            hosts.wire(a, b, Quality { delay: (delay, delay), ..Quality::GOOD }).expect("a wire of ours");
+        }
+    }
+
+    /// Puts the link of node `id` behind its relay, if there is one. A file without `[fleet]` gains it.
+    pub(super) fn node_file(&self, base_port: u16, id: u64, text: String) -> String {
+        if matches!(self, Network::Machines(..)) {
+            return text;
+        }
+        let port = |offset: u16| base_port + offset + id as u16;
+        let head = format!(
+            "\n[fleet]\nlisten = \"127.0.0.1:{}\"\naddress = \"127.0.0.1:{}\"\n",
+            port(BEHIND),
+            port(CALLED)
+        );
+        let Some((before, after)) = text.split_once("\n[fleet]\n") else { return text + &head };
+        let (section, rest) = after.split_at(after.find("\n[").unwrap_or(after.len()));
+        let is_kept = |line: &&str| !line.starts_with("listen =") && !line.starts_with("address =");
+        let kept: String = section.split_inclusive('\n').filter(is_kept).collect();
+        format!("{before}{head}{kept}{rest}")
+    }
+}

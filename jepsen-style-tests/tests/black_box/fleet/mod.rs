@@ -1,0 +1,3 @@
+//! Fleets of two or three real clusters. `jepsen_style_tests::fleet` starts and breaks them.
+
+mod relaying;
