@@ -9,6 +9,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::clock;
+use holdfast_relay::config::fleet::parse_name;
 use holdfast_relay::import::address;
 use holdfast_relay::tls::cluster_ca::{Authority, write_new};
 use panel_url::PanelUrl;
@@ -54,6 +55,13 @@ pub(crate) struct Options {
     /// Also write node-N.tar for each machine and operator.tar, for `holdfast install`
     #[arg(long, requires = "node")]
     pub bundle: bool,
+    /// Prepare the cluster for a fleet of datacenters: node N gets the link's port, base port + 30 + N,
+    /// or 2530 with --node
+    #[arg(long)]
+    pub fleet: bool,
+    /// The region in which the cluster stores mail; a fleet refuses a cluster of another region
+    #[arg(long, value_name = "NAME", requires = "fleet", value_parser = parse_name)]
+    pub region: Option<String>,
 }
 
 impl Options {
@@ -77,6 +85,8 @@ struct Planned {
     smtp: u16,
     peer: u16,
     admin: u16,
+    /// The port of the link to other clusters.
+    link: Option<u16>,
 }
 
 fn plan(options: &Options) -> anyhow::Result<Vec<Planned>> {
@@ -98,6 +108,7 @@ fn plan(options: &Options) -> anyhow::Result<Vec<Planned>> {
                     smtp: port(id, 0)?,
                     peer: port(id, 10)?,
                     admin: port(id, 20)?,
+                    link: options.fleet.then(|| port(id, 30)).transpose()?,
                 })
             })
             .collect();
@@ -121,7 +132,8 @@ fn plan(options: &Options) -> anyhow::Result<Vec<Planned>> {
             }
             let power = power.with_context(bad)?;
             let network = network.with_context(bad)?;
-            Ok(Planned { id, host, power, network, smtp: options.smtp_port, peer: 2510, admin: 2520 })
+            let (smtp, link) = (options.smtp_port, options.fleet.then_some(2530));
+            Ok(Planned { id, host, power, network, smtp, peer: 2510, admin: 2520, link })
         })
         .collect()
 }
@@ -174,6 +186,11 @@ fn node_file(
         toml::Value::from(postmaster.map_or(format!("postmaster@{hostname}"), Mailbox::to_string));
     let panel =
         options.panel_url().map(|url| url.section(&with_port(&listen, options.panel_port(&url, *id))));
+    let fleet = own.link.map(|port| {
+        let region = options.region.as_ref().map(|region| format!("region = \"{region}\"\n"));
+        let (listen, address) = (with_port(&listen, port), with_port(host, port));
+        format!("\n[fleet]\nlisten = \"{listen}\"\naddress = \"{address}\"\n{}", region.unwrap_or_default())
+    });
     format!(
         "# Node {id} of cluster {cluster}. Every setting with its meaning: config/reference.toml.\n\n\
          [node]\nid = {id}\nname = \"node-{id}\"\ndata_dir = \"{data_dir}\"\nplacement = {}\n\n\
@@ -183,11 +200,12 @@ fn node_file(
          # Mail to <Postmaster> goes here. An address at `hostname` needs a route.\n\
          postmaster = {postmaster}\n\
          tls_cert = \"pki/node-{id}.crt\"\ntls_key = \"pki/node-{id}.key\"\n\n\
-         [admin]\nlisten = \"{}\"\nca = \"pki/ca.crt\"\ncert = \"pki/node-{id}.crt\"\nkey = \"pki/node-{id}.key\"\n{}{}",
+         [admin]\nlisten = \"{}\"\nca = \"pki/ca.crt\"\ncert = \"pki/node-{id}.crt\"\nkey = \"pki/node-{id}.key\"\n{}{}{}",
         placement(own),
         with_port(&listen, own.peer),
         with_port(&listen, own.smtp),
         with_port(&listen, own.admin),
+        fleet.unwrap_or_default(),
         panel.unwrap_or_default(),
         if options.bundle { PACKAGE_LOG } else { "" },
     )
@@ -199,10 +217,13 @@ fn node_file(
 /// If something is in the way or the options contradict each other.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let nodes = plan(options)?;
+    if let Some(remedy) = parse_name(&options.datacenter).err().filter(|_| options.fleet) {
+        bail!("--datacenter {}: {remedy}", options.datacenter);
+    }
     let postmaster = options.postmaster.as_deref().map(parse_postmaster).transpose()?;
     let panel = options.panel_url();
     for port in panel.iter().flat_map(|url| nodes.iter().map(|n| options.panel_port(url, n.id))) {
-        if nodes.iter().any(|n| [n.smtp, n.peer, n.admin].contains(&port)) {
+        if nodes.iter().any(|n| [n.smtp, n.peer, n.admin].contains(&port) || n.link == Some(port)) {
             bail!("--panel: the nodes use port {port} already; name another port");
         }
     }
@@ -244,6 +265,12 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
 fn print_next_steps(options: &Options, id: u64) {
     let file = options.dir.join(format!("node-{id}.toml")).display().to_string();
     println!("next, start each node with its file:\n  holdfast run --config {file}");
+    if options.fleet {
+        let name = &options.datacenter;
+        println!(
+            "then found a fleet with `holdfast fleet init {name}`, or join one with `holdfast fleet add {name}`"
+        );
+    }
     match options.panel_url() {
         Some(url) => println!(
             "then get your link to the panel at {url}:\n  \

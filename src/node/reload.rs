@@ -37,7 +37,7 @@ use super::signals::{SignalAction, Signals};
 use super::tls;
 
 /// Prefixes of the settings that a reload applies. All others wait for the next start.
-const RELOADABLE: [&str; 43] = [
+const RELOADABLE: [&str; 44] = [
     "admin.ca",
     "admin.cert",
     "admin.key",
@@ -47,6 +47,7 @@ const RELOADABLE: [&str; 43] = [
     "delivery.",
     "dns.",
     "drill.",
+    "fleet.",
     "log.",
     "panel.extra_ports",
     "panel.mx",
@@ -398,6 +399,7 @@ pub(super) fn facts(
     certificates: Vec<Certificate>,
 ) -> anyhow::Result<NodeFileFacts> {
     let mut effective = old.clone();
+    effective.fleet = new.fleet.clone();
     effective.queue = new.queue.clone();
     effective.queue.erase_within = old.queue.erase_within;
     effective.queue.accept_timeout = old.queue.accept_timeout;

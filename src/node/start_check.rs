@@ -89,7 +89,10 @@ pub(super) fn key_ids(config: &Config) -> anyhow::Result<Vec<String>> {
 
 fn addresses(config: &Config) -> Vec<SocketAddr> {
     let smtp = all_listeners(config).map(|listener| listener.address).chain(config.smtp.health);
-    smtp.chain(config.panel.listen).chain([config.cluster.listen, config.admin.listen]).collect()
+    smtp.chain(config.panel.listen)
+        .chain(config.fleet.listen)
+        .chain([config.cluster.listen, config.admin.listen])
+        .collect()
 }
 
 /// Tries each `wanted` address. Of one that collides with a `held` one, only the host can be tried.

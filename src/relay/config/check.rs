@@ -37,6 +37,7 @@ pub(super) fn check(config: &Config) -> Result<(), InvalidSetting> {
     check_zones(smtp, dns)?;
     config.trace.check()?;
     config.panel.check()?;
+    config.fleet.check()?;
     check_networks("panel.private_networks", &config.panel.private_networks)?;
     check_networks("panel.proxy_from", &config.panel.proxy_from)?;
     check_storage(storage)

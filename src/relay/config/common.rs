@@ -7,7 +7,7 @@ use toml::Value;
 use super::node_file::Config;
 
 /// Prefixes of the settings that belong to one machine. The membership has its own comparison.
-const PER_NODE: [&str; 23] = [
+const PER_NODE: [&str; 26] = [
     "admin.",
     "cluster.ca",
     "cluster.cert",
@@ -19,6 +19,9 @@ const PER_NODE: [&str; 23] = [
     "delivery.public_addresses",
     "dns.servers",
     "drill.",
+    "fleet.address",
+    "fleet.listen",
+    "fleet.public",
     "log.output",
     "node.",
     "panel.listen",

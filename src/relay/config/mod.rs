@@ -2,7 +2,7 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `node_file`, `sections`, `smtp`, `drill`, `panel`, `pki`, `trace` | `Config`, its sections and their defaults |
+//! | `node_file`, `sections`, `smtp`, `drill`, `fleet`, `panel`, `pki`, `trace` | `Config`, its sections and their defaults |
 //! | `load` | reading the file |
 //! | `common` | the settings that nodes compare |
 //! | `template` | the file of a new node |
@@ -16,6 +16,7 @@
 pub mod check;
 pub mod common;
 pub mod drill;
+pub mod fleet;
 pub mod host;
 pub mod installed;
 pub mod known_members;

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::drill::DrillSection;
+use super::fleet::FleetSection;
 use super::panel::PanelSection;
 use super::pki::PkiSection;
 use super::sections::{
@@ -56,6 +57,9 @@ pub struct Config {
     /// The customers' panel and API.
     #[serde(default)]
     pub panel: PanelSection,
+    /// The link to other datacenters.
+    #[serde(default)]
+    pub fleet: FleetSection,
     /// The text from which these settings were read.
     #[serde(skip)]
     pub text: String,

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use anyhow::Context;
 use toml::{Table, Value};
 
+use super::host;
 use super::node_file::Config;
 use super::sections::{PeerSection, PlacementLabels, host_of};
 
@@ -65,6 +66,9 @@ impl<'a> Template<'a> {
             file["smtp"]["postmaster"] =
                 format!("{local}@{}", self.adapted("hostname", &smtp.hostname)).into();
         }
+        if let Some(address) = self.link_address() {
+            file["fleet"]["address"] = address.into();
+        }
         file["node"]["id"] = Value::try_from(self.id)?;
         file["node"]["name"] = format!("node-{}", self.id).into();
         file["node"]["placement"] = Value::try_from(&own.placement)?;
@@ -78,12 +82,21 @@ impl<'a> Template<'a> {
         ))
     }
 
+    /// Returns the new node's `[fleet] address`, if the member names one.
+    fn link_address(&self) -> Option<String> {
+        let fleet = &self.member.fleet;
+        let port = host::parse(&fleet.address)?.1.or(fleet.listen.map(|listen| listen.port()))?;
+        Some(host::text(self.host, self.port(port)))
+    }
+
     fn adapt(&self, key: &str, value: &mut Value) {
         match value {
-            // The panel's public names are the same on all nodes.
-            _ if matches!(key, "url" | "mx" | "sender") => {}
+            // The panel's public names and the region are the same on all nodes.
+            _ if matches!(key, "url" | "mx" | "sender" | "region") => {}
             // A copied address would hide that customers do not admit the new machine.
-            Value::Array(items) if key == "public_addresses" && self.host != self.member_host() => {
+            Value::Array(items)
+                if matches!(key, "public_addresses" | "public") && self.host != self.member_host() =>
+            {
                 items.clear()
             }
             Value::Table(table) => table.iter_mut().for_each(|(key, value)| self.adapt(key, value)),

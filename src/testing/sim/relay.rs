@@ -93,6 +93,8 @@ impl Files {
             panel: None,
             no_panel: true,
             bundle: false,
+            fleet: false,
+            region: None,
         })
         .unwrap();
         let configs = (1..=NODES).map(|id| {
