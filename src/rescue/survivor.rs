@@ -124,7 +124,7 @@ impl Survivor {
         }
         // Other tables may not load with rows missing, and an export does not need them.
         self.queue.attach(match self.is_damaged() {
-            true => Arc::new(MessageRows(self.log.clone())),
+            true => Arc::new(MessageRows { all: self.log.clone(), from: 0 }),
             false => self.log.clone(),
         });
         let state = self.queue.loader()(&tables);

@@ -4,6 +4,8 @@ use bincode::{Decode, Encode};
 use holdfast_cluster::LogIndex;
 use holdfast_storage::codec::{decode, encode};
 
+use super::fleet::{Custody, Verdict};
+
 /// The result of a command, returned to its proposer. The order of variants is part of the format.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum CommandResult {
@@ -31,6 +33,10 @@ pub enum CommandResult {
     Recorded(LogIndex),
     /// A restore has begun, and no setting changes until it ends.
     Restoring,
+    /// As `Accepted`, and a keeper must have a copy under this custody before the 250.
+    Shared(Custody),
+    /// The verdicts on a copy, a piece, or each of several updates.
+    Kept(Vec<Verdict>),
 }
 
 impl CommandResult {

@@ -15,6 +15,8 @@ pub enum Change {
     Released(MessageId, Vec<u16>),
     /// A settled message left the queue.
     Removed(MessageId),
+    /// A message left the queue, because another cluster has it now.
+    Ceded(MessageId),
     /// Routes, pauses or holds changed, first at this time. The queue must be scanned again.
     Routes(ClusterTime),
 }

@@ -12,16 +12,25 @@ pub(super) struct Decoded {
     pub(super) tables: SmallTables,
     /// The routes; `None` if they have rows of their own.
     pub(super) routes: Option<RouteEntries>,
-    /// The encoded counts of the messages, or nothing.
-    pub(super) counts: Vec<u8>,
+    pub(super) counts: Counts,
 }
 
+/// The encoded counts of the messages and of the copies. Each may be empty.
+pub(super) type Counts = (Vec<u8>, Vec<u8>);
+
 /// Encodes the part at the level of `tables`. `routes` are left out from [`feature_level::TAGS`] on.
-pub(super) fn encode(tables: &SmallTables, routes: &RouteEntries, counts: Vec<u8>) -> Vec<u8> {
-    let SmallTables { raised_to: _, now, recent_ids, pieces, ledger, pauses, tags } = tables;
+pub(super) fn encode(tables: &SmallTables, routes: &RouteEntries, (counts, copies): Counts) -> Vec<u8> {
+    let SmallTables { raised_to: _, now, recent_ids, pieces, ledger, pauses, tags, fleet } = tables;
     match tables.level() {
         ..feature_level::TAGS => legacy::encode_tables(tables, routes, counts),
-        level => encode_row(level, &(tags, now, recent_ids, pieces, ledger, pauses, counts)),
+        level @ ..feature_level::FLEET => {
+            encode_row(level, &(tags, now, recent_ids, pieces, ledger, pauses, counts))
+        }
+        level => {
+            let moved = ledger.map(|ledger| (ledger.adopted, ledger.ceded)).unwrap_or_default();
+            let earlier = (tags, now, recent_ids, pieces, ledger, pauses, counts);
+            encode_row(level, &(earlier, fleet, moved, copies))
+        }
     }
 }
 
@@ -33,13 +42,18 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Decoded, String> {
     let raised_to = row_level(WHAT, bytes)?;
     if raised_to < feature_level::TAGS {
         let (tables, routes, counts) = legacy::decode_tables(bytes)?;
-        return Ok(Decoded { tables, routes: Some(routes), counts });
+        return Ok(Decoded { tables, routes: Some(routes), counts: (counts, Vec::new()) });
     }
-    let (tags, now, recent_ids, pieces, ledger, pauses, counts) = decode_row(WHAT, bytes)?;
-    let tables = SmallTables { raised_to, now, recent_ids, pieces, ledger, pauses, tags };
+    let (earlier, fleet, moved, copies) = match raised_to {
+        ..feature_level::FLEET => (decode_row(WHAT, bytes)?, None, (0, 0), Vec::new()),
+        _ => decode_row(WHAT, bytes)?,
+    };
+    let (tags, now, recent_ids, pieces, ledger, pauses, counts) = earlier;
+    let mut tables = SmallTables { raised_to, now, recent_ids, pieces, ledger, pauses, tags, fleet };
+    tables.ledger.iter_mut().for_each(|ledger| (ledger.adopted, ledger.ceded) = moved);
     match known_tags::first_unknown(&tables.tags) {
         Some(tag) => Err(format!("{WHAT}: {}", tagged::unknown(tag))),
-        None => Ok(Decoded { tables, routes: None, counts }),
+        None => Ok(Decoded { tables, routes: None, counts: (counts, copies) }),
     }
 }
 
@@ -59,7 +73,7 @@ mod tests {
     fn p1_a_long_window_is_read_back() {
         let recent_ids = BTreeMap::from_iter((0..3_000_000).map(|n| (MessageId(n), n % 2 == 0))).into();
         let tables = SmallTables { recent_ids, ..SmallTables::default() };
-        assert!(decode(&encode(&tables, &RouteEntries::new(), Vec::new())).unwrap().tables == tables);
+        assert!(decode(&encode(&tables, &RouteEntries::new(), Counts::default())).unwrap().tables == tables);
     }
 
     /// The tables stay readable at level 2 until the cluster's level is raised.
@@ -67,7 +81,7 @@ mod tests {
     fn tables_say_who_can_read_them() {
         let held = RouteEntry { route: None, since: ClusterTime(5), made_by: LogIndex(7) };
         let routes = RouteEntries::from([("a".into(), held)]);
-        let encode = |tables: &SmallTables| encode(tables, &routes, Vec::new());
+        let encode = |tables: &SmallTables| encode(tables, &routes, Counts::default());
         let mut tables = SmallTables { now: ClusterTime(9), ..SmallTables::default() };
         assert_eq!(encode(&tables)[0], feature_level::OLDEST);
         assert_eq!(decode(&encode(&tables)).unwrap().routes.as_ref(), Some(&routes));

@@ -7,6 +7,7 @@ use holdfast_storage::codec::{CodecError, decode, encode};
 
 use super::config_change::ConfigChange;
 use super::feature_level;
+use super::fleet::FleetCommand;
 use super::message::{ClusterTime, Envelope, Extensions, MessageId};
 use super::record_change::RecordsCommand;
 use super::restore_step::RestoreStep;
@@ -143,6 +144,11 @@ pub enum Command {
         /// The step.
         step: RestoreStep,
     },
+    /// Changes the roster or the custody of mail. Needs [`feature_level::FLEET`].
+    Fleet {
+        /// The change.
+        change: FleetCommand,
+    },
 }
 
 impl Command {
@@ -168,6 +174,7 @@ impl Command {
             Command::Audit { .. } | Command::Revoke { .. } => feature_level::AUDIT,
             Command::Hold { .. } => feature_level::HOLDS,
             Command::Restore { .. } => feature_level::RESTORE,
+            Command::Fleet { .. } => feature_level::FLEET,
             Command::Configure { change } => {
                 let routes = change.routes.values().map(|(_, change)| routes::required_level(change));
                 routes.fold(feature_level::CONFIGURE, u8::max)

@@ -22,13 +22,14 @@
 //! | 12 | in the small tables: the counts of a long queue, and the recent ids in packed pages |
 //! | 13 | [tagged fields](super::tagged) of settings and envelopes; routes in their own rows |
 //! | 14 | the steps of a restore, and the row of its state |
+//! | 15 | fleets: the roster, custody, copies and the journal of settings |
 //!
 //! A new field of a domain's settings or of an envelope needs a tag, and no level.
 
 /// The oldest level that is read, and the level of a cluster that was never raised.
 pub const OLDEST: u8 = 2;
 /// The newest level that this version knows.
-pub const NEWEST: u8 = 14;
+pub const NEWEST: u8 = 15;
 /// The level that routes with pinned keys need.
 pub const PINS: u8 = 3;
 /// The level that envelope extensions and non-ASCII addresses need.
@@ -67,6 +68,8 @@ pub const COUNTS: u8 = 12;
 pub const TAGS: u8 = 13;
 /// The level that a restore needs.
 pub const RESTORE: u8 = 14;
+/// The level that a fleet needs.
+pub const FLEET: u8 = 15;
 
 /// True if this version can read data of `level`.
 pub fn is_known(level: u8) -> bool {

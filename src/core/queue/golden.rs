@@ -282,8 +282,14 @@ fn golden_rows_and_tables() {
         tables.raised_to = if level == 2 { 0 } else { level };
         match level {
             9 => {
-                tables.ledger =
-                    Some(Ledger { accepted: 15, handed_off: 4, bounced: 3, removed: 2, withdrawn: 1 })
+                tables.ledger = Some(Ledger {
+                    accepted: 15,
+                    handed_off: 4,
+                    bounced: 3,
+                    removed: 2,
+                    withdrawn: 1,
+                    ..Ledger::default()
+                })
             }
             11 => {
                 for (name, pause) in [("a.example", Some(pause())), ("*", Some(pause())), ("*", None)] {
@@ -293,7 +299,7 @@ fn golden_rows_and_tables() {
             13 => tables.tags = [Tag(1), Tag(1001)].into(),
             _ => {}
         }
-        let encoded = checkpoint::encode(&tables, &routes, Vec::new());
+        let encoded = checkpoint::encode(&tables, &routes, Default::default());
         assert_golden(&format!("tables-{level}"), &encoded);
         let decoded = checkpoint::decode(&encoded).expect("what was encoded");
         assert_eq!((&decoded.tables, decoded.routes.as_ref()), (&tables, (level < 13).then_some(&routes)));

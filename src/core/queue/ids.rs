@@ -26,19 +26,22 @@ impl IdGenerator {
     }
 
     /// Returns a fresh id. `committed` is the queue's cluster time at `now`.
-    pub fn next_id(&mut self, committed: ClusterTime, now: Instant) -> MessageId {
+    ///
+    /// In a fleet, the counter's upper byte is the number of the `cluster`.
+    pub fn next_id(&mut self, committed: ClusterTime, cluster: Option<u8>, now: Instant) -> MessageId {
+        let count_max = if cluster.is_some() { u8::MAX.into() } else { u16::MAX };
         if committed > self.committed {
             (self.committed, self.seen_at) = (committed, now);
         }
         let estimate = ClusterTime(self.committed.0 + now.duration_since(self.seen_at).as_millis() as u64);
         if estimate > self.last {
             (self.last, self.count) = (estimate, 0);
-        } else if self.count == u16::MAX {
+        } else if self.count >= count_max {
             // The counter is exhausted: borrow from the next millisecond.
             (self.last, self.count) = (ClusterTime(self.last.0 + 1), 0);
         } else {
             self.count += 1;
         }
-        MessageId::new(self.last, self.node, self.start, self.count)
+        MessageId::new(self.last, self.node, self.start, u16::from(cluster.unwrap_or(0)) << 8 | self.count)
     }
 }

@@ -44,6 +44,18 @@ impl Queue {
         });
         assert!(each.is_ok(), "a row is unreadable");
         assert_eq!(self.totals(), totals);
+        let mut by_epoch = std::collections::BTreeMap::new();
+        let mut count = |message: &Message| {
+            message.custody().iter().for_each(|it| *by_epoch.entry((it.home, it.epoch)).or_default() += 1);
+        };
+        messages.iter().for_each(&mut count);
+        let each = self.copies.all().each(|copy| {
+            assert!(copy.bodies.iter().all(|index| seen.insert(*index)), "a body of {} is shared", copy.id);
+            assert!(copy.custody().is_some() && !self.contains(copy.id), "{} is no copy", copy.id);
+            count(copy);
+        });
+        assert!(each.is_ok(), "a copy is unreadable");
+        assert_eq!(self.holdings().shared, by_epoch);
         self.messages.backlog().check(&messages);
         self.audit_log().check();
         self.records().check();
@@ -105,7 +117,8 @@ mod tests {
         w.settle(2, 0, DeliveryStatus::Failed, Some(5));
         w.settle(3, 0, DeliveryStatus::Removed, None);
         w.apply(Command::Withdraw { id: id(4) }, 0);
-        let ledger = Ledger { accepted: 5, handed_off: 1, bounced: 1, removed: 1, withdrawn: 1 };
+        let ledger =
+            Ledger { accepted: 5, handed_off: 1, bounced: 1, removed: 1, withdrawn: 1, ..Ledger::default() };
         assert_eq!(w.queue.ledger(), Some(ledger));
     }
 

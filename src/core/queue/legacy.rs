@@ -271,7 +271,7 @@ pub(super) fn decode_tables(bytes: &[u8]) -> Result<(SmallTables, RouteEntries, 
         (domain, RouteEntry { route, since, made_by })
     });
     Ok((
-        SmallTables { now, recent_ids, pieces, raised_to, ledger, pauses, tags: Tags::new() },
+        SmallTables { now, recent_ids, pieces, raised_to, ledger, pauses, tags: Tags::new(), fleet: None },
         routes.collect(),
         counts,
     ))

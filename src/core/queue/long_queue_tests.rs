@@ -82,7 +82,7 @@ fn checkpoint_at(level: u8) -> (World, Checkpointed, Vec<u8>) {
     (0..3).for_each(|n| _ = world.accept(n, 2));
     let delta = world.queue.delta();
     rows.write(delta.rows.into_iter().filter(|(key, _)| *key < TABLE_ROWS_FROM).collect(), delta.gone);
-    (world, rows, checkpoint::decode(&delta.tables).unwrap().counts)
+    (world, rows, checkpoint::decode(&delta.tables).unwrap().counts.0)
 }
 
 #[test]

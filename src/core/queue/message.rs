@@ -25,6 +25,7 @@ use bincode::{Decode, Encode};
 use holdfast_cluster::LogIndex;
 
 use super::feature_level;
+use super::fleet::Custody;
 use super::tables::row_codec::{decode_row, encode_row, row_level};
 use super::tagged::tagged;
 use crate::smtp::address::{Mailbox, ReversePath};
@@ -56,6 +57,11 @@ impl MessageId {
     /// The cluster time at which the id was created.
     pub fn created_at(self) -> ClusterTime {
         ClusterTime((self.0 >> Self::BELOW_TICK) as u64)
+    }
+
+    /// True if the id has no more than its 80 bits.
+    pub fn is_well_formed(self) -> bool {
+        self.0 >> 80 == 0
     }
 
     /// Reads an id as [`fmt::Display`] writes it; lower case is accepted.
@@ -215,6 +221,10 @@ tagged! {
         /// Header fields that go before the stored bytes: ASCII lines that end in CRLF. They can
         /// state what is known only after the pieces were stored.
         1001 prefix: Vec<u8>,
+        /// The home and epoch of a message that is shared with a fleet. Only the state machine sets it.
+        1002 custody: Option<Box<Custody>>,
+        /// In a fleet, the message that a DSN reports on. Only the state machine sets it.
+        1003 notice_of: Option<MessageId>,
     }
 }
 
@@ -386,6 +396,23 @@ pub struct Message {
 }
 
 impl Message {
+    /// Returns its custody; `None` unless it is shared with a fleet.
+    pub fn custody(&self) -> Option<&Custody> {
+        self.envelope.extensions.tagged.custody.as_deref()
+    }
+
+    /// Returns the time of its acceptance. Another cluster's id has that cluster's time.
+    pub fn born(&self) -> ClusterTime {
+        self.custody().map_or(self.id.created_at(), |custody| ClusterTime(custody.born_ms))
+    }
+
+    /// Counts a change that keepers must hear of.
+    pub(super) fn count_change(&mut self) {
+        if let Some(custody) = &mut self.envelope.extensions.tagged.custody {
+            custody.changes = custody.changes.saturating_add(1);
+        }
+    }
+
     /// Numbers of the recipients for which the message is kept, counted and rescued.
     pub fn unsettled(&self) -> impl Iterator<Item = u16> + '_ {
         let numbered = self.envelope.recipients.iter().enumerate();

@@ -21,7 +21,14 @@ use memchr::memmem;
 
 use super::backlog::Backlog;
 use super::message::{Message, MessageId};
-use super::tables::table::TABLE_ROWS_FROM;
+
+/// The row keys that one store has. Those of own messages are their ids.
+const STORE_KEYS: u128 = 1 << 100;
+/// The first row key of the copies.
+pub const COPY_ROWS_FROM: u128 = STORE_KEYS;
+
+/// The numbers of shared messages, by home and epoch.
+type ByEpoch = BTreeMap<(u8, u32), usize>;
 
 /// Messages that are read in one step. One may have a row of a megabyte.
 const READ_BATCH: usize = 100;
@@ -57,6 +64,7 @@ pub(crate) struct MessageStore {
     rows: Option<Arc<dyn RowSource>>,
     totals: Totals,
     backlog: Backlog,
+    by_epoch: ByEpoch,
     /// In memory and newer than any row.
     dirty: BTreeSet<MessageId>,
     /// Rows of the checkpoint under way, and of the newest complete one, as far as they are still in memory and unchanged.
@@ -79,6 +87,10 @@ impl MessageStore {
 
     pub(crate) fn backlog(&self) -> &Backlog {
         &self.backlog
+    }
+
+    pub(crate) fn by_epoch(&self) -> &ByEpoch {
+        &self.by_epoch
     }
 
     fn row_of(&self, id: MessageId) -> Option<&Arc<dyn RowSource>> {
@@ -133,21 +145,32 @@ impl MessageStore {
         self.totals.messages += 1;
         self.totals.bytes += message.size;
         self.totals.deferred += message.is_deferred() as usize;
+        if let Some(custody) = message.custody() {
+            *self.by_epoch.entry((custody.home, custody.epoch)).or_default() += 1;
+        }
     }
 
     fn discount(&mut self, message: &Message) {
         self.totals.messages -= 1;
         self.totals.bytes -= message.size;
         self.totals.deferred -= message.is_deferred() as usize;
+        if let Some(key) = message.custody().map(|custody| (custody.home, custody.epoch))
+            && let Some(count @ 2..) = self.by_epoch.remove(&key)
+        {
+            self.by_epoch.insert(key, count - 1);
+        }
     }
 
     /// Takes in a message that is not here yet.
-    pub(crate) fn insert(&mut self, message: Message) {
+    pub(crate) fn insert(&mut self, message: Message) -> Arc<Message> {
         let id = message.id;
         self.count(&message);
         self.backlog.add(&message, None);
         self.dirty.insert(id);
-        self.young.insert(id, CachedMessage { message: Arc::new(message), has_row: false });
+        // A message that returns replaces its old row, so the next checkpoint must not delete that.
+        let (message, has_row) = (Arc::new(message), self.left.remove(&id));
+        self.young.insert(id, CachedMessage { message: message.clone(), has_row });
+        message
     }
 
     /// Changes one recipient of a message that is here.
@@ -214,15 +237,21 @@ impl MessageStore {
     pub(crate) fn encode_counts(&self) -> Vec<u8> {
         let is_worthwhile =
             self.totals.messages >= STORED_COUNTS_FROM && self.backlog.size() <= STORED_COUNTS_MAX;
-        if is_worthwhile { codec::encode(&(self.totals, &self.backlog)) } else { Vec::new() }
+        match is_worthwhile {
+            true if self.by_epoch.is_empty() => codec::encode(&(self.totals, &self.backlog)),
+            true => codec::encode(&(self.totals, &self.backlog, &self.by_epoch)),
+            false => Vec::new(),
+        }
     }
 
     /// The messages of the newest checkpoint. They are read only if its `counts` do not cover them.
     pub(crate) fn load(rows: Option<Arc<dyn RowSource>>, counts: &[u8]) -> Result<MessageStore, String> {
-        if let Ok((totals, backlog)) = codec::decode_large::<(Totals, Backlog)>("counts", counts)
-            && rows.as_ref().and_then(|rows| rows.count_below(TABLE_ROWS_FROM)) == Some(totals.messages)
+        let unshared = codec::decode_large("counts", counts);
+        let unshared = unshared.map(|(totals, backlog): (Totals, Backlog)| (totals, backlog, ByEpoch::new()));
+        if let Ok((totals, backlog, by_epoch)) = unshared.or_else(|_| codec::decode_large("counts", counts))
+            && rows.as_ref().and_then(|rows| rows.count_below(STORE_KEYS)) == Some(totals.messages)
         {
-            return Ok(MessageStore { rows, totals, backlog, ..MessageStore::default() });
+            return Ok(MessageStore { rows, totals, backlog, by_epoch, ..MessageStore::default() });
         }
         let mut messages = MessageStore { rows, ..MessageStore::default() };
         let mut after = None;
@@ -370,29 +399,36 @@ impl Iterator for AllMessages {
     }
 }
 
-/// A view of the checkpoint that lists only the keys of messages.
-pub struct MessageRows(pub Arc<dyn RowSource>);
+/// A view of the checkpoint that has only the rows of one store, under their ids.
+pub struct MessageRows {
+    /// All rows.
+    pub all: Arc<dyn RowSource>,
+    /// The store's first row key: 0 or [`COPY_ROWS_FROM`].
+    pub from: u128,
+}
 
 impl RowSource for MessageRows {
-    fn contains(&self, key: u128) -> bool {
-        self.0.contains(key)
+    fn contains(&self, id: u128) -> bool {
+        id < STORE_KEYS && self.all.contains(self.from + id)
     }
 
-    fn get(&self, key: u128) -> Result<Option<Bytes>, ReadError> {
-        self.0.get(key)
+    fn get(&self, id: u128) -> Result<Option<Bytes>, ReadError> {
+        self.all.get(self.from + id)
     }
 
-    fn read(&self, keys: &[u128]) -> Result<Vec<(u128, Bytes)>, ReadError> {
-        self.0.read(keys)
+    fn read(&self, ids: &[u128]) -> Result<Vec<(u128, Bytes)>, ReadError> {
+        let mut rows = self.all.read(&Vec::from_iter(ids.iter().map(|id| self.from + id)))?;
+        rows.iter_mut().for_each(|(key, _)| *key -= self.from);
+        Ok(rows)
     }
 
     fn keys(&self, after: Option<u128>, max: usize) -> Vec<u128> {
-        let mut keys = self.0.keys(after, max);
-        keys.retain(|key| *key < TABLE_ROWS_FROM);
-        keys
+        let after = after.map_or(self.from.checked_sub(1), |id| Some(self.from + id.min(STORE_KEYS)));
+        let ids = self.all.keys(after, max).into_iter().map(|key| key - self.from);
+        ids.filter(|id| *id < STORE_KEYS).collect()
     }
 
-    fn count_below(&self, key: u128) -> Option<usize> {
-        self.0.count_below(key.min(TABLE_ROWS_FROM))
+    fn count_below(&self, id: u128) -> Option<usize> {
+        Some(self.all.count_below(self.from + id.min(STORE_KEYS))? - self.all.count_below(self.from)?)
     }
 }

@@ -16,6 +16,7 @@
 //! | `quoting` | foreign text, made fit for a notice |
 //! | `record_change`, `notice` | an atomic change of records; the mail that belongs to it |
 //! | `service_state`, `restore_step`, `restore` | all state but mail, as items; the steps of a restore; their effect |
+//! | `fleet` | other clusters, the copies of their mail, and takeovers |
 //! | `ledger`, `drill_domain` | counters of accepted and settled mail; the domains of drills |
 //! | `backlog` | pending recipients by domain |
 //! | `changes` | the feed for the leader's scheduler |
@@ -38,6 +39,7 @@ pub mod dsn;
 pub mod feature_level;
 #[cfg(test)]
 mod fixture;
+pub mod fleet;
 #[cfg(test)]
 mod golden;
 pub mod ids;

@@ -5,6 +5,7 @@ use holdfast_cluster::{LogPosition, ReadError};
 use super::answer::CommandResult;
 use super::changes::Change;
 use super::config_change::ConfigChange;
+use super::fleet::FleetChange;
 use super::message::{MessageId, RecipientState};
 use super::state::Queue;
 use super::tables::mailboxes::ListChange;
@@ -27,7 +28,9 @@ impl Queue {
                     continue;
                 }
                 has_changed = true;
+                self.fleet_notes.push(FleetChange::Changed(id));
                 message = self.messages.change(message, number as usize, |message| {
+                    message.count_change();
                     let hold = message.envelope.extensions.hold.get_or_insert_default();
                     if is_held {
                         hold.recipients.insert(number);

@@ -29,13 +29,15 @@ impl Queue {
 
     /// Encodes the small tables, as a checkpoint stores them.
     pub fn encoded_tables(&self) -> Vec<u8> {
-        checkpoint::encode(&self.tables, self.routes(), Vec::new())
+        checkpoint::encode(&self.tables, self.routes(), Default::default())
     }
 
     /// Prepares for a log with gaps. The entry that raised level and tags may be lost, and lost rows
     /// unbalance the ledger.
     pub fn expect_gaps(&mut self) {
         self.tables.ledger = None;
+        // A missing row must not pass for a settled one, or its keepers would drop their copies.
+        self.tables.fleet.iter_mut().for_each(|fleet| fleet.timelines = Default::default());
         self.tables.raised_to = feature_level::NEWEST;
         self.tables.tags = known_tags::all();
     }

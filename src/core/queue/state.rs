@@ -10,6 +10,7 @@ use super::answer::CommandResult;
 use super::backlog::Backlog;
 use super::changes::{Change, ChangeFeed};
 use super::command::Command;
+use super::fleet::LeaderNotes;
 use super::ledger::Ledger;
 use super::message::{ClusterTime, Message, MessageId};
 use super::message_store::{MessageStore, Page, Totals};
@@ -32,6 +33,8 @@ use crate::smtp::address::Mailbox;
 #[derive(Default)]
 pub struct Queue {
     pub(crate) messages: MessageStore,
+    /// The copies of other clusters' messages. They are never scheduled, and never expire.
+    pub(crate) copies: MessageStore,
     pub(crate) tables: SmallTables,
     pub(super) row_tables: RowTables,
     /// The rows of the newest complete checkpoint.
@@ -48,6 +51,8 @@ pub struct Queue {
     pub(super) no_room: bool,
     /// Leader only, not replicated: the size of the records when `no_room` was set.
     pub(super) record_bytes_when_full: usize,
+    /// Leader only, not replicated: changes of custody, and the fleet's lease.
+    pub(super) fleet_notes: LeaderNotes,
     /// This node only: finished messages not yet overwritten, by last body. Feeds the mail log.
     pub(super) erasing: BTreeMap<LogIndex, MessageId>,
 }

@@ -13,13 +13,14 @@ use super::answer::CommandResult;
 use super::changes::Change;
 use super::checkpoint::{self, Decoded};
 use super::command::Command;
+use super::fleet::{Fingerprint, FleetChange, LeaderNotes};
 use super::ledger::Ledger;
 use super::message::{ClusterTime, Envelope, Message, MessageId};
-use super::message_store::{MessageRows, MessageStore};
+use super::message_store::{COPY_ROWS_FROM, MessageRows, MessageStore};
 use super::pieces::{PieceRef, Pieces};
 use super::record_change::{ListWrite, RecordsCommand, RouteWrite};
 use super::restore_step::RestoreStep;
-use super::settlement::{Dsn, RecipientOutcome};
+use super::settlement::{DeliveryStatus, Dsn, RecipientOutcome};
 use super::state::Queue;
 use super::tables::RowTables;
 use super::tables::records::{HEADROOM_BYTES, TABLE_BYTES_MAX};
@@ -45,8 +46,14 @@ const _: () = assert!(RECENT_IDS_MS >= 4 * ACCEPT_TIMEOUT_MAX_MS);
 const ERASING_MAX: usize = 1 << 18;
 
 impl Queue {
-    fn insert(&mut self, message: Message) {
+    /// Queues the message of entry `at`. `news` tells the leader who copies it to the keepers.
+    fn insert(&mut self, at: LogPosition, mut message: Message, news: fn(MessageId) -> FleetChange) {
         let id = message.id;
+        if let Some(custody) = self.new_custody(at, id, message.envelope.arrival_unix_s) {
+            message.envelope.extensions.tagged.custody = Some(Box::new(custody));
+            self.fleet_notes.push(news(id));
+        }
+        self.row_tables.marks.row_added(&message);
         for recipient in &message.envelope.recipients {
             self.row_tables.traffic.count_accepted(&self.tables, &self.row_tables.routes, recipient);
         }
@@ -63,6 +70,16 @@ impl Queue {
         if let Some(ledger) = &mut self.tables.ledger {
             ledger.count_finished(message);
         }
+        if message.custody().is_some() {
+            self.fleet_notes.push(FleetChange::Settled(message.id, Fingerprint::of(message)));
+        }
+        self.opened.remove(&message.id);
+        self.erase_content(message, erase);
+    }
+
+    /// Adds the bodies of a row that has left this cluster to `erase`.
+    pub(super) fn erase_content(&mut self, message: &Message, erase: &mut Vec<LogIndex>) {
+        self.row_tables.marks.row_removed(message.id);
         // Bodies are overwritten in order, so the last one stands for the whole message.
         if let Some(last) = message.bodies.last() {
             self.erasing.insert(*last, message.id);
@@ -72,10 +89,9 @@ impl Queue {
             }
         }
         erase.extend_from_slice(&message.bodies);
-        self.opened.remove(&message.id);
     }
 
-    fn drop_pieces(&mut self, id: MessageId, erase: &mut Vec<LogIndex>) {
+    pub(super) fn drop_pieces(&mut self, id: MessageId, erase: &mut Vec<LogIndex>) {
         if let Some(pieces) = self.tables.pieces.remove(&id) {
             self.piece_bytes -= pieces.bytes();
             erase.extend(pieces.bodies());
@@ -132,7 +148,7 @@ impl Queue {
             self.tables.pieces.remove(&id).unwrap_or_default().bodies().collect()
         };
         let accepted = (at.term.0, at.index);
-        self.insert(Message { id, envelope, size, accepted, bodies });
+        self.insert(at, Message { id, envelope, size, accepted, bodies }, FleetChange::Accepted);
         CommandResult::Accepted
     }
 
@@ -208,16 +224,21 @@ impl Queue {
         body_bytes: u32,
         erase: &mut Vec<LogIndex>,
     ) -> Result<CommandResult, ReadError> {
-        let mut needs_dsn = false;
+        let mut reported = None;
         for outcome in outcomes {
             let number = outcome.recipient as usize;
             let Some(message) = self.messages.get(outcome.id)? else { continue };
             if message.envelope.recipients.get(number).is_none_or(|r| r.state.is_settled()) {
                 continue;
             }
-            needs_dsn |= outcome.is_reported(&message.envelope);
-            let message =
-                self.messages.change(message, number, |message| outcome.apply_to(&mut message.envelope));
+            reported = reported.or(outcome.is_reported(&message.envelope).then_some(message.id));
+            let is_news = outcome.status != DeliveryStatus::Deferred;
+            let message = self.messages.change(message, number, |message| {
+                if is_news {
+                    message.count_change();
+                }
+                outcome.apply_to(&mut message.envelope);
+            });
             self.row_tables.traffic.count_outcome(
                 &self.tables,
                 &self.row_tables.routes,
@@ -227,19 +248,16 @@ impl Queue {
                 self.remove_finished(&message, erase);
                 self.tables.recent_ids.insert(message.id, false);
                 self.announce(Change::Removed(message.id));
+            } else if is_news {
+                self.fleet_notes.push(FleetChange::Changed(message.id));
             }
         }
         match dsn {
             // Queued exactly if this entry applied a reportable outcome: never lost, never doubled.
-            Some(Dsn { id, envelope }) if needs_dsn && !self.messages.contains(id) => {
-                let accepted = (at.term.0, at.index);
-                self.insert(Message {
-                    id,
-                    envelope,
-                    size: body_bytes as u64,
-                    accepted,
-                    bodies: vec![at.index],
-                });
+            Some(Dsn { id, mut envelope }) if reported.is_some() && !self.has_row(id) => {
+                envelope.extensions.tagged.notice_of = reported.filter(|_| self.fleet().is_some());
+                let (size, accepted, bodies) = (body_bytes.into(), (at.term.0, at.index), vec![at.index]);
+                self.insert(at, Message { id, envelope, size, accepted, bodies }, FleetChange::Changed);
             }
             _ => erase.push(at.index),
         }
@@ -336,7 +354,11 @@ impl Queue {
         }
         if let Some((envelope, size)) = change.notice {
             let (accepted, bodies) = ((at.term.0, at.index), vec![at.index]);
-            self.insert(Message { id: change.id, envelope, size, accepted, bodies });
+            self.insert(
+                at,
+                Message { id: change.id, envelope, size, accepted, bodies },
+                FleetChange::Changed,
+            );
         }
         CommandResult::Recorded(at.index)
     }
@@ -392,9 +414,24 @@ fn may_be_newer(command: &[u8]) -> bool {
     command.first().is_some_and(|level| !(feature_level::OLDEST..feature_level::TAGS).contains(level))
 }
 
+/// Returns the rows of a store whose keys begin at `from`: one a chunk, because a row may be large.
+fn chunks_of(
+    store: &MessageStore,
+    from: u128,
+) -> impl Iterator<Item = Result<SnapshotChunk, ReadError>> + use<> {
+    let chunk = move |message: Arc<Message>| {
+        Ok(SnapshotChunk { rows: vec![(from + message.id.0, message.row())], bodies: message.bodies.clone() })
+    };
+    store.all().flat_map(move |messages| {
+        let (messages, failed) = messages.map_or_else(|e| (Vec::new(), Some(Err(e))), |all| (all, None));
+        messages.into_iter().map(chunk).chain(failed)
+    })
+}
+
 impl StateMachine for Queue {
     fn attach(&mut self, rows: Arc<dyn RowSource>) {
-        self.messages = MessageStore::with_rows(Arc::new(MessageRows(rows.clone())));
+        let store = |from| MessageStore::with_rows(Arc::new(MessageRows { all: rows.clone(), from }));
+        (self.messages, self.copies) = (store(0), store(COPY_ROWS_FROM));
         self.row_tables = RowTables::default();
         self.rows = Some(rows);
     }
@@ -406,6 +443,7 @@ impl StateMachine for Queue {
         }
         match Command::decode(command) {
             Ok(Command::Records { change }) => self.change_result(change.id).is_some(),
+            Ok(Command::Fleet { change }) => change.body_owner().is_none_or(|id| self.has_row(id)),
             _ => true,
         }
     }
@@ -414,7 +452,11 @@ impl StateMachine for Queue {
         let mut erase = Vec::new();
         let answer = match Command::decode(command) {
             Ok(Command::Accept { id, envelope, size, pieces }) => {
-                self.accept(at, id, envelope, size, pieces, &mut erase)
+                let arrival_unix_s = envelope.arrival_unix_s;
+                match self.accept(at, id, envelope, size, pieces, &mut erase) {
+                    CommandResult::Accepted => self.acceptance(at, id, arrival_unix_s)?,
+                    refusal => refusal,
+                }
             }
             Ok(Command::Piece { id, seq, piece }) => self.piece(at, id, seq, piece, &mut erase),
             Ok(Command::Withdraw { id }) => self.withdraw(at, id, &mut erase)?,
@@ -442,6 +484,7 @@ impl StateMachine for Queue {
             Ok(Command::Records { change }) => self.change_records(at, *change, &mut erase),
             Ok(Command::Hold { recipients, is_held }) => self.hold(recipients, is_held)?,
             Ok(Command::Configure { change }) => self.configure(at, change),
+            Ok(Command::Fleet { change }) => self.apply_fleet(at, change, &mut erase)?,
             Ok(Command::Restore { step }) => self.restore_step(at.index, step),
             Ok(command) => {
                 let result = self.row_tables.apply(at.index, self.tables.now, command);
@@ -492,6 +535,9 @@ impl StateMachine for Queue {
                 !self.no_room || change.list_edits().all(|(_, edit)| edit.added.is_empty())
             }
             Ok(Command::Restore { step }) => !self.no_room || matches!(step, RestoreStep::Finish { .. }),
+            Ok(Command::Fleet { change }) => {
+                !self.no_room || change.body_owner().is_none_or(|id| self.has_row(id))
+            }
             Ok(command) => self.row_tables.admits(command, self.no_room),
             Err(_) => true,
         };
@@ -506,14 +552,18 @@ impl StateMachine for Queue {
 
     fn delta(&mut self) -> Delta {
         let (rows, gone) = self.messages.delta();
-        let tables = checkpoint::encode(&self.tables, self.routes(), self.messages.encode_counts());
-        let mut delta = Delta { rows, gone, tables };
+        let counts = (self.messages.encode_counts(), self.copies.encode_counts());
+        let mut delta = Delta { rows, gone, tables: checkpoint::encode(&self.tables, self.routes(), counts) };
+        let (rows, gone) = self.copies.delta();
+        delta.rows.extend(rows.into_iter().map(|(id, row)| (COPY_ROWS_FROM + id, row)));
+        delta.gone.extend(gone.into_iter().map(|id| COPY_ROWS_FROM + id));
         self.row_tables.delta(&mut delta);
         delta
     }
 
     fn checkpointed(&mut self) -> Vec<u128> {
-        self.messages.checkpointed()
+        let copies = self.copies.checkpointed().into_iter().map(|id| COPY_ROWS_FROM + id);
+        self.messages.checkpointed().into_iter().chain(copies).collect()
     }
 
     fn owners(&self, body: LogIndex, command: Option<&[u8]>) -> Vec<String> {
@@ -527,6 +577,9 @@ impl StateMachine for Queue {
             Some(Ok(Command::Records { change })) if change.notice.is_some() => {
                 return vec![format!("message {}", change.id)];
             }
+            Some(Ok(Command::Fleet { change })) if change.body_owner().is_some() => {
+                return Vec::from_iter(change.body_owner().map(|id| format!("message {id}")));
+            }
             _ => {}
         }
         let mut owners = Vec::new();
@@ -535,12 +588,12 @@ impl StateMachine for Queue {
                 owners.push(format!("message {id}, which is still coming in"));
             }
         }
-        let each = self.messages.all().each(|message| {
+        let mut note = |message: &Message| {
             if message.bodies.contains(&body) {
                 owners.push(format!("message {}", message.id));
             }
-        });
-        if let Err(error) = each {
+        };
+        if let Err(error) = self.messages.all().each(&mut note).and_then(|()| self.copies.all().each(note)) {
             tracing::error!(%error, "not all messages can be read");
         }
         owners
@@ -561,39 +614,34 @@ impl StateMachine for Queue {
     fn snapshot(&self) -> StateSnapshot {
         let pieces = self.tables.pieces.values().flat_map(Pieces::bodies);
         let pieces = SnapshotChunk { rows: Vec::new(), bodies: pieces.collect() };
-        // One message per chunk, because a chunk is sent whole and a row may be large.
-        let chunk = |message: Arc<Message>| {
-            Ok(SnapshotChunk { rows: vec![(message.id.0, message.row())], bodies: message.bodies.clone() })
-        };
-        let messages = self.messages.all().flat_map(move |messages| {
-            let (messages, failed) = messages.map_or_else(|e| (Vec::new(), Some(Err(e))), |all| (all, None));
-            messages.into_iter().map(chunk).chain(failed)
-        });
-        let steps = std::iter::once(pieces).chain(self.row_tables.snapshot()).map(Ok).chain(messages);
+        let rows = chunks_of(&self.messages, 0).chain(chunks_of(&self.copies, COPY_ROWS_FROM));
+        let steps = std::iter::once(pieces).chain(self.row_tables.snapshot()).map(Ok).chain(rows);
         StateSnapshot {
-            tables: checkpoint::encode(&self.tables, self.routes(), Vec::new()),
+            tables: checkpoint::encode(&self.tables, self.routes(), Default::default()),
             chunks: Box::new(steps),
         }
     }
 
     fn loader(&self) -> StateLoader {
-        let (message_rows, all) = (self.messages.rows(), self.rows.clone());
+        let (message_rows, copy_rows, all) = (self.messages.rows(), self.copies.rows(), self.rows.clone());
         Box::new(move |tables| {
             let Decoded { tables, routes, counts } = checkpoint::decode(tables)?;
-            let messages = MessageStore::load(message_rows, &counts)?;
+            let messages = MessageStore::load(message_rows, &counts.0)?;
+            let copies = MessageStore::load(copy_rows, &counts.1)?;
             let mut row_tables = RowTables::load(all.as_deref())?;
             if let Some(entries) = routes {
                 row_tables.routes = Routes::without_rows(entries);
             }
-            Ok(Box::new((tables, messages, row_tables)))
+            Ok(Box::new((tables, messages, copies, row_tables)))
         })
     }
 
     fn restore(&mut self, found: LoadedState) {
-        let found = found.downcast::<(SmallTables, MessageStore, RowTables)>();
-        let (tables, messages, row_tables) = *found.expect("what the reading of this machine found");
+        let found = found.downcast::<(SmallTables, MessageStore, MessageStore, RowTables)>();
+        let (tables, messages, copies, row_tables) = *found.expect("what the reading of this machine found");
         self.row_tables = row_tables;
-        self.messages = messages;
+        (self.messages, self.copies) = (messages, copies);
+        self.fleet_notes = LeaderNotes::default();
         self.piece_bytes = tables.pieces.values().map(Pieces::bytes).sum();
         self.tables = tables;
         self.end_change_feed();

@@ -340,6 +340,10 @@ impl JobBoard {
                         self.dsns.forget(id);
                         removed.add(&MailEvent::Removed { id });
                     }
+                    Change::Ceded(id) => {
+                        lock(&self.held).remove(id);
+                        self.dsns.forget(id);
+                    }
                     Change::Routes(_) => {}
                 }
             }

@@ -107,9 +107,12 @@ impl Intake {
 
     /// Returns a fresh message id.
     pub fn new_id(&self) -> MessageId {
-        let committed = lock(&self.queue).now();
+        let (committed, cluster) = {
+            let queue = self.queue();
+            (queue.now(), queue.fleet().map(|fleet| fleet.own))
+        };
         let now = clock::now();
-        lock(&self.ids).next_id(committed, now)
+        lock(&self.ids).next_id(committed, cluster, now)
     }
 
     /// Returns the memory budget of messages being received.

@@ -97,6 +97,11 @@ impl<E: CheckpointedRow> CheckpointedMap<E> {
         Some(entry)
     }
 
+    /// Returns the earliest time at which a value expires.
+    pub(crate) fn first_expiry(&self) -> Option<ClusterTime> {
+        self.expiry.first().map(|(end, _)| *end)
+    }
+
     /// Removes and returns one expired value, if there is any.
     pub(crate) fn expire(&mut self, now: ClusterTime) -> Option<E> {
         let (_, key) = self.expiry.first().copied().filter(|(end, _)| *end <= now)?;

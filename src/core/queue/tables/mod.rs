@@ -17,7 +17,7 @@
 
 pub mod audit;
 mod change_results;
-mod checkpointed_map;
+pub(super) mod checkpointed_map;
 pub mod greylist;
 pub mod mailboxes;
 pub mod pauses;
@@ -38,6 +38,7 @@ use self::saved::SavedTable;
 use self::table::{TABLE_ROWS_FROM, Table};
 use super::answer::CommandResult;
 use super::command::Command;
+use super::fleet::marks;
 use super::message::ClusterTime;
 use super::service_state::StateItems;
 
@@ -140,6 +141,7 @@ row_tables! {
     saved records: records::Records,
     unsaved change_results: change_results::ChangeResults,
     unsaved traffic: traffic::Traffic,
+    unsaved marks: marks::Marks,
     unsaved restore: restore_state::RestoreTable,
     saved policies: sts_policies::SharedStsPolicies => Command::Policy { fetched },
 }

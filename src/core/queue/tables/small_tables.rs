@@ -6,6 +6,7 @@ use holdfast_storage::packed::PackedMap;
 
 use super::pauses::Pauses;
 use crate::queue::feature_level;
+use crate::queue::fleet::FleetTable;
 use crate::queue::ledger::Ledger;
 use crate::queue::message::{ClusterTime, MessageId};
 use crate::queue::pieces::Pieces;
@@ -27,6 +28,8 @@ pub(crate) struct SmallTables {
     pub(crate) pauses: Pauses,
     /// The tags that all members know. Empty below [`feature_level::TAGS`].
     pub(crate) tags: Tags,
+    /// Set in a cluster of a fleet, from [`feature_level::FLEET`] on.
+    pub(crate) fleet: Option<Box<FleetTable>>,
 }
 
 impl SmallTables {

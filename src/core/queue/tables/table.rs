@@ -8,7 +8,7 @@ use holdfast_cluster::{LogIndex, RowSource, SnapshotChunk};
 use crate::queue::answer::CommandResult;
 use crate::queue::message::ClusterTime;
 
-/// First row key of the tables. Lower keys are message ids.
+/// First row key of the tables. Lower keys are those of messages and copies.
 pub(crate) const TABLE_ROWS_FROM: u128 = 1 << 127;
 
 /// Changes since the last checkpoint: new or changed rows, and the keys of deleted rows.

@@ -79,8 +79,10 @@ fn connect(listener: &TcpListener) -> impl Future<Output = Connection> + use<> {
 
 /// Sends `pieces` behind [`PREFIX`], and returns the chunks that the host got.
 async fn send(pieces: &[String], is_chunked: bool) -> Vec<Vec<u8>> {
-    let extensions =
-        Extensions { tagged: TaggedExtensions { prefix: PREFIX.into() }, ..Extensions::default() };
+    let extensions = Extensions {
+        tagged: TaggedExtensions { prefix: PREFIX.into(), ..TaggedExtensions::default() },
+        ..Extensions::default()
+    };
     let (sender, recipients) = Default::default();
     let envelope =
         Envelope { sender, recipients, eight_bit: false, arrival_unix_s: 0, confidential: false, extensions };

@@ -1,0 +1,40 @@
+//! Pure. What a cluster's log holds of its fleet: the roster, and the custody of each message.
+//!
+//! A message has one home, which may deliver it. The other clusters are its keepers, and hold copies.
+//! A row leaves a cluster only when its message is settled, so no loss depends on a clock.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `roster` | the clusters, their states and epochs; who inherits from whom |
+//! | `custody`, `timelines` | a row's home, epoch and revision; the history of this log |
+//! | `table`, `marks` | this cluster's view of the fleet; adopted ids and waiting DSNs |
+//! | `update`, `command` | what a home tells a keeper; the commands of the log |
+//! | `keep` | the effect of copies and drops on a keeper |
+//! | `transfer` | the effect of joining, closing, sharing and adopting |
+//! | `reconcile` | what a keeper must be told |
+//! | `notes`, `queries` | the leader's feed and lease; questions about custody |
+
+mod command;
+mod custody;
+mod keep;
+pub(super) mod marks;
+mod notes;
+mod queries;
+mod reconcile;
+mod roster;
+mod table;
+mod timelines;
+mod transfer;
+mod update;
+
+pub use command::FleetCommand;
+pub use custody::{Custody, Revision, Stamp, Verdict};
+pub use notes::FleetChange;
+pub(super) use notes::LeaderNotes;
+pub use queries::Holdings;
+pub use reconcile::{Finding, Owed};
+pub use roster::{
+    CLUSTERS_MAX, ClusterNumber, ClusterState, Contact, FleetMember, Policy, Primacy, Roster, Standing,
+};
+pub use table::FleetTable;
+pub use update::{Fingerprint, Listed, SharedRow, Update};

@@ -1,0 +1,107 @@
+//! Pure. Decides what a keeper must be told about a message, and what its list of copies shows.
+//!
+//! | row here | the heir of its home is told | any other keeper is told |
+//! | --- | --- | --- |
+//! | own, of the open epoch | the row, once it is placed | the same |
+//! | stranded | the row, once it is placed | nothing |
+//! | unshared, or a copy of an open epoch | nothing | nothing |
+//! | none, and the message is settled | a drop | the same |
+
+use std::sync::Arc;
+
+use holdfast_cluster::{LogIndex, Term};
+
+use super::roster::ClusterNumber;
+use super::update::{Fingerprint, Listed, SharedRow, Update};
+use crate::queue::message::{Message, MessageId};
+use crate::queue::state::Queue;
+
+/// What a keeper is owed for one message.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Owed {
+    /// Nothing.
+    Nothing,
+    /// Something, but the message could still be withdrawn.
+    Later,
+    /// This update.
+    Update(Update),
+}
+
+/// What a listed copy shows to its home.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Finding {
+    /// The copy needs nothing from its home.
+    Current,
+    /// The home has a later row.
+    Outdated,
+    /// The message is settled.
+    Settled,
+    /// The keeper knows more than the home, which was restored and must close the copy's epoch.
+    Forgotten,
+}
+
+impl Queue {
+    /// Returns a shared row that may leave this cluster, and bars its withdrawal.
+    ///
+    /// `placed` is the leader's term with the index up to which its entries are placed.
+    pub fn release_row(&mut self, id: MessageId, placed: (Term, Option<LogIndex>)) -> Option<Arc<Message>> {
+        let row = self.row(id).filter(|row| row.custody().is_some())?;
+        let (term, index) = row.accepted;
+        match term == placed.0.0 {
+            true if Some(index) <= placed.1 => self.mark_opened(id),
+            true => None,
+            false => Some(row),
+        }
+    }
+
+    /// Returns the DSNs about a message that wait here. A keeper needs them before any news of it.
+    pub fn waiting_notices(&self, id: MessageId) -> Vec<MessageId> {
+        self.row_tables.marks.notices_of(id)
+    }
+
+    /// Decides what `keeper` is owed. `settled` is set if the message is known to be settled.
+    pub fn owed_to(
+        &mut self,
+        keeper: ClusterNumber,
+        id: MessageId,
+        settled: Option<Fingerprint>,
+        placed: (Term, Option<LogIndex>),
+    ) -> Owed {
+        let (Some(fleet), notices) = (self.fleet(), self.waiting_notices(id)) else { return Owed::Nothing };
+        let Some(row) = self.row(id) else {
+            let drop = |fingerprint| Owed::Update(Update::Drop { id, fingerprint, notices });
+            return settled.map_or(Owed::Nothing, drop);
+        };
+        let is_due = match row.custody() {
+            Some(custody) if fleet.is_stranded(custody) => fleet.roster.heir_of(custody.home) == Some(keeper),
+            Some(_) => self.contains(id),
+            None => false,
+        };
+        if !is_due {
+            return Owed::Nothing;
+        }
+        match self.release_row(id, placed) {
+            Some(row) => Owed::Update(Update::Put { row: SharedRow::of(&row, self.now()).into(), notices }),
+            None => Owed::Later,
+        }
+    }
+
+    /// Checks a copy that names this cluster as its home.
+    pub fn check_listed(&self, listed: &Listed) -> Finding {
+        let Some(fleet) = self.fleet().filter(|fleet| fleet.own == listed.custody.home) else {
+            return Finding::Current;
+        };
+        let row = self.row(listed.id).filter(|row| Fingerprint::of(row) == listed.fingerprint);
+        let own = row.as_ref().and_then(|row| row.custody().copied()).filter(|_| self.contains(listed.id));
+        let (stamp, revision) = (listed.custody.stamp, listed.custody.revision());
+        let is_known = fleet.timelines.contains(stamp) || own.is_some_and(|own| own.stamp == stamp);
+        match own {
+            _ if !is_known => Finding::Forgotten,
+            Some(own) if own.revision() < revision => Finding::Forgotten,
+            Some(own) if own.revision() > revision => Finding::Outdated,
+            // An unreadable row is no evidence of a settlement.
+            None if !self.has_row(listed.id) => Finding::Settled,
+            _ => Finding::Current,
+        }
+    }
+}
