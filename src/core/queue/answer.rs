@@ -37,6 +37,8 @@ pub enum CommandResult {
     Shared(Custody),
     /// The verdicts on a copy, a piece, or each of several updates.
     Kept(Vec<Verdict>),
+    /// Another cluster of the fleet decides the settings.
+    NotPrimary,
 }
 
 impl CommandResult {

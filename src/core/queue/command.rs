@@ -11,6 +11,7 @@ use super::fleet::FleetCommand;
 use super::message::{ClusterTime, Envelope, Extensions, MessageId};
 use super::record_change::RecordsCommand;
 use super::restore_step::RestoreStep;
+use super::shared_settings::step::SettingsStep;
 use super::tables::audit::AuditEvent;
 use super::tables::greylist::GreylistKey;
 use super::tables::mailboxes::ListChange;
@@ -149,6 +150,11 @@ pub enum Command {
         /// The change.
         change: FleetCommand,
     },
+    /// Takes over settings of the fleet's primary. Needs [`feature_level::FLEET`].
+    Settings {
+        /// The step.
+        step: SettingsStep,
+    },
 }
 
 impl Command {
@@ -174,7 +180,7 @@ impl Command {
             Command::Audit { .. } | Command::Revoke { .. } => feature_level::AUDIT,
             Command::Hold { .. } => feature_level::HOLDS,
             Command::Restore { .. } => feature_level::RESTORE,
-            Command::Fleet { .. } => feature_level::FLEET,
+            Command::Fleet { .. } | Command::Settings { .. } => feature_level::FLEET,
             Command::Configure { change } => {
                 let routes = change.routes.values().map(|(_, change)| routes::required_level(change));
                 routes.fold(feature_level::CONFIGURE, u8::max)
@@ -198,6 +204,7 @@ impl Command {
                 change.routes.values().flat_map(|(_, it)| it.required_tags()).collect()
             }
             Command::Restore { step } => step.required_tags(),
+            Command::Settings { step } => step.required_tags(),
             _ => Tags::new(),
         };
         tags.extend(self.envelope().iter().flat_map(|envelope| envelope.extensions.tagged.tags()));

@@ -17,6 +17,7 @@
 //! | `record_change`, `notice` | an atomic change of records; the mail that belongs to it |
 //! | `service_state`, `restore_step`, `restore` | all state but mail, as items; the steps of a restore; their effect |
 //! | `fleet` | other clusters, the copies of their mail, and takeovers |
+//! | `shared_settings` | the settings that a fleet's primary journals, and its replicas follow |
 //! | `ledger`, `drill_domain` | counters of accepted and settled mail; the domains of drills |
 //! | `backlog` | pending recipients by domain |
 //! | `changes` | the feed for the leader's scheduler |
@@ -69,6 +70,7 @@ mod salvage;
 pub mod service_state;
 pub mod settings;
 pub mod settlement;
+pub mod shared_settings;
 mod state;
 pub mod state_machine;
 pub mod tables;

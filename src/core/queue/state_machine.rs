@@ -21,6 +21,7 @@ use super::pieces::{PieceRef, Pieces};
 use super::record_change::{ListWrite, RecordsCommand, RouteWrite};
 use super::restore_step::RestoreStep;
 use super::settlement::{DeliveryStatus, Dsn, RecipientOutcome};
+use super::shared_settings::effects::Journalled;
 use super::state::Queue;
 use super::tables::RowTables;
 use super::tables::records::{HEADROOM_BYTES, TABLE_BYTES_MAX};
@@ -450,7 +451,9 @@ impl StateMachine for Queue {
 
     fn apply(&mut self, at: LogPosition, command: &[u8], body_bytes: u32) -> Result<ApplyResult, ApplyError> {
         let mut erase = Vec::new();
-        let answer = match Command::decode(command) {
+        let decoded = Command::decode(command);
+        let journalled = decoded.as_ref().ok().and_then(|command| self.journalled(command));
+        let answer = match decoded {
             Ok(Command::Accept { id, envelope, size, pieces }) => {
                 let arrival_unix_s = envelope.arrival_unix_s;
                 match self.accept(at, id, envelope, size, pieces, &mut erase) {
@@ -466,6 +469,10 @@ impl StateMachine for Queue {
             Ok(Command::Tick { now }) => {
                 self.tick(now, &mut erase);
                 CommandResult::Done
+            }
+            Ok(command) if matches!(journalled, Some(Journalled::NotPrimary | Journalled::TooLarge)) => {
+                erase.extend(command.envelope().map(|_| at.index));
+                if self.is_replica() { CommandResult::NotPrimary } else { CommandResult::NoRoom }
             }
             Ok(command) if self.is_restoring() && command.conflicts_with_restore() => {
                 erase.extend(command.envelope().map(|_| at.index));
@@ -485,6 +492,7 @@ impl StateMachine for Queue {
             Ok(Command::Hold { recipients, is_held }) => self.hold(recipients, is_held)?,
             Ok(Command::Configure { change }) => self.configure(at, change),
             Ok(Command::Fleet { change }) => self.apply_fleet(at, change, &mut erase)?,
+            Ok(Command::Settings { step }) => self.settings_step(at, step),
             Ok(Command::Restore { step }) => self.restore_step(at.index, step),
             Ok(command) => {
                 let result = self.row_tables.apply(at.index, self.tables.now, command);
@@ -494,6 +502,7 @@ impl StateMachine for Queue {
             Err(_) if feature_level::is_known(command[0]) => return Err(ApplyError::UnknownTag(at.index)),
             Err(_) => return Err(ApplyError::UnknownFeature(at.index, command[0])),
         };
+        self.journal(at.index, journalled, &answer);
         if cfg!(debug_assertions) {
             self.check_touched();
         }
