@@ -26,14 +26,18 @@ pub struct Options {
     /// Whether all nodes ran on loopback although machines could be made for them.
     #[serde(default)]
     pub loopback: bool,
+    /// Messages a second, if the run is of a fleet of three datacenters.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fleet_rate: Option<u64>,
 }
 
 impl Options {
     /// The command that does it again.
     pub fn command(&self) -> String {
         format!(
-            "cargo run --release -p jepsen-style-tests -- run --workload {} --nemesis {} --seconds {} --seed {}{}",
-            self.workload,
+            "cargo run --release -p jepsen-style-tests -- run {} --nemesis {} --seconds {} --seed {}{}",
+            self.fleet_rate
+                .map_or(format!("--workload {}", self.workload), |rate| format!("--fleet --rate {rate}")),
             if self.nemeses.is_empty() { "none".into() } else { self.nemeses.join(",") },
             self.seconds,
             self.seed,
@@ -47,15 +51,23 @@ impl Options {
 /// # Panics
 /// If a file cannot be written.
 pub(crate) fn keep(folder: &Path, options: &Options, history: &History, nodes: &Nodes) {
+    keep_history(folder, options, history);
+    for id in 1..=3 {
+        drop(std::fs::write(folder.join(format!("node-{id}.maillog")), nodes.maillog(id)));
+        drop(std::fs::write(folder.join(format!("node-{id}.stderr")), nodes.stderr(id)));
+    }
+}
+
+/// Keeps all but the nodes' logs.
+///
+/// # Panics
+/// If a file cannot be written.
+pub(crate) fn keep_history(folder: &Path, options: &Options, history: &History) {
     std::fs::create_dir_all(folder).expect("the run's folder can be made");
     let file = std::fs::File::create(folder.join(HISTORY)).expect("a file of the run");
     history.write(&mut std::io::BufWriter::new(file)).expect("the history is kept");
     let text = serde_json::to_string_pretty(options).unwrap_or_default();
     std::fs::write(folder.join(OPTIONS), text).expect("a file of the run");
-    for id in 1..=3 {
-        drop(std::fs::write(folder.join(format!("node-{id}.maillog")), nodes.maillog(id)));
-        drop(std::fs::write(folder.join(format!("node-{id}.stderr")), nodes.stderr(id)));
-    }
 }
 
 /// What a run was made of and what happened, as [`crate::run::run`] kept it.

@@ -14,7 +14,7 @@ use jepsen_style_tests::random::Random;
 use jepsen_style_tests::run::nemesis::{self, Needs, Nemesis};
 use jepsen_style_tests::run::nodes;
 use jepsen_style_tests::run::workload::{self, Workload};
-use jepsen_style_tests::{bench, checkers, run, scratch, tools};
+use jepsen_style_tests::{bench, checkers, fleet, run, scratch, tools};
 
 /// Breaks a cluster of three nodes under load, and judges from outside whether it kept its promises.
 #[derive(Parser)]
@@ -47,6 +47,8 @@ enum Command {
     Compare(bench::compare::Options),
     /// Fill a queue step by step, and measure at each step what its length costs
     Scale(bench::scale::Options),
+    /// Measure a fleet of nine nodes against its targets; needs namespaces and tap devices
+    Fleet(fleet::measure::Options),
 }
 
 #[derive(Args)]
@@ -77,8 +79,14 @@ struct Run {
     #[arg(long, default_value = "steady")]
     workload: String,
     /// What is broken: names separated by commas, or `all` that can be had here, or `none`
-    #[arg(long, default_value = "kill-leader")]
+    #[arg(long, default_value = "kill-leader", default_value_if("fleet", "true", "burn"))]
     nemesis: String,
+    /// Break the datacenters of a fleet of nine nodes, which has nemeses of its own
+    #[arg(long, conflicts_with = "workload")]
+    fleet: bool,
+    /// Messages a second that a fleet gets
+    #[arg(long, default_value_t = fleet::trial::WORKLOAD.rate, requires = "fleet")]
+    rate: u64,
     /// How long things are broken
     #[arg(long, default_value_t = 30)]
     seconds: u64,
@@ -105,20 +113,19 @@ fn main() -> ExitCode {
             Ok((options, history)) => conclude(&options, &history, &folder).report(),
             Err(why) => usage(&why),
         },
-        Command::Run(Run { workload, nemesis, seconds, seed, dir, loopback }) => {
+        Command::Run(run) if run.fleet => run_fleet(&run),
+        Command::Fleet(options) => prepare(false).unwrap_or_else(|| match has_wires() {
+            true => fleet::measure::run(&options)
+                .map_or_else(|why| usage(&why), |is_met| u8::from(!is_met).into()),
+            false => {
+                usage("a fleet's measurement takes namespaces and tap devices, which cannot be had here")
+            }
+        }),
+        Command::Run(Run { workload, nemesis, seconds, seed, dir, loopback, .. }) => {
             let (Some(workload), Some(nemeses)) = (workload::named(&workload), chosen(&nemesis)) else {
                 return usage("no such workload or nemesis; `list` shows them");
             };
-            if !hosts::is_inside() && !build() {
-                return usage("the program could not be built");
-            }
-            if !hosts::is_inside()
-                && let Err(e) = scratch::clean_up_after_us()
-            {
-                return usage(&format!("nobody would clean up: {e}"));
-            }
-            let binary = nodes::binary();
-            if !loopback && let Some(status) = hosts::seclude() {
+            if let Some(status) = prepare(loopback) {
                 return status;
             }
             let (nemeses, others): (Vec<_>, Vec<_>) = nemeses.into_iter().partition(run::is_possible);
@@ -143,13 +150,20 @@ fn main() -> ExitCode {
             for needy in &others {
                 eprintln!("left out: {} takes {}, which cannot be had here", needy.name, needs(needy));
             }
-            eprintln!("three nodes of {}", binary.display());
+            eprintln!("three nodes of {}", nodes::binary().display());
             if workload.by_postfix && !(hosts::is_root() && tools::is_installed("postfix")) {
                 return usage("postfix takes root and Postfix, which cannot be had here");
             }
             let seed = seed.unwrap_or_else(seed_of_now);
             let names = nemeses.iter().map(|nemesis| nemesis.name.to_string()).collect();
-            let options = Options { workload: workload.name.into(), nemeses: names, seconds, seed, loopback };
+            let options = Options {
+                workload: workload.name.into(),
+                nemeses: names,
+                seconds,
+                seed,
+                loopback,
+                fleet_rate: None,
+            };
             one(&options, workload, &nemeses, &dir).report()
         }
         Command::Soak(soak) => soak.until_broken(),
@@ -161,6 +175,46 @@ fn main() -> ExitCode {
             bench::scale::run(&options).map_or_else(|why| usage(&why), |()| ExitCode::SUCCESS)
         }
     }
+}
+
+/// Builds the program, arranges the cleaning up, and runs this command again in namespaces unless it is to
+/// stay on `loopback`. Returns an exit status if this process has nothing left to do.
+fn prepare(loopback: bool) -> Option<ExitCode> {
+    if hosts::is_inside() {
+        return None;
+    } else if !build() {
+        return Some(usage("the program could not be built"));
+    } else if let Err(e) = scratch::clean_up_after_us() {
+        return Some(usage(&format!("nobody would clean up: {e}")));
+    }
+    if loopback { None } else { hosts::seclude() }
+}
+
+fn has_wires() -> bool {
+    hosts::is_inside() && Path::new("/dev/net/tun").exists()
+}
+
+fn run_fleet(run: &Run) -> ExitCode {
+    let nemeses: Option<Vec<_>> = match run.nemesis.as_str() {
+        "none" => Some(Vec::new()),
+        "all" => Some(fleet::nemesis::ALL.into()),
+        names => names.split(',').map(fleet::nemesis::named).collect(),
+    };
+    let Some(nemeses) = nemeses else { return usage("no such nemesis of a fleet; `list` shows them") };
+    if let Some(status) = prepare(run.loopback || !Path::new("/dev/net/tun").exists()) {
+        return status;
+    }
+    eprintln!("nine nodes of {}", nodes::binary().display());
+    let options = Options {
+        workload: fleet::trial::WORKLOAD.name.into(),
+        nemeses: nemeses.iter().map(|nemesis| nemesis.name.into()).collect(),
+        seconds: run.seconds,
+        seed: run.seed.unwrap_or_else(seed_of_now),
+        loopback: run.loopback,
+        fleet_rate: Some(run.rate),
+    };
+    let folder = fresh_folder(&options, &run.dir);
+    conclude(&options, &fleet::trial::run(&options, &nemeses, &folder), &folder).report()
 }
 
 /// Under `cargo run` the program that is tested is built as well: only this one was. In a test it has been.
@@ -224,17 +278,25 @@ fn list() -> ExitCode {
     for nemesis in nemesis::all() {
         println!("  {:<17} {} (takes {})", nemesis.name, nemesis.about, needs(&nemesis));
     }
+    println!("nemeses of --fleet");
+    fleet::nemesis::ALL.iter().for_each(|nemesis| println!("  {:<19} {}", nemesis.name, nemesis.about));
     println!("checkers");
     checkers::ALL.iter().for_each(|(name, about, _)| println!("  {name:<17} {about}"));
     ExitCode::SUCCESS
 }
 
 fn one(options: &Options, workload: Workload, nemeses: &[Nemesis], dir: &Path) -> Status {
-    let folder = dir.join(format!("{}-{}", workload.name, options.seed));
-    // One of the same seed is another run: what was said of that is not said of this.
-    ["verdict.json", "report.html"].iter().for_each(|name| drop(std::fs::remove_file(folder.join(name))));
+    let folder = fresh_folder(options, dir);
     let history = run::run(options, workload, nemeses, &folder);
     conclude(options, &history, &folder)
+}
+
+/// The folder of a run, without an earlier verdict.
+fn fresh_folder(options: &Options, dir: &Path) -> PathBuf {
+    let folder = dir.join(format!("{}-{}", options.workload, options.seed));
+    // One of the same seed is another run: what was said of that is not said of this.
+    ["verdict.json", "report.html"].iter().for_each(|name| drop(std::fs::remove_file(folder.join(name))));
+    folder
 }
 
 /// Judges, writes verdict and report to the run's folder, and says the most of it.

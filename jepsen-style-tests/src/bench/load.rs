@@ -7,27 +7,27 @@ use serde_json::Value;
 use crate::run::nodes::binary;
 
 /// A running load.
-pub(super) struct Load(Child);
+pub(crate) struct Load(Child);
 
 /// The JSON report of a load.
-pub(super) struct Report(Value);
+pub(crate) struct Report(Value);
 
 impl Load {
     /// Starts a load against `servers`, with further `options` separated by spaces.
-    pub(super) fn start(servers: &str, options: &str) -> Result<Load, String> {
+    pub(crate) fn start(servers: &str, options: &str) -> Result<Load, String> {
         let mut command = Command::new(binary());
         command.args(["bench", "send", "--json", "--to", servers]).args(options.split_whitespace());
         command.stdout(Stdio::piped()).spawn().map(Load).map_err(|e| format!("holdfast bench: {e}"))
     }
 
     /// Waits for the end. Failed messages are no error.
-    pub(super) fn report(self) -> Result<Report, String> {
+    pub(crate) fn report(self) -> Result<Report, String> {
         let output = self.0.wait_with_output().map_err(|e| format!("holdfast bench: {e}"))?;
         serde_json::from_slice(&output.stdout).map(Report).map_err(|_| "holdfast bench gave no report".into())
     }
 
     /// Runs a load to its end. Fails unless every message was accepted, and delivered to any sink.
-    pub(super) fn run(servers: &str, options: &str) -> Result<Report, String> {
+    pub(crate) fn run(servers: &str, options: &str) -> Result<Report, String> {
         let report = Load::start(servers, options)?.report()?;
         let accepted = report.number("accepted/messages");
         let is_whole = accepted > 0.0 && report.number("accepted/failed") == 0.0;
@@ -41,7 +41,7 @@ impl Load {
 
 impl Report {
     /// Returns the number at `path`, such as `accepted/per_second`; not a number if there is none.
-    pub(super) fn number(&self, path: &str) -> f64 {
+    pub(crate) fn number(&self, path: &str) -> f64 {
         self.0.pointer(&format!("/{path}")).and_then(Value::as_f64).unwrap_or(f64::NAN)
     }
 }

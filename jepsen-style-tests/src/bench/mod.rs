@@ -11,7 +11,7 @@
 mod cluster;
 pub mod compare;
 mod disk;
-mod load;
+pub(crate) mod load;
 mod meter;
 mod plot;
 pub mod scale;

@@ -68,6 +68,38 @@ pub(crate) fn read_maillogs(nodes: &Nodes, epoch: std::time::SystemTime, record:
     }
 }
 
+/// What the nodes of a fleet's cluster wrote of custody, erasure and panics. `before` counts the nodes of
+/// the earlier datacenters.
+pub(crate) fn read_fleet_logs(nodes: &Nodes, before: u64, epoch: std::time::SystemTime, record: &Record) {
+    let epoch = epoch.duration_since(std::time::UNIX_EPOCH).map_or(0, |d| d.as_millis() as i64);
+    let began = Instant::now() - Duration::from_millis(record.now());
+    for id in 1..=3 {
+        let (maillog, stderr) = (nodes.maillog(id), nodes.stderr(id));
+        let told =
+            maillog.lines().flat_map(|line| [custody_line(before + id, line), fleet_line(before + id, line)]);
+        for (at, what) in told.flatten().filter(|(at, _)| *at >= epoch) {
+            record.note_at(began + Duration::from_millis((at - epoch) as u64), what);
+        }
+        let panics = stderr.lines().filter(|line| line.contains("panicked at"));
+        panics.for_each(|line| record.note(What::Panicked { node: before + id, what: line.into() }));
+    }
+}
+
+/// A line `... ID: durable, ..., copies=NAME` or `... ID: adopted, from=NAME`, with its time.
+fn fleet_line(node: u64, line: &str) -> Option<(i64, What)> {
+    let (before, rest) = line.split_once("]: ")?;
+    let (id, rest) = rest.split_once(": ")?;
+    let what = match rest.split_once(", ")? {
+        ("durable", fields) => {
+            let keeper = fields.split(", ").find_map(|field| field.strip_prefix("copies="))?;
+            What::Copied { id: id.into(), keeper: keeper.into() }
+        }
+        ("adopted", _) => What::Adopted { id: id.into(), node },
+        _ => return None,
+    };
+    Some((milliseconds(before.split(' ').next()?)?, what))
+}
+
 /// When a line was written, in milliseconds from the beginning of a run of this length, by the node's own wall clock, which may have been
 /// set wrong; and whether it was.
 fn unstepped(at: i64, length: u64) -> (u64, bool) {
@@ -139,7 +171,7 @@ fn custody_line(node: u64, line: &str) -> Option<(i64, What)> {
 }
 
 /// A time as `2026-01-31T12:34:56.789+02:00` or `2026-01-31T10:34:56.789012Z`, since 1970.
-fn milliseconds(text: &str) -> Option<i64> {
+pub(crate) fn milliseconds(text: &str) -> Option<i64> {
     let number = |from: usize, to: usize| text.get(from..to)?.parse::<i64>().ok();
     let (year, month, day) = (number(0, 4)?, number(5, 7)?, number(8, 10)?);
     let (hour, minute, second, milli) = (number(11, 13)?, number(14, 16)?, number(17, 19)?, number(20, 23)?);

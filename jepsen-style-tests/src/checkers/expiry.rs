@@ -6,6 +6,11 @@ use super::{Offence, is_refused};
 use crate::checkers::history::{History, Outcome};
 
 pub(super) fn check(history: &History) -> Vec<Offence> {
+    check_unless(history, &|_| false)
+}
+
+/// As [`check`], but allows a second notice about a message whose name `may_repeat` accepts.
+pub(super) fn check_unless(history: &History, may_repeat: &dyn Fn(&str) -> bool) -> Vec<Offence> {
     let mut offences = Vec::new();
     let refused: BTreeSet<&str> = history
         .sent()
@@ -25,7 +30,7 @@ pub(super) fn check(history: &History) -> Vec<Offence> {
                 offences.push(Offence::new("P10", whom(), at, what));
             }
             let ids = ids.entry((&notice.name, recipient)).or_default();
-            if ids.insert(&notice.id) && ids.len() > 1 {
+            if ids.insert(&notice.id) && ids.len() > 1 && !may_repeat(&notice.name) {
                 offences.push(Offence::new(
                     "P10",
                     whom(),

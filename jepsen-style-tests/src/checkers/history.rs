@@ -113,6 +113,34 @@ pub struct Custody {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum What {
+    /// The run is of a fleet. The first datacenter has the nodes 1 to 3, the second 4 to 6, and so on.
+    Fleet {
+        /// Their names.
+        datacenters: Vec<String>,
+    },
+    /// A node said which other datacenter had a message at its 250.
+    Copied {
+        /// The message's id.
+        id: String,
+        /// The datacenter's name, or `none`.
+        keeper: String,
+    },
+    /// A node said that its cluster has adopted a message.
+    Adopted {
+        /// The message's id.
+        id: String,
+        /// The node.
+        node: u64,
+    },
+    /// A cluster's counters of messages were read.
+    Balance {
+        /// Its datacenter.
+        datacenter: String,
+        /// Those that it accepted or adopted.
+        entered: u64,
+        /// Those that wait, are settled or were ceded.
+        accounted: u64,
+    },
     /// A sender has finished with a message.
     Sent {
         /// When it said MAIL.
@@ -259,6 +287,14 @@ impl History {
             events.push(event);
         }
         Ok(History { events })
+    }
+
+    /// The names of a fleet's datacenters; none for one cluster.
+    pub fn datacenters(&self) -> &[String] {
+        match self.events.first().map(|event| &event.what) {
+            Some(What::Fleet { datacenters }) => datacenters,
+            _ => &[],
+        }
     }
 
     /// All messages that were sent, with when each was answered.

@@ -6,6 +6,7 @@ mod damage;
 mod errors;
 pub(crate) mod evidence;
 mod expiry;
+pub mod fleet;
 pub mod history;
 mod limits;
 mod lost;
@@ -67,9 +68,14 @@ pub const ALL: [(&str, &str, Checker); 10] = [
     ("P10", "one notice for each failure, and none for anything else", expiry::check),
 ];
 
+/// The checkers for a history: those of one cluster, or those of a fleet.
+pub fn of(history: &History) -> &'static [(&'static str, &'static str, Checker)] {
+    if history.datacenters().is_empty() { &ALL } else { &fleet::ALL }
+}
+
 /// All offences, in the order of the promises.
 pub fn offences(history: &History) -> Vec<Offence> {
-    ALL.iter().flat_map(|(_, _, check)| check(history)).collect()
+    of(history).iter().flat_map(|(_, _, check)| check(history)).collect()
 }
 
 /// The verdict on what was sent and what was taken.

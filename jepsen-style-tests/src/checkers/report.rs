@@ -45,12 +45,16 @@ pub fn page(options: &Options, history: &History, judgement: &Judgement) -> Stri
             "Unknown: no promise was seen broken, but not all happened that had to; see the end of this page",
         ),
     };
+    let subject = match history.datacenters() {
+        [] => "Three nodes".into(),
+        names => format!("The datacenters {}", escape(&names.join(", "))),
+    };
     let nemeses = if options.nemeses.is_empty() { "none".to_string() } else { options.nemeses.join(", ") };
     put(
         out,
         format_args!(
             "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><meta name=\"viewport\" content=\"width=device-width\">\
-             <title>Holdfast: {class}</title><style>{STYLE}</style><body><h1>Three nodes under test</h1>\
+             <title>Holdfast: {class}</title><style>{STYLE}</style><body><h1>{subject} under test</h1>\
              <p>Workload <b>{}</b> for {} s; broken on purpose: {}.</p>\
              <div class=\"verdict {class}\"><p><b>{words}.</b></p><p>{}</p></div>",
             escape(&options.workload),
@@ -59,7 +63,7 @@ pub fn page(options: &Options, history: &History, judgement: &Judgement) -> Stri
             summary(judgement)
         ),
     );
-    promises(out, judgement);
+    promises(out, history, judgement);
     offences(out, judgement);
     plots(out, history);
     faults(out, history);
@@ -104,9 +108,9 @@ pub fn part(sorted: &[u64], percent: usize) -> Option<u64> {
     sorted.get(at).copied()
 }
 
-fn promises(out: &mut String, judgement: &Judgement) {
+fn promises(out: &mut String, history: &History, judgement: &Judgement) {
     put(out, format_args!("<h2>Promises</h2><table>"));
-    for (name, about, _) in checkers::ALL {
+    for (name, about, _) in checkers::of(history).iter().copied() {
         let count = judgement.offences.iter().filter(|o| o.promise == name).count();
         let (class, word) =
             if count == 0 { ("ok", "kept".to_string()) } else { ("bad", format!("broken {count} times")) };
@@ -199,15 +203,10 @@ fn plots(out: &mut String, history: &History) {
             "<h2>The course of it</h2><p>Shaded: from when something was broken until all nodes were well again.</p>"
         ),
     );
-    let all = [
-        latency(history),
-        rates(history),
-        deliveries(history),
-        leader(history),
-        term(history),
-        queue(history),
-        memory(history),
-    ];
+    let mut all = vec![latency(history), rates(history), deliveries(history)];
+    if history.datacenters().is_empty() {
+        all.extend([leader(history), term(history), queue(history), memory(history)]);
+    }
     for (n, plot) in all.iter().enumerate() {
         out.push_str(&plot.draw(end, &shades, n == 0));
     }
@@ -357,7 +356,14 @@ mod tests {
     #[test]
     fn a_report_names_the_verdict_and_what_was_broken() {
         let nemeses = vec!["kill-leader".into()];
-        let options = Options { workload: "steady".into(), nemeses, seconds: 9, seed: 4, loopback: true };
+        let options = Options {
+            workload: "steady".into(),
+            nemeses,
+            seconds: 9,
+            seed: 4,
+            loopback: true,
+            fleet_rate: None,
+        };
         let history = forged::history([
             (10, forged::fault(1, true, &[1])),
             (20, forged::sent("gone", Outcome::Ok, &["r"])),

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::checkers::history::{History, Outcome, What};
-use crate::checkers::{Offence, offences};
+use crate::checkers::{Offence, fleet, offences};
 use crate::run::conditions::{Condition, conditions};
 
 /// The three answers, with the exit status of each.
@@ -48,7 +48,9 @@ pub struct Judgement {
 /// Judges the history of a run in which these nemeses were asked for.
 pub fn judge(history: &History, nemeses: &[String]) -> Judgement {
     let offences = offences(history);
-    let conditions = conditions(history, nemeses);
+    let is_fleet = !history.datacenters().is_empty();
+    let conditions =
+        if is_fleet { fleet::conditions(history, nemeses) } else { conditions(history, nemeses) };
     let count = |wanted: fn(&Outcome) -> bool| history.sent().filter(|(_, s)| wanted(&s.outcome)).count();
     let answer = match (offences.is_empty(), conditions.iter().all(|c| c.is_met)) {
         (false, _) => Answer::Invalid,

@@ -1,5 +1,6 @@
 //! The clusters of a fleet, and what an operator and a sender do with them.
 
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 use std::time::{Duration, Instant};
@@ -200,6 +201,17 @@ impl Fleet {
     /// The number of a node among all of the fleet, from 1 to 9. `Browser::on` and `Api::on` take it.
     pub fn number(&self, name: &str, id: u64) -> u64 {
         3 * self.index(name) as u64 + id
+    }
+
+    /// The address at which all datacenters reach this process.
+    pub fn outside(&self) -> Ipv4Addr {
+        self.network.machine(1).map_or(Ipv4Addr::LOCALHOST, |_| hosts::Hosts::OUTSIDE)
+    }
+
+    /// The number and the SMTP address of each node.
+    pub fn addresses(&self) -> Vec<(u64, String)> {
+        let of = |name: &String| [1, 2, 3].map(|id| (self.number(name, id), self.nodes(name).smtp(id)));
+        self.setup.names.iter().flat_map(of).collect()
     }
 
     /// The directory that `HOLDFAST_FLEET` names in all commands.

@@ -78,6 +78,13 @@ impl Fleet {
         self.nodes(name).wait_leader();
     }
 
+    /// Runs `cluster recover` on node 1 of a killed datacenter, and starts that node alone.
+    pub fn recover(&mut self, name: &str) {
+        self.run(name, "cluster recover --yes");
+        self.nodes_mut(name).start(1);
+        self.nodes(name).wait_open(1);
+    }
+
     /// Copies the data directories of a datacenter as of one moment, as snapshots of its machines would.
     pub fn copy_disks(&self, name: &str) {
         self.freeze(name, true);

@@ -1,7 +1,7 @@
 //! What a fleet is made of: its datacenters, the network between them, and their node files.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use crate::machines::hosts::Hosts;
@@ -23,6 +23,7 @@ pub struct Setup {
     pub(super) names: Vec<String>,
     pub(super) has_panel: bool,
     pub(super) has_small_disks: bool,
+    has_relays: bool,
     pub(super) round_trips_ms: Option<[u64; 3]>,
     pub(super) regions: Vec<(String, String)>,
     pub(super) edit: Edit,
@@ -35,6 +36,7 @@ impl Setup {
             names: names.iter().map(|name| name.to_string()).collect(),
             has_panel: false,
             has_small_disks: false,
+            has_relays: true,
             round_trips_ms: None,
             regions: Vec::new(),
             edit: Box::new(|_, _, text| text),
@@ -49,6 +51,11 @@ impl Setup {
     /// Each node has a disk that can be filled to its last block. Needs `hosts::are_own`.
     pub fn with_small_disks(self) -> Setup {
         Setup { has_small_disks: true, ..self }
+    }
+
+    /// The nodes call each other directly, which costs least. No link can be cut.
+    pub fn without_relays(self) -> Setup {
+        Setup { has_relays: false, ..self }
     }
 
     /// Each datacenter has a network namespace, with these round trips: first to second, first to third,
@@ -71,16 +78,23 @@ impl Setup {
 
 /// What lies between the datacenters, which it numbers from 1.
 pub(super) enum Network {
+    /// Nothing but loopback.
+    Direct,
     /// Relays in front of each node's link, and the directory of each datacenter's cluster.
     Loopback(Relays, Arc<Mutex<Vec<(PathBuf, u64)>>>),
     /// One machine for each datacenter, and the round trips between them.
-    Machines(Hosts, [u64; 3]),
+    Machines(&'static Hosts, [u64; 3]),
 }
 
 impl Network {
     /// Connects the datacenters that have these base ports.
     pub(super) fn start(setup: &Setup, base_ports: &[u16]) -> Network {
+        // The machines last as long as the process, and serve one fleet after the other.
+        static HOSTS: OnceLock<Hosts> = OnceLock::new();
         let Some(round_trips_ms) = setup.round_trips_ms else {
+            if !setup.has_relays {
+                return Network::Direct;
+            }
             let listeners: Vec<Listener> = (1..)
                 .zip(base_ports)
                 .flat_map(|(number, base)| {
@@ -95,8 +109,7 @@ impl Network {
             };
             return Network::Loopback(Relays::with(&listeners, 0, Box::new(who)).expect("free ports"), dirs);
         };
-        let wires = (round_trips_ms != [0; 3]).then_some(0);
-        let hosts = Hosts::new(3, wires).expect("machines of our own");
+        let hosts = HOSTS.get_or_init(|| Hosts::new(3, Some(0)).expect("machines of our own"));
         let network = Network::Machines(hosts, round_trips_ms);
         network.mend();
         network
@@ -117,7 +130,8 @@ impl Network {
     pub(super) fn links(&self) -> &dyn Links {
         match self {
             Network::Loopback(relays, _) => relays,
-            Network::Machines(hosts, _) => hosts,
+            Network::Machines(hosts, _) => *hosts,
+            Network::Direct => panic!("this fleet has no relays to cut"),
         }
     }
 
@@ -141,7 +155,7 @@ impl Network {
         let port = |offset: u16| base_port + offset + id as u16;
         let head = format!(
             "\n[fleet]\nlisten = \"127.0.0.1:{}\"\naddress = \"127.0.0.1:{}\"\n",
-            port(BEHIND),
+            port(if matches!(self, Network::Direct) { CALLED } else { BEHIND }),
             port(CALLED)
         );
         let Some((before, after)) = text.split_once("\n[fleet]\n") else { return text + &head };

@@ -154,7 +154,7 @@ fn keep_little(_node: u64, text: String) -> String {
 /// Name of a message by which a node is asked, when all is mended, whether it takes mail; the node's id follows.
 pub const PROBE: &str = "probe";
 
-fn probe(node: u64, address: &str, record: &Record) {
+pub(crate) fn probe(node: u64, address: &str, record: &Record) {
     let name = format!("{PROBE}{node}");
     let began = record.now();
     let Ok(mut client) = Client::connect(node, address) else { return };

@@ -42,7 +42,7 @@ impl Watcher {
         };
         let copies = {
             let (customers, record, stop) = (customers.clone(), record.clone(), Arc::clone(&stop));
-            std::thread::spawn(move || take_all(&customers, &record, &stop))
+            std::thread::spawn(move || take_all(&[&customers.0], &customers.1, &record, &stop))
         };
         Watcher { newest, ends, stop, threads: vec![samples, copies] }
     }
@@ -143,14 +143,15 @@ fn octets(pid: u32, field: &str) -> u64 {
     line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok()).unwrap_or(0) << 10
 }
 
-fn take_all((customer, senders_own): &(Customer, Customer), record: &Record, stop: &AtomicBool) {
+/// Writes down what `customers` and the senders' own server take, until `stop`.
+pub(crate) fn take_all(customers: &[&Customer], senders_own: &Customer, record: &Record, stop: &AtomicBool) {
     loop {
         let is_last = stop.load(Ordering::SeqCst);
-        for (moment, mut taken) in customer.drain() {
+        for (moment, mut taken) in customers.iter().flat_map(|customer| customer.drain()) {
             taken.octets = Vec::new();
             record.note_at(moment, What::Taken(taken));
         }
-        for (moment, recipient) in customer.drain_unanswered() {
+        for (moment, recipient) in customers.iter().flat_map(|customer| customer.drain_unanswered()) {
             record.note_at(moment, What::Unanswered { recipient });
         }
         for (moment, taken) in senders_own.drain() {

@@ -29,7 +29,12 @@ pub struct Workload {
     pub is_away: bool,
     /// Whether a Postfix hands it on.
     pub by_postfix: bool,
+    /// Whether a fifth is for [`WAITING`], some is refused for good, and some comes in pieces.
+    pub has_waiting: bool,
 }
+
+/// A recipient whose server is down most of the time.
+pub(crate) const WAITING: &str = "wait@away.example";
 
 /// All of them.
 pub const ALL: [Workload; 5] = [
@@ -42,6 +47,7 @@ pub const ALL: [Workload; 5] = [
         has_pauses: false,
         is_away: false,
         by_postfix: false,
+        has_waiting: false,
     },
     Workload {
         name: "mixed",
@@ -52,6 +58,7 @@ pub const ALL: [Workload; 5] = [
         has_pauses: false,
         is_away: false,
         by_postfix: false,
+        has_waiting: false,
     },
     Workload {
         name: "bursts",
@@ -62,6 +69,7 @@ pub const ALL: [Workload; 5] = [
         has_pauses: true,
         is_away: false,
         by_postfix: false,
+        has_waiting: false,
     },
     Workload {
         name: "postfix",
@@ -72,6 +80,7 @@ pub const ALL: [Workload; 5] = [
         has_pauses: false,
         is_away: false,
         by_postfix: true,
+        has_waiting: false,
     },
     Workload {
         name: "away",
@@ -82,6 +91,7 @@ pub const ALL: [Workload; 5] = [
         has_pauses: false,
         is_away: true,
         by_postfix: false,
+        has_waiting: false,
     },
 ];
 
@@ -227,7 +237,7 @@ impl Sender {
                 connection = None;
             }
             let began = self.record.at(began);
-            self.record.note(What::Sent { began, dot, sent });
+            self.record.note(What::Sent { began, dot, sent: without_domains(sent) });
         }
     }
 
@@ -246,6 +256,19 @@ impl Sender {
     fn choose(&mut self, name: &str) -> (Vec<String>, usize) {
         let random = &mut self.random;
         let usual = random.within(2_000, 50_000) as usize;
+        if self.workload.has_waiting {
+            let recipients = match random.within(0, 100) {
+                0..15 => vec![WAITING.into()],
+                15..20 => vec!["r".into(), WAITING.into()],
+                20..24 => vec!["r".into(), format!("bounce-{name}")],
+                24..26 => vec![WAITING.into(), format!("bounce-{name}")],
+                _ => vec!["r".into()],
+            };
+            return (
+                recipients,
+                if random.percent(1) { random.within(300_000, 700_000) as usize } else { usual },
+            );
+        }
         if !self.workload.is_mixed {
             let second = random.percent(20).then(|| "s".to_string());
             return (std::iter::once("r".to_string()).chain(second).collect(), usual);
@@ -266,4 +289,10 @@ impl Sender {
         };
         (recipients, bytes)
     }
+}
+
+/// Names the recipients as a customer does, by their local parts.
+pub(crate) fn without_domains(mut sent: Sent) -> Sent {
+    sent.recipients.iter_mut().for_each(|to| to.truncate(to.find('@').unwrap_or(to.len())));
+    sent
 }

@@ -95,8 +95,14 @@ fn links_on_loopback_are_cut_as_well_and_that_breaks_no_promise() {
 
 /// A folder as a run leaves it, with this history.
 fn forge(folder: &Path, events: Vec<Event>) {
-    let options =
-        Options { workload: "steady".into(), nemeses: Vec::new(), seconds: 1, seed: 1, loopback: false };
+    let options = Options {
+        workload: "steady".into(),
+        nemeses: Vec::new(),
+        seconds: 1,
+        seed: 1,
+        loopback: false,
+        fleet_rate: None,
+    };
     std::fs::write(folder.join("options.json"), serde_json::to_string(&options).unwrap()).unwrap();
     let mut written = Vec::new();
     History { events }.write(&mut written).unwrap();

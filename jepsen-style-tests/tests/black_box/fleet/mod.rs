@@ -1,3 +1,4 @@
 //! Fleets of two or three real clusters. `jepsen_style_tests::fleet` starts and breaks them.
 
+mod disasters;
 mod relaying;

@@ -1,0 +1,184 @@
+//! The faults of a run of a fleet. Each strikes one datacenter, and is mended as the runbooks say.
+
+use super::datacenters::{PATIENCE, polled};
+use super::trial::Trial;
+use crate::run::workload::WAITING;
+
+/// A fault of a datacenter.
+#[derive(Clone, Copy)]
+pub struct Nemesis {
+    /// Its name.
+    pub name: &'static str,
+    /// What it does.
+    pub about: &'static str,
+    /// Strikes the first datacenter, and mends it with commands at the second.
+    pub(super) act: fn(&mut Trial, &str, &str),
+}
+
+const fn new(name: &'static str, about: &'static str, act: fn(&mut Trial, &str, &str)) -> Nemesis {
+    Nemesis { name, about, act }
+}
+
+/// All of them.
+pub const ALL: [Nemesis; 12] = [
+    new("cut-link", "one direction between two datacenters is cut for longer than a lease", cut_link),
+    new("freeze-datacenter", "all its nodes stand still", freeze),
+    new("fill-datacenter", "its disks have no room left", fill),
+    new("kill-a-leader", "its leader is killed, and starts again", kill_leader),
+    new("kill-datacenter", "all its nodes are killed, and return without a takeover", kill),
+    new("lose-datacenter", "it is killed, is taken over, and returns whole", lose),
+    new("isolate-datacenter", "it is cut off from the others, is taken over, and returns", isolate),
+    new("burn", "it is destroyed with its disks, is taken over, and is built anew", burn),
+    new("return-empty", "it returns with empty disks, is taken over, and is built anew", return_empty),
+    new("restore", "it returns from older copies of its disks", restore),
+    new("recover", "a node that lagged goes on alone, by `cluster recover`", recover),
+    new("drain", "it hands its mail over, and is opened again", drain),
+];
+
+/// The one of this name.
+pub fn named(name: &str) -> Option<Nemesis> {
+    ALL.into_iter().find(|nemesis| nemesis.name == name)
+}
+
+/// Leaves 10 MiB waiting in a datacenter, and returns at a random moment of another 10 MiB.
+fn load(trial: &mut Trial, victim: &str) {
+    trial.send_large(victim, WAITING);
+    trial.begin_large(victim);
+    trial.pause(0, 1_200);
+}
+
+fn cut_link(trial: &mut Trial, victim: &str, other: &str) {
+    trial.begin(None, format!("nothing gets from {victim} to {other}"));
+    trial.fleet.cut(victim, other);
+    trial.send_large(victim, "r");
+    trial.pause(11_000, 13_000);
+    trial.hold("");
+    trial.fleet.mend();
+}
+
+fn freeze(trial: &mut Trial, victim: &str, other: &str) {
+    trial.begin(Some(victim), format!("{victim} stands still"));
+    trial.fleet.freeze(victim, true);
+    trial.send_large(other, WAITING);
+    trial.pause(3_000, 6_000);
+    trial.hold(victim);
+    trial.fleet.freeze(victim, false);
+}
+
+fn fill(trial: &mut Trial, victim: &str, other: &str) {
+    trial.begin(Some(victim), format!("{victim} has no room"));
+    trial.fleet.fill(victim, true);
+    trial.send_large(other, WAITING);
+    trial.pause(2_000, 4_000);
+    trial.hold(victim);
+    trial.fleet.fill(victim, false);
+}
+
+fn kill_leader(trial: &mut Trial, victim: &str, _: &str) {
+    let leader = trial.fleet.nodes(victim).wait_leader();
+    trial.begin(Some(victim), format!("node {leader}, the leader of {victim}, is killed"));
+    trial.fleet.nodes_mut(victim).kill(leader);
+    trial.pause(2_000, 4_000);
+    trial.hold(victim);
+    trial.fleet.restart(victim);
+}
+
+fn kill(trial: &mut Trial, victim: &str, _: &str) {
+    load(trial, victim);
+    trial.begin(Some(victim), format!("{victim} is killed"));
+    trial.fleet.kill(victim);
+    trial.pause(1_000, 4_000);
+    trial.hold(victim);
+    trial.fleet.restart(victim);
+}
+
+fn lose(trial: &mut Trial, victim: &str, other: &str) {
+    load(trial, victim);
+    trial.begin(Some(victim), format!("{victim} is killed and taken over"));
+    trial.fleet.kill(victim);
+    trial.fleet.take_over(other, victim);
+    trial.hold(victim);
+    trial.fleet.restart(victim);
+}
+
+fn isolate(trial: &mut Trial, victim: &str, other: &str) {
+    load(trial, victim);
+    trial.begin(Some(victim), format!("{victim} is cut off and taken over"));
+    trial.fleet.isolate(victim);
+    wait_silent(trial, victim, other);
+    trial.fleet.take_over(other, victim);
+    trial.hold(victim);
+    trial.fleet.mend();
+}
+
+fn burn(trial: &mut Trial, victim: &str, other: &str) {
+    load(trial, victim);
+    trial.begin(Some(victim), format!("{victim} is destroyed with its disks"));
+    trial.fleet.burn(victim);
+    // The new cluster forms while the old one's lease runs out.
+    trial.fleet.rebuild(victim);
+    trial.fleet.take_over(other, victim);
+    trial.hold(victim);
+    add_anew(trial, victim, other);
+}
+
+fn return_empty(trial: &mut Trial, victim: &str, other: &str) {
+    load(trial, victim);
+    trial.begin(Some(victim), format!("{victim} returns with empty disks"));
+    trial.fleet.burn(victim);
+    trial.fleet.restart(victim);
+    wait_silent(trial, victim, other);
+    trial.fleet.take_over(other, victim);
+    trial.hold(victim);
+    trial.fleet.rebuild(victim);
+    add_anew(trial, victim, other);
+}
+
+fn restore(trial: &mut Trial, victim: &str, _: &str) {
+    trial.begin(Some(victim), format!("the disks of {victim} are copied, and later put back"));
+    trial.fleet.copy_disks(victim);
+    trial.fleet.wait_takes(victim, WAITING);
+    load(trial, victim);
+    let adopted = count_adopted(trial);
+    trial.fleet.restore_disks(victim);
+    trial.hold(victim);
+    trial.fleet.restart(victim);
+    polled(PATIENCE, || count_adopted(trial) > adopted);
+}
+
+fn recover(trial: &mut Trial, victim: &str, other: &str) {
+    trial.send_large(victim, WAITING);
+    trial.begin(Some(victim), format!("node 1 of {victim} falls behind, and then goes on alone"));
+    trial.fleet.nodes_mut(victim).kill(1);
+    trial.fleet.wait_takes(victim, WAITING);
+    trial.pause(2_000, 4_000);
+    let adopted = count_adopted(trial);
+    trial.fleet.kill(victim);
+    trial.fleet.recover(victim);
+    polled(PATIENCE, || count_adopted(trial) > adopted);
+    trial.hold(victim);
+    trial.fleet.rebuild(victim);
+    trial.fleet.take_over(other, victim);
+    add_anew(trial, victim, other);
+}
+
+fn drain(trial: &mut Trial, victim: &str, other: &str) {
+    load(trial, victim);
+    trial.begin(Some(victim), format!("{victim} is drained"));
+    trial.fleet.run(other, &format!("fleet drain {victim}"));
+    trial.hold(victim);
+    trial.fleet.run(other, &format!("fleet open {victim}"));
+}
+
+fn wait_silent(trial: &Trial, victim: &str, other: &str) {
+    trial.fleet.wait_status(other, victim, |line| line["state"] != "open");
+}
+
+fn add_anew(trial: &mut Trial, victim: &str, other: &str) {
+    trial.fleet.run(other, &format!("fleet remove {victim} --yes"));
+    trial.fleet.add(other, victim);
+}
+
+fn count_adopted(trial: &Trial) -> usize {
+    trial.fleet.names().iter().map(|name| trial.fleet.maillog(name).matches(": adopted, ").count()).sum()
+}

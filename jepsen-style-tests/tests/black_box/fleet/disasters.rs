@@ -1,0 +1,167 @@
+//! What befalls datacenters: links and keepers fail, a datacenter burns, is cut off, or returns.
+
+use std::time::Duration;
+
+use jepsen_style_tests::checkers::history::{Outcome, Sent};
+use jepsen_style_tests::checkers::verdict::{self, Answer};
+use jepsen_style_tests::checkers::{judge, report};
+use jepsen_style_tests::fleet::trial::Trial;
+use jepsen_style_tests::fleet::{Fleet, PATIENCE, nemesis};
+use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::tools::wait_for;
+
+const NAMES: [&str; 3] = ["ams", "fra", "mad"];
+/// Messages a second, which an unoptimised fleet bears on a busy machine.
+const RATE: u64 = 12;
+
+/// Lets each nemesis strike its datacenter in one fleet under load, and judges all nine nodes.
+fn survive(faults: &[(&str, &str)]) {
+    let mut trial = Trial::start(Fleet::start(&NAMES), RATE, u64::from(std::process::id()));
+    for (name, victim) in faults {
+        assert!(trial.inflict(&nemesis::named(name).unwrap(), victim), "the fleet is unwell after {name}");
+    }
+    let names = Vec::from_iter(faults.iter().map(|(name, _)| name.to_string()));
+    let judgement = verdict::judge(&trial.finish(), &names);
+    println!("{}", report::summary(&judgement));
+    let unmet = Vec::from_iter(judgement.conditions.iter().filter(|condition| !condition.is_met));
+    let offences = &judgement.offences[..judgement.offences.len().min(20)];
+    assert!(judgement.answer == Answer::Valid, "{offences:#?} {unmet:#?}");
+}
+
+#[test]
+fn p5_nobody_else_notices_a_cut_link_or_a_frozen_or_full_keeper() {
+    survive(&[("cut-link", "ams"), ("freeze-datacenter", "fra"), ("fill-datacenter", "mad")]);
+}
+
+#[test]
+fn p1_a_datacenter_burns_or_returns_empty_under_load() {
+    survive(&[("burn", "ams"), ("return-empty", "mad")]);
+}
+
+#[test]
+fn p4_a_datacenter_that_returns_whole_delivers_nothing_that_was_taken_over() {
+    survive(&[("kill-datacenter", "mad"), ("lose-datacenter", "fra"), ("isolate-datacenter", "ams")]);
+}
+
+#[test]
+fn p1_a_restored_or_recovered_datacenter_loses_nothing() {
+    survive(&[("restore", "ams"), ("recover", "mad")]);
+}
+
+fn accepted(fleet: &Fleet, at: &str, name: &str, recipients: &[&str], bytes: usize) -> Sent {
+    let sent = fleet.send(at, name, recipients, bytes);
+    assert_eq!(sent.outcome, Outcome::Ok, "{name}");
+    sent
+}
+
+/// The `copies` of a message's `durable` line.
+fn copies_of(fleet: &Fleet, at: &str, sent: &Sent) -> String {
+    let start = format!("{}: durable, ", sent.id.as_deref().unwrap());
+    fleet.wait_log(at, &start);
+    let log = fleet.maillog(at);
+    let line = log.lines().find(|line| line.contains(&start)).unwrap();
+    line.split(", ").find_map(|field| field.strip_prefix("copies=")).unwrap().into()
+}
+
+fn wait_reply(fleet: &Fleet, at: &str, code: u16) {
+    wait_for(&format!("{at} to say {code}"), PATIENCE, || {
+        (1..=3).all(|id| fleet.recipient_reply(at, id, "ann@test.example") == Some(code))
+    });
+}
+
+#[test]
+fn p1_an_heir_keeps_holds_and_sends_the_notices_of_a_burnt_datacenter() {
+    let (customer, senders) = (Customer::start(), Customer::start());
+    senders.set_down(true);
+    let mut fleet = Fleet::start(&NAMES);
+    fleet.route("test.example", customer.address());
+    fleet.route("client.test.example", senders.address());
+    // One notice waits when the datacenter burns; the heir must write the other.
+    let mut history = vec![accepted(&fleet, "fra", "early", &["ann", "bounce1"], 2_000)];
+    fleet.wait_log("fra", "status=bounced");
+    fleet.wait_log("fra", "status=sent");
+    customer.set_down(true);
+    let held = accepted(&fleet, "fra", "held", &["ann"], 2_000);
+    fleet.run("fra", &format!("queue hold {} --yes", held.id.as_deref().unwrap()));
+    history.push(accepted(&fleet, "fra", "late", &["bob", "bounce2"], 2_000));
+    history.push(accepted(&fleet, "fra", "large", &["bob"], 10 << 20));
+    fleet.burn("fra");
+    customer.set_down(false);
+    senders.set_down(false);
+    fleet.take_over("ams", "fra");
+    fleet.wait_status("mad", "mad", |heir| heir["waiting"] == 1);
+    let mut told = Vec::from_iter(senders.taken().into_iter().map(|notice| notice.recipient));
+    told.sort();
+    assert_eq!(told, ["early", "late"]);
+    assert!(customer.taken().iter().all(|taken| taken.name.as_deref() != Some("held")));
+    fleet.wait_log("mad", &format!("{}: adopted, from=fra", held.id.as_deref().unwrap()));
+    // Exit status 3 would name the burnt keeper.
+    fleet.ask("mad", &format!("queue release {} --yes", held.id.as_deref().unwrap()));
+    fleet.wait_drained();
+    history.push(held);
+    let verdict = judge(&history, &customer.taken());
+    assert_eq!(verdict.lost, ["early/bounce1", "late/bounce2"]);
+    assert_eq!((verdict.extra_copies(), verdict.altered, verdict.unexpected), (0, vec![], vec![]));
+}
+
+#[test]
+fn p6_a_datacenter_without_keepers_refuses_then_stands_alone_and_copies_later() {
+    let customer = Customer::start();
+    customer.set_down(true);
+    let mut fleet = Fleet::start(&NAMES);
+    fleet.route("test.example", customer.address());
+    fleet.run("ams", "fleet set --alone-after 12s");
+    let mut history = vec![accepted(&fleet, "fra", "shared", &["ann"], 2_000)];
+    assert_ne!(copies_of(&fleet, "fra", &history[0]), "none");
+
+    fleet.isolate("fra");
+    wait_reply(&fleet, "fra", 451);
+    wait_reply(&fleet, "fra", 250);
+    history.push(accepted(&fleet, "fra", "alone", &["ann"], 400_000));
+    assert_eq!(copies_of(&fleet, "fra", &history[1]), "none");
+    assert!(!fleet.ask("fra", "fleet status --check").status.success());
+    fleet.mend();
+    fleet.wait_well();
+    ["ams", "mad"].iter().for_each(|keeper| fleet.wait_status(keeper, keeper, |own| own["copies"] == 2));
+
+    // Both keepers are gone: new mail flows, and shared mail waits for the operator.
+    history.push(accepted(&fleet, "ams", "elsewhere", &["ann"], 2_000));
+    fleet.wait_status("fra", "fra", |own| own["copies"] == 1);
+    ["ams", "mad"].iter().for_each(|keeper| fleet.burn(keeper));
+    wait_reply(&fleet, "fra", 451);
+    wait_reply(&fleet, "fra", 250);
+    customer.set_down(false);
+    history.push(accepted(&fleet, "fra", "new", &["ann"], 2_000));
+    wait_for("the new message", PATIENCE, || customer.count() > 0);
+    std::thread::sleep(Duration::from_secs(3));
+    assert_eq!(Vec::from_iter(customer.taken().into_iter().filter_map(|taken| taken.name)), ["new"]);
+    assert!(!fleet.ask("fra", "fleet take-over ams --yes").status.success(), "no witness has agreed");
+    ["ams", "mad"]
+        .iter()
+        .for_each(|lost| drop(fleet.run("fra", &format!("fleet take-over {lost} --force --yes"))));
+    fleet.wait_drained();
+    let verdict = judge(&history, &customer.taken());
+    verdict.assert_good();
+    assert_eq!(verdict.extra_copies(), 0);
+}
+
+#[test]
+fn p6_a_datacenter_that_may_never_stand_alone_keeps_refusing() {
+    let customer = Customer::start();
+    let fleet = Fleet::start(&NAMES[..2]);
+    fleet.route("test.example", customer.address());
+    fleet.run("ams", "fleet set --alone-after 6s");
+    fleet.run("ams", "fleet set --alone-after never");
+    fleet.isolate("fra");
+    wait_reply(&fleet, "ams", 451);
+    for attempt in 0..12 {
+        std::thread::sleep(Duration::from_secs(1));
+        assert_eq!(fleet.send("ams", &format!("try{attempt}"), &["ann"], 500).outcome, Outcome::Fail(451));
+    }
+    fleet.mend();
+    wait_reply(&fleet, "ams", 250);
+    let history = [accepted(&fleet, "ams", "again", &["ann"], 500)];
+    assert_eq!(copies_of(&fleet, "ams", &history[0]), "fra");
+    fleet.wait_drained();
+    judge(&history, &customer.taken()).assert_good();
+}
