@@ -23,6 +23,7 @@
 //! maillog       the mail log
 //! counters      counters and histograms for Prometheus
 //! dns           lookups and DNSSEC
+//! fleet         the other datacenters: the link, copies and takeovers
 //! receive       the SMTP server
 //! schedule      order and concurrency of deliveries
 //! deliver       the leader's delivery engine and SMTP client
@@ -34,6 +35,7 @@ pub mod config;
 pub mod counters;
 pub mod deliver;
 pub mod dns;
+pub mod fleet;
 pub mod http;
 pub mod import;
 pub mod mail_event;
