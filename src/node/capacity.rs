@@ -103,10 +103,13 @@ pub(super) async fn run(
         let is_behind = probe.is_behind(now);
         let voters = succession::voters(&report, cluster.id(), is_behind.then_some(probe.index));
         let CapacityDecision { takes_mail, hand_over_to } = decide(cluster.id(), &voters, reserve);
-        // Each waiting message takes memory on every node.
+        // Each waiting message or copy takes memory on every node.
         let messages_max = delivery.config().settings.messages_max;
-        let is_full = lock(&queue).totals().messages >= messages_max;
-        lock(&queue).set_takes_mail(takes_mail && !is_full);
+        {
+            let mut queue = lock(&queue);
+            let is_full = queue.totals().messages + queue.copy_totals().messages >= messages_max;
+            queue.set_takes_mail(takes_mail && !is_full);
+        }
         if let Some(to) = step_down.due(hand_over_to, clock::now()) {
             let is_drained = voters.get(&cluster.id()).is_some_and(|own| own.should_not_lead && !is_behind);
             let unfitness = Unfitness { refuses_mail: !takes_mail, is_behind, is_drained };

@@ -14,13 +14,14 @@ use holdfast_relay::config::Config;
 use holdfast_relay::counters::Counters;
 use holdfast_relay::deliver::engine::DeliveryEngine;
 use holdfast_relay::deliver::tls::sts_cache::StsCache;
+use holdfast_relay::fleet::{Fleet, FleetSettings};
 use holdfast_relay::maillog::MailLog;
 use holdfast_relay::receive::context::ListenerContext;
 use holdfast_relay::receive::intake::Intake;
 use holdfast_relay::receive::limits::admission::Admission;
 use holdfast_relay::receive::limits::sessions::SessionLimits;
 use holdfast_relay::receive::listener::{self};
-use holdfast_relay::receive::not_accepting::Readiness;
+use holdfast_relay::receive::not_accepting::{NotAccepting, Readiness};
 use holdfast_relay::reloadable::Reloadable;
 
 use super::listeners::ListenerFactory;
@@ -58,10 +59,18 @@ impl MailService {
         facts: Arc<Reloadable<NodeFileFacts>>,
     ) -> anyhow::Result<MailService> {
         let admission = Arc::new(Admission::new(config.smtp.stop_delay.0));
+        let from_peers: Arc<Reloadable<Option<NotAccepting>>> = Arc::default();
+        let reason = from_peers.clone();
+        let settings = FleetSettings {
+            is_configured: config.fleet.listen.is_some(),
+            reserve_bytes: config.storage.reserve_bytes.0,
+            why_unplaced: Box::new(move || Option::clone(&reason.get()).map(String::from)),
+        };
+        let fleet = Fleet::start(cluster.clone(), queue.clone(), log.clone(), settings);
         let intake = Intake::new(
             cluster.clone(),
             queue.clone(),
-            cluster.starts(),
+            fleet,
             config.queue.accept_timeout.0,
             config.storage.reserve_bytes.0,
             config.smtp.receive_memory.0,
@@ -86,7 +95,7 @@ impl MailService {
             tokio::spawn(capacity::run(cluster.clone(), queue.clone(), delivery.clone(), reserve));
         let when_removed =
             tokio::spawn(leadership::hand_over_when_removed(cluster.clone(), delivery.clone()));
-        let readiness = Readiness { admission, intake, from_peers: Arc::default(), sessions };
+        let readiness = Readiness { admission, intake, from_peers, sessions };
         let listeners = ListenerFactory::start(log, counters, &readiness, delivery.own_hosts().clone());
         Ok(MailService {
             cluster,
@@ -107,6 +116,7 @@ impl MailService {
         &self,
         config: &Config,
     ) -> anyhow::Result<BTreeMap<SocketAddr, Arc<Reloadable<ListenerContext>>>> {
+        self.readiness.intake.fleet().link().open(config).await?;
         let mut bound = Vec::new();
         for (address, context) in self.listeners.contexts(config)? {
             let listener = listener::bind(address).await.map_err(anyhow::Error::msg)?;

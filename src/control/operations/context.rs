@@ -11,6 +11,7 @@ use holdfast_core::queue::command::Command;
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::clock;
 use holdfast_relay::deliver::engine::DeliveryEngine;
+use holdfast_relay::fleet::Fleet;
 use holdfast_relay::receive::not_accepting::Readiness;
 use holdfast_relay::reloadable::Reloadable;
 use holdfast_relay::trace::journal::Journal;
@@ -62,6 +63,11 @@ pub trait Sink<T>: Sync {
 }
 
 impl Operations {
+    /// Returns this node's part in a fleet.
+    pub fn fleet(&self) -> &Fleet {
+        self.readiness.intake.fleet()
+    }
+
     pub(super) fn require_leader(&self) -> Result<(), OperationError> {
         self.cluster.leading().map(drop).ok_or(OperationError::NotLeader)
     }

@@ -124,7 +124,12 @@ impl<'a> LeaderLoop<'a> {
     }
 
     /// Returns cluster time, which follows the leader's monotonic clock and never the wall clock.
-    fn cluster_time(&self) -> ClusterTime {
+    fn cluster_time(&mut self) -> ClusterTime {
+        let (committed, elapsed) = (lock(&self.context.queue).now(), clock::now() - self.started);
+        if committed.0 > self.time_base.0 + elapsed.as_millis() as u64 {
+            // Time has jumped, because the cluster has joined a fleet.
+            (self.time_base, self.started) = (committed, clock::now());
+        }
         let elapsed_ms = clock::now().duration_since(self.started).as_millis() as u64;
         ClusterTime(self.time_base.0 + elapsed_ms)
     }

@@ -2,7 +2,7 @@
 //!
 //! A node may deliver while [`Cluster::permit`] returns a permit. For that it must lead, have
 //! applied an entry of its own term, and hold a quorum's lease. `Lease::permit` in the cluster
-//! crate decides.
+//! crate decides. Shared mail also needs its fleet's lease: see `Queue::has_custody`.
 //!
 //! | moment | check |
 //! | --- | --- |
@@ -18,8 +18,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use holdfast_cluster::{Cluster, FinalDotPermit, Term};
-use holdfast_core::queue::MessageId;
 use holdfast_core::queue::message::ClusterTime;
+use holdfast_core::queue::{MessageId, Queue};
 use tokio::sync::{Notify, watch};
 
 use super::host::next_hop::{HostSource, NextHop};
@@ -54,16 +54,26 @@ pub(crate) async fn wait_for_permit(cluster: &Cluster, pulse: &Pulse) -> Term {
     }
 }
 
-/// True if this node holds a permit for `term` now.
-pub(crate) fn may_deliver(cluster: &Cluster, term: Term) -> bool {
-    cluster.permit().is_some_and(|permit| permit.term() == term)
+/// True if this node holds a permit for `term` now, and is not waiting for its fleet's lease.
+pub(crate) fn may_deliver(cluster: &Cluster, queue: &Mutex<Queue>, term: Term) -> bool {
+    cluster.permit().is_some_and(|permit| permit.term() == term) && !lock(queue).expects_lease(clock::now())
 }
 
-/// Returns a permit for `term`, waiting up to [`LEASE_TIMEOUT`] while this node still leads.
-pub(crate) async fn final_dot_permit(cluster: &Cluster, term: Term) -> Option<FinalDotPermit> {
+/// Returns a permit to hand off message `id`, waiting up to [`LEASE_TIMEOUT`] while this node leads.
+pub(crate) async fn final_dot_permit(
+    cluster: &Cluster,
+    queue: &Mutex<Queue>,
+    term: Term,
+    id: MessageId,
+) -> Option<FinalDotPermit> {
     let deadline = clock::after(LEASE_TIMEOUT);
     loop {
-        match cluster.permit() {
+        let (has_custody, expects_lease) = {
+            let (queue, now) = (lock(queue), clock::now());
+            (queue.has_custody(id, now), queue.expects_lease(now))
+        };
+        match cluster.permit().filter(|_| has_custody) {
+            None if !has_custody && !expects_lease => return None,
             Some(permit) if permit.term() == term => return Some(permit),
             Some(_) => return None,
             None if cluster.leading() != Some(term) || clock::now() > deadline => return None,

@@ -156,7 +156,7 @@ impl Worker<'_> {
                 IdleEnd::Quit => return connection.quit().await,
             };
             // The transaction checks the permit again before the final dot.
-            if !may_deliver(cluster, term) {
+            if !may_deliver(cluster, &self.context.queue, term) {
                 self.requeue(job, None);
                 if cluster.leading() != Some(term) {
                     return connection.quit().await;
@@ -317,6 +317,7 @@ impl Worker<'_> {
         let config = self.context.config.get();
         let context = TransactionContext {
             cluster: &self.context.cluster,
+            queue: &self.context.queue,
             term: leadership.term,
             attempts: job.attempts,
             data_timeout: config.dialer.reply_timeout,
@@ -611,7 +612,7 @@ impl Worker<'_> {
     async fn fail_all_jobs(&self, why: &Diagnostic) {
         let Worker { context, jobs, results, leadership, .. } = *self;
         let give_up = GiveUp { context, jobs, results, term: leadership.term };
-        while may_deliver(&context.cluster, leadership.term) {
+        while may_deliver(&context.cluster, &context.queue, leadership.term) {
             if self.in_flight.is_paused() {
                 return; // A drain waits for all settlements, and there may be very many jobs.
             }

@@ -1,7 +1,49 @@
 //! Several datacenters: what a cluster does for the other clusters of its fleet, and asks of them.
 //!
+//! The rules of custody are pure, and lie in `holdfast_core::queue::fleet`. These files carry them out.
+//!
 //! | file | content |
 //! | --- | --- |
-//! | `link` | calls between clusters, over mutual TLS |
+//! | `link`, `wire` | calls between clusters, over mutual TLS; the requests of custody |
+//! | `handle`, `context`, `tasks` | [`Fleet`]; what its parts share; their start and stop |
+//! | `reports`, `peers` | what each node hears from the other clusters |
+//! | `first_copy` | the copy for which a client's 250 waits |
+//! | `keeper`, `stored` | a keeper's answers; its feed of new copies |
+//! | `tenure`, `dispatch`, `debts` | the leader's state; the queue's changes; what each keeper lacks |
+//! | `batches`, `bulk` | sending rows and drops; sending whole messages |
+//! | `comparison`, `findings` | comparing all rows with a keeper; what a listed copy calls for |
+//! | `lease`, `grants` | the right to deliver shared mail, at the home and at a keeper |
+//! | `closing`, `takeover`, `sweep` | closing an epoch; a whole takeover or drain; adopting and sharing |
+//! | `upkeep` | standing alone, and takeovers without an operator |
 
+mod batches;
+mod bulk;
+mod closing;
+mod comparison;
+mod context;
+mod debts;
+mod dispatch;
+mod findings;
+mod first_copy;
+mod grants;
+mod handle;
+mod keeper;
+mod lease;
 pub mod link;
+mod peers;
+mod reports;
+mod stored;
+mod sweep;
+mod takeover;
+mod tasks;
+mod tenure;
+mod upkeep;
+mod wire;
+
+pub use context::{FleetSettings, NoteSource};
+pub(crate) use first_copy::FirstCopy;
+pub(crate) use handle::Closed;
+pub use handle::Fleet;
+pub use peers::Heard;
+pub use takeover::TakeOver;
+pub use wire::{KeeperProgress, Report};

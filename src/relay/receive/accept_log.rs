@@ -38,10 +38,10 @@ pub(super) fn add_acknowledgement(
     client: &Client,
     transaction: &Transaction,
     id: MessageId,
-    receipt: &Receipt,
+    (receipt, copies): (&Receipt, Option<&str>),
     reply: &Reply,
 ) {
-    add_durable(batch, id, receipt);
+    add_durable(batch, id, receipt, copies);
     batch.add(&MailEvent::Acknowledged { id, code: reply.code(), text: reply.text() });
     batch.add(&MailEvent::Envelope {
         id,
@@ -68,13 +68,13 @@ pub fn log_notice(
     batch.add(&MailEvent::Envelope { id, greeting: None, recipients });
     batch.happened_at(created);
     if let Some(receipt) = receipt {
-        add_durable(&mut batch, id, receipt);
+        add_durable(&mut batch, id, receipt, None);
     }
     batch.write();
 }
 
-/// Adds the nodes on which a message is stored.
-fn add_durable(batch: &mut Batch<'_>, id: MessageId, receipt: &Receipt) {
+/// Adds the nodes on which a message is stored, and in a fleet its first keeper.
+fn add_durable(batch: &mut Batch<'_>, id: MessageId, receipt: &Receipt, copies: Option<&str>) {
     let join = |label: fn(&Member) -> &str| {
         let mut labels: Vec<&str> = receipt.nodes().map(|(_, member)| label(member)).collect();
         labels.dedup();
@@ -86,6 +86,6 @@ fn add_durable(batch: &mut Batch<'_>, id: MessageId, receipt: &Receipt) {
         power: &join(|member| &member.placement.power),
         network: &join(|member| &member.placement.network),
         index: receipt.index().0,
-        copies: None,
+        copies,
     });
 }

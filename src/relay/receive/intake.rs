@@ -3,7 +3,7 @@
 //!
 //! | known about the message | outcome | reply |
 //! | --- | --- | --- |
-//! | committed and placed, proven by a [`Receipt`] | `Accepted` | 250 |
+//! | committed and placed, proven by a [`Receipt`]; if shared, at a keeper too | `Accepted` | 250 |
 //! | no leader took it, the queue refused it, or it was withdrawn | `NotAccepted` | 451 |
 //! | certainly refused for lack of room | `NoRoom` | 452 |
 //! | none of these in time | `Unknown` | none; the connection closes |
@@ -17,6 +17,7 @@ use bytes::Bytes;
 use holdfast_cluster::{Cluster, Fence, ProposeError, Receipt};
 use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::command::Command;
+use holdfast_core::queue::fleet::{Custody, FleetTable, SharedRow};
 use holdfast_core::queue::ids::IdGenerator;
 use holdfast_core::queue::message::Envelope;
 use holdfast_core::queue::pieces::PieceRef;
@@ -27,6 +28,7 @@ use holdfast_core::smtp::reply::Reply;
 use super::limits::partial_quota::PartialQuota;
 use super::limits::receive_memory::ReceiveMemory;
 use crate::clock;
+use crate::fleet::{FirstCopy, Fleet};
 use crate::sync::lock;
 
 /// Attempts to withdraw the pieces of an abandoned message.
@@ -42,8 +44,8 @@ const STATE_AGE_MAX: Duration = Duration::from_secs(60);
 /// The outcome of a message, which determines the reply to its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AcceptOutcome {
-    /// 250: placed as the receipt says.
-    Accepted(Receipt),
+    /// 250: placed as the receipt says. In a fleet, the text names the first keeper, or is `none`.
+    Accepted(Receipt, Option<String>),
     /// 451 4.3.0: certainly not kept.
     NotAccepted,
     /// 452 4.3.1: no room, certainly not kept.
@@ -56,6 +58,7 @@ pub enum AcceptOutcome {
 pub struct Intake {
     cluster: Cluster,
     queue: Arc<Mutex<Queue>>,
+    fleet: Fleet,
     ids: Mutex<IdGenerator>,
     /// The time at which the state was first seen to be too old for ids.
     behind_since: Mutex<Option<Instant>>,
@@ -68,22 +71,23 @@ pub struct Intake {
 }
 
 impl Intake {
-    /// Creates the intake. `start` counts the starts of this node.
+    /// Creates the intake.
     pub fn new(
         cluster: Cluster,
         queue: Arc<Mutex<Queue>>,
-        start: u64,
+        fleet: Fleet,
         accept_timeout: Duration,
         reserve_bytes: u64,
         memory_bytes: u64,
     ) -> Intake {
-        let ids = IdGenerator::new(cluster.id(), start, clock::now());
+        let ids = IdGenerator::new(cluster.id(), cluster.starts(), clock::now());
         let memory = ReceiveMemory::new(memory_bytes);
         let (ids, unfinished) = (Mutex::new(ids), Arc::default());
         let behind_since = Mutex::default();
         Intake {
             cluster,
             queue,
+            fleet,
             ids,
             behind_since,
             accept_timeout,
@@ -103,6 +107,17 @@ impl Intake {
     pub fn awaits_restore(&self) -> bool {
         let queue = self.queue();
         queue.is_restoring() || self.expects_restore && queue.is_blank()
+    }
+
+    /// Returns this node's part in a fleet.
+    pub fn fleet(&self) -> &Fleet {
+        &self.fleet
+    }
+
+    /// Begins the copies of a message's pieces; `None` while mail is not shared.
+    pub(crate) fn first_copy(&self) -> Option<FirstCopy> {
+        let shares = self.queue().fleet().is_some_and(FleetTable::shares);
+        shares.then(|| self.fleet.first_copy())
     }
 
     /// Returns a fresh message id.
@@ -221,12 +236,18 @@ impl Intake {
         id: MessageId,
         seq: u32,
         bytes: Bytes,
+        copy: Option<FirstCopy>,
     ) -> Result<PieceRef, AcceptOutcome> {
         let piece = PieceRef { bytes: bytes.len() as u32, digest: crc32fast::hash(&bytes) };
         let deadline = clock::after(self.accept_timeout);
-        match self.propose(&Command::Piece { id, seq, piece }, bytes, false, deadline).await {
-            ProposalReply::Answer(Some(CommandResult::Done), _) => Ok(piece),
-            ProposalReply::Answer(Some(CommandResult::NoRoom), _) => Err(AcceptOutcome::NoRoom),
+        let command = Command::Piece { id, seq, piece };
+        let is_copied = async {
+            let Some(copy) = &copy else { return true };
+            copy.send_piece(id, seq, &bytes, deadline).await
+        };
+        match tokio::join!(self.propose(&command, bytes.clone(), false, deadline), is_copied) {
+            (ProposalReply::Answer(Some(CommandResult::Done), _), true) => Ok(piece),
+            (ProposalReply::Answer(Some(CommandResult::NoRoom), _), _) => Err(AcceptOutcome::NoRoom),
             _ => Err(AcceptOutcome::NotAccepted),
         }
     }
@@ -255,39 +276,66 @@ impl Intake {
         }
     }
 
-    /// Proposes a message and waits for its placement. The content is `body` or the `pieces`.
-    pub async fn accept(
+    /// Proposes a message and waits for its placement, and for a keeper's if it is shared.
+    ///
+    /// The content is `body` or the `pieces`, which `copy` has sent to the keepers.
+    pub(crate) async fn accept(
         &self,
         id: MessageId,
         envelope: Envelope,
         size: u64,
         body: Bytes,
-        pieces: Vec<PieceRef>,
+        (pieces, copy): (Vec<PieceRef>, Option<FirstCopy>),
     ) -> AcceptOutcome {
         let accept = Command::Accept { id, envelope, size, pieces };
         let deadline = clock::after(self.accept_timeout);
-        match self.propose(&accept, body.clone(), true, deadline).await {
+        let reply = match self.propose(&accept, body.clone(), true, deadline).await {
+            // Boxed, so that the rare paths do not enlarge every session's future.
+            ProposalReply::Unknown => Box::pin(self.resolve_unknown(id, &accept, body.clone())).await,
+            reply => reply,
+        };
+        match reply {
             ProposalReply::NotTaken => AcceptOutcome::NotAccepted,
-            ProposalReply::Answer(result, receipt) => accept_outcome(result, receipt),
-            // Boxed, so that this rare path does not enlarge every session's future.
-            ProposalReply::Unknown => Box::pin(self.resolve_unknown(id, &accept, body)).await,
+            ProposalReply::Unknown => AcceptOutcome::Unknown,
+            ProposalReply::Answer(Some(CommandResult::Shared(custody)), Some(receipt)) => {
+                let copy = copy.unwrap_or_else(|| self.fleet.first_copy());
+                let keeper = Box::pin(self.copy_to_keepers(&copy, accept, custody, &body)).await;
+                keeper.map_or(AcceptOutcome::Unknown, |keeper| AcceptOutcome::Accepted(receipt, Some(keeper)))
+            }
+            ProposalReply::Answer(result, receipt) => {
+                accept_outcome(result, receipt, self.queue().fleet().is_some_and(FleetTable::has_keepers))
+            }
         }
     }
 
+    /// Returns the first keeper that has placed the message. Without one it stays, so no 451 is certain.
+    async fn copy_to_keepers(
+        &self,
+        copy: &FirstCopy,
+        accept: Command,
+        custody: Custody,
+        body: &[u8],
+    ) -> Option<String> {
+        let Command::Accept { id, envelope, size, pieces } = accept else { return None };
+        let row = SharedRow::accepted(id, envelope, size, custody);
+        copy.finish(row, body, pieces, clock::after(self.accept_timeout)).await
+    }
+
     /// Seeks certainty about an `accept` that may have been committed, by withdrawing the message.
-    async fn resolve_unknown(&self, id: MessageId, accept: &Command, body: Bytes) -> AcceptOutcome {
+    async fn resolve_unknown(&self, id: MessageId, accept: &Command, body: Bytes) -> ProposalReply {
         let deadline = clock::after(self.accept_timeout);
         match self.propose(&Command::Withdraw { id }, Bytes::new(), false, deadline).await {
-            ProposalReply::Answer(Some(CommandResult::Withdrawn), _) => return AcceptOutcome::NotAccepted,
+            withdrawn @ ProposalReply::Answer(Some(CommandResult::Withdrawn), _) => return withdrawn,
             ProposalReply::Answer(Some(CommandResult::NotWithdrawn), _) => {}
-            _ => return AcceptOutcome::Unknown,
+            _ => return ProposalReply::Unknown,
         }
         // The message stays. The queue recognizes the repeated proposal, which yields the receipt.
         match self.propose(accept, body, true, deadline).await {
             // A leader that has not applied the message yet may refuse it, although it stays.
-            ProposalReply::Answer(Some(CommandResult::NoRoom), _) => AcceptOutcome::Unknown,
-            ProposalReply::Answer(result, receipt) => accept_outcome(result, receipt),
-            ProposalReply::NotTaken | ProposalReply::Unknown => AcceptOutcome::Unknown,
+            ProposalReply::Answer(Some(CommandResult::NoRoom), _) | ProposalReply::NotTaken => {
+                ProposalReply::Unknown
+            }
+            reply => reply,
         }
     }
 }
@@ -303,9 +351,15 @@ enum ProposalReply {
 }
 
 /// Maps the queue's result for an accept to its outcome: 250 needs a receipt, 4xx needs certainty.
-fn accept_outcome(result: Option<CommandResult>, receipt: Option<Receipt>) -> AcceptOutcome {
+fn accept_outcome(
+    result: Option<CommandResult>,
+    receipt: Option<Receipt>,
+    has_keepers: bool,
+) -> AcceptOutcome {
     match (result, receipt) {
-        (Some(CommandResult::Accepted), Some(receipt)) => AcceptOutcome::Accepted(receipt),
+        (Some(CommandResult::Accepted), Some(receipt)) => {
+            AcceptOutcome::Accepted(receipt, has_keepers.then(|| "none".into()))
+        }
         (Some(CommandResult::Withdrawn | CommandResult::PiecesMissing | CommandResult::LevelTooLow), _) => {
             AcceptOutcome::NotAccepted
         }
@@ -317,7 +371,7 @@ fn accept_outcome(result: Option<CommandResult>, receipt: Option<Receipt>) -> Ac
 /// Returns the reply to a message's data; `None` means hanging up.
 pub fn reply(outcome: &AcceptOutcome, id: MessageId) -> Option<Reply> {
     match outcome {
-        AcceptOutcome::Accepted(_) => Some(Reply::new(250, "2.0.0", &format!("Ok: queued as {id}"))),
+        AcceptOutcome::Accepted(..) => Some(Reply::new(250, "2.0.0", &format!("Ok: queued as {id}"))),
         AcceptOutcome::NotAccepted => {
             Some(Reply::new(451, "4.3.0", "Error: not replicated, nothing was kept, try again later"))
         }
@@ -335,6 +389,7 @@ mod tests {
     fn p6_no_reply_is_a_guess() {
         for result in [
             Some(CommandResult::Accepted),
+            Some(CommandResult::Shared(Custody::default())),
             Some(CommandResult::Done),
             Some(CommandResult::NotWithdrawn),
             Some(CommandResult::TooOld),
@@ -342,12 +397,12 @@ mod tests {
             None,
         ] {
             assert_eq!(
-                accept_outcome(result.clone(), None),
+                accept_outcome(result.clone(), None, false),
                 AcceptOutcome::Unknown,
                 "{result:?} without a receipt"
             );
         }
-        assert_eq!(accept_outcome(Some(CommandResult::Withdrawn), None), AcceptOutcome::NotAccepted);
+        assert_eq!(accept_outcome(Some(CommandResult::Withdrawn), None, false), AcceptOutcome::NotAccepted);
         assert!(reply(&AcceptOutcome::Unknown, MessageId(0)).is_none());
     }
 }

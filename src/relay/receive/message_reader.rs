@@ -32,6 +32,7 @@ use super::trace::{self, MessageHeader, Trace};
 use super::transaction::{AcceptedRecipient, Transaction};
 use crate::clock;
 use crate::config::OutboundTls;
+use crate::fleet::FirstCopy;
 
 /// Most message bytes in one log entry. A longer message is cut into pieces.
 const PIECE_BYTES: usize = holdfast_cluster::BODY_BYTES_MAX;
@@ -153,6 +154,8 @@ pub(crate) struct IncomingMessage {
     /// Pieces proposed so far; reset to 0 once they need no withdrawal.
     seq: u32,
     pieces: Vec<PieceRef>,
+    /// Set from the first piece on, if the pieces also go to the keepers of a fleet.
+    copy: Option<FirstCopy>,
     refused: Option<Reply>,
     held: HeldMemory,
     is_untrusted: bool,
@@ -228,6 +231,7 @@ impl IncomingMessage {
             eight_bit: false,
             seq: 0,
             pieces: Vec::new(),
+            copy: None,
             refused: None,
             held: HeldMemory::default(),
             is_untrusted: counted.is_some(),
@@ -376,7 +380,7 @@ impl IncomingMessage {
         self.buffer.shrink_to_fit();
         let (id, header) = (self.ensure_id(context), self.parse_header());
         let body = Bytes::from(std::mem::take(&mut self.buffer));
-        let pieces = std::mem::take(&mut self.pieces);
+        let pieces = (std::mem::take(&mut self.pieces), self.copy.clone());
         let envelope = envelope(context, client, &self.transaction, &header, self.eight_bit);
         let (arrived_at, began) = (clock::wall(), clock::now());
         let span = tracing::debug_span!("accept", %id);
@@ -385,8 +389,11 @@ impl IncomingMessage {
         if outcome != AcceptOutcome::NoRoom {
             self.seq = 0;
         }
+        if matches!(outcome, AcceptOutcome::Accepted(..)) {
+            self.copy = None;
+        }
         let reply = reply(&outcome, id);
-        if let (AcceptOutcome::Accepted(receipt), Some(reply)) = (&outcome, &reply) {
+        if let (AcceptOutcome::Accepted(receipt, copies), Some(reply)) = (&outcome, &reply) {
             let counters = &context.counters;
             counters.accept_seconds.observe(clock::now().duration_since(began).as_secs_f64());
             counters.accepted_messages.inc();
@@ -396,7 +403,14 @@ impl IncomingMessage {
             let mut batch = context.log.batch(client.number);
             add_arrival(&mut batch, client, &self.transaction, id, &header.message_id, self.size);
             batch.happened_at(arrived_at);
-            add_acknowledgement(&mut batch, client, &self.transaction, id, receipt, reply);
+            add_acknowledgement(
+                &mut batch,
+                client,
+                &self.transaction,
+                id,
+                (receipt, copies.as_deref()),
+                reply,
+            );
             batch.write_shared().await;
         } else {
             self.log_refused(context, client, "END-OF-MESSAGE", reply.as_ref()).await;
@@ -433,13 +447,19 @@ impl IncomingMessage {
     fn replicate(&mut self, context: &ListenerContext, bytes: Vec<u8>) -> PieceInFlight {
         let (id, seq, held) = (self.ensure_id(context), self.seq, self.held.split_off(bytes.len()));
         self.seq += 1;
-        let intake = self.intake.clone();
-        tokio::spawn(async move { (intake.replicate_piece(id, seq, bytes.into()).await, held) })
+        if seq == 0 {
+            self.copy = self.intake.first_copy();
+        }
+        let (intake, copy) = (self.intake.clone(), self.copy.clone());
+        tokio::spawn(async move { (intake.replicate_piece(id, seq, bytes.into(), copy).await, held) })
     }
 
     /// Returns the quota and withdraws the pieces proposed so far.
     fn withdraw(&mut self) {
         self.quota.clear();
+        if let Some((id, copy)) = self.id.zip(self.copy.take()) {
+            tokio::spawn(async move { copy.abandon(id).await });
+        }
         if let Some(id) = self.id.filter(|_| self.seq > 0) {
             self.seq = 0;
             let intake = self.intake.clone();

@@ -6,6 +6,7 @@
 //! | `Restoring` | [`Intake::not_accepting`] | 451 to MAIL |
 //! | `DiskFull`, `ClusterFull` | [`Intake::not_accepting`] | 452 to MAIL |
 //! | `NoQuorum`, `NoPlacement` with one voter, `CatchingUp` | [`Intake::not_accepting`] | 451 to MAIL |
+//! | `NotInFleet`, `NotOpen`, `NoKeeper` | [`Intake::not_accepting`] | 451 to MAIL |
 //! | `NoQuorum`, on a cut-off leader | [`Intake::why_not`] | a delay, until the row above applies |
 //! | no room on the leader, `NoPlacement` | `node/cluster_readiness.rs` | no 250 after the data |
 //! | `TooManySessions` | [`SessionLimits`] | 421 |
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use super::intake::Intake;
 use super::limits::admission::{Admission, AdmissionState};
+use crate::fleet::Closed;
 use crate::receive::limits::sessions::SessionLimits;
 use crate::reloadable::Reloadable;
 
@@ -50,6 +52,12 @@ pub enum NotAccepting {
     CatchingUp,
     /// The reachable, up-to-date voters form no placement.
     NoPlacement,
+    /// The cluster is empty and awaits its fleet, or was removed from it.
+    NotInFleet,
+    /// The cluster is not open yet, or is drained.
+    NotOpen,
+    /// No other datacenter takes copies, and the cluster does not stand alone.
+    NoKeeper,
     /// All session slots are in use.
     TooManySessions,
     /// In `status` only: no leader is known.
@@ -73,7 +81,10 @@ pub enum NotAccepting {
 
 impl NotAccepting {
     /// The reasons that a node publishes to its peers: those of [`Intake::not_accepting`].
-    const PUBLISHED: [Self; 6] = [
+    const PUBLISHED: [Self; 9] = [
+        Self::NotInFleet,
+        Self::NotOpen,
+        Self::NoKeeper,
         Self::Restoring,
         Self::DiskFull,
         Self::ClusterFull,
@@ -101,6 +112,9 @@ impl NotAccepting {
             Self::NoQuorum => "no quorum",
             Self::CatchingUp => "it was away, and is catching up",
             Self::NoPlacement => "no two nodes with power and network of their own",
+            Self::NotInFleet => "in no fleet: waiting for `holdfast fleet init` or `fleet add`",
+            Self::NotOpen => "the datacenter is closed until `holdfast fleet open`",
+            Self::NoKeeper => "no other datacenter takes copies",
             Self::TooManySessions => "too many sessions",
             Self::NoLeader => "no leader",
             Self::Unreachable => "unreachable",
@@ -196,7 +210,12 @@ impl Intake {
             let reply = Reply::new(451, "4.3.0", "Error: catching up, try again later");
             return Some((NotAccepting::CatchingUp, reply));
         }
-        None
+        let (reason, text) = match self.fleet().why_closed(&self.queue())? {
+            Closed::NotInFleet => (NotAccepting::NotInFleet, "Error: not in service, try again later"),
+            Closed::NotOpen => (NotAccepting::NotOpen, "Error: not in service, try again later"),
+            Closed::NoKeeper => (NotAccepting::NoKeeper, "Error: no second datacenter, try again later"),
+        };
+        Some((reason, Reply::new(451, "4.3.0", text)))
     }
 }
 

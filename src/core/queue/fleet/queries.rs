@@ -102,6 +102,11 @@ impl Queue {
         is_granted || !fleet.has_keepers() || notes.is_isolated && fleet.waives_lease()
     }
 
+    /// True while the lease is missing and shared mail is not held yet. All delivery waits meanwhile.
+    pub fn expects_lease(&self, now: Instant) -> bool {
+        !self.fleet_notes.holds_shared_mail && !self.has_lease(now)
+    }
+
     /// True if custody lets this leader hand the message off, or give it up, at `now`.
     pub fn has_custody(&self, id: MessageId, now: Instant) -> bool {
         let is_free =

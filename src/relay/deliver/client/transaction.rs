@@ -7,13 +7,13 @@
 //! The next leader resends a delivered message only after a crash between the final dot and the
 //! settlement's commit (P4).
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use holdfast_cluster::{Cluster, FinalDotPermit, Term};
-use holdfast_core::queue::Message;
 use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::queue::tables::routes::Protocol;
+use holdfast_core::queue::{Message, Queue};
 use holdfast_core::smtp::reply::ReceivedReply;
 
 use super::body::{BodySent, send_chunks, send_data};
@@ -37,6 +37,7 @@ const DIAGNOSTIC_CHARS_MAX: usize = 500;
 /// The settings and handles of a transaction.
 pub(crate) struct TransactionContext<'a> {
     pub(crate) cluster: &'a Cluster,
+    pub(crate) queue: &'a Mutex<Queue>,
     pub(crate) term: Term,
     /// The job's deferrals so far.
     pub(crate) attempts: u32,
@@ -410,7 +411,7 @@ impl OutboundTransaction<'_> {
     /// Registers the final dot and gets its permit; `None` during a drain or without the lease.
     async fn permit(&mut self) -> Option<FinalDotPermit> {
         self.final_dot = Some(self.context.in_flight.begin_final_dot()?);
-        final_dot_permit(self.context.cluster, self.context.term).await
+        final_dot_permit(self.context.cluster, self.context.queue, self.context.term, self.message.id).await
     }
 
     async fn reset(&mut self) -> Result<(), TransactionError> {

@@ -6,7 +6,8 @@
 //! | removed with `--hold` | held | held |
 //! | nothing | goes to the MX | held: its route is gone |
 //!
-//! Whatever its route, mail is also held by `queue hold` and by `route pause`.
+//! Whatever its route, mail is also held by `queue hold` and by `route pause`. In a fleet it
+//! is held while it is stranded, or its home has no lease.
 
 use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::message::{ClusterTime, Envelope, Recipient, TlsRequest};
@@ -145,6 +146,11 @@ pub fn is_backscatter(queue: &Queue, envelope: &Envelope, number: u16) -> bool {
     envelope.is_dsn(number) && envelope.recipients.get(number as usize).is_some_and(is_unknown)
 }
 
+/// True if the fleet does not let this cluster deliver the message.
+fn is_held_by_custody(queue: &Queue, message: &Message) -> bool {
+    queue.is_stranded(message) || queue.awaits_lease(message)
+}
+
 /// True if `queue hold` or `route pause` holds the recipient.
 fn is_held_by_operator(queue: &Queue, envelope: &Envelope, number: u16) -> bool {
     let domain = envelope.recipients[number as usize].address.domain();
@@ -156,8 +162,8 @@ fn is_held_by_operator(queue: &Queue, envelope: &Envelope, number: u16) -> bool 
 /// of its own: strangers can have much of it made, and say where it goes.
 pub fn next_hop_of(queue: &Queue, message: &Message, number: u16) -> Option<NextHop> {
     let envelope = &message.envelope;
-    let recipient =
-        envelope.recipients.get(number as usize).filter(|_| !is_held_by_operator(queue, envelope, number))?;
+    let is_free = || !is_held_by_operator(queue, envelope, number) && !is_held_by_custody(queue, message);
+    let recipient = envelope.recipients.get(number as usize).filter(|_| is_free())?;
     let mut target = next_hop_for(queue, recipient, envelope.tls_request())?;
     let has_null_sender = envelope.sender.0.is_none();
     if (has_null_sender || envelope.extensions.guarded)
@@ -238,8 +244,10 @@ pub fn is_too_old(
     let domain = recipient.address.domain();
     let released_at = message.envelope.extensions.hold.as_ref().and_then(|hold| hold.released_at);
     let routed_at = queue.route(domain).map(|(_, entry)| entry.since);
-    let since = routed_at.max(released_at).max(queue.pauses().resumed_at(domain));
-    is_expired(message.id.created_at(), lifetime, now)
+    let adopted_at = message.custody().and_then(|custody| custody.adopted_ms).map(ClusterTime);
+    let since = routed_at.max(released_at).max(adopted_at).max(queue.pauses().resumed_at(domain));
+    is_expired(message.born(), lifetime, now)
+        && !is_held_by_custody(queue, message)
         && next_hop_for(queue, recipient, TlsRequest::None).is_some()
         && !is_held_by_operator(queue, &message.envelope, number)
         && since.is_none_or(|since| is_expired(since, lifetime.min(GRACE_MS), now))

@@ -6,6 +6,7 @@ use holdfast_core::queue::{Message, Queue};
 
 use super::give_up::GiveUp;
 use super::wait_reason;
+use crate::clock;
 use crate::deliver::attempt::{AttemptResult, AttemptSource, NO_SESSION};
 use crate::deliver::context::DeliveryContext;
 use crate::deliver::diagnostic::Diagnostic;
@@ -24,7 +25,7 @@ pub(crate) async fn send_delay_notices(
     leadership: &Leadership,
     now: ClusterTime,
 ) {
-    if !may_deliver(&context.cluster, leadership.term) {
+    if !may_deliver(&context.cluster, &context.queue, leadership.term) {
         return;
     }
     let delay_ms = context.config.get().settings.delay_notice_ms;
@@ -32,6 +33,9 @@ pub(crate) async fn send_delay_notices(
     for id in due {
         let found = {
             let queue = lock(&context.queue);
+            if queue.contains(id) && !queue.has_custody(id, clock::now()) {
+                continue;
+            }
             queue.message(id).map(|message| (delayed_recipients(leadership, &queue, &message), message))
         };
         match found {
@@ -62,7 +66,7 @@ pub(crate) async fn drop_excess_backscatter(
 ) {
     let max = context.config.get().settings.notices_max;
     let is_within_limit = || !results.dsns().backscatter().exceeds(max);
-    if is_within_limit() || !may_deliver(&context.cluster, leadership.term) {
+    if is_within_limit() || !may_deliver(&context.cluster, &context.queue, leadership.term) {
         return;
     }
     let give_up = GiveUp { context, jobs, results, term: leadership.term };

@@ -57,7 +57,7 @@ impl<'a> Expiry<'a> {
 
     async fn expire_page(&mut self, now: ClusterTime) {
         let Expiry { context, jobs, results, leadership, .. } = *self;
-        if !may_deliver(&context.cluster, leadership.term) {
+        if !may_deliver(&context.cluster, &context.queue, leadership.term) {
             return;
         }
         let give_up = GiveUp { context, jobs, results, term: leadership.term };

@@ -72,7 +72,7 @@ impl OperatorBounces {
         how: &Return,
         by: &Actor,
     ) -> Result<Affected, ProposeError> {
-        if !may_deliver(&self.context.cluster, leadership.term) {
+        if !may_deliver(&self.context.cluster, &self.context.queue, leadership.term) {
             return Err(ProposeError::NotTaken);
         }
         let logged = match how {
@@ -146,7 +146,7 @@ impl OperatorBounces {
         let why = Diagnostic::local(EnhancedStatus::UNROUTABLE, &why);
         let mut count = 0;
         for ids in ids.chunks(BATCH_MESSAGES) {
-            if !may_deliver(&self.context.cluster, term) {
+            if !may_deliver(&self.context.cluster, &self.context.queue, term) {
                 return Err(ProposeError::NotTaken);
             }
             let claimed = self.claim_held(route, ids, &why);

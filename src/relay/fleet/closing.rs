@@ -1,0 +1,93 @@
+//! Closes epochs, and takes in the other clusters' rosters.
+//!
+//! | who closes | when | is fenced |
+//! | --- | --- | --- |
+//! | the home | it drains, or was restored | at once |
+//! | a witness | it is asked, and has granted nothing for 15 s | once both keepers have closed it |
+//! | a keeper that hears of a closing | 15 s after its last grant | the same |
+//! | a keeper that is forced | the same | at once |
+
+use holdfast_cluster::Fence;
+use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetCommand, FleetTable, Roster};
+
+use super::context::FleetContext;
+use super::tenure::Tenure;
+use crate::clock;
+use crate::sync::lock;
+
+const NO_FLEET: &str = "this cluster is in no fleet";
+
+/// Commits what `heard` knows more. A keeper's closing waits until this cluster's leases have ended.
+pub(super) async fn merge(context: &FleetContext, tenure: &Tenure, heard: &Roster) -> Result<(), String> {
+    let (own, known) = context.view(|fleet| (fleet.own, fleet.roster.clone())).ok_or(NO_FLEET)?;
+    let mut merged = known.clone();
+    merged.merge(heard);
+    for (home, member) in merged.members.iter_mut().filter(|(home, _)| **home != own) {
+        let (before, standing) = (known.standing(*home), member.standing);
+        let is_closing = standing.epoch > before.epoch && standing.state == ClusterState::Lost;
+        if is_closing && !lock(&tenure.grants).stop_below(*home, standing.epoch, clock::now()) {
+            member.standing = before;
+        }
+    }
+    if merged == known {
+        return Ok(());
+    }
+    context.commit(FleetCommand::Merge(merged.clone()), Fence::Term(tenure.term)).await?;
+    for (home, member) in
+        merged.members.iter().filter(|(n, it)| it.standing.epoch > known.standing(**n).epoch)
+    {
+        let heir = merged.heir_of(*home).map_or("none", |heir| merged.name_of(heir));
+        let (cluster, epoch) = (&member.name, member.standing.epoch - 1);
+        tracing::info!(cluster, epoch, heir, "fleet: closed epoch");
+    }
+    Ok(())
+}
+
+/// Closes `epoch` of `home` if no lease of this cluster can still run. Returns true if it is closed.
+pub(super) async fn close_if_quiet(
+    context: &FleetContext,
+    tenure: &Tenure,
+    home: ClusterNumber,
+    epoch: u32,
+) -> Result<bool, String> {
+    let mut roster = context.roster().ok_or(NO_FLEET)?;
+    if roster.standing(home).epoch <= epoch && lock(&tenure.grants).is_quiet(home, clock::now()) {
+        roster.close(home, epoch, None);
+        merge(context, tenure, &roster).await?;
+    }
+    Ok(context.roster().is_some_and(|roster| roster.standing(home).epoch > epoch))
+}
+
+/// Closes this cluster's own epochs up to `epoch`, and goes on in `state`.
+pub(super) async fn close_own(
+    context: &FleetContext,
+    tenure: &Tenure,
+    epoch: u32,
+    state: ClusterState,
+) -> Result<(), String> {
+    let (own, mut roster) = context.view(|fleet| (fleet.own, fleet.roster.clone())).ok_or(NO_FLEET)?;
+    if roster.standing(own).epoch > epoch {
+        return Ok(());
+    }
+    roster.close(own, epoch, None);
+    roster.set_state(own, state);
+    merge(context, tenure, &roster).await
+}
+
+/// Returns the closings that every other keeper has reported too, and that are not fenced here yet.
+pub(super) fn fences_due(context: &FleetContext) -> Vec<FleetCommand> {
+    let unfenced = |fleet: &FleetTable| {
+        let closed = fleet.roster.members.iter().map(|(home, member)| (*home, member.standing.epoch));
+        let unfenced = closed.filter(|(home, below)| *below > 0 && !fleet.is_fenced(*home, below - 1));
+        (Vec::from_iter(unfenced), fleet.keepers())
+    };
+    let (mut unfenced, keepers) = context.view(unfenced).unwrap_or_default();
+    unfenced.retain(|(home, below)| {
+        let has_closed = |witness: &ClusterNumber| {
+            let heard = context.peer(*witness, |peer| peer.heard.clone());
+            heard.is_some_and(|heard| heard.report.roster.standing(*home).epoch >= *below)
+        };
+        keepers.iter().filter(|keeper| *keeper != home).all(has_closed)
+    });
+    unfenced.into_iter().map(|(home, below)| FleetCommand::Fence { home, below }).collect()
+}

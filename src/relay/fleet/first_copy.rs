@@ -1,0 +1,166 @@
+//! Sends a client's message to the keepers from the node that receives it. The first answer counts.
+//!
+//! The faster keeper paces the client. The slower one is served as long as that costs little memory,
+//! and otherwise gets the message from the leader later.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use holdfast_core::queue::MessageId;
+use holdfast_core::queue::fleet::{ClusterNumber, SharedRow, Verdict};
+use holdfast_core::queue::pieces::PieceRef;
+use tokio::sync::{oneshot, watch};
+
+use super::context::{CALL_TIMEOUT, FleetContext};
+use super::link::Service;
+use super::wire::{Answer, Request};
+use crate::clock;
+
+/// Pieces by which a keeper may fall behind: 4 MiB.
+const PIECES_BEHIND_MAX: usize = 16;
+/// Pause before a failed request goes to the keeper's next node.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// The way of one message to one keeper.
+#[derive(Clone, Copy, Default)]
+struct LaneState {
+    pieces_under_way: usize,
+    /// True once a piece is missing.
+    has_gap: bool,
+}
+
+#[derive(Clone)]
+struct Lane {
+    keeper: ClusterNumber,
+    state: watch::Sender<LaneState>,
+}
+
+/// A piece on its lane. Unless it has arrived, dropping it leaves a gap.
+struct PieceUnderWay {
+    lane: Lane,
+    has_arrived: bool,
+}
+
+impl Drop for PieceUnderWay {
+    fn drop(&mut self) {
+        self.lane.state.send_modify(|state| {
+            state.pieces_under_way -= 1;
+            state.has_gap |= !self.has_arrived;
+        });
+    }
+}
+
+/// The first copies of one message. Clones share them.
+#[derive(Clone)]
+pub(crate) struct FirstCopy {
+    context: Arc<FleetContext>,
+    lanes: Arc<[Lane]>,
+}
+
+impl FirstCopy {
+    /// Chooses the keepers that take copies, or else all.
+    pub(super) fn new(context: Arc<FleetContext>) -> FirstCopy {
+        let (all, now) = (context.keepers(), clock::now());
+        let takes = |keeper: &ClusterNumber| context.peer(*keeper, |peer| peer.takes_copies(now));
+        let takes_any = all.iter().any(takes);
+        let keepers = all.into_iter().filter(|keeper| !takes_any || takes(keeper));
+        let lanes = keepers.map(|keeper| Lane { keeper, state: watch::Sender::default() }).collect();
+        FirstCopy { context, lanes }
+    }
+
+    /// Sends a piece. Returns true once a keeper has stored it, which has all earlier pieces too.
+    pub(crate) async fn send_piece(&self, id: MessageId, seq: u32, bytes: &[u8], deadline: Instant) -> bool {
+        let begin = |lane: &Lane| {
+            lane.state.send_modify(|state| {
+                state.has_gap |= state.pieces_under_way >= PIECES_BEHIND_MAX;
+                state.pieces_under_way += 1;
+            });
+            let piece = PieceUnderWay { lane: lane.clone(), has_arrived: false };
+            let has_gap = lane.state.borrow().has_gap;
+            (!has_gap).then(|| (lane.clone(), Some(piece)))
+        };
+        let lanes = self.lanes.iter().filter_map(begin).collect();
+        self.race(lanes, Request::Piece { id, seq }.encode(bytes), deadline).await.is_some()
+    }
+
+    /// Sends the placed message. Returns the name of the first keeper that has placed it too.
+    pub(crate) async fn finish(
+        &self,
+        row: SharedRow,
+        body: &[u8],
+        pieces: Vec<PieceRef>,
+        deadline: Instant,
+    ) -> Option<String> {
+        let request = Request::Copy { row: Box::new(row), notices: Vec::new(), pieces }.encode(body);
+        let lanes = self.lanes.iter().map(|lane| (lane.clone(), None)).collect();
+        Some(self.context.name_of(self.race(lanes, request, deadline).await?))
+    }
+
+    /// Has the keepers erase the pieces of a message that is not accepted. They expire in any case.
+    pub(crate) async fn abandon(&self, id: MessageId) {
+        let request = Request::DropPieces { id }.encode(&[]);
+        let tell = async |lane: &Lane| {
+            drop(lane.state.subscribe().wait_for(|state| state.pieces_under_way == 0).await);
+            drop(self.context.ask((lane.keeper, 0), Service::Copy, request.clone(), CALL_TIMEOUT).await);
+        };
+        for lane in self.lanes.iter() {
+            tell(lane).await;
+        }
+    }
+
+    /// Sends `request` on all `lanes`, in a task that outlives the first answer.
+    async fn race(
+        &self,
+        lanes: Vec<(Lane, Option<PieceUnderWay>)>,
+        request: Bytes,
+        deadline: Instant,
+    ) -> Option<ClusterNumber> {
+        let ((tell, told), context) = (oneshot::channel(), self.context.clone());
+        tokio::spawn(async move {
+            let send = |(lane, piece)| send(&context, lane, piece, request.clone());
+            let mut sends: FuturesUnordered<_> = lanes.into_iter().map(send).collect();
+            let first = async {
+                loop {
+                    if let Some(keeper) = sends.next().await? {
+                        return Some(keeper);
+                    }
+                }
+            };
+            let Ok(Some(keeper)) = tokio::time::timeout_at(deadline.into(), first).await else { return };
+            tell.send(keeper).ok();
+            if let Ok(_memory) =
+                context.straggler_kib.try_acquire_many(request.len().div_ceil(1024) as u32 + 4)
+            {
+                tokio::time::timeout(CALL_TIMEOUT, sends.count()).await.ok();
+            }
+        });
+        told.await.ok()
+    }
+}
+
+/// Repeats a request until the keeper has stored it or refuses it. Returns the keeper on success.
+async fn send(
+    context: &FleetContext,
+    lane: Lane,
+    piece: Option<PieceUnderWay>,
+    request: Bytes,
+) -> Option<ClusterNumber> {
+    if piece.is_none() {
+        drop(lane.state.subscribe().wait_for(|state| state.pieces_under_way == 0).await);
+    }
+    for attempt in 0.. {
+        match context.ask((lane.keeper, attempt), Service::Copy, request.clone(), CALL_TIMEOUT).await {
+            Ok(Answer::Verdict(Verdict::Done)) => break,
+            // The leader sends a copy that stays missing, and then this request succeeds.
+            Ok(Answer::Verdict(Verdict::LacksContent)) => tokio::time::sleep(5 * RETRY_PAUSE).await,
+            Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
+            Ok(_) => return None,
+        }
+    }
+    let is_in_vain = piece.is_some() && lane.state.borrow().has_gap;
+    piece.into_iter().for_each(|mut piece| piece.has_arrived = true);
+    (!is_in_vain).then_some(lane.keeper)
+}

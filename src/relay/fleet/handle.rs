@@ -1,0 +1,177 @@
+//! The [`Fleet`] handle, by which the rest of the node uses custody.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use holdfast_cluster::{Cluster, Fence};
+use holdfast_core::queue::Queue;
+use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetCommand, Roster};
+use holdfast_core::queue::message::ClusterTime;
+
+use super::context::{FleetContext, FleetSettings, NoteSource};
+use super::first_copy::FirstCopy;
+use super::link::{Link, LinkError, Service};
+use super::peers::{AWAY_AFTER, Heard};
+use super::takeover::{self, TakeOver};
+use super::wire::Report;
+use super::{keeper, reports, tasks};
+use crate::clock;
+use crate::maillog::MailLog;
+use crate::sync::lock;
+
+/// The reason why a cluster's fleet keeps it from taking mail.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Closed {
+    /// The node expects a fleet, and its cluster is empty; or the cluster was removed.
+    NotInFleet,
+    /// The cluster is not open yet, or is drained.
+    NotOpen,
+    /// No keeper takes copies, and the cluster does not stand alone.
+    NoKeeper,
+}
+
+/// This node's part in a fleet. It is idle while the cluster is in none. Clones share it.
+#[derive(Clone)]
+pub struct Fleet(Arc<FleetContext>);
+
+impl Fleet {
+    /// Starts the tasks of custody. The link stays closed until [`Link::open`].
+    pub fn start(
+        cluster: Cluster,
+        queue: Arc<Mutex<Queue>>,
+        log: Arc<MailLog>,
+        settings: FleetSettings,
+    ) -> Fleet {
+        let context = Arc::new(FleetContext::new(cluster, queue, log, settings));
+        keeper::serve(&context);
+        tokio::spawn(tasks::listen(context.clone()));
+        tokio::spawn(tasks::lead(context.clone()));
+        Fleet(context)
+    }
+
+    /// Returns the link to the other clusters.
+    pub fn link(&self) -> &Arc<Link> {
+        &self.0.link
+    }
+
+    /// Calls the node of `cluster` that last reported, which is its leader while that answers.
+    pub fn call(
+        &self,
+        cluster: ClusterNumber,
+        service: Service,
+        request: Bytes,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<Bytes, LinkError>> {
+        self.0.call((cluster, 0), service, request, timeout)
+    }
+
+    /// Returns the last report of each other cluster, however old.
+    pub fn heard(&self) -> BTreeMap<ClusterNumber, Heard> {
+        lock(&self.0.peers)
+            .iter()
+            .filter_map(|(cluster, peer)| Some((*cluster, peer.heard.clone()?)))
+            .collect()
+    }
+
+    /// Asks `cluster` for a report now. Returns true if its leader has answered.
+    pub fn refresh(&self, cluster: ClusterNumber) -> BoxFuture<'_, bool> {
+        Box::pin(reports::ask_leader(&self.0, cluster))
+    }
+
+    /// Returns this node's report; `None` outside a fleet.
+    pub fn report(&self) -> Option<Report> {
+        reports::own_report(&self.0)
+    }
+
+    /// Returns why no node of `cluster` answered the last request for a report.
+    pub fn why_silent(&self, cluster: ClusterNumber) -> Option<String> {
+        lock(&self.0.peers).get(&cluster)?.failure.clone()
+    }
+
+    /// Adds a note to every report. `source` is called without the queue's lock.
+    pub fn add_note(&self, name: &'static str, source: NoteSource) {
+        lock(&self.0.notes).insert(name, Arc::new(source));
+    }
+
+    /// Makes this cluster a member of a fleet.
+    ///
+    /// # Errors
+    /// If it is in another fleet, has an older node, or cannot commit.
+    pub fn join(
+        &self,
+        own: ClusterNumber,
+        roster: Roster,
+        not_before: ClusterTime,
+    ) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            self.0.commit(FleetCommand::Join { own, roster, not_before }, Fence::Any).await.map(drop)
+        })
+    }
+
+    /// Commits a change of the roster, and waits until this node has applied it. It must close no epoch.
+    ///
+    /// # Errors
+    /// If the cluster is in no fleet, or cannot commit.
+    pub fn change_roster(&self, change: impl FnOnce(&mut Roster)) -> BoxFuture<'_, Result<(), String>> {
+        let mut roster = self.0.roster();
+        roster.as_mut().map(change);
+        Box::pin(async move {
+            let command = FleetCommand::Merge(roster.ok_or("this cluster is in no fleet")?);
+            self.0.commit(command, Fence::Any).await.map(drop)
+        })
+    }
+
+    /// On the leader, closes the epoch of `cluster`, and waits until the heir has adopted its mail.
+    ///
+    /// # Errors
+    /// If that cluster lives, the witness is away without `force`, or the adoption stalls.
+    pub fn take_over(&self, cluster: ClusterNumber, force: bool) -> BoxFuture<'_, Result<TakeOver, String>> {
+        Box::pin(takeover::take_over(&self.0, cluster, force))
+    }
+
+    /// On the leader, hands this cluster's mail to its heir. Delivery must be drained meanwhile.
+    ///
+    /// # Errors
+    /// If a keeper stays behind, or the adoption stalls.
+    pub fn hand_over(&self) -> BoxFuture<'_, Result<TakeOver, String>> {
+        Box::pin(takeover::hand_over(&self.0))
+    }
+
+    /// On the leader, waits until the keepers have every change so far. Returns those that lack one.
+    pub fn wait_for_keepers(&self, timeout: Duration) -> BoxFuture<'_, Vec<String>> {
+        Box::pin(async move {
+            match (self.0.leading(), self.0.keepers()) {
+                (Some(tenure), keepers) => takeover::wait_for(&self.0, &tenure, keepers, timeout).await,
+                (None, keepers) => keepers.into_iter().map(|keeper| self.0.name_of(keeper)).collect(),
+            }
+        })
+    }
+
+    /// True on a leader that may deliver shared mail, and outside a fleet.
+    pub fn has_lease(&self) -> bool {
+        lock(&self.0.queue).has_lease(clock::now())
+    }
+
+    /// Begins the copies of a client's message.
+    pub(crate) fn first_copy(&self) -> FirstCopy {
+        FirstCopy::new(self.0.clone())
+    }
+
+    /// Returns why the fleet keeps this cluster, whose state is `queue`, from taking mail.
+    pub(crate) fn why_closed(&self, queue: &Queue) -> Option<Closed> {
+        let Some(fleet) = queue.fleet() else {
+            return (self.0.settings.is_configured && queue.is_blank()).then_some(Closed::NotInFleet);
+        };
+        let is_away = |keeper| clock::now() >= self.0.peer(keeper, |peer| peer.usable_at) + AWAY_AFTER;
+        match fleet.standing().state {
+            _ if fleet.own_member().is_removed => Some(Closed::NotInFleet),
+            ClusterState::Open => {
+                (fleet.shares() && fleet.keepers().into_iter().all(is_away)).then_some(Closed::NoKeeper)
+            }
+            _ => Some(Closed::NotOpen),
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! Answers the other clusters' requests of custody. Any node takes copies; the rest needs the leader.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_cluster::{Fence, ProposeError, Receipt};
+use holdfast_core::queue::MessageId;
+use holdfast_core::queue::answer::CommandResult;
+use holdfast_core::queue::fleet::{ClusterNumber, FleetCommand, Listed, SharedRow, Update, Verdict};
+use holdfast_core::queue::pieces::PieceRef;
+use holdfast_storage::codec;
+
+use super::closing::close_if_quiet;
+use super::context::FleetContext;
+use super::link::{Caller, Service};
+use super::reports::{own_report, why_no_room};
+use super::tenure::Tenure;
+use super::wire::{Answer, FeedPosition, Request};
+use crate::clock;
+use crate::mail_event::MailEvent;
+use crate::sync::lock;
+
+/// Rows that are read for one page of a comparison.
+pub(super) const LIST_PAGE: usize = 10_000;
+
+/// Answers the services of custody from now on.
+pub(super) fn serve(context: &Arc<FleetContext>) {
+    for service in [Service::Report, Service::Copy, Service::Sync, Service::Bulk] {
+        // The context owns the link, which owns this handler.
+        let weak = Arc::downgrade(context);
+        let handler =
+            move |caller: Caller, request: Bytes| -> futures_util::future::BoxFuture<'static, Bytes> {
+                let context = weak.upgrade();
+                Box::pin(async move {
+                    let answer = match context {
+                        Some(context) => answer(&context, caller.cluster, &request).await,
+                        None => Err("the node is stopping".into()),
+                    };
+                    codec::encode(&answer.unwrap_or_else(Answer::Failed)).into()
+                })
+            };
+        context.link.serve(service, Arc::new(handler));
+    }
+}
+
+async fn answer(context: &FleetContext, caller: ClusterNumber, request: &Bytes) -> Result<Answer, String> {
+    let (request, content) = Request::decode(request).ok_or("the request is of an unknown kind")?;
+    let leading = || context.leading().ok_or("this node does not lead");
+    Ok(match request {
+        Request::Report => Answer::Report(own_report(context).ok_or("this cluster is in no fleet")?.into()),
+        Request::Lease { epoch } => {
+            let tenure = leading()?;
+            let committed = context.view(|fleet| fleet.roster.standing(caller).epoch).unwrap_or(u32::MAX);
+            let is_granted = lock(&tenure.grants).grant(caller, epoch, committed, clock::now());
+            // The permit may have ended before the grant, and a new leader may be counting already.
+            if is_granted && leading()?.term == tenure.term { Answer::Granted } else { Answer::Denied }
+        }
+        Request::Close { home, epoch } => {
+            let (tenure, is_third) = (leading()?, home != caller && context.keepers().contains(&home));
+            let is_closed = is_third && close_if_quiet(context, &tenure, home, epoch).await?;
+            context.roster().filter(|_| is_closed).map_or(Answer::Denied, |it| Answer::Closed(it.into()))
+        }
+        Request::Piece { id, seq } => {
+            let piece = PieceRef { bytes: content.len() as u32, digest: crc32fast::hash(&content) };
+            Answer::Verdict(store(context, FleetCommand::Piece { id, seq, piece }, content).await?.0)
+        }
+        Request::Copy { row, notices, pieces } => {
+            Answer::Verdict(store_copy(context, row, notices, pieces, content).await?)
+        }
+        Request::DropPieces { id } => {
+            context.commit(FleetCommand::Update(vec![Update::DropPieces { id }]), Fence::Any).await?;
+            Answer::Verdict(Verdict::Done)
+        }
+        Request::Sync { updates, seen } => sync(context, &*leading()?, caller, updates, seen).await?,
+        Request::List { after, until } => {
+            leading()?;
+            list(context, caller, after, until).await?
+        }
+    })
+}
+
+/// Commits a piece or a copy. A copy's verdict comes with the proof of its placement.
+async fn store(
+    context: &FleetContext,
+    command: FleetCommand,
+    content: Bytes,
+) -> Result<(Verdict, Option<Receipt>), String> {
+    let is_known = command.body_owner().is_some_and(|id| lock(&context.queue).has_row(id));
+    if !is_known && why_no_room(context).is_some() {
+        return Ok((Verdict::NoRoom, None));
+    }
+    match context.propose(command, content, Fence::Any).await {
+        Ok(proposed) => match CommandResult::decode(&proposed.outcome) {
+            Some(CommandResult::Kept(verdicts)) if verdicts.len() == 1 => Ok((verdicts[0], proposed.receipt)),
+            _ => Ok((Verdict::Refused, None)),
+        },
+        Err(ProposeError::Refused { outcome, .. }) if outcome == CommandResult::NoRoom.encode() => {
+            Ok((Verdict::NoRoom, None))
+        }
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+async fn store_copy(
+    context: &FleetContext,
+    row: Box<SharedRow>,
+    notices: Vec<MessageId>,
+    pieces: Vec<PieceRef>,
+    content: Bytes,
+) -> Result<Verdict, String> {
+    let expected_bytes = if pieces.is_empty() { row.size } else { 0 };
+    let Some(custody) = row.custody().filter(|_| row.size > 0 && content.len() as u64 == expected_bytes)
+    else {
+        return Ok(Verdict::Refused);
+    };
+    let (id, is_new) = (row.id, !lock(&context.queue).has_row(row.id));
+    let command = FleetCommand::Copy { row: row.clone(), notices, pieces };
+    let (verdict, receipt) = store(context, command, content).await?;
+    if let Some(receipt) = receipt.filter(|_| is_new && verdict == Verdict::Done) {
+        let (from, nodes) = (context.name_of(custody.home), receipt.nodes().map(|(node, _)| node).collect());
+        let mut batch = context.log.batch(0);
+        batch.add(&MailEvent::CopyKept { id, from: &from, nodes });
+        MailEvent::describing(id, &row.envelope, row.size).iter().for_each(|event| batch.add(event));
+        batch.write();
+    }
+    Ok(verdict)
+}
+
+async fn sync(
+    context: &FleetContext,
+    tenure: &Tenure,
+    caller: ClusterNumber,
+    updates: Vec<Update>,
+    seen: Option<FeedPosition>,
+) -> Result<Answer, String> {
+    let mut verdicts = Vec::new();
+    if !updates.is_empty() {
+        let dropped: Vec<Option<MessageId>> = {
+            let queue = lock(&context.queue);
+            let is_drop = |it: &Update| matches!(it, Update::Drop { id, .. } if queue.has_row(*id));
+            updates.iter().map(|update| is_drop(update).then(|| update.id())).collect()
+        };
+        let result = context.commit(FleetCommand::Update(updates), Fence::Term(tenure.term)).await?;
+        let CommandResult::Kept(kept) = result else { return Err("the updates have no verdicts".into()) };
+        verdicts = kept;
+        let (by, mut batch) = (context.name_of(caller), context.log.batch(0));
+        let done = dropped.iter().zip(&verdicts).filter(|(_, verdict)| **verdict == Verdict::Done);
+        done.filter_map(|(id, _)| *id).for_each(|id| batch.add(&MailEvent::CopyDropped { id, by: &by }));
+        batch.write();
+    }
+    let (stored, seen) = tenure.stored(caller, |feed| feed.after(seen));
+    Ok(Answer::Synced { verdicts, stored, seen })
+}
+
+/// Lists a page of the copies whose home is `home`.
+async fn list(
+    context: &FleetContext,
+    home: ClusterNumber,
+    after: Option<MessageId>,
+    until: Option<MessageId>,
+) -> Result<Answer, String> {
+    let page = lock(&context.queue).copy_page(after, LIST_PAGE);
+    let through = page.last.into_iter().chain(until).min();
+    let read = move || {
+        let listed = page.read().into_iter().filter_map(|copy| Listed::of(&copy));
+        listed.filter(|it| it.custody.home == home && Some(it.id) <= through).collect()
+    };
+    let copies = holdfast_cluster::blocking(read).await.map_err(|_| "the copies cannot be read")?;
+    Ok(Answer::Listed { copies, through })
+}

@@ -1,0 +1,66 @@
+//! A home's lease: the leader asks each keeper for one, and holds shared mail while it has none.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use holdfast_core::queue::fleet::ClusterNumber;
+
+use super::context::FleetContext;
+use super::grants::LEASE;
+use super::link::Service;
+use super::peers::AWAY_AFTER;
+use super::tenure::Tenure;
+use super::wire::{Answer, Request};
+use crate::clock;
+use crate::sync::lock;
+
+const RENEW_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for which all delivery waits for a lease. Then shared mail is held, and other mail goes on.
+const HOLD_AFTER: Duration = Duration::from_secs(3);
+
+/// Asks `keeper` for leases, for as long as the task runs.
+pub(super) async fn renew(context: Arc<FleetContext>, tenure: Arc<Tenure>, keeper: ClusterNumber) {
+    let epoch = || context.view(|fleet| fleet.standing().epoch).unwrap_or(0);
+    let mut granted: Option<(u32, Instant)> = None;
+    loop {
+        let (wanted, asked_at) = (epoch(), clock::now());
+        let is_fresh = granted.is_some_and(|(epoch, at)| epoch == wanted && asked_at < at + RENEW_INTERVAL);
+        // A deposed leader's requests would keep its cluster from being taken over.
+        if !is_fresh && context.leading().is_some_and(|leading| leading.term == tenure.term) {
+            let request = Request::Lease { epoch: wanted }.encode(&[]);
+            if context.ask((keeper, 0), Service::Report, request, TIMEOUT).await == Ok(Answer::Granted) {
+                granted = Some((wanted, asked_at));
+                lock(&context.queue).note_lease(wanted, asked_at + LEASE);
+            }
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// Tells the queue whether it is isolated and must hold shared mail.
+#[derive(Default)]
+pub(super) struct LeaseWatch {
+    missing_since: Option<Instant>,
+    is_holding: bool,
+}
+
+impl LeaseWatch {
+    pub(super) fn check(&mut self, context: &FleetContext, tenure: &Tenure) {
+        let now = clock::now();
+        let led_at = context.keepers().into_iter().map(|keeper| context.peer(keeper, |peer| peer.led_at));
+        let is_isolated = now >= led_at.fold(tenure.began, Instant::max) + AWAY_AFTER;
+        let mut queue = lock(&context.queue);
+        queue.note_isolation(is_isolated);
+        self.missing_since = (!queue.has_lease(now)).then(|| self.missing_since.unwrap_or(now));
+        let is_holding = self.missing_since.is_some_and(|since| now >= since + HOLD_AFTER);
+        queue.hold_shared_mail(is_holding);
+        drop(queue);
+        match (std::mem::replace(&mut self.is_holding, is_holding), is_holding) {
+            (false, true) => tracing::warn!("fleet: no keeper grants a lease; shared mail waits"),
+            (true, false) => tracing::info!("fleet: shared mail is delivered again"),
+            _ => {}
+        }
+    }
+}

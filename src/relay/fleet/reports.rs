@@ -1,0 +1,135 @@
+//! Each node asks every other cluster for a report each second, and answers with its own.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::queue::fleet::ClusterNumber;
+use holdfast_storage::codec;
+
+use super::context::FleetContext;
+use super::link::{LinkError, Service};
+use super::peers::Peer;
+use super::wire::{Answer, Report, Request};
+use crate::clock;
+use crate::sync::lock;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The interval while a cluster has no leader or does not answer.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// Time for one node to answer. Three tries fit into the time after which a cluster is away.
+const TIMEOUT: Duration = Duration::from_millis(1500);
+/// Time without a sign of a quorum after which a node says that it takes no copies.
+const QUORUM_AGE_MAX: Duration = Duration::from_secs(4);
+
+/// Returns this node's report; `None` outside a fleet.
+pub(super) fn own_report(context: &FleetContext) -> Option<Report> {
+    let (tenure, now) = (context.leading(), clock::now());
+    let sources = lock(&context.notes).clone();
+    let notes = sources.into_iter().map(|(name, source)| (name.to_owned(), source())).collect();
+    let (why_no_copies, leader) = (why_no_copies(context), context.cluster.leader());
+    let queue = lock(&context.queue);
+    let (fleet, holdings) = (queue.fleet()?, queue.holdings());
+    let mut report = Report {
+        roster: fleet.roster.clone(),
+        node: context.cluster.id(),
+        leader,
+        is_leader: tenure.is_some(),
+        is_alone: fleet.is_alone,
+        has_lease: tenure.is_some() && queue.has_lease(now),
+        why_no_copies,
+        waiting: queue.totals().messages as u64,
+        uncopied: holdings.unshared as u64,
+        copies: queue.copy_totals().messages as u64,
+        stranded: holdings.stranded.values().sum::<usize>() as u64,
+        stranded_of: holdings.stranded.iter().map(|(home, count)| (*home, *count as u64)).collect(),
+        adopted: queue.ledger().map_or(0, |ledger| ledger.adopted),
+        keepers: BTreeMap::new(),
+        notes,
+    };
+    let keepers = fleet.keepers();
+    drop(queue);
+    if let Some(tenure) = tenure {
+        let progress = |keeper: &ClusterNumber| (*keeper, tenure.debts(*keeper, |it| it.progress(now)));
+        report.keepers = keepers.iter().map(progress).collect();
+        let lacking = keepers.iter().filter_map(|keeper| tenure.debts(*keeper, |it| it.lacking(now))).min();
+        report.uncopied =
+            lacking.map_or(report.waiting, |it| report.waiting.min(report.uncopied + it as u64));
+    }
+    Some(report)
+}
+
+/// Returns why this cluster refuses copies for want of room. It does so before it refuses own mail.
+pub(super) fn why_no_room(context: &FleetContext) -> Option<&'static str> {
+    if context.cluster.free_bytes() < context.settings.reserve_bytes.saturating_mul(2) {
+        return Some("no room: free disk space is below twice reserve_bytes");
+    }
+    let takes_mail = lock(&context.queue).takes_mail();
+    (!takes_mail).then_some("no room: too few nodes have any, or messages_max are stored")
+}
+
+fn why_no_copies(context: &FleetContext) -> Option<String> {
+    if context.cluster.quorum_age() > QUORUM_AGE_MAX {
+        return Some("no quorum".into());
+    }
+    if context.cluster.has_one_voter() {
+        return Some("no second node".into());
+    }
+    why_no_room(context).map(String::from).or_else(&context.settings.why_unplaced)
+}
+
+/// Asks `cluster` for reports for as long as the task runs.
+pub(super) async fn listen_to(context: Arc<FleetContext>, cluster: ClusterNumber) {
+    let mut was_silent = false;
+    loop {
+        let is_led = ask_leader(&context, cluster).await;
+        let failure = context.peer(cluster, |peer| peer.failure.clone());
+        let is_keeper = context.keepers().contains(&cluster);
+        if !is_keeper {
+            // An invited cluster's time begins when it has joined.
+            context.peer(cluster, |peer| {
+                *peer = Peer { usable_at: clock::now(), led_at: clock::now(), ..peer.clone() }
+            });
+        } else if std::mem::replace(&mut was_silent, failure.is_some()) != failure.is_some() {
+            match (context.name_of(cluster), failure) {
+                (cluster, Some(why)) => tracing::warn!(cluster, why, "fleet: a cluster does not answer"),
+                (cluster, None) => tracing::info!(cluster, "fleet: a cluster answers again"),
+            }
+        }
+        tokio::time::sleep(if is_led && is_keeper { INTERVAL } else { RETRY_INTERVAL }).await;
+    }
+}
+
+/// Asks one node after another, and a named leader next. Returns true once a leader has answered.
+pub(super) async fn ask_leader(context: &FleetContext, cluster: ClusterNumber) -> bool {
+    let (mut untried, mut failure) = (context.nodes_of(cluster), None);
+    let mut next = untried.first().copied();
+    while let Some(node) = next {
+        untried.retain(|other| *other != node);
+        let answer =
+            context.link.call(cluster, node, Service::Report, Request::Report.encode(&[]), TIMEOUT).await;
+        if matches!(answer, Err(LinkError::Removed)) {
+            context.peer(cluster, |peer| peer.has_removed_us = true);
+        }
+        let answer = answer.map_err(|error| error.to_string());
+        match answer.and_then(|bytes| codec::decode("report", &bytes).map_err(|error| error.to_string())) {
+            Ok(Answer::Report(report)) => {
+                let (is_leader, leader) = (report.is_leader, report.leader);
+                context.peer(cluster, |peer| peer.note(*report, clock::now()));
+                if is_leader {
+                    return true;
+                }
+                // A node that knows no leader may be the one that is cut off.
+                next =
+                    leader.map_or(untried.first().copied(), |it| Some(it).filter(|it| untried.contains(it)));
+                failure = Some(None);
+                continue;
+            }
+            Ok(_) => failure.get_or_insert(Some(format!("node {node} sent no report"))),
+            Err(why) => failure.get_or_insert(Some(format!("node {node}: {why}"))),
+        };
+        next = untried.first().copied();
+    }
+    context.peer(cluster, |peer| peer.failure = failure.flatten());
+    false
+}

@@ -1,0 +1,88 @@
+//! Walks over the rows whenever their counts show work: sharing, adopting, or erasing after a removal.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_cluster::Fence;
+use holdfast_core::queue::fleet::{Custody, Fingerprint, FleetCommand, FleetTable, Update};
+use holdfast_core::queue::{Message, Queue};
+
+use super::context::FleetContext;
+use super::tenure::{Tenure, nonce};
+use crate::sync::lock;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Rows of one page, and so of one command at most.
+const PAGE_ROWS: usize = 1000;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Work {
+    Share,
+    Adopt,
+    /// A removed cluster erases what it kept for the others, and what its heir has adopted.
+    Erase,
+}
+
+impl Work {
+    fn is_due(self, queue: &Queue) -> bool {
+        let (Some(fleet), holdings) = (queue.fleet(), queue.holdings()) else { return false };
+        match self {
+            Work::Share => fleet.shares() && holdings.unshared > 0,
+            Work::Adopt => holdings.adoptable > 0,
+            Work::Erase => fleet.own_member().is_removed && queue.copy_totals().messages > 0,
+        }
+    }
+
+    fn selects(self, fleet: &FleetTable, custody: Option<&Custody>) -> bool {
+        match self {
+            Work::Share => custody.is_none(),
+            Work::Adopt => custody.is_some_and(|it| fleet.may_adopt(it.home, it.epoch)),
+            Work::Erase => true,
+        }
+    }
+
+    fn command(self, rows: &[Arc<Message>]) -> FleetCommand {
+        let ids = rows.iter().map(|row| row.id).collect();
+        let drop = |row: &Arc<Message>| Update::Drop {
+            id: row.id,
+            fingerprint: Fingerprint::of(row),
+            notices: Vec::new(),
+        };
+        match self {
+            Work::Share => FleetCommand::Share { ids, nonce: nonce() },
+            Work::Adopt => FleetCommand::Adopt { ids, nonce: nonce() },
+            Work::Erase => FleetCommand::Update(rows.iter().map(drop).collect()),
+        }
+    }
+}
+
+/// Does the work that is due, for as long as the task runs.
+pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>) {
+    const OWN: bool = false;
+    const COPIES: bool = true;
+    loop {
+        for (work, store) in
+            [(Work::Adopt, COPIES), (Work::Adopt, OWN), (Work::Share, OWN), (Work::Erase, COPIES)]
+        {
+            walk(&context, &tenure, work, store).await;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Walks until the rows end, the work is done, or a commit fails.
+async fn walk(context: &FleetContext, tenure: &Tenure, work: Work, in_copies: bool) -> Option<()> {
+    let mut after = None;
+    loop {
+        let page = {
+            let queue = Some(lock(&context.queue)).filter(|queue| work.is_due(queue))?;
+            if in_copies { queue.copy_page(after, PAGE_ROWS) } else { queue.page(after, PAGE_ROWS) }
+        };
+        after = Some(page.last?);
+        let mut rows = holdfast_cluster::blocking(|| page.read()).await.ok()?;
+        context.view(|fleet| rows.retain(|row| work.selects(fleet, row.custody())));
+        if !rows.is_empty() {
+            context.commit(work.command(&rows), Fence::Term(tenure.term)).await.ok()?;
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Starts and stops the tasks of custody, as the roster and the leadership change.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_cluster::Term;
+use holdfast_core::queue::fleet::{ClusterNumber, FleetTable};
+use tokio::task::JoinSet;
+
+use super::context::FleetContext;
+use super::dispatch::dispatch;
+use super::lease::{self, LeaseWatch};
+use super::tenure::Tenure;
+use super::{batches, bulk, comparison, reports, sweep, upkeep};
+use crate::sync::lock;
+
+const ROSTER_INTERVAL: Duration = Duration::from_millis(200);
+const LEADER_INTERVAL: Duration = Duration::from_millis(25);
+
+/// Listens to every other cluster, on every node.
+pub(super) async fn listen(context: Arc<FleetContext>) {
+    let others = |fleet: &FleetTable| {
+        let present = fleet.roster.present().map(|(cluster, _)| cluster);
+        Vec::from_iter(present.filter(|cluster| *cluster != fleet.own && !fleet.own_member().is_removed))
+    };
+    let mut tasks: BTreeMap<ClusterNumber, JoinSet<()>> = BTreeMap::new();
+    loop {
+        let others = context.view(others).unwrap_or_default();
+        tasks.retain(|cluster, _| others.contains(cluster));
+        lock(&context.peers).retain(|cluster, _| others.contains(cluster));
+        for cluster in others {
+            tasks
+                .entry(cluster)
+                .or_insert_with(|| JoinSet::from_iter([reports::listen_to(context.clone(), cluster)]));
+        }
+        tokio::time::sleep(ROSTER_INTERVAL).await;
+    }
+}
+
+/// Does the leader's work in every term in which this node leads a cluster of a fleet.
+pub(super) async fn lead(context: Arc<FleetContext>) {
+    loop {
+        if context.view(|_| ()).is_none() {
+            tokio::time::sleep(ROSTER_INTERVAL).await;
+            continue;
+        }
+        if let Some(permit) = context.cluster.permit() {
+            lead_term(&context, permit.term()).await;
+        }
+        tokio::time::sleep(LEADER_INTERVAL).await;
+    }
+}
+
+/// Runs until the term ends, or the queue's feed has a gap.
+async fn lead_term(context: &Arc<FleetContext>, term: Term) {
+    let tenure = Arc::new(Tenure::new(term));
+    lock(&context.queue).begin_fleet_feed();
+    *lock(&context.tenure) = Some(tenure.clone());
+    let mut tasks = JoinSet::new();
+    tasks.spawn(upkeep::run(context.clone(), tenure.clone()));
+    tasks.spawn(upkeep::watch_for_silence(context.clone(), tenure.clone()));
+    tasks.spawn(sweep::run(context.clone(), tenure.clone()));
+    let (mut by_keeper, mut lease) = (BTreeMap::new(), LeaseWatch::default());
+    while context.cluster.leading() == Some(term) && dispatch(context, &tenure) {
+        let keepers = context.keepers();
+        by_keeper.keys().filter(|keeper| !keepers.contains(keeper)).for_each(|keeper| tenure.forget(*keeper));
+        by_keeper.retain(|keeper, _| keepers.contains(keeper));
+        for keeper in keepers {
+            by_keeper.entry(keeper).or_insert_with(|| serve_keeper(context, &tenure, keeper));
+        }
+        lease.check(context, &tenure);
+        tokio::time::sleep(LEADER_INTERVAL).await;
+    }
+    *lock(&context.tenure) = None;
+    lock(&context.queue).end_fleet_feed();
+}
+
+fn serve_keeper(context: &Arc<FleetContext>, tenure: &Arc<Tenure>, keeper: ClusterNumber) -> JoinSet<()> {
+    let mut tasks = JoinSet::new();
+    tasks.spawn(lease::renew(context.clone(), tenure.clone(), keeper));
+    tasks.spawn(batches::run(context.clone(), tenure.clone(), keeper));
+    tasks.spawn(bulk::run(context.clone(), tenure.clone(), keeper));
+    tasks.spawn(comparison::run(context.clone(), tenure.clone(), keeper));
+    tasks
+}

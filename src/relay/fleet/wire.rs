@@ -1,0 +1,139 @@
+//! Pure. The requests and answers of custody on the link.
+//!
+//! The order of variants and fields is part of the format. A report grows by its `notes`.
+
+use std::collections::BTreeMap;
+
+use bincode::{Decode, Encode};
+use holdfast_core::queue::MessageId;
+use holdfast_core::queue::fleet::{ClusterNumber, Listed, Roster, SharedRow, Update, Verdict};
+use holdfast_core::queue::pieces::PieceRef;
+
+/// How far a keeper is behind a home.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode)]
+pub struct KeeperProgress {
+    /// Messages whose latest state the keeper has not confirmed.
+    pub owed: u64,
+    /// Age of the oldest such change; `None` until the two have compared all rows.
+    pub behind_ms: Option<u64>,
+}
+
+/// What a node says about its cluster.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct Report {
+    /// The cluster's roster.
+    pub roster: Roster,
+    /// The node that reports.
+    pub node: u64,
+    /// The leader that it knows.
+    pub leader: Option<u64>,
+    /// True if it leads. Only then are `uncopied`, `keepers` and `has_lease` known.
+    pub is_leader: bool,
+    /// True while the cluster takes mail without copies.
+    pub is_alone: bool,
+    /// True if it may deliver shared mail.
+    pub has_lease: bool,
+    /// Why it takes no copies.
+    pub why_no_copies: Option<String>,
+    /// Messages of which it is the home.
+    pub waiting: u64,
+    /// Those of them that no keeper is known to have.
+    pub uncopied: u64,
+    /// Copies of other clusters' messages.
+    pub copies: u64,
+    /// Rows of closed epochs.
+    pub stranded: u64,
+    /// The same by home.
+    pub stranded_of: BTreeMap<ClusterNumber, u64>,
+    /// Messages that it has ever adopted.
+    pub adopted: u64,
+    /// The progress of its keepers.
+    pub keepers: BTreeMap<ClusterNumber, KeeperProgress>,
+    /// Facts of other parts, by name.
+    pub notes: BTreeMap<String, Vec<u8>>,
+}
+
+/// A place in a keeper's feed of stored copies.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
+pub(super) struct FeedPosition {
+    /// Changes whenever the feed has a gap.
+    pub(super) feed: u64,
+    pub(super) next: u64,
+}
+
+/// A request. The content of a piece or a copy follows it.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub(super) enum Request {
+    Report,
+    /// Asks for a lease on the caller's epoch.
+    Lease {
+        epoch: u32,
+    },
+    /// Asks the witness to close an epoch of `home`.
+    Close {
+        home: ClusterNumber,
+        epoch: u32,
+    },
+    Piece {
+        id: MessageId,
+        seq: u32,
+    },
+    Copy {
+        row: Box<SharedRow>,
+        notices: Vec<MessageId>,
+        pieces: Vec<PieceRef>,
+    },
+    DropPieces {
+        id: MessageId,
+    },
+    /// Brings updates, and asks for the caller's copies that were stored since `seen`.
+    Sync {
+        updates: Vec<Update>,
+        seen: Option<FeedPosition>,
+    },
+    /// Asks for the caller's copies above `after`, up to `until` or the end.
+    List {
+        after: Option<MessageId>,
+        until: Option<MessageId>,
+    },
+}
+
+/// An answer.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub(super) enum Answer {
+    /// The node does not lead, could not commit, or could not read the request.
+    Failed(String),
+    Report(Box<Report>),
+    Granted,
+    /// No lease, or no closing while a lease may still run.
+    Denied,
+    /// The epoch is closed in this roster.
+    Closed(Box<Roster>),
+    Verdict(Verdict),
+    Synced {
+        verdicts: Vec<Verdict>,
+        stored: Vec<Listed>,
+        seen: FeedPosition,
+    },
+    /// The copies up to `through`, which is `None` at the end.
+    Listed {
+        copies: Vec<Listed>,
+        through: Option<MessageId>,
+    },
+}
+
+impl Request {
+    /// Encodes the request with its `content`.
+    pub(super) fn encode(&self, content: &[u8]) -> bytes::Bytes {
+        let head = holdfast_storage::codec::encode(self);
+        [&(head.len() as u32).to_le_bytes()[..], &head, content].concat().into()
+    }
+
+    /// Reads a request and its content.
+    pub(super) fn decode(bytes: &bytes::Bytes) -> Option<(Request, bytes::Bytes)> {
+        let (length, rest) = bytes.split_first_chunk()?;
+        let head = rest.get(..u32::from_le_bytes(*length) as usize)?;
+        let request = holdfast_storage::codec::decode("request", head).ok()?;
+        Some((request, bytes.slice(length.len() + head.len()..)))
+    }
+}
