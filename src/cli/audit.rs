@@ -1,27 +1,24 @@
-//! Commands for operators and the audit log.
+//! `holdfast audit`. Each cluster of a fleet has its own chain.
 
-use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use chrono::DateTime;
 use clap::Subcommand;
-use holdfast_control::admin::answers::audit::{
-    AuditEnd, AuditItem, AuditedAct, NewRevocation, RevokedOperator,
-};
+use holdfast_control::admin::answers::audit::{AuditEnd, AuditItem, AuditedAct};
 use holdfast_control::admin::calls::{self, Call, Item};
 use holdfast_control::admin::client::Target;
 use holdfast_control::operations::audit_chain::{ChainVerifier, Head};
 use holdfast_control::operations::audit_recorder::unix_ms;
 use holdfast_control::operations::error::OperationError;
 use holdfast_core::text::{Table, or_dash};
-use holdfast_relay::tls::cluster_ca::{Authority, VALID_DAYS, write_new};
-use holdfast_relay::tls::operator::{Operator, Role, UNNAMED, parse_name};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::access::Access;
+use super::fleet_directory::FleetAccess;
+use super::fleet_reach::{Reach, Silent, Site};
 use super::parse::span_ms;
 
 #[derive(Subcommand)]
@@ -35,46 +32,14 @@ pub(super) enum AuditCommand {
         /// majority answers
         #[arg(long)]
         verify: bool,
-        /// Also check that the chain continues this head, noted earlier
+        /// Also check that the chain continues this head, noted earlier; in a fleet, the chain of --config
         #[arg(long, requires = "verify", value_name = "NUMBER:HASH")]
         head: Option<Head>,
         /// Print the chain's records with their hashes, as JSON, for an archive
         #[arg(long, conflicts_with = "verify")]
         records: bool,
         #[command(flatten)]
-        access: Access,
-    },
-}
-
-#[derive(Subcommand)]
-pub(super) enum OperatorCommand {
-    /// Write operator-NAME.pem, an operator's certificate and key, signed with ca.key
-    Operator {
-        /// The name for the audit log. Without one, write operator.pem for the admin `operator`
-        #[arg(value_parser = parse_name)]
-        name: Option<String>,
-        /// read: change nothing; queue: also change queued mail and pause domains; admin: everything [default: read]
-        #[arg(long, requires = "name")]
-        role: Option<Role>,
-        /// The directory with ca.crt and ca.key
-        #[arg(long, default_value = "pki")]
-        dir: PathBuf,
-        /// Print JSON
-        #[arg(long)]
-        json: bool,
-    },
-    /// Make all nodes refuse every certificate issued to an operator so far
-    Revoke {
-        /// The operator's name; `operator` for operator.pem
-        #[arg(value_parser = parse_name)]
-        name: String,
-        #[command(flatten)]
-        access: Access,
-    },
-    /// List the revoked operators
-    Revoked {
-        #[command(flatten)]
-        access: Access,
+        access: FleetAccess,
     },
 }
 
@@ -100,57 +65,54 @@ enum NodeChain {
 
 pub(super) fn run(command: AuditCommand) -> anyhow::Result<ExitCode> {
     let AuditCommand::Audit { since, verify, head, records, access } = command;
+    let reach = Reach::open(&access)?;
     if !verify || since.is_some() {
-        list(&access, since.unwrap_or(0), records)?;
+        list(&reach, &access, since.unwrap_or(0), records)?;
     }
-    if !verify {
-        return Ok(ExitCode::SUCCESS);
-    }
-    let report = verify_nodes(&access, head.as_ref())?;
-    match access.json {
-        true => println!("{}", json!(report)),
-        false => print_verification(&report),
-    }
-    Ok(ExitCode::from(u8::from(!report.verified)))
+    let is_verified = !verify || verify_clusters(&reach, &access, head.as_ref())?;
+    reach.note_unasked();
+    Ok(ExitCode::from(u8::from(!is_verified)))
 }
 
-pub(super) fn run_operator(command: OperatorCommand) -> anyhow::Result<()> {
-    match command {
-        OperatorCommand::Operator { name, role, dir, json } => {
-            let name = name.unwrap_or_else(|| UNNAMED.into());
-            let role = role.unwrap_or(if name == UNNAMED { Role::Admin } else { Role::Read });
-            issue(&Operator { name, role, issued_unix_ms: unix_ms() }, &dir, json)
+/// Verifies each cluster's chain and prints the results. A silent cluster's chain is not verified.
+fn verify_clusters(reach: &Reach, access: &Access, noted: Option<&Head>) -> anyhow::Result<bool> {
+    let reports = reach.each(&|_, site| verify_nodes(site, noted.filter(|_| site.is_given)));
+    let reports = reports.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
+    let is_verified = reach.silent.is_empty() && reports.iter().all(|report| report.verified);
+    let silent = reach.silent.iter().map(|Silent { name, why, .. }| format!("{name} {why}"));
+    let reports = reach.sites.iter().zip(&reports);
+    if access.json {
+        let item = |(site, report)| with_datacenter(site, Item { typed: (), json: json!(report) }).json;
+        let faults = reports
+            .clone()
+            .flat_map(|(site, it)| it.faults.iter().map(|fault| format!("{}: {fault}", site.name())));
+        let (faults, mut clusters) =
+            (Vec::from_iter(faults.chain(silent)), Vec::from_iter(reports.map(item)));
+        match reach.is_fleet() {
+            true => {
+                println!("{}", json!({ "verified": is_verified, "faults": faults, "clusters": clusters }))
+            }
+            false => println!("{}", clusters.remove(0)),
         }
-        OperatorCommand::Revoke { name, access } => {
-            let new = access.call(Target::Leader, &calls::revoke(name, unix_ms()));
-            access.show(&new.map_err(explain_older_version)?, print_new_revocation);
-            Ok(())
-        }
-        OperatorCommand::Revoked { access } => access
-            .call_each(Target::Leader, &calls::revoked(), &mut |item| access.show(&item, print_revocation))
-            .map_err(explain_older_version),
+        return Ok(is_verified);
     }
+    for (site, report) in reports {
+        site.name.iter().for_each(|name| println!("{name}:"));
+        print_verification(report, if reach.is_fleet() { "  " } else { "" });
+    }
+    silent.for_each(|fault| println!("NOT verified: {fault}"));
+    Ok(is_verified)
 }
 
-fn issue(operator: &Operator, dir: &Path, json: bool) -> anyhow::Result<()> {
-    let (name, role, path) = (&operator.name, operator.role.to_string(), dir.join(operator.file_name()));
-    let file = path.display().to_string();
-    if path.exists() {
-        bail!("{file} exists: move it away first; it is valid until it expires or {name} is revoked");
+/// Adds the cluster's name to an item's JSON, if the command asks a fleet.
+pub(super) fn with_datacenter<T>(site: &Site, mut item: Item<T>) -> Item<T> {
+    if let Some((name, object)) = site.name.as_deref().zip(item.json.as_object_mut()) {
+        object.insert("datacenter".into(), name.into());
     }
-    let authority =
-        Authority::open(dir).context("the authority was not found; name its directory with --dir")?;
-    let (certificate, key) = authority.issue(operator.certificate_names(), name, VALID_DAYS)?;
-    write_new(&path, &format!("{certificate}{key}"), 0o600)?;
-    match json {
-        true => println!("{}", json!({ "file": file, "name": name, "role": role })),
-        false if name == UNNAMED => println!("wrote {file}"),
-        false => println!("wrote {file}: operator {name}, role {role}"),
-    }
-    Ok(())
+    item
 }
 
-fn explain_older_version(error: anyhow::Error) -> anyhow::Error {
+pub(super) fn explain_older_version(error: anyhow::Error) -> anyhow::Error {
     match error.to_string().starts_with("not a request: unknown variant `audit`") {
         true => OperationError::LevelTooLow("the audit log and revocations").into(),
         false => error,
@@ -170,7 +132,7 @@ fn parse_since(text: &str) -> Result<u64, &'static str> {
 
 /// Passes each entry of a node's audit log to `each`, also as the node sent it. Returns the log's end.
 fn read_log<T: DeserializeOwned>(
-    access: &Access,
+    site: &Site,
     from: Target<'_>,
     call: &Call<AuditItem<T>>,
     each: &mut dyn FnMut(Item<T>),
@@ -178,36 +140,56 @@ fn read_log<T: DeserializeOwned>(
     let mut last = None;
     let mut take = |Item { typed, json }| match typed {
         AuditItem::End(end) => last = Some(end),
-        AuditItem::Entry(typed) => each(Item { typed, json }),
+        AuditItem::Entry(typed) => each(with_datacenter(site, Item { typed, json })),
     };
-    access.call_each(from, call, &mut take).map_err(explain_older_version)?;
+    site.call_each(from, call, &mut take).map_err(explain_older_version)?;
     last.context("the node's audit log has no readable end; use the version of Holdfast that the nodes run")
 }
 
-fn list(access: &Access, since_unix_ms: u64, records: bool) -> anyhow::Result<()> {
-    let (archive, acts) = (calls::audit_archive(since_unix_ms), calls::audit_acts(since_unix_ms));
-    let end = if records {
-        read_log(access, Target::Leader, &archive, &mut |record| println!("{}", record.json))?
-    } else if access.json {
-        read_log(access, Target::Leader, &acts, &mut |act| println!("{}", act.json))?
-    } else {
-        let mut rows = Vec::new();
-        let end = read_log(access, Target::Leader, &acts, &mut |act| rows.push(act.typed))?;
-        print_acts(&rows);
-        println!("head {}", or_dash(end.head.as_ref()));
-        end
-    };
-    if end.spooled != 0 {
-        eprintln!(
-            "note: records that wait on node {} for a quorum or the end of an upgrade: {}",
-            end.node, end.spooled
-        );
+fn list(reach: &Reach, access: &Access, since_unix_ms: u64, records: bool) -> anyhow::Result<()> {
+    let (archive, call) = (calls::audit_archive(since_unix_ms), calls::audit_acts(since_unix_ms));
+    let (mut acts, mut ends) = (Vec::new(), Vec::new());
+    for site in &reach.sites {
+        ends.push(match records {
+            true => read_log(site, Target::Leader, &archive, &mut |record| println!("{}", record.json))?,
+            false => {
+                read_log(site, Target::Leader, &call, &mut |act| acts.push((site.name.as_deref(), act)))?
+            }
+        });
+    }
+    if reach.is_fleet() {
+        acts.sort_by(|(_, a), (_, b)| a.time.cmp(&b.time));
+    }
+    let is_table = !records && !access.json;
+    match is_table {
+        true => print_acts(reach, &acts),
+        false => acts.iter().for_each(|(_, act)| println!("{}", act.json)),
+    }
+    for (site, AuditEnd { head, spooled, node }) in reach.sites.iter().zip(ends) {
+        let of = site.name.as_ref().map(|name| format!(" of {name}")).unwrap_or_default();
+        if is_table {
+            println!("head{of} {}", or_dash(head));
+        }
+        if spooled != 0 {
+            eprintln!(
+                "note: records that wait on node {node}{of} for a quorum or the end of an upgrade: {spooled}"
+            );
+        }
     }
     Ok(())
 }
 
-fn print_acts(acts: &[AuditedAct]) {
-    let width = acts.iter().map(|act| act.operator.len()).fold("operator".len(), usize::max);
+fn print_acts(reach: &Reach, acts: &[(Option<&str>, Item<AuditedAct>)]) {
+    let width = acts.iter().map(|(_, act)| act.operator.len()).fold("operator".len(), usize::max);
+    let heading = reach.is_fleet().then_some("datacenter");
+    let margin = reach
+        .sites
+        .iter()
+        .filter_map(|site| site.name.as_deref())
+        .chain(heading)
+        .map(|name| name.len() + 2)
+        .max();
+    let margin = |name: Option<&str>| format!("{:1$}", name.unwrap_or_default(), margin.unwrap_or(0));
     let table = Table::new(2)
         .right("record", 6)
         .left("time", 20)
@@ -217,24 +199,26 @@ fn print_acts(acts: &[AuditedAct]) {
         .left("outcome", 11)
         .right("messages", 8)
         .left("action", 0);
-    println!("{}", table.heading());
-    for AuditedAct { record, time, operator, role, node, action, changes, outcome, messages } in acts {
+    println!("{}{}", margin(heading), table.heading());
+    for (name, act) in acts {
+        let AuditedAct { record, time, operator, role, node, action, changes, outcome, messages } =
+            &act.typed;
         let action = &changes.as_ref().map_or(action.clone(), |changes| format!("{action} => {changes}"));
         println!(
-            "{}",
+            "{}{}",
+            margin(*name),
             table.row(&[&or_dash(*record), time, operator, role, node, outcome, messages, action])
         );
     }
 }
 
 /// Recomputes the hashes here, so that no node vouches for itself.
-fn verify_nodes(access: &Access, noted: Option<&Head>) -> anyhow::Result<Verification> {
-    let status = access.call(Target::Any, &calls::status())?;
+fn verify_nodes(site: &Site, noted: Option<&Head>) -> anyhow::Result<Verification> {
+    let status = site.call(Target::Any, &calls::status())?;
     let (mut verifier, mut nodes, mut faults) = (ChainVerifier::default(), Vec::new(), Vec::new());
     for id in status.nodes.iter().map(|node| node.id) {
         let mut records = Vec::new();
-        let end =
-            read_log(access, Target::Member(id), &calls::audit_chain(), &mut |it| records.push(it.typed));
+        let end = read_log(site, Target::Member(id), &calls::audit_chain(), &mut |it| records.push(it.typed));
         nodes.push(match end {
             Ok(AuditEnd { spooled, .. }) => {
                 let fault = verifier.add(id, &records).err();
@@ -257,11 +241,11 @@ fn verify_nodes(access: &Access, noted: Option<&Head>) -> anyhow::Result<Verific
     Ok(Verification { verified: faults.is_empty(), faults, checked, nodes, head, noted })
 }
 
-fn print_verification(report: &Verification) {
+fn print_verification(report: &Verification, indent: &str) {
     let mut firsts = Vec::new();
     for node in &report.nodes {
         match node {
-            NodeChain::Failed { id, error } => println!("node {id}: NOT checked: {error}"),
+            NodeChain::Failed { id, error } => println!("{indent}node {id}: NOT checked: {error}"),
             NodeChain::Read { id, intact, first, last, spooled } => {
                 firsts.extend(*first);
                 let state = first.zip(*last).map_or("no records".into(), |(first, last)| {
@@ -269,32 +253,17 @@ fn print_verification(report: &Verification) {
                 });
                 let spool =
                     if *spooled > 0 { format!("; {spooled} more in its spool") } else { String::new() };
-                println!("node {id}: {state}{spool}");
+                println!("{indent}node {id}: {state}{spool}");
             }
         }
     }
     if let Some(first) = firsts.into_iter().min().filter(|first| *first > 1) {
-        println!("the records before {first} have made room for newer ones, and were not checked");
+        println!("{indent}the records before {first} have made room for newer ones, and were not checked");
     }
-    report.faults.iter().for_each(|fault| println!("NOT verified: {fault}"));
+    report.faults.iter().for_each(|fault| println!("{indent}NOT verified: {fault}"));
     if report.verified {
         let noted = if report.noted.is_none() { "" } else { ", and the chain continues the noted head" };
-        println!("verified: {} of {} nodes agree{noted}", report.checked, report.nodes.len());
-        println!("head {}", or_dash(report.head.as_ref()));
-    }
-}
-
-fn print_revocation(RevokedOperator { name, time, by }: &RevokedOperator) {
-    println!("{name}: certificates issued up to {time} are revoked (by {by})");
-}
-
-fn print_new_revocation(new: &NewRevocation) {
-    print_revocation(&new.operator);
-    if !new.has_acted {
-        let name = &new.operator.name;
-        eprintln!("note: the audit log has no act by {name}; check the spelling if you expected one");
-    }
-    for id in &new.pending_nodes {
-        eprintln!("note: node {id} is away or behind, and accepts them until it has caught up");
+        println!("{indent}verified: {} of {} nodes agree{noted}", report.checked, report.nodes.len());
+        println!("{indent}head {}", or_dash(report.head.as_ref()));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{anyhow, bail};
+use anyhow::{Context, anyhow, bail};
 use clap::{ArgGroup, Args, ValueEnum};
 use holdfast_core::smtp::address::is_domain;
 use holdfast_core::text::counted;
@@ -16,7 +16,7 @@ use super::parse::route_host;
 use super::rescue_text::{loss, may_be_missing, print_extent, print_uncommitted};
 use crate::node::at_rest_keys;
 use crate::rescue::folder::Folder;
-use crate::rescue::inventory::{self, Finding};
+use crate::rescue::inventory::{self, Finding, Mail};
 use crate::rescue::journal::Journal;
 use crate::rescue::relay::{Relay, RelayCounts, RelaySettings};
 use crate::rescue::survivor::Survivor;
@@ -32,6 +32,9 @@ pub(super) struct ExportOptions {
     /// Hand the messages to this SMTP relay; a repeated run skips what was taken
     #[arg(long, value_name = "HOST:PORT")]
     send_to: Option<String>,
+    /// Instead of the node's own mail, take its copies of this cluster's. Files go to FOLDER/copies-of-NAME
+    #[arg(long, value_name = "NAME")]
+    copies_of: Option<String>,
     /// The file with the directory's at-rest keys
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
@@ -78,17 +81,27 @@ pub(super) fn run(options: &ExportOptions) -> anyhow::Result<()> {
     let keys =
         at_rest_keys::named_keyring("--key-file", options.key_file.as_deref().unwrap_or(Path::new("")))?;
     let survivor = Survivor::open(&options.dir, &keys)?;
-    let folder = options.to.as_deref().map(|path| Folder::open(&survivor, path)).transpose()?;
+    let home = options
+        .copies_of
+        .as_deref()
+        .map(|name| survivor.cluster_number(name))
+        .transpose()
+        .context("--copies-of")?;
+    let mail = home.map_or(Mail::Own, |home| Mail::Copies(Some(home)));
+    let subfolder = home.map(|home| format!("copies-of-{}", survivor.cluster_name(home)));
+    let to = options.to.as_ref().map(|to| subfolder.as_ref().map_or(to.clone(), |name| to.join(name)));
+    let folder = to.as_deref().map(|path| Folder::open(&survivor, path)).transpose()?;
     let extent = survivor.extent();
     if !options.json {
         print_extent(&extent);
+        print_fleet(&survivor, options.copies_of.as_deref());
     }
     let stopped =
         |error: anyhow::Error| anyhow!("{error:#}; the export is incomplete: fix that and run it again");
-    let counts = options.verify_and_write(&survivor, folder).map_err(stopped)?;
+    let counts = options.verify_and_write(&survivor, mail, folder).map_err(stopped)?;
     if !options.json {
         let found = format!("{} ({} bytes)", counted(counts.messages, "whole message"), counts.bytes);
-        match &options.to {
+        match &to {
             Some(folder) => println!("Exported {found} to {}.", folder.display()),
             None => println!("Found {found}."),
         }
@@ -96,20 +109,23 @@ pub(super) fn run(options: &ExportOptions) -> anyhow::Result<()> {
     }
     let sent = match settings {
         Some(settings) => {
-            let journal = Journal::open(&survivor, options.journal.clone())?;
+            let journal = Journal::open(&survivor, mail, options.journal.clone())?;
             Some((
                 journal.path().display().to_string(),
-                options.send(&survivor, settings, journal).map_err(stopped)?,
+                options.send(&survivor, mail, settings, journal).map_err(stopped)?,
             ))
         }
         None => None,
     };
     if options.json {
         let (journal, relay) = sent.as_ref().map(|(journal, counts)| (journal, counts)).unzip();
-        let summary = json!({
+        let mut summary = json!({
             "type": "summary", "log": extent, "may_be_missing": may_be_missing(&extent).join(" "),
             "found": counts, "relay": relay, "journal": journal,
         });
+        if let Some(copies) = survivor.copy_counts() {
+            summary["fleet"] = json!({"copies": copies, "copies_of": options.copies_of});
+        }
         println!("{summary}");
     } else if let Some((journal, counts)) = &sent {
         print_sent(counts, journal);
@@ -124,6 +140,22 @@ pub(super) fn run(options: &ExportOptions) -> anyhow::Result<()> {
         );
     }
     Ok(())
+}
+
+/// Says which of a fleet's mail the export takes, and who else may deliver it.
+fn print_fleet(survivor: &Survivor, copies_of: Option<&str>) {
+    if let Some(home) = copies_of {
+        println!("Takes the copies of the mail of {home}, and none of this node's own mail.");
+        return println!("  What {home} or its heir delivers arrives twice if you send it too.");
+    }
+    let Some(copies) = survivor.copy_counts() else { return };
+    println!("Its cluster is in a fleet. Mail that a takeover delivers arrives twice if you send it too.");
+    for (home, count) in copies {
+        println!(
+            "  Left out: copies of {} of {home}; --copies-of {home} takes those.",
+            counted(count, "message")
+        );
+    }
 }
 
 fn print_sent(counts: &RelayCounts, journal: &str) {
@@ -162,6 +194,7 @@ impl ExportOptions {
     fn verify_and_write(
         &self,
         survivor: &Survivor,
+        mail: Mail,
         mut folder: Option<Folder<'_>>,
     ) -> anyhow::Result<Counts> {
         let extent = survivor.extent();
@@ -172,7 +205,7 @@ impl ExportOptions {
             folder.iter_mut().try_for_each(|folder| folder.note_loss(&line))?;
         }
         let mut counts = Counts::default();
-        inventory::each(survivor, &mut |finding| {
+        inventory::each(survivor, mail, &mut |finding| {
             match finding {
                 Finding::Whole(message) => {
                     folder.iter().try_for_each(|folder| folder.write(message))?;
@@ -198,12 +231,13 @@ impl ExportOptions {
     fn send(
         &self,
         survivor: &Survivor,
+        mail: Mail,
         settings: RelaySettings,
         journal: Journal,
     ) -> anyhow::Result<RelayCounts> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let mut relay = Relay::new(survivor, settings, journal)?;
-        inventory::each(survivor, &mut |finding| {
+        inventory::each(survivor, mail, &mut |finding| {
             let Finding::Whole(message) = finding else { return Ok(()) };
             for (number, why) in runtime.block_on(relay.send(message))? {
                 let (id, why) = (message.id.to_string(), sanitize(&why));

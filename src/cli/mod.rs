@@ -5,14 +5,14 @@
 //! | file | content |
 //! | --- | --- |
 //! | `status`, `routes`, `mailboxes`, `members`, `upgrade`, `panel` | commands for a running cluster |
-//! | `queue`, `selection`, `shape`, `top`, `top_screen` | the queue, and its live view |
+//! | `queue`, `queue_list`, `queue_change`, `selection`, `shape`, `top`, `top_screen` | the queue, and its live view |
 //! | `shared_config`, `config_file`, `config_plan` | `export`, `diff` and `apply` |
-//! | `drill`, `trace`, `audit`, `pki` | drills, proof, operators and certificates |
+//! | `drill`, `trace`, `audit`, `operators`, `pki` | drills, proof, operators and certificates |
 //! | `backup` | `backup` and `restore` |
 //! | `bench` | load tests |
 //! | `init`, `new_node`, `bundle`, `store`, `tlsa` | commands that work on local files |
-//! | `export`, `recover`, `rescue_text` | rescue from a surviving data directory |
-//! | `access`, `fleet_directory` | the connection to the admin port, of one cluster or of each in a fleet |
+//! | `export`, `copies`, `recover`, `rescue_text` | rescue from a surviving data directory |
+//! | `access`, `fleet_directory`, `fleet_reach` | the connection to the admin port, of one cluster or of each in a fleet |
 //! | `parse`, `print` | argument values and output |
 
 /// Replaces the standard macro, which panics when a reader such as `head` closes the pipe.
@@ -27,21 +27,26 @@ mod bench;
 mod bundle;
 mod config_file;
 mod config_plan;
+mod copies;
 mod drill;
 mod export;
 #[allow(dead_code)]
 mod fleet_directory;
+mod fleet_reach;
 pub(crate) mod init;
 mod log_filter;
 mod mailboxes;
 mod members;
 mod new_node;
+mod operators;
 mod panel;
 mod parse;
 mod pki;
 mod pki_status;
 mod print;
 mod queue;
+mod queue_change;
+mod queue_list;
 mod recover;
 mod rescue_text;
 mod route_options;

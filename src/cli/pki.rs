@@ -8,7 +8,7 @@ use holdfast_relay::config::{Config, Span};
 use holdfast_relay::tls::cluster_ca::{Authority, VALID_DAYS};
 
 use super::access::Access;
-use super::audit::{OperatorCommand, run_operator};
+use super::operators::{self, OperatorCommand};
 use super::pki_status;
 use crate::pki::directory::Directory;
 use crate::pki::event::Event;
@@ -125,7 +125,7 @@ pub(super) fn run(command: PkiCommand) -> anyhow::Result<ExitCode> {
             let options = rotation::Options { terms: terms.into(), pause, key_lost };
             rotation::rotate(&location.directory()?, options, &|event| location.print(&event, "  "))?;
         }
-        PkiCommand::Operators(command) => run_operator(command)?,
+        PkiCommand::Operators(command) => operators::run(command)?,
         PkiCommand::Node { id, host, dir } => {
             if !(1..=255).contains(&id) {
                 anyhow::bail!("{id}: a node's id is 1 to 255");

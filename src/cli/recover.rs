@@ -50,15 +50,21 @@ pub(super) fn run(options: &RecoverOptions) -> anyhow::Result<()> {
         Ok(())
     })?;
     let next_id = dropped.iter().copied().fold(id, u64::max) + 1;
-    let summary = json!({
+    let mut summary = json!({
         "type": "summary", "changed": is_needed && !options.dry_run, "dropped": dropped, "next_id": next_id,
         "log": extent, "may_be_missing": may_be_missing(&extent).join(" "),
         "messages": plan.messages, "uncommitted": plan.uncommitted,
         "damaged": plan.damaged, "warning": is_needed.then_some(CLOSED_PORT_WARNING),
     });
+    if recovery.is_in_fleet() {
+        summary["fleet"] = json!({"copies": plan.copies, "left_to_fleet": plan.left_to_fleet.len()});
+    }
     if is_needed && !options.json {
         print_extent(&extent);
         print_plan(&plan);
+        if recovery.is_in_fleet() {
+            print_fleet(&plan);
+        }
         let dropped: Vec<String> = dropped.iter().map(|id| format!("node {id}")).collect();
         println!("Drops for good: {}.", dropped.join(", "));
         println!("  {CLOSED_PORT_WARNING}");
@@ -95,6 +101,22 @@ fn print_plan(plan: &Plan) {
         println!(
             "Gives up {}, named above. Senders get no notice.",
             counted(plan.damaged, "damaged message")
+        );
+    }
+}
+
+fn print_fleet(plan: &Plan) {
+    println!(
+        "Keeps its place in the fleet, and copies of {} of other datacenters.",
+        counted(plan.copies, "message")
+    );
+    println!(
+        "  If a keeper knows more than this node, the heir takes this cluster's mail over, and none is missing."
+    );
+    if !plan.left_to_fleet.is_empty() {
+        let messages = counted(plan.left_to_fleet.len(), "message");
+        println!(
+            "  Leaves {messages} to the other datacenters, because the content is damaged or erased here."
         );
     }
 }

@@ -57,8 +57,8 @@ pub(super) struct MessageSelection {
     /// Messages smaller than this
     #[arg(long, value_name = "SIZE")]
     smaller_than: Option<String>,
-    /// Messages in this state: deferred (an attempt failed temporarily), held (on hold, paused or
-    /// without a route), or active (all others, even if their host is down)
+    /// Messages in this state: deferred (an attempt failed temporarily), held (on hold, paused, or
+    /// without a route or a fleet's lease), stranded (being taken over), or active (all others, even if their host is down)
     #[arg(long)]
     state: Option<String>,
     /// All messages
@@ -102,6 +102,7 @@ impl MessageSelection {
             all: self.all,
             limit: self.limit.map(|limit| limit as usize),
             up_to: None,
+            copies_of: None,
         };
         let mut selector = selector.normalized()?;
         let Some(ids) = selector.ids.take() else { return Ok(vec![selector]) };

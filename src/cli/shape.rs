@@ -1,5 +1,7 @@
 //! Pure. Words the shape of the queue: for `queue shape`, `top` and `status`.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use holdfast_control::admin::answers::shape::{Shape, WaitingDomain};
@@ -85,4 +87,45 @@ pub(super) fn table(shape: &Shape) -> Vec<String> {
     let more = shape.domain_count.saturating_sub(shape.domains.len());
     lines.extend((more > 0).then(|| format!("and {}; --limit shows more", counted(more, "smaller domain"))));
     lines
+}
+
+/// Adds the shapes of a fleet's clusters, and keeps the `limit` largest domains.
+///
+/// A domain gets the state that it has where most of its mail waits, and each cluster's reason.
+pub(super) fn sum(shapes: &[(&str, Shape)], limit: usize) -> Shape {
+    let add = |sum: &mut Vec<u64>, counts: &[u64]| {
+        sum.resize(sum.len().max(counts.len()), 0);
+        sum.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
+    };
+    let (mut all, mut by_domain) = (Shape::default(), BTreeMap::<&str, Vec<(&str, &WaitingDomain)>>::new());
+    for (name, shape) in shapes {
+        all.age_bounds_s.clone_from(&shape.age_bounds_s);
+        all.recipients += shape.recipients;
+        add(&mut all.by_age, &shape.by_age);
+        all.oldest_age_s = all.oldest_age_s.max(shape.oldest_age_s);
+        all.domain_count = all.domain_count.max(shape.domain_count);
+        shape.domains.iter().for_each(|it| by_domain.entry(&it.domain).or_default().push((name, it)));
+    }
+    all.domain_count = all.domain_count.max(by_domain.len());
+    for mut parts in by_domain.into_values() {
+        parts.sort_by_key(|(_, part)| Reverse(part.recipients));
+        let mut domain = parts[0].1.clone();
+        for (_, part) in &parts[1..] {
+            domain.recipients += part.recipients;
+            domain.on_hold += part.on_hold;
+            add(&mut domain.by_age, &part.by_age);
+            domain.oldest_age_s = domain.oldest_age_s.max(part.oldest_age_s);
+        }
+        let mut reasons: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for (name, part) in &parts {
+            part.reason.iter().for_each(|why| reasons.entry(why).or_default().push(name));
+        }
+        let reasons =
+            Vec::from_iter(reasons.iter().map(|(why, names)| format!("in {}: {why}", names.join(", "))));
+        domain.reason = (!reasons.is_empty()).then(|| reasons.join("; "));
+        all.domains.push(domain);
+    }
+    all.domains.sort_by_key(|domain| Reverse(domain.recipients));
+    all.domains.truncate(limit);
+    all
 }

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use holdfast_control::admin::answers::status::{Node, Status};
 use holdfast_control::admin::calls::{self, Item};
 use holdfast_control::admin::client::Target;
+use holdfast_control::operations::fleet_health::FleetHealth;
 use holdfast_core::text::{Table, counted, or_dash, short_duration};
 use holdfast_relay::clock;
 
@@ -57,6 +58,17 @@ fn print(status: &Status) {
     print_nodes(&status.nodes);
     print_versions(&status.nodes);
     print_queue(status);
+    status.fleet.iter().for_each(|fleet| println!("{}", fleet_line(fleet)));
+}
+
+/// Names the cluster's place in its fleet, and where the others are shown.
+pub(super) fn fleet_line(fleet: &FleetHealth) -> String {
+    let names = Vec::from_iter(fleet.outline.present().map(|cluster| &*cluster.name)).join(", ");
+    let FleetHealth { outline, copies, .. } = fleet;
+    format!(
+        "fleet: this is {} of {names}, with {copies} copies of the others' mail; `holdfast fleet status` shows all",
+        outline.own
+    )
 }
 
 fn print_nodes(nodes: &[Node]) {

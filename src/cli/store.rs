@@ -8,7 +8,7 @@ use holdfast_cluster::recovery::affected_messages;
 use holdfast_core::queue::Queue;
 use holdfast_storage::OpenError;
 
-use super::{export, print};
+use super::{copies, export, print};
 use crate::node::at_rest_keys;
 
 #[derive(Subcommand)]
@@ -38,11 +38,14 @@ pub(super) enum StoreCommand {
     /// Save a stopped node's undelivered mail as files, or hand it to a relay. Exit with 1 if
     /// anything is damaged or not taken
     Export(export::ExportOptions),
+    /// List the copies that a stopped node of a fleet keeps for other clusters. Exit with 1 on damage
+    Copies(copies::CopiesOptions),
 }
 
 pub(super) fn run(command: StoreCommand) -> anyhow::Result<()> {
     match command {
         StoreCommand::Export(options) => export::run(&options),
+        StoreCommand::Copies(options) => copies::run(&options),
         StoreCommand::Check { dir, key_file, json } => check(&dir, &key_file.unwrap_or_default(), json),
         StoreCommand::Dump { dir, key_file, json } => dump(&dir, &key_file.unwrap_or_default(), json),
     }

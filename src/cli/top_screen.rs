@@ -115,6 +115,12 @@ impl Screen {
         };
         let title = format!("{}  leader {}  {verdict}", status.cluster, or_dash(status.leader));
         screen.add(tone, format!("{title:0$} {time}", columns.saturating_sub(time.len() + 1)));
+        status.fleet.iter().for_each(|fleet| screen.add(Tone::Plain, super::status::fleet_line(fleet)));
+        status
+            .problems
+            .iter()
+            .take(3)
+            .for_each(|problem| screen.add(Tone::Bad, format!("PROBLEM: {problem}")));
         status.warnings.iter().take(3).for_each(|warning| screen.add(Tone::Warning, warning.clone()));
         screen.add_graphs(history, status, columns.saturating_sub(LABEL_COLUMNS));
         screen.add_nodes(history, status);

@@ -8,7 +8,8 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
-use holdfast_control::admin::trace_client::{Search, gather};
+use holdfast_control::admin::trace_client::{Failure, Gathered, Search, gather};
+use holdfast_core::text::Table;
 use holdfast_relay::clock;
 use holdfast_relay::config::{Config, Span};
 use holdfast_relay::maillog::diagnostics;
@@ -16,13 +17,15 @@ use holdfast_relay::tls::certificate;
 use holdfast_relay::tls::cluster_ca::RETIRED_FILE;
 use holdfast_relay::trace::receipt::{AbsenceCause, Receipt};
 use holdfast_relay::trace::search::{MESSAGES_MAX, Query};
-use holdfast_relay::trace::statement::Time;
+use holdfast_relay::trace::statement::{Statement, Time};
 use holdfast_relay::trace::story::{self, Story};
-use holdfast_relay::trace::verify::{Trust, Verified, verify};
+use holdfast_relay::trace::verify::{Authority, Trust, Verified, verify};
 use holdfast_relay::trace::{page, wording};
 use serde_json::{Value, json};
 
-use super::access::{Access, block_on, client};
+use super::access::{Access, block_on};
+use super::fleet_directory::{FleetAccess, FleetDirectory};
+use super::fleet_reach::Clients;
 
 /// Largest file that `receipt verify` reads.
 const RECEIPT_BYTES_MAX: u64 = 512 << 20;
@@ -51,7 +54,7 @@ pub(super) struct TraceOptions {
     #[arg(long, value_name = "FILE")]
     receipt: Vec<PathBuf>,
     #[command(flatten)]
-    access: Access,
+    access: FleetAccess,
 }
 
 #[derive(Subcommand)]
@@ -70,7 +73,8 @@ pub(super) struct VerifyOptions {
     /// Trust the authority whose certificate has this SHA-256. May be repeated
     #[arg(long, value_name = "SHA256", value_parser = fingerprint)]
     ca_fingerprint: Vec<[u8; 32]>,
-    /// Without --ca and --ca-fingerprint, trust this node file's cluster authority and its retired ones
+    /// Without --ca and --ca-fingerprint, trust this node file's cluster authority and its retired ones,
+    /// and those of each cluster in HOLDFAST_FLEET
     #[arg(long, env = "HOLDFAST_CONFIG")]
     config: Option<PathBuf>,
     /// Print JSON
@@ -114,20 +118,21 @@ fn trace(options: TraceOptions) -> anyhow::Result<()> {
         bail!("{}: a receipt is .json or .html; for a PDF, print the page from a browser", file.display());
     }
     let search = Search { query, since, limit: limit.into(), sign: !files.is_empty() };
-    let client = client(&access)?;
-    block_on(Box::pin(async {
-        let (receipt, errors) = gather(&client, client.addresses(), search).await?;
-        for (absent, error) in receipt.inquiry.absent.iter().zip(errors.values()) {
-            match absent.cause {
-                AbsenceCause::Unreachable => diagnostics::line(&format!("holdfast: {error:#}")),
-                AbsenceCause::Failed => {
-                    diagnostics::line(&format!("holdfast: node {}: {error:#}", absent.node))
-                }
-                AbsenceCause::OldVersion => {}
+    let clients = Clients::open(&access)?;
+    let others = Vec::from_iter(&clients.others);
+    let Gathered { receipt, failures, fleet } = block_on(Box::pin(gather(&clients.own, &others, search)))?;
+    for Failure { datacenter, absent, error } in failures {
+        let place = datacenter.map(|name| format!("{name}: ")).unwrap_or_default();
+        match absent.cause {
+            AbsenceCause::Unreachable => diagnostics::line(&format!("holdfast: {place}{error:#}")),
+            AbsenceCause::Failed => {
+                diagnostics::line(&format!("holdfast: {place}node {}: {error:#}", absent.node))
             }
+            AbsenceCause::OldVersion => {}
         }
-        present(&receipt, &files, access.json)
-    }))
+    }
+    fleet.iter().for_each(|fleet| clients.note_unasked(fleet));
+    present(&receipt, &files, access.json)
 }
 
 /// Prints a trace and writes its receipts.
@@ -139,11 +144,12 @@ fn present(receipt: &Receipt, files: &[PathBuf], json: bool) -> anyhow::Result<(
     }
     if stories.is_empty() {
         let since = inquiry.since.map(|time| format!(" since {time}")).unwrap_or_default();
-        let absent = match inquiry.absent.is_empty() {
+        let absent = match inquiry.absent.is_empty() && inquiry.clusters.iter().all(|it| it.absent.is_empty())
+        {
             true => "",
             false => "; only the node that received a message knows its Message-ID, so try its recipient",
         };
-        bail!("no record of {}{since} on {}{absent}", inquiry.query, wording::nodes(&inquiry.nodes));
+        bail!("no record of {}{since} on {}{absent}", inquiry.query, wording::answering(inquiry));
     }
     for path in files {
         let is_page = path
@@ -152,7 +158,7 @@ fn present(receipt: &Receipt, files: &[PathBuf], json: bool) -> anyhow::Result<(
         let text = if is_page { page::render(receipt) } else { receipt.to_json() };
         write_new(path, &text).with_context(|| format!("writing {}", path.display()))?;
         if !json {
-            println!("wrote {}, signed by {}", path.display(), wording::nodes(&inquiry.nodes));
+            println!("wrote {}, signed by {}", path.display(), wording::answering(inquiry));
         }
     }
     Ok(())
@@ -189,10 +195,15 @@ fn verify_file(options: &VerifyOptions) -> anyhow::Result<()> {
         return Ok(());
     }
     println!("{name} is valid");
-    let signers = wording::nodes(&receipt.inquiry.nodes);
-    println!("  signed by   {signers} of cluster {}, {}", first.cluster, first.made_at);
-    for authority in authorities {
-        println!("  authority   {}\n              SHA-256 {}", authority.name, authority.sha256);
+    let cluster =
+        if receipt.inquiry.is_of_fleet() { String::new() } else { format!(" of cluster {}", first.cluster) };
+    println!("  signed by   {}{cluster}, {}", wording::answering(&receipt.inquiry), first.made_at);
+    for Authority { certificate, datacenter } in authorities {
+        let datacenter = datacenter.map(|name| format!(", for {name}")).unwrap_or_default();
+        println!(
+            "  authority   {}{datacenter}\n              SHA-256 {}",
+            certificate.name, certificate.sha256
+        );
     }
     println!("  trust from  {source}\n");
     print_stories(&receipt, &stories);
@@ -210,17 +221,27 @@ fn trust(options: &VerifyOptions) -> anyhow::Result<(Trust, String)> {
     if !trust.fingerprints.is_empty() {
         sources.push("--ca-fingerprint".into());
     }
+    let mut node_files = Vec::new();
     if sources.is_empty() {
-        let file = options.config.as_ref().context(
+        let fleet =
+            FleetDirectory::from_env(&Access { config: PathBuf::new(), identity: None, json: false })?;
+        node_files.extend(options.config.clone());
+        node_files
+            .extend(fleet.into_iter().flat_map(|fleet| fleet.clusters.into_values()).map(|it| it.config));
+        ensure!(
+            !node_files.is_empty(),
             "no authority to trust, and a receipt cannot vouch for itself: give the cluster's ca.crt with \
-             --ca, or its SHA-256 with --ca-fingerprint",
-        )?;
+             --ca, or its SHA-256 with --ca-fingerprint"
+        );
+    }
+    for file in &node_files {
         let config = Config::load(file)?;
         let mut paths = vec![config.cluster.ca.clone()];
         // Only the node's own user can read an authority that was installed in its data directory.
         paths.extend(config.with_installed_certificates().map(|installed| installed.cluster.ca));
         paths.dedup();
         paths.extend(Some(paths[0].with_file_name(RETIRED_FILE)).filter(|retired| retired.exists()));
+        paths.retain(|path| !sources.contains(&path.display().to_string()));
         for path in paths {
             trust.certificates.extend(certificate::chain("[cluster] ca", &path)?);
             sources.push(path.display().to_string());
@@ -231,16 +252,29 @@ fn trust(options: &VerifyOptions) -> anyhow::Result<(Trust, String)> {
 
 fn to_json(receipt: &Receipt, stories: &[Story]) -> Value {
     let inquiry = &receipt.inquiry;
-    let nodes: Vec<Value> =
-        receipt.statements().map(|each| json!({"node": each.node, "journal": each.coverage})).collect();
-    json!({
+    let node = |each: &Statement| {
+        let mut node = json!({"node": each.node, "journal": each.coverage});
+        inquiry.datacenter_of(each).into_iter().for_each(|name| node["datacenter"] = name.into());
+        node
+    };
+    let mut trace = json!({
         "query": inquiry.query,
         "since": inquiry.since,
         "messages": stories,
         "more": inquiry.more,
-        "nodes": nodes,
+        "nodes": Vec::from_iter(receipt.statements().map(node)),
         "absent": inquiry.absent,
-    })
+    });
+    if inquiry.is_of_fleet() {
+        let absent = inquiry.clusters.iter().flat_map(|asked| {
+            asked
+                .absent
+                .iter()
+                .map(|it| json!({"datacenter": asked.name, "node": it.node, "cause": it.cause}))
+        });
+        (trace["absent"], trace["limits"]) = (absent.collect(), json!(story::search_limits(receipt)));
+    }
+    trace
 }
 
 fn print_stories(receipt: &Receipt, stories: &[Story]) {
@@ -267,16 +301,33 @@ fn print_story(story: &Story) {
     }
     story.message_id.iter().for_each(|id| println!("  message-id  {id}"));
     story.size.iter().for_each(|size| println!("  size        {size} bytes"));
+    let width = story.datacenters.iter().map(|each| each.name.len() + 1).max().unwrap_or(0);
     for day in wording::timeline(story).chunk_by(|(a, _), (b, _)| a.event.time.date() == b.event.time.date())
     {
         println!("\n  {} (UTC)", day[0].0.event.time.date());
         for (each, phrase) in day {
-            let mut margin =
-                format!("  {}  node {:<2} {:<12}", each.event.time.time_of_day(), each.node, phrase.title);
+            let place = each.datacenter.as_deref().unwrap_or_default();
+            let mut margin = format!(
+                "  {}  {place:width$}node {:<2} {:<12}",
+                each.event.time.time_of_day(),
+                each.node,
+                phrase.title
+            );
             for line in phrase.lines.iter().cloned().chain(phrase.quote.map(|quote| format!("\"{quote}\""))) {
                 println!("{margin}  {line}");
                 margin = " ".repeat(margin.len());
             }
+        }
+    }
+    if !story.datacenters.is_empty() {
+        let table = Table::new(2)
+            .left("datacenter", width.max(10))
+            .left("had the message (UTC)", 28)
+            .left("now (UTC)", 0);
+        println!("\n  {}", table.heading());
+        for datacenter in &story.datacenters {
+            let [had, now] = wording::datacenter(story, datacenter);
+            println!("  {}", table.row(&[&datacenter.name, &had, &now]));
         }
     }
     println!("\n{} {}", wording::delivery(story), wording::copies(story));

@@ -130,18 +130,22 @@ fn balance(summary: &Summary) -> Markup {
             }
         }
     };
+    let has_moved =
+        [summary.before, summary.after].iter().flatten().any(|it| it.ledger.adopted + it.ledger.ceded > 0);
     html! {
         section.whole {
             h2 { "Balance of the whole cluster" }
             table {
                 tr { th { "Messages" } th.number { "Before" } th.number { "After" } }
                 (row("key", "Accepted", |own| own.ledger.accepted))
+                @if has_moved { (row("", "+ adopted from other datacenters", |own| own.ledger.adopted)) }
                 (row("", "= handed off", |own| own.ledger.handed_off))
                 (row("", "+ waiting", |own| own.waiting))
                 (row("", "+ settled otherwise", |own| own.ledger.settled_otherwise()))
                 (row("part", "bounced or expired", |own| own.ledger.bounced))
                 (row("part", "removed on request", |own| own.ledger.removed))
                 (row("part", "withdrawn unacknowledged", |own| own.ledger.withdrawn))
+                @if has_moved { (row("", "+ ceded to other datacenters", |own| own.ledger.ceded)) }
             }
             p.note {
                 "These numbers cover all mail, not only the drill's. Each outcome has its own counter, and "

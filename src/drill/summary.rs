@@ -240,9 +240,9 @@ impl Summary {
                     let sign = if ledger.balances(waiting) { '=' } else { '≠' };
                     format!(
                         "  {when:<8}{:>14} {sign} {:>10} + {waiting:>7} + {:>17}",
-                        ledger.accepted,
+                        ledger.accepted + ledger.adopted,
                         ledger.handed_off,
-                        ledger.settled_otherwise()
+                        ledger.settled_otherwise() + ledger.ceded
                     )
                 },
             ));

@@ -242,10 +242,17 @@ impl<'a> Judge<'a> {
         for (when, balances) in [("before", before), ("after", after)] {
             if let Some(wrong) = balances.iter().find(|own| !own.ledger.balances(own.waiting)) {
                 let (ledger, node, waiting) = (wrong.ledger, wrong.node, wrong.waiting);
-                let sum = format!("{} + {waiting} + {}", ledger.handed_off, ledger.settled_otherwise());
+                let sum = format!(
+                    "{} + {waiting} + {}",
+                    ledger.handed_off,
+                    ledger.settled_otherwise() + ledger.ceded
+                );
                 return (
                     Broken,
-                    format!("on node {node}, {when} the drill, {} is not {sum}", ledger.accepted),
+                    format!(
+                        "on node {node}, {when} the drill, {} is not {sum}",
+                        ledger.accepted + ledger.adopted
+                    ),
                 );
             }
         }

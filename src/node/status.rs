@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::Cluster;
+use holdfast_control::operations::fleet_health;
 use holdfast_control::operations::node_file_facts::NodeFileFacts;
 use holdfast_control::operations::node_status::{AtRest, NodeActivity, NodeStatus, Scrub};
 use holdfast_relay::counters::Counters;
@@ -93,6 +94,8 @@ pub(super) fn publish_status(
             ("diagnostics", diagnostics::state()),
             ("trace_journal", delivery.log().journal_state()),
         ];
+        let fleet_problems =
+            cluster.leading().map(|_| fleet_health::problems(&intake.queue())).unwrap_or_default();
         let status = NodeStatus {
             egress,
             why_not,
@@ -113,6 +116,7 @@ pub(super) fn publish_status(
             stalled_s: delivery.pulse().stalled_s(),
             outputs: outputs.map(|(name, state)| (name.into(), state)).into(),
             reach: Arc::unwrap_or_clone(delivery.reach()),
+            fleet_problems,
         };
         status.encode()
     });

@@ -135,7 +135,7 @@ impl<'a> Folder<'a> {
             }));
         }
         let arrival = DateTime::from_timestamp(envelope.arrival_unix_s as i64, 0).unwrap_or_default();
-        json!({
+        let mut object = json!({
             "id": message.id.to_string(), "sender": envelope.sender.to_string(),
             "recipients": pending, "settled_recipients": settled,
             "size": Content::of(message).size(), "sha256": sha256,
@@ -145,7 +145,9 @@ impl<'a> Folder<'a> {
             "ret": extensions.dsn.ret.map(|ret| ret.to_string()), "envid": extensions.dsn.envid,
             "requiretls": extensions.tls.is_required(),
             "outbound_tls": matches!(extensions.tls, TlsRequest::Encrypted | TlsRequest::Strict),
-        })
+        });
+        self.survivor.copy_of(message).into_iter().for_each(|home| object["copy_of"] = home.into());
+        object
     }
 }
 

@@ -2,11 +2,15 @@
 //!
 //! The queue's messages come first. Damage or an unfinished snapshot can leave stray bodies, which
 //! no queued message owns. Their envelopes are sought in all rows and entries still on disk.
+//!
+//! An inventory is of the cluster's own mail or of its copies. It passes over the other kind.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_cluster::recovery::offline::{EntryContent, decode_entry};
 use holdfast_cluster::{LogIndex, ReadError};
+use holdfast_core::queue::fleet::{ClusterNumber, FleetCommand};
+use holdfast_core::queue::message_store::COPY_ROWS_FROM;
 use holdfast_core::queue::settlement::Dsn;
 use holdfast_core::queue::{Command, Message, MessageId, ids_in};
 
@@ -26,19 +30,28 @@ pub enum Finding<'a> {
     Unreadable(MessageId),
 }
 
+/// The mail that an inventory is of.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Mail {
+    /// The messages that the survivor's cluster was to deliver.
+    Own,
+    /// Its copies of this cluster's messages, or of all others'.
+    Copies(Option<ClusterNumber>),
+}
+
 /// The receiver of findings. An error ends the inventory.
 pub type OnFinding<'a> = dyn FnMut(Finding<'_>) -> anyhow::Result<()> + 'a;
 
-/// Reports everything that `survivor` has of unsettled messages.
+/// Reports everything that `survivor` has of the unsettled messages of `mail`.
 ///
 /// # Errors
 /// The error of `report`, or of a record that has become unreadable since the scan.
-pub fn each(survivor: &Survivor, report: &mut OnFinding<'_>) -> anyhow::Result<()> {
+pub fn each(survivor: &Survivor, mail: Mail, report: &mut OnFinding<'_>) -> anyhow::Result<()> {
     let is_unapplied = |index: &LogIndex| survivor.last.is_none_or(|last| *index > last.index);
     let strays = survivor.log.bodies().filter(|index| survivor.is_damaged() || is_unapplied(index));
     let strays = strays.filter(|index| !survivor.released.contains(index)).collect();
-    let mut inventory = Inventory { survivor, report, strays, found: BTreeSet::new() };
-    for messages in survivor.queue.all_messages() {
+    let mut inventory = Inventory { survivor, mail, report, strays, found: BTreeSet::new() };
+    for messages in survivor.queue.all_messages().chain(survivor.queue.all_copies()) {
         messages?.iter().try_for_each(|message| inventory.verify_and_report(message))?;
     }
     if !inventory.strays.is_empty() || survivor.is_damaged() {
@@ -51,6 +64,7 @@ pub fn each(survivor: &Survivor, report: &mut OnFinding<'_>) -> anyhow::Result<(
 
 struct Inventory<'a, 'b> {
     survivor: &'a Survivor,
+    mail: Mail,
     report: &'a mut OnFinding<'b>,
     /// Intact bodies without an owner so far.
     strays: BTreeSet<LogIndex>,
@@ -59,7 +73,18 @@ struct Inventory<'a, 'b> {
 }
 
 impl Inventory<'_, '_> {
+    fn is_wanted(&self, message: &Message) -> bool {
+        match self.survivor.home_of_copy(message) {
+            None => self.mail == Mail::Own,
+            home => [Mail::Copies(None), Mail::Copies(home)].contains(&self.mail),
+        }
+    }
+
     fn verify_and_report(&mut self, message: &Message) -> anyhow::Result<()> {
+        if !self.is_wanted(message) {
+            self.claim_bodies(message);
+            return Ok(());
+        }
         let finding = verify(self.survivor, message);
         if !matches!(finding, Finding::Damaged(..)) {
             self.claim_bodies(message);
@@ -79,7 +104,7 @@ impl Inventory<'_, '_> {
 
     /// True once for each message that is neither queued nor known to be settled.
     fn is_new(&mut self, id: MessageId) -> bool {
-        !self.survivor.queue.contains(id) && !self.is_settled(id) && self.found.insert(id)
+        !self.survivor.queue.has_row(id) && !self.is_settled(id) && self.found.insert(id)
     }
 
     /// Reports a message from an old or void record, if it owns a stray or a damaged body.
@@ -90,7 +115,9 @@ impl Inventory<'_, '_> {
         } else if message.bodies.iter().any(is_left) && self.is_new(message.id) {
             // An unfinished snapshot lacks bodies that were never erased.
             match verify(self.survivor, message) {
-                Finding::Settled(_) => (self.report)(Finding::Damaged(message, INCOMPLETE.into()))?,
+                Finding::Settled(_) if self.is_wanted(message) => {
+                    (self.report)(Finding::Damaged(message, INCOMPLETE.into()))?
+                }
                 _ => self.verify_and_report(message)?,
             }
         }
@@ -103,7 +130,7 @@ impl Inventory<'_, '_> {
         for (key, location) in log.row_records() {
             // Rows of other tables do not decode to a message with their own key.
             if let Ok(message) = Message::from_row(&log.row(*location)?)
-                && message.id.0 == *key
+                && [message.id.0, COPY_ROWS_FROM + message.id.0].contains(key)
             {
                 self.consider(&message)?;
             }
@@ -114,6 +141,7 @@ impl Inventory<'_, '_> {
     fn search_entries(&mut self) -> anyhow::Result<()> {
         let log = &self.survivor.log;
         let mut pieces: BTreeMap<MessageId, BTreeMap<u32, LogIndex>> = BTreeMap::new();
+        let mut copy_pieces = Vec::new();
         for (&index, location) in log.entry_records() {
             let EntryContent::Command(command) = decode_entry(log.head(*location)?)? else { continue };
             let (id, envelope, size) = match Command::decode(&command) {
@@ -129,10 +157,24 @@ impl Inventory<'_, '_> {
                     pieces.entry(id).or_default().entry(seq).or_insert(index);
                     continue;
                 }
+                Ok(Command::Fleet { change: FleetCommand::Copy { row, .. } }) => {
+                    (row.id, row.envelope, row.size)
+                }
+                Ok(Command::Fleet { change: FleetCommand::Piece { id, seq, .. } })
+                    if self.strays.contains(&index) =>
+                {
+                    pieces.entry(id).or_default().insert(seq, index);
+                    copy_pieces.push(index);
+                    continue;
+                }
                 _ => continue,
             };
             let bodies = pieces.remove(&id).map_or(vec![index], |parts| parts.into_values().collect());
             self.consider(&Message { id, envelope, size, accepted: (0, index), bodies })?;
+        }
+        // An unfinished copy is no damage: its home has the message, or never acknowledged it.
+        if self.mail == Mail::Own || !self.survivor.is_damaged() {
+            self.strays = &self.strays - &copy_pieces.into_iter().collect();
         }
         Ok(())
     }

@@ -17,6 +17,7 @@ use holdfast_core::queue::MessageId;
 use holdfast_relay::clock;
 use holdfast_relay::maillog::sanitize;
 
+use super::inventory::Mail;
 use super::survivor::Survivor;
 
 /// Longest line that is read. Written lines stay below half of it.
@@ -31,12 +32,19 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// Opens or creates the journal. The default `path` is the same for all nodes of a cluster.
+    /// Opens or creates the journal. The default `path` is the same for all nodes of a cluster,
+    /// and for all keepers of its copies.
     ///
     /// # Errors
     /// If the file is in use, not writable, damaged, or not this cluster's journal.
-    pub fn open(survivor: &Survivor, path: Option<PathBuf>) -> anyhow::Result<Journal> {
-        let cluster = &survivor.log.identity.cluster;
+    pub fn open(survivor: &Survivor, mail: Mail, path: Option<PathBuf>) -> anyhow::Result<Journal> {
+        let home = match mail {
+            Mail::Copies(Some(home)) => {
+                survivor.queue.fleet().and_then(|fleet| fleet.roster.members.get(&home))
+            }
+            Mail::Own | Mail::Copies(None) => None,
+        };
+        let cluster = home.map_or(&survivor.log.identity.cluster, |home| &home.cluster_id);
         let path = path.or_else(|| default_path(cluster));
         let path = std::path::absolute(path.context("HOME is not set; name a file with --journal")?)?;
         survivor.check_outside(&path, "--journal")?;

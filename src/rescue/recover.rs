@@ -27,7 +27,7 @@ use holdfast_storage::disk::os::OsDisk;
 use holdfast_storage::log::offline::AmbiguousTail;
 use holdfast_storage::{Keyring, OpenError};
 
-use super::inventory::{self, Finding, OnFinding};
+use super::inventory::{self, Finding, Mail, OnFinding};
 use super::survivor::{Extent, Survivor};
 use crate::node::at_rest_keys;
 
@@ -61,6 +61,10 @@ pub struct Plan {
     pub uncommitted: usize,
     /// Messages that are given up, because their content is damaged.
     pub damaged: usize,
+    /// Copies of other clusters' messages that stay.
+    pub copies: usize,
+    /// Shared messages and copies whose content is damaged here. The other clusters keep theirs.
+    pub left_to_fleet: Vec<Message>,
     /// Whole messages of an unfinished snapshot, which the queue lacks.
     additions: Vec<Message>,
     /// Commands that remove whatever lacks its content, since a node does not start with that.
@@ -113,6 +117,11 @@ impl<'a> Recovery<'a> {
     /// Returns how much of the cluster's log the survivor has.
     pub fn extent(&self) -> Extent {
         self.survivor.extent()
+    }
+
+    /// True if the cluster is in a fleet.
+    pub fn is_in_fleet(&self) -> bool {
+        self.survivor.queue.fleet().is_some()
     }
 
     /// False if the node is the only member already and can start. It has no peer to repair a body.
@@ -172,7 +181,7 @@ impl<'a> Recovery<'a> {
         let queue = &self.survivor.queue;
         let unfinished = queue.unfinished().map(|id| Command::Withdraw { id });
         let mut plan = Plan { removals: unfinished.collect(), ..Plan::default() };
-        inventory::each(&self.survivor, &mut |finding| {
+        inventory::each(&self.survivor, Mail::Own, &mut |finding| {
             match finding {
                 Finding::Whole(message) => {
                     plan.messages += 1;
@@ -180,6 +189,11 @@ impl<'a> Recovery<'a> {
                     plan.additions.extend((!queue.contains(message.id)).then(|| message.clone()));
                 }
                 Finding::Settled(message) => plan.removals.push(removal_of(message)),
+                // A removal would make the keepers drop their intact copies.
+                Finding::Damaged(message, _) if message.custody().is_some() => {
+                    plan.left_to_fleet.push(message.clone());
+                    return Ok(());
+                }
                 Finding::Damaged(message, _) => {
                     plan.removals.push(removal_of(message));
                     plan.damaged += 1;
@@ -188,6 +202,19 @@ impl<'a> Recovery<'a> {
             }
             report(finding)
         })?;
+        if queue.fleet().is_some() {
+            inventory::each(&self.survivor, Mail::Copies(None), &mut |finding| {
+                match finding {
+                    // A home sends again what its keeper lacks.
+                    Finding::Whole(copy) => plan.copies += usize::from(queue.has_row(copy.id)),
+                    Finding::Settled(copy) | Finding::Damaged(copy, _) => {
+                        plan.left_to_fleet.extend(queue.has_row(copy.id).then(|| copy.clone()))
+                    }
+                    Finding::Fragment(..) | Finding::Unreadable(_) => {}
+                }
+                Ok(())
+            })?;
+        }
         Ok(plan)
     }
 
@@ -204,6 +231,7 @@ impl<'a> Recovery<'a> {
         for command in plan.removals.into_iter().chain([audit]) {
             queue.apply(at, &command.encode(), 0)?;
         }
+        plan.left_to_fleet.iter().for_each(|row| queue.abandon(row));
         plan.additions.into_iter().for_each(|message| queue.adopt(message));
         let (dir, delta) = (disk.name(), survivor.queue.delta());
         force_sole_member(disk, &survivor.log, keys, member, dropped, delta).map_err(|error| {

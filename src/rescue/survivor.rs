@@ -12,10 +12,11 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail};
 use holdfast_cluster::recovery::offline::{EntryContent, decode_entry, decode_tables};
-use holdfast_cluster::{LogIndex, LogPosition, Member, StateMachine};
+use holdfast_cluster::{Bytes, LogIndex, LogPosition, Member, ReadError, RowSource, StateMachine};
 use holdfast_core::queue::answer::CommandResult;
-use holdfast_core::queue::message_store::MessageRows;
-use holdfast_core::queue::{Command, Queue};
+use holdfast_core::queue::fleet::{ClusterNumber, Verdict};
+use holdfast_core::queue::message_store::COPY_ROWS_FROM;
+use holdfast_core::queue::{Command, Message, Queue};
 use holdfast_storage::disk::Disk;
 use holdfast_storage::disk::os::OsDisk;
 use holdfast_storage::log::offline::{AmbiguousTail, OfflineLog};
@@ -124,7 +125,7 @@ impl Survivor {
         }
         // Other tables may not load with rows missing, and an export does not need them.
         self.queue.attach(match self.is_damaged() {
-            true => Arc::new(MessageRows { all: self.log.clone(), from: 0 }),
+            true => Arc::new(MailRows(self.log.clone())),
             false => self.log.clone(),
         });
         let state = self.queue.loader()(&tables);
@@ -167,6 +168,11 @@ impl Survivor {
             }
             // The records of a damaged log are not loaded, so the change may have taken effect.
             (Ok(Command::Records { .. }), Some(CommandResult::Conflict)) if self.is_damaged() => {}
+            // A damaged log may lack the fleet, a piece or a DSN that the cluster had.
+            (Ok(Command::Fleet { .. }), result)
+                if self.is_damaged()
+                    && result != Some(CommandResult::Kept(vec![Verdict::Done]))
+                    && body_bytes > 0 => {}
             _ => self.released.extend(applied.erase),
         }
         Ok(())
@@ -179,6 +185,62 @@ impl Survivor {
 
     pub(super) fn is_committed(&self, index: LogIndex) -> bool {
         self.log.recovered.committed.is_some_and(|at| index <= at.index)
+    }
+
+    /// Returns the cluster whose mail `row` is a copy of; `None` for this cluster's own mail.
+    pub(super) fn home_of_copy(&self, row: &Message) -> Option<ClusterNumber> {
+        let home = row.custody()?.home;
+        let is_own = match self.queue.has_row(row.id) {
+            true => self.queue.contains(row.id),
+            false => self.queue.fleet().is_some_and(|fleet| fleet.own == home),
+        };
+        (!is_own).then_some(home)
+    }
+
+    /// Returns the name of a cluster of the fleet, or its number if damage has taken the roster.
+    pub fn cluster_name(&self, number: ClusterNumber) -> String {
+        let member = self.queue.fleet().and_then(|fleet| fleet.roster.members.get(&number));
+        member.map_or(number.to_string(), |member| member.name.clone())
+    }
+
+    /// Returns the name of the cluster whose mail `row` is a copy of; `None` for own mail.
+    pub fn copy_of(&self, row: &Message) -> Option<String> {
+        self.home_of_copy(row).map(|home| self.cluster_name(home))
+    }
+
+    /// Finds the cluster that `name` means. A number also does, because damage can take the roster.
+    ///
+    /// # Errors
+    /// If the survivor knows no such cluster.
+    pub fn cluster_number(&self, name: &str) -> anyhow::Result<ClusterNumber> {
+        let Some(roster) = self.queue.fleet().map(|fleet| &fleet.roster) else {
+            let number = name.parse().ok().filter(|_| self.is_damaged());
+            return number.context("this node's cluster is in no fleet, so it keeps no copies");
+        };
+        let found = roster.members.iter().rev().find(|(_, member)| member.name == name);
+        let names = Vec::from_iter(roster.present().map(|(_, member)| &*member.name)).join(", ");
+        found
+            .map(|(number, _)| *number)
+            .with_context(|| format!("the fleet has no cluster {name}, only {names}"))
+    }
+
+    /// Counts the copies by the name of their home; `None` outside a fleet.
+    pub fn copy_counts(&self) -> Option<BTreeMap<String, usize>> {
+        let own = self.queue.fleet()?.own;
+        let holdings = self.queue.holdings();
+        let mut counts = BTreeMap::new();
+        for ((home, _), count) in holdings.shared {
+            *counts.entry(home).or_default() += count;
+        }
+        // A restored cluster can have copies of its own earlier mail.
+        counts.entry(own).and_modify(|count: &mut usize| {
+            *count = count.saturating_sub(self.queue.totals().messages - holdings.unshared)
+        });
+        let mut named = BTreeMap::new();
+        for (home, count) in counts.into_iter().filter(|(_, count)| *count > 0) {
+            *named.entry(self.cluster_name(home)).or_default() += count;
+        }
+        Some(named)
     }
 
     /// Returns how much of the cluster's log this node has.
@@ -206,5 +268,35 @@ impl Survivor {
             bail!("{}: is inside the data directory; choose another place with {flag}", target.display());
         }
         Ok(())
+    }
+}
+
+/// A view of the checkpoint that lists only the rows of messages and copies.
+struct MailRows(Arc<dyn RowSource>);
+
+/// The first row key after the copies.
+const MAIL_ROWS_END: u128 = 2 * COPY_ROWS_FROM;
+
+impl RowSource for MailRows {
+    fn contains(&self, key: u128) -> bool {
+        key < MAIL_ROWS_END && self.0.contains(key)
+    }
+
+    fn get(&self, key: u128) -> Result<Option<Bytes>, ReadError> {
+        self.0.get(key)
+    }
+
+    fn read(&self, keys: &[u128]) -> Result<Vec<(u128, Bytes)>, ReadError> {
+        self.0.read(keys)
+    }
+
+    fn keys(&self, after: Option<u128>, max: usize) -> Vec<u128> {
+        let mut keys = self.0.keys(after, max);
+        keys.retain(|key| *key < MAIL_ROWS_END);
+        keys
+    }
+
+    fn count_below(&self, key: u128) -> Option<usize> {
+        self.0.count_below(key.min(MAIL_ROWS_END))
     }
 }

@@ -8,16 +8,18 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use futures_util::future::LocalBoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use holdfast_relay::config::known_members::KnownMembers;
 use holdfast_relay::config::{Config, PeerSection, PlacementLabels};
 use holdfast_relay::tls::certificate::Certificate;
 use holdfast_relay::tls::expiry_tolerant::ExpiryTolerant;
 use holdfast_relay::tls::x509::X509;
+use holdfast_relay::trace::outline::Outline;
 use rustls::client::WebPkiServerVerifier;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -59,6 +61,8 @@ pub struct AdminClient {
     memory: Option<PathBuf>,
     /// The node file's cluster and peers.
     listed: KnownMembers,
+    /// The fleet that a node's status has named.
+    fleet: OnceLock<Outline>,
 }
 
 /// Lists the members in `status`; `None` if it comes from a version that names no addresses.
@@ -166,7 +170,50 @@ impl AdminClient {
         let known = config.recorded_members().into_iter().chain(remembered).flat_map(|known| known.peers);
         let nodes = addresses_to_try(config, &Vec::from_iter(known));
         let listed = KnownMembers { cluster, peers: config.cluster.peers.clone(), confirmed: Vec::new() };
-        Ok(AdminClient { tls: TlsConnector::from(Arc::new(tls)), nodes, memory, listed })
+        Ok(AdminClient {
+            tls: TlsConnector::from(Arc::new(tls)),
+            nodes,
+            memory,
+            listed,
+            fleet: OnceLock::new(),
+        })
+    }
+
+    /// Returns the node file's `[cluster] id`.
+    pub fn cluster_id(&self) -> &str {
+        &self.listed.cluster
+    }
+
+    /// Returns the cluster's fleet, once a call to the leader or a member has revealed one.
+    pub fn seen_fleet(&self) -> Option<&Outline> {
+        self.fleet.get()
+    }
+
+    /// Asks all nodes at once, and returns the first status. That node is tried first from then on.
+    ///
+    /// # Errors
+    /// The failure of a node that refused, or else of any, if none answers.
+    pub async fn find_living_node(&mut self) -> anyhow::Result<Status> {
+        let client = &*self;
+        let ask = |(at, (id, address)): (usize, (u64, String))| async move {
+            let mut last = None;
+            client.ask_node(id, &address, &Request::Status, &mut |item| last = Some(item)).await?;
+            anyhow::Ok((at, read_last::<Status>(last)?.typed))
+        };
+        let mut answers = FuturesUnordered::from_iter(self.nodes.iter().cloned().enumerate().map(ask));
+        let mut failure = anyhow::anyhow!("no node is configured");
+        while let Some(answer) = answers.next().await {
+            match answer {
+                Ok((at, status)) => {
+                    drop(answers);
+                    self.nodes[..=at].rotate_right(1);
+                    return Ok(status);
+                }
+                Err(error) if !failure.is::<RequestFailed>() => failure = error,
+                Err(_) => {}
+            }
+        }
+        Err(failure)
     }
 
     /// Returns the likeliest admin address of each node that is or was a member.
@@ -233,8 +280,11 @@ impl AdminClient {
     async fn status(&self) -> anyhow::Result<Item<Status>> {
         let mut last = None;
         self.ask(&Request::Status, &mut |item| last = Some(item)).await?;
-        let status = read_last(last)?;
+        let status: Item<Status> = read_last(last)?;
         self.remember(&status);
+        if let Some(fleet) = &status.fleet {
+            self.fleet.get_or_init(|| fleet.outline.clone());
+        }
         Ok(status)
     }
 

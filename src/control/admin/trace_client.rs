@@ -1,14 +1,16 @@
-//! Gathers a trace from all nodes at once, without a leader or a quorum.
+//! Gathers a trace from all nodes at once, without a leader or a quorum. In a fleet, these are the
+//! nodes of every cluster.
 //!
 //! The first round finds the queue ids and the members. The second collects the statements. It is
 //! repeated without a node that fails in it, because each signature covers the list of nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow};
 use futures_util::future::join_all;
 use holdfast_relay::clock;
-use holdfast_relay::trace::receipt::{AbsenceCause, Absent, FORMAT, Inquiry, Receipt};
+use holdfast_relay::trace::outline::Outline;
+use holdfast_relay::trace::receipt::{AbsenceCause, Absent, AskedCluster, Inquiry, Receipt};
 use holdfast_relay::trace::statement::Time;
 use serde_json::Value;
 
@@ -32,69 +34,161 @@ pub struct Search {
     pub sign: bool,
 }
 
-/// Asks `peers` and all members that they name. Returns the answers and each absent member's error.
+/// The result of a trace.
+pub struct Gathered {
+    /// The answers.
+    pub receipt: Receipt,
+    /// The members that made no statement.
+    pub failures: Vec<Failure>,
+    /// The fleet, if the cluster is in one.
+    pub fleet: Option<Outline>,
+}
+
+/// A member that made no statement.
+pub struct Failure {
+    /// Its cluster's name, in a fleet.
+    pub datacenter: Option<String>,
+    /// The member.
+    pub absent: Absent,
+    /// The error of its last request.
+    pub error: anyhow::Error,
+}
+
+/// Asks the nodes that `own` knows and all members that they name, and so for each of `others` that
+/// is in the same fleet.
 ///
 /// # Errors
 /// If no node answers.
-pub async fn gather(
-    client: &AdminClient,
-    peers: Addresses,
-    search: Search,
-) -> anyhow::Result<(Receipt, BTreeMap<u64, anyhow::Error>)> {
+pub async fn gather(own: &AdminClient, others: &[&AdminClient], search: Search) -> anyhow::Result<Gathered> {
     let Search { query, since, limit, sign } = search;
     let find = Request::Trace(TraceRequest::Find { query: query.clone(), since, limit });
     let mut inquiry = Inquiry { query, since, asked_at: clock::wall().into(), ..Inquiry::default() };
-    let mut nodes = Nodes { client, answering: Addresses::new(), errors: BTreeMap::new() };
-    let (mut ids, mut members, mut tried) = (BTreeSet::new(), Addresses::new(), BTreeSet::new());
-    let mut next = peers;
-    while !next.is_empty() {
-        tried.extend(next.clone());
-        for item in nodes.ask(next, &find).await {
-            let matches: Matches = serde_json::from_value(item).context(UNREADABLE)?;
-            ids.extend(matches.ids);
-            inquiry.more |= matches.more;
-            members.extend(matches.members);
-        }
-        // Members may have joined or moved since the node file was written.
-        next = members.clone();
-        next.retain(|id, address| {
-            !nodes.answering.contains_key(id) && !tried.contains(&(*id, address.clone()))
-        });
-    }
+    let mut clusters = Vec::from_iter([own].iter().chain(others).map(|client| Nodes::new(client)));
+    join_all(clusters.iter_mut().map(|nodes| nodes.find(&find)))
+        .await
+        .into_iter()
+        .collect::<anyhow::Result<()>>()?;
+    let fleet = keep_one_fleet(&mut clusters);
+    let ids: BTreeSet<&String> = clusters.iter().flat_map(|nodes| &nodes.ids).collect();
     let surplus = ids.len().saturating_sub(limit);
-    inquiry.more |= surplus > 0;
-    inquiry.ids = ids.into_iter().skip(surplus).collect();
-    while !nodes.answering.is_empty() {
-        nodes.errors.retain(|id, _| members.contains_key(id));
-        inquiry.nodes = nodes.answering.keys().copied().collect();
-        inquiry.absent = nodes.errors.iter().map(|(id, e)| Absent { node: *id, cause: cause(e) }).collect();
+    inquiry.more = surplus > 0 || clusters.iter().any(|nodes| nodes.more);
+    inquiry.ids = ids.into_iter().skip(surplus).cloned().collect();
+    while clusters.iter().any(|nodes| !nodes.answering.is_empty()) {
+        let asked: Vec<AskedCluster> = clusters.iter_mut().map(Nodes::asked).collect();
+        let expected: usize = asked.iter().map(|asked| asked.nodes.len()).sum();
+        match fleet {
+            Some(_) => inquiry.clusters = asked,
+            None => (inquiry.nodes, inquiry.absent) = (asked[0].nodes.clone(), asked[0].absent.clone()),
+        }
         let state = Request::Trace(TraceRequest::State { inquiry: inquiry.clone(), sign });
-        let items = nodes.ask(nodes.answering.clone(), &state).await;
-        if items.len() == inquiry.nodes.len() {
+        let items =
+            join_all(clusters.iter_mut().map(|nodes| nodes.ask(nodes.answering.clone(), &state))).await;
+        let items: Vec<Value> = items.into_iter().flatten().collect();
+        if items.len() == expected {
             let answers = serde_json::from_value(items.into()).context(UNREADABLE)?;
-            return Ok((Receipt { format: FORMAT.into(), inquiry, answers }, nodes.errors));
+            let receipt = Receipt { format: inquiry.format().into(), inquiry, answers };
+            return Ok(Gathered { receipt, failures: failures(clusters), fleet });
         }
     }
     // A refusal says more than a failed connection.
-    match nodes.errors.into_values().min_by_key(|e| cause(e) == AbsenceCause::Unreachable) {
-        Some(e) if cause(&e) == AbsenceCause::OldVersion => {
-            bail!("the nodes run a version without traces: upgrade them")
+    let telling =
+        failures(clusters).into_iter().min_by_key(|it| it.absent.cause == AbsenceCause::Unreachable);
+    Err(match telling {
+        Some(failure) if failure.absent.cause == AbsenceCause::OldVersion => {
+            anyhow!("the nodes run a version without traces: upgrade them")
         }
-        Some(e) => Err(e.context("no node answered the trace")),
-        None => bail!("no node is configured"),
+        Some(failure) => failure.error.context("no node answered the trace"),
+        None => anyhow!("no node is configured"),
+    })
+}
+
+/// Keeps and names the clusters of the first one's fleet, in its order; without a fleet, only the first.
+fn keep_one_fleet(clusters: &mut Vec<Nodes<'_>>) -> Option<Outline> {
+    let own = clusters[0].client.cluster_id();
+    let mut outlines = clusters.iter().filter_map(|nodes| nodes.fleet.as_ref());
+    let fleet = outlines.find(|fleet| fleet.clusters.iter().any(|it| it.cluster == own)).cloned();
+    let Some(fleet) = fleet else {
+        clusters.truncate(1);
+        return None;
+    };
+    let mut found = std::mem::take(clusters);
+    for member in fleet.present() {
+        if let Some(at) = found.iter().position(|nodes| nodes.client.cluster_id() == member.cluster) {
+            clusters.push(Nodes { name: Some(member.name.clone()), ..found.remove(at) });
+        }
     }
+    Some(fleet)
+}
+
+fn failures(clusters: Vec<Nodes<'_>>) -> Vec<Failure> {
+    let mut all = Vec::new();
+    for Nodes { name, errors, .. } in clusters {
+        for (node, error) in errors {
+            all.push(Failure {
+                datacenter: name.clone(),
+                absent: Absent { node, cause: cause(&error) },
+                error,
+            });
+        }
+    }
+    all
 }
 
 const UNREADABLE: &str = "a node's answer is unreadable; use the version of Holdfast that the nodes run";
 
-/// The nodes that were asked, by the result of their last request.
+/// The nodes of one cluster that were asked, by the result of their last request, and what they found.
 struct Nodes<'a> {
     client: &'a AdminClient,
+    /// The cluster's name in its fleet.
+    name: Option<String>,
     answering: Addresses,
     errors: BTreeMap<u64, anyhow::Error>,
+    members: Addresses,
+    ids: BTreeSet<String>,
+    more: bool,
+    fleet: Option<Outline>,
 }
 
-impl Nodes<'_> {
+impl<'a> Nodes<'a> {
+    fn new(client: &'a AdminClient) -> Nodes<'a> {
+        let (answering, errors, members, ids) = Default::default();
+        Nodes { client, name: None, answering, errors, members, ids, more: false, fleet: None }
+    }
+
+    /// Sends the request `find` to the known nodes, and to all members that they name.
+    async fn find(&mut self, find: &Request) -> anyhow::Result<()> {
+        let (mut next, mut tried) = (self.client.addresses(), BTreeSet::new());
+        while !next.is_empty() {
+            tried.extend(next.clone());
+            for item in self.ask(next, find).await {
+                let matches: Matches = serde_json::from_value(item).context(UNREADABLE)?;
+                self.ids.extend(matches.ids);
+                self.more |= matches.more;
+                self.members.extend(matches.members);
+                if let Some(fleet) = matches.fleet {
+                    self.fleet.get_or_insert_with(|| fleet.clone()).extend(&fleet);
+                }
+            }
+            // Members may have joined or moved since the node file was written.
+            next = self.members.clone();
+            next.retain(|id, address| {
+                !self.answering.contains_key(id) && !tried.contains(&(*id, address.clone()))
+            });
+        }
+        Ok(())
+    }
+
+    /// Forgets the nodes that are known to be no members, and lists the others.
+    fn asked(&mut self) -> AskedCluster {
+        self.errors.retain(|id, _| self.members.is_empty() || self.members.contains_key(id));
+        AskedCluster {
+            name: self.name.clone().unwrap_or_default(),
+            cluster: self.client.cluster_id().into(),
+            nodes: self.answering.keys().copied().collect(),
+            absent: self.errors.iter().map(|(id, e)| Absent { node: *id, cause: cause(e) }).collect(),
+        }
+    }
+
     /// Sends `request` to all of `nodes` at once. Returns the answers in the order of the ids.
     async fn ask(&mut self, nodes: Addresses, request: &Request) -> Vec<Value> {
         let client = self.client;

@@ -20,6 +20,7 @@ use tokio::time::timeout;
 
 use super::context::Operations;
 use super::drill::inspect::name_nodes;
+use super::fleet_health::FleetHealth;
 use super::node_file_facts::{NodeFileFacts, differing_settings, drift, unnamed_hosts};
 use super::node_status::NodeStatus;
 
@@ -63,6 +64,8 @@ pub struct ClusterStatus {
     pub queue: QueueStatus,
     /// The running pauses, by name.
     pub pauses: BTreeMap<String, RoutePause>,
+    /// The cluster's place in its fleet, if it is in one.
+    pub fleet: Option<FleetHealth>,
 }
 
 /// The size of the queue.
@@ -177,6 +180,7 @@ impl Operations {
             Some(_) => leader.and_then(|leader| leader.why_not),
             None => Some(NotAccepting::NoLeader),
         });
+        let fleet = FleetHealth::of(&lock(&self.queue));
         let none_accepts = !members.iter().any(MemberStatus::is_accepting);
         ClusterStatus {
             cluster_id: self.cluster_id.clone(),
@@ -195,6 +199,7 @@ impl Operations {
                 .collect(),
             members,
             queue,
+            fleet,
             pauses: lock(&self.queue).pauses().running().clone(),
         }
     }

@@ -16,6 +16,7 @@
 //! | `succession` | which node leads next |
 //! | `node_status`, `node_file_facts` | the status that each node publishes |
 //! | `cluster_status` | the status of the whole cluster |
+//! | `fleet_health` | what a fleet means for this cluster's mail; the wait for keepers |
 //! | `drill` | failover drills |
 //! | `trace` | message traces |
 //! | `audit` | operators and the audit log |
@@ -32,6 +33,7 @@ pub(crate) mod context;
 pub mod drain;
 pub mod drill;
 pub mod error;
+pub mod fleet_health;
 pub mod mailboxes;
 pub mod members;
 pub mod node_file_facts;

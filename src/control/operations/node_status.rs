@@ -71,6 +71,9 @@ pub struct NodeStatus {
     /// The destinations that it reaches, as far as the leader has doubts.
     #[serde(default)]
     pub reach: Reach,
+    /// On the leader: the ways in which the fleet stops or endangers its mail.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub fleet_problems: Vec<String>,
 }
 
 /// The present sessions of a node, and its counts since its start.
@@ -110,7 +113,8 @@ impl NodeStatus {
             let name = if name == "diagnostics" { "standard error".into() } else { name.replace('_', " ") };
             Some(format!("its {name} {}", state.problem.as_ref()?))
         });
-        stalled.into_iter().chain(outputs).chain(self.reload_failures.iter().cloned()).map(plain).collect()
+        let others = self.reload_failures.iter().chain(&self.fleet_problems).cloned();
+        stalled.into_iter().chain(outputs).chain(others).map(plain).collect()
     }
 
     /// Encodes the status for the node's report.

@@ -9,7 +9,7 @@ use holdfast_relay::sync::lock;
 
 use super::context::{Operations, Sink};
 use super::error::OperationError;
-use super::selector::{MessageState, Selector, age_ms};
+use super::selector::{MessageState, Selector, age_ms, home_of};
 
 /// Messages in one page of a queue scan.
 const PAGE_MESSAGES: usize = 500;
@@ -28,6 +28,10 @@ pub struct ListedMessage {
     pub next_attempt_ms: Option<u64>,
     /// One item for each recipient, in the order of the envelope.
     pub recipients: Vec<ListedRecipient>,
+    /// In a fleet, the cluster that may deliver it.
+    pub home: Option<String>,
+    /// The keeper, if this is its copy.
+    pub kept_by: Option<String>,
 }
 
 /// The delivery details of a recipient in a queue listing.
@@ -46,17 +50,29 @@ pub(crate) struct QueuePages<'a> {
     only: Option<Vec<MessageId>>,
     /// A domain that each wanted message names, or empty.
     domain: String,
+    /// True to scan a keeper's copies instead of its own messages.
+    of_copies: bool,
 }
 
 impl<'a> QueuePages<'a> {
     pub(crate) fn new(queue: &'a Mutex<Queue>) -> QueuePages<'a> {
-        QueuePages { queue, after: None, only: None, domain: String::new() }
+        QueuePages { queue, after: None, only: None, domain: String::new(), of_copies: false }
     }
 
     /// Scans the messages that `selector` can match: only the named ones, if it names any.
     pub(super) fn of(queue: &'a Mutex<Queue>, selector: &Selector) -> QueuePages<'a> {
         let domain = selector.domain().unwrap_or_default().into();
-        QueuePages { only: selector.named(), domain, ..QueuePages::new(queue) }
+        QueuePages {
+            only: selector.named(),
+            domain,
+            of_copies: selector.copies_of.is_some(),
+            ..QueuePages::new(queue)
+        }
+    }
+
+    /// Scans all copies of other clusters' messages.
+    pub(super) fn of_copies(queue: &'a Mutex<Queue>) -> QueuePages<'a> {
+        QueuePages { of_copies: true, ..QueuePages::new(queue) }
     }
 
     pub(crate) async fn next(&mut self) -> Option<Vec<Arc<Message>>> {
@@ -64,10 +80,12 @@ impl<'a> QueuePages<'a> {
             Some(only) => {
                 let rest = &only[only.partition_point(|id| Some(*id) <= self.after)..];
                 let ids = &rest[..rest.len().min(PAGE_MESSAGES)];
-                (lock(self.queue).page_of(ids), ids.last().copied())
+                let page_of = if self.of_copies { Queue::copy_page_of } else { Queue::page_of };
+                (page_of(&lock(self.queue), ids), ids.last().copied())
             }
             None => {
-                let page = lock(self.queue).page(self.after, PAGE_MESSAGES);
+                let page = if self.of_copies { Queue::copy_page } else { Queue::page };
+                let page = page(&lock(self.queue), self.after, PAGE_MESSAGES);
                 let last = page.last;
                 (page, last)
             }
@@ -99,7 +117,9 @@ impl Operations {
                 // Lock per message: some have a thousand recipients, and Raft waits for the queue.
                 let listed = {
                     let queue = lock(&self.queue);
-                    selector.matches(&queue, &message).then(|| self.describe(&queue, message))
+                    selector
+                        .matches(&queue, &message)
+                        .then(|| self.describe(&queue, message, selector.copies_of.is_some()))
                 };
                 if let Some(listed) = listed {
                     sink.send(listed).await?;
@@ -110,11 +130,11 @@ impl Operations {
         Ok(())
     }
 
-    fn describe(&self, queue: &Queue, message: Arc<Message>) -> ListedMessage {
-        let age_ms = age_ms(queue, message.id);
+    fn describe(&self, queue: &Queue, message: Arc<Message>, is_copy: bool) -> ListedMessage {
+        let age_ms = age_ms(queue, &message);
         let recipient = |(_, number)| ListedRecipient {
             destination: next_hop_of(queue, &message, number).map(|next_hop| next_hop.destination),
-            last_reply: self.delivery.why_it_waits(queue, &message, number),
+            last_reply: self.why_it_waits(queue, &message, number, is_copy),
         };
         let recipients = message.envelope.recipients.iter().zip(0..).map(recipient).collect();
         let defaults = self.delivery.config().settings.lifetimes;
@@ -123,7 +143,22 @@ impl Operations {
         let state = MessageState::of(queue, &message);
         let next_attempt_ms =
             self.delivery.wait_ms(message.id).max(self.delivery.blocked_for_ms(queue, &message));
-        ListedMessage { message, state, age_ms, expires_in_ms, next_attempt_ms, recipients }
+        let home = home_of(queue, &message);
+        let kept_by = queue.fleet().filter(|_| is_copy).map(|fleet| fleet.own_member().name.clone());
+        let next_attempt_ms = next_attempt_ms.filter(|_| !is_copy);
+        ListedMessage { message, state, age_ms, expires_in_ms, next_attempt_ms, recipients, home, kept_by }
+    }
+
+    /// Explains why a recipient waits. A keeper knows only of holds and takeovers.
+    pub(super) fn why_it_waits(
+        &self,
+        queue: &Queue,
+        row: &Message,
+        number: u16,
+        is_copy: bool,
+    ) -> Option<String> {
+        let is_known = !is_copy || queue.is_stranded(row) || row.envelope.is_on_hold(number);
+        is_known.then(|| self.delivery.why_it_waits(queue, row, number)).flatten()
     }
 
     /// Scans the queue for the number of held messages, and of the deferred ones among them.
@@ -144,6 +179,9 @@ impl Operations {
     pub fn queue_size(&self) -> (Totals, u64) {
         let queue = lock(&self.queue);
         let oldest = queue.ids(None, 1).first().copied();
-        (queue.totals(), oldest.map_or(0, |id| age_ms(&queue, id)))
+        // An adopted message has an id in another cluster's time.
+        let born = oldest
+            .map(|id| queue.fleet().and_then(|_| queue.message(id)).map_or(id.created_at(), |it| it.born()));
+        (queue.totals(), born.map_or(0, |born| queue.now().0.saturating_sub(born.0)))
     }
 }

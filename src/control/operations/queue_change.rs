@@ -1,6 +1,8 @@
 //! Holds, releases, retries, returns and removes the messages that an operator selects.
 //!
 //! With `to_domain`, every action but a retry changes only the recipients at that domain.
+//!
+//! In a fleet, a change takes only mail that this cluster may deliver, and then waits for the keepers.
 
 use std::time::Duration;
 
@@ -25,6 +27,8 @@ const PROGRESS_MESSAGES: usize = 4000;
 const ERASE_BACKLOG_MAX: usize = 20_000;
 /// Longest such pause between two progress reports.
 const ERASE_PAUSE_MAX: Duration = Duration::from_secs(2);
+/// Most ids in the answer to a dry run.
+pub const LISTED_IDS_MAX: usize = 100_000;
 /// The reason in the DSN of `queue bounce`, unless the operator gives one.
 const BOUNCE_REASON: &str = "returned by the operator of this relay";
 
@@ -71,7 +75,7 @@ impl QueueAction {
 }
 
 /// The result of a [`QueueAction`], or its progress.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct QueueChange {
     /// The messages that were changed, or would be.
     pub affected: Affected,
@@ -79,6 +83,10 @@ pub struct QueueChange {
     pub missing: usize,
     /// The newest selected message.
     pub last: Option<MessageId>,
+    /// The selected messages, for a dry run with a limit in a fleet. The limit covers all clusters.
+    pub ids: Vec<MessageId>,
+    /// The keepers that have not confirmed the change in time.
+    pub lagging_keepers: Vec<String>,
 }
 
 impl Operations {
@@ -92,7 +100,10 @@ impl Operations {
         selector: &Selector,
     ) -> Result<QueueChange, OperationError> {
         let (ids, change) = self.select(action, &selector.normalized()?).await?;
-        Ok(QueueChange { affected: Affected { messages: ids.len(), in_transit: 0 }, ..change })
+        let affected = Affected { messages: ids.len(), in_transit: 0 };
+        let is_listed =
+            selector.limit.is_some() && ids.len() <= LISTED_IDS_MAX && lock(&self.queue).fleet().is_some();
+        Ok(QueueChange { affected, ids: if is_listed { ids } else { Vec::new() }, ..change })
     }
 
     /// Carries `action` out. `progress` gets the subtotal between batches.
@@ -117,7 +128,7 @@ impl Operations {
         let batch = if *action == QueueAction::Retry { usize::MAX } else { PROGRESS_MESSAGES };
         for (number, ids) in ids.chunks(batch).enumerate() {
             if number > 0 {
-                progress.send(total).await?;
+                progress.send(total.clone()).await?;
                 self.wait_for_erasure().await;
             }
             total.affected += match action {
@@ -135,6 +146,9 @@ impl Operations {
                     Affected { messages: ids.len(), in_transit: 0 }
                 }
             };
+        }
+        if *action != QueueAction::Retry {
+            total.lagging_keepers = self.lagging_keepers().await;
         }
         Ok(total)
     }
@@ -171,6 +185,9 @@ impl Operations {
         selector: &Selector,
     ) -> Result<(Vec<MessageId>, QueueChange), OperationError> {
         self.check_action(action)?;
+        if selector.copies_of.is_some() {
+            return Err(OperationError::Invalid("a copy changes only with its message, at its home".into()));
+        }
         if selector.is_empty() {
             return Err(OperationError::Invalid(
                 "say which messages: an id, --to-domain, --from, another selector from --help, or --all"
@@ -178,7 +195,7 @@ impl Operations {
             ));
         }
         let named = selector.named().unwrap_or_default();
-        let missing = named.iter().filter(|id| !lock(&self.queue).contains(**id)).count();
+        let missing = named.iter().filter(|id| !is_at_home(&lock(&self.queue), **id)).count();
         let (mut found, mut has_matched, limit) = (Vec::new(), false, selector.limit.unwrap_or(usize::MAX));
         let mut pages = QueuePages::of(&self.queue, selector);
         while found.len() < limit
@@ -186,6 +203,9 @@ impl Operations {
         {
             let queue = lock(&self.queue);
             for message in messages.iter().filter(|message| selector.matches(&queue, message)) {
+                if queue.is_stranded(message) {
+                    continue;
+                }
                 has_matched = true;
                 found.extend(
                     action.changes(&queue, message, selector.to_domain.as_deref()).then_some(message.id),
@@ -196,10 +216,15 @@ impl Operations {
         match &selector.id {
             Some(id) if !has_matched => Err(OperationError::NotFound(format!("{id}: no such message"))),
             _ => {
-                let change =
-                    QueueChange { affected: Affected::default(), missing, last: found.last().copied() };
+                let change = QueueChange { missing, last: found.last().copied(), ..QueueChange::default() };
                 Ok((found, change))
             }
         }
     }
+}
+
+/// True if the message is queued here, and no heir is about to adopt it.
+fn is_at_home(queue: &Queue, id: MessageId) -> bool {
+    queue.contains(id)
+        && (queue.fleet().is_none() || queue.message(id).is_none_or(|it| !queue.is_stranded(&it)))
 }

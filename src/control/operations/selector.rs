@@ -51,6 +51,9 @@ pub struct Selector {
     /// Leaves out the messages after this id, which came after the operator saw the count.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub up_to: Option<String>,
+    /// Selects among a keeper's copies instead: the stranded ones, and those of these clusters.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copies_of: Option<Vec<String>>,
 }
 
 impl Selector {
@@ -72,6 +75,7 @@ impl Selector {
             user: each(&self.user, |name| Ok(address::trim(name).into()))?,
             state: each(&self.state, parse_state)?,
             up_to: each(&self.up_to, parse_id)?,
+            copies_of: self.copies_of.clone(),
             ..*self
         })
     }
@@ -97,11 +101,15 @@ impl Selector {
 
     /// Tests the conditions of a normalized selector, except for its ids and its limit.
     pub(super) fn matches(&self, queue: &Queue, message: &Message) -> bool {
-        let (age_ms, submitter) = (age_ms(queue, message.id), message.envelope.extensions.submitter.as_ref());
+        let (age_ms, submitter) = (age_ms(queue, message), message.envelope.extensions.submitter.as_ref());
         let is_in = |network: &String| Some(Network::parse(network)?.contains(submitter?.address));
         let is_user = |user: &String| Some(submitter?.user.as_ref()?.eq_ignore_ascii_case(user));
         // Recipients that are already settled do not count.
         message.unsettled_at(self.to_domain.as_deref()).next().is_some()
+            && self.copies_of.as_ref().is_none_or(|homes| {
+                queue.is_stranded(message)
+                    || home_of(queue, message).is_some_and(|home| homes.contains(&home))
+            })
             && self.from.as_ref().is_none_or(|from| is_from(message, from))
             && self.client.as_ref().is_none_or(|network| is_in(network) == Some(true))
             && self.user.as_ref().is_none_or(|user| is_user(user) == Some(true))
@@ -122,9 +130,15 @@ fn is_from(message: &Message, from: &str) -> bool {
     }
 }
 
-/// Returns the cluster time since message `id` arrived.
-pub(super) fn age_ms(queue: &Queue, id: MessageId) -> u64 {
-    queue.now().0.saturating_sub(id.created_at().0)
+/// Returns the cluster time since `message` arrived.
+pub(super) fn age_ms(queue: &Queue, message: &Message) -> u64 {
+    queue.now().0.saturating_sub(message.born().0)
+}
+
+/// Returns the name of the cluster that may deliver `message`; `None` outside a fleet.
+pub(super) fn home_of(queue: &Queue, message: &Message) -> Option<String> {
+    let fleet = queue.fleet()?;
+    Some(fleet.roster.name_of(message.custody().map_or(fleet.own, |custody| custody.home)).into())
 }
 
 fn parse_domain(text: &str) -> Result<String, String> {
@@ -162,9 +176,11 @@ fn parse_sender(text: &str) -> Result<String, String> {
 }
 
 fn parse_state(text: &str) -> Result<String, String> {
-    let words = [MessageState::Active, MessageState::Deferred, MessageState::Held].map(MessageState::word);
+    let words = [MessageState::Active, MessageState::Deferred, MessageState::Held, MessageState::Stranded]
+        .map(MessageState::word);
     let word = words.into_iter().find(|word| word.eq_ignore_ascii_case(address::trim(text)));
-    word.map(String::from).ok_or_else(|| format!("`{text}` is no state; say active, deferred or held"))
+    word.map(String::from)
+        .ok_or_else(|| format!("`{text}` is no state; say active, deferred or held, or in a fleet stranded"))
 }
 
 /// The state of a whole message, as operators see it.
@@ -174,13 +190,16 @@ pub enum MessageState {
     Active,
     /// A delivery attempt was deferred.
     Deferred,
-    /// A pending recipient is on hold, is paused, or has no route.
+    /// A pending recipient is on hold, is paused, has no route, or waits for the fleet's lease.
     Held,
+    /// Its home's epoch is closed, and the heir has not adopted it yet.
+    Stranded,
 }
 
 impl MessageState {
     pub(super) fn of(queue: &Queue, message: &Message) -> MessageState {
         match message.is_deferred() {
+            _ if queue.is_stranded(message) => MessageState::Stranded,
             _ if is_held(queue, message) => MessageState::Held,
             true => MessageState::Deferred,
             false => MessageState::Active,
@@ -193,6 +212,7 @@ impl MessageState {
             MessageState::Active => "active",
             MessageState::Deferred => "deferred",
             MessageState::Held => "held",
+            MessageState::Stranded => "stranded",
         }
     }
 }

@@ -8,6 +8,8 @@ use holdfast_core::queue::{Message, MessageId};
 use holdfast_relay::clock;
 use holdfast_relay::maillog::{address_for_log, sanitize};
 use holdfast_relay::sync::lock;
+use holdfast_relay::trace::account::without_fleet;
+use holdfast_relay::trace::outline::Outline;
 use holdfast_relay::trace::receipt::{Answer, Inquiry};
 use holdfast_relay::trace::search::{MESSAGES_MAX, Query, keep_newest};
 use holdfast_relay::trace::statement::{Account, Custody, GapCause, Statement, Time, Waiting};
@@ -16,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::context::Operations;
 use super::error::OperationError;
 use super::queue::QueuePages;
+use super::selector::home_of;
 
 /// Longest search of the queue for a recipient.
 const QUEUE_SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -34,10 +37,13 @@ pub struct Matches {
     pub more: bool,
     /// The admin address of each member, where the search continues.
     pub members: BTreeMap<u64, String>,
+    /// The cluster's fleet, if it is in one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fleet: Option<Outline>,
 }
 
 impl Operations {
-    /// Journals removals of members for as long as the node runs, so that stories can name them.
+    /// Journals removals of members and clusters for as long as the node runs, so that stories can name them.
     pub async fn journal_members(self: Arc<Self>) {
         loop {
             self.note_members().await;
@@ -47,7 +53,16 @@ impl Operations {
 
     async fn note_members(&self) {
         let (journal, members) = (self.journal.clone(), self.cluster.members().into_keys().collect());
-        drop(holdfast_cluster::blocking(move || journal.note_members(members)).await);
+        let clusters = self.outline().iter().flat_map(Outline::present).map(|it| it.number.into()).collect();
+        let note = move || {
+            journal.note_members(members);
+            journal.note_clusters(clusters);
+        };
+        drop(holdfast_cluster::blocking(note).await);
+    }
+
+    fn outline(&self) -> Option<Outline> {
+        lock(&self.queue).fleet().map(Outline::of)
     }
 
     /// Finds the newest `limit` messages that match `query` and were active from `since` on.
@@ -63,7 +78,7 @@ impl Operations {
         let query = Query::parse(query).map_err(OperationError::Invalid)?;
         let limit = limit.min(MESSAGES_MAX);
         let (mut ids, mut more) = match query {
-            Query::Id(id) if since.is_none() || lock(&self.queue).contains(id) => ([id].into(), false),
+            Query::Id(id) if since.is_none() || lock(&self.queue).has_row(id) => ([id].into(), false),
             _ => {
                 let (journal, query) = (self.journal.clone(), query.clone());
                 let search = move || journal.find(&query, since.unwrap_or_default(), limit + 1);
@@ -75,32 +90,16 @@ impl Operations {
         if let Query::Names(names) = &query
             && self.cluster.leader().is_none_or(|leader| leader == self.cluster.id())
         {
-            more |= !self.find_queued(names, &mut ids, limit + 1).await;
+            for pages in [QueuePages::new(&self.queue), QueuePages::of_copies(&self.queue)] {
+                more |= !find_queued(pages, names, &mut ids, limit + 1).await;
+            }
         }
         Ok(Matches {
             more: more || ids.len() > limit,
             ids: ids.iter().rev().take(limit).map(MessageId::to_string).collect(),
             members: self.cluster.members().into_iter().map(|(id, member)| (id, member.admin)).collect(),
+            fleet: self.outline(),
         })
-    }
-
-    /// Adds the queued messages for one of `names` to `ids`. Returns false if time ran out.
-    async fn find_queued(&self, names: &[String], ids: &mut BTreeSet<MessageId>, limit: usize) -> bool {
-        let deadline = clock::after(QUEUE_SEARCH_TIMEOUT);
-        let mut pages = QueuePages::new(&self.queue);
-        while let Some(messages) = pages.next().await {
-            for message in messages {
-                if addresses(&message)
-                    .any(|address| names.iter().any(|name| name.eq_ignore_ascii_case(&address)))
-                {
-                    keep_newest(ids, message.id, limit);
-                }
-            }
-            if clock::now() > deadline {
-                return false;
-            }
-        }
-        true
     }
 
     /// States what this node knows of the messages in `inquiry`, and signs that if `sign` is set.
@@ -125,12 +124,13 @@ impl Operations {
         let (mut messages, coverage) =
             holdfast_cluster::blocking(move || journal.accounts(&ids)).await.map_err(interrupted)?;
         for (account, queued) in messages.iter_mut().zip(queued) {
-            account.custody = match (queued.is_some(), is_current) {
-                (true, true) => Custody::Queued,
-                (true, false) => Custody::QueuedStale,
-                (false, true) if is_erased => Custody::NoCopy,
-                (false, true) => Custody::NotQueued,
-                (false, false) => Custody::Unknown,
+            account.custody = match (queued.as_ref().map(|queued| queued.custody), is_current) {
+                (Some(custody), true) => custody,
+                (Some(Custody::Queued), false) => Custody::QueuedStale,
+                (Some(Custody::Kept), false) => Custody::KeptStale,
+                (None, true) if is_erased => Custody::NoCopy,
+                (None, true) => Custody::NotQueued,
+                (_, false) => Custody::Unknown,
             };
             if let Some(Account { sender: sender @ Some(_), size, recipients, waiting, .. }) = queued {
                 (account.sender, account.size) = (sender, size);
@@ -138,7 +138,7 @@ impl Operations {
             }
         }
         let placement = members.get(&node).map(|member| &member.placement);
-        let statement = Statement {
+        let mut statement = Statement {
             cluster: self.cluster_id.clone(),
             node,
             power: placement.map(|own| own.power.clone()).unwrap_or_default(),
@@ -147,7 +147,11 @@ impl Operations {
             made_at: clock::wall().into(),
             coverage,
             messages,
+            fleet: self.outline(),
         };
+        if !inquiry.is_of_fleet() {
+            without_fleet(&mut statement);
+        }
         if !sign {
             return Ok(Answer { statement, ..Answer::default() });
         }
@@ -156,24 +160,62 @@ impl Operations {
         signed.map_err(interrupted)?.map_err(|e| OperationError::Refused(format!("cannot sign: {e:#}")))
     }
 
-    /// Returns the envelope and pending recipients of `id`, if it is in the queue.
+    /// Returns the envelope and pending recipients of `id`, if the queue has the message or a copy.
     fn queued_account(&self, id: MessageId) -> Option<Account> {
         let queue = lock(&self.queue);
+        let custody = match queue.has_row(id) {
+            true if queue.contains(id) => Custody::Queued,
+            true => Custody::Kept,
+            // The pieces of a copy can outlast its message.
+            false if queue.fleet().is_some() && queue.has_pieces(id) => Custody::NotQueued,
+            false => return None,
+        };
         // A message whose row is unreadable is still queued.
-        let Some(message) = queue.message(id) else { return queue.contains(id).then(Account::default) };
+        let Some(message) = queue.row(id) else { return Some(Account { custody, ..Account::default() }) };
+        let is_copy = custody == Custody::Kept;
+        let by_copy = home_of(&queue, &message)
+            .filter(|_| is_copy)
+            .map(|home| format!("in {home}, as far as its keepers know"));
         let recipients: Vec<String> = addresses(&message).collect();
         let waiting = |number: u16| Waiting {
             recipient: recipients[usize::from(number)].clone(),
-            reason: self.delivery.why_it_waits(&queue, &message, number).as_deref().map(sanitize),
+            reason: self
+                .why_it_waits(&queue, &message, number, is_copy)
+                .or(by_copy.clone())
+                .as_deref()
+                .map(sanitize),
         };
         Some(Account {
             sender: Some(address_for_log(&message.envelope.sender)),
             size: Some(message.size),
             waiting: message.unsettled().map(waiting).collect(),
             recipients,
+            custody,
             ..Account::default()
         })
     }
+}
+
+/// Adds the rows for one of `names` to `ids`. Returns false if time ran out.
+async fn find_queued(
+    mut pages: QueuePages<'_>,
+    names: &[String],
+    ids: &mut BTreeSet<MessageId>,
+    limit: usize,
+) -> bool {
+    let deadline = clock::after(QUEUE_SEARCH_TIMEOUT);
+    while let Some(messages) = pages.next().await {
+        for message in messages {
+            if addresses(&message).any(|address| names.iter().any(|name| name.eq_ignore_ascii_case(&address)))
+            {
+                keep_newest(ids, message.id, limit);
+            }
+        }
+        if clock::now() > deadline {
+            return false;
+        }
+    }
+    true
 }
 
 /// Lists a message's recipients as the journal spells them.

@@ -22,6 +22,11 @@ impl Queue {
         self.tables.pieces.keys().copied()
     }
 
+    /// True if the message has pieces here, and no row yet.
+    pub fn has_pieces(&self, id: MessageId) -> bool {
+        self.tables.pieces.contains_key(&id)
+    }
+
     /// Returns the total bytes of their pieces.
     pub fn piece_bytes(&self) -> u64 {
         self.piece_bytes
@@ -45,6 +50,22 @@ impl Queue {
     /// Forgets that the message left the queue, so that it can be accepted.
     pub fn forget(&mut self, id: MessageId) {
         self.tables.recent_ids.remove(&id);
+    }
+
+    /// Takes out a shared row whose content is lost, so that the other clusters keep theirs.
+    ///
+    /// A home also forgets its timelines. Its keepers' rows then close its epoch, and its heir delivers.
+    pub fn abandon(&mut self, row: &Message) {
+        self.row_tables.marks.row_removed(row.id);
+        self.row_tables.marks.unmark_adopted(row.id);
+        if let Some(copy) = self.copy(row.id) {
+            return self.copies.remove(&copy);
+        }
+        if let Some(message) = self.message(row.id) {
+            self.messages.remove(&message);
+            self.tables.ledger.iter_mut().for_each(|ledger| ledger.ceded += 1);
+        }
+        self.tables.fleet.iter_mut().for_each(|fleet| fleet.timelines = Default::default());
     }
 
     /// Adds a message that was found outside the queue.

@@ -11,7 +11,7 @@ use holdfast_core::queue::message::{Recipient, TlsRequest};
 use holdfast_core::smtp::address::Mailbox;
 
 use super::host::next_hop::{next_hop_for, next_hop_of};
-use super::leader_actions::wait_reason::ON_HOLD;
+use super::leader_actions::wait_reason::{NO_LEASE, ON_HOLD, custody_text};
 use super::leadership::{Leadership, down_text};
 use crate::schedule::{DestinationId, Parties};
 use crate::sync::lock;
@@ -49,7 +49,7 @@ impl Ages {
 pub enum DomainState {
     /// An operator has paused the domain.
     Paused,
-    /// All of the mail is on hold, or the route is gone.
+    /// All of the mail is on hold, the route is gone, or the fleet withholds the mail.
     Held,
     /// The destination has asked for less mail.
     Throttled,
@@ -142,6 +142,8 @@ impl Survey<'_> {
             (DomainState::Paused, Some(pause.to_string()))
         } else if backlog.on_hold == backlog.recipients {
             (DomainState::Held, Some(ON_HOLD.into()))
+        } else if let Some(why) = sample.lack_of_custody {
+            (DomainState::Held, Some(why))
         } else if sample.destination.is_none() {
             (DomainState::Held, Some("its route was removed".into()))
         } else if let Some(pause) = throttling {
@@ -184,6 +186,8 @@ struct Sample {
     destination: Option<DestinationId>,
     parties: Parties,
     last_reply: Option<String>,
+    /// The reason why the fleet withholds it.
+    lack_of_custody: Option<String>,
 }
 
 impl Sample {
@@ -196,6 +200,7 @@ impl Sample {
                 destination: next_hop_of(queue, &message, number).map(|next_hop| next_hop.destination),
                 parties: Parties::of(&message, &[number]),
                 last_reply: Some(last_reply.clone()).filter(|reply| !reply.is_empty()),
+                lack_of_custody: custody_text(queue, &message),
             })
         });
         queued.unwrap_or_else(|| {
@@ -206,6 +211,8 @@ impl Sample {
                 destination: next_hop.map(|it| it.destination),
                 parties: Parties::default(),
                 last_reply: None,
+                lack_of_custody: (queue.holds_shared_mail() && queue.holdings().unshared == 0)
+                    .then(|| NO_LEASE.into()),
             }
         })
     }

@@ -2,7 +2,8 @@
 
 use holdfast_core::queue::MessageId;
 
-use super::statement::{Account, Event, Step, Time};
+use super::statement::{Account, Custody, Event, GapCause, Statement, Step, Time};
+use super::wording::phrase;
 use crate::mail_event::{Address, Decider, EXPIRY_PREFIX, Lines, MailEvent, Peer, Status, unbracket};
 
 /// True if `event` names a recipient or Message-ID among `names`, in any case.
@@ -68,6 +69,27 @@ pub fn account<'a>(id: MessageId, events: impl IntoIterator<Item = (Time, MailEv
     account
 }
 
+/// Rewrites a statement in the terms of a command line that knows no fleets.
+pub fn without_fleet(statement: &mut Statement) {
+    statement.fleet = None;
+    statement.coverage.gaps.retain(|gap| !matches!(gap.cause, GapCause::ClusterLeft(_)));
+    for account in &mut statement.messages {
+        account.custody = match account.custody {
+            Custody::Kept => Custody::Queued,
+            Custody::KeptStale => Custody::QueuedStale,
+            other => other,
+        };
+        for Event { step, .. } in &mut account.events {
+            if let Step::Durable { copies, .. } = step {
+                *copies = None;
+            } else if step.other_cluster().is_some() {
+                let words = phrase(step);
+                *step = Step::Note { text: format!("{} {}", words.title, words.lines.join(", ")) };
+            }
+        }
+    }
+}
+
 /// Returns the step that `event` is. `tls` is that of its transaction.
 fn step(event: &MailEvent<'_>, tls: Option<&str>) -> Step {
     match *event {
@@ -79,9 +101,17 @@ fn step(event: &MailEvent<'_>, tls: Option<&str>) -> Step {
             tls: None,
         },
         MailEvent::CreatedByPanel { .. } => Step::Created { about: String::new() },
-        MailEvent::Durable { ref nodes, power, network, index, .. } => {
-            Step::Durable { nodes: nodes.clone(), power: power.into(), network: network.into(), index }
+        MailEvent::Durable { ref nodes, power, network, index, copies, .. } => {
+            let (nodes, copies) = (nodes.clone(), copies.map(String::from));
+            Step::Durable { nodes, power: power.into(), network: network.into(), index, copies }
         }
+        MailEvent::CopyKept { from, ref nodes, .. } => {
+            Step::CopyKept { from: from.into(), nodes: nodes.clone() }
+        }
+        MailEvent::Copied { to, .. } => Step::Copied { to: to.into() },
+        MailEvent::CopyDropped { by, .. } => Step::CopyDropped { by: by.into() },
+        MailEvent::Adopted { from, .. } => Step::Adopted { from: from.into() },
+        MailEvent::Ceded { to, .. } => Step::Ceded { to: to.into() },
         MailEvent::Acknowledged { code, text, .. } => Step::Acknowledged { reply: format!("{code} {text}") },
         MailEvent::Attempt { recipient, status, decider: Decider::Operator(by), reply, .. } => {
             Step::Operator {

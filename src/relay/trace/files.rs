@@ -22,6 +22,8 @@ use crate::mail_event::record_end;
 const CLOSED: &str = "closed";
 /// The file with the ids of the members last seen. It reveals removals across a restart.
 const MEMBERS: &str = "members";
+/// The same for the numbers of the fleet's clusters.
+const CLUSTERS: &str = "clusters";
 /// The name of a file while it is encrypted with a new key.
 const REWRITING: &str = "rewriting";
 /// Size at which a new file begins. A search holds one file in memory.
@@ -120,6 +122,7 @@ pub(super) struct Files {
     /// The reason why the last batch was not written.
     pub(super) failure: Option<io::Error>,
     members: Vec<u64>,
+    clusters: Vec<u64>,
     last_batch: Time,
     unsynced_since: Option<Time>,
 }
@@ -149,7 +152,8 @@ impl Files {
         drop(fs::remove_file(dir.join(REWRITING)));
         let disk = dir.parent().and_then(|data| rustix::fs::statvfs(data).ok());
         let disk_bytes = disk.map(|disk| disk.f_blocks.saturating_mul(disk.f_frsize));
-        let members = fs::read(dir.join(MEMBERS)).ok().and_then(|json| serde_json::from_slice(&json).ok());
+        let [members, clusters] =
+            [MEMBERS, CLUSTERS].map(|name| serde_json::from_slice(&fs::read(dir.join(name)).ok()?).ok());
         let mut files = Files {
             dir,
             keys,
@@ -160,6 +164,7 @@ impl Files {
             open: None,
             unwritten_gaps: gap.into_iter().collect(),
             members: members.unwrap_or_default(),
+            clusters: clusters.unwrap_or_default(),
             failure: None,
             last_batch: now,
             unsynced_since: None,
@@ -216,21 +221,39 @@ impl Files {
 
     /// Records a gap for each earlier member that is not among `members`.
     pub(super) fn note_members(&mut self, members: Vec<u64>, now: Time) {
-        if members == self.members || members.is_empty() {
-            return;
+        let before = std::mem::take(&mut self.members);
+        self.members = self.note_departures(MEMBERS, before, members, GapCause::MemberLeft, now);
+    }
+
+    /// Records a gap for each earlier cluster of the fleet that is not among `clusters`.
+    pub(super) fn note_clusters(&mut self, clusters: Vec<u64>, now: Time) {
+        let before = std::mem::take(&mut self.clusters);
+        self.clusters = self.note_departures(CLUSTERS, before, clusters, GapCause::ClusterLeft, now);
+    }
+
+    /// Records a gap for each of `before` that is not `present`. Returns the list to compare with next.
+    fn note_departures(
+        &mut self,
+        file: &str,
+        before: Vec<u64>,
+        present: Vec<u64>,
+        cause: fn(u64) -> GapCause,
+        now: Time,
+    ) -> Vec<u64> {
+        if present == before || present.is_empty() {
+            return before;
         }
-        for node in std::mem::replace(&mut self.members, members) {
-            if !self.members.contains(&node) {
-                self.note_gap(Gap { from: Time(0), to: now, cause: GapCause::MemberLeft(node) });
-            }
+        for gone in before.into_iter().filter(|earlier| !present.contains(earlier)) {
+            self.note_gap(Gap { from: Time(0), to: now, cause: cause(gone) });
         }
         self.append("", now);
         self.sync(now);
         if self.unwritten_gaps.is_empty()
-            && let Ok(file) = create(&self.dir.join(MEMBERS))
+            && let Ok(file) = create(&self.dir.join(file))
         {
-            drop(serde_json::to_writer(file, &self.members));
+            drop(serde_json::to_writer(file, &present));
         }
+        present
     }
 
     fn write(&mut self, mut records: &str, now: Time) -> io::Result<()> {

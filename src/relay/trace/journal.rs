@@ -79,6 +79,11 @@ impl Journal {
         lock(&self.writer).0.note_members(members, clock::wall().into());
     }
 
+    /// Records which clusters have left the fleet since the last call, also across a restart. Blocks.
+    pub fn note_clusters(&self, clusters: Vec<u64>) {
+        lock(&self.writer).0.note_clusters(clusters, clock::wall().into());
+    }
+
     /// Writes the waiting lines.
     pub(super) fn flush(&self) {
         let (files, records) = &mut *lock(&self.writer);

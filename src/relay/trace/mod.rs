@@ -11,13 +11,16 @@
 //! | `search`, `account` | queries; from mail events to a message's steps |
 //! | `statement` | a node's answer, as it is sent and signed |
 //! | `story`, `wording` | merging statements, and putting the result into words |
+//! | `outline`, `fleet_story` | the clusters of a fleet; merging the statements of several |
 //! | `receipt`, `page`, `signature`, `verify` | receipts as JSON and HTML, and their checks |
 
 pub mod account;
 pub mod feed;
 mod files;
+pub mod fleet_story;
 mod frame;
 pub mod journal;
+pub mod outline;
 pub mod page;
 pub mod receipt;
 pub mod search;

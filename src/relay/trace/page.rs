@@ -10,7 +10,7 @@ use maud::{Markup, html};
 
 use super::receipt::Receipt;
 use super::signature::{Fingerprint, chain_of};
-use super::story::{self, CopyState, Outcome, Story};
+use super::story::{self, Outcome, Story};
 use super::wording;
 use crate::report;
 
@@ -26,7 +26,9 @@ pub fn render(receipt: &Receipt) -> String {
     let body = html! {
         h1 { "Mail receipt" }
         p.muted.lead {
-            "Issued " (issued) " by cluster " b { (cluster) } ". Signed by " (wording::nodes(&inquiry.nodes)) "."
+            "Issued " (issued)
+            @if !inquiry.is_of_fleet() { " by cluster " b { (cluster) } }
+            ". Signed by " (wording::answering(inquiry)) "."
             @if is_search {
                 br;
                 (stories.len()) @if stories.len() == 1 { " message" } @else { " messages" }
@@ -55,7 +57,7 @@ pub(super) fn embedded_json(page: &[u8]) -> Option<Vec<u8>> {
 fn message(story: &Story) -> Markup {
     let is_good = story.missing.is_empty()
         && story.recipients.iter().all(|recipient| recipient.state == Outcome::Delivered)
-        && story.copies.iter().all(|copy| matches!(copy.state, CopyState::Erased | CopyState::NoCopy));
+        && story.copies.iter().all(|copy| copy.state.is_gone());
     let tone = |state| match state {
         Outcome::Delivered => "good",
         Outcome::Bounced => "bad",
@@ -85,9 +87,33 @@ fn message(story: &Story) -> Markup {
                 @if let Some(id) = &story.message_id { dt { "Message-ID" } dd { code { (id) } } }
                 @if let Some(size) = story.size { dt { "Size" } dd { (size) " bytes" } }
             }
+            @if !story.datacenters.is_empty() { (datacenters(story)) }
             @if !story.events.is_empty() { (timeline(story)) }
         }
     }
+}
+
+fn datacenters(story: &Story) -> Markup {
+    html! {
+        figure { table.rows {
+            thead { tr { th { "Datacenter" } th { "Had the message (UTC)" } th { "Now (UTC)" } } }
+            tbody {
+                @for datacenter in &story.datacenters {
+                    @let [had, now] = wording::datacenter(story, datacenter);
+                    tr {
+                        td { b { (datacenter.name) } " " }
+                        td { (wording::capitalized(&had)) }
+                        td.good[datacenter.state.is_gone()].warn[!datacenter.state.is_gone()] { (wording::capitalized(&now)) }
+                    }
+                }
+            }
+        } }
+    }
+}
+
+/// Renders the cell that names a node, in a fleet with its datacenter.
+fn node(datacenter: Option<&str>, id: u64) -> Markup {
+    html! { td.node { (id) @if let Some(name) = datacenter { " in " b { (name) } } } }
 }
 
 fn timeline(story: &Story) -> Markup {
@@ -98,7 +124,7 @@ fn timeline(story: &Story) -> Markup {
                 @for (each, phrase) in wording::timeline(story) {
                     tr {
                         td { span.muted { (each.event.time.date()) } " " (each.event.time.time_of_day()) }
-                        td.node { (each.node) }
+                        (node(each.datacenter.as_deref(), each.node))
                         td {
                             b { (wording::capitalized(phrase.title)) }
                             @if let Some((first, others)) = phrase.lines.split_first() {
@@ -132,7 +158,7 @@ fn signatures(receipt: &Receipt) -> Markup {
                         @let statement = &answer.statement;
                         tr {
                             td { span.muted { (statement.made_at.date()) } " " (statement.made_at.time_of_day()) }
-                            td.node { (statement.node) }
+                            (node(receipt.inquiry.datacenter_of(statement), statement.node))
                             td {
                                 "Power " (statement.power) ", network " (statement.network)
                                 @if let Some(own) = chain_of(answer).first() {
@@ -159,8 +185,18 @@ fn instructions(receipt: &Receipt) -> Markup {
         section.whole.small {
             h2 { "How to check this receipt" }
             p {
-                "Get the cluster's " code { "ca.crt" } " from its operator, separately from this file, and run "
-                code.quote { "holdfast receipt verify FILE --ca ca.crt" }
+                @if receipt.inquiry.is_of_fleet() {
+                    "Get each datacenter's " code { "ca.crt" } " from the operator, separately from this file, and run "
+                    code.quote {
+                        "holdfast receipt verify FILE"
+                        @for asked in receipt.inquiry.clusters.iter().filter(|asked| !asked.nodes.is_empty()) {
+                            " --ca " (asked.name) "/ca.crt"
+                        }
+                    }
+                } @else {
+                    "Get the cluster's " code { "ca.crt" } " from its operator, separately from this file, and run "
+                    code.quote { "holdfast receipt verify FILE --ca ca.crt" }
+                }
                 ". The check needs no network and fails if one octet was changed. A printout cannot be checked."
             }
             p.muted {

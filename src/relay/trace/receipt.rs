@@ -2,14 +2,16 @@
 //!
 //! A node signs `DOMAIN`, followed by the compact JSON array of the inquiry, its own statement and
 //! its certificates. The inquiry lists the nodes that answered, so no statement can be dropped,
-//! added or taken from another receipt.
+//! added or taken from another receipt. In a fleet, all clusters' nodes sign the same inquiry.
 
 use serde::{Deserialize, Serialize};
 
 use super::statement::{Statement, Time};
 
-/// The value of [`Receipt::format`].
+/// The value of [`Receipt::format`] outside a fleet.
 pub const FORMAT: &str = "holdfast-receipt-1";
+/// The value of [`Receipt::format`] in a fleet.
+pub const FLEET_FORMAT: &str = "holdfast-fleet-receipt-1";
 
 /// Prefix of every signed message. It separates receipts from the TLS handshakes of the same key.
 const DOMAIN: &[u8] = b"Holdfast receipt statement, version 1\0";
@@ -17,11 +19,11 @@ const DOMAIN: &[u8] = b"Holdfast receipt statement, version 1\0";
 /// The answers of all reachable nodes to one inquiry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receipt {
-    /// Always [`FORMAT`].
+    /// The value of [`Inquiry::format`].
     pub format: String,
     /// The question.
     pub inquiry: Inquiry,
-    /// The answers, in the order of [`Inquiry::nodes`].
+    /// The answers, in the order of [`Inquiry::nodes`], or of [`Inquiry::clusters`] and their nodes.
     pub answers: Vec<Answer>,
 }
 
@@ -34,6 +36,15 @@ impl Receipt {
     /// Lists the statements.
     pub fn statements(&self) -> impl Iterator<Item = &Statement> {
         self.answers.iter().map(|answer| &answer.statement)
+    }
+
+    /// Returns the part of a fleet's receipt that `asked` has answered, without signatures.
+    pub(super) fn part_of(&self, asked: &AskedCluster) -> Receipt {
+        let (nodes, absent) = (asked.nodes.clone(), asked.absent.clone());
+        let inquiry = Inquiry { nodes, absent, clusters: Vec::new(), ..self.inquiry.clone() };
+        let statements = self.statements().filter(|statement| statement.cluster == asked.cluster);
+        let answers = statements.map(|it| Answer { statement: it.clone(), ..Answer::default() }).collect();
+        Receipt { format: FORMAT.into(), inquiry, answers }
     }
 }
 
@@ -50,7 +61,40 @@ pub struct Inquiry {
     pub ids: Vec<String>,
     /// True if older messages may match too.
     pub more: bool,
-    /// The nodes that answered.
+    /// The nodes that answered; empty in a fleet.
+    pub nodes: Vec<u64>,
+    /// The members that did not; empty in a fleet.
+    pub absent: Vec<Absent>,
+    /// The clusters of a fleet that were asked.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub clusters: Vec<AskedCluster>,
+}
+
+impl Inquiry {
+    /// True if the clusters of a fleet were asked, even if only one of them.
+    pub fn is_of_fleet(&self) -> bool {
+        !self.clusters.is_empty()
+    }
+
+    /// Returns the format of its receipt.
+    pub fn format(&self) -> &'static str {
+        if self.is_of_fleet() { FLEET_FORMAT } else { FORMAT }
+    }
+
+    /// Returns the name in the fleet of the cluster that made `statement`.
+    pub fn datacenter_of(&self, statement: &Statement) -> Option<&str> {
+        self.clusters.iter().find(|asked| asked.cluster == statement.cluster).map(|asked| &*asked.name)
+    }
+}
+
+/// A cluster of a fleet to which an inquiry was put.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AskedCluster {
+    /// Its name in the fleet.
+    pub name: String,
+    /// Its `[cluster] id`.
+    pub cluster: String,
+    /// The nodes that answered; none if the cluster is silent.
     pub nodes: Vec<u64>,
     /// The members that did not.
     pub absent: Vec<Absent>,

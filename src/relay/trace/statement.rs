@@ -8,6 +8,11 @@ use std::fmt;
 use chrono::{DateTime, SecondsFormat, Utc};
 use serde::{Deserialize, Serialize};
 
+use super::outline::Outline;
+
+/// The keeper in [`Step::Durable`] of a cluster that stood alone.
+pub(super) const NO_COPIES: &str = "none";
+
 /// Wall time in milliseconds since 1970. Its JSON form is RFC 3339.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
@@ -74,6 +79,9 @@ pub struct Statement {
     pub coverage: Coverage,
     /// One account for each requested message.
     pub messages: Vec<Account>,
+    /// The cluster's fleet, if it is in one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fleet: Option<Outline>,
 }
 
 /// The time that a journal covers.
@@ -116,6 +124,8 @@ pub enum GapCause {
     NotSearched,
     /// This other node left the cluster at the gap's end, with its records and its copies.
     MemberLeft(u64),
+    /// The cluster with this number left the fleet at the gap's end.
+    ClusterLeft(u64),
 }
 
 /// One node's knowledge of one message.
@@ -153,6 +163,10 @@ pub enum Custody {
     NoCopy,
     /// The message is in the node's queue, but that queue may be out of date.
     QueuedStale,
+    /// The node keeps a copy for the message's home, which is another cluster of the fleet.
+    Kept,
+    /// The node keeps such a copy, but its queue may be out of date.
+    KeptStale,
     /// The message is not in the node's queue, but that queue may be out of date.
     #[default]
     Unknown,
@@ -209,6 +223,36 @@ pub enum Step {
         network: String,
         /// The log index.
         index: u64,
+        /// In a fleet, the first keeper that had it, or `none`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        copies: Option<String>,
+    },
+    /// A keeper synced a copy to the disks of a placement.
+    CopyKept {
+        /// The message's home.
+        from: String,
+        /// The keeper's nodes.
+        nodes: Vec<u64>,
+    },
+    /// A keeper confirmed a copy that no client waited for.
+    Copied {
+        /// The keeper.
+        to: String,
+    },
+    /// A keeper let go of its copy.
+    CopyDropped {
+        /// The cluster that told it to.
+        by: String,
+    },
+    /// The cluster became the message's home.
+    Adopted {
+        /// The former home.
+        from: String,
+    },
+    /// The cluster learned that it is no longer the message's home.
+    Ceded {
+        /// The new home.
+        to: String,
     },
     /// The node answered the client with 250.
     Acknowledged {
@@ -260,4 +304,19 @@ pub enum Step {
         /// The line after the queue id.
         text: String,
     },
+}
+
+impl Step {
+    /// Returns the other cluster that, by this step, has had the message.
+    pub fn other_cluster(&self) -> Option<&str> {
+        match self {
+            Step::Durable { copies, .. } => copies.as_deref().filter(|keeper| *keeper != NO_COPIES),
+            Step::CopyKept { from: name, .. }
+            | Step::Copied { to: name }
+            | Step::CopyDropped { by: name }
+            | Step::Adopted { from: name }
+            | Step::Ceded { to: name } => Some(name),
+            _ => None,
+        }
+    }
 }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
+use super::fleet_story::{self, Datacenter};
 use super::receipt::{AbsenceCause, Receipt};
 use super::statement::{Account, Custody, Event, GapCause, Statement, Step, Time};
 
@@ -29,11 +30,17 @@ pub struct Story {
     pub copies: Vec<NodeCopy>,
     /// Sentences on what the story may lack; empty if it is complete.
     pub missing: Vec<String>,
+    /// The part of each cluster of a fleet; empty outside one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub datacenters: Vec<Datacenter>,
 }
 
 /// An event and the node that recorded it.
 #[derive(Debug, Serialize)]
 pub struct NodeEvent {
+    /// The node's cluster, in a fleet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub datacenter: Option<String>,
     /// The node's id.
     pub node: u64,
     /// The event.
@@ -74,6 +81,9 @@ pub enum Outcome {
 /// The state of one node's copy.
 #[derive(Debug, Serialize)]
 pub struct NodeCopy {
+    /// The node's cluster, in a fleet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub datacenter: Option<String>,
     /// The node's id.
     pub node: u64,
     /// The state.
@@ -90,26 +100,43 @@ pub enum CopyState {
     NoCopy,
     /// The message is in the node's queue.
     Queued,
+    /// The node keeps a copy for the message's home, which is another cluster.
+    Kept,
     /// The message has left the node's queue, and no erasure is recorded.
     ErasureUnconfirmed,
     /// The node did not answer, or is out of date.
     Unknown,
 }
 
+/// The accounts of one message, each with its node.
+pub(super) type Accounts<'a> = [(u64, &'a Account)];
+
 /// Returns the story of each message of which any node knows, oldest first.
 pub fn stories(receipt: &Receipt) -> Vec<Story> {
+    let mut stories = match receipt.inquiry.is_of_fleet() {
+        true => fleet_story::stories(receipt),
+        false => accounts(receipt).into_iter().map(|(id, accounts)| story(receipt, id, &accounts)).collect(),
+    };
+    stories.retain(|story| !story.events.is_empty() || story.sender.is_some());
+    stories
+}
+
+/// Sorts the accounts of one cluster by their message.
+pub(super) fn accounts(receipt: &Receipt) -> BTreeMap<&str, Vec<(u64, &Account)>> {
     let mut accounts: BTreeMap<&str, Vec<(u64, &Account)>> = BTreeMap::new();
     for statement in receipt.statements() {
         for account in &statement.messages {
             accounts.entry(&account.id).or_default().push((statement.node, account));
         }
     }
-    let stories = accounts.into_iter().map(|(id, accounts)| story(receipt, id, &accounts));
-    stories.filter(|story| !story.events.is_empty() || story.sender.is_some()).collect()
+    accounts
 }
 
 /// Lists the reasons why the search may have missed messages.
 pub fn search_limits(receipt: &Receipt) -> Vec<String> {
+    if receipt.inquiry.is_of_fleet() {
+        return fleet_story::search_limits(receipt);
+    }
     let since = receipt.inquiry.since.unwrap_or_default();
     let mut limits = blind_spots(receipt, since, Time(u64::MAX));
     limits.extend(former_members(receipt, since).into_iter().map(has_left));
@@ -130,36 +157,91 @@ fn has_left(node: u64) -> String {
     format!("Node {node} is no longer a member; its records, and any copy that it held, left with it.")
 }
 
-fn story(receipt: &Receipt, id: &str, accounts: &[(u64, &Account)]) -> Story {
-    let mut events = Vec::new();
-    for (node, account) in accounts {
-        events.extend(account.events.iter().map(|event| NodeEvent { node: *node, event: event.clone() }));
+fn story(receipt: &Receipt, id: &str, accounts: &Accounts<'_>) -> Story {
+    let mut story = Story::of(id, accounts, events(None, accounts).collect());
+    story.copies = copies(receipt, accounts, story.began().unwrap_or_default(), &copy_state);
+    story.missing = missing_steps(&story);
+    story.missing.extend(missing_nodes(receipt, &story.copies, accounts));
+    story.missing.extend(blind_spots(receipt, story.began().unwrap_or_default(), story.ended()));
+    story
+}
+
+impl Story {
+    /// Begins a story with what the accounts tell of the message and its recipients.
+    pub(super) fn of(id: &str, accounts: &Accounts<'_>, mut events: Vec<NodeEvent>) -> Story {
+        events.sort_by_key(|each| (each.event.time, rank(&each.event.step)));
+        Story {
+            id: id.into(),
+            message_id: accounts.iter().find_map(|(_, account)| account.message_id.clone()),
+            sender: accounts.iter().find_map(|(_, account)| account.sender.clone()),
+            size: accounts.iter().find_map(|(_, account)| account.size),
+            recipients: recipients(accounts, &events),
+            events,
+            copies: Vec::new(),
+            missing: Vec::new(),
+            datacenters: Vec::new(),
+        }
     }
-    events.sort_by_key(|each| (each.event.time, rank(&each.event.step)));
+
+    fn time_of(&self, is_it: fn(&Step) -> bool) -> Option<Time> {
+        self.events.iter().find(|each| is_it(&each.event.step)).map(|each| each.event.time)
+    }
+
+    /// Returns the time of the message's arrival, if that is on record.
+    pub(super) fn began(&self) -> Option<Time> {
+        self.time_of(is_arrival)
+    }
+
+    /// Returns the time after which a gap hides nothing: an erasure proves the settlement.
+    pub(super) fn ended(&self) -> Time {
+        let is_over = self.time_of(|step| matches!(step, Step::Erased { .. })).is_some()
+            && self.copies.iter().all(|copy| copy.state.is_gone());
+        self.events.last().filter(|_| is_over).map_or(Time(u64::MAX), |last| last.event.time)
+    }
+}
+
+impl CopyState {
+    /// True if the node vouches that it holds nothing of the message.
+    pub fn is_gone(self) -> bool {
+        matches!(self, CopyState::Erased | CopyState::NoCopy)
+    }
+}
+
+/// Lists the events in the accounts of one cluster.
+pub(super) fn events(datacenter: Option<&str>, accounts: &Accounts<'_>) -> impl Iterator<Item = NodeEvent> {
+    accounts.iter().flat_map(move |(node, account)| {
+        let datacenter = datacenter.map(String::from);
+        account.events.iter().map(move |event| NodeEvent {
+            datacenter: datacenter.clone(),
+            node: *node,
+            event: event.clone(),
+        })
+    })
+}
+
+/// Lists the copy of each node of one cluster that was a member from `began` on, or held the message.
+pub(super) fn copies(
+    receipt: &Receipt,
+    accounts: &Accounts<'_>,
+    began: Time,
+    state_of: &dyn Fn(&Account) -> CopyState,
+) -> Vec<NodeCopy> {
     let mut nodes = members(receipt);
-    let arrival = events.iter().find(|each| is_arrival(&each.event.step));
-    nodes.extend(former_members(receipt, arrival.map_or(Time(0), |each| each.event.time)));
-    for each in &events {
-        if let Step::Durable { nodes: holders, .. } = &each.event.step {
+    nodes.extend(former_members(receipt, began));
+    for event in accounts.iter().flat_map(|(_, account)| &account.events) {
+        if let Step::Durable { nodes: holders, .. } | Step::CopyKept { nodes: holders, .. } = &event.step {
             nodes.extend(holders);
         }
     }
     let copy = |node| {
         let account = accounts.iter().find(|(other, _)| *other == node);
-        NodeCopy { node, state: account.map_or(CopyState::Unknown, |(_, account)| copy_state(account)) }
+        NodeCopy {
+            datacenter: None,
+            node,
+            state: account.map_or(CopyState::Unknown, |(_, account)| state_of(account)),
+        }
     };
-    let mut story = Story {
-        id: id.into(),
-        message_id: accounts.iter().find_map(|(_, account)| account.message_id.clone()),
-        sender: accounts.iter().find_map(|(_, account)| account.sender.clone()),
-        size: accounts.iter().find_map(|(_, account)| account.size),
-        recipients: recipients(accounts, &events),
-        events,
-        copies: nodes.into_iter().map(copy).collect(),
-        missing: Vec::new(),
-    };
-    story.missing = missing(receipt, &story, accounts);
-    story
+    nodes.into_iter().map(copy).collect()
 }
 
 fn is_arrival(step: &Step) -> bool {
@@ -169,9 +251,16 @@ fn is_arrival(step: &Step) -> bool {
 /// Orders the steps of one millisecond.
 fn rank(step: &Step) -> u8 {
     match step {
-        Step::Received { .. } | Step::Created { .. } | Step::Durable { .. } | Step::Acknowledged { .. } => 0,
+        Step::Received { .. }
+        | Step::Created { .. }
+        | Step::Durable { .. }
+        | Step::Acknowledged { .. }
+        | Step::CopyKept { .. }
+        | Step::Copied { .. }
+        | Step::Adopted { .. }
+        | Step::Ceded { .. } => 0,
         Step::Attempt { .. } | Step::Operator { .. } | Step::Notice { .. } | Step::Note { .. } => 1,
-        Step::Settled => 2,
+        Step::Settled | Step::CopyDropped { .. } => 2,
         Step::Erased { .. } => 3,
     }
 }
@@ -184,11 +273,15 @@ fn members(receipt: &Receipt) -> BTreeSet<u64> {
 }
 
 fn copy_state(account: &Account) -> CopyState {
-    match account.custody {
-        _ if account.events.iter().any(|event| matches!(event.step, Step::Erased { .. })) => {
-            CopyState::Erased
-        }
+    let is_erased = account.events.iter().any(|event| matches!(event.step, Step::Erased { .. }));
+    if is_erased { CopyState::Erased } else { stated(account.custody) }
+}
+
+/// Returns the state of a copy whose erasure is not on record.
+pub(super) fn stated(custody: Custody) -> CopyState {
+    match custody {
         Custody::Queued | Custody::QueuedStale => CopyState::Queued,
+        Custody::Kept | Custody::KeptStale => CopyState::Kept,
         Custody::NotQueued => CopyState::ErasureUnconfirmed,
         Custody::NoCopy => CopyState::NoCopy,
         Custody::Unknown => CopyState::Unknown,
@@ -196,7 +289,7 @@ fn copy_state(account: &Account) -> CopyState {
 }
 
 /// Decides each recipient's outcome. A hand-off outranks the queue, and the queue a logged failure,
-/// which its leader may not have committed.
+/// which its leader may not have committed. A keeper's copy may lag, so it only fills a blank.
 fn recipients(accounts: &[(u64, &Account)], events: &[NodeEvent]) -> Vec<RecipientStory> {
     let named = accounts.iter().flat_map(|(_, account)| &account.recipients);
     let mut all: BTreeMap<&str, RecipientStory> =
@@ -224,8 +317,10 @@ fn recipients(accounts: &[(u64, &Account)], events: &[NodeEvent]) -> Vec<Recipie
             _ => {}
         }
     }
-    let is_any_current = accounts.iter().any(|(_, account)| !is_stale(account));
-    for (_, account) in accounts.iter().filter(|(_, account)| !is_any_current || !is_stale(account)) {
+    let (kept, own): (Vec<_>, Vec<_>) =
+        accounts.iter().copied().partition(|(_, it)| stated(it.custody) == CopyState::Kept);
+    let is_any_current = own.iter().any(|(_, account)| !is_stale(account));
+    for (_, account) in own.iter().filter(|(_, account)| !is_any_current || !is_stale(account)) {
         for waiting in &account.waiting {
             let recipient = all.entry(&waiting.recipient).or_default();
             if recipient.state != Outcome::Waiting || recipient.detail.is_none() {
@@ -233,29 +328,38 @@ fn recipients(accounts: &[(u64, &Account)], events: &[NodeEvent]) -> Vec<Recipie
             }
         }
     }
+    for waiting in kept.iter().flat_map(|(_, account)| &account.waiting) {
+        let recipient = all.entry(&waiting.recipient).or_default();
+        if recipient.state == Outcome::Unknown {
+            decide(recipient, Outcome::Waiting, waiting.reason.clone());
+        }
+    }
     all.into_iter().map(|(address, story)| RecipientStory { address: address.into(), ..story }).collect()
 }
 
 fn is_stale(account: &Account) -> bool {
-    matches!(account.custody, Custody::QueuedStale | Custody::Unknown)
+    matches!(account.custody, Custody::QueuedStale | Custody::KeptStale | Custody::Unknown)
 }
 
-fn missing(receipt: &Receipt, story: &Story, accounts: &[(u64, &Account)]) -> Vec<String> {
-    let time_of = |is_it: fn(&Step) -> bool| {
-        story.events.iter().find(|each| is_it(&each.event.step)).map(|each| each.event.time)
-    };
+/// Names the steps that every message takes, and that the story lacks.
+pub(super) fn missing_steps(story: &Story) -> Vec<String> {
     let mut missing = Vec::new();
-    let began = time_of(is_arrival);
-    if began.is_none() {
+    if story.began().is_none() {
         missing.push("There is no record of the message's arrival.".into());
-    } else if time_of(|step| matches!(step, Step::Acknowledged { .. } | Step::Created { .. })).is_none() {
+    } else if story.time_of(|step| matches!(step, Step::Acknowledged { .. } | Step::Created { .. })).is_none()
+    {
         missing.push("There is no record of the reply to the client.".into());
     }
     if story.recipients.is_empty() || story.recipients.iter().any(|each| each.state == Outcome::Unknown) {
         missing.push("The outcome is not on record for every recipient.".into());
     }
-    let members = members(receipt);
-    for NodeCopy { node, state } in &story.copies {
+    missing
+}
+
+/// Names the nodes of one cluster that have left, are out of date, or have shortened their account.
+pub(super) fn missing_nodes(receipt: &Receipt, copies: &[NodeCopy], accounts: &Accounts<'_>) -> Vec<String> {
+    let (mut missing, members) = (Vec::new(), members(receipt));
+    for NodeCopy { node, state, .. } in copies {
         let account = accounts.iter().find(|(other, _)| other == node).map(|(_, account)| *account);
         if !members.contains(node) {
             missing.push(has_left(*node));
@@ -269,16 +373,11 @@ fn missing(receipt: &Receipt, story: &Story, accounts: &[(u64, &Account)]) -> Ve
             ));
         }
     }
-    // An erasure proves the settlement, so a later gap hides nothing once all copies are gone.
-    let is_over = time_of(|step| matches!(step, Step::Erased { .. })).is_some()
-        && story.copies.iter().all(|copy| matches!(copy.state, CopyState::Erased | CopyState::NoCopy));
-    let ended = story.events.last().filter(|_| is_over).map_or(Time(u64::MAX), |last| last.event.time);
-    missing.extend(blind_spots(receipt, began.unwrap_or_default(), ended));
     missing
 }
 
 /// Lists the nodes and periods without records between `from` and `to`.
-fn blind_spots(receipt: &Receipt, from: Time, to: Time) -> Vec<String> {
+pub(super) fn blind_spots(receipt: &Receipt, from: Time, to: Time) -> Vec<String> {
     let mut spots = Vec::new();
     for node in members(receipt) {
         if let Some(statement) = receipt.statements().find(|statement| statement.node == node) {
@@ -314,7 +413,7 @@ fn journal_limits(statement: &Statement, from: Time, to: Time, spots: &mut Vec<S
             GapCause::Damage => "its journal is damaged",
             GapCause::KeyMissing => "their at-rest key is not in its key file",
             GapCause::NotSearched => "the search reached its limit",
-            GapCause::MemberLeft(_) => continue,
+            GapCause::MemberLeft(_) | GapCause::ClusterLeft(_) => continue,
         };
         spots.push(format!("Node {node} may lack records from {} to {}: {why}.", gap.from, gap.to));
     }

@@ -3,12 +3,15 @@
 //! The signatures cover the data. The file must also equal, octet for octet, the text that this
 //! data produces, so a page cannot show anything but what the nodes signed.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context, ensure};
 use data_encoding::HEXLOWER;
 use rustls::pki_types::CertificateDer;
+use serde::Serialize;
 
 use super::page;
-use super::receipt::{FORMAT, Receipt};
+use super::receipt::{AskedCluster, Receipt};
 use super::signature::{self, Fingerprint};
 
 /// The authorities that the verifier trusts. A receipt's own certificates earn no trust.
@@ -26,7 +29,18 @@ pub struct Verified {
     /// The receipt.
     pub receipt: Receipt,
     /// The trusted authorities that issued the signers' certificates.
-    pub authorities: Vec<Fingerprint>,
+    pub authorities: Vec<Authority>,
+}
+
+/// An authority that vouches for the nodes of one cluster.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub struct Authority {
+    /// Its certificate.
+    #[serde(flatten)]
+    pub certificate: Fingerprint,
+    /// The cluster's name, in a fleet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub datacenter: Option<String>,
 }
 
 /// Verifies the contents of a receipt file.
@@ -39,37 +53,75 @@ pub fn verify(file: &[u8], trust: &Trust) -> anyhow::Result<Verified> {
         if file.starts_with(b"<") { Some(page::embedded_json(file).context(UNREADABLE)?) } else { None };
     let json = embedded.as_deref().unwrap_or(file);
     let receipt: Receipt = serde_json::from_slice(json).ok().context(UNREADABLE)?;
+    let format = receipt.inquiry.format();
     ensure!(
-        receipt.format == FORMAT,
-        "its format is not {FORMAT}: it was changed, or needs a newer Holdfast"
+        receipt.format == format,
+        "its format is not {format}: it was changed, or needs a newer Holdfast"
     );
     same(json, &receipt.to_json(), "JSON")?;
-    let nodes: Vec<u64> = receipt.statements().map(|statement| statement.node).collect();
     ensure!(
-        !nodes.is_empty() && nodes == receipt.inquiry.nodes && nodes.is_sorted_by(|a, b| a < b),
+        has_the_asked_statements(&receipt),
         "its statements are not those of the nodes that were asked: the receipt was changed"
     );
     let is_pinned = |der: &CertificateDer<'_>| {
         trust.fingerprints.iter().any(|pin| HEXLOWER.encode(pin) == Fingerprint::of(der).sha256)
     };
-    let mut authorities = Vec::new();
+    let mut authorities: Vec<Authority> = Vec::new();
     for answer in &receipt.answers {
         let mut trusted = trust.certificates.clone();
         trusted.extend(signature::chain_of(answer).pop().filter(is_pinned));
-        let authority = signature::check(&receipt.inquiry, answer, &trusted)?;
+        let datacenter = receipt.inquiry.datacenter_of(&answer.statement).map(String::from);
+        let certificate =
+            signature::check(&receipt.inquiry, answer, &trusted).map_err(|error| match &datacenter {
+                Some(name) => error.context(format!("datacenter {name}")),
+                None => error,
+            })?;
+        // Node ids repeat among clusters, so only the authority tells their certificates apart.
+        ensure!(
+            authorities
+                .iter()
+                .all(|other| other.certificate != certificate || other.datacenter == datacenter),
+            "the authority {} signs for two datacenters, but each has its own",
+            certificate.name
+        );
+        let authority = Authority { certificate, datacenter };
         if !authorities.contains(&authority) {
             authorities.push(authority);
         }
     }
     let cluster = &receipt.answers[0].statement.cluster;
     ensure!(
-        receipt.statements().all(|other| other.cluster == *cluster),
+        receipt.inquiry.is_of_fleet() || receipt.statements().all(|other| other.cluster == *cluster),
         "its nodes belong to different clusters"
     );
     if embedded.is_some() {
         same(file, &page::render(&receipt), "page")?;
     }
     Ok(Verified { receipt, authorities })
+}
+
+/// True if each node that the inquiry lists has made one statement, and no other node has.
+fn has_the_asked_statements(receipt: &Receipt) -> bool {
+    let (inquiry, mut statements) = (&receipt.inquiry, receipt.statements());
+    let is_rising = |nodes: &[u64]| nodes.is_sorted_by(|a, b| a < b);
+    if !inquiry.is_of_fleet() {
+        let nodes: Vec<u64> = statements.map(|statement| statement.node).collect();
+        return !nodes.is_empty() && nodes == inquiry.nodes && is_rising(&nodes);
+    }
+    let mut has_answered = |asked: &AskedCluster, node: u64| {
+        statements.next().is_some_and(|statement| {
+            (&statement.cluster, statement.node) == (&asked.cluster, node)
+                && statement.fleet.as_ref().is_none_or(|fleet| fleet.own == asked.name)
+        })
+    };
+    let is_complete = |asked: &AskedCluster| {
+        is_rising(&asked.nodes) && asked.nodes.iter().all(|node| has_answered(asked, *node))
+    };
+    let ids: BTreeSet<&str> = inquiry.clusters.iter().map(|asked| &*asked.cluster).collect();
+    !receipt.answers.is_empty()
+        && ids.len() == inquiry.clusters.len()
+        && inquiry.clusters.iter().all(is_complete)
+        && statements.next().is_none()
 }
 
 fn same(found: &[u8], expected: &str, what: &str) -> anyhow::Result<()> {

@@ -6,8 +6,10 @@ use std::collections::BTreeMap;
 
 use holdfast_core::text::counted;
 
-use super::statement::Step;
-use super::story::{CopyState, NodeEvent, Outcome, RecipientStory, Story};
+use super::fleet_story::Datacenter;
+use super::receipt::Inquiry;
+use super::statement::{NO_COPIES, Step};
+use super::story::{CopyState, NodeCopy, NodeEvent, Outcome, RecipientStory, Story};
 
 /// Most identical deferrals in a row that are shown one by one.
 const REPEATS_SHOWN_MAX: usize = 3;
@@ -26,7 +28,7 @@ pub struct Phrase<'a> {
 pub fn timeline(story: &Story) -> Vec<(&NodeEvent, Phrase<'_>)> {
     let repeats = |a: &NodeEvent, b: &NodeEvent| {
         let is_deferral = matches!(&a.event.step, Step::Attempt { status, .. } if status == "deferred");
-        is_deferral && (a.node, &a.event.step) == (b.node, &b.event.step)
+        is_deferral && (&a.datacenter, a.node, &a.event.step) == (&b.datacenter, b.node, &b.event.step)
     };
     let mut rows = Vec::new();
     for run in story.events.chunk_by(repeats) {
@@ -42,7 +44,7 @@ pub fn timeline(story: &Story) -> Vec<(&NodeEvent, Phrase<'_>)> {
     rows
 }
 
-fn phrase(step: &Step) -> Phrase<'_> {
+pub(super) fn phrase(step: &Step) -> Phrase<'_> {
     let (title, lines, quote) = match step {
         Step::Received { client, user, original_client, helo, tls } => {
             let address = |client: &str| match client.strip_prefix("unknown[") {
@@ -57,10 +59,23 @@ fn phrase(step: &Step) -> Phrase<'_> {
         }
         Step::Created { about } if about.is_empty() => ("created", vec!["by the panel".into()], None),
         Step::Created { about } => ("created", vec![format!("as a notice about message {about}")], None),
-        Step::Durable { nodes: holders, power, network, index } => {
+        Step::Durable { nodes: holders, power, network, index, copies } => {
             let line = format!("at {} (power {power}, network {network}), log index {index}", nodes(holders));
-            ("on disk", vec![line], None)
+            let copy = copies.as_deref().map(|keeper| match keeper {
+                NO_COPIES => "and in no other datacenter".into(),
+                keeper => format!("and in datacenter {keeper}"),
+            });
+            ("on disk", [line].into_iter().chain(copy).collect(), None)
         }
+        Step::CopyKept { from, nodes: holders } => {
+            ("copy kept", vec![format!("for {from}, on disk at {}", nodes(holders))], None)
+        }
+        Step::Copied { to } => ("copied", vec![format!("to {to}")], None),
+        Step::CopyDropped { by } => ("copy dropped", vec![format!("at the word of {by}")], None),
+        Step::Adopted { from } => {
+            ("adopted", vec![format!("from {from}, and to be delivered from here")], None)
+        }
+        Step::Ceded { to } => ("ceded", vec![format!("to {to}, and kept here as a copy")], None),
         Step::Acknowledged { reply } => ("acknowledged", Vec::new(), Some(&**reply)),
         Step::Attempt { recipient, status, relay, tls, reply, .. } => {
             let lines = match relay {
@@ -106,12 +121,46 @@ fn encryption(tls: Option<&str>) -> String {
 
 /// Names nodes: `node 1`, or `nodes 1, 2 and 3`.
 pub fn nodes(ids: &[u64]) -> String {
-    let names: Vec<String> = ids.iter().map(u64::to_string).collect();
-    match names.split_last() {
-        None => "no node".into(),
-        Some((only, [])) => format!("node {only}"),
-        Some((last, others)) => format!("nodes {} and {last}", others.join(", ")),
+    match ids {
+        [] => "no node".into(),
+        [only] => format!("node {only}"),
+        _ => format!("nodes {}", listed(ids)),
     }
+}
+
+/// Joins names: `la`, `la and lv`, or `la, lv and ny`.
+pub fn listed(names: &[impl ToString]) -> String {
+    let names: Vec<String> = names.iter().map(ToString::to_string).collect();
+    match names.split_last() {
+        Some((last, others)) if !others.is_empty() => format!("{} and {last}", others.join(", ")),
+        _ => names.concat(),
+    }
+}
+
+/// Names the nodes that answered, in a fleet with their clusters.
+pub fn answering(inquiry: &Inquiry) -> String {
+    if !inquiry.is_of_fleet() {
+        return nodes(&inquiry.nodes);
+    }
+    let clusters = inquiry.clusters.iter().filter(|asked| !asked.nodes.is_empty());
+    listed(&Vec::from_iter(clusters.map(|asked| format!("{} ({})", asked.name, nodes(&asked.nodes)))))
+}
+
+/// Describes a datacenter's part: whether it has had the message, and what it holds now.
+pub fn datacenter(story: &Story, datacenter: &Datacenter) -> [String; 2] {
+    let had = match datacenter.since {
+        Some(time) => format!("from {} {}", time.date(), time.time_of_day()),
+        None if datacenter.had_message => "yes".into(),
+        None if datacenter.answered => "no record".into(),
+        None => "not known".into(),
+    };
+    let own = story.copies.iter().filter(|copy| copy.datacenter.as_ref() == Some(&datacenter.name));
+    let now = match datacenter.erased_at {
+        Some(time) => format!("erased by {} {}", time.date(), time.time_of_day()),
+        None if datacenter.answered => by_node(own).join("; "),
+        None => "not known: no statement".into(),
+    };
+    [had, now]
 }
 
 fn outcome(state: Outcome) -> &'static str {
@@ -158,19 +207,29 @@ pub fn delivery(story: &Story) -> String {
 
 /// Sums up the state of all copies in a sentence.
 pub fn copies(story: &Story) -> String {
+    if story.datacenters.is_empty() {
+        return sentence(by_node(story.copies.iter()));
+    }
+    let mut groups: BTreeMap<CopyState, Vec<&str>> = BTreeMap::new();
+    story.datacenters.iter().for_each(|each| groups.entry(each.state).or_default().push(&each.name));
+    sentence(groups.into_iter().map(|(state, names)| state_at(state, "in", &listed(&names))).collect())
+}
+
+fn by_node<'a>(copies: impl Iterator<Item = &'a NodeCopy>) -> Vec<String> {
     let mut groups: BTreeMap<CopyState, Vec<u64>> = BTreeMap::new();
-    story.copies.iter().for_each(|copy| groups.entry(copy.state).or_default().push(copy.node));
-    let part = |(state, ids): (CopyState, Vec<u64>)| {
-        let words = match state {
-            CopyState::Erased => "erased on",
-            CopyState::NoCopy => "no copy on",
-            CopyState::Queued => "queued on",
-            CopyState::ErasureUnconfirmed => "erasure not confirmed by",
-            CopyState::Unknown => "not known for",
-        };
-        format!("{words} {}", nodes(&ids))
-    };
-    sentence(groups.into_iter().map(part).collect())
+    copies.for_each(|copy| groups.entry(copy.state).or_default().push(copy.node));
+    groups.into_iter().map(|(state, ids)| state_at(state, "on", &nodes(&ids))).collect()
+}
+
+fn state_at(state: CopyState, preposition: &str, places: &str) -> String {
+    match state {
+        CopyState::Erased => format!("erased {preposition} {places}"),
+        CopyState::NoCopy => format!("no copy {preposition} {places}"),
+        CopyState::Queued => format!("queued {preposition} {places}"),
+        CopyState::Kept => format!("kept as a copy {preposition} {places}"),
+        CopyState::ErasureUnconfirmed => format!("erasure not confirmed by {places}"),
+        CopyState::Unknown => format!("not known for {places}"),
+    }
 }
 
 fn sentence(parts: Vec<String>) -> String {

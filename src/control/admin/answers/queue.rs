@@ -38,6 +38,12 @@ pub struct QueuedMessage {
     pub client: Option<IpAddr>,
     /// The user, if the client had logged in.
     pub user: Option<String>,
+    /// In a fleet, the cluster that may deliver it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub home: Option<String>,
+    /// The keeper, if this describes its copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_by: Option<String>,
 }
 
 /// A recipient of a [`QueuedMessage`].
@@ -75,6 +81,12 @@ pub struct MessagesChanged {
     /// The newest selected message. Present only for a dry run.
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub last: Option<Option<String>>,
+    /// The selected messages, for a dry run with a limit in a fleet.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ids: Vec<String>,
+    /// The keepers that have not confirmed the change in time.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lagging_keepers: Vec<String>,
 }
 
 /// A number of messages, whose key says what became of them.
@@ -139,6 +151,8 @@ impl From<ListedMessage> for QueuedMessage {
                 .collect(),
             client: submitter.map(|submitter| submitter.address),
             user: submitter.and_then(|submitter| submitter.user.clone()),
+            home: listed.home,
+            kept_by: listed.kept_by,
         }
     }
 }
@@ -160,6 +174,8 @@ impl MessagesChanged {
             missing: change.missing,
             dry_run: Some(dry_run),
             last: dry_run.then(|| change.last.map(|id| id.to_string())),
+            ids: change.ids.iter().map(ToString::to_string).collect(),
+            lagging_keepers: change.lagging_keepers,
         }
     }
 

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::pause::Pause;
 use super::shape::WaitingDomain;
 use crate::operations::cluster_status::{ClusterStatus, MemberStatus};
+use crate::operations::fleet_health::FleetHealth;
 use crate::operations::node_status::{AtRest, NodeActivity, Scrub};
 
 /// The role of a member that sent no report.
@@ -55,6 +56,9 @@ pub struct Status {
     pub pauses: Vec<Pause>,
     /// The queue.
     pub queue: QueueSize,
+    /// The cluster's place in its fleet; absent outside one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fleet: Option<FleetHealth>,
 }
 
 /// The queue in a [`Status`].
@@ -214,6 +218,7 @@ impl From<&ClusterStatus> for Status {
             stranded: status.stranded.clone(),
             warnings: status.warnings.clone(),
             pauses: status.pauses.iter().map(|(name, pause)| Pause::new(name, pause)).collect(),
+            fleet: status.fleet.clone(),
             queue: QueueSize {
                 messages: queue.totals.messages,
                 bytes: queue.totals.bytes,

@@ -137,6 +137,7 @@ fn the_status_keeps_its_json() {
         problems: Vec::new(),
         stranded: Vec::new(),
         warnings: vec!["w".into()],
+        fleet: None,
         queue: QueueStatus {
             totals: Totals { messages: 1, bytes: 2, deferred: 3 },
             held: None,
@@ -206,9 +207,9 @@ fn messages_and_their_changes_keep_their_json() {
         let (call, key) = (calls::queue_change(action.clone(), Selector::default(), false), action.words().1);
         let done = json!({ key: 1, "in_transit": 2, "missing": 3, "dry_run": false });
         assert_eq!(read(&call, &done).messages(), 1);
-        pin_written(&call, MessagesChanged::new(&action, change, false), done);
+        pin_written(&call, MessagesChanged::new(&action, change.clone(), false), done);
         let counted = json!({ key: 1, "in_transit": 2, "missing": 3, "dry_run": true, "last": null });
-        pin_written(&call, MessagesChanged::new(&action, change, true), counted);
+        pin_written(&call, MessagesChanged::new(&action, change.clone(), true), counted);
     }
     pin(&calls::queue_change(Retry, Selector::default(), false), &[json!({ "retried": 1, "missing": 0 })]);
 }

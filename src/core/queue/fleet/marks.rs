@@ -100,6 +100,11 @@ impl Marks {
         }
     }
 
+    /// Forgets that `id` was adopted, so that an offer of it is taken again.
+    pub(crate) fn unmark_adopted(&mut self, id: MessageId) {
+        self.adopted.remove(id);
+    }
+
     pub(super) fn can_forget(&self, now: ClusterTime) -> bool {
         self.adopted.first_expiry().is_some_and(|at| at <= now)
     }

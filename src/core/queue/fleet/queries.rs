@@ -55,6 +55,11 @@ impl Queue {
         self.copies.page(after, max)
     }
 
+    /// Returns the copies of those of the messages `ids` that have one.
+    pub fn copy_page_of(&self, ids: &[MessageId]) -> Page {
+        self.copies.page_of(ids.iter().copied().filter(|id| self.copies.contains(*id)))
+    }
+
     /// Returns the number and size of the copies.
     pub fn copy_totals(&self) -> Totals {
         self.copies.totals()
@@ -93,6 +98,11 @@ impl Queue {
     /// True if this leader holds the message, because no keeper has granted a lease for a while.
     pub fn awaits_lease(&self, message: &Message) -> bool {
         self.fleet_notes.holds_shared_mail && message.custody().is_some()
+    }
+
+    /// True while this leader holds all shared mail for want of a lease.
+    pub fn holds_shared_mail(&self) -> bool {
+        self.fleet_notes.holds_shared_mail
     }
 
     /// True if this leader may deliver shared mail of the open epoch at `now`.

@@ -12,6 +12,19 @@ use crate::sync::lock;
 /// The reason of a recipient that `queue hold` holds.
 pub(crate) const ON_HOLD: &str = "on hold until `queue release`";
 
+/// The reason of shared mail while no keeper grants a lease.
+pub(crate) const NO_LEASE: &str = "no other datacenter grants a lease, and one of them may take it over";
+
+/// Names what keeps a fleet's message from being delivered here, unless nothing does.
+pub(crate) fn custody_text(queue: &Queue, message: &Message) -> Option<String> {
+    let (roster, home) = (&queue.fleet()?.roster, message.custody()?.home);
+    if !queue.is_stranded(message) {
+        return queue.awaits_lease(message).then(|| NO_LEASE.into());
+    }
+    let heir = roster.heir_of(home).map_or("another datacenter", |heir| roster.name_of(heir));
+    Some(format!("stranded in {} until {heir} adopts it", roster.name_of(home)))
+}
+
 /// Returns the pause for which a pending recipient waits.
 fn pause_of(leadership: &Leadership, queue: &Queue, message: &Message, recipient: u16) -> Option<Pause> {
     let next_hop =
@@ -36,12 +49,15 @@ pub(crate) fn for_operator(
     }
 }
 
-/// Names the operator's hold or pause for which a pending recipient waits.
+/// Names the operator's hold or pause, or the lack of custody, for which a pending recipient waits.
 fn hold_text(queue: &Queue, message: &Message, number: u16) -> Option<String> {
     let recipient = &message.envelope.recipients[number as usize];
     match recipient.state {
         RecipientState::Pending if message.envelope.is_on_hold(number) => Some(ON_HOLD.into()),
-        RecipientState::Pending => Some(queue.pause_covering(recipient.address.domain())?.1.to_string()),
+        RecipientState::Pending => {
+            let pause = queue.pause_covering(recipient.address.domain()).map(|(_, pause)| pause.to_string());
+            pause.or_else(|| custody_text(queue, message))
+        }
         RecipientState::Delivered
         | RecipientState::Failed
         | RecipientState::Expired

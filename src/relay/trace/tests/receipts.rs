@@ -50,13 +50,13 @@ fn receipt(nodes: &[(&[&str], Custody)]) -> Receipt {
     Receipt { format: FORMAT.into(), inquiry, answers }
 }
 
-fn authority(dir: &Path) -> (Authority, Trust) {
+pub(super) fn authority(dir: &Path) -> (Authority, Trust) {
     let authority = Authority::create(dir, "test").unwrap();
     let certificates = certificate::chain("ca", &dir.join("ca.crt")).unwrap();
     (authority, Trust { certificates, ..Trust::default() })
 }
 
-fn signer(dir: &Path, authority: &Authority, name: String, days: i64) -> Signer {
+pub(super) fn signer(dir: &Path, authority: &Authority, name: String, days: i64) -> Signer {
     let (certificate, key) = authority.issue(vec![name.clone()], "node", days).unwrap();
     let file = dir.join(name);
     std::fs::write(&file, certificate + &key).unwrap();
