@@ -11,7 +11,7 @@ pub(super) const AWAY_AFTER: Duration = Duration::from_secs(5);
 /// A cluster's last report.
 #[derive(Clone, Debug)]
 pub struct Heard {
-    /// When it came.
+    /// When it was asked for. Its facts are no older.
     pub at: Instant,
     /// The report.
     pub report: Arc<Report>,
@@ -37,6 +37,9 @@ impl Peer {
     }
 
     pub(super) fn note(&mut self, report: Report, now: Instant) {
+        if self.heard.as_ref().is_some_and(|heard| heard.at > now) {
+            return;
+        }
         if report.why_no_copies.is_none() {
             self.usable_at = now;
         }

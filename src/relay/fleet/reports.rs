@@ -106,6 +106,7 @@ pub(super) async fn ask_leader(context: &FleetContext, cluster: ClusterNumber) -
     let mut next = untried.first().copied();
     while let Some(node) = next {
         untried.retain(|other| *other != node);
+        let asked_at = clock::now();
         let answer =
             context.link.call(cluster, node, Service::Report, Request::Report.encode(&[]), TIMEOUT).await;
         if matches!(answer, Err(LinkError::Removed)) {
@@ -115,7 +116,7 @@ pub(super) async fn ask_leader(context: &FleetContext, cluster: ClusterNumber) -
         match answer.and_then(|bytes| codec::decode("report", &bytes).map_err(|error| error.to_string())) {
             Ok(Answer::Report(report)) => {
                 let (is_leader, leader) = (report.is_leader, report.leader);
-                context.peer(cluster, |peer| peer.note(*report, clock::now()));
+                context.peer(cluster, |peer| peer.note(*report, asked_at));
                 if is_leader {
                     return true;
                 }
