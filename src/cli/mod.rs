@@ -8,6 +8,7 @@
 //! | `queue`, `queue_list`, `queue_change`, `selection`, `shape`, `top`, `top_screen` | the queue, and its live view |
 //! | `shared_config`, `config_file`, `config_plan` | `export`, `diff` and `apply` |
 //! | `drill`, `trace`, `audit`, `operators`, `pki` | drills, proof, operators and certificates |
+//! | `fleet`, `fleet_text` | several datacenters |
 //! | `backup` | `backup` and `restore` |
 //! | `bench` | load tests |
 //! | `init`, `new_node`, `bundle`, `store`, `tlsa` | commands that work on local files |
@@ -30,9 +31,10 @@ mod config_plan;
 mod copies;
 mod drill;
 mod export;
-#[allow(dead_code)]
+mod fleet;
 mod fleet_directory;
 mod fleet_reach;
+mod fleet_text;
 pub(crate) mod init;
 mod log_filter;
 mod mailboxes;
@@ -148,6 +150,9 @@ enum Command {
     /// Prepare a new node, or take a node out of service and back
     #[command(subcommand)]
     Node(members::NodeCommand),
+    /// Join the clusters of several datacenters into a fleet, and take over when one is lost
+    #[command(subcommand)]
+    Fleet(fleet::FleetCommand),
     /// Plan a rolling upgrade
     #[command(subcommand)]
     Upgrade(upgrade::UpgradeCommand),
@@ -281,6 +286,7 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Queue(command) => queue::run(command)?,
         Command::Cluster(command) => members::run_cluster(command)?,
         Command::Node(command) => members::run_node(command)?,
+        Command::Fleet(command) => return fleet::run(command),
         Command::Panel(command) => panel::run(command)?,
         Command::Pki(command) => return pki::run(command),
         Command::Drill(command) => return drill::run(command),

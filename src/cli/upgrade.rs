@@ -7,6 +7,7 @@ use clap::Subcommand;
 use holdfast_control::admin::answers::status::{Node, Status};
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::Target;
+use holdfast_control::operations::datacenters::status::{ClusterLine, FleetStatus};
 use holdfast_core::queue::feature_level::NEWEST;
 use holdfast_core::text::Table;
 use serde_json::json;
@@ -36,6 +37,8 @@ struct Plan {
     wait_for: Option<String>,
     /// True if the last node's upgrade raises the feature level, which ends the way back.
     raises_level: bool,
+    /// The other clusters of the fleet that are not known to run the version on all nodes.
+    other_clusters: Vec<String>,
 }
 
 impl Plan {
@@ -63,6 +66,23 @@ impl Plan {
             wait_for: too_old.or_else(|| status.nodes.iter().find_map(obstacle)),
             remaining,
             raises_level: level > cluster_level,
+            other_clusters: Vec::new(),
+        }
+    }
+
+    /// Adds what follows from a fleet: the level waits for all clusters, and only one is in repair at a time.
+    fn within(self, fleet: &FleetStatus, version: &str) -> Plan {
+        let is_done = |it: &ClusterLine| {
+            it.is_working() && it.unreachable_nodes.is_empty() && it.versions.iter().eq([version])
+        };
+        let others = || fleet.others(&fleet.asked);
+        let other_clusters = Vec::from_iter(others().filter(|it| !is_done(it)).map(|it| it.name.clone()));
+        let away = others().find(|it| !it.is_working() && !matches!(&*it.state, "lost" | "drained"));
+        Plan {
+            wait_for: self.wait_for.or(away.map(ClusterLine::absence)),
+            raises_level: self.raises_level && other_clusters.is_empty(),
+            remaining: self.remaining,
+            other_clusters,
         }
     }
 }
@@ -82,14 +102,21 @@ fn add_missing_versions(access: &Access, status: &mut Status) -> anyhow::Result<
 pub(super) fn run(UpgradeCommand::Plan { access }: UpgradeCommand) -> anyhow::Result<ExitCode> {
     let mut status = access.call(Target::Leader, &calls::status())?.typed;
     add_missing_versions(&access, &mut status)?;
-    let plan = Plan::of(&status, VERSION, NEWEST);
+    let mut plan = Plan::of(&status, VERSION, NEWEST);
+    // A cluster that is in no fleet, or too old for one, refuses this.
+    if let Ok(fleet) = access.call(Target::Leader, &calls::fleet_status()) {
+        plan = plan.within(&fleet, VERSION);
+    }
     if access.json {
-        let Plan { remaining, wait_for, raises_level } = &plan;
+        let Plan { remaining, wait_for, raises_level, other_clusters } = &plan;
         let next = remaining.first().filter(|_| wait_for.is_none());
-        let item = json!({
+        let mut item = json!({
             "version": VERSION, "next": next, "remaining": remaining, "wait_for": wait_for,
             "raises_level": raises_level,
         });
+        if !other_clusters.is_empty() {
+            item["remaining_clusters"] = json!(other_clusters);
+        }
         println!("{item}");
     } else {
         print(&status, &plan);
@@ -114,6 +141,10 @@ fn print(status: &Status, plan: &Plan) {
              # on its machine: install this version, then `systemctl restart holdfast`\n  holdfast upgrade plan"
         ),
     }
+    if !plan.other_clusters.is_empty() {
+        let names = plan.other_clusters.join(" and ");
+        println!("\nstill to upgrade, one datacenter at a time: {names}; new features wait for all");
+    }
     match (plan.remaining.last(), plan.raises_level) {
         (Some(last), true) => println!(
             "\nyou can go back until node {last}, the last, starts this version;\n\
@@ -131,6 +162,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_level_waits_for_the_other_clusters_and_the_plan_for_a_silent_one() {
+        let plan = |version: &str, heard_ms| {
+            let (name, versions) = ("lv".into(), [version.into()].into());
+            let lv = ClusterLine { name, versions, heard_ms, leader: Some(1), ..ClusterLine::default() };
+            let fleet = FleetStatus { asked: "la".into(), clusters: vec![lv], ..FleetStatus::default() };
+            let plan = Plan::of(&Status::default(), "new", 16).within(&fleet, "new");
+            (plan.raises_level, plan.other_clusters.concat(), plan.wait_for.unwrap_or_default())
+        };
+        assert_eq!(plan("new", Some(0)), (true, String::new(), String::new()));
+        assert_eq!(plan("old", Some(0)), (false, "lv".into(), String::new()));
+        assert_eq!(plan("new", None), (false, "lv".into(), "lv is silent".into()));
+    }
+
+    #[test]
     fn followers_go_first_and_nobody_while_a_node_is_missing() {
         let plan = |edit: fn(&mut Status)| {
             let node = |id| Node {
@@ -143,7 +188,7 @@ mod tests {
             let nodes = [1, 2, 3].map(node).into();
             let mut status = Status { leader: Some(1), feature_level: 10, nodes, ..Status::default() };
             edit(&mut status);
-            let Plan { remaining, wait_for, raises_level } = Plan::of(&status, "new", 11);
+            let Plan { remaining, wait_for, raises_level, .. } = Plan::of(&status, "new", 11);
             (remaining, wait_for.unwrap_or_default(), raises_level)
         };
         assert_eq!(plan(|_| {}), (vec![2, 3, 1], String::new(), true));

@@ -8,12 +8,14 @@
 //! | `ports` | ports in use, another mail server, an open relay |
 //! | `peers` | connections both ways, labels, settings, clocks, open files |
 //! | `routes` | the routes, from every running node |
+//! | `fleet` | the link to the other datacenters |
 //! | `names` | the node's name and address in DNS |
 //! | `finding` | results and their report |
 
 mod disk;
 mod files;
 mod finding;
+mod fleet;
 mod names;
 mod peers;
 mod ports;
@@ -45,6 +47,7 @@ pub(crate) fn examine(file: &Path) -> anyhow::Result<Vec<Finding>> {
         ports::check(&config, own.is_some(), &mut findings).await;
         peers::check(&known, &answers, &mut findings);
         routes::check(&config, &answers.running(), findings.about("routes")).await;
+        fleet::check(&config, &answers.running(), findings.about("fleet")).await;
         names::check(&config, own.map(|view| &view.egress[..]), findings.about("DNS")).await;
     }));
     Ok(findings.all)

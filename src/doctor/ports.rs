@@ -44,7 +44,8 @@ pub(super) async fn check(config: &Config, is_serving: bool, findings: &mut Find
     }
     // A starting node opens its peer and health ports long before the others.
     let early = [Some(config.cluster.listen), config.smtp.health].map(|address| (address, true));
-    let late = [Some(config.admin.listen), config.panel.listen].map(|address| (address, false));
+    let late =
+        [Some(config.admin.listen), config.panel.listen, config.fleet.listen].map(|address| (address, false));
     for (address, is_early) in early.into_iter().chain(late) {
         match address.filter(|address| !is_free(*address, findings) && !is_serving) {
             Some(address) if is_early => findings

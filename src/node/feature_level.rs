@@ -1,14 +1,20 @@
 //! Raises the cluster's feature level, and the tags that it allows, once every member knows them.
+//!
+//! In a fleet that means every member of every cluster, because rows and settings travel between them.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use holdfast_cluster::{Bytes, Cluster, Fence};
+use holdfast_control::operations::datacenters::facts::ClusterFacts;
 use holdfast_control::operations::node_status::NodeStatus;
 use holdfast_core::queue::feature_level::{NEWEST, OLDEST, TAGS};
+use holdfast_core::queue::fleet::FleetTable;
 use holdfast_core::queue::tagged::Tags;
 use holdfast_core::queue::{Command, Queue, known_tags};
 use holdfast_relay::clock;
+use holdfast_relay::fleet::Fleet;
 use holdfast_relay::sync::lock;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -37,7 +43,7 @@ pub(super) async fn wait_for_first(cluster: &Cluster, queue: &Mutex<Queue>) {
 
 /// Polls until the cluster allows all that this version knows. Only the leader proposes; a repeated
 /// proposal is harmless.
-pub(super) async fn run(cluster: Cluster, queue: Arc<Mutex<Queue>>) {
+pub(super) async fn run(cluster: Cluster, queue: Arc<Mutex<Queue>>, fleet: Fleet) {
     let formation_ends = clock::after(FORMATION_TIMEOUT);
     loop {
         let is_forming = lock(&queue).level() == OLDEST && clock::now() < formation_ends;
@@ -53,7 +59,11 @@ pub(super) async fn run(cluster: Cluster, queue: Arc<Mutex<Queue>>) {
         let report = cluster.report().await;
         // An unreachable member knows nothing, because it may return with an older version.
         let members = report.nodes.keys().map(|id| NodeStatus::of_member(&report, *id).unwrap_or_default());
-        let Some(command) = raise(level, &tags, members.collect()) else { continue };
+        let (keepers, heard) =
+            (lock(&queue).fleet().map(FleetTable::keepers).unwrap_or_default(), fleet.heard());
+        let others =
+            keepers.iter().map(|keeper| knowledge_of(heard.get(keeper).map(|it| (it.at, &it.report.notes))));
+        let Some(command) = raise(level, &tags, members.chain(others).collect()) else { continue };
         let (known, deadline) = (command.required_level(), clock::after(Duration::from_secs(5)));
         if cluster
             .propose(command.encode().into(), Bytes::new(), Fence::Term(term), false, deadline)
@@ -63,6 +73,14 @@ pub(super) async fn run(cluster: Cluster, queue: Arc<Mutex<Queue>>) {
             tracing::info!(level = known, "the cluster's feature level was raised: all members know it");
         }
     }
+}
+
+/// Returns what all nodes of another cluster know, by the notes of its last report. A silent one knows nothing.
+fn knowledge_of(heard: Option<(Instant, &BTreeMap<String, Vec<u8>>)>) -> NodeStatus {
+    let recent = heard.filter(|(at, _)| clock::now() < *at + 2 * POLL_INTERVAL);
+    let ClusterFacts { level, tags, .. } =
+        recent.and_then(|(_, notes)| ClusterFacts::in_notes(notes)).unwrap_or_default();
+    NodeStatus { level, tags, ..NodeStatus::default() }
 }
 
 /// Returns the command that allows what this node and all `members` know, if that is more than now.
@@ -87,4 +105,14 @@ fn only_what_all_members_know_is_allowed() {
     assert_eq!(raise(12, &none, beside(member(NEWEST, &fewer))), allow(&fewer));
     assert_eq!(raise(NEWEST, &fewer, beside(member(NEWEST, &fewer))), None);
     assert_eq!(raise(NEWEST, &fewer, beside(member(NEWEST + 1, &all))), allow(&all));
+}
+
+#[test]
+fn another_cluster_counts_only_with_a_recent_report_of_all_its_nodes() {
+    let notes = BTreeMap::from([("cluster".to_string(), br#"{"level":15}"#.to_vec())]);
+    let now = clock::now();
+    assert_eq!(knowledge_of(Some((now, &notes))).level, 15);
+    for heard in [None, Some((now, &BTreeMap::new())), Some((now - 3 * POLL_INTERVAL, &notes))] {
+        assert_eq!(knowledge_of(heard), NodeStatus::default());
+    }
 }

@@ -88,7 +88,7 @@ impl MailService {
         let sessions =
             Arc::new(SessionLimits::new(config.smtp.max_sessions, config.smtp.max_sessions_per_client));
         publish_status(&cluster, &delivery, &intake, admission.clone(), sessions.clone(), facts);
-        tokio::spawn(feature_level::run(cluster.clone(), queue.clone()));
+        tokio::spawn(feature_level::run(cluster.clone(), queue.clone(), intake.fleet().clone()));
         tokio::spawn(learn_own_hosts(cluster.clone(), delivery.own_hosts().clone()));
         let reserve = config.storage.reserve_bytes.0;
         let when_unfit =

@@ -252,6 +252,7 @@ impl JoinedNode<'_> {
             panel.service.clone(),
         ));
         tokio::spawn(operations.clone().journal_members());
+        tokio::spawn(operations.clone().keep_contact());
         tokio::spawn(operations.clone().watch_for_stranded_mail());
         watchdog::start(cluster.clone(), mail.delivery.clone())?;
         tokio::spawn(report_sender::run(Arc::downgrade(&mail.delivery)));

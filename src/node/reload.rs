@@ -290,6 +290,7 @@ impl Reload {
         let (peer_tls, certificates) = tls::peer_tls(new, &self.operations.facts.get().certificates)?;
         let admin_tls = tls::admin_tls(new)?;
         let panel = PanelSettings::load(new)?;
+        let link = self.operations.fleet().link().prepare(new)?;
         let signer = Signer::of(&new.with_installed_certificates()?);
         let contexts = self.factory.contexts(new)?;
         let old = self.operations.delivery.config();
@@ -300,6 +301,7 @@ impl Reload {
             .with_context(|| format!("[log] output = {}", new.log.output))?;
         self.peer_tls.replace_by(&peer_tls);
         self.admin_tls.set(admin_tls);
+        self.operations.fleet().link().apply(link);
         self.panel.apply(panel);
         self.operations.signer.set(signer);
         self.operations.journal.set_retention(new.trace.clone());

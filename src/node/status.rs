@@ -6,7 +6,8 @@ use std::time::Duration;
 use holdfast_cluster::Cluster;
 use holdfast_control::operations::fleet_health;
 use holdfast_control::operations::node_file_facts::NodeFileFacts;
-use holdfast_control::operations::node_status::{AtRest, NodeActivity, NodeStatus, Scrub};
+use holdfast_control::operations::node_status::{AtRest, NodeActivity, NodeLink, NodeStatus, Scrub};
+use holdfast_relay::config::{Config, host_of};
 use holdfast_relay::counters::Counters;
 use holdfast_relay::deliver::engine::DeliveryEngine;
 use holdfast_relay::maillog::diagnostics;
@@ -96,7 +97,17 @@ pub(super) fn publish_status(
         ];
         let fleet_problems =
             cluster.leading().map(|_| fleet_health::problems(&intake.queue())).unwrap_or_default();
+        let link = facts.config.as_ref().map(|Config { fleet, .. }| {
+            let own = cluster.members().remove(&cluster.id());
+            NodeLink {
+                address: own.and_then(|own| fleet.link_address(host_of(&own.address))).unwrap_or_default(),
+                region: fleet.region.clone(),
+                public: fleet.public.clone(),
+                refusals: intake.fleet().link().refusals(),
+            }
+        });
         let status = NodeStatus {
+            link,
             egress,
             why_not,
             scrub,

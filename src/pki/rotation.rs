@@ -3,7 +3,7 @@
 //! | step | begins when | effect |
 //! | --- | --- | --- |
 //! | 1 | a node trusts the old authority | `next-ca.pem` exists; `ca.crt` has both authorities |
-//! | 2 | | every member trusts both |
+//! | 2 | | every member trusts both, and so do the other clusters of a fleet |
 //! | 3 | every member trusts both | `ca.key` is the new key; operators' files are reissued |
 //! | 4 | | every member has a new certificate |
 //! | 5 | no member has an old certificate | only the new one is trusted; bundles are new; `next-ca.pem` is gone |
@@ -34,6 +34,8 @@ const NEW_KEYS_LINE: &str = "# --new-keys\n";
 const STEPS: usize = 5;
 /// Time for nodes that waited with an expired certificate to start.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time for the other clusters of a fleet to hear of the new authority.
+const FLEET_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The operator's choices for a rotation.
 #[derive(Clone, Copy)]
@@ -75,6 +77,7 @@ pub(crate) fn rotate(directory: &Directory, options: Options, progress: Progress
     let mut members = Members::connect(directory)?;
     let survey = members.survey();
     rotation.trust(&members, &survey)?;
+    rotation.wait_for_fleet(&members)?;
     step(3, "reissue the operators' certificates");
     rotation.reissue_operators(survey)?;
     if options.pause {
@@ -208,6 +211,26 @@ impl<'a> Rotation<'a> {
             let request = PkiRequest::Trust { authority: self.next.certificate().clone(), endorsement };
             self.report_trust(id, &members.ask(id, request)?)
         })
+    }
+
+    /// Waits until the other clusters trust the new authority. They can hear of it only under the old one.
+    fn wait_for_fleet(&self, members: &Members) -> anyhow::Result<()> {
+        let (next, deadline) = (self.next.certificate().id(), clock::after(FLEET_TIMEOUT));
+        let Some(mut fleet) = members.fleet() else { return Ok(()) };
+        while !fleet.cluster(&fleet.asked).is_some_and(|own| own.authorities.contains(&next)) {
+            ensure!(
+                clock::now() < deadline,
+                "the rotation waits until all other datacenters trust authority {next}{}\n\
+                 Fix that, or use `fleet remove` for a lost one; then run `holdfast pki rotate-ca` again",
+                String::from_iter(fleet.problems.iter().map(|problem| format!("\n  {problem}")))
+            );
+            std::thread::sleep(Duration::from_millis(250));
+            fleet = members.fleet().unwrap_or(fleet);
+        }
+        for other in fleet.others(&fleet.asked) {
+            (self.progress)(Event::Note { text: format!("{} trusts {next}", other.name) });
+        }
+        Ok(())
     }
 
     fn reissue_operators(&self, survey: Survey) -> anyhow::Result<()> {

@@ -6,6 +6,7 @@ use anyhow::{Context, anyhow};
 use futures_util::future::join_all;
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::{AdminClient, Target};
+use holdfast_control::operations::datacenters::status::FleetStatus;
 use holdfast_control::operations::pki::{NodePki, PkiRequest};
 use tokio::runtime::Runtime;
 
@@ -58,6 +59,15 @@ impl Members {
         let answer =
             |id: &u64| (*id, survey.remove(id).unwrap_or_else(|| Err("it has only just joined".into())));
         self.addresses.keys().map(answer).collect()
+    }
+
+    /// Returns the fleet as the first member that answers sees it; `None` if none is in a fleet.
+    pub(super) fn fleet(&self) -> Option<FleetStatus> {
+        let call = calls::fleet_status();
+        let ask = |(id, address): (&u64, &String)| {
+            self.runtime.block_on(self.client.call(Target::At(*id, address), &call)).ok()
+        };
+        self.addresses.iter().find_map(ask).map(|status| status.typed)
     }
 
     /// Sends one request to a member, and returns its state afterwards.

@@ -10,6 +10,7 @@ use super::audit::AuditRequest;
 use super::backup::BackupRequest;
 use super::config::ConfigRequest;
 use super::drill::DrillRequest;
+use super::fleet::FleetRequest;
 use super::node::NodeRequest;
 use super::pki::PkiRequest;
 use super::trace::TraceRequest;
@@ -170,6 +171,8 @@ pub enum Request {
     Backup(BackupRequest),
     /// A request about the files of the node that is asked.
     Node(NodeRequest),
+    /// A request about the clusters of a fleet.
+    Fleet(FleetRequest),
 }
 
 /// A line of an answer.

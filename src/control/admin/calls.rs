@@ -30,8 +30,12 @@ use super::audit::AuditRequest;
 use super::backup::BackupRequest;
 use super::config::{ConfigItem, ConfigRequest};
 use super::drill::{DrillAction, DrillRequest};
+use super::fleet::{FleetRequest, TimersSet};
 use super::node::NodeRequest;
 use crate::operations::cluster_status::PeerView;
+use crate::operations::datacenters::joining::{Candidate, Place};
+use crate::operations::datacenters::states::{Changed, Timer};
+use crate::operations::datacenters::status::{FleetStatus, Links};
 use crate::operations::drill::inspect::{NodeView, Survey};
 use crate::operations::drill::search::SearchResult;
 use crate::operations::members::{MemberUpdate, NewMember};
@@ -103,6 +107,61 @@ pub fn status() -> Call<Status> {
 /// Reports a node's own view of its peers.
 pub fn peer_view() -> Call<PeerView> {
     call(Request::PeerView)
+}
+
+/// Reports the state of the fleet's clusters.
+pub fn fleet_status() -> Call<FleetStatus> {
+    call(Request::Fleet(FleetRequest::Status))
+}
+
+/// Has a node try its link to the other clusters.
+pub fn fleet_links() -> Call<Links> {
+    call(Request::Fleet(FleetRequest::Links))
+}
+
+/// Founds a fleet.
+pub fn fleet_init(name: String) -> Call<Place> {
+    call(Request::Fleet(FleetRequest::Init { name }))
+}
+
+/// Describes a cluster that is to be added.
+pub fn fleet_candidacy() -> Call<Candidate> {
+    call(Request::Fleet(FleetRequest::Candidacy))
+}
+
+/// Has the primary invite a cluster.
+pub fn fleet_invite(name: String, candidate: Candidate, dry_run: bool) -> Call<Place> {
+    call(Request::Fleet(FleetRequest::Invite { name, candidate: Box::new(candidate), dry_run }))
+}
+
+/// Has an invited cluster join.
+pub fn fleet_join(name: String, invitation: String) -> Call<Place> {
+    call(Request::Fleet(FleetRequest::Join { name, invitation }))
+}
+
+/// Lets the asked cluster take mail.
+pub fn fleet_open(name: String) -> Call<Changed> {
+    call(Request::Fleet(FleetRequest::Open { name }))
+}
+
+/// Hands the asked cluster's mail over.
+pub fn fleet_drain(name: String, dry_run: bool) -> Call<Changed> {
+    call(Request::Fleet(FleetRequest::Drain { name, dry_run }))
+}
+
+/// Has the heir adopt another cluster's mail.
+pub fn fleet_take_over(name: String, force: bool, dry_run: bool) -> Call<Changed> {
+    call(Request::Fleet(FleetRequest::TakeOver { name, force, dry_run }))
+}
+
+/// Forgets another cluster.
+pub fn fleet_remove(name: String, dry_run: bool) -> Call<Changed> {
+    call(Request::Fleet(FleetRequest::Remove { name, dry_run }))
+}
+
+/// Changes the fleet's timers.
+pub fn fleet_set(alone_after: Option<Timer>, take_over_after: Option<Timer>) -> Call<TimersSet> {
+    call(Request::Fleet(FleetRequest::Set { alone_after, take_over_after }))
 }
 
 /// Lists the routes.

@@ -18,7 +18,7 @@ use super::answers::status::Status;
 use super::api::Request;
 use super::config::NAMES_PER_ITEM;
 use super::items::{Items, JsonSink, offer, send};
-use super::{audit, backup, config, drill, node, panel, pki, policy, trace};
+use super::{audit, backup, config, drill, fleet, node, panel, pki, policy, trace};
 use crate::customers::Service;
 use crate::operations::Operations;
 use crate::operations::audit_recorder::{Act, changes};
@@ -165,6 +165,7 @@ async fn carry_out(
             json!(Box::pin(panel::invite(service, &operator.name, &address, superuser, us_person)).await?)
         }
         Request::Drill(request) => return Box::pin(drill::answer(operations, act, request, items)).await,
+        Request::Fleet(request) => return Box::pin(fleet::answer(operations, act, request, items)).await,
         Request::Trace(request) => return Box::pin(trace::answer(operations, request, items)).await,
         Request::Audit(request) => {
             return Box::pin(audit::answer(operations, operator, request, items)).await;

@@ -23,6 +23,7 @@ pub mod client;
 pub mod config;
 mod dispatch;
 pub mod drill;
+pub mod fleet;
 mod items;
 pub mod metrics;
 pub mod node;

@@ -65,6 +65,7 @@ pub(super) fn change_of(request: &Request) -> Option<Change> {
         }) => return None,
         // `backup::answer` asks for this role also where nothing is recorded.
         Request::Backup(request) => request.recorded_as().map(|(scope, action)| (Admin, scope, action))?,
+        Request::Fleet(request) => (Admin, Leader, request.recorded_as()?),
         Request::QueueChange { action, selector, dry_run: false } => {
             let because =
                 if let QueueAction::Bounce(why) = action { because(why.as_deref()) } else { String::new() };

@@ -1,6 +1,6 @@
 //! The admin port. Requests need an operator's certificate from `[admin] ca`; `/metrics` needs any
-//! certificate from that authority that is not revoked. A member may also ask for `peer_view` and
-//! `route_survey`.
+//! certificate from that authority that is not revoked. A member may also ask for `peer_view`,
+//! `route_survey` and the state of the fleet's link.
 #![expect(clippy::disallowed_methods, reason = "listeners bind")]
 
 use std::sync::Arc;
@@ -24,8 +24,9 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::api::{LINE_BYTES_MAX, Request, ResponseLine};
+use super::fleet::FleetRequest;
 use super::items::send;
-use super::{backup, dispatch, metrics};
+use super::{backup, dispatch, fleet, metrics};
 use crate::customers::Service;
 use crate::operations::Operations;
 use crate::operations::error::OperationError;
@@ -111,6 +112,9 @@ async fn serve(
             (None, Ok(Request::PeerView)) if is_member() => send(&sender, operations.peer_view().await).await,
             (None, Ok(Request::RouteSurvey)) if is_member() => {
                 send(&sender, Box::pin(operations.survey_routes()).await).await
+            }
+            (None, Ok(Request::Fleet(links @ FleetRequest::Links))) if is_member() => {
+                Box::pin(fleet::answer(&operations, None, links, &sender)).await
             }
             (None, _) => Err(OperationError::Refused("the certificate is not an operator's".into())),
             (Some(operator), Ok(request)) => {

@@ -17,6 +17,7 @@
 //! | `node_status`, `node_file_facts` | the status that each node publishes |
 //! | `cluster_status` | the status of the whole cluster |
 //! | `fleet_health` | what a fleet means for this cluster's mail; the wait for keepers |
+//! | `datacenters` | add, drain, take over and remove the clusters of a fleet; their status |
 //! | `drill` | failover drills |
 //! | `trace` | message traces |
 //! | `audit` | operators and the audit log |
@@ -30,6 +31,7 @@ mod audit_spool;
 pub mod backup;
 pub mod cluster_status;
 pub(crate) mod context;
+pub mod datacenters;
 pub mod drain;
 pub mod drill;
 pub mod error;

@@ -71,9 +71,26 @@ pub struct NodeStatus {
     /// The destinations that it reaches, as far as the leader has doubts.
     #[serde(default)]
     pub reach: Reach,
+    /// Its end of the link between clusters.
+    #[serde(default)]
+    pub link: Option<NodeLink>,
     /// On the leader: the ways in which the fleet stops or endangers its mail.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fleet_problems: Vec<String>,
+}
+
+/// A node's `[fleet]` settings in effect, and the state of its link.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(default)]
+pub struct NodeLink {
+    /// The address for other clusters; empty if the node does not listen.
+    pub address: String,
+    /// The region that it declares.
+    pub region: String,
+    /// The addresses at which senders reach it.
+    pub public: Vec<IpAddr>,
+    /// The connections that it has refused in the last minute.
+    pub refusals: Vec<String>,
 }
 
 /// The present sessions of a node, and its counts since its start.

@@ -11,6 +11,7 @@
 //! | `HOLDFAST_FUZZ_INPUT` | replays the input that a failure printed |
 #![expect(clippy::disallowed_methods, reason = "the test reads its environment and writes its corpus")]
 
+mod link;
 mod readers;
 
 use std::cell::Cell;
@@ -88,7 +89,8 @@ readers!(
     notices,
     http_fields,
     http_uploads,
-    backups
+    backups,
+    link_frames
 );
 
 /// Runs one reader, and says how it was.

@@ -41,6 +41,8 @@ use holdfast_relay::trace::statement::{Step, Time};
 use holdfast_relay::trace::verify::{Trust, verify};
 use rustls::pki_types::CertificateDer;
 
+pub(super) use super::link::link_frames;
+
 /// What came of an input, in a number.
 fn kind(what: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();

@@ -1,0 +1,308 @@
+//! `holdfast fleet`: founds a fleet, and adds, drains, takes over and removes its clusters.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use clap::Subcommand;
+use holdfast_control::admin::calls::{self, Call, Item};
+use holdfast_control::admin::client::Target;
+use holdfast_control::operations::datacenters::states::{Changed, Timer};
+use holdfast_control::operations::datacenters::status::{FleetStatus, KeeperLine};
+use holdfast_control::operations::error::OperationError;
+use holdfast_core::text::thousands;
+use holdfast_relay::clock;
+use holdfast_relay::config::Config;
+use holdfast_relay::config::fleet::parse_name;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+use super::access::Access;
+use super::fleet_directory::{FleetAccess, FleetDirectory, VARIABLE};
+use super::fleet_text as text;
+use super::parse::span_ms;
+use super::print::confirm;
+
+/// Pause between two looks at a cluster that is being added.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Time for which a new cluster must keep up with flowing mail, which never lets the counts agree.
+const KEEPS_UP_FOR: Duration = Duration::from_secs(3);
+/// Lag within which a keeper keeps up.
+const LAG_MS_MAX: u64 = 2000;
+/// Time without a new copy after which `fleet add` stops waiting.
+const STALL_TIMEOUT: Duration = Duration::from_secs(120);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+
+#[derive(Subcommand)]
+pub(super) enum FleetCommand {
+    /// Make the running cluster of --config the primary of a new fleet. It works as before until
+    /// another cluster is added
+    Init {
+        /// The cluster's name in the fleet, and that of its directory in HOLDFAST_FLEET
+        #[arg(value_parser = parse_name)]
+        name: String,
+        #[command(flatten)]
+        access: Access,
+    },
+    /// Add an empty, running cluster, and wait until it has the settings and the copies. It takes no
+    /// mail until `fleet open`
+    Add {
+        /// The new cluster's name, which is that of its directory in HOLDFAST_FLEET
+        #[arg(value_parser = parse_name)]
+        name: String,
+        /// Only check that it can be added
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        access: FleetAccess,
+    },
+    /// Let a new or drained cluster take mail
+    Open {
+        /// The cluster's name
+        name: String,
+        #[command(flatten)]
+        access: FleetAccess,
+    },
+    /// Show each cluster's state, mail and copies
+    Status {
+        /// Exit with 1 if a cluster is silent, alone or behind, or there is another problem
+        #[arg(long)]
+        check: bool,
+        #[command(flatten)]
+        access: FleetAccess,
+    },
+    /// Change the fleet's timers; without an option, show them
+    Set {
+        /// Time for which a cluster that reaches no other refuses mail, before it takes mail without
+        /// copies; 1m in a new fleet
+        #[arg(long, value_name = "DURATION|never", value_parser = parse_timer)]
+        alone_after: Option<Timer>,
+        /// Time after which a silent cluster of three is taken over without an operator; at least
+        /// 15s, and `never` in a new fleet
+        #[arg(long, value_name = "DURATION|never", value_parser = parse_timer)]
+        take_over_after: Option<Timer>,
+        #[command(flatten)]
+        access: FleetAccess,
+    },
+    /// Have another cluster deliver the mail of a silent one, and wait until it has adopted that mail
+    TakeOver {
+        /// The silent cluster's name
+        name: String,
+        /// Do without the witness, and make the cluster of --config the heir. Mail may be delivered
+        /// twice if the other clusters still run
+        #[arg(long)]
+        force: bool,
+        /// Do not ask before a forced takeover
+        #[arg(long)]
+        yes: bool,
+        /// Only say who would adopt how much mail
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        access: FleetAccess,
+    },
+    /// Make a cluster refuse mail, and hand its waiting mail to another without a duplicate. It still
+    /// keeps copies
+    Drain {
+        /// The cluster's name
+        name: String,
+        /// Only check that it can be drained
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        access: FleetAccess,
+    },
+    /// Forget a cluster that was drained or taken over. It can return only with empty disks
+    Remove {
+        /// The cluster's name
+        name: String,
+        /// Only check that it can be removed
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        access: FleetAccess,
+    },
+}
+
+fn parse_timer(text: &str) -> Result<Timer, &'static str> {
+    match text {
+        "never" => Ok(Timer::Never),
+        _ => span_ms(text).map(Timer::Ms).map_err(|_| "write a duration such as 30s or 2m, or `never`"),
+    }
+}
+
+pub(super) fn run(command: FleetCommand) -> anyhow::Result<ExitCode> {
+    match command {
+        FleetCommand::Init { name, access } => init(name, &access)?,
+        FleetCommand::Add { name, dry_run, access } => add(&name, dry_run, &access)?,
+        FleetCommand::Open { name, access } => {
+            show(&access, &ask(&cluster_named(&access, &name)?, &calls::fleet_open(name))?, text::opened);
+        }
+        FleetCommand::Status { check, access } => {
+            let (_, status) = any_cluster(&access, None)?;
+            access.show(&status, text::print_status);
+            return Ok(ExitCode::from(u8::from(check && !status.is_good())));
+        }
+        FleetCommand::Set { alone_after, take_over_after, access } => {
+            let (at, status) = any_cluster(&access, None)?;
+            if (alone_after, take_over_after) == (None, None) {
+                let timers = Item { typed: status.timers, json: json!(status.timers) };
+                access.show(&timers, |timers| text::print_timers(timers, &status));
+                return Ok(ExitCode::SUCCESS);
+            }
+            let set = ask(&at, &calls::fleet_set(alone_after, take_over_after))?;
+            access.show(&set, |set| text::print_timers(&set.timers, &status));
+            text::note_unaware(&set.unaware);
+        }
+        FleetCommand::TakeOver { name, force, yes, dry_run, access } => {
+            let (at, status) = any_cluster(&access, Some(&name))?;
+            if force {
+                let plan = ask(&at, &calls::fleet_take_over(name.clone(), true, true))?;
+                eprintln!("{}", text::risk_of_force(&plan, &status));
+                let is_agreed = yes || dry_run || confirm(&format!("Take {name} over?"), false);
+                ensure!(is_agreed, "nothing was changed; --yes skips the question");
+            } else if !dry_run && !access.json && status.cluster(&name).is_some_and(|it| it.state == "silent")
+            {
+                eprintln!("waiting until the leases of {name} have ended, and its mail is adopted");
+            }
+            show(&access, &ask(&at, &calls::fleet_take_over(name, force, dry_run))?, text::taken_over);
+        }
+        FleetCommand::Drain { name, dry_run, access } => {
+            let at = cluster_named(&access, &name)?;
+            show(&access, &ask(&at, &calls::fleet_drain(name, dry_run))?, text::drained);
+        }
+        FleetCommand::Remove { name, dry_run, access } => {
+            let (at, _) = any_cluster(&access, Some(&name))?;
+            show(&access, &ask(&at, &calls::fleet_remove(name, dry_run))?, text::removed);
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn show(access: &Access, changed: &Item<Changed>, in_words: fn(&Changed) -> String) {
+    access.show(changed, |changed| println!("{}", in_words(changed)));
+    text::note_unaware(&changed.unaware);
+}
+
+/// Makes a call at a cluster's leader.
+fn ask<A: DeserializeOwned>(at: &Access, call: &Call<A>) -> anyhow::Result<Item<A>> {
+    at.call(Target::Leader, call).map_err(|error| {
+        let is_older = error.to_string().starts_with("not a request: unknown variant `fleet`");
+        if is_older { OperationError::LevelTooLow("fleets").into() } else { error }
+    })
+}
+
+fn cluster_id(access: &Access) -> anyhow::Result<String> {
+    Ok(Config::load(&access.config)?.cluster.id)
+}
+
+/// Returns the access to `name`: from the directory, or else `given`, whose nodes then check the name.
+fn cluster_named(given: &Access, name: &str) -> anyhow::Result<Access> {
+    let listed = FleetDirectory::from_env(given)?.and_then(|mut directory| directory.clusters.remove(name));
+    Ok(listed
+        .filter(|listed| cluster_id(listed).ok() != cluster_id(given).ok())
+        .unwrap_or_else(|| given.clone()))
+}
+
+/// Returns the cluster of `given` and its view of the fleet. Takes another from the directory if
+/// that one has no leader, is in no fleet, or is `except`.
+fn any_cluster(given: &Access, except: Option<&str>) -> anyhow::Result<(Access, Item<FleetStatus>)> {
+    let listed = FleetDirectory::from_env(given)?.map(|directory| directory.clusters).unwrap_or_default();
+    let given_id = cluster_id(given)?;
+    let (same, others): (Vec<_>, Vec<_>) =
+        listed.into_iter().partition(|(_, access)| cluster_id(access).is_ok_and(|id| id == given_id));
+    let given_name = same.into_iter().next().map_or(given_id, |(name, _)| name);
+    let mut clusters = Vec::from_iter([(given_name, given.clone())].into_iter().chain(others));
+    if clusters.len() > 1 {
+        clusters.retain(|(name, _)| Some(&**name) != except);
+    }
+    let (mut first, mut passed_over) = (None, Vec::new());
+    for (name, access) in clusters {
+        let answer = ask(&access, &calls::fleet_status());
+        let why = match &answer {
+            Ok(status) if status.cluster(&status.asked).is_some_and(|own| own.leader.is_some()) => {
+                passed_over.iter().for_each(|why| eprintln!("holdfast: {why}; asking {name}"));
+                return Ok((access, answer?));
+            }
+            Ok(_) => "has no leader",
+            Err(error) if error.to_string().contains("is in no fleet") => "is in no fleet",
+            Err(error) if error.to_string().starts_with("no node answered") => "does not answer",
+            // A refused identity must not be replaced by another one.
+            Err(_) if first.is_none() => return Ok((access, answer?)),
+            Err(_) => "refuses the request",
+        };
+        passed_over.push(format!("{name} {why}"));
+        first = first.or(Some(answer.map(|status| (access, status))));
+    }
+    first.context("no cluster is left to ask")?
+}
+
+fn init(name: String, access: &Access) -> anyhow::Result<()> {
+    let (listed, own) = (cluster_id(&cluster_named(access, &name)?)?, cluster_id(access)?);
+    ensure!(listed == own, "--config names cluster {own}, but {name} in {VARIABLE} is cluster {listed}");
+    let place = ask(access, &calls::fleet_init(name))?;
+    access.show(&place, |place| println!("{}", text::founded(place)));
+    Ok(())
+}
+
+fn add(name: &str, dry_run: bool, given: &Access) -> anyhow::Result<()> {
+    let directory = FleetDirectory::from_env(given)?.with_context(|| {
+        format!("set {VARIABLE} to a directory in which `{name}` holds the new cluster's files from `holdfast init`")
+    })?;
+    let candidate_access = directory.get(name)?;
+    let (_, status) = any_cluster(given, Some(name))?;
+    let primary = status.clusters.iter().find(|line| line.primary);
+    let primary = primary.context("the fleet has no primary now; see `holdfast fleet status`")?;
+    ensure!(primary.is_working(), "{}. A cluster is added only while all others answer", primary.absence());
+    let primary = cluster_named(given, &primary.name)?;
+    let candidate = ask(candidate_access, &calls::fleet_candidacy()).context(name.to_string())?.typed;
+    let place = ask(&primary, &calls::fleet_invite(name.into(), candidate, dry_run))?;
+    if dry_run {
+        let verb = if place.unchanged { "is already" } else { "can be added as" };
+        given.show(&place, |place| println!("{name} {verb} cluster {}; nothing was changed", place.number));
+        return Ok(());
+    }
+    if let Some(invitation) = place.invitation.clone() {
+        ask(candidate_access, &calls::fleet_join(name.into(), invitation))?;
+    }
+    let (status, needed) = wait_for_copies(&primary, name)?;
+    let line = status.cluster(name).context("the cluster was removed meanwhile")?;
+    given.show(&Item { typed: line, json: json!(line) }, |line| println!("{}", text::added(line, needed)));
+    Ok(())
+}
+
+/// Waits until `name` has the settings and the others' mail. Returns the number of their messages.
+fn wait_for_copies(primary: &Access, name: &str) -> anyhow::Result<(FleetStatus, u64)> {
+    let (mut most, mut deadline) = (0, clock::after(STALL_TIMEOUT));
+    let (mut lagged_at, mut next_report) = (clock::now(), clock::after(PROGRESS_INTERVAL));
+    loop {
+        // A change of leader fails one look.
+        let status = ask(primary, &calls::fleet_status()).map(|item| item.typed).unwrap_or_default();
+        let line = status.cluster(name).cloned().unwrap_or_default();
+        let (copies, needed) =
+            (line.copies.unwrap_or(0), status.others(name).filter_map(|it| it.waiting).sum());
+        let keeps_up =
+            |keeper: &KeeperLine| keeper.name == name && keeper.behind_ms.is_some_and(|ms| ms <= LAG_MS_MAX);
+        let is_current = line.is_working()
+            && line.has_settings()
+            && status.unshared == 0
+            && status.others(name).all(|other| other.keepers.iter().any(keeps_up));
+        if !is_current {
+            lagged_at = clock::now();
+        } else if copies >= needed || clock::now() >= lagged_at + KEEPS_UP_FOR {
+            return Ok((status, needed));
+        }
+        if copies > most {
+            (most, deadline) = (copies, clock::after(STALL_TIMEOUT));
+        } else if clock::now() >= deadline {
+            let problems = String::from_iter(status.problems.iter().map(|problem| format!("\n  {problem}")));
+            bail!("{name} has joined, but does not catch up; mend the cause, then run this again{problems}");
+        }
+        if clock::now() >= next_report {
+            let settings = if line.has_settings() { "the settings" } else { "no settings yet," };
+            eprintln!("{name} has {settings} and {} of {} copies", thousands(copies), thousands(needed));
+            next_report = clock::after(PROGRESS_INTERVAL);
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}

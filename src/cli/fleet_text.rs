@@ -1,0 +1,154 @@
+//! The words and the table that `holdfast fleet` prints.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use holdfast_control::operations::datacenters::joining::Place;
+use holdfast_control::operations::datacenters::states::Changed;
+use holdfast_control::operations::datacenters::status::{ClusterLine, FleetStatus, Timers};
+use holdfast_core::text::{Table, exact_duration, short_duration, thousands};
+
+/// Age below which a report counts as of now.
+const NOW_MS: u64 = 2500;
+
+pub(super) fn print_status(status: &FleetStatus) {
+    let width = status.clusters.iter().map(|line| line.name.len()).fold("cluster".len(), usize::max);
+    let table = Table::new(2)
+        .left("cluster", width)
+        .left("state", 11)
+        .right("waiting", 9)
+        .right("uncopied", 9)
+        .right("copies", 9)
+        .left("heard", 5)
+        .left("settings", 0);
+    println!("{}", table.heading());
+    for line in &status.clusters {
+        let current = |count: Option<u64>| count.filter(|_| line.is_heard()).map_or("?".into(), thousands);
+        let (state, settings) = match (&*line.state, &*line.settings) {
+            (state @ ("silent" | "lost" | "removed"), _) => (state.to_uppercase(), "?"),
+            (state, "unknown") => (state.into(), "?"),
+            (state, settings) => (format!("{state}{}", if line.alone { ", ALONE" } else { "" }), settings),
+        };
+        let waiting = match line.waiting {
+            Some(last) if line.state == "silent" => format!("{}?", thousands(last)),
+            waiting => current(waiting),
+        };
+        let heard = match line.heard_ms {
+            None => "never".into(),
+            Some(..NOW_MS) => "now".into(),
+            Some(ms) => short_duration(ms / 1000),
+        };
+        let settings = if settings == "behind" { "BEHIND" } else { settings };
+        let (uncopied, copies) = (current(line.uncopied), current(line.copies));
+        println!("{}", table.row(&[&line.name, &state, &waiting, &uncopied, &copies, &heard, &settings]));
+    }
+    status.problems.iter().for_each(|problem| println!("PROBLEM: {problem}"));
+    status.notes.iter().for_each(|note| println!("{note}"));
+}
+
+pub(super) fn print_timers(timers: &Timers, status: &FleetStatus) {
+    let words = |ms: Option<u64>| ms.map_or("never".into(), exact_duration);
+    println!(
+        "alone after: {}\ntake over after: {}",
+        words(timers.alone_after_ms),
+        words(timers.take_over_after_ms)
+    );
+    if timers.take_over_after_ms.is_some() && status.clusters.len() < 3 {
+        eprintln!("note: without a third cluster there is no witness, so only operators take over");
+    }
+}
+
+pub(super) fn note_unaware(names: &[String]) {
+    for name in names {
+        eprintln!("note: {name} has not heard of this yet, and will once it answers");
+    }
+}
+
+pub(super) fn founded(Place { name, region, unchanged, .. }: &Place) -> String {
+    let region = if region.is_empty() { String::new() } else { format!(" in the region {region}") };
+    match unchanged {
+        true => format!("{name} has founded its fleet{region} already"),
+        false => format!(
+            "{name} is cluster 0 and the primary of a new fleet{region}\n\
+             Its mail has no copy elsewhere yet. Start an empty cluster, then: holdfast fleet add NAME"
+        ),
+    }
+}
+
+pub(super) fn added(line: &ClusterLine, needed: u64) -> String {
+    let ClusterLine { name, number, egress, public, .. } = line;
+    let (copies, needed) = (thousands(line.copies.unwrap_or(0).min(needed)), thousands(needed));
+    let done = format!("{name} is cluster {number}; it has the settings and {copies} of {needed} copies");
+    if line.state != "joined" {
+        return done;
+    }
+    let list = |addresses: &BTreeSet<IpAddr>, otherwise: &str| match addresses.is_empty() {
+        true => otherwise.into(),
+        false => Vec::from_iter(addresses.iter().map(IpAddr::to_string)).join(", "),
+    };
+    format!(
+        "{done}\nIt takes no mail yet. Announce {} to customers, then: holdfast fleet open {name}\n\
+         After that, add {} to the MX name.",
+        list(egress, "its source addresses"),
+        list(public, "its nodes"),
+    )
+}
+
+pub(super) fn opened(Changed { name, unchanged, .. }: &Changed) -> String {
+    format!("{name} takes mail{}", if *unchanged { " already" } else { "" })
+}
+
+/// Returns the heir's name, and the number of messages with its noun.
+fn inheritance(changed: &Changed) -> (&str, String) {
+    let count = changed.adopted.unwrap_or(0);
+    let noun = if count == 1 { "message" } else { "messages" };
+    (changed.heir.as_deref().unwrap_or("no cluster"), format!("{} {noun}", thousands(count)))
+}
+
+pub(super) fn risk_of_force(plan: &Changed, status: &FleetStatus) -> String {
+    let (name, (heir, messages)) = (&plan.name, inheritance(plan));
+    let away = status.others(name).filter(|other| !other.is_working() && other.state != "lost");
+    let away = String::from_iter(away.map(|other| format!(" or {}", other.name)));
+    let mut text = format!(
+        "{heir} holds {messages} of {name}. If {name}{away} still runs, up to {messages} may be delivered twice."
+    );
+    if status.cluster(name).is_some_and(ClusterLine::is_working) {
+        text += &format!(
+            "\n{name} answers now; `holdfast fleet drain {name}` moves its mail without a duplicate."
+        );
+    }
+    text
+}
+
+pub(super) fn taken_over(changed: &Changed) -> String {
+    let (name, (heir, messages)) = (&changed.name, inheritance(changed));
+    match changed.epoch {
+        None => format!("{heir} would adopt about {messages} of {name}; nothing was changed"),
+        Some(epoch) => format!("Epoch {epoch} of {name} is closed. {heir} adopted {messages}."),
+    }
+}
+
+pub(super) fn drained(changed: &Changed) -> String {
+    let (name, (heir, messages)) = (&changed.name, inheritance(changed));
+    match changed {
+        Changed { unchanged: true, .. } => format!("{name} is drained already"),
+        Changed { dry_run: true, .. } => {
+            format!("{heir} would adopt {messages} of {name}; nothing was changed")
+        }
+        _ => format!(
+            "{name} is drained. {heir} adopted {messages}.\n\
+             It still keeps copies, and can be stopped. To end this: holdfast fleet open {name}"
+        ),
+    }
+}
+
+pub(super) fn removed(Changed { name, unchanged, dry_run, .. }: &Changed) -> String {
+    match (unchanged, dry_run) {
+        (true, _) => format!("{name} was removed already"),
+        (_, true) => format!("{name} can be removed; nothing was changed"),
+        _ => format!(
+            "{name} is no member of the fleet any more. Take its addresses out of the MX name.\n\
+             Stop its nodes and wipe their disks, which may still hold mail and customers' data."
+        ),
+    }
+}

@@ -1,0 +1,89 @@
+//! Pure. What a node tells its peers of its link, and what a cluster tells the fleet of its nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use holdfast_core::queue::tagged::Tags;
+use serde::{Deserialize, Serialize};
+
+use crate::operations::node_status::NodeStatus;
+
+/// The name of the note that carries [`ClusterFacts`] in a leader's report.
+pub(super) const NOTE: &str = "cluster";
+
+/// The sum of a cluster's nodes. The field names are part of the link's protocol.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(default)]
+pub struct ClusterFacts {
+    /// The newest feature level that all nodes know; 0 while one is unreachable.
+    pub level: u8,
+    /// The tags that all nodes know.
+    pub tags: Tags,
+    /// The versions that the nodes run.
+    pub versions: BTreeSet<String>,
+    /// The nodes that do not answer.
+    pub unreachable: Vec<u64>,
+    /// The link's address of each node that answers; empty if it does not listen.
+    pub addresses: BTreeMap<u64, String>,
+    /// The regions that the nodes declare, in lower case.
+    pub regions: BTreeSet<String>,
+    /// The addresses from which the nodes deliver.
+    pub egress: BTreeSet<IpAddr>,
+    /// The addresses at which senders reach the nodes.
+    pub public: BTreeSet<IpAddr>,
+    /// The connections that the nodes have refused in the last minute.
+    pub refusals: BTreeSet<String>,
+}
+
+impl ClusterFacts {
+    /// Sums up the members' statuses. An unreachable member has none.
+    pub(super) fn of(members: Vec<(u64, Option<NodeStatus>)>) -> ClusterFacts {
+        let all = || members.iter().map(|(_, status)| status.clone().unwrap_or_default());
+        let mut facts = ClusterFacts {
+            level: all().map(|status| status.level).min().unwrap_or(0),
+            tags: all().map(|status| status.tags).reduce(|a, b| &a & &b).unwrap_or_default(),
+            ..ClusterFacts::default()
+        };
+        for (id, status) in members {
+            let Some(NodeStatus { version, egress, link, .. }) = status else {
+                facts.unreachable.push(id);
+                continue;
+            };
+            let link = link.unwrap_or_default();
+            facts.versions.insert(version);
+            facts.addresses.insert(id, link.address);
+            facts.regions.insert(link.region.to_ascii_lowercase());
+            facts.egress.extend(egress);
+            facts.public.extend(link.public);
+            facts.refusals.extend(link.refusals);
+        }
+        facts
+    }
+
+    /// Reads the facts in a report's notes. Only a leader's report has them.
+    pub fn in_notes(notes: &BTreeMap<String, Vec<u8>>) -> Option<ClusterFacts> {
+        serde_json::from_slice(notes.get(NOTE)?).ok()
+    }
+
+    /// Returns the region of the nodes, unless they differ.
+    pub(super) fn region(&self) -> Option<&String> {
+        self.regions.first().filter(|_| self.regions.len() == 1)
+    }
+
+    /// Lists the faults of the node files of the cluster `name`, in a fleet of `region`.
+    pub(super) fn faults(&self, name: &str, region: &str) -> Vec<String> {
+        let deaf = self.addresses.iter().filter(|(_, address)| address.is_empty());
+        let deaf = deaf.map(|(id, _)| {
+            format!("node {id} of {name} has no [fleet] listen; add it to the node file, and reload the node")
+        });
+        let in_words = |region: &str| match region {
+            "" => "no region".into(),
+            region => format!("the region {region}"),
+        };
+        let foreign = self.regions.iter().filter(|own| *own != region).map(|own| {
+            let (own, region) = (in_words(own), in_words(region));
+            format!("{name} declares {own}, but the fleet has {region}, and stores no mail elsewhere; see [fleet] region")
+        });
+        deaf.chain(foreign).collect()
+    }
+}

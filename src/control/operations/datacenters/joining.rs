@@ -1,0 +1,334 @@
+//! Founding a fleet, and adding a cluster. The operator carries each step's result to the next.
+//!
+//! | step | at | leaves if the command dies |
+//! | --- | --- | --- |
+//! | [`Operations::candidacy`] | the new cluster | nothing |
+//! | [`Operations::invite`] | the primary | an invited cluster, on which nothing depends |
+//! | [`Operations::join_fleet`] | the new cluster | a keeper, which catches up by itself |
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use data_encoding::BASE64;
+use futures_util::future::join_all;
+use holdfast_cluster::net;
+use holdfast_core::queue::command::Command;
+use holdfast_core::queue::feature_level::FLEET;
+use holdfast_core::queue::fleet::{
+    ClusterNumber, ClusterState, Contact, FleetCommand, FleetMember, FleetTable, Roster,
+};
+use holdfast_core::queue::message::ClusterTime;
+use holdfast_core::queue::state_machine::RECENT_IDS_MS;
+use holdfast_core::queue::tagged::Tags;
+use holdfast_relay::cause::plain;
+use holdfast_relay::clock;
+use holdfast_relay::config::fleet::parse_name;
+use holdfast_relay::sync::lock;
+use holdfast_relay::tenancy::kind::Kind;
+use serde::{Deserialize, Serialize};
+
+use super::facts::ClusterFacts;
+use super::upkeep::unknown;
+use crate::operations::context::{Operations, restoring};
+use crate::operations::error::OperationError::{self, Incomplete, Invalid, LevelTooLow, Refused};
+
+/// Time for a connection to another cluster's link.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Keeps two invitations from taking the same number.
+static INVITING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
+/// What a cluster says of itself to the fleet that is to add it.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+pub struct Candidate {
+    /// The id that `init` gave it.
+    pub cluster_id: String,
+    /// The fleet's id, its number there and its name, if it has joined one.
+    joined: Option<(u64, ClusterNumber, String)>,
+    /// True if it has no mail, routes, lists or customers.
+    is_empty: bool,
+    /// The feature level and the tags in effect.
+    allows: (u8, Tags),
+    /// Its authorities, in Base64.
+    authorities: Vec<String>,
+    facts: ClusterFacts,
+}
+
+/// A cluster's place in a fleet.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Place {
+    /// Its name.
+    pub name: String,
+    /// Its number.
+    pub number: ClusterNumber,
+    /// The fleet's region.
+    pub region: String,
+    /// True if it had this place before.
+    pub unchanged: bool,
+    /// The command by which an invited cluster joins, in Base64.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub invitation: Option<String>,
+}
+
+impl Place {
+    fn of(roster: &Roster, number: ClusterNumber, unchanged: bool) -> Place {
+        let (name, region) = (roster.name_of(number).into(), roster.region.clone());
+        Place { name, number, region, unchanged, invitation: None }
+    }
+}
+
+impl Operations {
+    /// Makes this cluster the primary of a new fleet.
+    ///
+    /// # Errors
+    /// If it is in a fleet under another name, or a node is away, older or without a link.
+    pub async fn found_fleet(&self, name: &str) -> Result<Place, OperationError> {
+        parse_name(name).map_err(Invalid)?;
+        if let Ok(table) = self.fleet_table() {
+            let own = table.own_member();
+            return match own.name == name && table.own == 0 && !own.is_removed {
+                true => Ok(Place::of(&table.roster, 0, true)),
+                false => Err(Refused(format!("this cluster is already in a fleet, as {}", own.name))),
+            };
+        }
+        let facts = self.candidacy().await?.facts;
+        let region = check_nodes(&facts, name, facts.region().map_or("", |region| region))?;
+        let contact = self.contact(&facts, &Contact::default());
+        let founder = FleetMember {
+            name: name.into(),
+            cluster_id: self.cluster_id.clone(),
+            contact,
+            ..FleetMember::default()
+        };
+        let id = u64::from(clock::random()) << 32 | u64::from(clock::random());
+        let roster = Roster::found(id, region, founder);
+        self.fleet().join(0, roster.clone(), ClusterTime(0)).await.map_err(unknown)?;
+        Ok(Place::of(&roster, 0, false))
+    }
+
+    /// Describes this cluster to a fleet.
+    ///
+    /// # Errors
+    /// If it cannot be in a fleet now.
+    pub async fn candidacy(&self) -> Result<Candidate, OperationError> {
+        self.require_leader()?;
+        let facts = self.cluster_facts().await;
+        let authorities = self.fleet().link().authorities().iter().map(|der| BASE64.encode(der)).collect();
+        let queue = lock(&self.queue);
+        if queue.level() < FLEET {
+            return Err(LevelTooLow("fleets"));
+        } else if queue.is_restoring() {
+            return Err(restoring());
+        }
+        let has_no_settings = queue.may_restore(&Kind::Customer.key("")) && queue.mailbox_lists().is_empty();
+        Ok(Candidate {
+            cluster_id: self.cluster_id.clone(),
+            joined: queue.fleet().map(|table| (table.roster.id, table.own, table.own_member().name.clone())),
+            is_empty: has_no_settings && queue.totals().messages == 0,
+            allows: (queue.level(), queue.tags().clone()),
+            authorities,
+            facts,
+        })
+    }
+
+    /// Enters `candidate` in the roster, and returns its invitation unless it has joined already.
+    ///
+    /// # Errors
+    /// If this is not the primary, the candidate does not fit or cannot be reached, or a cluster is away.
+    pub async fn invite(
+        &self,
+        name: &str,
+        candidate: &Candidate,
+        dry_run: bool,
+    ) -> Result<Place, OperationError> {
+        parse_name(name).map_err(Invalid)?;
+        self.require_leader()?;
+        let _only = INVITING.lock().await;
+        let table = self.fleet_table()?;
+        if let Some(number) = earlier_place(&table.roster, name, candidate).map_err(Refused)? {
+            return Ok(Place::of(&table.roster, number, true));
+        }
+        self.check_candidate(&table, name, candidate)?;
+        let authorities = candidate.authorities.iter().map(|text| BASE64.decode(text.as_bytes()));
+        let authorities =
+            authorities.collect::<Result<_, _>>().map_err(|_| Invalid("no authority".into()))?;
+        let mut contact = Contact { version: 0, authorities, nodes: candidate.facts.addresses.clone() };
+        let mut roster = table.roster.clone();
+        let new = FleetMember {
+            name: name.into(),
+            cluster_id: candidate.cluster_id.clone(),
+            ..FleetMember::default()
+        };
+        let number = roster.number_of(name).map_or_else(|| roster.invite(new), Ok).map_err(Refused)?;
+        check_reach(name, &contact.nodes).await?;
+        if dry_run {
+            return Ok(Place::of(&roster, number, false));
+        }
+        if let Some(member) = roster.members.get_mut(&number) {
+            contact.version = member.contact.version + 1;
+            member.contact = contact.clone();
+        }
+        self.change_roster(&|own| own.merge(&roster)).await?;
+        let link = self.fleet().link();
+        let probes = Vec::from_iter(contact.nodes.keys().map(|node| link.probe(number, *node)));
+        if let Some(why) = join_all(probes).await.into_iter().find_map(Result::err) {
+            return Err(Incomplete(format!(
+                "{name} is invited, but its link fails: {why}. Check [fleet] address, then run this again"
+            )));
+        }
+        let has_it = |roster: &Roster| roster.members.get(&number).is_some_and(|it| it.contact == contact);
+        if let Some(other) = self.spread(&has_it).await.first() {
+            return Err(Incomplete(format!(
+                "{name} is invited, but {other} has not heard of it; run this again"
+            )));
+        }
+        let roster = self.fleet_table()?.roster;
+        let place = Place::of(&roster, number, false);
+        let not_before = ClusterTime(lock(&self.queue).now().0 + RECENT_IDS_MS);
+        let join = Command::Fleet { change: FleetCommand::Join { own: number, roster, not_before } };
+        Ok(Place { invitation: Some(BASE64.encode(&join.encode())), ..place })
+    }
+
+    fn check_candidate(
+        &self,
+        table: &FleetTable,
+        name: &str,
+        candidate: &Candidate,
+    ) -> Result<(), OperationError> {
+        let own = &table.own_member().name;
+        if !table.is_primary() {
+            return Err(Refused(format!("{own} is not the primary, which alone adds clusters")));
+        } else if !candidate.is_empty {
+            return Err(not_empty(name));
+        }
+        check_nodes(&candidate.facts, name, &table.roster.region)?;
+        let allows = {
+            let queue = lock(&self.queue);
+            (queue.level(), queue.tags().clone())
+        };
+        if candidate.allows != allows {
+            return Err(Refused(format!(
+                "{name} and {own} differ in their features; run the same version on both"
+            )));
+        }
+        match self.fleet_status()?.others(name).find(|other| !other.is_working()) {
+            Some(away) => Err(Refused(format!(
+                "{}. A cluster is added only while all others answer; bring {1} back, or take it over and remove it",
+                away.absence(),
+                away.name
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Makes this cluster a keeper of the fleet that has sent `invitation`.
+    ///
+    /// # Errors
+    /// If the invitation is for another cluster, this one is not empty, or it cannot reach the others.
+    pub async fn join_fleet(&self, invitation: &str) -> Result<Place, OperationError> {
+        let command =
+            BASE64.decode(invitation.as_bytes()).ok().and_then(|bytes| Command::decode(&bytes).ok());
+        let Some(Command::Fleet { change: FleetCommand::Join { own, roster, not_before } }) = command else {
+            return Err(Invalid("the invitation is unreadable; run the same version on all clusters".into()));
+        };
+        let (name, candidate) = (roster.name_of(own), self.candidacy().await?);
+        if roster.members.get(&own).is_none_or(|member| member.cluster_id != self.cluster_id) {
+            return Err(Invalid(format!("the invitation is not for cluster {}", self.cluster_id)));
+        } else if earlier_place(&roster, name, &candidate).map_err(Refused)?.is_some() {
+            return Ok(Place::of(&roster, own, true));
+        } else if !candidate.is_empty {
+            return Err(not_empty(name));
+        }
+        check_nodes(&candidate.facts, name, &roster.region)?;
+        for (_, other) in roster.present().filter(|(_, other)| other.is_keeper()) {
+            // One node may be down for a repair.
+            let results = reach(&other.contact.nodes).await;
+            if 2 * results.len() >= other.contact.nodes.len() {
+                return Err(Refused(format!("{name} {}", cannot_reach(&other.name, &results))));
+            }
+        }
+        self.fleet().join(own, roster.clone(), not_before).await.map_err(unknown)?;
+        Ok(Place::of(&roster, own, false))
+    }
+}
+
+/// Returns the number of a candidate that has joined this fleet as `name`, or `None` if it may join.
+fn earlier_place(
+    roster: &Roster,
+    name: &str,
+    candidate: &Candidate,
+) -> Result<Option<ClusterNumber>, String> {
+    let anew = "Stop its nodes, empty their data directories and start them; then add it anew";
+    if let Some((fleet, number, own_name)) = &candidate.joined {
+        return match roster.members.get(number).filter(|_| *fleet == roster.id) {
+            None => Err(format!("{name} belongs to another fleet")),
+            Some(member) if member.is_removed => Err(format!("{name} was removed from this fleet. {anew}")),
+            Some(_) if own_name != name => {
+                Err(format!("this cluster is in the fleet already, as {own_name}"))
+            }
+            Some(_) => Ok(Some(*number)),
+        };
+    }
+    let is_same = |member: &FleetMember| member.cluster_id == candidate.cluster_id;
+    match roster.present().find(|(_, member)| member.name == name || is_same(member)) {
+        None => Ok(None),
+        Some((_, it)) if it.standing.state == ClusterState::Invited && it.name == name && is_same(it) => {
+            Ok(None)
+        }
+        Some((_, FleetMember { name, standing, .. })) => {
+            let take_over = match standing.state {
+                ClusterState::Invited | ClusterState::Drained | ClusterState::Lost => String::new(),
+                _ => format!("`holdfast fleet take-over {name}` and "),
+            };
+            Err(format!(
+                "the fleet still lists an earlier cluster as {name}. If that is gone for good, run \
+                 {take_over}`holdfast fleet remove {name}` first"
+            ))
+        }
+    }
+}
+
+fn not_empty(name: &str) -> OperationError {
+    Refused(format!(
+        "{name} has mail, routes, lists or customers of its own; only an empty cluster can be added"
+    ))
+}
+
+/// Checks that all nodes answer, listen and declare `region`, and returns that.
+fn check_nodes(facts: &ClusterFacts, name: &str, region: &str) -> Result<String, OperationError> {
+    if let Some(id) = facts.unreachable.first() {
+        return Err(Refused(format!(
+            "node {id} of {name} does not answer; start it, or remove it from its cluster"
+        )));
+    } else if facts.region().is_none() {
+        return Err(Refused(format!("the nodes of {name} differ in [fleet] region; make them equal")));
+    }
+    facts.faults(name, region).into_iter().next().map_or(Ok(region.into()), |fault| Err(Refused(fault)))
+}
+
+async fn check_reach(name: &str, nodes: &BTreeMap<u64, String>) -> Result<(), OperationError> {
+    let failures = reach(nodes).await;
+    if failures.is_empty() {
+        Ok(())
+    } else {
+        Err(Refused(format!("the primary {}", cannot_reach(name, &failures))))
+    }
+}
+
+/// Connects to each node's link, and lists the failures.
+async fn reach(nodes: &BTreeMap<u64, String>) -> Vec<String> {
+    let attempts = Vec::from_iter(nodes.iter().map(|(id, address)| failure_to_reach(*id, address)));
+    join_all(attempts).await.into_iter().flatten().collect()
+}
+
+async fn failure_to_reach(id: u64, address: &str) -> Option<String> {
+    let why = match tokio::time::timeout(CONNECT_TIMEOUT, net::connect(address)).await {
+        Ok(connected) => plain(connected.err()?),
+        Err(_) => "no answer".into(),
+    };
+    Some(format!("node {id} at {address}: {why}"))
+}
+
+fn cannot_reach(name: &str, failures: &[String]) -> String {
+    format!("cannot reach {name}: {}. Check [fleet] address and the firewalls", failures.join("; "))
+}

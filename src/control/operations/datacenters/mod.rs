@@ -1,0 +1,17 @@
+//! What an operator does with a fleet's clusters, and what each leader does to stay known to the others.
+//!
+//! Each operation first looks at what is already done, so any of them can be repeated.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `facts`, `upkeep` | what a cluster tells of its nodes; keeping that and its contact current |
+//! | `joining` | `fleet init` and `fleet add` |
+//! | `states` | `fleet open`, `drain`, `take-over`, `remove` and `set` |
+//! | `status`, `survey` | the state of all clusters, and its problems; collecting it |
+
+pub mod facts;
+pub mod joining;
+pub mod states;
+pub mod status;
+mod survey;
+mod upkeep;

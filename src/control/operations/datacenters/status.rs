@@ -1,0 +1,282 @@
+//! Pure. The state of a fleet as one cluster sees it, and its problems. Scripts depend on the keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use holdfast_core::queue::fleet::ClusterState;
+use holdfast_core::text::{counted, short_duration};
+use serde::{Deserialize, Serialize};
+
+/// Time without a report after which a cluster is silent.
+pub(super) const SILENT_MS: u64 = 5000;
+/// Age of the oldest missing change from which a keeper is behind.
+const BEHIND_MS: u64 = 5000;
+
+/// The answer to `fleet status`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FleetStatus {
+    /// The fleet's id, in hexadecimal.
+    pub fleet: String,
+    /// The region of all clusters; empty if none is declared.
+    pub region: String,
+    /// The cluster whose view this is.
+    pub asked: String,
+    /// The fleet's timers.
+    #[serde(flatten)]
+    pub timers: Timers,
+    /// The asked cluster's messages that are not yet marked for copying.
+    pub unshared: u64,
+    /// The clusters, in the order in which they were added.
+    pub clusters: Vec<ClusterLine>,
+    /// The reasons why `--check` fails.
+    pub problems: Vec<String>,
+    /// Next steps, refused connections and discarded changes.
+    pub notes: Vec<String>,
+}
+
+/// The settings of `fleet set`. `None` means never.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct Timers {
+    /// Time without a keeper after which a cluster takes mail without copies.
+    pub alone_after_ms: Option<u64>,
+    /// Silence after which a cluster is taken over without an operator.
+    pub take_over_after_ms: Option<u64>,
+}
+
+/// One cluster. Its counts are those of its last report, and absent if there was none.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClusterLine {
+    /// Its name.
+    pub name: String,
+    /// Its number in the fleet.
+    pub number: u8,
+    /// The id that `init` gave it.
+    pub cluster_id: String,
+    /// `invited`, `joined`, `open`, `draining`, `drained`, `silent`, `lost` or `removed`.
+    pub state: String,
+    /// Its open epoch.
+    pub epoch: u32,
+    /// True if it owns the settings.
+    pub primary: bool,
+    /// The cluster that would take its mail over.
+    pub heir: Option<String>,
+    /// Its leader.
+    pub leader: Option<u64>,
+    /// True while it takes mail without copies.
+    pub alone: bool,
+    /// Its own messages.
+    pub waiting: Option<u64>,
+    /// Those of them that lack a copy.
+    pub uncopied: Option<u64>,
+    /// The copies that it keeps for others.
+    pub copies: Option<u64>,
+    /// Its rows of closed epochs, which wait for their heir.
+    pub stranded: Option<u64>,
+    /// Age of its last report.
+    pub heard_ms: Option<u64>,
+    /// The reason why it is not heard.
+    pub why_silent: Option<String>,
+    /// The reason why it takes no copies.
+    pub why_no_copies: Option<String>,
+    /// The keepers of its mail.
+    pub keepers: Vec<KeeperLine>,
+    /// `primary`, `current`, `copying`, `behind` or `unknown`.
+    pub settings: String,
+    /// The reason why its settings are not current.
+    pub why_behind: Option<String>,
+    /// The ids of the authorities that it is recognised by, as far as all other clusters know them.
+    pub authorities: Vec<String>,
+    /// The versions that its nodes run.
+    pub versions: BTreeSet<String>,
+    /// Its nodes that do not answer its leader.
+    pub unreachable_nodes: Vec<u64>,
+    /// The addresses from which it delivers.
+    pub egress: BTreeSet<IpAddr>,
+    /// The addresses at which senders reach it.
+    pub public: BTreeSet<IpAddr>,
+}
+
+/// How far a keeper has followed a home.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct KeeperLine {
+    /// The keeper's name.
+    pub name: String,
+    /// The changes that it lacks.
+    pub owed: u64,
+    /// Age of the oldest of them; absent until the keeper's copies have been compared.
+    pub behind_ms: Option<u64>,
+}
+
+/// One node's handshakes with the nodes of the other clusters, for `doctor`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Links {
+    /// The fleet's region.
+    pub region: String,
+    /// By cluster and node, the failure if there was one.
+    pub clusters: BTreeMap<String, BTreeMap<u64, Option<String>>>,
+}
+
+/// Returns the word for a state.
+pub(super) fn state_word(state: ClusterState) -> &'static str {
+    match state {
+        ClusterState::Invited => "invited",
+        ClusterState::Joined => "joined",
+        ClusterState::Open => "open",
+        ClusterState::Draining => "draining",
+        ClusterState::Drained => "drained",
+        ClusterState::Lost => "lost",
+    }
+}
+
+impl KeeperLine {
+    /// True if it lacks changes for longer than mail in flight explains.
+    pub fn is_behind(&self) -> bool {
+        self.behind_ms.is_none_or(|ms| ms >= BEHIND_MS)
+    }
+}
+
+impl ClusterLine {
+    /// True if its last report is recent.
+    pub fn is_heard(&self) -> bool {
+        self.heard_ms.is_some_and(|ms| ms < SILENT_MS)
+    }
+
+    /// True if it is heard and has a leader.
+    pub fn is_working(&self) -> bool {
+        self.is_heard() && self.leader.is_some()
+    }
+
+    /// True if it has all settings.
+    pub fn has_settings(&self) -> bool {
+        matches!(&*self.settings, "primary" | "current") && self.why_behind.is_none()
+    }
+
+    /// Words why it is not working.
+    pub fn absence(&self) -> String {
+        let since = self.heard_ms.map(|ms| format!(" for {}", short_duration(ms / 1000))).unwrap_or_default();
+        match &self.why_silent {
+            _ if self.is_heard() => format!("{} has no leader", self.name),
+            Some(why) => format!("{} is silent{since}: {why}", self.name),
+            None => format!("{} is silent{since}", self.name),
+        }
+    }
+}
+
+impl FleetStatus {
+    /// True if `fleet status --check` passes.
+    pub fn is_good(&self) -> bool {
+        self.problems.is_empty()
+    }
+
+    /// Returns the line of a cluster.
+    pub fn cluster(&self, name: &str) -> Option<&ClusterLine> {
+        self.clusters.iter().find(|line| line.name == name)
+    }
+
+    /// Lists the clusters other than `name` that have joined.
+    pub fn others<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a ClusterLine> {
+        self.clusters.iter().filter(move |line| line.name != name && line.state != "invited")
+    }
+
+    /// Adds the problems and next steps that follow from the clusters' lines.
+    pub(super) fn judge(&mut self) {
+        if self.cluster(&self.asked).is_some_and(|own| own.state == "removed") {
+            let text = "was removed from the fleet, and takes no mail; stop its nodes and wipe their disks";
+            return self.problems.push(format!("{} {text}", self.asked));
+        }
+        let problems = Vec::from_iter(self.clusters.iter().flat_map(|line| self.problems_of(line)));
+        let notes = Vec::from_iter(self.clusters.iter().filter_map(|line| self.next_step(line)));
+        self.problems.splice(..0, problems);
+        self.notes.splice(..0, notes);
+    }
+
+    fn problems_of(&self, line: &ClusterLine) -> Vec<String> {
+        let name = &line.name;
+        if line.state == "invited" {
+            return Vec::new();
+        } else if !line.is_working() {
+            return vec![line.absence()];
+        }
+        let is_behind =
+            |it: &&KeeperLine| it.is_behind() && self.cluster(&it.name).is_some_and(ClusterLine::is_working);
+        let behind =
+            line.keepers.iter().filter(is_behind).map(|KeeperLine { name: keeper, owed, behind_ms }| {
+                match behind_ms.map(|ms| short_duration(ms / 1000)) {
+                    Some(age) => {
+                        format!("{keeper} is {age} behind {name}, and lacks {}", counted(owed, "change"))
+                    }
+                    None => format!("{keeper} is behind {name}: its copies have not been compared yet"),
+                }
+            });
+        let why_behind = line.why_behind.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
+        let stranded = line.stranded.filter(|rows| *rows > 0);
+        let own = [
+            line.alone
+                .then(|| format!("{name} stands alone: its new mail has no copy in another datacenter")),
+            (line.state == "lost").then(|| format!("{name} was taken over, and has not noticed yet")),
+            line.why_no_copies.as_ref().map(|why| format!("{name} takes no copies: {why}")),
+            (!line.has_settings()).then(|| format!("the settings of {name} are not current{why_behind}")),
+            stranded.map(|rows| {
+                format!("{name} holds {} that no heir has adopted yet", counted(rows, "message"))
+            }),
+        ];
+        own.into_iter().flatten().chain(behind).collect()
+    }
+
+    fn next_step(&self, line: &ClusterLine) -> Option<String> {
+        let name = &line.name;
+        Some(match &*line.state {
+            "invited" => format!("{name} has not joined: repeat `holdfast fleet add {name}`, or remove it"),
+            "joined" | "drained" => {
+                format!("{name} keeps copies, and takes mail after: holdfast fleet open {name}")
+            }
+            "draining" => format!("{name} takes no mail; `holdfast fleet drain {name}` finishes its drain"),
+            "lost" => format!("{name} was taken over. If its disks are gone: holdfast fleet remove {name}"),
+            _ if line.is_working() || *name == self.asked => return None,
+            _ => match self.others(name).filter(|other| other.is_working()).count() {
+                0 => return None,
+                1 => format!(
+                    "if {name} is down, {} can take its mail over without a witness: holdfast fleet take-over {name} --force",
+                    self.asked
+                ),
+                _ => format!(
+                    "{name} can be taken over by {}: holdfast fleet take-over {name}",
+                    line.heir.as_ref()?
+                ),
+            },
+        })
+    }
+}
+
+#[test]
+fn each_fault_is_a_problem() {
+    let judged = |spoil: fn(&mut ClusterLine)| {
+        let line = |name: &str, keeper: &str| ClusterLine {
+            name: name.into(),
+            state: "open".into(),
+            settings: "current".into(),
+            heard_ms: Some(900),
+            leader: Some(1),
+            keepers: vec![KeeperLine { name: keeper.into(), owed: 3, behind_ms: Some(200) }],
+            ..ClusterLine::default()
+        };
+        let clusters = vec![line("la", "lv"), line("lv", "la")];
+        let mut status = FleetStatus { asked: "la".into(), clusters, ..FleetStatus::default() };
+        spoil(&mut status.clusters[1]);
+        status.judge();
+        status.problems.join("; ")
+    };
+    assert_eq!(judged(|_| {}), "");
+    assert_eq!(judged(|it| it.heard_ms = Some(48_000)), "lv is silent for 48s");
+    assert_eq!(judged(|it| it.leader = None), "lv has no leader");
+    assert_eq!(judged(|it| it.keepers[0].behind_ms = Some(9000)), "la is 9s behind lv, and lacks 3 changes");
+    assert!(judged(|it| it.keepers[0].behind_ms = None).contains("not been compared"));
+    assert!(judged(|it| it.alone = true).contains("stands alone"));
+    assert!(judged(|it| it.settings = "behind".into()).contains("settings"));
+    assert!(judged(|it| it.why_no_copies = Some("full".into())).contains("takes no copies"));
+    assert!(judged(|it| it.stranded = Some(2)).contains("2 messages"));
+}

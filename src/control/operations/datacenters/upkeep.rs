@@ -1,0 +1,96 @@
+//! Keeps the cluster's contact in the roster, and its facts in the reports, current while this node leads.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::queue::fleet::{ClusterNumber, Contact, FleetMember, FleetTable, Roster};
+use holdfast_relay::reloadable::Reloadable;
+use holdfast_relay::sync::lock;
+
+use super::facts::{ClusterFacts, NOTE};
+use crate::operations::context::Operations;
+use crate::operations::error::OperationError;
+use crate::operations::node_status::NodeStatus;
+
+/// Pause between two looks at the members.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+impl Operations {
+    /// Runs for as long as the node does. It is idle outside a fleet.
+    pub async fn keep_contact(self: Arc<Self>) {
+        let note = Arc::new(Reloadable::new(Vec::new()));
+        let shown = note.clone();
+        self.fleet().add_note(NOTE, Box::new(move || shown.get().to_vec()));
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            if self.cluster.leading().is_none() || lock(&self.queue).fleet().is_none() {
+                note.set(Vec::new());
+                continue;
+            }
+            let facts = self.cluster_facts().await;
+            note.set(serde_json::to_vec(&facts).unwrap_or_default());
+            if let Err(why) = self.update_contact(&facts).await {
+                tracing::warn!(
+                    "the fleet does not know this cluster's new addresses or authorities yet: {why}"
+                );
+            }
+        }
+    }
+
+    async fn update_contact(&self, facts: &ClusterFacts) -> Result<(), OperationError> {
+        let table = self.fleet_table()?;
+        let known = &table.own_member().contact;
+        let contact = self.contact(facts, known);
+        if contact == *known || contact.authorities.is_empty() {
+            return Ok(());
+        }
+        let contact = Contact { version: known.version + 1, ..contact };
+        self.change_member(table.own, &|member| member.contact = contact.clone()).await
+    }
+
+    /// Returns this cluster's contact. An unreachable node keeps its `known` address.
+    pub(super) fn contact(&self, facts: &ClusterFacts, known: &Contact) -> Contact {
+        let away = facts.unreachable.iter().map(|id| (*id, known.nodes.get(id).cloned().unwrap_or_default()));
+        let nodes = away.chain(facts.addresses.clone()).collect();
+        Contact { version: known.version, authorities: self.fleet().link().authorities(), nodes }
+    }
+
+    /// Asks all members for their status, and sums it up.
+    pub(super) async fn cluster_facts(&self) -> ClusterFacts {
+        let report = self.cluster.report().await;
+        ClusterFacts::of(report.nodes.keys().map(|id| (*id, NodeStatus::of_member(&report, *id))).collect())
+    }
+
+    /// Returns a copy of this cluster's view of its fleet.
+    pub(super) fn fleet_table(&self) -> Result<FleetTable, OperationError> {
+        let table = lock(&self.queue).fleet().cloned();
+        table.ok_or_else(|| {
+            OperationError::Refused(format!(
+                "cluster {} is in no fleet; `holdfast fleet init NAME` founds one, and `holdfast fleet add NAME` joins one",
+                self.cluster_id
+            ))
+        })
+    }
+
+    /// Commits a change of one cluster's entry in the roster.
+    pub(super) async fn change_member(
+        &self,
+        number: ClusterNumber,
+        change: &(dyn Fn(&mut FleetMember) + Sync),
+    ) -> Result<(), OperationError> {
+        self.change_roster(&|roster| roster.members.get_mut(&number).into_iter().for_each(change)).await
+    }
+
+    /// Commits a change of the roster. A failure leaves its outcome open.
+    pub(super) async fn change_roster(
+        &self,
+        change: &(dyn Fn(&mut Roster) + Sync),
+    ) -> Result<(), OperationError> {
+        self.fleet().change_roster(change).await.map_err(unknown)
+    }
+}
+
+/// Returns the error for a step that may have taken effect.
+pub(super) fn unknown(why: String) -> OperationError {
+    OperationError::OutcomeUnknown(format!("{why}; it is safe to run the command again"))
+}
