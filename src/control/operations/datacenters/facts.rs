@@ -24,7 +24,7 @@ pub struct ClusterFacts {
     /// The nodes that do not answer.
     pub unreachable: Vec<u64>,
     /// The link's address of each node that answers; empty if it does not listen.
-    pub addresses: BTreeMap<u64, String>,
+    pub addresses: Vec<(u64, String)>,
     /// The regions that the nodes declare, in lower case.
     pub regions: BTreeSet<String>,
     /// The addresses from which the nodes deliver.
@@ -51,7 +51,7 @@ impl ClusterFacts {
             };
             let link = link.unwrap_or_default();
             facts.versions.insert(version);
-            facts.addresses.insert(id, link.address);
+            facts.addresses.push((id, link.address));
             facts.regions.insert(link.region.to_ascii_lowercase());
             facts.egress.extend(egress);
             facts.public.extend(link.public);

@@ -152,7 +152,8 @@ impl Operations {
         let authorities = candidate.authorities.iter().map(|text| BASE64.decode(text.as_bytes()));
         let authorities =
             authorities.collect::<Result<_, _>>().map_err(|_| Invalid("no authority".into()))?;
-        let mut contact = Contact { version: 0, authorities, nodes: candidate.facts.addresses.clone() };
+        let mut contact =
+            Contact { version: 0, authorities, nodes: candidate.facts.addresses.iter().cloned().collect() };
         let mut roster = table.roster.clone();
         let new = FleetMember {
             name: name.into(),
