@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
 use holdfast_control::admin::calls;
-use holdfast_control::admin::client::Target;
+use holdfast_control::admin::client::{AdminClient, Target};
 use holdfast_control::admin::drill::DrillAction;
 use holdfast_control::operations::drill::search::MESSAGE_BYTES_MAX;
 use holdfast_core::text::Table;
@@ -19,6 +19,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::access::{Access, client};
+use super::fleet_directory::{self, FleetDirectory, VARIABLE};
 use super::parse::{socket_text, span_ms};
 use crate::drill::catalog::{self, Cause, Drill, Scenario};
 use crate::drill::journal::Printer;
@@ -27,7 +28,7 @@ use crate::drill::session::Addresses;
 use crate::drill::summary::Summary;
 use crate::drill::traffic::Load;
 use crate::drill::verdict::Verdict;
-use crate::drill::{own, page, timer};
+use crate::drill::{fleet, own, page, timer};
 use crate::node::drill::helpers;
 
 /// Time for the cluster to record a verdict.
@@ -113,6 +114,17 @@ pub(super) enum BuiltIn {
     CustomerOutage(Options),
     /// Make a follower's disk appear full
     FullDisk(Options),
+    /// Crash all nodes of a fleet's datacenter, and have another take over; needs HOLDFAST_FLEET
+    DatacenterLoss(DatacenterOptions),
+}
+
+#[derive(Args)]
+#[command(mut_arg("config", fleet_directory::default_to_first_cluster))]
+pub(super) struct DatacenterOptions {
+    /// The name of its cluster in the fleet
+    name: String,
+    #[command(flatten)]
+    options: Options,
 }
 
 #[derive(Args)]
@@ -162,9 +174,9 @@ pub(super) struct AddressOptions {
     /// towards the leader, and a free port]
     #[arg(long, value_name = "ADDRESS", value_parser = sink_address)]
     sink: Option<SocketAddr>,
-    /// A node's SMTP address; may be repeated [default: its first public listener]
+    /// A node's SMTP address, in `datacenter-loss` as NAME/ID=HOST:PORT; may be repeated [default: its first public listener]
     #[arg(long, value_name = "ID=HOST:PORT", value_parser = smtp_address)]
-    smtp: Vec<(u64, String)>,
+    smtp: Vec<((Option<String>, u64), String)>,
 }
 
 #[derive(Args)]
@@ -222,11 +234,12 @@ fn sink_address(text: &str) -> anyhow::Result<SocketAddr> {
     text.parse().ok().or(port).or(ip).context("must be IP, PORT or IP:PORT")
 }
 
-fn smtp_address(text: &str) -> anyhow::Result<(u64, String)> {
-    let parts = text.split_once('=');
-    parts
-        .and_then(|(id, address)| Some((id.parse().ok()?, socket_text(address).ok()?)))
-        .context("must be ID=HOST:PORT")
+fn smtp_address(text: &str) -> anyhow::Result<((Option<String>, u64), String)> {
+    let parts = text.split_once('=').and_then(|(node, address)| {
+        let (name, id) = node.split_once('/').map_or((None, node), |(name, id)| (Some(name.into()), id));
+        Some(((name, id.parse().ok()?), socket_text(address).ok()?))
+    });
+    parts.context("must be ID=HOST:PORT")
 }
 
 impl From<LoadOptions> for Load {
@@ -257,6 +270,7 @@ impl BuiltIn {
             BuiltIn::NetworkFeed(feed) => (&catalog::NETWORK_FEED, None, Some(feed.name), feed.options),
             BuiltIn::CustomerOutage(options) => (&catalog::CUSTOMER_OUTAGE, None, None, options),
             BuiltIn::FullDisk(options) => (&catalog::FULL_DISK, None, None, options),
+            BuiltIn::DatacenterLoss(at) => (&catalog::DATACENTER_LOSS, None, Some(at.name), at.options),
         };
         let plan = Plan {
             scenario: Scenario { drill, node, label: label.unwrap_or_default() },
@@ -280,15 +294,18 @@ async fn act(action: Action) -> anyhow::Result<ExitCode> {
             let (plan, report) = drill.plan();
             let client = client(&report.access)?;
             check_writable(&report.out)?;
+            if plan.scenario.drill.cause == Cause::Datacenter {
+                return Box::pin(lose_datacenter(client, &plan, &report)).await;
+            }
             let summary =
                 Box::pin(crate::drill::run::run(client, &plan, printer(report.access.json))).await?;
-            return conclude(&summary, &report).await;
+            return conclude(&summary, &report, &[&report.access]).await;
         }
         Action::Judge { dir, report } => {
             let client = client(&report.access)?;
             check_writable(&report.out)?;
             let summary = own::judge(client, &dir, report.timeout, printer(report.access.json)).await?;
-            return conclude(&summary, &report).await;
+            return conclude(&summary, &report, &[&report.access]).await;
         }
         Action::Sink { dir, addresses, access } => {
             let received = own::sink(client(&access)?, &dir, &addresses.into(), printer(access.json)).await?;
@@ -320,6 +337,20 @@ async fn act(action: Action) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+async fn lose_datacenter(
+    given: AdminClient,
+    plan: &Plan,
+    report: &ReportOptions,
+) -> anyhow::Result<ExitCode> {
+    let directory = FleetDirectory::from_env(&report.access)?.with_context(|| {
+        format!("drill refused: it needs all clusters; set {VARIABLE} to a directory with one subdirectory for each")
+    })?;
+    let clients = |name: &str| client(directory.get(name)?);
+    let summary = Box::pin(fleet::run(given, &clients, plan, printer(report.access.json))).await?;
+    let clusters = summary.datacenters.iter().filter_map(|datacenter| directory.get(&datacenter.name).ok());
+    conclude(&summary, report, &Vec::from_iter(clusters)).await
+}
+
 /// With `--json`, the timeline and the prompts go to standard error.
 fn printer(json: bool) -> Printer {
     if json { |line| eprintln!("{line}") } else { |line| println!("{line}") }
@@ -338,15 +369,21 @@ fn check_writable(dir: &Path) -> anyhow::Result<()> {
         .with_context(|| format!("no report can be written to {} (see --out)", dir.display()))
 }
 
-/// Publishes the verdict, and records it in the cluster. The exit status is that of the verdict.
-async fn conclude(summary: &Summary, options: &ReportOptions) -> anyhow::Result<ExitCode> {
+/// Publishes the verdict, and records it in `clusters`. The exit status is that of the verdict.
+async fn conclude(
+    summary: &Summary,
+    options: &ReportOptions,
+    clusters: &[&Access],
+) -> anyhow::Result<ExitCode> {
     let status = publish(summary, options);
     let call = calls::drill_step("", DrillAction::Record(summary.record()));
-    let record = async { client(&options.access)?.call(Target::Leader, &call).await };
-    let recorded =
-        tokio::time::timeout(RECORD_TIMEOUT, record).await.ok().context("the cluster does not answer");
-    if let Err(why) = recorded.flatten() {
-        eprintln!("warning: the panel may not list this drill: {why:#}");
+    for access in clusters {
+        let record = async { client(access)?.call(Target::Leader, &call).await };
+        let recorded =
+            tokio::time::timeout(RECORD_TIMEOUT, record).await.ok().context("the cluster does not answer");
+        if let Err(why) = recorded.flatten() {
+            eprintln!("warning: the panel may not list this drill: {why:#}");
+        }
     }
     status
 }
@@ -381,7 +418,7 @@ fn publish(summary: &Summary, options: &ReportOptions) -> anyhow::Result<ExitCod
 }
 
 fn list(json: bool) {
-    let table = Table::new(0).left("DRILL", 19).left("REHEARSES", 38).right("FOR", 4).gap(2).left("NEEDS", 0);
+    let table = Table::new(0).left("DRILL", 22).left("REHEARSES", 38).right("FOR", 4).gap(2).left("NEEDS", 0);
     if !json {
         println!("{}", table.heading());
     }
@@ -390,6 +427,7 @@ fn list(json: bool) {
             Cause::Handover | Cause::SinkOutage => ("", "command", "-"),
             Cause::Node(..) => ("", "node", "[drill] allow_faults"),
             Cause::Operator(_) => (" NAME", "operator", "you, to cut it"),
+            Cause::Datacenter => (" NAME", "datacenter", "a fleet, [drill] allow_faults"),
         };
         let value = json!({ "drill": name, "title": title, "for_s": seconds, "caused_by": caused_by });
         show(
@@ -401,12 +439,19 @@ fn list(json: bool) {
 }
 
 fn schedule(Schedule { drill, on, user, access, options }: Schedule) -> anyhow::Result<()> {
+    let absolute = |path: &Path| std::path::absolute(path).map(|path| path.display().to_string());
+    let mut variables = Vec::new();
     match catalog::ALL.iter().find(|known| known.name == drill).map(|known| known.cause) {
         None => bail!("`{drill}` is no drill: see `holdfast drill list`"),
         Some(Cause::Operator(_)) => bail!("{drill} needs an operator, so a timer cannot run it"),
+        Some(Cause::Datacenter) => {
+            let directory = FleetDirectory::from_env(&access)?;
+            let directory =
+                directory.with_context(|| format!("{drill} needs all clusters: set {VARIABLE}"))?;
+            variables.push(format!("{VARIABLE}={}", absolute(&directory.path)?));
+        }
         Some(_) => {}
     }
-    let absolute = |path: &Path| std::path::absolute(path).map(|path| path.display().to_string());
     let mut command = vec![absolute(&std::env::current_exe()?)?, "drill".into(), drill.clone()];
     command.extend(["--config".into(), absolute(&access.config)?]);
     if let Some(identity) = &access.identity {
@@ -415,7 +460,7 @@ fn schedule(Schedule { drill, on, user, access, options }: Schedule) -> anyhow::
     command.extend(options);
     // Exits with a usage error now, rather than on the day of the drill.
     DrillCommand::augment_subcommands(clap::Command::new("holdfast")).get_matches_from(&command);
-    let units = timer::units(&drill, &on, &user, &command)?;
+    let units = timer::units(&drill, &on, &user, &variables, &command)?;
     let timer::Units { name, service, timer } = &units;
     let text = format!(
         "# /etc/systemd/system/{name}.service\n{service}\n# /etc/systemd/system/{name}.timer\n{timer}\n\

@@ -62,7 +62,8 @@ impl Deref for FleetAccess {
     }
 }
 
-fn default_to_first_cluster(config: Arg) -> Arg {
+/// Makes `--config` default to a node file of the directory.
+pub(super) fn default_to_first_cluster(config: Arg) -> Arg {
     match path_from_env().and_then(|path| node_files(&path).ok()?.into_values().next()) {
         Some(file) => config.default_value(file.into_os_string()).required(false),
         None => config,

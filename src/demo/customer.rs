@@ -3,6 +3,7 @@
 #![expect(clippy::disallowed_methods, reason = "a server of its own, on a free port")]
 
 use std::path::PathBuf;
+use std::time::Instant;
 
 use clap::Args;
 use holdfast_core::queue::tables::routes::TlsMin;
@@ -38,6 +39,8 @@ pub struct ReceivedCopy {
     pub times: u64,
     /// Whether all its octets were right each time.
     pub intact: bool,
+    /// The first time.
+    pub first_at: Instant,
 }
 
 /// Serves until it is killed.

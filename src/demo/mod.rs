@@ -5,6 +5,7 @@
 //!
 //! | file | content |
 //! | --- | --- |
+//! | `fleet`, `fleet_summary` | `--datacenters`: a datacenter is destroyed with its disks; the result |
 //! | `processes` | starting and killing the nodes and the customer's server |
 //! | `sender` | the SMTP clients |
 //! | `customer` | the destination's SMTP server |
@@ -16,6 +17,8 @@
 )]
 
 pub mod customer;
+mod fleet;
+mod fleet_summary;
 mod login_links;
 mod name_server;
 mod panel_client;
@@ -33,6 +36,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use clap::Args;
+use futures_util::future::LocalBoxFuture;
 use holdfast_control::operations::drill::search::{BodySearch, canary};
 use holdfast_core::text::{Table, or_dash};
 use holdfast_relay::clock;
@@ -50,11 +54,14 @@ use crate::drill::session::stop_signal;
 /// The arguments of `demo`.
 #[derive(Args, Clone, Debug)]
 pub struct Options {
+    /// With 3, run a fleet of three clusters, and destroy one with its disks
+    #[arg(long, default_value_t = 1, value_name = "1|3")]
+    datacenters: u8,
     /// Messages to send
     #[arg(long, default_value_t = 1500)]
     messages: usize,
-    /// Messages per second, over all nodes
-    #[arg(long, default_value_t = 150)]
+    /// Messages per second, over all nodes; in a fleet 60 by default
+    #[arg(long, default_value_t = 150, default_value_if("datacenters", "3", "60"))]
     rate: u32,
     /// Typical message size in bytes; some messages are smaller and some much larger
     #[arg(long, default_value_t = 4096)]
@@ -93,6 +100,12 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     if options.messages < 30 || options.rate == 0 || !(200..=10 << 20).contains(&options.size) {
         bail!("--messages must be at least 30, --rate at least 1, --size 200 to 10485760");
     }
+    if ![1, 3].contains(&options.datacenters) {
+        bail!("--datacenters must be 1 or 3");
+    }
+    if options.keep_running && options.datacenters > 1 {
+        bail!("--keep-running shows the panel of one cluster: leave out --datacenters");
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     runtime.block_on(Box::pin(demonstrate(options)))
 }
@@ -102,31 +115,12 @@ async fn demonstrate(options: &Options) -> anyhow::Result<ExitCode> {
     let temporary = std::env::temp_dir().join(format!("holdfast-demo-{}", std::process::id()));
     let dir = options.keep.clone().unwrap_or(temporary);
     std::fs::create_dir_all(&dir).with_context(|| format!("creating {}", dir.display()))?;
-    let mut stop = Box::pin(stop_or_hangup()?);
-    say(quiet, &format!("starting three nodes and a customer's server in {}", dir.display()));
-    let mut nodes = Nodes::prepare(&dir)?;
-    let (customer, dns) = (Customer::start(&dir).await?, NameServer::start()?);
-    nodes.configure(ERASE_WITHIN, dns.address, customer.address.port())?;
+    let stop = Box::pin(stop_or_hangup()?);
     let mut is_good = None;
-    let work = async {
-        is_good = Some(Box::pin(relay_and_judge(options, &mut nodes, &customer)).await?);
-        if options.keep_running && is_good == Some(true) {
-            let tour = Tour { nodes: &nodes, dns: &dns, server: &customer, json: options.json };
-            return Box::pin(tour.run()).await.context("setting up the panel");
-        }
-        say(quiet, "to click through the panel, run `holdfast demo --keep-running`");
-        Ok(())
+    let outcome = match options.datacenters {
+        1 => Box::pin(show_cluster(options, &dir, stop, &mut is_good)).await,
+        _ => Box::pin(fleet::show(options, &dir, stop, &mut is_good)).await,
     };
-    let mut outcome = tokio::select! {
-        outcome = work => outcome,
-        () = &mut stop => Ok(()),
-    };
-    // Ctrl-C also reaches the child processes, whose end may be noticed first.
-    if outcome.is_err() && tokio::time::timeout(Duration::from_millis(200), stop).await.is_ok() {
-        outcome = Ok(());
-    }
-    nodes.stop().await;
-    customer.stop().await;
     if options.keep.is_none() {
         if outcome.is_ok() && is_good != Some(false) {
             std::fs::remove_dir_all(&dir).with_context(|| format!("removing {}", dir.display()))?;
@@ -135,6 +129,48 @@ async fn demonstrate(options: &Options) -> anyhow::Result<ExitCode> {
         }
     }
     outcome.map(|()| ExitCode::from(is_good.map_or(EXIT_INTERRUPTED, |good| u8::from(!good))))
+}
+
+/// Runs the demonstration of one cluster until `stop`. `is_good` gets its verdict.
+async fn show_cluster(
+    options: &Options,
+    dir: &Path,
+    stop: LocalBoxFuture<'_, ()>,
+    is_good: &mut Option<bool>,
+) -> anyhow::Result<()> {
+    say(options.json, &format!("starting three nodes and a customer's server in {}", dir.display()));
+    let mut nodes = Nodes::prepare(dir)?;
+    let (customer, dns) = (Customer::start(dir).await?, NameServer::start()?);
+    nodes.configure(ERASE_WITHIN, dns.address, Some(customer.address.port()))?;
+    let work = async {
+        *is_good = Some(Box::pin(relay_and_judge(options, &mut nodes, &customer)).await?);
+        if options.keep_running && *is_good == Some(true) {
+            let tour = Tour { nodes: &nodes, dns: &dns, server: &customer, json: options.json };
+            return Box::pin(tour.run()).await.context("setting up the panel");
+        }
+        say(options.json, "to click through the panel, run `holdfast demo --keep-running`");
+        Ok(())
+    };
+    let outcome = until_stopped(Box::pin(work), stop).await;
+    nodes.stop().await;
+    customer.stop().await;
+    outcome
+}
+
+/// Runs `work` unless `stop` comes first, which is no error.
+async fn until_stopped(
+    work: LocalBoxFuture<'_, anyhow::Result<()>>,
+    mut stop: LocalBoxFuture<'_, ()>,
+) -> anyhow::Result<()> {
+    let outcome = tokio::select! {
+        outcome = work => outcome,
+        () = &mut stop => Ok(()),
+    };
+    // Ctrl-C also reaches the child processes, whose end may be noticed first.
+    if outcome.is_err() && tokio::time::timeout(Duration::from_millis(200), stop).await.is_ok() {
+        return Ok(());
+    }
+    outcome
 }
 
 /// Waits for Ctrl-C, SIGTERM or the closing of the terminal, which the nodes alone would survive.

@@ -28,7 +28,7 @@ pub(super) const RELAY_HOST: &str = "mail.demo.example";
 /// Node N serves the panel at the base port + this + N.
 const PANEL_PORTS: u16 = 30;
 
-fn this_program() -> anyhow::Result<PathBuf> {
+pub(super) fn this_program() -> anyhow::Result<PathBuf> {
     std::env::current_exe().context("finding this program")
 }
 
@@ -42,10 +42,23 @@ pub(super) struct Nodes {
 impl Nodes {
     /// Writes the node files, on ports that are free.
     pub(super) fn prepare(dir: &Path) -> anyhow::Result<Nodes> {
-        let base_port = free_base_port()?;
+        let base_port = free_base_port(&[])?;
+        Nodes::init(dir, base_port, &["--panel", &format!("127.0.0.1:{}", base_port + PANEL_PORTS + 1)])
+    }
+
+    /// Writes the node files of a fleet's datacenter, on free ports that `others` will not use.
+    pub(super) fn prepare_datacenter(dir: &Path, name: &str, others: &[Nodes]) -> anyhow::Result<Nodes> {
+        Nodes::init(
+            &dir.join(name),
+            free_base_port(others)?,
+            &["--datacenter", name, "--fleet", "--no-panel"],
+        )
+    }
+
+    fn init(dir: &Path, base_port: u16, options: &[&str]) -> anyhow::Result<Nodes> {
         let init = std::process::Command::new(this_program()?)
             .args(["init", &dir.display().to_string(), "--base-port", &base_port.to_string()])
-            .args(["--panel", &format!("127.0.0.1:{}", base_port + PANEL_PORTS + 1)])
+            .args(options)
             .stdout(Stdio::null())
             .status()?;
         if !init.success() {
@@ -54,20 +67,22 @@ impl Nodes {
         Ok(Nodes { dir: dir.into(), base_port, running: BTreeMap::new() })
     }
 
-    /// Completes the node files, whose last section is `[panel]`.
+    /// Completes the node files. With `relay_port`, their last section is `[panel]`.
     ///
     /// The own name server and the loopback source addresses keep all traffic on this machine.
     pub(super) fn configure(
         &self,
         erase_within: Duration,
         dns: SocketAddr,
-        relay_port: u16,
+        relay_port: Option<u16>,
     ) -> anyhow::Result<()> {
         for id in 1..=3 {
             let mut text = std::fs::read_to_string(self.config(id))?;
+            if let Some(port) = relay_port {
+                text += &format!("private_networks = [\"127.0.0.1/32\"]\nextra_ports = [{port}]\n");
+            }
             text += &format!(
-                "private_networks = [\"127.0.0.1/32\"]\nextra_ports = [{relay_port}]\n\n\
-                 [dns]\nservers = [\"{dns}\"]\ndnssec = \"off\"\n\n[queue]\nerase_within = \"{}s\"\n\n\
+                "\n[dns]\nservers = [\"{dns}\"]\ndnssec = \"off\"\n\n[queue]\nerase_within = \"{}s\"\n\n\
                  [delivery]\nca = \"pki/ca.crt\"\nretry_min = \"1s\"\nprobe_max = \"2s\"\n\
                  bind = [\"127.0.0.1\", \"::1\"]\npublic_addresses = [\"192.0.2.1{id}\"]\n\n\
                  [storage]\nsegment_bytes = \"16MiB\"\nreserve_bytes = \"64MiB\"\naccept_copy_on_write = true\n\n\
@@ -112,7 +127,7 @@ impl Nodes {
         Ok(child.kill().await?)
     }
 
-    fn ask<A: DeserializeOwned>(&self, args: &[&str]) -> anyhow::Result<Option<A>> {
+    pub(super) fn ask<A: DeserializeOwned>(&self, args: &[&str]) -> anyhow::Result<Option<A>> {
         for id in self.running.keys() {
             let output = std::process::Command::new(this_program()?)
                 .args(args)
@@ -179,22 +194,24 @@ impl Nodes {
         Ok(status.map_or(u64::MAX, |status| status.queue.messages as u64))
     }
 
-    pub(super) async fn stop(mut self) {
+    /// Sends SIGKILL to all nodes at once, and waits for their end.
+    pub(super) async fn stop(&mut self) {
         for child in self.running.values_mut() {
             drop(child.start_kill());
         }
-        for child in self.running.values_mut() {
+        for child in std::mem::take(&mut self.running).values_mut() {
             drop(child.wait().await);
         }
     }
 }
 
 /// Ports that are free now, such that base + 1 to base + 33 are.
-fn free_base_port() -> anyhow::Result<u16> {
+fn free_base_port(others: &[Nodes]) -> anyhow::Result<u16> {
     for _ in 0..200 {
         let base = 20_000 + (clock::random() % 400) as u16 * 100;
         let ports = (1..=3).flat_map(|n| [n, n + 10, n + 20, n + PANEL_PORTS]);
-        if ports.map(|n| base + n).all(|port| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok()) {
+        let is_free = |port| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
+        if others.iter().all(|other| other.base_port != base) && ports.map(|n| base + n).all(is_free) {
             return Ok(base);
         }
     }
@@ -242,7 +259,11 @@ impl Customer {
                     }
                 } else if let Some((copy, intact)) = line.split_once(' ') {
                     let mut got = lock(&into);
-                    let entry = got.entry(copy.into()).or_insert(ReceivedCopy { times: 0, intact: true });
+                    let entry = got.entry(copy.into()).or_insert(ReceivedCopy {
+                        times: 0,
+                        intact: true,
+                        first_at: clock::now(),
+                    });
                     entry.times += 1;
                     entry.intact &= intact == "intact";
                 }

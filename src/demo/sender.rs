@@ -22,6 +22,27 @@ pub(super) struct Mail {
     body: Vec<u8>,
 }
 
+impl Mail {
+    /// Returns the recipients in `domain`.
+    fn recipients(&self, domain: &str) -> Vec<String> {
+        (0..self.recipients).map(|n| format!("r{n}@{domain}")).collect()
+    }
+
+    /// Returns the name of each recipient's copy, as the customer reports it.
+    pub(super) fn copies(&self) -> Vec<String> {
+        (0..self.recipients).map(|n| format!("{}/r{n}", self.name)).collect()
+    }
+
+    /// Sends the message to its recipients in `domain`. Returns the outcome and the wait for the final reply.
+    pub(super) async fn send(&self, connection: &mut Connection, domain: &str) -> (SendOutcome, Duration) {
+        match connection.send("sender@client.demo.example", &self.recipients(domain), &self.body).await {
+            Ok(reply) if reply.code == 250 => (SendOutcome::Accepted, reply.took),
+            Ok(reply) => (SendOutcome::Refused, reply.took),
+            Err(_) => (SendOutcome::Failed, Duration::ZERO),
+        }
+    }
+}
+
 /// What the client was told.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum SendOutcome {
@@ -83,16 +104,11 @@ pub(super) async fn run(
         }
         let Some(c) = &mut connection else { continue };
         let begun = clock::now();
-        let to: Vec<String> = (0..mail.recipients).map(|n| format!("r{n}@demo.example")).collect();
-        let (outcome, reply) = match c.send("sender@client.demo.example", &to, &mail.body).await {
-            Ok(reply) if reply.code == 250 => (SendOutcome::Accepted, reply.took),
-            Ok(reply) => (SendOutcome::Refused, reply.took),
-            Err(_) => (SendOutcome::Failed, Duration::ZERO),
-        };
+        let (outcome, reply) = mail.send(c, "demo.example").await;
         if outcome != SendOutcome::Accepted {
             connection = None;
         }
-        let copies = (0..mail.recipients).map(|n| format!("{}/r{n}", mail.name)).collect();
+        let copies = mail.copies();
         let sent = SentMessage {
             node,
             outcome,

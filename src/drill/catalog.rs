@@ -1,4 +1,4 @@
-//! Pure. The ten drills: their faults, their targets and their descriptions.
+//! Pure. The built-in drills: their faults, their targets and their descriptions.
 
 use std::collections::BTreeSet;
 
@@ -13,6 +13,8 @@ pub(crate) enum Cause {
     SinkOutage,
     Node(Fault, Target),
     Operator(Feed),
+    /// All nodes of one cluster of a fleet crash.
+    Datacenter,
 }
 
 /// The node that a fault hits unless the operator names one.
@@ -71,8 +73,10 @@ pub(crate) const CUSTOMER_OUTAGE: Drill =
     drill("customer-outage", "A customer's server is down", Cause::SinkOutage, 20);
 pub(crate) const FULL_DISK: Drill =
     drill("full-disk", "A node's disk is full", Cause::Node(Fault::FullDisk, Target::Follower), 10);
+pub(crate) const DATACENTER_LOSS: Drill =
+    drill("datacenter-loss", "A whole datacenter fails", Cause::Datacenter, 20);
 
-pub(crate) const ALL: [&Drill; 10] = [
+pub(crate) const ALL: [&Drill; 11] = [
     &HANDOVER,
     &LEADER_CRASH,
     &NODE_DOWN,
@@ -83,6 +87,7 @@ pub(crate) const ALL: [&Drill; 10] = [
     &NETWORK_FEED,
     &CUSTOMER_OUTAGE,
     &FULL_DISK,
+    &DATACENTER_LOSS,
 ];
 
 impl Feed {
@@ -106,6 +111,7 @@ impl Cause {
     pub(crate) fn fault(self) -> Option<Fault> {
         match self {
             Cause::Node(fault, _) => Some(fault),
+            Cause::Datacenter => Some(Fault::Crash),
             _ => None,
         }
     }
@@ -139,6 +145,12 @@ impl Cause {
                 "Each node stopped as it does on SIGTERM and executed its program again, the leader last. \
                  The next one followed once all nodes took mail."
             }
+            Cause::Datacenter => {
+                "The drill's server delayed its replies for a moment, so that test mail waited. Then all nodes \
+                 of the datacenter replaced their processes by an idle program (execve), as if killed. Another \
+                 datacenter took over, as by “holdfast fleet take-over”, and delivered from its copies. Only \
+                 then did the nodes start again, from their files."
+            }
             Cause::Operator(Feed::Power) => {
                 "The operator was asked to cut the power. The drill waited until the nodes answered neither \
                  it nor their peers, and afterwards checked that they had started anew."
@@ -155,7 +167,7 @@ impl Cause {
 pub(crate) struct Scenario {
     pub(crate) drill: &'static Drill,
     pub(crate) node: Option<u64>,
-    /// The label of the feed; empty for other drills.
+    /// The label of the feed, or the name of the datacenter; empty for other drills.
     pub(crate) label: String,
 }
 
@@ -175,7 +187,7 @@ impl Scenario {
             return Ok(vec![only(id)]);
         }
         Ok(match self.drill.cause {
-            Cause::Handover | Cause::SinkOutage => vec![BTreeSet::new()],
+            Cause::Handover | Cause::SinkOutage | Cause::Datacenter => vec![BTreeSet::new()],
             Cause::Node(_, Target::Leader) => vec![only(leader)],
             Cause::Node(_, Target::Follower) => vec![only(followers.max().unwrap_or(leader))],
             Cause::Node(_, Target::EachInTurn) => followers.chain([leader]).map(only).collect(),

@@ -34,21 +34,45 @@ pub(super) async fn drain(link: &Link, limit: Duration) -> Option<usize> {
 
 /// Waits for delivery and erasure, and reads all nodes.
 pub(super) async fn gather(link: &Link, journal: &Journal, setup: &Setup, limit: Duration) -> Evidence {
+    gather_all(&[(link, setup)], journal, limit).await.pop().unwrap_or_default()
+}
+
+/// As [`gather`], for each cluster. A fleet erases its copies only once all clusters have delivered.
+pub(super) async fn gather_all(
+    clusters: &[(&Link, &Setup)],
+    journal: &Journal,
+    limit: Duration,
+) -> Vec<Evidence> {
     journal.event("sending has ended; waiting for the last deliveries");
-    let waiting = drain(link, limit).await;
-    let applied = link.poll_all().await.values().map(|view| view.applied).max().unwrap_or(0);
-    let mut evidence = Evidence { waiting, ..Evidence::default() };
-    if waiting.unwrap_or(0) == 0 {
+    let mut all = Vec::new();
+    for (link, _) in clusters {
+        all.push(Evidence { waiting: drain(link, limit).await, ..Evidence::default() });
+    }
+    if all.iter().all(|evidence| evidence.waiting.unwrap_or(0) == 0) {
         journal.event("searching each node's files for the test messages");
-        let searches = link.members.iter().map(|member| search(link, journal, member.id, applied, limit));
-        for (member, found) in link.members.iter().zip(join_all(searches).await) {
-            match found {
-                Ok(found) => drop(evidence.searches.insert(member.id, found)),
-                Err(error) => journal.event(&format!("node {} was not searched: {error:#}", member.id)),
-            }
-        }
+        let searches = clusters.iter().zip(&mut all);
+        join_all(searches.map(|((link, _), evidence)| Box::pin(search_all(link, journal, evidence, limit))))
+            .await;
     }
     journal.event("trying the real routes again");
+    for ((link, setup), evidence) in clusters.iter().zip(&mut all) {
+        Box::pin(read_routes_and_ledger(link, setup, evidence)).await;
+    }
+    all
+}
+
+async fn search_all(link: &Link, journal: &Journal, evidence: &mut Evidence, limit: Duration) {
+    let applied = link.poll_all().await.values().map(|view| view.applied).max().unwrap_or(0);
+    let searches = link.members.iter().map(|member| search(link, journal, member.id, applied, limit));
+    for (member, found) in link.members.iter().zip(join_all(searches).await) {
+        match found {
+            Ok(found) => drop(evidence.searches.insert(member.id, found)),
+            Err(error) => journal.event(&format!("node {} was not searched: {error:#}", member.id)),
+        }
+    }
+}
+
+async fn read_routes_and_ledger(link: &Link, setup: &Setup, evidence: &mut Evidence) {
     evidence.routes = Box::pin(link.survey_routes()).await;
     // One failed connection is no broken route.
     if !routes::failures(&setup.routes, &evidence.routes, &evidence.routes.surveys.keys().copied().collect())
@@ -58,7 +82,6 @@ pub(super) async fn gather(link: &Link, journal: &Journal, setup: &Setup, limit:
         evidence.routes = Box::pin(link.survey_routes()).await;
     }
     evidence.after = Balance::of_all(&link.poll_all().await);
-    evidence
 }
 
 /// Searches a node until it is clean, or `erase_within` has passed since it reached `applied`.

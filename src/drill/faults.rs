@@ -20,7 +20,7 @@ use crate::node::drill::lifeline::BEAT;
 use crate::testmail::smtp_client::Connection;
 
 /// Time for a fault to show, and again for the other nodes to relay mail without its nodes.
-const EFFECT_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const EFFECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time without relayed mail, later in a fault, at which the fault is ended early.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -52,12 +52,12 @@ impl Step<'_> {
         }
     }
 
-    fn begin(&self, text: &str) {
+    pub(super) fn begin(&self, text: &str) {
         self.open(&format!("FAULT: {text}"));
         self.note(&|fault, now| fault.began_ms = Some(now));
     }
 
-    fn heal(&self, text: &str) {
+    pub(super) fn heal(&self, text: &str) {
         self.note(&|fault, now| fault.ended_ms = Some(now));
         self.session.journal.event(&format!("HEAL: {text}"));
     }
@@ -180,20 +180,22 @@ impl Step<'_> {
         wait_until(limit, &relays).await
     }
 
-    /// Waits until every node has caught up and accepted a new message. Returns true if so.
-    pub(super) async fn recover(&self) -> bool {
-        let (session, journal) = (self.session, &self.session.journal);
+    /// Waits until every node of `sessions` has caught up and accepted a new message. Returns true if so.
+    pub(super) async fn recover(&self, sessions: &[&Session]) -> bool {
+        let journal = &self.session.journal;
         let since = journal.now_ms();
-        let applied = session.views.borrow().values().map(|view| view.applied).max();
-        let is_back = |id: u64| {
-            let history = journal.history();
-            let last = history.sent.iter().rev().find(|sent| sent.node == id);
-            last.is_some_and(|sent| sent.is_accepted() && sent.begun_ms >= since)
-                && session.is_serving(id)
-                && session.view(id).map(|view| view.applied) >= applied
+        let applied = |session: &&Session| session.views.borrow().values().map(|view| view.applied).max();
+        let applied = Vec::from_iter(sessions.iter().map(applied));
+        let is_back = |(session, applied): (&&Session, &Option<u64>)| {
+            session.link.members.iter().all(|member| {
+                let history = journal.history();
+                let last = history.sent.iter().rev().find(|sent| sent.node == session.number(member.id));
+                last.is_some_and(|sent| sent.is_accepted() && sent.begun_ms >= since)
+                    && session.is_serving(member.id)
+                    && session.view(member.id).map(|view| view.applied) >= *applied
+            })
         };
-        let is_whole =
-            wait_until(self.timeout, &|| session.link.members.iter().all(|member| is_back(member.id))).await;
+        let is_whole = wait_until(self.timeout, &|| sessions.iter().zip(&applied).all(is_back)).await;
         self.note(&|fault, now| fault.recovered_ms = is_whole.then_some(now));
         journal.event(if is_whole { "all nodes take mail" } else { "NOT all nodes take mail again" });
         is_whole
@@ -201,7 +203,7 @@ impl Step<'_> {
 }
 
 /// Sends beats until the node closes the lifeline.
-async fn beat(mut lifeline: Connection) {
+pub(super) async fn beat(mut lifeline: Connection) {
     while lifeline.write(b".").await.is_ok() {
         sleep(BEAT).await;
     }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_control::operations::drill::fleet::Adoption;
 use holdfast_control::operations::drill::inspect::{DrillMember, NodeView};
 use holdfast_control::operations::drill::search::SearchResult;
 use holdfast_control::operations::route_survey::RouteSurvey;
@@ -22,6 +23,43 @@ pub(super) struct Setup {
     pub(super) search_proven: BTreeSet<u64>,
     #[serde(default)]
     pub(super) routes: Routes,
+    /// The clusters of a fleet's drill. All else then names their nodes by [`Place::number`].
+    #[serde(skip)]
+    pub(super) datacenters: Vec<(Place, Setup)>,
+}
+
+impl Setup {
+    /// Returns `node 2`, or in a fleet's drill `node 2 of lv`.
+    pub(super) fn node_name(&self, number: u64) -> String {
+        let named = self.datacenters.iter().find_map(|(place, _)| Some(place.node_name(place.id(number)?)));
+        named.unwrap_or_else(|| format!("node {number}"))
+    }
+}
+
+/// A cluster's place in a fleet's drill, which numbers all nodes from 1.
+#[derive(Clone, Debug)]
+pub(super) struct Place {
+    pub(super) name: String,
+    /// The number of its first node.
+    pub(super) first: u64,
+    /// The ids of its nodes.
+    pub(super) ids: Vec<u64>,
+}
+
+impl Place {
+    /// Returns the number of node `id`.
+    pub(super) fn number(&self, id: u64) -> u64 {
+        self.first + self.ids.iter().take_while(|own| **own != id).count() as u64
+    }
+
+    /// Returns the id of the node with this number, if it is of this cluster.
+    pub(super) fn id(&self, number: u64) -> Option<u64> {
+        self.ids.get(number.checked_sub(self.first)? as usize).copied()
+    }
+
+    pub(super) fn node_name(&self, id: u64) -> String {
+        format!("node {id} of {}", self.name)
+    }
 }
 
 /// The real routes at one time, as each node that answered finds them.
@@ -84,10 +122,12 @@ impl Sent {
     }
 
     /// Describes the attempt if it got no 250.
-    pub(super) fn failure(&self) -> Option<String> {
+    pub(super) fn failure(&self, setup: &Setup) -> Option<String> {
         match &self.answer {
             Answer::Accepted => None,
-            Answer::Refused(why) | Answer::Failed(why) => Some(format!("node {}: {why}", self.node)),
+            Answer::Refused(why) | Answer::Failed(why) => {
+                Some(format!("{}: {why}", setup.node_name(self.node)))
+            }
         }
     }
 
@@ -184,6 +224,20 @@ pub(super) struct FaultRecord {
     pub(super) hands_over: bool,
     /// Sentences on what was seen of a fault that the operator caused.
     pub(super) remarks: Vec<String>,
+    /// The time until which the sink withheld its replies on purpose.
+    #[serde(skip)]
+    pub(super) sink_resumed_ms: Option<u64>,
+    /// The takeover of a crashed datacenter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) take_over: Option<TakeOver>,
+}
+
+/// The answer to a drill's request for a takeover.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum TakeOver {
+    Done(Adoption),
+    Failed(String),
 }
 
 #[derive(Clone, Debug, Default)]
@@ -206,6 +260,28 @@ impl History {
             Record::Sample(sample) => self.samples.push(sample),
             Record::Event(event) => self.events.push(event),
         }
+    }
+
+    /// Returns the attempts and the polls at one cluster of a fleet, under its nodes' own ids.
+    pub(super) fn at(&self, place: &Place) -> History {
+        let sent =
+            self.sent.iter().filter_map(|sent| Some(Sent { node: place.id(sent.node)?, ..sent.clone() }));
+        let samples = self.samples.iter().filter_map(|it| Some(Sample { node: place.id(it.node)?, ..*it }));
+        History { sent: sent.collect(), samples: samples.collect(), ..History::default() }
+    }
+
+    /// Returns each message that the nodes of `fault` accepted and did not deliver before it, with
+    /// its arrival, if any.
+    pub(super) fn left_behind(&self, fault: &FaultRecord) -> BTreeMap<u64, Option<u64>> {
+        let (began_ms, ended_ms) = (fault.began_ms.unwrap_or(0), fault.ended_ms.unwrap_or(u64::MAX));
+        let is_theirs = |sent: &&Sent| fault.nodes.contains(&sent.node) && sent.begun_ms < ended_ms;
+        let accepted = self.sent.iter().filter(is_theirs).filter(|sent| sent.is_accepted());
+        let mut arrivals = BTreeMap::from_iter(accepted.map(|sent| (sent.number, None)));
+        for copy in &self.received {
+            arrivals.entry(copy.number).and_modify(|first| *first = first.or(Some(copy.at_ms)));
+        }
+        arrivals.retain(|_, arrival| arrival.is_none_or(|at_ms| at_ms >= began_ms));
+        arrivals
     }
 
     /// Returns a node's states, each with its start and end.
@@ -288,4 +364,6 @@ pub(super) struct Evidence {
     pub(super) searches: BTreeMap<u64, SearchResult>,
     pub(super) after: Vec<Balance>,
     pub(super) routes: Routes,
+    /// The evidence of each cluster in [`Setup::datacenters`]; empty after an interruption.
+    pub(super) datacenters: Vec<Evidence>,
 }

@@ -5,10 +5,11 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `catalog` | the ten drills |
+//! | `catalog` | the built-in drills |
 //! | `run`, `own` | a built-in drill from start to end; `sink`, `send` and `judge` |
 //! | `session`, `link` | pre-flight checks and polling; requests to the nodes |
 //! | `faults`, `manual` | causing, confirming and healing a fault; faults that the operator causes |
+//! | `fleet`, `fleet_verdict` | the loss of a datacenter, with a session in each cluster; its judgement |
 //! | `traffic`, `sink` | the drill's clients and its destination |
 //! | `history`, `journal`, `evidence` | the record; its writer; the nodes' final state |
 //! | `verdict`, `routes`, `summary` | the judgement; that of the real routes; the result as JSON and text |
@@ -18,6 +19,8 @@
 pub(crate) mod catalog;
 mod evidence;
 mod faults;
+pub(crate) mod fleet;
+mod fleet_verdict;
 mod history;
 pub(crate) mod journal;
 mod link;

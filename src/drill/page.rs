@@ -25,12 +25,13 @@ fn sentence(text: &str) -> String {
 
 /// Renders the whole report.
 pub(crate) fn render(summary: &Summary) -> String {
-    let feed = summary.feed.as_ref().map_or(String::new(), |label| format!(" ({label})"));
+    let feed = summary.label().map_or(String::new(), |label| format!(" ({label})"));
     let title = format!("Drill: {}{feed}", summary.title);
     let body = html! {
         h1 { (title) }
         p.muted {
-            (summary.started.replace('T', " ").replace('Z', " UTC")) " · cluster " (summary.cluster)
+            (summary.started.replace('T', " ").replace('Z', " UTC"))
+            @if summary.datacenters.is_empty() { " · cluster " } @else { " · datacenters " } (summary.cluster)
             " · " (summary.nodes.len()) " nodes"
         }
         (verdict(summary))
@@ -52,7 +53,7 @@ pub(crate) fn render(summary: &Summary) -> String {
         }
         (plots(summary))
         (timeline(summary))
-        (balance(summary))
+        @for (name, balances) in summary.balances() { (balance(name, balances)) }
         (nodes(summary))
         (method(summary))
     };
@@ -68,7 +69,8 @@ fn verdict(summary: &Summary) -> Markup {
             @if let Some(why) = &summary.interrupted { p { (sentence(why)) } }
             @if summary.verdict == Verdict::Kept {
                 p {
-                    "The cluster accepted " (summary.figures.accepted)
+                    @if summary.datacenters.is_empty() { "The cluster" } @else { "The fleet" }
+                    " accepted " (summary.figures.accepted)
                     " test messages, delivered all of them, and kept no copy."
                     @if summary.figures.twice > 0 { " Of these, " (summary.figures.twice) " arrived twice." }
                     @if let Some(ms) = summary.figures.longest_wait_ms {
@@ -92,6 +94,7 @@ fn plots(summary: &Summary) -> Markup {
     let (accepted, delivered) = (rate(&series.accepted), rate(&series.delivered));
     let flow = [("area", "accepted", &accepted[..]), ("curve", "delivered", &delivered[..])];
     let (waits, queued) = ([("area dark", "", &series.wait_ms[..])], [("area", "", &series.queued[..])]);
+    let queue = if summary.datacenters.is_empty() { "queue" } else { "longest queue" };
     let count = |count: u64| if count < 100_000 { count.to_string() } else { format!("{}k", count / 1000) };
     html! {
         h2 { "What happened" }
@@ -101,7 +104,7 @@ fn plots(summary: &Summary) -> Markup {
             p.note { "The rate is lower while a node is out, because the drill does not redirect its share." }
         }
         (plot::curves(summary, "Longest wait of a sender at a living node", &waits, measured_duration))
-        (plot::curves(summary, "Messages in the queue, customers' mail included", &queued, count))
+        (plot::curves(summary, &format!("Messages in the {queue}, customers' mail included"), &queued, count))
     }
 }
 
@@ -119,22 +122,21 @@ fn timeline(summary: &Summary) -> Markup {
     }
 }
 
-fn balance(summary: &Summary) -> Markup {
+fn balance(name: Option<&str>, balances: [Option<Balance>; 2]) -> Markup {
     let row = |class: &str, label: &str, value: fn(Balance) -> u64| {
         html! {
             tr class=(class) {
                 td { (label) }
-                @for balance in [summary.before, summary.after] {
+                @for balance in balances {
                     td.number { @if let Some(balance) = balance { (value(balance)) } @else { "unknown" } }
                 }
             }
         }
     };
-    let has_moved =
-        [summary.before, summary.after].iter().flatten().any(|it| it.ledger.adopted + it.ledger.ceded > 0);
+    let has_moved = balances.iter().flatten().any(|it| it.ledger.adopted + it.ledger.ceded > 0);
     html! {
         section.whole {
-            h2 { "Balance of the whole cluster" }
+            h2 { "Balance of " (name.unwrap_or("the whole cluster")) }
             table {
                 tr { th { "Messages" } th.number { "Before" } th.number { "After" } }
                 (row("key", "Accepted", |own| own.ledger.accepted))
@@ -167,7 +169,7 @@ fn nodes(summary: &Summary) -> Markup {
                 @for node in &summary.nodes {
                     tr {
                         td {
-                            b { (node.id) }
+                            b { @if let Some(name) = &node.name { (name) } @else { (node.id) } }
                             span.muted { "power " (node.power) }
                             span.muted { "network " (node.network) }
                         }

@@ -10,6 +10,7 @@ use super::summary::Summary;
 /// Height of a plot's data area, in CSS pixels.
 const HEIGHT: u64 = 96;
 const LANE_HEIGHT: u64 = 24;
+const NAME_CHARS_MAX: usize = 7;
 const AXIS_HEIGHT: u64 = 22;
 /// Most intervals between the labels of the time axis.
 const TIME_TICKS: u64 = 6;
@@ -64,7 +65,11 @@ fn frame(summary: &Summary, title: &str, legend: &[(&str, &str)], height: u64, c
 pub(super) fn node_states(summary: &Summary) -> Markup {
     let lanes = html! {
         @for (node, top) in summary.nodes.iter().zip((0..).map(|n| n * LANE_HEIGHT)) {
-            text x="-6" y=(top + 16) text-anchor="end" { "node " (node.id) }
+            text x="-6" y=(top + 16) text-anchor="end" {
+                // The margin has room for the end of a name.
+                @if let Some(name) = &node.name { (name.get(name.len().saturating_sub(NAME_CHARS_MAX)..).unwrap_or(name)) }
+                @else { "node " (node.id) }
+            }
             @for (state, class, label) in STATES {
                 @for (_, from, to) in node.states.iter().filter(|span| span.0 == state) {
                     // An outage is also thinner, for print without colour.

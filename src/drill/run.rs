@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::AdminClient;
 use holdfast_control::operations::drill::state::Fault;
@@ -19,9 +19,9 @@ use super::traffic::{Load, Traffic};
 use super::{evidence, manual};
 
 /// Longest time of undisturbed traffic before and after the fault.
-const BASELINE: Duration = Duration::from_secs(3);
+pub(super) const BASELINE: Duration = Duration::from_secs(3);
 /// Time without an answer from any node after which the nodes have healed and the drill gives up.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(5);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The operator's choices for a built-in drill.
@@ -64,21 +64,27 @@ async fn exercise(session: &Session, setup: &Setup, plan: &Plan) -> anyhow::Resu
         traffic.run().await;
         Ok(())
     };
-    let faults = async { Box::pin(cause_faults(session, plan)).await.map(|()| traffic.stop()) };
+    let faults = async { Box::pin(cause_faults(session, setup, plan)).await.map(|()| traffic.stop()) };
     futures_util::future::try_join(send, faults).await?;
     Ok(Box::pin(evidence::gather(&session.link, &session.journal, setup, plan.timeout)).await)
 }
 
-async fn cause_faults(session: &Session, plan: &Plan) -> anyhow::Result<()> {
-    let (cause, baseline) = (plan.scenario.drill.cause, BASELINE.min(plan.duration));
-    let flows = wait_until(plan.timeout, &|| !session.journal.history().received.is_empty()).await;
-    sleep(baseline).await;
-    let failed = session.journal.history().sent.iter().find_map(|sent| sent.failure());
+/// Lets undisturbed mail flow for a moment, and fails unless all of it is accepted.
+pub(super) async fn check_flow(journal: &Journal, setup: &Setup, plan: &Plan) -> anyhow::Result<()> {
+    let flows = wait_until(plan.timeout, &|| !journal.history().received.is_empty()).await;
+    sleep(BASELINE.min(plan.duration)).await;
+    let failed = journal.history().sent.iter().find_map(|sent| sent.failure(setup));
     ensure!(
         flows && failed.is_none(),
         "mail fails even without a fault ({})",
         failed.unwrap_or("no delivery".into())
     );
+    Ok(())
+}
+
+async fn cause_faults(session: &Session, setup: &Setup, plan: &Plan) -> anyhow::Result<()> {
+    let (cause, baseline) = (plan.scenario.drill.cause, BASELINE.min(plan.duration));
+    check_flow(&session.journal, setup, plan).await?;
     // Leadership may have moved since the pre-flight checks.
     let survey = session.link.call_leader(&calls::drill_survey(&session.link.secret)).await?;
     for nodes in plan.scenario.steps(&survey)? {
@@ -88,8 +94,9 @@ async fn cause_faults(session: &Session, plan: &Plan) -> anyhow::Result<()> {
             Cause::SinkOutage => step.take_sink_down().await?,
             Cause::Node(fault, _) => step.inflict(fault).await?,
             Cause::Operator(feed) => manual::cut_feed(&step, feed, &plan.scenario.label).await?,
+            Cause::Datacenter => bail!("{} is a drill of a fleet", plan.scenario.drill.name),
         }
-        if !step.recover().await {
+        if !step.recover(&[session]).await {
             break;
         }
         let is_momentary = matches!(cause, Cause::Handover | Cause::Node(Fault::Restart, _));
@@ -98,7 +105,7 @@ async fn cause_faults(session: &Session, plan: &Plan) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn show_progress(journal: &Journal) -> Infallible {
+pub(super) async fn show_progress(journal: &Journal) -> Infallible {
     loop {
         sleep(PROGRESS_INTERVAL).await;
         let history = journal.history();

@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 
 use super::catalog::Scenario;
 use super::evidence;
-use super::history::{Balance, NodeState, Record, Sample, Setup};
+use super::history::{Balance, NodeState, Place, Record, Sample, Setup};
 use super::journal::Journal;
 use super::link::{Link, POLL_INTERVAL, leader_among};
 use super::sink::{Sink, SinkMode};
@@ -40,14 +40,63 @@ const END_TIMEOUT: Duration = Duration::from_secs(8);
 /// The addresses between the command and the nodes.
 pub(crate) struct Addresses {
     pub(crate) sink: SocketAddr,
-    /// SMTP addresses that replace those which the nodes report.
-    pub(crate) smtp: BTreeMap<u64, String>,
+    /// SMTP addresses that replace those which the nodes report, by node; in a fleet's drill also by cluster.
+    pub(crate) smtp: BTreeMap<(Option<String>, u64), String>,
+}
+
+impl Addresses {
+    /// Fails unless each SMTP address is for a node of `candidates`.
+    pub(super) fn check(&self, candidates: &[Candidate]) -> anyhow::Result<()> {
+        let is_member = |(name, id): &(Option<String>, u64)| {
+            candidates.iter().any(|it| it.name() == *name && it.smtp.contains_key(id))
+        };
+        ensure!(self.smtp.keys().all(is_member), "--smtp names a node that is not a member");
+        Ok(())
+    }
+}
+
+/// A cluster that is fit for a drill.
+pub(super) struct Candidate {
+    pub(super) link: Link,
+    pub(super) leader: DrillMember,
+    survey: Survey,
+    place: Option<Place>,
+    views: BTreeMap<u64, NodeView>,
+    smtp: BTreeMap<u64, String>,
+}
+
+impl Candidate {
+    /// Checks that all members are well, and that the cluster can bear each of `losses`.
+    pub(super) async fn check(
+        (link, survey): (Link, Survey),
+        place: Option<Place>,
+        losses: Vec<BTreeSet<u64>>,
+        addresses: &Addresses,
+    ) -> anyhow::Result<Candidate> {
+        let leader = survey.members.iter().find(|member| Some(member.id) == survey.leader);
+        let leader = leader.context("the cluster has no leader: see `holdfast status`")?.clone();
+        link.ask(leader.id, DrillAction::CheckCluster(losses)).await?;
+        let (mut views, mut smtp) = (BTreeMap::new(), BTreeMap::new());
+        for member in &survey.members {
+            let view = link.view(member.id).await?;
+            let given = addresses.smtp.get(&(place.as_ref().map(|place| place.name.clone()), member.id));
+            smtp.insert(member.id, given.cloned().map_or_else(|| smtp_address(member, &view), Ok)?);
+            views.insert(member.id, NodeView { has_ended: false, ..view });
+        }
+        Ok(Candidate { link, leader, survey, place, views, smtp })
+    }
+
+    pub(super) fn name(&self) -> Option<String> {
+        self.place.as_ref().map(|place| place.name.clone())
+    }
 }
 
 pub(super) struct Session {
     pub(super) link: Link,
     pub(super) journal: Arc<Journal>,
     pub(super) sink: Arc<Sink>,
+    /// The cluster's place, in a fleet's drill.
+    pub(super) place: Option<Place>,
     /// The latest state of each node that answers.
     pub(super) views: RefCell<BTreeMap<u64, NodeView>>,
 }
@@ -62,28 +111,29 @@ impl Session {
     ) -> anyhow::Result<(Rc<Session>, Setup)> {
         let (link, survey) = Link::open(client).await?;
         let losses = scenario.map(|scenario| scenario.steps(&survey)).transpose()?.unwrap_or_default();
-        let leader = survey.members.iter().find(|member| Some(member.id) == survey.leader);
-        let leader = leader.context("the cluster has no leader: see `holdfast status`")?;
-        link.ask(leader.id, DrillAction::CheckCluster(losses)).await?;
-        let (mut views, mut smtp) = (BTreeMap::new(), BTreeMap::new());
-        for member in &survey.members {
-            let view = link.view(member.id).await?;
-            smtp.insert(member.id, smtp_address(member, &view, addresses)?);
-            views.insert(member.id, NodeView { has_ended: false, ..view });
-        }
-        ensure!(
-            addresses.smtp.keys().all(|id| smtp.contains_key(id)),
-            "--smtp names a node that is not a member"
-        );
+        let candidate = Candidate::check((link, survey), None, losses, addresses).await?;
+        addresses.check(std::slice::from_ref(&candidate))?;
+        let (leader, secret) = (&candidate.leader.admin, &candidate.link.secret);
         let journal = Arc::new(journal);
-        let sink = Sink::start(addresses.sink, &leader.admin, &link.secret, journal.clone()).await?;
+        let sink = Sink::start(addresses.sink, leader, secret, journal.clone()).await?;
         let name = scenario.map_or("sink".into(), Scenario::name);
+        let fault = scenario.and_then(|scenario| scenario.drill.cause.fault());
+        Session::start(candidate, name, fault, journal, sink).await
+    }
+
+    /// Begins the drill `name` in a checked cluster, whose nodes must allow `fault`.
+    pub(super) async fn start(
+        Candidate { link, leader, survey, place, views, smtp }: Candidate,
+        name: String,
+        fault: Option<Fault>,
+        journal: Arc<Journal>,
+        sink: Arc<Sink>,
+    ) -> anyhow::Result<(Rc<Session>, Setup)> {
         link.ask(leader.id, DrillAction::Begin(name, sink.address)).await?;
-        let session = Rc::new(Session { link, journal, sink, views: RefCell::new(views) });
+        let session = Rc::new(Session { link, journal, sink, place, views: RefCell::new(views) });
         for member in &survey.members {
             tokio::task::spawn_local(session.clone().watch(member.id));
         }
-        let fault = scenario.and_then(|scenario| scenario.drill.cause.fault());
         match Box::pin(session.prepare(survey, smtp, fault)).await {
             Ok(setup) => Ok((session, setup)),
             Err(error) => {
@@ -104,16 +154,13 @@ impl Session {
         for id in smtp.keys() {
             link.ask(*id, DrillAction::CheckNode(fault)).await?;
         }
-        journal.event(&format!(
-            "all {} nodes are healthy; node {} leads",
-            smtp.len(),
-            survey.leader.unwrap_or(0)
-        ));
-        journal.progress(&format!(
-            "{} is routed to this command at {}",
-            drill_domain::domain(&link.secret),
-            self.sink.address
-        ));
+        let of = self.place.as_ref().map_or(String::new(), |place| format!(" of {}", place.name));
+        let leader = survey.leader.unwrap_or(0);
+        journal.event(&format!("all {} nodes{of} are healthy; node {leader} leads", smtp.len()));
+        if self.place.as_ref().is_none_or(|place| place.first == 1) {
+            let (domain, sink) = (drill_domain::domain(&link.secret), self.sink.address);
+            journal.progress(&format!("{domain} is routed to this command at {sink}"));
+        }
         self.sink.set_mode(SinkMode::Paused);
         let proven = try_join_all(smtp.iter().map(|(id, address)| self.send_control(*id, address))).await;
         self.sink.set_mode(SinkMode::Up);
@@ -124,7 +171,7 @@ impl Session {
             "the leader delivers nothing to {}: see its mail log, and --sink",
             self.sink.address
         );
-        journal.progress("trying the real routes from every node");
+        journal.progress(&format!("trying the real routes from every node{of}"));
         Ok(Setup {
             secret: link.secret.clone(),
             cluster: survey.cluster,
@@ -134,6 +181,7 @@ impl Session {
             before: Balance::of_all(&link.poll_all().await),
             search_proven,
             routes: Box::pin(link.survey_routes()).await,
+            datacenters: Vec::new(),
         })
     }
 
@@ -164,7 +212,7 @@ impl Session {
             let asked_ms = self.journal.now_ms();
             let view = self.link.poll(node).await;
             self.journal.record(Record::Sample(Sample {
-                node,
+                node: self.number(node),
                 at_ms: if view.is_some() { self.journal.now_ms() } else { asked_ms },
                 state: NodeState::of(view.as_ref()),
                 lacks_quorum: view.as_ref().is_some_and(|view| !view.has_quorum),
@@ -173,7 +221,7 @@ impl Session {
             }));
             let state = describe(view.as_ref());
             if state != known {
-                self.journal.event(&format!("node {node} {state}"));
+                self.journal.event(&format!("{} {state}", self.node_name(node)));
                 known = state;
             }
             match view {
@@ -182,6 +230,15 @@ impl Session {
             };
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Returns the number by which the history names node `id`.
+    pub(super) fn number(&self, id: u64) -> u64 {
+        self.place.as_ref().map_or(id, |place| place.number(id))
+    }
+
+    fn node_name(&self, id: u64) -> String {
+        self.place.as_ref().map_or_else(|| format!("node {id}"), |place| place.node_name(id))
     }
 
     pub(super) fn view(&self, id: u64) -> Option<NodeView> {
@@ -271,10 +328,7 @@ fn describe(view: Option<&NodeView>) -> String {
     }
 }
 
-fn smtp_address(member: &DrillMember, view: &NodeView, addresses: &Addresses) -> anyhow::Result<String> {
-    if let Some(address) = addresses.smtp.get(&member.id) {
-        return Ok(address.clone());
-    }
+fn smtp_address(member: &DrillMember, view: &NodeView) -> anyhow::Result<String> {
     let listener = view.smtp.with_context(|| {
         format!("node {} has no listener without login or implicit TLS: add one, or use --smtp", member.id)
     })?;

@@ -20,6 +20,8 @@ use crate::testmail::smtp_server::{self, Inbox};
 
 /// Connections served at once; further ones are closed.
 const CONNECTIONS_MAX: usize = 512;
+/// Nodes that one step can take out.
+const LIFELINES_MAX: usize = 16;
 const LIFELINE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -27,6 +29,8 @@ pub(super) enum SinkMode {
     Up,
     /// Withholds the greeting, so that mail stays queued without a failed attempt.
     Paused,
+    /// Greets, as lifelines need, but withholds the reply to MAIL.
+    Stalled,
     /// Answers 421.
     Down,
 }
@@ -57,7 +61,7 @@ impl Sink {
             );
         }
         let listener = TcpListener::bind(address).await.with_context(|| format!("--sink {address}"))?;
-        let (found, lifelines) = mpsc::channel(1);
+        let (found, lifelines) = mpsc::channel(LIFELINES_MAX);
         let sink = Arc::new(Sink {
             address: listener.local_addr()?,
             refusals: AtomicU64::new(0),
@@ -101,6 +105,10 @@ impl Inbox for Sink {
         let is_down = *self.mode.borrow() == SinkMode::Down || self.journal.failure.get().is_some();
         self.refusals.fetch_add(u64::from(is_down), Ordering::Relaxed);
         is_down
+    }
+
+    fn is_stalled(&self) -> bool {
+        *self.mode.borrow() == SinkMode::Stalled
     }
 
     fn has_mailbox(&self, local: &str) -> bool {

@@ -24,6 +24,9 @@ pub(crate) struct Summary {
     pub(crate) drill: &'static str,
     /// The label of the feed that was cut.
     pub(super) feed: Option<String>,
+    /// The datacenter that crashed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) datacenter: Option<String>,
     pub(super) title: &'static str,
     pub(super) id: String,
     pub(super) cluster: String,
@@ -39,6 +42,9 @@ pub(crate) struct Summary {
     pub(super) checks: Vec<Check>,
     pub(super) before: Option<Balance>,
     pub(super) after: Option<Balance>,
+    /// The clusters of a fleet's drill, whose balances replace `before` and `after`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) datacenters: Vec<DatacenterSummary>,
     pub(super) method: &'static str,
     pub(super) faults: Vec<FaultRecord>,
     pub(super) nodes: Vec<NodeSummary>,
@@ -47,8 +53,20 @@ pub(crate) struct Summary {
 }
 
 #[derive(Serialize)]
+pub(crate) struct DatacenterSummary {
+    pub(crate) name: String,
+    pub(super) cluster: String,
+    pub(super) before: Option<Balance>,
+    pub(super) after: Option<Balance>,
+}
+
+#[derive(Serialize)]
 pub(super) struct NodeSummary {
+    /// In a fleet's drill, the node's number among all.
     pub(super) id: u64,
+    /// In a fleet's drill, its cluster and its id there, as `lv/2`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) name: Option<String>,
     pub(super) power: String,
     pub(super) network: String,
     pub(super) accepted: usize,
@@ -120,10 +138,23 @@ impl Summary {
     /// Returns the part that the cluster keeps.
     pub(crate) fn record(&self) -> DrillRecord {
         DrillRecord {
-            drill: self.feed.as_ref().map_or(self.drill.into(), |feed| format!("{} {feed}", self.drill)),
+            drill: self.label().map_or(self.drill.into(), |label| format!("{} {label}", self.drill)),
             title: self.outage().map_or(self.title.into(), |outage| format!("{}. {outage}", self.title)),
             started_at: self.started.clone().try_into().unwrap_or_default(),
             verdict: self.verdict,
+        }
+    }
+
+    /// Returns the feed or the datacenter that failed.
+    pub(super) fn label(&self) -> Option<&String> {
+        self.feed.as_ref().or(self.datacenter.as_ref())
+    }
+
+    /// Returns each cluster's name, none outside a fleet, with its balances before and after.
+    pub(super) fn balances(&self) -> Vec<(Option<&str>, [Option<Balance>; 2])> {
+        match self.datacenters.as_slice() {
+            [] => vec![(None, [self.before, self.after])],
+            all => all.iter().map(|own| (Some(own.name.as_str()), [own.before, own.after])).collect(),
         }
     }
 
@@ -144,6 +175,10 @@ impl Summary {
             let states = history.states(member.id).into_iter().filter(|(_, from, _)| *from < end_ms);
             NodeSummary {
                 id: member.id,
+                name: setup
+                    .datacenters
+                    .iter()
+                    .find_map(|(it, _)| Some(format!("{}/{}", it.name, it.id(member.id)?))),
                 power: member.power.clone(),
                 network: member.network.clone(),
                 accepted: count(|answer| *answer == Answer::Accepted),
@@ -155,10 +190,20 @@ impl Summary {
         });
         let drill = scenario.map(|scenario| scenario.drill);
         let started = DateTime::from_timestamp_millis(setup.started_unix_ms).unwrap_or_default();
+        let label = scenario.map(|scenario| scenario.label.clone()).filter(|label| !label.is_empty());
+        let datacenters =
+            setup.datacenters.iter().enumerate().map(|(index, (place, own))| DatacenterSummary {
+                name: place.name.clone(),
+                cluster: own.cluster.clone(),
+                before: own.before.first().copied(),
+                after: evidence.datacenters.get(index).and_then(|own| own.after.first().copied()),
+            });
         let summary = Summary {
             headline: String::new(),
             drill: drill.map_or("own", |drill| drill.name),
-            feed: scenario.map(|scenario| scenario.label.clone()).filter(|label| !label.is_empty()),
+            feed: label.clone().filter(|_| setup.datacenters.is_empty()),
+            datacenter: label.filter(|_| !setup.datacenters.is_empty()),
+            datacenters: datacenters.collect(),
             title: drill.map_or("The operator's own scenario", |drill| drill.title),
             id: drill_domain::id(&setup.secret),
             cluster: setup.cluster.clone(),
@@ -232,20 +277,8 @@ impl Summary {
     pub(crate) fn text(&self) -> String {
         let figures = Table::new(0).left("", 31).right("", 8);
         let mut lines = Vec::from(self.figure_rows().map(|(label, value, _)| figures.row(&[&label, &value])));
-        lines.push("\nwhole cluster   accepted = handed off + waiting + settled otherwise".into());
-        for (when, balance) in [("before", self.before), ("after", self.after)] {
-            lines.push(balance.map_or(
-                format!("  {when:<8}{:>14}", "unknown"),
-                |Balance { ledger, waiting, .. }| {
-                    let sign = if ledger.balances(waiting) { '=' } else { '≠' };
-                    format!(
-                        "  {when:<8}{:>14} {sign} {:>10} + {waiting:>7} + {:>17}",
-                        ledger.accepted + ledger.adopted,
-                        ledger.handed_off,
-                        ledger.settled_otherwise() + ledger.ceded
-                    )
-                },
-            ));
+        for (name, balances) in self.balances() {
+            lines.extend(balance_lines(name.unwrap_or("whole cluster"), balances));
         }
         lines.push(String::new());
         for Check { promise, verdict, finding, .. } in &self.checks {
@@ -259,4 +292,29 @@ impl Summary {
         lines.push(format!("\n{}.", self.headline));
         lines.join("\n")
     }
+}
+
+/// Words one cluster's balances. Adopted mail counts as accepted, and ceded mail as settled otherwise.
+fn balance_lines(name: &str, [before, after]: [Option<Balance>; 2]) -> [String; 3] {
+    let line = |when: &str, balance: Option<Balance>| {
+        let Some(Balance { ledger, waiting, .. }) = balance else {
+            return format!("  {when:<8}{:>14}", "unknown");
+        };
+        let sign = if ledger.balances(waiting) { '=' } else { '≠' };
+        let (entered, otherwise) =
+            (ledger.accepted + ledger.adopted, ledger.settled_otherwise() + ledger.ceded);
+        let line = format!(
+            "  {when:<8}{entered:>14} {sign} {:>10} + {waiting:>7} + {otherwise:>17}",
+            ledger.handed_off
+        );
+        match (ledger.adopted, ledger.ceded) {
+            (0, 0) => line,
+            (adopted, ceded) => format!("{line}   with {adopted} adopted, {ceded} ceded"),
+        }
+    };
+    [
+        format!("\n{name:<15} accepted = handed off + waiting + settled otherwise"),
+        line("before", before),
+        line("after", after),
+    ]
 }

@@ -19,19 +19,28 @@ fn quote(word: &str) -> String {
     format!("\"{}\"", word.replace('\\', "\\\\").replace('"', "\\\"").replace('%', "%%").replace('$', "$$"))
 }
 
-/// Builds the units that run `command` as `user` at the times of `calendar`.
-pub(crate) fn units(drill: &str, calendar: &str, user: &str, command: &[String]) -> anyhow::Result<Units> {
+/// Builds the units that run `command` as `user` at the times of `calendar`, with the `variables`.
+pub(crate) fn units(
+    drill: &str,
+    calendar: &str,
+    user: &str,
+    variables: &[String],
+    command: &[String],
+) -> anyhow::Result<Units> {
     let is_line = |text: &str| !text.trim().is_empty() && !text.contains(char::is_control);
     ensure!(is_line(calendar), "--on must be a systemd calendar time, such as \"Tue 10:00\"");
     ensure!(
-        is_line(user) && command.iter().all(|word| is_line(word)),
+        is_line(user) && command.iter().chain(variables).all(|word| is_line(word)),
         "an argument is empty or has a control character"
     );
     let command = command.iter().map(|word| quote(word)).collect::<Vec<_>>().join(" ");
+    // `$` has no meaning in `Environment=`.
+    let assign = |variable: &String| format!("Environment={}\n", quote(variable).replace("$$", "$"));
+    let variables = String::from_iter(variables.iter().map(assign));
     let service = format!(
         "[Unit]\nDescription=Holdfast drill: {drill}\nWants=network-online.target\n\
          After=network-online.target\n\n[Service]\nType=oneshot\nUser={user}\n\
-         StateDirectory=holdfast-drills\nWorkingDirectory=%S/holdfast-drills\nExecStart={command}\n"
+         StateDirectory=holdfast-drills\nWorkingDirectory=%S/holdfast-drills\n{variables}ExecStart={command}\n"
     );
     // Without `Persistent=`, a missed drill is not made up for at an unexpected time.
     let timer = format!(

@@ -8,7 +8,7 @@ use holdfast_core::text::{counted, measured_duration};
 use serde::Serialize;
 
 use super::history::{Answer, Balance, Evidence, History, Setup};
-use super::routes;
+use super::{fleet_verdict, routes};
 pub(crate) use holdfast_control::operations::drill::record::Verdict;
 
 /// Time around a change of leader in which a delivery's result may have been lost.
@@ -83,10 +83,10 @@ impl<'a> Judge<'a> {
             twice: self.repeated(&|_| true).len(),
             not_accepted: attempts.iter().filter(|sent| !sent.is_accepted()).count(),
             no_answer_ms: self.history.no_answer_ms(),
-            no_quorum_ms: self.history.no_quorum_ms(),
+            no_quorum_ms: self.spared().iter().map(History::no_quorum_ms).max().unwrap_or(0),
             longest_wait_ms: attempts.iter().map(|sent| sent.wait_ms()).max(),
             delivery_pause_ms: self.delivery_pause_ms().filter(|_| self.missing.is_empty()),
-            bodies_readable: (self.erasure().0 != Unchecked).then_some(readable),
+            bodies_readable: (self.in_each(|own| own.erasure()).0 != Unchecked).then_some(readable),
         }
     }
 
@@ -96,14 +96,20 @@ impl<'a> Judge<'a> {
             ("no_loss", "No accepted mail is lost", self.loss()),
             ("intact", "Mail arrives unchanged", self.integrity()),
             ("duplicates", "No needless duplicates", self.duplicates()),
-            ("erasure", "Delivered mail is erased", self.erasure()),
-            ("balance", "The balance holds", self.balance()),
+            ("erasure", "Delivered mail is erased", self.erasure_everywhere()),
+            ("balance", "The balance holds", self.in_each(|own| own.balance())),
         ];
-        if is_built_in {
-            all.push(("service", "Living nodes keep serving", self.service()));
-            all.push(("recovery", "The cluster recovers", self.recovery()));
+        let is_fleet = !self.setup.datacenters.is_empty();
+        if is_fleet {
+            all.push(("take_over", "Another datacenter takes over", fleet_verdict::take_over(self.history)));
         }
-        let routes = routes::judge(&self.setup.routes, &self.evidence.routes, &self.history.samples);
+        if is_built_in {
+            let recovers = if is_fleet { "The fleet recovers" } else { "The cluster recovers" };
+            all.push(("service", "Living nodes keep serving", self.service()));
+            all.push(("recovery", recovers, self.recovery()));
+        }
+        let routes =
+            self.in_each(|own| routes::judge(&own.setup.routes, &own.evidence.routes, &own.history.samples));
         all.push(("routes", "Routes keep working", routes));
         let check = |(name, promise, (verdict, finding)): (_, _, Finding)| {
             let (verdict, finding) = match verdict {
@@ -116,6 +122,29 @@ impl<'a> Judge<'a> {
             Check { name, promise, verdict, finding }
         };
         all.into_iter().map(check).collect()
+    }
+
+    /// Applies `judge` to the one cluster, or to each cluster of a fleet.
+    fn in_each(&self, judge: fn(&Judge) -> Finding) -> Finding {
+        if self.setup.datacenters.is_empty() {
+            return judge(self);
+        }
+        let clusters = self.setup.datacenters.iter().zip(&self.evidence.datacenters);
+        fleet_verdict::join(&Vec::from_iter(clusters.map(|((place, setup), evidence)| {
+            // A cluster rightly keeps the copies of mail that waits in another.
+            let evidence = Evidence { waiting: self.evidence.waiting, ..evidence.clone() };
+            (place.name.as_str(), judge(&Judge::new(setup, &self.history.at(place), &evidence)))
+        })))
+    }
+
+    /// Returns the history of the one cluster, or of each cluster of a fleet that did not crash.
+    fn spared(&self) -> Vec<History> {
+        if self.setup.datacenters.is_empty() {
+            return vec![History { samples: self.history.samples.clone(), ..History::default() }];
+        }
+        let places = self.setup.datacenters.iter().map(|(place, _)| place);
+        let is_spared = |first: u64| self.history.faults.iter().all(|fault| !fault.nodes.contains(&first));
+        places.filter(|place| is_spared(place.first)).map(|place| self.history.at(place)).collect()
     }
 
     /// Counts the missing messages that cannot be in the queue. `None` while all of them may be.
@@ -165,14 +194,22 @@ impl<'a> Judge<'a> {
 
     /// Returns each unplanned change of leader: the last sight of the old and the first of the new.
     fn failovers(&self) -> Vec<(u64, u64)> {
-        let mut terms: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
-        for sample in &self.history.samples {
-            if let Some(term) = sample.leads {
-                terms.entry(term).or_insert((sample.at_ms, 0)).1 = sample.at_ms;
+        let mut changes = Vec::new();
+        for history in self.spared() {
+            let mut terms: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
+            for sample in &history.samples {
+                if let Some(term) = sample.leads {
+                    terms.entry(term).or_insert((sample.at_ms, 0)).1 = sample.at_ms;
+                }
             }
+            let pairs = terms.values().zip(terms.values().skip(1));
+            changes.extend(pairs.map(|(old, new)| (old.1.min(new.0), new.0)));
         }
-        let pairs = terms.values().zip(terms.values().skip(1));
-        let mut changes: Vec<(u64, u64)> = pairs.map(|(old, new)| (old.1.min(new.0), new.0)).collect();
+        if !self.setup.datacenters.is_empty() {
+            // A crashed datacenter delivers nothing more, so only the moment of the crash counts.
+            changes.extend(self.history.faults.iter().filter_map(|fault| fault.began_ms.zip(fault.began_ms)));
+            changes.sort_unstable();
+        }
         for fault in self.history.faults.iter().filter(|fault| fault.hands_over) {
             if let Some(planned) = changes.iter().position(|(_, new)| *new >= fault.ordered_ms) {
                 changes.remove(planned);
@@ -232,8 +269,18 @@ impl<'a> Judge<'a> {
         } else if let Some(nodes) = self.members_without(&|id| self.setup.search_proven.contains(&id)) {
             (Unchecked, format!("the search on {nodes} was not shown to find a queued body"))
         } else {
-            let mib = searches.values().map(|search| search.bytes).sum::<u64>() >> 20;
-            (Kept, format!("no body is readable in {mib} MiB of files on {} nodes", searches.len()))
+            (Kept, String::new())
+        }
+    }
+
+    fn erasure_everywhere(&self) -> Finding {
+        let searches = &self.evidence.searches;
+        let mib = searches.values().map(|search| search.bytes).sum::<u64>() >> 20;
+        match self.in_each(|own| own.erasure()) {
+            (Kept, _) => {
+                (Kept, format!("no body is readable in {mib} MiB of files on {} nodes", searches.len()))
+            }
+            finding => finding,
         }
     }
 
@@ -282,7 +329,7 @@ impl<'a> Judge<'a> {
 
     fn service(&self) -> Finding {
         let attempts = self.history.at_living_nodes();
-        let failures: Vec<String> = attempts.iter().filter_map(|sent| sent.failure()).collect();
+        let failures: Vec<String> = attempts.iter().filter_map(|sent| sent.failure(self.setup)).collect();
         if self.history.faults.iter().any(|fault| fault.stalled) {
             (Broken, "the cluster stopped relaying mail during the fault".into())
         } else if let Some(first) = failures.first().filter(|_| self.evidence.interrupted.is_none()) {
@@ -317,7 +364,9 @@ impl<'a> Judge<'a> {
         let pauses = received.iter().enumerate().rev().map(|(n, copy)| {
             oldest = oldest.min(*begun.get(&copy.number).unwrap_or(&copy.at_ms));
             let previous = received[..n].last().map_or(0, |previous| previous.at_ms);
-            copy.at_ms.saturating_sub(previous.max(oldest))
+            let resumed = self.history.faults.iter().filter_map(|fault| fault.sink_resumed_ms);
+            let resumed = resumed.filter(|at_ms| *at_ms <= copy.at_ms).max().unwrap_or(0);
+            copy.at_ms.saturating_sub(previous.max(oldest).max(resumed))
         });
         pauses.max()
     }
@@ -325,13 +374,14 @@ impl<'a> Judge<'a> {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_control::operations::drill::fleet::Adoption;
     use holdfast_control::operations::drill::inspect::DrillMember;
     use holdfast_control::operations::drill::search::SearchResult;
     use holdfast_control::operations::route_survey::RouteSurvey;
     use holdfast_core::queue::ledger::Ledger;
 
     use super::*;
-    use crate::drill::history::{FaultRecord, NodeState, Received, Routes, Sample, Sent};
+    use crate::drill::history::{FaultRecord, NodeState, Place, Received, Routes, Sample, Sent, TakeOver};
 
     struct Case {
         setup: Setup,
@@ -398,6 +448,7 @@ mod tests {
                     searches: [1, 2].map(|id| (id, SearchResult::default())).into(),
                     after: balances(8),
                     routes: routes(2),
+                    datacenters: Vec::new(),
                 },
             }
         }
@@ -514,6 +565,61 @@ mod tests {
         check("routes Unchecked", |c| _ = c.evidence.routes.surveys.remove(&2));
         check("recovery Broken", |c| c.history.faults[0].recovered_ms = None);
         check("service Unchecked, recovery Unchecked", |c| c.history.faults[0].confirmed = false);
+    }
+
+    /// As [`Case::good`] in `lv`, whose nodes have the numbers 1 and 2. `la`, with node 3, accepts
+    /// message 7 and crashes.
+    fn good_fleet() -> Case {
+        let mut case = Case::good();
+        let place = |name: &str, first, ids: &[u64]| Place { name: name.into(), first, ids: ids.into() };
+        let own = Case::good();
+        case.setup.datacenters =
+            vec![(place("lv", 1, &[1, 2]), own.setup.clone()), (place("la", 3, &[1]), own.setup)];
+        case.evidence.datacenters = vec![own.evidence.clone(), own.evidence];
+        case.history.samples.truncate(2);
+        case.history.sent.push(Sent {
+            number: 7,
+            node: 3,
+            begun_ms: 9000,
+            ended_ms: 9005,
+            answer: Answer::Accepted,
+        });
+        case.history.received.push(Received { number: 7, at_ms: 14_000, is_intact: true });
+        let take_over = Some(TakeOver::Done(Adoption { heir: "lv".into(), adopted: 1 }));
+        let fault = &mut case.history.faults[0];
+        (fault.nodes, fault.began_ms, fault.take_over) = ([3].into(), Some(10_000), take_over);
+        case
+    }
+
+    #[test]
+    fn each_forged_history_of_a_fleet_fails_exactly_its_promise() {
+        type Forgery = fn(&mut Case);
+        let cases: [(&str, &str, Forgery); 10] = [
+            ("", "", |_| {}),
+            ("take_over Broken", "1 of 1 test message", |c| c.history.received[3].at_ms = 15_500),
+            ("take_over Unchecked", "no test mail waited", |c| c.history.received[3].at_ms = 9500),
+            ("take_over Broken", "no witness", |c| {
+                c.history.faults[0].take_over = Some(TakeOver::Failed("no witness".into()))
+            }),
+            ("", "", |c| _ = c.repeat(1)),
+            ("duplicates Broken", "no. 7", |c| c.history.received.push(c.history.received[3])),
+            ("erasure Broken", "in la, ", |c| {
+                c.evidence.datacenters[1].searches.get_mut(&1).unwrap().readable = 1
+            }),
+            ("balance Broken", "in la, on node 1", |c| c.evidence.datacenters[1].after[0].ledger.ceded = 1),
+            ("service Broken", "node 2 of lv", |c| c.fail_at(2, 12_000)),
+            ("routes Broken", "in lv, ", |c| Case::block(&mut c.evidence.datacenters[0].routes, 2)),
+        ];
+        for (expected, words, forge) in cases {
+            let mut case = good_fleet();
+            forge(&mut case);
+            let failed =
+                Vec::from_iter(case.judge().checks(true).into_iter().filter(|it| it.verdict != Kept));
+            let names =
+                Vec::from_iter(failed.iter().map(|check| format!("{} {:?}", check.name, check.verdict)));
+            assert_eq!(names.join(", "), expected);
+            assert!(failed.iter().all(|check| check.finding.contains(words)), "{failed:?}");
+        }
     }
 
     #[test]

@@ -17,6 +17,7 @@ use crate::node::drill::lifeline;
 const RECIPIENTS_MAX: usize = 100;
 const REPLY_BYTES_MAX: usize = 4096;
 const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(100);
+const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 const DOWN: &[u8] = b"421 4.3.2 Down for a drill\r\n";
 
 /// The owner of a server.
@@ -25,6 +26,10 @@ pub(crate) trait Inbox: Sync {
     fn message_bytes_max(&self) -> usize;
     /// True while the server refuses connections and new messages.
     fn is_down(&self) -> bool;
+    /// True while the server leaves MAIL unanswered, so that mail waits without a failed attempt.
+    fn is_stalled(&self) -> bool {
+        false
+    }
     fn has_mailbox(&self, local: &str) -> bool;
     /// Takes a message for these local parts, before the 250.
     fn deliver(&self, mailboxes: &[String], message: &[u8]);
@@ -70,6 +75,9 @@ pub(crate) async fn serve(
         let (verb, argument) = line.split_once(' ').unwrap_or((&line, ""));
         if !replies.is_empty() && !["MAIL", "RCPT", "DATA"].contains(&verb) {
             client.write(&std::mem::take(&mut replies)).await?;
+        }
+        while verb == "MAIL" && inbox.is_stalled() {
+            tokio::time::sleep(STALL_CHECK_INTERVAL).await;
         }
         let reply: &[u8] = match (verb.to_ascii_uppercase().as_str(), tls) {
             ("EHLO", None) => b"250-sink.holdfast.invalid\r\n250 PIPELINING\r\n",

@@ -175,7 +175,7 @@ fn wait_silent(trial: &Trial, victim: &str, other: &str) {
 }
 
 fn add_anew(trial: &mut Trial, victim: &str, other: &str) {
-    trial.fleet.run(other, &format!("fleet remove {victim} --yes"));
+    trial.fleet.run(other, &format!("fleet remove {victim}"));
     trial.fleet.add(other, victim);
 }
 

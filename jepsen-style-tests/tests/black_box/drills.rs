@@ -392,7 +392,7 @@ fn deliberate_defects_make_the_verdict_broken() {
 #[test]
 fn every_listed_drill_without_an_operator_can_be_scheduled() {
     let list = String::from_utf8(holdfast(&["drill", "list", "--json"]).stdout).unwrap();
-    assert_eq!(list.lines().count(), 10);
+    assert_eq!(list.lines().count(), 11);
     let schedule = |name: &str, rate| {
         holdfast(&["drill", "schedule", name, "--config", "/a b/5%.toml", "--", "--rate", rate])
     };
@@ -402,7 +402,7 @@ fn every_listed_drill_without_an_operator_can_be_scheduled() {
         let command = format!(" drill {name} --config \"/a b/5%%.toml\" --rate 9\n");
         assert_eq!(
             units.contains(&command) && units.contains("OnCalendar="),
-            drill["caused_by"] != "operator",
+            drill["caused_by"] != "operator" && drill["caused_by"] != "datacenter",
             "{units}"
         );
     }

@@ -36,6 +36,7 @@ use crate::operations::cluster_status::PeerView;
 use crate::operations::datacenters::joining::{Candidate, Place};
 use crate::operations::datacenters::states::{Changed, Timer};
 use crate::operations::datacenters::status::{FleetStatus, Links};
+use crate::operations::drill::fleet::{Adoption, FleetView};
 use crate::operations::drill::inspect::{NodeView, Survey};
 use crate::operations::drill::search::SearchResult;
 use crate::operations::members::{MemberUpdate, NewMember};
@@ -338,6 +339,16 @@ pub fn drill_survey(secret: &str) -> Call<Survey> {
 /// Reads a node's state, and keeps the drill alive.
 pub fn drill_poll(secret: &str) -> Call<NodeView> {
     drill(secret, DrillAction::Poll)
+}
+
+/// Lists the clusters of the leader's fleet, and checks its fitness for a drill.
+pub fn drill_view_fleet(secret: &str) -> Call<FleetView> {
+    drill(secret, DrillAction::ViewFleet)
+}
+
+/// Takes over the datacenter that a drill has crashed.
+pub fn drill_take_over(secret: &str, name: &str) -> Call<Adoption> {
+    drill(secret, DrillAction::TakeOver(name.into()))
 }
 
 /// Counts a drill's waiting messages; `None` if the drill has ended.

@@ -45,6 +45,10 @@ pub enum DrillAction {
     CheckNode(Option<Fault>),
     /// Arms a fault that lasts so many milliseconds at most.
     Arm(Fault, u64),
+    /// Lists the fleet's clusters, and checks that this one could bear the loss of another.
+    ViewFleet,
+    /// Takes over the datacenter of this name, which the drill has crashed.
+    TakeOver(String),
     /// Counts the drill's waiting messages.
     Count,
     /// Searches for the drill's bodies in the files of the last so many milliseconds.
@@ -64,6 +68,7 @@ impl DrillRequest {
         match &self.action {
             DrillAction::Begin(name, sink) => format!("drill {name} --sink {sink} (drill {id})"),
             DrillAction::Arm(fault, _) => format!("drill {id}: fault {}", fault.word()),
+            DrillAction::TakeOver(name) => format!("drill {id}: fleet take-over {}", name.escape_debug()),
             DrillAction::End => format!("drill {id}: end"),
             DrillAction::Clean => "drill clean".into(),
             DrillAction::Record(record) => {
@@ -109,6 +114,8 @@ async fn result_of(
             operations.order_fault(secret, FaultAction::Arm(fault, Duration::from_millis(ms))).await.map(done)
         }
         DrillAction::Record(record) => operations.record_drill(&record).await.map(done),
+        DrillAction::ViewFleet => Ok(json!(operations.view_fleet()?)),
+        DrillAction::TakeOver(name) => Ok(json!(operations.take_over_for_drill(secret, &name).await?)),
         DrillAction::Count => Ok(json!(operations.count_drill_mail(secret).await?)),
         DrillAction::Search(ms) => {
             Ok(json!(operations.search_drill_bodies(&id, Duration::from_millis(ms)).await?))

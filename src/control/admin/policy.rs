@@ -37,7 +37,10 @@ impl Request {
 
 /// Classifies a request. `None` means that it only reads: every role may send it, unrecorded.
 pub(super) fn change_of(request: &Request) -> Option<Change> {
-    use DrillAction::{Arm, Begin, CheckCluster, CheckNode, Clean, Count, End, Poll, Record, Search, Survey};
+    use DrillAction::{
+        Arm, Begin, CheckCluster, CheckNode, Clean, Count, End, Poll, Record, Search, Survey, TakeOver,
+        ViewFleet,
+    };
     use PkiRequest::{Install, NewKey, Retire, Trust};
     use Role::{Admin, Queue};
     use Scope::{Leader, Node, Quorum};
@@ -60,7 +63,7 @@ pub(super) fn change_of(request: &Request) -> Option<Change> {
         | Request::Pki(PkiRequest::Status)
         | Request::Trace(TraceRequest::Find { .. } | TraceRequest::State { .. })
         | Request::Drill(DrillRequest {
-            action: Survey | CheckCluster(_) | Poll | CheckNode(_) | Count | Search(_),
+            action: Survey | CheckCluster(_) | Poll | CheckNode(_) | Count | Search(_) | ViewFleet,
             ..
         }) => return None,
         // `backup::answer` asks for this role also where nothing is recorded.
@@ -118,9 +121,11 @@ pub(super) fn change_of(request: &Request) -> Option<Change> {
         }
         Request::Audit(AuditRequest::Revoke { name, .. }) => (Admin, Quorum, format!("pki revoke {name}")),
         // These may be the means to get a quorum back.
-        Request::Drill(step @ DrillRequest { action: Begin(..) | Arm(..) | End | Clean | Record(_), .. }) => {
-            (Admin, Node, step.describe())
-        }
+        Request::Drill(
+            step @ DrillRequest {
+                action: Begin(..) | Arm(..) | TakeOver(_) | End | Clean | Record(_), ..
+            },
+        ) => (Admin, Node, step.describe()),
         Request::Pki(request @ (NewKey | Install { .. } | Trust { .. } | Retire { .. })) => {
             (Admin, Node, request.describe())
         }

@@ -45,6 +45,7 @@ impl Operations {
                 tracing::warn!("drill: its command is silent; removed the route of {domain}");
             }
             if scans_left == 0 {
+                self.drill.adopted_before.store(self.adopted(), Ordering::Relaxed);
                 continue;
             }
             if self.drill_mail(since).await.is_ok_and(|mail| mail.is_empty()) {
@@ -84,13 +85,19 @@ impl Operations {
         Ok(removed)
     }
 
+    fn adopted(&self) -> u64 {
+        lock(&self.queue).ledger().map_or(0, |ledger| ledger.adopted)
+    }
+
     /// Returns the waiting drill messages that arrived from `since` on, by domain.
     pub(super) async fn drill_mail(
         &self,
         since: ClusterTime,
     ) -> Result<BTreeMap<String, Vec<MessageId>>, OperationError> {
         let mut found: BTreeMap<String, Vec<MessageId>> = BTreeMap::new();
-        let mut after = MessageId::new(since, 0, 0, 0);
+        // The id of an adopted message has the time of another cluster.
+        let has_adopted = self.adopted() > self.drill.adopted_before.load(Ordering::Relaxed);
+        let mut after = MessageId::new(if has_adopted { ClusterTime(0) } else { since }, 0, 0, 0);
         loop {
             let page = lock(&self.queue).page(Some(after), PAGE_MESSAGES);
             let Some(last) = page.last else { return Ok(found) };

@@ -6,10 +6,12 @@
 //! | `session` | beginning, keeping and ending a drill; ordering a fault |
 //! | `cleanup` | removing the route and the mail of an abandoned drill |
 //! | `inspect` | the facts that a drill reads from a node |
+//! | `fleet` | the fitness of a fleet, and the takeover of a crashed datacenter |
 //! | `record` | the verdicts of the last drills |
 //! | `search` | the search for readable bodies in a data directory |
 
 mod cleanup;
+pub mod fleet;
 pub mod inspect;
 pub mod record;
 pub mod search;

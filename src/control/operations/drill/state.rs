@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use holdfast_relay::config::{Config, ListenerTls, OutboundTls};
@@ -64,6 +64,8 @@ pub struct FaultOrder {
 pub struct DrillState {
     /// Set by each poll of the running drill, and cleared by the cleanup task.
     pub(super) is_heard: AtomicBool,
+    /// The ledger's count of adopted messages when this node last knew of no drill.
+    pub(super) adopted_before: AtomicU64,
     pub(super) orders: mpsc::Sender<FaultOrder>,
     /// The orders, which the node takes.
     pub incoming_orders: Mutex<mpsc::Receiver<FaultOrder>>,
@@ -86,6 +88,7 @@ impl DrillState {
         let usable = config.smtp.listen.iter().copied().chain(open.map(|listener| listener.address));
         DrillState {
             is_heard: AtomicBool::new(false),
+            adopted_before: AtomicU64::new(0),
             orders,
             incoming_orders: Mutex::new(incoming_orders),
             data_dir: Arc::new(Mutex::new(config.node.data_dir.clone())),

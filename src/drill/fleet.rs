@@ -1,0 +1,266 @@
+//! The drill that loses a datacenter: mail waits, all its nodes crash, another takes over, they return.
+//!
+//! Each cluster has its own session and its own route to the one sink, all under one secret. The
+//! heir therefore delivers the adopted test mail without any replicated setting.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use futures_util::future::{join_all, select_all, try_join, try_join_all};
+use holdfast_control::admin::calls;
+use holdfast_control::admin::client::AdminClient;
+use holdfast_control::admin::drill::DrillAction;
+use holdfast_control::operations::drill::fleet::FleetView;
+use holdfast_control::operations::drill::inspect::DrillMember;
+use holdfast_control::operations::drill::state::Fault;
+use holdfast_core::text::counted;
+use holdfast_relay::clock;
+use tokio::time::{sleep, sleep_until, timeout};
+
+use super::evidence;
+use super::faults::{EFFECT_TIMEOUT, Step, beat};
+use super::history::{Evidence, Place, Setup, TakeOver};
+use super::journal::{Journal, Printer};
+use super::link::{Link, POLL_INTERVAL};
+use super::run::{BASELINE, Plan, SILENCE_MAX, check_flow, show_progress};
+use super::session::{Candidate, Session, stop_signal, wait_until};
+use super::sink::{Sink, SinkMode};
+use super::summary::Summary;
+use super::traffic::Traffic;
+use crate::node::drill::lifeline::FAULT_MAX;
+
+/// Clusters that a fleet needs to go on taking mail without one of them.
+const CLUSTERS_MIN: usize = 3;
+/// Time in which test mail piles up before the crash.
+const PILE_UP: Duration = Duration::from_secs(2);
+
+/// Returns the operator's client for the cluster of a name.
+pub(crate) type Clients<'a> = &'a dyn Fn(&str) -> anyhow::Result<AdminClient>;
+
+/// Runs the drill in the fleet of `client`. An error means that it was refused before any fault.
+pub(crate) async fn run(
+    client: AdminClient,
+    clients: Clients<'_>,
+    plan: &Plan,
+    print: Printer,
+) -> anyhow::Result<Summary> {
+    let journal = Arc::new(Journal::new(None, None, print));
+    let mut sessions = Vec::new();
+    let drilled = async {
+        let setup =
+            Box::pin(begin(client, clients, plan, &journal, &mut sessions)).await.context("drill refused")?;
+        let evidence = Box::pin(exercise_until_stopped(&sessions, &setup, plan)).await?;
+        Ok(Summary::new(Some(&plan.scenario), &setup, &journal.history(), &evidence))
+    };
+    let summary = drilled.await;
+    join_all(sessions.iter().map(|session| session.end())).await;
+    summary
+}
+
+/// Checks all clusters, and only then begins the drill in each. `sessions` gets those that have begun.
+async fn begin(
+    client: AdminClient,
+    clients: Clients<'_>,
+    plan: &Plan,
+    journal: &Arc<Journal>,
+    sessions: &mut Vec<Rc<Session>>,
+) -> anyhow::Result<Setup> {
+    let (given, _) = Link::open(client).await?;
+    let (clusters, lost) = (view_fleet(&given).await?.clusters, &plan.scenario.label);
+    let names = Vec::from_iter(clusters.iter().map(|(name, _)| name.as_str()));
+    ensure!(
+        names.contains(&lost.as_str()),
+        "the fleet has no datacenter `{lost}`: choose from {}",
+        names.join(", ")
+    );
+    ensure!(
+        names.len() >= CLUSTERS_MIN,
+        "without {lost}, no datacenter would have a keeper for new mail; this drill needs a fleet of three"
+    );
+    let (mut candidates, mut first) = (Vec::new(), 1);
+    for (name, id) in &clusters {
+        let check = async {
+            let (link, survey) = Link::open(clients(name)?).await?;
+            ensure!(
+                survey.cluster == *id,
+                "its node file leads to cluster {}, but the fleet knows {id}",
+                survey.cluster
+            );
+            let place =
+                Place { name: name.clone(), first, ids: survey.members.iter().map(|it| it.id).collect() };
+            let link = Link { secret: given.secret.clone(), ..link };
+            Candidate::check((link, survey), Some(place), Vec::new(), &plan.addresses).await
+        };
+        let candidate = Box::pin(check).await.with_context(|| name.clone())?;
+        first += candidate.link.members.len() as u64;
+        candidates.push(candidate);
+    }
+    plan.addresses.check(&candidates)?;
+    check_fleet(&Vec::from_iter(candidates.iter().map(|candidate| &candidate.link))).await?;
+    let sink =
+        Sink::start(plan.addresses.sink, &candidates[0].leader.admin, &given.secret, journal.clone()).await?;
+    let mut setup =
+        Setup { secret: given.secret.clone(), started_unix_ms: journal.started_unix_ms, ..Setup::default() };
+    setup.cluster = names.join(", ");
+    for (candidate, name) in candidates.into_iter().zip(names) {
+        let fault = plan.scenario.drill.cause.fault().filter(|_| name == lost);
+        let start = Session::start(candidate, plan.scenario.name(), fault, journal.clone(), sink.clone());
+        let (session, own) = Box::pin(start).await.with_context(|| name.to_string())?;
+        setup
+            .members
+            .extend(own.members.iter().map(|it| DrillMember { id: session.number(it.id), ..it.clone() }));
+        setup.smtp.extend(own.smtp.iter().map(|(id, address)| (session.number(*id), address.clone())));
+        setup.datacenters.extend(session.place.clone().map(|place| (place, own)));
+        sessions.push(session);
+    }
+    Ok(setup)
+}
+
+async fn view_fleet(link: &Link) -> anyhow::Result<FleetView> {
+    Ok(link.call_leader(&calls::drill_view_fleet(&link.secret)).await?.typed)
+}
+
+/// Fails unless each cluster takes mail and has current copies of the others'.
+async fn check_fleet(links: &[&Link]) -> anyhow::Result<()> {
+    for link in links {
+        if let Some(why) = view_fleet(link).await?.objection {
+            bail!("{why}; this drill needs every datacenter: see `holdfast fleet status`");
+        }
+    }
+    Ok(())
+}
+
+async fn exercise_until_stopped(
+    sessions: &[Rc<Session>],
+    setup: &Setup,
+    plan: &Plan,
+) -> anyhow::Result<Evidence> {
+    let (journal, stop) = (&sessions[0].journal, stop_signal()?);
+    let is_lost = |session: &Session| session.place.as_ref().is_some_and(|it| it.name == plan.scenario.label);
+    let (lost, living): (Vec<&Session>, Vec<&Session>) =
+        sessions.iter().map(Rc::as_ref).partition(|it| is_lost(it));
+    let interruptions = sessions.iter().map(|session| {
+        Box::pin(session.interruption(if is_lost(session) { Duration::MAX } else { SILENCE_MAX }))
+    });
+    let exercise = async {
+        let traffic = Traffic::new(setup, journal, plan.load, 1);
+        let send = async {
+            traffic.run().await;
+            Ok(())
+        };
+        let fault = async { Box::pin(lose(lost[0], &living, setup, plan)).await.map(|()| traffic.stop()) };
+        try_join(send, fault).await?;
+        anyhow::Ok(Box::pin(gather(sessions, setup, plan.timeout)).await)
+    };
+    let evidence = tokio::select! {
+        evidence = Box::pin(exercise) => evidence.map_err(|error| format!("{error:#}")),
+        (why, index, _) = select_all(interruptions) => Err(format!("in {}, {why}", setup.datacenters[index].0.name)),
+        () = stop => Err("the operator stopped the drill".into()),
+        never = show_progress(journal) => match never {},
+    };
+    sessions[0].sink.set_mode(SinkMode::Up);
+    Ok(evidence.unwrap_or_else(|why| {
+        journal.event(&format!("STOP: {why}; any fault heals now"));
+        Evidence { interrupted: Some(why), ..Evidence::default() }
+    }))
+}
+
+/// Crashes the nodes of `lost` until a `living` datacenter has delivered their mail. Dropping the
+/// future closes the lifelines, which heals.
+async fn lose(lost: &Session, living: &[&Session], setup: &Setup, plan: &Plan) -> anyhow::Result<()> {
+    let (journal, name, members) = (&lost.journal, &plan.scenario.label, &lost.link.members);
+    let all = [living, &[lost]].concat();
+    let links = Vec::from_iter(all.iter().map(|session| &session.link));
+    check_flow(journal, setup, plan).await?;
+    check_fleet(&links).await?;
+    let nodes = BTreeSet::from_iter(members.iter().map(|member| lost.number(member.id)));
+    let step = Step { session: living[0], nodes, duration: plan.duration, timeout: plan.timeout };
+
+    journal.event("the destination delays its replies, so that test mail waits");
+    lost.sink.set_mode(SinkMode::Stalled);
+    let since = journal.now_ms();
+    sleep(PILE_UP).await;
+    let has_waiting = || {
+        let history = journal.history();
+        history
+            .sent
+            .iter()
+            .any(|it| it.begun_ms >= since && it.is_accepted() && step.nodes.contains(&it.node))
+    };
+    ensure!(wait_until(EFFECT_TIMEOUT, &has_waiting).await, "{name} accepts no test mail");
+    let arm = DrillAction::Arm(Fault::Crash, FAULT_MAX.as_millis() as u64);
+    try_join_all(members.iter().map(|member| lost.link.ask(member.id, arm.clone()))).await?;
+    let lifelines = try_join_all(members.iter().map(|_| lost.sink.lifeline())).await?;
+    step.begin(&format!("all {} of {name} crash", counted(members.len(), "node")));
+    tokio::select! {
+        _ = select_all(lifelines.into_iter().map(|lifeline| Box::pin(beat(lifeline)))) => {
+            bail!("a node of {name} ended its fault early")
+        }
+        held = Box::pin(confirm_and_take_over(&step, lost, name)) => held?,
+    }
+    step.heal(&format!("the nodes of {name} start again"));
+
+    let is_well = async {
+        while check_fleet(&links).await.is_err() {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    if timeout(plan.timeout, Box::pin(is_well)).await.is_err() {
+        journal.event(&format!("{name} is NOT back in the fleet: see `holdfast fleet status`"));
+        return Ok(());
+    }
+    journal.event(&format!("{name} is back in the fleet, and all copies are current"));
+    if step.recover(&all).await {
+        sleep(BASELINE.min(plan.duration)).await;
+    }
+    Ok(())
+}
+
+/// Returns once the crashed datacenter's mail has arrived and the fault's time is over, or if the
+/// others stop relaying.
+async fn confirm_and_take_over(step: &Step<'_>, lost: &Session, name: &str) -> anyhow::Result<()> {
+    let (journal, link, until) = (&lost.journal, &step.session.link, clock::after(step.duration));
+    let is_gone = wait_until(EFFECT_TIMEOUT, &|| lost.views.borrow().is_empty()).await;
+    ensure!(is_gone, "the fault had no visible effect on {name}: see its nodes' standard error");
+    step.note(&|fault, now| (fault.confirmed, fault.sink_resumed_ms) = (true, Some(now)));
+    lost.sink.set_mode(SinkMode::Up);
+    let take_over = async {
+        journal.event(&format!("TAKEOVER: ordered; it waits until the lease of {name} has run out"));
+        let done = match link.call_leader(&calls::drill_take_over(&link.secret, name)).await {
+            Ok(done) => done.typed,
+            Err(error) => {
+                journal.event(&format!("the takeover FAILED: {error:#}"));
+                return step.note(&|fault, _| fault.take_over = Some(TakeOver::Failed(format!("{error:#}"))));
+            }
+        };
+        journal.event(&format!("{} has adopted {} of {name}", done.heir, counted(done.adopted, "message")));
+        step.note(&|fault, _| fault.take_over = Some(TakeOver::Done(done.clone())));
+        let has_all = || {
+            let history = journal.history();
+            history.faults.iter().all(|fault| history.left_behind(fault).values().all(Option::is_some))
+        };
+        if wait_until(EFFECT_TIMEOUT, &has_all).await {
+            journal.event(&format!("all test mail that waited in {name} has arrived"));
+            sleep_until(until.into()).await;
+        }
+    };
+    tokio::select! {
+        () = Box::pin(take_over) => {}
+        () = Box::pin(step.hold(clock::after(FAULT_MAX))) => {}
+    }
+    Ok(())
+}
+
+/// Reads all clusters, and sums up what the judge needs of the whole fleet.
+async fn gather(sessions: &[Rc<Session>], setup: &Setup, limit: Duration) -> Evidence {
+    let clusters = sessions.iter().zip(&setup.datacenters).map(|(session, (_, own))| (&session.link, own));
+    let datacenters = evidence::gather_all(&Vec::from_iter(clusters), &sessions[0].journal, limit).await;
+    let searches = sessions.iter().zip(&datacenters).flat_map(|(session, own)| {
+        own.searches.iter().map(|(id, found)| (session.number(*id), found.clone()))
+    });
+    let (searches, waiting) = (searches.collect(), datacenters.iter().map(|own| own.waiting).sum());
+    Evidence { waiting, searches, datacenters, ..Evidence::default() }
+}
