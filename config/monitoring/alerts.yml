@@ -178,3 +178,72 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }} has no backup from the last 26 hours."
           runbook: src/docs/alerts.md#holdfastbackupold
+
+  # These stay quiet outside a fleet.
+  - name: holdfast-fleet
+    rules:
+      - alert: HoldfastDatacenterSilent
+        expr: max by (cluster, datacenter) (holdfast_fleet_silent) == 1
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.cluster }} does not hear the datacenter {{ $labels.datacenter }}."
+          runbook: src/docs/alerts.md#holdfastdatacentersilent
+
+      - alert: HoldfastStandingAlone
+        expr: max by (datacenter) (holdfast_fleet_alone) == 1
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.datacenter }} takes mail without a copy in another datacenter."
+          runbook: src/docs/alerts.md#holdfaststandingalone
+
+      - alert: HoldfastNoLease
+        expr: max by (cluster) (holdfast_fleet_unleased_messages) > 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.cluster }} holds {{ $value }} messages, because no other datacenter grants it a lease."
+          runbook: src/docs/alerts.md#holdfastnolease
+
+      - alert: HoldfastMailNotAdopted
+        expr: max by (datacenter) (holdfast_fleet_stranded_messages) > 0
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.datacenter }} has {{ $value }} stranded messages that no heir adopts."
+          runbook: src/docs/alerts.md#holdfastmailnotadopted
+
+      # The second part leaves out a fleet that has only its first cluster.
+      - alert: HoldfastMailUncopied
+        expr: max by (datacenter) (holdfast_fleet_uncopied_messages) > 0
+          and on (datacenter) max by (datacenter) (holdfast_fleet_keeper_owed_messages) >= 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $value }} messages are only in {{ $labels.datacenter }}."
+          runbook: src/docs/alerts.md#holdfastmailuncopied
+
+      - alert: HoldfastKeeperBehind
+        expr: max by (datacenter, keeper) (holdfast_fleet_keeper_behind) == 1
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.keeper }} lacks changes to the mail of {{ $labels.datacenter }}."
+          runbook: src/docs/alerts.md#holdfastkeeperbehind
+
+      - alert: HoldfastFleetSettingsBehind
+        expr: min by (datacenter) (holdfast_fleet_settings_current) == 0
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.datacenter }} lacks the newest routes and mailboxes."
+          runbook: src/docs/alerts.md#holdfastfleetsettingsbehind
+
+      - alert: HoldfastDatacenterLost
+        expr: max by (datacenter) (holdfast_fleet_state{state="lost"}) == 1
+        for: 1h
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.datacenter }} was taken over, and has not returned."
+          runbook: src/docs/alerts.md#holdfastdatacenterlost

@@ -10,7 +10,7 @@ use anyhow::{bail, ensure};
 use clap::Args;
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::{RequestFailed, Target};
-use holdfast_control::operations::queue_change::{LISTED_IDS_MAX, QueueAction};
+use holdfast_control::operations::queue_change::{ARRIVALS_MAX, QueueAction};
 use holdfast_control::operations::selector::{MessageState, Selector};
 use holdfast_core::text::counted;
 use holdfast_relay::trace::wording::listed;
@@ -44,8 +44,8 @@ struct Counts {
     missing: usize,
     /// The newest selected message, from a dry run.
     last: Option<String>,
-    /// The selected messages, from a dry run with a limit in a fleet.
-    ids: Vec<String>,
+    /// The selected messages' times of arrival, from a dry run with a limit in a fleet.
+    arrivals: Vec<u64>,
     lagging_keepers: BTreeSet<String>,
     /// The failure that ended the requests.
     error: Option<anyhow::Error>,
@@ -59,12 +59,21 @@ struct Change<'a> {
     selectors: Vec<Selector>,
     /// In a fleet, the only message that the operator named.
     named: Option<String>,
+    /// In a fleet, each cluster's share of `--limit`; empty without one.
+    shares: Vec<usize>,
 }
 
 /// Counts the messages, asks the operator, and changes them.
 pub(super) fn change(action: &QueueAction, options: &ChangeOptions) -> anyhow::Result<()> {
     let selectors = options.selection.selectors()?;
-    let mut change = Change { action, options, reach: Reach::open(&options.access)?, selectors, named: None };
+    let mut change = Change {
+        action,
+        options,
+        reach: Reach::open(&options.access)?,
+        selectors,
+        named: None,
+        shares: Vec::new(),
+    };
     if change.reach.is_fleet() {
         change.spread()?;
     }
@@ -135,13 +144,16 @@ impl Change<'_> {
         }
         let Some(limit) = self.selectors[0].limit else { return Ok(()) };
         ensure!(
-            limit <= LISTED_IDS_MAX,
-            "--limit: in a fleet, use at most {LISTED_IDS_MAX}, or another selector"
+            limit <= ARRIVALS_MAX,
+            "--limit: in a fleet, use at most {ARRIVALS_MAX}, or another selector"
         );
         let found = all_answered(self.send(true, &|_, selector| Some(selector)))?;
-        let ids = BTreeSet::from_iter(found.into_iter().flat_map(|counts| counts.ids));
-        let last = ids.into_iter().take(limit).last();
-        self.selectors.iter_mut().for_each(|selector| selector.up_to.clone_from(&last));
+        let arrivals =
+            found.iter().enumerate().flat_map(|(at, it)| it.arrivals.iter().map(move |time| (*time, at)));
+        let mut arrivals = Vec::from_iter(arrivals);
+        arrivals.sort_unstable();
+        self.shares = vec![0; found.len()];
+        arrivals.into_iter().take(limit).for_each(|(_, at)| self.shares[at] += 1);
         Ok(())
     }
 
@@ -153,7 +165,11 @@ impl Change<'_> {
     ) -> Vec<Counts> {
         self.reach.each(&|at, site| {
             let mut counts = Counts::default();
-            let mut selectors = self.selectors.iter().filter_map(|selector| adapt(at, selector.clone()));
+            let share = |selector: &Selector| Selector {
+                limit: self.shares.get(at).copied().or(selector.limit),
+                ..selector.clone()
+            };
+            let mut selectors = self.selectors.iter().filter_map(|selector| adapt(at, share(selector)));
             counts.error =
                 selectors.try_for_each(|selector| self.send_one(site, selector, dry_run, &mut counts)).err();
             counts
@@ -174,7 +190,7 @@ impl Change<'_> {
         counts.in_transit += answer.in_transit.unwrap_or(0);
         counts.missing += answer.missing;
         counts.last = answer.last.flatten().or(counts.last.take());
-        counts.ids.extend(answer.ids);
+        counts.arrivals.extend(answer.arrivals);
         counts.lagging_keepers = answer.lagging_keepers.into_iter().collect();
         Ok(())
     }

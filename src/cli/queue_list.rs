@@ -1,6 +1,6 @@
 //! `queue list` and `queue show`.
 //!
-//! In a fleet, the clusters' lists are merged by id as they arrive. The keepers' copies stand in for
+//! In a fleet, the clusters' lists are merged as they arrive. The keepers' copies stand in for
 //! the mail of a silent cluster, and for stranded mail.
 
 use std::sync::atomic::Ordering;
@@ -82,19 +82,24 @@ pub(super) fn each(reach: &Reach, selector: &Selector, take: &mut dyn FnMut(List
                 }));
             lists.push(receiver);
         }
-        merge(lists, selector.limit.unwrap_or(usize::MAX), take);
+        merge(lists, needs_copies, selector.limit.unwrap_or(usize::MAX), take);
         threads
             .into_iter()
             .try_for_each(|it| it.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     })
 }
 
-/// Merges lists that rise by id. Of a message's rows it takes the one that knows most.
-fn merge(lists: Vec<Receiver<Listed>>, limit: usize, take: &mut dyn FnMut(Listed)) {
+/// Merges lists that rise by id, by arrival unless `is_by_id`. Only that order brings all rows of a
+/// message together, of which the one that knows most is taken.
+fn merge(lists: Vec<Receiver<Listed>>, is_by_id: bool, limit: usize, take: &mut dyn FnMut(Listed)) {
     let mut heads = Vec::from_iter(lists.iter().map(|list| list.recv().ok()));
     let rank = |row: &Listed| (row.state == MessageState::Stranded.word(), row.kept_by.is_some());
     for _ in 0..limit {
-        let Some(id) = heads.iter().flatten().map(|head| &head.id).min().cloned() else { return };
+        let first = heads
+            .iter()
+            .flatten()
+            .min_by_key(|head| (if is_by_id { 0 } else { head.arrival_time }, &head.id));
+        let Some(id) = first.map(|head| head.id.clone()) else { return };
         let same =
             heads.iter_mut().zip(&lists).filter(|(head, _)| head.as_ref().is_some_and(|it| it.id == id));
         let rows = same.filter_map(|(head, list)| std::mem::replace(head, list.recv().ok()));

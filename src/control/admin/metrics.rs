@@ -1,6 +1,8 @@
-//! Pure. A node's gauges in the Prometheus exposition format 0.0.4.
+//! A node's gauges in the Prometheus exposition format 0.0.4.
 //!
 //! The admin port serves it at `/metrics` to any client with a certificate from `[admin] ca`.
+
+pub(super) mod fleet;
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

@@ -153,7 +153,10 @@ fn metrics_response(operations: &Operations, operator: Option<&Operator>, reques
     match operator.map(|operator| operations.authorize(operator, Role::Read)) {
         Some(Err(why)) => respond(request, |_| Response::line("403 Forbidden", why)),
         _ => metrics::answer(request, || {
-            sample(operations).text() + &backup::gauge(operations) + &operations.delivery.counters().text()
+            sample(operations).text()
+                + &backup::gauge(operations)
+                + &metrics::fleet::text(operations)
+                + &operations.delivery.counters().text()
         }),
     }
 }

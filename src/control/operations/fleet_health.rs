@@ -1,11 +1,9 @@
-//! What a fleet means for this cluster's mail: its counts, its problems, and the wait for keepers.
+//! Pure. What a fleet means for this cluster's mail: its counts and its problems.
 
 use holdfast_core::queue::Queue;
 use holdfast_core::text::counted;
 use holdfast_relay::trace::outline::Outline;
 use serde::{Deserialize, Serialize};
-
-use super::context::Operations;
 
 /// A cluster's place in its fleet, as part of its status.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,11 +59,4 @@ pub fn problems(queue: &Queue) -> Vec<String> {
         ));
     }
     problems
-}
-
-impl Operations {
-    /// Waits until the keepers have this leader's changes. Returns those that do not, unless they are lost.
-    pub(super) async fn lagging_keepers(&self) -> Vec<String> {
-        Vec::new() // HANDLE
-    }
 }

@@ -27,8 +27,10 @@ const PROGRESS_MESSAGES: usize = 4000;
 const ERASE_BACKLOG_MAX: usize = 20_000;
 /// Longest such pause between two progress reports.
 const ERASE_PAUSE_MAX: Duration = Duration::from_secs(2);
-/// Most ids in the answer to a dry run.
-pub const LISTED_IDS_MAX: usize = 100_000;
+/// Time for the keepers to confirm a change.
+const KEEPERS_TIMEOUT: Duration = Duration::from_secs(10);
+/// Most arrivals in the answer to a dry run.
+pub const ARRIVALS_MAX: usize = 100_000;
 /// The reason in the DSN of `queue bounce`, unless the operator gives one.
 const BOUNCE_REASON: &str = "returned by the operator of this relay";
 
@@ -83,8 +85,8 @@ pub struct QueueChange {
     pub missing: usize,
     /// The newest selected message.
     pub last: Option<MessageId>,
-    /// The selected messages, for a dry run with a limit in a fleet. The limit covers all clusters.
-    pub ids: Vec<MessageId>,
+    /// The selected messages' times of arrival, by which a limit is divided among a fleet's clusters.
+    pub arrivals: Vec<u64>,
     /// The keepers that have not confirmed the change in time.
     pub lagging_keepers: Vec<String>,
 }
@@ -100,10 +102,7 @@ impl Operations {
         selector: &Selector,
     ) -> Result<QueueChange, OperationError> {
         let (ids, change) = self.select(action, &selector.normalized()?).await?;
-        let affected = Affected { messages: ids.len(), in_transit: 0 };
-        let is_listed =
-            selector.limit.is_some() && ids.len() <= LISTED_IDS_MAX && lock(&self.queue).fleet().is_some();
-        Ok(QueueChange { affected, ids: if is_listed { ids } else { Vec::new() }, ..change })
+        Ok(QueueChange { affected: Affected { messages: ids.len(), in_transit: 0 }, ..change })
     }
 
     /// Carries `action` out. `progress` gets the subtotal between batches.
@@ -120,6 +119,7 @@ impl Operations {
         self.require_leader()?;
         let selector = &selector.normalized()?;
         let (ids, mut total) = self.select(action, selector).await?;
+        total.arrivals.clear();
         if *action != QueueAction::Retry {
             act.selected(ids.len()).await;
         }
@@ -147,8 +147,8 @@ impl Operations {
                 }
             };
         }
-        if *action != QueueAction::Retry {
-            total.lagging_keepers = self.lagging_keepers().await;
+        if *action != QueueAction::Retry && lock(&self.queue).fleet().is_some() {
+            total.lagging_keepers = self.fleet().wait_for_keepers(KEEPERS_TIMEOUT).await;
         }
         Ok(total)
     }
@@ -197,6 +197,7 @@ impl Operations {
         let named = selector.named().unwrap_or_default();
         let missing = named.iter().filter(|id| !is_at_home(&lock(&self.queue), **id)).count();
         let (mut found, mut has_matched, limit) = (Vec::new(), false, selector.limit.unwrap_or(usize::MAX));
+        let mut arrivals = Vec::new();
         let mut pages = QueuePages::of(&self.queue, selector);
         while found.len() < limit
             && let Some(messages) = pages.next().await
@@ -207,16 +208,20 @@ impl Operations {
                     continue;
                 }
                 has_matched = true;
-                found.extend(
-                    action.changes(&queue, message, selector.to_domain.as_deref()).then_some(message.id),
-                );
+                if action.changes(&queue, message, selector.to_domain.as_deref()) {
+                    found.push(message.id);
+                    let is_divided = limit <= ARRIVALS_MAX && queue.fleet().is_some();
+                    arrivals.extend(is_divided.then_some(message.envelope.arrival_unix_s));
+                }
             }
         }
         found.truncate(limit);
+        arrivals.truncate(limit);
         match &selector.id {
             Some(id) if !has_matched => Err(OperationError::NotFound(format!("{id}: no such message"))),
             _ => {
-                let change = QueueChange { missing, last: found.last().copied(), ..QueueChange::default() };
+                let change =
+                    QueueChange { missing, arrivals, last: found.last().copied(), ..QueueChange::default() };
                 Ok((found, change))
             }
         }

@@ -141,9 +141,15 @@ impl Fleet {
     }
 
     /// On the leader, waits until the keepers have every change so far. Returns those that lack one.
+    ///
+    /// A lost keeper does not count: it inherits nothing until it returns.
     pub fn wait_for_keepers(&self, timeout: Duration) -> BoxFuture<'_, Vec<String>> {
         Box::pin(async move {
-            match (self.0.leading(), self.0.keepers()) {
+            let (mut keepers, roster) = (self.0.keepers(), self.0.roster());
+            keepers.retain(|keeper| {
+                roster.as_ref().is_some_and(|it| it.standing(*keeper).state != ClusterState::Lost)
+            });
+            match (self.0.leading(), keepers) {
                 (Some(tenure), keepers) => takeover::wait_for(&self.0, &tenure, keepers, timeout).await,
                 (None, keepers) => keepers.into_iter().map(|keeper| self.0.name_of(keeper)).collect(),
             }

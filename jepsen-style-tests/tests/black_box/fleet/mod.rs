@@ -1,4 +1,7 @@
 //! Fleets of two or three real clusters. `jepsen_style_tests::fleet` starts and breaks them.
 
+mod alerts;
 mod disasters;
 mod relaying;
+mod rescue;
+mod tools;

@@ -6,7 +6,7 @@ mod configuration;
 mod doctor;
 mod installation;
 mod manual;
-mod monitoring;
+pub(crate) mod monitoring;
 mod queue;
 mod status;
 

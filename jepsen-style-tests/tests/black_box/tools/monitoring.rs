@@ -29,7 +29,7 @@ impl Drop for Background {
     }
 }
 
-struct Prometheus {
+pub(crate) struct Prometheus {
     _process: Background,
     port: u16,
 }
@@ -39,16 +39,21 @@ impl Prometheus {
     fn start(nodes: &Nodes, admins: &[String]) -> Prometheus {
         let targets = CONFIG.lines().find(|line| line.contains("targets")).unwrap();
         let config = CONFIG.replace("15s", "1s").replace(targets, &format!("      - targets: {admins:?}"));
-        fs::write(nodes.dir().join("prometheus.yml"), config).unwrap();
-        fs::write(nodes.dir().join("alerts.yml"), ALERTS).unwrap();
-        promtool(nodes.dir(), "promtool check config prometheus.yml");
+        Prometheus::start_in(nodes.dir(), &config)
+    }
+
+    /// Starts with this configuration, whose files are in `dir`.
+    pub(crate) fn start_in(dir: &Path, config: &str) -> Prometheus {
+        fs::write(dir.join("prometheus.yml"), config).unwrap();
+        fs::write(dir.join("alerts.yml"), ALERTS).unwrap();
+        promtool(dir, "promtool check config prometheus.yml");
         let at_once = Vec::from_iter(ALERTS.lines().filter(|line| !line.trim().starts_with("for:")));
-        fs::write(nodes.dir().join("alerts.yml"), at_once.join("\n")).unwrap();
+        fs::write(dir.join("alerts.yml"), at_once.join("\n")).unwrap();
         let port = free_port();
         let process = Command::new("prometheus")
             .args(["--config.file=prometheus.yml", "--storage.tsdb.path=series"])
             .arg(format!("--web.listen-address=127.0.0.1:{port}"))
-            .current_dir(nodes.dir())
+            .current_dir(dir)
             .stderr(Stdio::null())
             .spawn();
         Prometheus { _process: Background(process.unwrap()), port }
@@ -63,12 +68,12 @@ impl Prometheus {
         answer["data"]["result"].as_array().cloned().unwrap_or_default()
     }
 
-    fn wait(&self, expression: &str) {
+    pub(crate) fn wait(&self, expression: &str) {
         wait_for(expression, TIMEOUT, || !self.query(expression).is_empty());
     }
 
     /// Returns the alerts that fire, except those that a busy machine can cause.
-    fn alerts(&self) -> BTreeSet<String> {
+    pub(crate) fn alerts(&self) -> BTreeSet<String> {
         let firing = self.query("ALERTS{alertname!~'Holdfast(Slow|LeaderFlapping)'}");
         firing.iter().map(|alert| alert["metric"]["alertname"].as_str().unwrap().into()).collect()
     }
@@ -119,10 +124,19 @@ const CAUSES: &[(&str, u32, &str, &str, &str)] = &[
     ("ReloadFailed", 5, "reload_failed", "0+0", "1+0"),
     ("SettingsDiffer", 60, "settings_checksum{instance='b'}", "100+0", "7+0"),
     ("BackupOld", 26 * 60 + 1, "backup_timestamp_seconds", "0+60", "0+0"),
+    ("DatacenterSilent", 1, "fleet_silent{datacenter='ny'}", "0+0", "1+0"),
+    ("StandingAlone", 1, "fleet_alone{datacenter='la'}", "0+0", "1+0"),
+    ("NoLease", 1, "fleet_unleased_messages", "0+0", "1+0"),
+    ("MailNotAdopted", 5, "fleet_stranded_messages{datacenter='lv'}", "0+0", "1+0"),
+    ("MailUncopied", 5, "fleet_uncopied_messages{datacenter='la'}", "0+0", "1+0"),
+    ("KeeperBehind", 10, "fleet_keeper_behind{datacenter='la',keeper='lv'}", "0+0", "1+0"),
+    ("FleetSettingsBehind", 10, "fleet_settings_current{datacenter='lv'}", "1+0", "0+0"),
+    ("DatacenterLost", 60, "fleet_state{datacenter='ny',state='lost'}", "0+0", "1+0"),
 ];
 
 /// The series with which the alerts compare their causes.
-const REFERENCES: [(&str, &str); 7] = [
+const REFERENCES: [(&str, &str); 8] = [
+    ("fleet_keeper_owed_messages{datacenter='la',keeper='lv'}", "0+0"),
     ("disk_reserve_bytes", "100+0"),
     ("queue_messages_max", "100+0"),
     ("queue_lifetime_seconds", "100+0"),
@@ -204,7 +218,7 @@ fn prometheus_counts_the_mail_and_raises_alerts() {
         prometheus.wait(&format!("sum(holdfast_{series}) {condition}"));
     }
     prometheus.wait_alerts("DestinationDown MailHeld ServerRefuses");
-    assert_dashboard_and_manual(&prometheus);
+    assert_dashboard_and_manual(&prometheus, DASHBOARD, false);
     let identity = "--cacert pki/ca.crt --cert pki/operator-prometheus.pem";
     for admin in &admins {
         promtool(
@@ -219,9 +233,12 @@ fn prometheus_counts_the_mail_and_raises_alerts() {
     prometheus.wait("ALERTS{alertname='HoldfastNotAccepting'}");
 }
 
-/// Checks that each panel has data, that alerts use only real metrics, and that all are described.
-fn assert_dashboard_and_manual(prometheus: &Prometheus) {
-    let dashboard: Value = serde_json::from_str(DASHBOARD).unwrap();
+/// Checks that each panel has data, that alerts use only real metrics, and that all are described:
+/// either the metrics of a fleet, or all others.
+pub(crate) fn assert_dashboard_and_manual(prometheus: &Prometheus, dashboard: &str, of_fleet: bool) {
+    let prefix = if of_fleet { "holdfast_fleet_" } else { "holdfast_" };
+    let is_wanted = |name: &&str| name.starts_with(prefix) && name.starts_with("holdfast_fleet_") == of_fleet;
+    let dashboard: Value = serde_json::from_str(dashboard).unwrap();
     for target in
         dashboard["panels"].as_array().unwrap().iter().flat_map(|it| it["targets"].as_array().unwrap())
     {
@@ -230,9 +247,9 @@ fn assert_dashboard_and_manual(prometheus: &Prometheus) {
     }
     let names = |text: &'static str| {
         let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-        words.filter(|word| word.starts_with("holdfast_")).map(family).collect::<BTreeSet<_>>()
+        words.filter(is_wanted).map(family).collect::<BTreeSet<_>>()
     };
-    let series = prometheus.query("last_over_time({__name__=~'holdfast_.+'}[5m])");
+    let series = prometheus.query(&format!("last_over_time({{__name__=~'{prefix}.+'}}[5m])"));
     let served =
         BTreeSet::from_iter(series.iter().map(|it| family(it["metric"]["__name__"].as_str().unwrap())));
     assert_eq!(served, names(RUNBOOKS));

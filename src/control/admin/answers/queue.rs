@@ -81,9 +81,9 @@ pub struct MessagesChanged {
     /// The newest selected message. Present only for a dry run.
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub last: Option<Option<String>>,
-    /// The selected messages, for a dry run with a limit in a fleet.
+    /// The selected messages' times of arrival, for a dry run with a limit in a fleet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub ids: Vec<String>,
+    pub arrivals: Vec<u64>,
     /// The keepers that have not confirmed the change in time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lagging_keepers: Vec<String>,
@@ -174,7 +174,7 @@ impl MessagesChanged {
             missing: change.missing,
             dry_run: Some(dry_run),
             last: dry_run.then(|| change.last.map(|id| id.to_string())),
-            ids: change.ids.iter().map(ToString::to_string).collect(),
+            arrivals: change.arrivals,
             lagging_keepers: change.lagging_keepers,
         }
     }

@@ -1,0 +1,64 @@
+//! Prometheus scrapes a fleet with the files of `config/monitoring`, and its alerts turn red.
+
+use jepsen_style_tests::fleet::{Fleet, PATIENCE};
+use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::tools::{programs, wait_for};
+
+use super::tools::{Operator, send};
+use crate::tools::monitoring::{Prometheus, assert_dashboard_and_manual};
+
+const CONFIG: &str = include_str!("../../../../config/monitoring/prometheus-fleet.yml");
+const DASHBOARD: &str = include_str!("../../../../config/monitoring/fleet-dashboard.json");
+const ALERTS: &str = include_str!("../../../../config/monitoring/alerts.yml");
+
+/// Waits until, of the fleet's alerts, all of `red` fire and none of the others but those in `either`.
+#[track_caller]
+fn wait_alerts(prometheus: &Prometheus, red: &str, either: &str) {
+    let (_, rules) = ALERTS.split_once("holdfast-fleet").unwrap();
+    let names = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: Holdfast"));
+    let names = Vec::from_iter(names.filter(|name| !either.contains(name)));
+    wait_for(&format!("exactly these alerts: {red}"), PATIENCE, || {
+        let firing = prometheus.alerts();
+        names.iter().all(|name| firing.contains(&format!("Holdfast{name}")) == red.contains(name))
+    });
+}
+
+#[test]
+fn each_fault_of_a_fleet_raises_its_alert() {
+    let Some(()) = programs(&["prometheus", "promtool", "curl", "bash"]) else { return };
+    let customer = Customer::start();
+    customer.set_down(true);
+    let mut fleet = Fleet::start(&["la", "lv"]);
+    fleet.route("test.example", customer.address());
+    fleet.run("la", "fleet set --alone-after never");
+    Operator::of(&fleet).expect("pki operator prometheus --role read", 0, "lv/pki/operator-prometheus.pem");
+    let mut config = CONFIG.replace("15s", "1s");
+    for name in ["la", "lv"] {
+        for node in fleet.nodes(name).wait_healthy()["nodes"].as_array().unwrap() {
+            config = config
+                .replace(&format!("{name}{}.example.org:2520", node["id"]), node["admin"].as_str().unwrap());
+        }
+    }
+    let prometheus = Prometheus::start_in(fleet.scratch(), &config);
+    send(&fleet, "la", "shared", 900);
+    prometheus.wait("count(holdfast_fleet_copies{datacenter='lv', job='holdfast'} == 1) == 6");
+    wait_alerts(&prometheus, "", "");
+    assert_dashboard_and_manual(&prometheus, DASHBOARD, true);
+
+    fleet.isolate("la");
+    wait_alerts(&prometheus, "DatacenterSilent NoLease", "FleetSettingsBehind");
+    fleet.run("la", "fleet set --alone-after 5s");
+    wait_alerts(&prometheus, "DatacenterSilent StandingAlone", "FleetSettingsBehind NoLease");
+    send(&fleet, "la", "alone", 900);
+    wait_alerts(&prometheus, "DatacenterSilent StandingAlone MailUncopied", "FleetSettingsBehind");
+    fleet.fill("lv", true);
+    fleet.mend();
+    wait_alerts(&prometheus, "KeeperBehind MailUncopied", "StandingAlone FleetSettingsBehind");
+    fleet.fill("lv", false);
+    wait_alerts(&prometheus, "", "");
+
+    fleet.burn("la");
+    fleet.take_over("lv", "la");
+    wait_alerts(&prometheus, "DatacenterLost", "StandingAlone MailUncopied");
+    prometheus.wait("holdfast_fleet_adopted_messages_total{datacenter='lv'} == 2");
+}
