@@ -99,7 +99,7 @@ impl BackupFile {
             format!("{} {}", thousands(number), if number == 1 { one } else { many })
         };
         let age = short_duration(clock::unix_s().saturating_sub(origin.taken_unix_ms / 1000));
-        let stale = if origin.is_stale { ", without a quorum" } else { "" };
+        let stale = if origin.is_stale { ", without a quorum or a fleet's primary" } else { "" };
         let members = origin.members.iter().map(|(id, it)| format!("{id} at {}", it.address.escape_debug()));
         println!("backup     {} of cluster {}", short_id(id), origin.cluster.escape_debug());
         println!("taken      {}, {age} ago, on node {}{stale}", time_text(origin.taken_unix_ms), origin.node);

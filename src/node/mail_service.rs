@@ -81,8 +81,17 @@ impl MailService {
         let setup = delivery_config(config, policies, Arc::default())?;
         let ids = intake.clone();
         let new_id = Box::new(move || ids.new_id());
-        let delivery =
-            DeliveryEngine::new(cluster.clone(), queue.clone(), log.clone(), counters.clone(), new_id, setup);
+        let shared_settings = intake.shared_settings().clone();
+        shared_settings.start(new_id.clone());
+        let delivery = DeliveryEngine::new(
+            cluster.clone(),
+            queue.clone(),
+            shared_settings,
+            log.clone(),
+            counters.clone(),
+            new_id,
+            setup,
+        );
         let delivery = Arc::new(delivery);
         delivery.clone().spawn();
         let sessions =

@@ -4,9 +4,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context;
+use holdfast_control::admin::forwarded;
 use holdfast_control::customers::{Service, ServiceSettings};
 use holdfast_control::operations::Operations;
-use holdfast_control::panel::server::{self, ListenerSettings};
+use holdfast_control::operations::fleet_call::Topic;
+use holdfast_control::panel::server::{self, Handlers, ListenerSettings};
 use holdfast_core::queue::tables::routes::TlsMin;
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::config::{Config, parse_networks};
@@ -50,6 +52,21 @@ fn certificates(config: &Config) -> Vec<(&Path, &Path)> {
     [first].into_iter().chain(smtp.certificate.iter().map(|own| (&*own.cert, &*own.key))).collect()
 }
 
+/// Answers the calls of a fleet's other clusters to this node's control.
+fn serve_clusters(operations: &Arc<Operations>, service: Arc<Service>, handlers: Arc<Handlers>) {
+    let own = operations.clone();
+    operations.serve_clusters(Box::new(move |topic, call| {
+        let (operations, service, handlers) = (own.clone(), service.clone(), handlers.clone());
+        Box::pin(async move {
+            match topic {
+                Topic::Admin => forwarded::answer(&operations, &service, call).await,
+                Topic::Panel => handlers.answer(call).await,
+                Topic::Mail => operations.answer_about_mail(call).await,
+            }
+        })
+    }));
+}
+
 /// The panel of a running node.
 pub(super) struct Panel {
     /// Exists without a listener too, for the operators' port.
@@ -61,13 +78,17 @@ impl Panel {
     /// Creates the service, and opens the listener if the node file names one.
     pub(super) async fn start(config: &Config, operations: Arc<Operations>) -> anyhow::Result<Panel> {
         let PanelSettings { service, listener } = PanelSettings::load(config)?;
-        let (service, listener) = (Service::new(operations, service), Arc::new(Reloadable::new(listener)));
+        let (service, listener) =
+            (Service::new(operations.clone(), service), Arc::new(Reloadable::new(listener)));
+        let handlers = Handlers::new(service.clone());
         if let Some(address) = config.panel.listen {
             let limits =
                 SessionLimits::new(config.panel.max_connections, config.panel.max_connections_per_client);
-            server::start(address, limits, listener.clone(), service.clone()).await?;
+            server::start(address, limits, listener.clone(), handlers.clone()).await?;
             tokio::spawn(service.clone().watch_members());
         }
+        tokio::spawn(operations.clone().watch_other_clusters());
+        serve_clusters(&operations, service.clone(), handlers);
         Ok(Panel { service, listener })
     }
 

@@ -79,7 +79,7 @@ pub(crate) fn cluster_settings(
 
 /// Returns the suffix of this cluster's greetings, by which delivery detects a loop under any name.
 pub(crate) fn cluster_marker(config: &Config) -> String {
-    format!("Holdfast {:08x}", crc32fast::hash(config.cluster.id.as_bytes()))
+    holdfast_relay::own_hosts::cluster_marker(&config.cluster.id)
 }
 
 /// Loads the TLS of delivery: without the client certificate, and with it if one is set.
@@ -116,6 +116,7 @@ pub(crate) fn delivery_config(
         bind: d.bind.clone(),
         helo,
         cluster_marker: cluster_marker(config),
+        fleet_markers: Default::default(),
         connect_timeout: d.connect_timeout.0,
         reply_timeout: d.reply_timeout.0,
         tls: tls.clone(),

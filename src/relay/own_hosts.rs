@@ -27,6 +27,7 @@ impl Identity {
 pub struct OwnHosts {
     local: Mutex<Identity>,
     members: Mutex<BTreeMap<u64, Identity>>,
+    other_clusters: Mutex<Identity>,
 }
 
 impl OwnHosts {
@@ -42,10 +43,25 @@ impl OwnHosts {
         members.extend(reported.filter_map(|(id, now)| Some((id, now.or_else(|| before.remove(&id))?))));
     }
 
+    /// Returns each member's last report.
+    pub fn members(&self) -> BTreeMap<u64, Identity> {
+        lock(&self.members).clone()
+    }
+
+    /// Replaces the names and addresses of the fleet's other clusters.
+    pub fn set_other_clusters(&self, identity: Identity) {
+        *lock(&self.other_clusters) = identity;
+    }
+
+    /// Returns the names and addresses of the fleet's other clusters.
+    pub fn other_clusters(&self) -> Identity {
+        lock(&self.other_clusters).clone()
+    }
+
     /// Returns all names and addresses.
     pub fn all(&self) -> Identity {
         let mut all = lock(&self.local).clone();
-        for member in lock(&self.members).values() {
+        for member in lock(&self.members).values().chain([&self.other_clusters()]) {
             all.names.extend(member.names.iter().cloned());
             all.addresses.extend(&member.addresses);
         }
@@ -60,6 +76,11 @@ impl OwnHosts {
             Err(_) => self.all().has_name(domain),
         }
     }
+}
+
+/// Returns the suffix of a cluster's greetings, by which delivery detects a loop under any name.
+pub fn cluster_marker(cluster_id: &str) -> String {
+    format!("Holdfast {:08x}", crc32fast::hash(cluster_id.as_bytes()))
 }
 
 /// Returns the address from which the system would reach `to`; `None` without a route. Sends nothing.

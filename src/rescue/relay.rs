@@ -116,6 +116,7 @@ impl<'a> Relay<'a> {
             helo,
             // Matches no greeting, because the relay may be the recovered cluster itself.
             cluster_marker: "\n".into(),
+            fleet_markers: Default::default(),
             connect_timeout: CONNECT_TIMEOUT,
             reply_timeout: REPLY_TIMEOUT,
             tls: ClientTls::new(authorities.unwrap_or_default()).context("--ca")?,

@@ -18,7 +18,7 @@ use super::answers::status::Status;
 use super::api::Request;
 use super::config::NAMES_PER_ITEM;
 use super::items::{Items, JsonSink, offer, send};
-use super::{audit, backup, config, drill, fleet, node, panel, pki, policy, trace};
+use super::{audit, backup, config, drill, fleet, forward, node, panel, pki, policy, trace};
 use crate::customers::Service;
 use crate::operations::Operations;
 use crate::operations::audit_recorder::{Act, changes};
@@ -43,6 +43,9 @@ pub(super) async fn answer(
     // Refusals stay out of the audit log, or anybody could push its records out.
     let authorized = operations.authorize(operator, change.as_ref().map_or(Role::Read, |change| change.role));
     authorized.inspect_err(|why| tracing::warn!("a request was refused: {why}"))?;
+    if let Some(result) = Box::pin(forward::to_primary(operations, operator, &request, items)).await {
+        return result;
+    }
     let act = match change {
         Some(change) => Some(operations.audit.begin(operator, &change.action, change.scope).await?),
         None => None,
@@ -53,7 +56,7 @@ pub(super) async fn answer(
         Err(error) => Err(error),
     };
     if result.is_ok() {
-        Box::pin(panel::record_activity(service, &operator.name, for_customers)).await;
+        Box::pin(forward::record_activity(operations, service, &operator.name, for_customers)).await;
     }
     if let Some(act) = act {
         act.finish(result.as_ref().err()).await;

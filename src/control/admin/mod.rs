@@ -24,6 +24,8 @@ pub mod config;
 mod dispatch;
 pub mod drill;
 pub mod fleet;
+mod forward;
+pub mod forwarded;
 mod items;
 pub mod metrics;
 pub mod node;

@@ -4,18 +4,23 @@
 //! The members' states come from a background poll, so no request waits for a node's queue.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::caller::Caller;
 use super::cluster_health::{CertificateInUse, ClusterNode, Health, Members};
+use super::datacenters::{Datacenter, judge_fleet};
 pub use crate::operations::drill::record::{DrillRecord, Verdict};
 use holdfast_relay::tenancy::domain::{Domain, Owner};
-use holdfast_relay::tenancy::egress::EgressRecord;
+use holdfast_relay::tenancy::egress::{EgressRecord, member_key};
 use holdfast_relay::tenancy::flow::Flow;
 use holdfast_relay::tenancy::{Event, PageRequest, Permission, Realm, ServiceResult, View};
 pub use holdfast_relay::tls::certificate::Expiry;
+
+/// Time in which a node without the primary confirms that its own cluster has a quorum.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The cluster as one node sees it.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
@@ -38,18 +43,29 @@ pub struct ClusterOverview {
     pub certificates: Vec<CertificateInUse>,
     /// The last ten drills, newest first.
     pub drills: Vec<DrillRecord>,
+    /// The clusters of a fleet, and absent outside one. `nodes` are those of the one that answers.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub datacenters: Vec<Datacenter>,
 }
 
 impl Caller {
     /// Returns the cluster's state. Without a quorum it says nothing of mail, because this node
     /// could have missed that a customer became restricted.
     pub async fn cluster_overview(&self) -> ServiceResult<ClusterOverview> {
+        let cluster = &self.service.operations.cluster;
         let (egress, drills) = self.read(|view| {
             self.principal.realm(view, None, Permission::ClusterView)?;
-            Ok((view.get(&EgressRecord::key())?.unwrap_or_default(), view.all(&DrillRecord::prefix())?))
+            let (all, own) = (view.get(&EgressRecord::key())?.unwrap_or_default(), view.queue().fleet());
+            let own = own.map_or(0, |fleet| fleet.own);
+            // The same operation turns a key back into an id.
+            let by_id = all.members.into_iter().map(|(key, addresses)| (member_key(own, key), addresses));
+            Ok((by_id.collect(), view.all(&DrillRecord::prefix())?))
         })?;
-        let cluster = &self.service.operations.cluster;
-        let leader = cluster.leader().filter(|_| !self.is_stale);
+        let datacenters = self.service.datacenters();
+        // In a fleet, a cluster that has its quorum may still lack the primary.
+        let has_quorum =
+            !self.is_stale || !datacenters.is_empty() && cluster.read_barrier(QUORUM_TIMEOUT).await;
+        let leader = cluster.leader().filter(|_| has_quorum);
         // A poll from before an election, or from before the loss of the quorum, would mislead.
         let report = match Arc::unwrap_or_clone(self.service.last_report.get()) {
             Some(report) if report.leader == leader => report,
@@ -61,38 +77,53 @@ impl Caller {
             mail = Some(self.visible_flow().await?);
         }
         let members = Members::of(&report);
-        let (health, findings) = members.judge(mail.as_ref(), drills.first());
+        let no_mail = Flow::default();
+        let (health, mut findings) =
+            members.judge(mail.as_ref().or(has_quorum.then_some(&no_mail)), drills.first());
+        let health = judge_fleet(&datacenters, health, self.is_stale, &mut findings);
         Ok(ClusterOverview {
             health,
             findings,
             seen_from: cluster.id(),
             leader,
-            nodes: members.nodes(&egress.members, self.principal.us_person && mail.is_some()),
+            nodes: members.nodes(&egress, self.principal.us_person && mail.is_some()),
             single_points_of_failure: members.single_points_of_failure(),
             mail,
             certificates: members.certificates(),
             drills,
+            datacenters,
         })
     }
 
     /// Returns the flow of a domain's mail, which is empty until the domain is proven.
     pub async fn domain_traffic(&self, customer: &str, domain: &str) -> ServiceResult<Flow> {
         self.look_at_domain(customer, domain, Permission::DomainView, "the traffic").await?;
-        self.read(|view| {
+        let (flow, counted) = self.read(|view| {
             let access = self.principal.domain(view, customer, domain, Permission::DomainView)?;
-            let mut flow = Flow::default();
-            if access.is_owner() {
-                flow.add_domain(view, &access.domain.name);
-            }
-            self.completed(view, flow)
-        })
+            let (mut flow, counted) =
+                (Flow::default(), Vec::from_iter(access.is_owner().then_some(access.domain.name)));
+            counted.iter().for_each(|name| flow.add_domain(view, name));
+            Ok((self.completed(view, flow)?, counted))
+        })?;
+        Ok(self.with_other_clusters(flow, Some(counted)).await)
+    }
+
+    /// Adds the traffic of `domains`, or of all mail, in the fleet's other clusters.
+    async fn with_other_clusters(&self, mut flow: Flow, domains: Option<Vec<String>>) -> Flow {
+        let (day, missing) = Box::pin(self.service.operations.traffic_elsewhere(domains)).await;
+        flow.add_day(&day);
+        flow.missing_datacenters.extend(missing);
+        flow.missing_datacenters.sort();
+        flow.missing_datacenters.dedup();
+        flow
     }
 
     async fn visible_flow(&self) -> ServiceResult<Flow> {
         if self.principal.us_person {
-            return self.read(|view| self.completed(view, Flow::of_all_mail(view)));
+            let flow = self.read(|view| self.completed(view, Flow::of_all_mail(view)))?;
+            return Ok(self.with_other_clusters(flow, None).await);
         }
-        let (mut flow, mut after) = (Flow::default(), None);
+        let (mut flow, mut after, mut counted) = (Flow::default(), None, Vec::new());
         loop {
             let request = PageRequest { after, limit: None, q: None };
             let page = self.read(|view| self.principal.customers(view, &request))?;
@@ -100,17 +131,18 @@ impl Caller {
                 // One lock for each customer, because Raft waits for the queue.
                 self.read(|view| {
                     let domains = view.all(&Domain::prefix(&customer.id))?;
-                    domains
-                        .iter()
-                        .filter(|it| it.proven_at.is_some())
-                        .for_each(|it| flow.add_domain(view, &it.name));
+                    for domain in domains.into_iter().filter(|it| it.proven_at.is_some()) {
+                        flow.add_domain(view, &domain.name);
+                        counted.push(domain.name);
+                    }
                     Ok(())
                 })?;
                 tokio::task::yield_now().await;
             }
             after = page.next;
             if after.is_none() {
-                return self.read(|view| self.completed(view, flow));
+                let flow = self.read(|view| self.completed(view, flow))?;
+                return Ok(self.with_other_clusters(flow, Some(counted)).await);
             }
         }
     }
@@ -118,6 +150,7 @@ impl Caller {
     /// Completes the listed domains with their owners and their shared outages.
     fn completed(&self, view: &View<'_>, mut flow: Flow) -> ServiceResult<Flow> {
         flow.share_outages(view);
+        flow.missing_datacenters.clone_from(&view.elsewhere().missing);
         for waiting in &mut flow.domains {
             let owner = view.get(&Owner::key(&waiting.domain))?;
             let customer =

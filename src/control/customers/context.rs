@@ -1,7 +1,7 @@
 //! The service on one node: its settings, and the reading and committing of records.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use holdfast_cluster::ClusterReport;
@@ -9,6 +9,7 @@ use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::clock;
 use holdfast_relay::reloadable::Reloadable;
 use holdfast_relay::sync::lock;
+use holdfast_relay::tenancy::elsewhere::Elsewhere;
 use holdfast_relay::tenancy::{Effects, ServiceError, ServiceResult, Transaction, View, sentence};
 
 use super::login_limits::LoginLimits;
@@ -25,6 +26,13 @@ const PAUSE_STEP_MS: u32 = 15;
 const NO_QUORUM: &str = "There is a fault on our side: this node cannot reach the rest of the cluster, so mail \
                          may be delayed. Nothing was changed. Try again shortly.";
 
+/// The answer to every request while the fleet has no primary that this node can reach.
+const NO_PRIMARY: &str = "There is a fault on our side: the datacenter that keeps the settings cannot be \
+                                     reached. Our other datacenters go on relaying mail. Nothing was changed. Try \
+                                     again shortly.";
+/// Age at which the other clusters are asked again for their waiting mail.
+const ELSEWHERE_AGE_MAX: Duration = Duration::from_secs(1);
+
 /// The settings of the service, from `[panel]`.
 #[derive(Clone, Debug)]
 pub struct ServiceSettings {
@@ -40,11 +48,14 @@ pub struct ServiceSettings {
 
 /// The entry point of the panel and its API on one node.
 pub struct Service {
-    pub(super) operations: Arc<Operations>,
+    pub(crate) operations: Arc<Operations>,
     pub(super) logins: LoginLimits,
     settings: Reloadable<ServiceSettings>,
     /// The last poll of [`Service::watch_members`].
     pub(super) last_report: Reloadable<Option<ClusterReport>>,
+    /// The mail that waits in the fleet's other clusters, and the time at which it was counted.
+    elsewhere: Reloadable<Elsewhere>,
+    counted_at: tokio::sync::Mutex<Option<Instant>>,
 }
 
 /// One attempt at a change. It is type-erased so that the commit loop is compiled once.
@@ -58,6 +69,8 @@ impl Service {
             logins: LoginLimits::default(),
             settings: Reloadable::new(settings),
             last_report: Reloadable::new(None),
+            elsewhere: Reloadable::default(),
+            counted_at: tokio::sync::Mutex::default(),
         })
     }
 
@@ -73,13 +86,29 @@ impl Service {
 
     /// Waits until this node has every change that was confirmed on any node.
     pub(super) async fn catch_up(&self) -> ServiceResult<()> {
-        self.operations.read_barrier().await.map_err(|_| ServiceError::Unavailable(NO_QUORUM.into()))
+        self.count_elsewhere().await;
+        self.operations.read_barrier().await.map_err(|error| match error {
+            OperationError::NoPrimary(_) => error.into(),
+            _ => ServiceError::Unavailable(NO_QUORUM.into()),
+        })
+    }
+
+    /// Renews, on a fleet's primary, the counts of the other clusters' waiting mail.
+    async fn count_elsewhere(&self) {
+        if lock(&self.operations.queue).own_primacy().is_none() {
+            return;
+        }
+        let mut counted_at = self.counted_at.lock().await;
+        if counted_at.is_none_or(|at| at + ELSEWHERE_AGE_MAX <= clock::now()) {
+            self.elsewhere.set(Box::pin(self.operations.waiting_elsewhere()).await);
+            *counted_at = Some(clock::now());
+        }
     }
 
     /// Runs `read` on this node's records while the queue is locked.
     pub(super) fn read<T>(&self, read: impl FnOnce(&View<'_>) -> ServiceResult<T>) -> ServiceResult<T> {
-        let queue = lock(&self.operations.queue);
-        read(&View::new(&queue, clock::wall()))
+        let (elsewhere, queue) = (self.elsewhere.get(), lock(&self.operations.queue));
+        read(&View::new(&queue, clock::wall()).with(&elsewhere))
     }
 
     /// Runs `step` while the queue is locked, and commits its effects. A lost race runs it again.
@@ -131,8 +160,8 @@ impl Service {
         let mut seed = [0; 32];
         aws_lc_rs::rand::fill(&mut seed)
             .map_err(|_| ServiceError::Unavailable("This node has no random numbers.".into()))?;
-        let queue = lock(&self.operations.queue);
-        let mut tx = Transaction::new(View::new(&queue, clock::wall()), seed)?;
+        let (elsewhere, queue) = (self.elsewhere.get(), lock(&self.operations.queue));
+        let mut tx = Transaction::new(View::new(&queue, clock::wall()).with(&elsewhere), seed)?;
         step(&mut tx)?;
         Ok(tx.finish())
     }
@@ -146,6 +175,7 @@ impl From<OperationError> for ServiceError {
             OperationError::Invalid(text) | OperationError::Refused(text) => {
                 ServiceError::Refused(sentence(&text))
             }
+            OperationError::NoPrimary(_) => ServiceError::Unavailable(NO_PRIMARY.into()),
             OperationError::LevelTooLow(_) => ServiceError::Unavailable(sentence(&error.to_string())),
             OperationError::OutcomeUnknown(_) | OperationError::Incomplete(_) => ServiceError::Unavailable(
                 "The change was not confirmed in time. Check whether it took effect before you repeat it."

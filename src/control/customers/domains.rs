@@ -5,7 +5,6 @@ use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::record_change::{ListWrite, RouteWrite};
 use holdfast_core::queue::tables::mailboxes::{ListChange, MailboxList};
 use holdfast_core::queue::tables::routes::RouteChange;
-use holdfast_relay::sync::lock;
 use holdfast_relay::tenancy::activity::{ActivityKind, Topic};
 use holdfast_relay::tenancy::dns_checks::{DnsRecord, StepState};
 use holdfast_relay::tenancy::domain::{self, Domain};
@@ -20,7 +19,6 @@ use serde::{Deserialize, Serialize};
 use super::caller::Caller;
 use super::domain_dns::{find_mx, find_proof};
 use super::domain_settings::{SettingsChange, ShownSettings};
-use crate::operations::queue::QueuePages;
 
 /// A domain of a customer.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
@@ -164,7 +162,7 @@ impl Caller {
             return Err(ServiceError::Refused(finding.detail));
         }
         let is_free = self.read(|view| ownership::is_free(view, &checked.name))?
-            && !self.has_mail_of_earlier_route(&checked.name).await;
+            && !self.service.operations.has_mail_of_earlier_route(&checked.name).await?;
         let proven = self.commit(|tx| {
             let mut access = self.principal.domain(tx, customer, domain, Permission::DomainChange)?;
             if access.domain.proof_token != checked.proof_token {
@@ -352,23 +350,5 @@ impl Caller {
             "The MX of {name} {finding}, so its mail would be refused. Change the MX and wait for its TTL to \
              pass, or force the removal."
         )))
-    }
-
-    /// True if mail waits that was accepted for an earlier route. A new owner must not get it.
-    async fn has_mail_of_earlier_route(&self, name: &str) -> bool {
-        // The duration of a scan would show other customers' mail.
-        if lock(&self.service.operations.queue).backlog().exact_count(name) == Some(0) {
-            return false;
-        }
-        let mut pages = QueuePages::new(&self.service.operations.queue);
-        while let Some(messages) = pages.next().await {
-            for message in messages {
-                let mut pending = message.unsettled().map(|at| &message.envelope.recipients[usize::from(at)]);
-                if pending.any(|to| !to.relay_allowed && to.address.domain() == name) {
-                    return true;
-                }
-            }
-        }
-        false
     }
 }

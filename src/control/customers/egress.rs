@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use holdfast_cluster::ClusterReport;
 use holdfast_relay::clock;
-use holdfast_relay::tenancy::egress::{Announcement, Egress, EgressRecord, MemberPoll, PlannedAddress};
+use holdfast_relay::sync::lock;
+use holdfast_relay::tenancy::egress::{
+    Announcement, Egress, EgressRecord, MemberPoll, PlannedAddress, member_key,
+};
 use holdfast_relay::tenancy::{Event, Permission, Realm, ServiceError, ServiceResult};
 
 use super::caller::Caller;
@@ -41,18 +44,32 @@ impl Service {
     async fn record_addresses(&self) -> ServiceResult<()> {
         let report = self.last_report.get();
         let Some(report) = Option::as_ref(&report).filter(|report| !report.stale) else { return Ok(()) };
+        if lock(&self.operations.queue).is_replica() {
+            return Ok(());
+        }
         let known = self.read(|view| view.get(&EgressRecord::key()))?.unwrap_or_default();
-        if known.after(&addresses_in(report), clock::wall().into()) == known {
+        if known.after(&self.addresses_in(report), clock::wall().into()) == known {
             return Ok(());
         }
         // Another node may have recorded a newer poll, which an older one must not undo.
         self.catch_up().await?;
-        let reported = addresses_in(&self.operations.cluster.report().await);
+        let reported = self.addresses_in(&self.operations.cluster.report().await);
         let update = self.commit(|tx| match tx.get(&EgressRecord::key())?.unwrap_or_default() == known {
             true => EgressRecord::update(tx, &reported),
             false => Ok(()),
         });
         update.await.map(drop)
+    }
+
+    /// Returns the addresses of the members in `report`, and of those of the fleet's other clusters.
+    fn addresses_in(&self, report: &ClusterReport) -> MemberPoll {
+        let own = lock(&self.operations.queue).fleet().map_or(0, |fleet| fleet.own);
+        let of = |id: &u64| {
+            let status = NodeStatus::of_member(report, *id).unwrap_or_default();
+            let addresses = status.egress.iter().map(|address| address.to_canonical()).collect();
+            (member_key(own, *id), (addresses, status.hostname))
+        };
+        report.nodes.keys().map(of).chain(self.operations.members_elsewhere()).collect()
     }
 
     /// Returns our addresses as this node knows them. Needs neither a login nor a quorum.
@@ -67,14 +84,6 @@ impl Service {
         // An empty list could make a script close a firewall.
         Err(ServiceError::Unavailable("Our addresses are not known yet. Try again shortly.".into()))
     }
-}
-
-fn addresses_in(report: &ClusterReport) -> MemberPoll {
-    let of = |id: &u64| {
-        let status = NodeStatus::of_member(report, *id).unwrap_or_default();
-        (*id, (status.egress.iter().map(|address| address.to_canonical()).collect(), status.hostname))
-    };
-    report.nodes.keys().map(of).collect()
 }
 
 impl Caller {

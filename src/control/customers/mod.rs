@@ -23,6 +23,7 @@ pub mod cluster;
 pub mod cluster_health;
 mod context;
 pub mod customer;
+pub mod datacenters;
 mod domain_dns;
 pub mod domain_settings;
 mod domain_status;

@@ -299,7 +299,7 @@ pub(super) fn relay_state(view: &View<'_>, access: &DomainAccess) -> RelayState 
 /// Counts the waiting recipients that `route` would send another way.
 fn waiting_for_change(view: &View<'_>, name: &str, route: &DomainSettings) -> ServiceResult<u64> {
     let is_change = route_version(view, own_route(view, name))? != route_version(view, Some(route))?;
-    Ok(view.queue().backlog().of(name).filter(|_| is_change).map_or(0, |backlog| backlog.recipients))
+    Ok(view.waiting(name).filter(|_| is_change).map_or(0, |waiting| waiting.recipients))
 }
 
 /// Returns the reason to stop a change that sends the mail of `waiting` recipients to these hosts.

@@ -14,6 +14,7 @@ use holdfast_relay::deliver::client::connection::{ConnectionError, Dialer};
 use holdfast_relay::deliver::client::recipient_probe::{ProbePlan, ProbeResult, probe};
 use holdfast_relay::deliver::host::candidate::{Host, Hosts, ResolveError};
 use holdfast_relay::deliver::host::family::may_depend_on_family;
+use holdfast_relay::deliver::host::limit_share::LimitShare;
 use holdfast_relay::deliver::host::next_hop::{NextHop, next_hop_under};
 use holdfast_relay::deliver::host::selection::HostAttempts;
 use holdfast_relay::deliver::tls::requirement::trust_word;
@@ -158,7 +159,7 @@ impl Caller {
         CHECKS.spend(tx, &access.customer.id.to_string())?;
         self.record(tx, ActivityKind::Look, access.event("Checked the relay"));
         Ok(PlannedCheck {
-            next_hop: next_hop_under(Some(route), name, TlsRequest::None),
+            next_hop: next_hop_under(Some(route), name, TlsRequest::None, LimitShare::default()),
             route: route_version(tx, Some(route))?,
             recipients: known_recipients(tx, name)?,
             postmaster: postmaster_of(name)?,
@@ -206,7 +207,7 @@ impl FinishedCheck {
         // A slow check of an earlier route must not replace the check of the present one.
         if route_version(tx, present)? == self.route {
             tx.put(&key, &check)?;
-            if self.good && tx.queue().backlog().exact_count(&access.domain.name) != Some(0) {
+            if self.good && !tx.is_drained(&access.domain.name) {
                 evidence::request_retry(tx, &access.domain.name);
             }
         }

@@ -163,6 +163,11 @@ impl Act {
         act.ok_or_else(|| OperationError::Refused("the request was not recorded".into()))
     }
 
+    /// Returns the operator's name.
+    pub(super) fn operator(&self) -> &str {
+        &self.started.operator
+    }
+
     /// Records how many messages are about to change, so that a crash does not lose their number.
     pub(super) async fn selected(&self, messages: usize) {
         if messages > 0 {

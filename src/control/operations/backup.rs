@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::audit_recorder::unix_ms;
-use super::context::Operations;
+use super::context::{LEASE_TIMEOUT, Operations};
 use super::error::OperationError;
 use super::pki::PkiRequest;
 use super::records::{RecordChange, RecordWrite, read_barrier};
@@ -117,9 +117,11 @@ impl Operations {
     pub async fn copy_state(&self, allows_stale: bool) -> Result<StateCopy, OperationError> {
         let busy = |_| OperationError::Refused("this node is writing two backups; try again later".into());
         let permit = COPIES.try_acquire().map_err(busy)?;
+        // A replica's backup matters most while the primary is away, so that only marks it.
+        let lags = !self.shared_settings().catch_up_with_primary().await;
         let is_stale = match read_barrier(&self.cluster).await {
             Err(error) if !allows_stale => return Err(error),
-            confirmed => confirmed.is_err(),
+            confirmed => confirmed.is_err() || lags,
         };
         let authorities = self.authorities().await?;
         let members = self.cluster.members().into_iter().map(|(id, member)| (id, member.into())).collect();
@@ -127,6 +129,10 @@ impl Operations {
         let queue = lock(&self.queue);
         if awaited || queue.is_restoring() {
             let why = "the cluster is waiting for `holdfast restore` to finish, and has nothing to back up";
+            return Err(OperationError::Refused(why.into()));
+        }
+        if queue.is_replica() && queue.settings_journal().head().is_none() {
+            let why = "the cluster is still copying the fleet's settings; try again shortly, or use another cluster";
             return Err(OperationError::Refused(why.into()));
         }
         let origin = BackupOrigin {
@@ -176,6 +182,7 @@ impl Operations {
         tags: &Tags,
     ) -> Result<RestoreTarget, OperationError> {
         read_barrier(&self.cluster).await?;
+        self.shared_settings().wait_as_primary(LEASE_TIMEOUT).await?;
         let authorities = self.authorities().await?;
         let queue = lock(&self.queue);
         let state = queue.restore_state();

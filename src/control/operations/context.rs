@@ -12,8 +12,11 @@ use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::clock;
 use holdfast_relay::deliver::engine::DeliveryEngine;
 use holdfast_relay::fleet::Fleet;
+use holdfast_relay::fleet::settings::SharedSettings;
+use holdfast_relay::fleet::settings::confirm::NotPrimary;
 use holdfast_relay::receive::not_accepting::Readiness;
 use holdfast_relay::reloadable::Reloadable;
+use holdfast_relay::sync::lock;
 use holdfast_relay::trace::journal::Journal;
 use holdfast_relay::trace::signature::Signer;
 
@@ -25,6 +28,11 @@ use super::pki::PkiHandle;
 
 /// Time for an operator's change to be committed.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Time for a fleet's primary to get its lease, and for an heir to become the primary.
+pub(super) const LEASE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for a second datacenter to take a change.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The entry point of all operations on one node.
 pub struct Operations {
@@ -68,6 +76,11 @@ impl Operations {
         self.readiness.intake.fleet()
     }
 
+    /// Returns this node's part in the settings of a fleet.
+    pub fn shared_settings(&self) -> &SharedSettings {
+        self.readiness.intake.shared_settings()
+    }
+
     pub(super) fn require_leader(&self) -> Result<(), OperationError> {
         self.cluster.leading().map(drop).ok_or(OperationError::NotLeader)
     }
@@ -79,10 +92,20 @@ impl Operations {
         fence: Fence,
     ) -> BoxFuture<'_, Result<(Option<CommandResult>, LogIndex), OperationError>> {
         Box::pin(async move {
+            let is_shared = lock(&self.queue).changes_shared_settings(&command);
+            if is_shared {
+                self.shared_settings().wait_as_primary(LEASE_TIMEOUT).await?;
+            }
             let deadline = clock::after(COMMIT_TIMEOUT);
             match self.cluster.propose(command.encode().into(), Bytes::new(), fence, false, deadline).await {
                 Ok(proposed) => match CommandResult::decode(&proposed.outcome) {
                     Some(CommandResult::Restoring) => Err(restoring()),
+                    Some(CommandResult::NotPrimary) => Err(NotPrimary::Moving.into()),
+                    // Replicas copy a restored state only once it is whole, and its file outlasts a fire.
+                    Some(CommandResult::Done) if is_shared && !matches!(command, Command::Restore { .. }) => {
+                        confirm(&self.cluster, self.shared_settings(), proposed.at.index).await?;
+                        Ok((Some(CommandResult::Done), proposed.at.index))
+                    }
                     result => Ok((result, proposed.at.index)),
                 },
                 Err(ProposeError::Refused { outcome, .. }) => {
@@ -92,6 +115,21 @@ impl Operations {
             }
         })
     }
+}
+
+/// Waits until the change of settings in entry `index` survives this datacenter, if it is in a fleet.
+pub(super) async fn confirm(
+    cluster: &Cluster,
+    settings: &SharedSettings,
+    index: LogIndex,
+) -> Result<(), OperationError> {
+    let is_applied =
+        tokio::time::timeout(CONFIRM_TIMEOUT, cluster.wait_until_applied(index.0 + 1)).await.is_ok();
+    (is_applied && settings.confirm(CONFIRM_TIMEOUT).await).then_some(()).ok_or_else(|| {
+        let why = "no second datacenter has confirmed the change, so it is lost if another becomes the primary: \
+                   see `holdfast fleet status`, and look again";
+        OperationError::OutcomeUnknown(why.into())
+    })
 }
 
 /// Returns the refusal of anything that an unfinished restore forbids.

@@ -1,6 +1,7 @@
 //! The ways in which an operation fails. Callers decide on the variant and show the text.
 
 use holdfast_cluster::{ChangeError, ProposeError};
+use holdfast_relay::fleet::settings::confirm::NotPrimary;
 
 /// The failure of an operation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -32,6 +33,9 @@ pub enum OperationError {
     /// No leader took the proposal.
     #[error("{0}: is there a quorum?")]
     Unavailable(String),
+    /// The fleet's primary is another cluster, is away, or lacks its lease. Nothing was changed.
+    #[error("{0}")]
+    NoPrimary(String),
     /// The change may or may not have been committed.
     #[error("{0}")]
     OutcomeUnknown(String),
@@ -55,5 +59,11 @@ impl From<ChangeError> for OperationError {
             ChangeError::Unknown => Self::OutcomeUnknown(error.to_string()),
             _ => Self::Refused(error.to_string()),
         }
+    }
+}
+
+impl From<NotPrimary> for OperationError {
+    fn from(why: NotPrimary) -> OperationError {
+        OperationError::NoPrimary(why.to_string())
     }
 }

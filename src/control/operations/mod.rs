@@ -17,6 +17,8 @@
 //! | `node_status`, `node_file_facts` | the status that each node publishes |
 //! | `cluster_status` | the status of the whole cluster |
 //! | `fleet_health` | what a fleet means for this cluster's mail; the wait for keepers |
+//! | `primary`, `fleet_call` | the way to the fleet's primary; calls to another cluster |
+//! | `fleet_mail`, `fleet_mail_answers`, `fleet_hosts` | the other clusters' waiting mail; their addresses and settings |
 //! | `datacenters` | add, drain, take over and remove the clusters of a fleet; their status |
 //! | `drill` | failover drills |
 //! | `trace` | message traces |
@@ -35,12 +37,17 @@ pub mod datacenters;
 pub mod drain;
 pub mod drill;
 pub mod error;
+pub mod fleet_call;
 pub mod fleet_health;
+pub(crate) mod fleet_hosts;
+mod fleet_mail;
+mod fleet_mail_answers;
 pub mod mailboxes;
 pub mod members;
 pub mod node_file_facts;
 pub mod node_status;
 pub mod pki;
+pub mod primary;
 pub mod queue;
 pub mod queue_change;
 pub mod records;

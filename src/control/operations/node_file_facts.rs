@@ -11,6 +11,9 @@ use holdfast_relay::tls::certificate::Certificate;
 
 use super::node_status::NodeStatus;
 
+/// Prefixes of the common settings in which the clusters of a fleet may differ.
+const PER_CLUSTER: [&str; 5] = ["cluster.", "log.name", "panel.proxy_from", "panel.url", "smtp.proxy_from"];
+
 /// The occasions on which a running node reads its files again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reread {
@@ -151,4 +154,26 @@ pub(crate) fn drift_of_new(id: u64, settings: &str, members: &[(u64, NodeStatus)
     let is_alone = |values: &NodesByValue<'_>| values.len() > 1 && values.values().any(|ids| *ids == [id]);
     let settings = by_setting(members.chain([(id, settings)]));
     settings.into_iter().filter(|(_, values)| is_alone(values)).map(describe).collect()
+}
+
+/// Names each setting in which the clusters of a fleet differ. Each comes with one node's settings.
+pub(crate) fn drift_between_clusters(clusters: &[(String, String)]) -> Vec<String> {
+    let settings = by_setting((0..).zip(clusters).map(|(at, (_, lines))| (at, lines.as_str())));
+    let describe = |(name, values): (&str, NodesByValue<'_>)| {
+        let names =
+            |all: &[u64]| Vec::from_iter(all.iter().map(|at| &*clusters[*at as usize].0)).join(" and ");
+        match name.strip_suffix(CONTENTS_SUFFIX) {
+            Some(file) => {
+                let groups = Vec::from_iter(values.values().map(|all| names(all)));
+                format!("{file} differs: the file has other entries in {}", groups.join(" than in "))
+            }
+            None => {
+                let groups =
+                    Vec::from_iter(values.iter().map(|(value, all)| format!("{value} in {}", names(all))));
+                format!("{name} differs: {}", groups.join(", but "))
+            }
+        }
+    };
+    let is_common = |name: &str| !PER_CLUSTER.iter().any(|prefix| name.starts_with(prefix));
+    settings.into_iter().filter(|(name, values)| values.len() > 1 && is_common(name)).map(describe).collect()
 }

@@ -8,7 +8,7 @@ use holdfast_core::queue::answer::CommandResult;
 use holdfast_relay::clock;
 use holdfast_relay::deliver::engine::DeliveryEngine;
 
-use super::context::{Operations, restoring};
+use super::context::{LEASE_TIMEOUT, Operations, confirm, restoring};
 use super::error::OperationError;
 use super::routes::SETTINGS_NEED_UPGRADE;
 pub use holdfast_core::queue::notice::Notice;
@@ -16,6 +16,7 @@ use holdfast_core::queue::notice::Origin;
 pub use holdfast_core::queue::record_change::{ListWrite, RecordChange, RecordWrite, RouteWrite};
 use holdfast_core::queue::state_machine::ACCEPT_TIMEOUT_MAX_MS;
 use holdfast_core::queue::{Command, MessageId, feature_level};
+use holdfast_relay::fleet::settings::confirm::NotPrimary;
 use holdfast_relay::receive::accept_log::log_notice;
 use holdfast_relay::receive::intake::Intake;
 
@@ -55,8 +56,10 @@ impl Operations {
     ///
     /// # Errors
     /// [`OperationError::Unavailable`] without a quorum, if this node is far behind, or during a restore.
+    /// [`OperationError::NoPrimary`] in a fleet, except on a primary with its lease.
     pub fn read_barrier(&self) -> BoxFuture<'_, Result<(), OperationError>> {
         Box::pin(async move {
+            self.shared_settings().wait_as_primary(LEASE_TIMEOUT).await?;
             read_barrier(&self.cluster).await?;
             // Half of the records may lack what restricts the other half.
             match self.readiness.intake.queue().is_restoring() {
@@ -101,6 +104,10 @@ pub async fn commit(
     if !intake.queue().allows(&command) {
         return Err(SETTINGS_NEED_UPGRADE);
     }
+    let is_shared = intake.queue().changes_shared_settings(&command);
+    if is_shared {
+        intake.shared_settings().wait_as_primary(LEASE_TIMEOUT).await?;
+    }
     let (result, receipt) = match propose(cluster, command, body).await {
         // The answer or the placement may be missing although this node has applied the change.
         Err(unknown @ OperationError::OutcomeUnknown(_)) => {
@@ -111,6 +118,9 @@ pub async fn commit(
     let index = committed_index(result)?;
     if let Some(notice) = &notice {
         log_notice(delivery.log(), created, id, hostname, notice, receipt.as_ref());
+    }
+    if is_shared {
+        confirm(cluster, intake.shared_settings(), index).await?;
     }
     let stored_on = receipt.iter().flat_map(Receipt::nodes).map(|(node, _)| node).collect();
     Ok(Committed { index, message_id: notice.map(|_| id), stored_on })
@@ -152,6 +162,7 @@ fn committed_index(result: Option<CommandResult>) -> Result<LogIndex, OperationE
         ),
         Some(CommandResult::LevelTooLow) => LEVEL_TOO_LOW,
         Some(CommandResult::Restoring) => restoring(),
+        Some(CommandResult::NotPrimary) => NotPrimary::Moving.into(),
         _ => ProposeError::OutcomeUnknown.into(),
     })
 }

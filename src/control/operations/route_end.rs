@@ -16,16 +16,25 @@ use holdfast_relay::sync::lock;
 
 use super::context::Operations;
 use super::error::OperationError;
+use super::fleet_mail::MailCall;
+use super::queue::QueuePages;
+
+/// Words a failed count without the names and addresses of our datacenters.
+fn for_customer(why: OperationError) -> OperationError {
+    tracing::info!("a customer's change of a domain was refused: {why}");
+    let text = "One of our datacenters cannot count the domain's waiting mail now. Nothing was changed. Try again later.";
+    OperationError::Refused(text.into())
+}
 
 impl Operations {
     /// Returns the write that holds the domain's own route; `None` if it has none or is held.
     ///
     /// # Errors
-    /// [`OperationError::Refused`] while mail waits for the route.
+    /// [`OperationError::Refused`] while mail waits for the route, or a datacenter is silent.
     pub async fn route_to_end(&self, domain: &str) -> Result<Option<RouteWrite>, OperationError> {
         let entry = lock(&self.queue).routes().get(domain).cloned();
         let Some(entry) = entry else { return Ok(None) };
-        let waiting = match self.count_waiting(domain).await {
+        let waiting = match self.count_waiting(domain).await? {
             0 if entry.route.is_none() => return Ok(None),
             0 => {
                 let only_if = Some(entry.made_by);
@@ -39,8 +48,42 @@ impl Operations {
         )))
     }
 
+    /// Counts a domain's waiting mail in all clusters.
+    async fn count_waiting(&self, domain: &str) -> Result<u64, OperationError> {
+        let elsewhere =
+            self.count_elsewhere(MailCall::OfDomain(domain.into())).await.map_err(for_customer)?;
+        Ok(self.count_waiting_here(domain).await + elsewhere[0] as u64)
+    }
+
+    /// True if mail waits that was accepted for an earlier route. A new owner must not get it.
+    ///
+    /// # Errors
+    /// [`OperationError::Refused`] if a datacenter is silent.
+    pub async fn has_mail_of_earlier_route(&self, name: &str) -> Result<bool, OperationError> {
+        let elsewhere =
+            self.count_elsewhere(MailCall::OfEarlierRoute(name.into())).await.map_err(for_customer)?;
+        Ok(elsewhere[0] > 0 || self.has_earlier_mail_here(name).await)
+    }
+
+    pub(super) async fn has_earlier_mail_here(&self, name: &str) -> bool {
+        // The duration of a scan would show other customers' mail.
+        if lock(&self.queue).backlog().exact_count(name) == Some(0) {
+            return false;
+        }
+        let mut pages = QueuePages::new(&self.queue);
+        while let Some(messages) = pages.next().await {
+            for message in messages {
+                let mut pending = message.unsettled().map(|at| &message.envelope.recipients[usize::from(at)]);
+                if pending.any(|to| !to.relay_allowed && to.address.domain() == name) {
+                    return true;
+                }
+            }
+        }
+        false
+    }
+
     /// Counts a domain's waiting mail. Avoids a scan, whose duration shows other customers' mail.
-    async fn count_waiting(&self, domain: &str) -> u64 {
+    pub(super) async fn count_waiting_here(&self, domain: &str) -> u64 {
         let counted = lock(&self.queue).backlog().exact_count(domain);
         match counted {
             Some(count) => count,
@@ -53,7 +96,7 @@ impl Operations {
         if self.held_by(domain) != Some(held_by) {
             return;
         }
-        let is_removed = self.count_waiting(domain).await == 0
+        let is_removed = self.count_waiting(domain).await == Ok(0)
             && self.change_route(domain, RouteChange::Remove, Some(held_by), Fence::Any).await.is_ok();
         if !is_removed {
             tracing::warn!(

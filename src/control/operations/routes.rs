@@ -14,13 +14,15 @@ use holdfast_core::queue::tables::routes::{RouteChange, TlsMin, TlsPolicy};
 use holdfast_relay::clock;
 pub use holdfast_relay::config::host::ascii_name;
 use holdfast_relay::deliver::host::next_hop::unsettled_under;
+use holdfast_relay::deliver::leader_actions::operator::Actor;
 use holdfast_relay::sync::lock;
 use serde::{Deserialize, Serialize};
 
 use super::audit_recorder::Act;
 use super::audit_recorder::changes::{self, RouteState};
-use super::context::Operations;
+use super::context::{Operations, confirm};
 use super::error::OperationError;
+use super::fleet_mail::MailCall;
 use super::queue::QueuePages;
 use super::settings_patch::SettingsPatch;
 
@@ -210,6 +212,9 @@ impl Operations {
         let current = entry.as_ref().and_then(|entry| entry.route.as_ref());
         // A committed proposal seems to fail if its answer is lost or its resend conflicts with it.
         if let Some(set) = proposed.take_if(|set| set.now.route.as_ref() == current) {
+            if let Some(entry) = entry.filter(|_| lock(&self.queue).fleet().is_some()) {
+                confirm(&self.cluster, self.shared_settings(), entry.made_by).await?;
+            }
             return Ok(set);
         }
         let route = update.apply(current).map_err(|why| OperationError::Invalid(why.to_string()))?;
@@ -302,9 +307,10 @@ impl Operations {
         let entry = lock(&self.queue).routes().get(&domain).cloned();
         let entry =
             entry.ok_or_else(|| OperationError::NotFound(format!("there is no route for {domain}")))?;
+        // Counting first spares the route an interruption if it is busy, or a datacenter is silent.
+        let elsewhere = self.count_elsewhere(MailCall::UnderRoutes(vec![domain.clone()])).await?[0];
         if queued == QueuedMail::Refuse {
-            // Counting first spares a busy route the interruption.
-            match self.waiting_under_route(&domain).await.len() {
+            match self.waiting_under_route(&domain).await.len() + elsewhere {
                 0 => {}
                 waiting => return Err(mail_waits(&domain, waiting)),
             }
@@ -317,12 +323,17 @@ impl Operations {
         record(RouteState::Held);
         let held_by = self.held_by(&domain).ok_or_else(|| changed_meanwhile(&domain))?;
         let ids = self.waiting_under_route(&domain).await;
-        let waiting = ids.len();
+        let stays_held =
+            |why| OperationError::Incomplete(format!("the route of {domain} stays held, because {why}"));
+        let in_others = async |call| self.count_elsewhere(call).await.map_err(stays_held);
+        let waiting = ids.len() + in_others(MailCall::UnderRoutes(vec![domain.clone()])).await?[0];
+        let operator = act.operator().to_string();
         act.selected(waiting).await;
         let bounced = match queued {
             _ if waiting == 0 => 0,
             QueuedMail::Hold => {
                 self.delivery.log_held(&domain, &ids, &act.actor).await;
+                act.actor.count(in_others(MailCall::Hold { domain: domain.clone(), operator }).await?[0]);
                 return Ok(RouteRemoved { domain, held: waiting, bounced: 0 });
             }
             QueuedMail::Refuse => {
@@ -332,7 +343,12 @@ impl Operations {
                 }
                 return Err(mail_waits(&domain, waiting));
             }
-            QueuedMail::Bounce => self.bounce_held(&domain, held_by, act).await?,
+            QueuedMail::Bounce => {
+                let here = self.bounce_held(&domain, held_by, &act.actor).await?;
+                let counts = in_others(MailCall::Bounce { domain: domain.clone(), operator }).await?;
+                act.actor.count(counts[1]);
+                here + counts[0]
+            }
         };
         if !self.change_route(&domain, RouteChange::Remove, Some(held_by), Fence::Any).await? {
             return Err(changed_meanwhile(&domain));
@@ -342,7 +358,12 @@ impl Operations {
     }
 
     /// Bounces the mail of a held route until none is left. Returns the number of recipients.
-    async fn bounce_held(&self, domain: &str, held_by: LogIndex, act: &Act) -> Result<usize, OperationError> {
+    pub(super) async fn bounce_held(
+        &self,
+        domain: &str,
+        held_by: LogIndex,
+        actor: &Actor,
+    ) -> Result<usize, OperationError> {
         let deadline = clock::after(BOUNCE_TIMEOUT);
         let mut bounced = 0;
         loop {
@@ -360,7 +381,7 @@ impl Operations {
                     ids.len()
                 )));
             }
-            bounced += self.delivery.bounce(domain, &ids, &act.actor).await?;
+            bounced += self.delivery.bounce(domain, &ids, actor).await?;
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }

@@ -20,6 +20,7 @@ use holdfast_relay::tenancy::domain::Owner;
 use super::audit_recorder::changes::{self, RouteState};
 use super::context::{Operations, postmaster_of};
 use super::error::OperationError;
+use super::fleet_mail::MailCall;
 use super::queue::QueuePages;
 use super::routes::{SETTINGS_NEED_UPGRADE, route_name};
 
@@ -180,13 +181,19 @@ impl Operations {
         Ok(PauseSet { paused_by: covering(), name, was, is_routed })
     }
 
-    /// Scans the queue once for mail under the routes that are to be removed.
+    /// Scans each cluster's queue once for mail under the routes that are to be removed.
     async fn refuse_if_mail_waits(
         &self,
         routes: &BTreeMap<String, (LogIndex, RouteChange)>,
     ) -> Result<(), OperationError> {
         let is_removed =
             |name: &str| routes.get(name).is_some_and(|(_, change)| *change == RouteChange::Remove);
+        let refusal = |name: &str| {
+            OperationError::Refused(format!(
+                "mail waits for the route {name}: keep the route, give it `held = true`, or return its mail \
+                 with `route remove {name} --bounce`"
+            ))
+        };
         let mut pages = QueuePages::new(&self.queue);
         while routes.keys().any(|name| is_removed(name))
             && let Some(messages) = pages.next().await
@@ -197,13 +204,19 @@ impl Operations {
             let mut names =
                 recipients.filter_map(|recipient| Some(queue.route(recipient.address.domain())?.0));
             if let Some(name) = names.find(|name| is_removed(name)) {
-                return Err(OperationError::Refused(format!(
-                    "mail waits for the route {name}: keep the route, give it `held = true`, or return \
-                     its mail with `route remove {name} --bounce`"
-                )));
+                return Err(refusal(name));
             }
         }
-        Ok(())
+        let removed = Vec::from_iter(routes.keys().filter(|name| is_removed(name)).cloned());
+        if removed.is_empty() {
+            return Ok(());
+        }
+        let counts = self.count_elsewhere(MailCall::UnderRoutes(removed.clone())).await?;
+        removed
+            .iter()
+            .zip(counts)
+            .find(|(_, count)| *count > 0)
+            .map_or(Ok(()), |(name, _)| Err(refusal(name)))
     }
 
     fn configure_command(&self, change: ConfigChange) -> Result<Command, OperationError> {

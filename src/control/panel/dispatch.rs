@@ -4,6 +4,8 @@
 //! 2. The caller is authenticated: by cookie for pages, by key for the API.
 //! 3. Only then is the body read.
 //! 4. A form must carry its token.
+//!
+//! A replica of a fleet leaves all of them to the primary, as long as that answers.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -20,21 +22,30 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use holdfast_relay::tenancy::ServiceError;
 
-use super::body::{BodyReader, ReceivedBody, parse_form};
+use super::body::{BODY_BYTES_MAX, BodyReader, ReceivedBody, parse_form};
 use super::context::{Context, RequestParts};
 use super::failure::{Failure, Kind, PROBLEM_JSON};
 use super::form::{FormState, TOKEN_FIELD};
+use super::forward::{Forwarded, ToPrimary};
 use super::input::{self, Fields};
 use super::pace::Pace;
 use super::payload::write_json;
 use super::refusal_log::RefusalLog;
-use super::response::{add_header, secure};
+use super::response::{add_header, build, secure};
 use super::routes::{Handler, Route};
 use super::{cookies, frame, table};
 use crate::customers::{Caller, Service};
+use crate::operations::primary::Primary;
 
 /// Longest run of a handler. After it the client gets 503.
 const HANDLER_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// A request that has passed the checks so far.
+enum Admitted {
+    Whole,
+    /// A replica has yet to read its body.
+    NeedsBody,
+}
 
 struct Dispatcher {
     service: Arc<Service>,
@@ -64,24 +75,33 @@ pub(super) fn router(service: Arc<Service>, log: Arc<RefusalLog>) -> Router {
 
 impl Dispatcher {
     async fn answer(&self, request: Request) -> Response {
-        let (mut head, body) = request.into_parts();
+        let (mut head, mut body) = request.into_parts();
         let pattern = head.extensions.get::<MatchedPath>().map(|path| path.as_str().to_string());
         let at_path: Vec<&Route> =
             self.routes.iter().filter(|route| Some(&route.path) == pattern.as_ref()).collect();
         let method = if head.method == "HEAD" { "GET" } else { head.method.as_str() };
         let route = at_path.iter().copied().find(|route| route.method == method);
-        let mut parts = self.parts(&mut head);
-        self.pace.wait(parts.client).await;
+        let client = *head.extensions.get::<IpAddr>().expect("the server names the client");
+        self.pace.wait(client).await;
+        let has_body = !body.is_end_stream();
+        let unanswered = match self.pass_on(route, &head, &mut body, client).await {
+            Ok(Some(response)) => return response,
+            passed => passed.err(),
+        };
+        let mut parts = self.parts(&mut head, client);
         let secret =
             [cookies::SESSION, cookies::VISITOR].iter().find_map(|name| cookies::get(&parts.headers, name));
         let (is_new_visitor, secret) =
             (secret.is_none(), secret.map_or_else(cookies::new_visitor, str::to_string));
         let posted_to = (head.method == "POST").then(|| parts.path.clone());
         let mut forms = FormState { token: cookies::form_token(&secret), posted_to, ..FormState::default() };
-        let has_body = !body.is_end_stream();
-        let admitted = match route {
-            Some(route) => self.admit(route, &mut head, body, &mut parts, &mut forms).await.map(|()| route),
-            None => Err(self.no_route(&mut parts, at_path.is_empty()).await),
+        let admitted = match (unanswered, route) {
+            (Some(failure), _) => Err(failure),
+            (None, Some(route)) => match self.admit(route, &mut head, body, &mut parts, &mut forms).await {
+                Ok(Admitted::NeedsBody) => return build(100, "", ""),
+                admitted => admitted.map(|_| route),
+            },
+            (None, None) => Err(self.no_route(&mut parts, at_path.is_empty()).await),
         };
         let cx = Context(Arc::new(RequestParts { forms: Arc::new(forms), ..parts }));
         let outcome = match admitted {
@@ -111,10 +131,29 @@ impl Dispatcher {
         response
     }
 
-    fn parts(&self, head: &mut Parts) -> RequestParts {
+    /// Has the fleet's primary answer, if this cluster is a replica. Plain handlers need no primary.
+    async fn pass_on(
+        &self,
+        route: Option<&Route>,
+        head: &Parts,
+        body: &mut Body,
+        client: IpAddr,
+    ) -> Result<Option<Response>, Failure> {
+        let is_plain = route.is_some_and(|route| matches!(route.handler, Handler::Plain(_)));
+        if is_plain || head.extensions.get::<Forwarded>().is_some() {
+            return Ok(None);
+        }
+        let operations = &*self.service.operations;
+        let Primary::At(primary, _) = operations.primary().await else { return Ok(None) };
+        let way = ToPrimary { operations, primary, bodies: &self.bodies, client };
+        let bytes_max = route.map_or(BODY_BYTES_MAX, |route| route.body_bytes_max);
+        Box::pin(way.pass(head, std::mem::take(body), bytes_max)).await
+    }
+
+    fn parts(&self, head: &mut Parts, client: IpAddr) -> RequestParts {
         RequestParts {
             service: self.service.clone(),
-            client: *head.extensions.get::<IpAddr>().expect("the server names the client"),
+            client,
             path: head.uri.path().into(),
             headers: std::mem::take(&mut head.headers),
             caller: None,
@@ -134,7 +173,7 @@ impl Dispatcher {
         body: Body,
         parts: &mut RequestParts,
         forms: &mut FormState,
-    ) -> Result<(), Failure> {
+    ) -> Result<Admitted, Failure> {
         let is_form = route.method == "POST" && matches!(route.handler, Handler::Page(_));
         if is_form && !self.is_same_origin(parts) {
             let detail = "This form was not sent from this site, so nothing was changed.";
@@ -152,6 +191,9 @@ impl Dispatcher {
         if let Handler::Api(_, signature) = &route.handler {
             signature.check_query(&mut parts.query, route.method == "GET")?;
         }
+        if head.extensions.get::<Forwarded>().is_some_and(|it| it.withholds_body) {
+            return Ok(Admitted::NeedsBody);
+        }
         if route.method != "GET" {
             parts.body = self.bodies.read(body, route.body_bytes_max, parts.client).await?;
         }
@@ -165,7 +207,7 @@ impl Dispatcher {
                 return Err(Failure::new(Kind::Forbidden, detail));
             }
         }
-        Ok(())
+        Ok(Admitted::Whole)
     }
 
     /// Authenticates a browser even without a route, so that all 404 pages are alike.

@@ -31,6 +31,11 @@ pub(super) fn last_day(flow: &Flow) -> Markup {
     ];
     html! {
         (ui::stats(figures.map(|(name, count)| (name, ui::number(count))).into()))
+        @if !flow.missing_datacenters.is_empty() {
+            p.muted id="missing" {
+                "These figures lack the mail in " (flow.missing_datacenters.join(" and ")) ", which gave no answer."
+            }
+        }
         @if accepted + delivered > 0 {
             (plot(flow))
             p { span.legend.series-2 { "Accepted" } " " span.legend.series-1 { "Delivered" } }

@@ -24,6 +24,7 @@ mod dispatch;
 mod failure;
 mod flow;
 mod form;
+mod forward;
 mod frame;
 pub mod input;
 mod navigation;

@@ -5,7 +5,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -21,14 +21,16 @@ use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::refusal_log::RefusalLog;
-use super::{body, dispatch};
+use super::{body, dispatch, forward};
 use crate::customers::Service;
+use crate::operations::fleet_call::Parcel;
 
 /// Time for the first byte, and again for the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -63,6 +65,46 @@ struct Server {
     log: Arc<RefusalLog>,
 }
 
+/// The handlers of one node, for its listener and for the requests that replicas pass on.
+pub struct Handlers {
+    service: Arc<Service>,
+    log: Arc<RefusalLog>,
+    router: OnceLock<TowerToHyperService<Router>>,
+    /// The listener's runtime, if the node has one.
+    runtime: OnceLock<Handle>,
+}
+
+impl Handlers {
+    /// Creates the handlers.
+    pub fn new(service: Arc<Service>) -> Arc<Handlers> {
+        Arc::new(Handlers {
+            service,
+            log: Arc::new(RefusalLog::new()),
+            router: OnceLock::new(),
+            runtime: OnceLock::new(),
+        })
+    }
+
+    fn router(&self) -> TowerToHyperService<Router> {
+        let build = || TowerToHyperService::new(dispatch::router(self.service.clone(), self.log.clone()));
+        self.router.get_or_init(build).clone()
+    }
+
+    /// Answers a request that a replica has passed on.
+    ///
+    /// # Errors
+    /// If the call is of another version.
+    pub async fn answer(&self, call: Parcel) -> Result<Parcel, String> {
+        let (router, request) = (self.router(), forward::unpack(call)?);
+        let runtime = self.runtime.get().cloned().unwrap_or_else(Handle::current);
+        let answered = runtime.spawn(async move {
+            let Ok(response) = router.call(request).await;
+            forward::pack(response).await
+        });
+        answered.await.map_err(|why| why.to_string())?
+    }
+}
+
 /// Opens the listener and serves it until the process ends.
 ///
 /// # Errors
@@ -71,7 +113,7 @@ pub async fn start(
     address: SocketAddr,
     limits: SessionLimits,
     settings: Arc<Reloadable<ListenerSettings>>,
-    service: Arc<Service>,
+    handlers: Arc<Handlers>,
 ) -> anyhow::Result<()> {
     let (tell, told) = oneshot::channel();
     let serve = async move {
@@ -79,8 +121,8 @@ pub async fn start(
             Ok(listener) => listener,
             Err(error) => return drop(tell.send(Err(error))),
         };
-        let log = Arc::new(RefusalLog::new());
-        let router = TowerToHyperService::new(dispatch::router(service.clone(), log.clone()));
+        let (service, log, router) = (handlers.service.clone(), handlers.log.clone(), handlers.router());
+        handlers.runtime.get_or_init(Handle::current);
         drop(tell.send(Ok(())));
         Arc::new(Server { service, settings, limits: Arc::new(limits), router, log }).accept(listener).await;
     };

@@ -17,6 +17,7 @@ use super::host::own_addresses::{OwnAddresses, with_published};
 use super::host::selection::put_self_in_place;
 use crate::clock;
 use crate::counters::Counters;
+use crate::fleet::settings::SharedSettings;
 use crate::maillog::MailLog;
 use crate::own_hosts::OwnHosts;
 use crate::reloadable::Reloadable;
@@ -25,6 +26,7 @@ use crate::reloadable::Reloadable;
 pub(crate) struct DeliveryContext {
     pub(crate) cluster: Cluster,
     pub(crate) queue: Arc<Mutex<Queue>>,
+    pub(crate) shared_settings: Arc<SharedSettings>,
     pub(crate) log: Arc<MailLog>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) config: Reloadable<DeliveryConfig>,
@@ -38,10 +40,11 @@ impl DeliveryContext {
     /// Returns the guard, with the present addresses of all members.
     pub(crate) async fn guard(&self) -> Guard {
         let config = self.config.get();
-        let own = self
-            .own_addresses
-            .of(&self.cluster.members(), &config.own_names, config.resolver.dns_and_tls().0)
-            .await;
+        let others = self.own_hosts.other_clusters();
+        let names = Vec::from_iter(config.own_names.iter().cloned().chain(others.names));
+        let mut own =
+            self.own_addresses.of(&self.cluster.members(), &names, config.resolver.dns_and_tls().0).await;
+        own.extend(others.addresses);
         config.guard.clone().with_own(&own)
     }
 

@@ -31,6 +31,7 @@ use super::shape::{QueueShape, Survey};
 use super::worker::Workers;
 use crate::clock;
 use crate::counters::Counters;
+use crate::fleet::settings::SharedSettings;
 use crate::maillog::MailLog;
 use crate::own_hosts::OwnHosts;
 use crate::reloadable::Reloadable;
@@ -61,6 +62,7 @@ impl DeliveryEngine {
     pub fn new(
         cluster: Cluster,
         queue: Arc<Mutex<Queue>>,
+        shared_settings: Arc<SharedSettings>,
         log: Arc<MailLog>,
         counters: Arc<Counters>,
         new_id: IdSource,
@@ -73,6 +75,7 @@ impl DeliveryEngine {
         let context = Arc::new(DeliveryContext {
             cluster,
             queue,
+            shared_settings,
             log,
             counters,
             config,
@@ -139,6 +142,8 @@ impl DeliveryEngine {
     /// Replaces the configuration. Work in progress continues with the old one.
     pub fn set_config(&self, config: DeliveryConfig) {
         self.context.own_hosts.set_local(config.identity.clone());
+        let markers = lock(&self.config().dialer.fleet_markers).clone();
+        *lock(&config.dialer.fleet_markers) = markers;
         self.context.config.set(config);
     }
 

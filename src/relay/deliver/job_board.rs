@@ -24,6 +24,7 @@ use holdfast_storage::packed::PackedMap;
 use super::attempt::NO_SESSION;
 use super::context::DeliveryContext;
 use super::diagnostic::DiagnosticCode;
+use super::host::limit_share::LimitShare;
 use super::host::next_hop::{NextHop, is_backscatter, next_hop_of, next_hop_under};
 use super::leadership::Leadership;
 use super::results::dsn_tracker::DsnTracker;
@@ -286,7 +287,7 @@ impl JobBoard {
                 continue;
             };
             for tls in [TlsRequest::None, TlsRequest::Required, TlsRequest::Waived, TlsRequest::Encrypted] {
-                let destination = next_hop_under(Some(route), domain, tls).destination;
+                let destination = next_hop_under(Some(route), domain, tls, LimitShare::of(queue)).destination;
                 lock(&leadership.scheduler).release(&destination, self.context.now_ms());
                 leadership.job_signal.notify(&destination);
             }

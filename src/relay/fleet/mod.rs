@@ -14,6 +14,7 @@
 //! | `comparison`, `findings` | comparing all rows with a keeper; what a listed copy calls for |
 //! | `lease`, `grants` | the right to deliver shared mail, at the home and at a keeper |
 //! | `closing`, `takeover`, `sweep` | closing an epoch; a whole takeover or drain; adopting and sharing |
+//! | `settings` | routes, lists and records, the same in all clusters |
 //! | `upkeep` | standing alone, and takeovers without an operator |
 
 mod batches;
@@ -32,6 +33,7 @@ mod lease;
 pub mod link;
 mod peers;
 mod reports;
+pub mod settings;
 mod stored;
 mod sweep;
 mod takeover;

@@ -28,6 +28,7 @@ use holdfast_core::smtp::reply::Reply;
 use super::limits::partial_quota::PartialQuota;
 use super::limits::receive_memory::ReceiveMemory;
 use crate::clock;
+use crate::fleet::settings::SharedSettings;
 use crate::fleet::{FirstCopy, Fleet};
 use crate::sync::lock;
 
@@ -59,6 +60,7 @@ pub struct Intake {
     cluster: Cluster,
     queue: Arc<Mutex<Queue>>,
     fleet: Fleet,
+    shared_settings: Arc<SharedSettings>,
     ids: Mutex<IdGenerator>,
     /// The time at which the state was first seen to be too old for ids.
     behind_since: Mutex<Option<Instant>>,
@@ -85,6 +87,7 @@ impl Intake {
         let (ids, unfinished) = (Mutex::new(ids), Arc::default());
         let behind_since = Mutex::default();
         Intake {
+            shared_settings: SharedSettings::new(cluster.clone(), queue.clone(), fleet.clone()),
             cluster,
             queue,
             fleet,
@@ -112,6 +115,11 @@ impl Intake {
     /// Returns this node's part in a fleet.
     pub fn fleet(&self) -> &Fleet {
         &self.fleet
+    }
+
+    /// Returns this node's part in the settings of a fleet.
+    pub fn shared_settings(&self) -> &Arc<SharedSettings> {
+        &self.shared_settings
     }
 
     /// Begins the copies of a message's pieces; `None` while mail is not shared.

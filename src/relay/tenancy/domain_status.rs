@@ -161,15 +161,16 @@ struct Facts {
 impl Facts {
     fn read(view: &View<'_>, name: &str) -> ServiceResult<Facts> {
         let (queue, backlog) = (view.queue(), view.queue().backlog().of(name));
+        let waiting = view.waiting(name).unwrap_or_default();
         let mut facts = Facts {
             now: view.now(),
             is_held: queue.route(name).is_some_and(|(_, entry)| entry.route.is_none()),
             is_paused: queue.pause_covering(name).is_some(),
-            waiting: backlog.map_or(0, |it| it.recipients),
-            is_drained: !name.starts_with(['.', '*']) && queue.backlog().exact_count(name) == Some(0),
-            on_hold: backlog.map_or(0, |it| it.on_hold),
-            oldest_at: backlog.and_then(|it| it.oldest_unix_s()).map(Timestamp),
-            is_tried: backlog.is_some_and(|it| it.usual_code().is_some()),
+            waiting: waiting.recipients,
+            is_drained: !name.starts_with(['.', '*']) && view.is_drained(name),
+            on_hold: waiting.on_hold,
+            oldest_at: waiting.oldest_unix_s.map(Timestamp),
+            is_tried: waiting.code.is_some(),
             ..Facts::default()
         };
         let sample = backlog.filter(|_| facts.is_overdue()).and_then(|it| queue.message(it.sample?));

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use holdfast_core::queue::fleet::ClusterNumber;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -22,7 +23,12 @@ const PLANNED_MAX: usize = 100;
 /// The addresses and the host name that each member reported. Both are empty for a silent one.
 pub type MemberPoll = BTreeMap<u64, (BTreeSet<IpAddr>, String)>;
 
-/// The record of the members' addresses.
+/// Returns the key of a member in a [`MemberPoll`]. Outside a fleet, and for its founder, it is the id.
+pub fn member_key(cluster: ClusterNumber, id: u64) -> u64 {
+    u64::from(cluster) << 56 ^ id
+}
+
+/// The record of the members' addresses, in all clusters of a fleet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EgressRecord {
     /// The last known addresses; none for a member that has not reported any.

@@ -159,6 +159,8 @@ pub struct Watch<'a> {
     pub name: &'a str,
     /// The log entry that gave the domain to its customer; 0 without a customer.
     pub claim: LogIndex,
+    /// The claim as evidence stores it. In a fleet it is a checksum, because log indexes differ.
+    stored_claim: u64,
     /// The log entry that set the route.
     pub routed_by: LogIndex,
     /// The route.
@@ -173,7 +175,9 @@ impl<'a> Watch<'a> {
         // The domains under a wide route have one server only if the route names its hosts.
         let is_asked = route.wait_if_refused && (route_name == domain || !route.hosts.is_empty());
         let name = if claim == LogIndex(0) { is_asked.then_some(route_name)? } else { domain };
-        Some(Watch { name, claim, routed_by: entry.made_by, route })
+        let owner = queue.fleet().and_then(|_| queue.records().get(Owner::key(domain).as_str()));
+        let stored_claim = owner.map_or(claim.0, |owner| 1 << 50 | u64::from(crc32fast::hash(&owner.value)));
+        Some(Watch { name, claim, stored_claim, routed_by: entry.made_by, route })
     }
 
     /// Reads the stored evidence.
@@ -181,14 +185,19 @@ impl<'a> Watch<'a> {
         Ok(self.adopt(view.peek(&key(self.name))?.unwrap_or_default()))
     }
 
+    /// Returns the log entry that wrote the stored evidence.
+    pub fn evidence_version(&self, queue: &Queue) -> LogIndex {
+        queue.records().version(key(self.name).as_str())
+    }
+
     /// Returns what still holds of `evidence` under the present owner and relay.
     pub fn adopt(&self, evidence: Evidence) -> Evidence {
         let DomainSettings { hosts, tls, tls_min, pins, protocol, .. } = self.route;
         let mut relay = secret::hash(&to_json(&(hosts, tls.word(), tls_min, pins, protocol)).to_string());
         relay.truncate(16);
-        let empty = Evidence { claim: self.claim.0, relay, ..Evidence::default() };
-        match (evidence.claim == empty.claim, evidence.relay == empty.relay) {
-            (true, true) => evidence,
+        let empty = Evidence { claim: self.stored_claim, relay, ..Evidence::default() };
+        match ([empty.claim, self.claim.0].contains(&evidence.claim), evidence.relay == empty.relay) {
+            (true, true) => Evidence { claim: empty.claim, ..evidence },
             (true, false) => Evidence { taken: evidence.taken, ..empty },
             (false, _) => empty,
         }
@@ -201,7 +210,7 @@ impl<'a> Watch<'a> {
 
     /// True if the check under `check` was stored after the evidence. Clocks play no part.
     pub fn is_checked_since(&self, queue: &Queue, check: &Key<RelayCheck>) -> bool {
-        queue.records().version(check.as_str()) > queue.records().version(key(self.name).as_str())
+        queue.records().version(check.as_str()) > self.evidence_version(queue)
     }
 
     /// Returns the addresses that the server took before, in a delivery or else in a check.

@@ -5,21 +5,19 @@
 
 use std::cmp::Reverse;
 
-use holdfast_core::queue::Queue;
-use holdfast_core::queue::backlog::DomainBacklog;
 use holdfast_core::queue::tables::traffic::{Day, HOURS};
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::domain_status::OVERDUE_S;
+use super::elsewhere::Waiting;
+pub use super::elsewhere::{RECENT_HOURS, recent_deliveries};
 use super::evidence::is_refused;
 use super::timestamp::Timestamp;
 use super::view::View;
 
 /// Domains that a [`Flow`] names.
 const DOMAINS_SHOWN_MAX: usize = 20;
-/// Hours, including the running one, in which a delivery counts as recent.
-pub const RECENT_HOURS: usize = 2;
 
 /// Counts of recipients.
 #[derive(Clone, Copy, Debug, Default, Serialize, JsonSchema)]
@@ -122,6 +120,9 @@ pub struct Flow {
     pub domains: Vec<WaitingDomain>,
     /// The number of domains that need attention, listed or not.
     pub domains_needing_attention: u64,
+    /// The datacenters that did not answer, and whose mail the figures lack. Absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub missing_datacenters: Vec<String>,
     /// Recent deliveries to domains whose server fails now. They prove nothing about the present.
     #[serde(skip)]
     delivered_before_failure: u64,
@@ -136,6 +137,7 @@ impl Default for Flow {
             waiting: 0,
             domains: Vec::new(),
             domains_needing_attention: 0,
+            missing_datacenters: Vec::new(),
             delivered_before_failure: 0,
         }
     }
@@ -144,19 +146,20 @@ impl Default for Flow {
 impl Flow {
     /// Returns the flow of all mail, including that of restricted customers.
     pub fn of_all_mail(view: &View<'_>) -> Flow {
-        let backlog = view.queue().backlog();
-        let mut flow = Flow { waiting: backlog.recipients, ..Flow::default() };
+        let mut flow = Flow { waiting: view.elsewhere().recipients(view.queue()), ..Flow::default() };
         flow.add_day(&view.queue().traffic(None));
-        backlog.domains().for_each(|(name, waiting)| flow.rank(view, name, waiting));
+        for name in view.elsewhere().domains(view.queue()) {
+            flow.rank(view, name, &view.waiting(name).unwrap_or_default());
+        }
         flow
     }
 
     /// Adds the mail to one domain. Reads nothing of other domains.
     pub fn add_domain(&mut self, view: &View<'_>, name: &str) {
         self.add_day(&view.queue().traffic(Some(name)));
-        if let Some(waiting) = view.queue().backlog().of(name) {
+        if let Some(waiting) = view.waiting(name) {
             self.waiting += waiting.recipients;
-            self.rank(view, name, waiting);
+            self.rank(view, name, &waiting);
         }
     }
 
@@ -192,7 +195,8 @@ impl Flow {
         self.hours.iter().rev().take(RECENT_HOURS).map(count).sum()
     }
 
-    fn add_day(&mut self, day: &Day) {
+    /// Adds the counts of a day.
+    pub fn add_day(&mut self, day: &Day) {
         for (hour, counts) in self.hours.iter_mut().zip(day) {
             for sum in [hour, &mut self.last_day] {
                 sum.accepted += counts.accepted;
@@ -203,21 +207,21 @@ impl Flow {
     }
 
     /// Lists a domain if it is among the most pressing.
-    fn rank(&mut self, view: &View<'_>, name: &str, waiting: &DomainBacklog) {
+    fn rank(&mut self, view: &View<'_>, name: &str, waiting: &Waiting) {
         let route = view.queue().route(name);
         let is_held = route.is_some_and(|(_, entry)| entry.route.is_none());
         let is_paused = view.queue().pause_covering(name).is_some() || waiting.on_hold == waiting.recipients;
-        let code = waiting.usual_code().filter(|_| !is_held && !is_paused);
+        let code = waiting.code.as_deref().filter(|_| !is_held && !is_paused);
         let reason = match (is_held, is_paused) {
             (true, _) => WaitReason::Held,
             (_, true) => WaitReason::Paused,
             _ if code.is_some() && is_refused(view, name) => WaitReason::Refused,
             _ => WaitReason::of(code),
         };
-        let oldest_at = Timestamp(waiting.oldest_unix_s().unwrap_or_default());
+        let oldest_at = Timestamp(waiting.oldest_unix_s.unwrap_or_default());
         let fails = !matches!(reason, WaitReason::Queued | WaitReason::Deferred);
         if fails && route.is_some() {
-            self.delivered_before_failure += recent_deliveries(view.queue(), Some(name));
+            self.delivered_before_failure += waiting.delivered;
         }
         // Some notices to strangers' domains always wait, and must not raise an alarm.
         let needs_attention = route.is_some() && (fails || view.now() >= oldest_at.plus(OVERDUE_S));
@@ -241,9 +245,4 @@ impl Flow {
             self.domains.truncate(DOMAINS_SHOWN_MAX);
         }
     }
-}
-
-/// Counts the recipients that were delivered within [`RECENT_HOURS`], in `domain` or in all domains.
-pub fn recent_deliveries(queue: &Queue, domain: Option<&str>) -> u64 {
-    queue.traffic(domain).iter().rev().take(RECENT_HOURS).map(|hour| hour.delivered).sum()
 }

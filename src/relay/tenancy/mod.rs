@@ -22,7 +22,7 @@
 //! | `relay`, `relay_host`, `relay_advice` | a relay's last check; typed hosts; failures in plain words |
 //! | `test_mail` | test mails and their way |
 //! | `evidence`, `domain_status` | what last happened to a domain's mail; the one status that follows |
-//! | `flow` | the last day's mail, and what waits |
+//! | `flow`, `elsewhere` | the last day's mail, and what waits; what waits in a fleet's other clusters |
 //! | `egress`, `allow_rules` | our addresses; lines that admit them at a customer's server |
 //! | `mail` | the mail that belongs to a change |
 
@@ -36,6 +36,7 @@ pub mod dns_checks;
 pub mod domain;
 pub mod domain_status;
 pub mod egress;
+pub mod elsewhere;
 mod error;
 pub mod evidence;
 pub mod flow;

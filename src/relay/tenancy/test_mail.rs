@@ -129,12 +129,15 @@ impl SentMail {
 }
 
 impl Way {
+    fn message_id(&self) -> Option<MessageId> {
+        self.queue_id.as_deref().and_then(MessageId::parse)
+    }
+
     /// Returns the mail's state. A hand-off outranks a later attempt by another leader.
     pub fn state(&self, queue: &Queue) -> TestMailState {
         let mut results = self.attempts.iter().map(|attempt| attempt.result);
         let last = results.clone().next_back().unwrap_or(TestMailState::Waiting);
-        let has_left =
-            self.queue_id.as_deref().and_then(MessageId::parse).is_some_and(|id| !queue.contains(id));
+        let has_left = self.message_id().is_some_and(|id| !queue.contains(id) && queue.copy(id).is_none());
         match last {
             _ if results.any(|result| result == TestMailState::Delivered) => TestMailState::Delivered,
             TestMailState::Waiting if has_left => TestMailState::Unknown,
@@ -184,9 +187,13 @@ pub fn note_attempt(
     let is_outage = attempt.host.is_none() && attempt.result == TestMailState::Waiting;
     for mail in tx.all(&prefix)? {
         let mut way = mail.way(tx)?;
-        if tx.queue().records().version(prefix.key(&mail.id).as_str()) == message.accepted.1 {
+        let is_elsewhere = way.message_id().map_or(tx.queue().is_replica(), |id| !tx.queue().contains(id));
+        // An heir has adopted the message in another log entry, and knows it by its id.
+        if tx.queue().records().version(prefix.key(&mail.id).as_str()) == message.accepted.1
+            || way.message_id() == Some(message.id)
+        {
             way.queue_id = Some(message.id.to_string());
-        } else if !is_outage || way.state(tx.queue()) != TestMailState::Waiting {
+        } else if !is_outage || is_elsewhere || way.state(tx.queue()) != TestMailState::Waiting {
             continue;
         }
         if way.add(attempt) {

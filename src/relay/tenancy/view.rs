@@ -13,6 +13,7 @@ use holdfast_core::queue::record_change::RecordWrite;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::elsewhere::{Elsewhere, NOTHING_ELSEWHERE, Waiting};
 use super::error::ServiceResult;
 use super::paging::{Page, PageRequest, SCAN_MAX, cursor};
 use super::record::{Key, Prefix, decode, to_json};
@@ -26,6 +27,7 @@ const TOUCHED_MAX: usize = 5 * SCAN_MAX;
 /// The records of one node, and the time.
 pub struct View<'a> {
     queue: &'a Queue,
+    elsewhere: &'a Elsewhere,
     pub(super) wall: DateTime<Utc>,
     /// The last change of each record that was read; 0 if it was absent.
     pub(super) seen: RefCell<BTreeMap<String, LogIndex>>,
@@ -37,7 +39,34 @@ pub struct View<'a> {
 impl<'a> View<'a> {
     /// Begins to read `queue` at the time `wall`.
     pub fn new(queue: &'a Queue, wall: DateTime<Utc>) -> View<'a> {
-        View { queue, wall, seen: RefCell::default(), writes: BTreeMap::new(), touched: Cell::new(0) }
+        View {
+            queue,
+            elsewhere: &NOTHING_ELSEWHERE,
+            wall,
+            seen: RefCell::default(),
+            writes: BTreeMap::new(),
+            touched: Cell::new(0),
+        }
+    }
+
+    /// Adds the mail that waits in the fleet's other clusters.
+    pub fn with(self, elsewhere: &'a Elsewhere) -> View<'a> {
+        View { elsewhere, ..self }
+    }
+
+    /// Returns the mail that waits in other clusters.
+    pub fn elsewhere(&self) -> &'a Elsewhere {
+        self.elsewhere
+    }
+
+    /// Returns the mail that waits for a domain in all clusters.
+    pub fn waiting(&self, domain: &str) -> Option<Waiting> {
+        self.elsewhere.waiting(self.queue, domain)
+    }
+
+    /// True if certainly no mail waits for a domain in any cluster.
+    pub fn is_drained(&self, domain: &str) -> bool {
+        self.elsewhere.is_drained(self.queue, domain)
     }
 
     /// Returns the time.

@@ -6,6 +6,7 @@ use futures_util::future::join_all;
 use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetTable, Roster};
 use holdfast_relay::clock;
 use holdfast_relay::fleet::Report;
+use holdfast_relay::fleet::settings::word::SettingsReport;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tls::x509::X509;
 
@@ -57,7 +58,14 @@ impl Operations {
                 let facts = ClusterFacts::in_notes(&report.notes).unwrap_or_default();
                 status.problems.extend(facts.faults(&line.name, &roster.region));
                 status.notes.extend(facts.refusals.iter().map(|refusal| format!("{}: {refusal}", line.name)));
-                line.settings = "current".into(); // SETTINGS
+                let settings = SettingsReport::of(number, report);
+                line.settings = settings.as_ref().map_or("unknown", SettingsReport::word).into();
+                if let Some(SettingsReport { trouble, discarded, .. }) = settings {
+                    line.why_behind = trouble;
+                    let note =
+                        |what| format!("{}: a later primary has discarded changes to {what}", line.name);
+                    status.notes.extend(discarded.iter().map(note));
+                }
                 add_report(&mut line, roster, report, facts);
                 line.heard_ms = Some(age_ms);
             }
@@ -69,6 +77,7 @@ impl Operations {
             }
             status.clusters.push(line);
         }
+        status.notes.extend(self.fleet_drift());
         status.judge();
         Ok(status)
     }

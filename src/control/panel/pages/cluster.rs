@@ -6,6 +6,7 @@ use holdfast_relay::tenancy::flow::{Flow, WaitingDomain};
 
 use crate::customers::cluster::{ClusterOverview, DrillRecord, Expiry, Verdict};
 use crate::customers::cluster_health::{CertificateInUse, ClusterNode, Health};
+use crate::customers::datacenters::Datacenter;
 use crate::panel::flow;
 use crate::panel::prelude::*;
 
@@ -30,7 +31,12 @@ async fn show(cx: Context) -> PageResult {
             (ui::card(title, flow::last_day(mail)))
             @if mail.waiting > 0 { (ui::card("Waiting mail", waiting(mail))) }
         }
-        (ui::card("Nodes", nodes(&cluster)))
+        @if let Some(own) = cluster.datacenters.iter().find(|it| it.answers_here) {
+            (ui::card("Datacenters", datacenters(&cluster.datacenters)))
+            (ui::card(&format!("Nodes in {}", own.name), nodes(&cluster)))
+        } @else {
+            (ui::card("Nodes", nodes(&cluster)))
+        }
         (ui::grid(html! {
             (ui::card("Certificates", certificates(&cluster.certificates)))
             (ui::card("Drills", drills(&cluster.drills)))
@@ -51,6 +57,10 @@ fn verdict(cluster: &ClusterOverview) -> Markup {
         h2.verdict id="verdict" { (headline) }
         @if !cluster.findings.is_empty() { ul { @for finding in &cluster.findings { li { (ui::prose(finding)) } } } }
         @match (cluster.health, cluster.leader) {
+            (Health::Flowing, _) if !cluster.datacenters.is_empty() => {
+                @let taking = cluster.datacenters.iter().filter(|it| it.takes_mail).map(|it| it.name.as_str());
+                p { "Mail is accepted and delivered in " (Vec::from_iter(taking).join(" and ")) "." }
+            }
             (Health::Flowing, Some(leader)) => {
                 p { "All " (cluster.nodes.len()) " nodes accept mail, and node " (leader) " delivers it." }
             }
@@ -92,6 +102,26 @@ fn waiting(mail: &Flow) -> Markup {
 fn age(minute: Timestamp) -> Markup {
     let seconds = clock::unix_s().saturating_sub(minute.0);
     html! { time datetime=(minute.rfc3339()) { @if seconds < 120 { "Under 2 minutes" } @else { (ui::duration(seconds)) } } }
+}
+
+fn datacenters(all: &[Datacenter]) -> Markup {
+    let tile = |it: &Datacenter| {
+        let tone = match (it.takes_mail, it.needs_attention) {
+            (true, false) => Tone::Good,
+            (true, true) => Tone::Warn,
+            (false, false) => Tone::Info,
+            (false, true) => Tone::Bad,
+        };
+        html! {
+            div.tile-head {
+                h3 { (it.name) } " "
+                @if it.is_primary { (ui::badge(Tone::Info, "Primary")) " " }
+                (ui::badge(tone, if it.takes_mail { "Takes mail" } else { "Takes no mail" }))
+            }
+            @if let Some(remark) = &it.remark { div.muted.small { "It " (remark) "." } }
+        }
+    };
+    html! { ul.tiles id="datacenters" { @for it in all { li { (tile(it)) } } } }
 }
 
 fn nodes(cluster: &ClusterOverview) -> Markup {

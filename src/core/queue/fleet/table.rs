@@ -55,6 +55,13 @@ impl FleetTable {
         self.roster.present().filter(move |(number, it)| is_member && *number != self.own && it.is_keeper())
     }
 
+    /// Returns the other clusters that take mail, or still deliver what they took.
+    pub fn others_delivering(&self) -> impl Iterator<Item = ClusterNumber> {
+        let delivers =
+            |it: &FleetMember| matches!(it.standing.state, ClusterState::Open | ClusterState::Draining);
+        self.keeper_members().filter(move |(_, it)| delivers(it)).map(|(number, _)| number)
+    }
+
     /// True if new mail is shared, so that its 250 waits for a copy.
     pub fn shares(&self) -> bool {
         !self.is_alone && self.has_keepers()

@@ -33,9 +33,10 @@ impl Queue {
             FleetCommand::Join { own, roster, .. } if (own, roster.id) == (fleet.own, fleet.roster.id) => {}
             FleetCommand::Join { .. } => return Ok(CommandResult::Conflict),
             FleetCommand::Merge(roster) => {
-                let epoch = fleet.standing().epoch;
+                // Routes' limits are divided among the clusters that deliver.
+                let before = (fleet.standing().epoch, Vec::from_iter(fleet.others_delivering()));
                 fleet.merge(&roster);
-                if fleet.standing().epoch != epoch {
+                if before != (fleet.standing().epoch, Vec::from_iter(fleet.others_delivering())) {
                     self.announce(Change::Routes(self.now()));
                 }
             }

@@ -43,6 +43,8 @@ pub struct Dialer {
     pub helo: String,
     /// The marker at the end of this cluster's own greetings, for loop detection.
     pub cluster_marker: String,
+    /// The markers of the fleet's other clusters.
+    pub fleet_markers: Arc<std::sync::Mutex<Vec<String>>>,
     /// Timeout for the TCP connection, and for a TLS handshake.
     pub connect_timeout: Duration,
     /// Timeout for the reply to the final dot. Other replies get half of it.
@@ -155,6 +157,13 @@ fn reply_timed_out() -> ConnectionError {
 }
 
 impl Dialer {
+    fn is_own_greeting(&self, line: &str) -> bool {
+        crate::sync::lock(&self.fleet_markers)
+            .iter()
+            .chain([&self.cluster_marker])
+            .any(|it| line.ends_with(it))
+    }
+
     /// Returns the source address of each family: the configured one, or the system's choice for a
     /// remote host. Sends nothing.
     pub fn egress(&self) -> Vec<IpAddr> {
@@ -373,7 +382,7 @@ impl Connection {
                 EnhancedStatus::BAD_CONNECTION,
                 format!("{} greeted with {}", self.host.name, greeting.one_line()),
             ))
-        } else if greeting.lines.first().is_some_and(|line| line.ends_with(&dialer.cluster_marker)) {
+        } else if greeting.lines.first().is_some_and(|line| dialer.is_own_greeting(line)) {
             Err(broken(EnhancedStatus::ROUTING_LOOP, format!("{} is this relay itself", self.host.name)))
         } else {
             self.ehlo(dialer).await

@@ -16,6 +16,7 @@ use holdfast_core::queue::tables::routes::{AddressFamily, Protocol, TlsMin, TlsP
 use holdfast_core::queue::{Message, Queue};
 use holdfast_core::text::hex;
 
+use super::limit_share::LimitShare;
 use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId, append_limits};
 use crate::tenancy::domain::Owner;
 
@@ -75,11 +76,16 @@ pub fn next_hop_for(queue: &Queue, recipient: &Recipient, tls_request: TlsReques
         None if recipient.relay_allowed => None,
         None => return None,
     };
-    Some(next_hop_under(route, domain, tls_request))
+    Some(next_hop_under(route, domain, tls_request, LimitShare::of(queue)))
 }
 
 /// Returns the next hop of `domain` under `route`, which need not be in the table yet.
-pub fn next_hop_under(route: Option<&DomainSettings>, domain: &str, tls_request: TlsRequest) -> NextHop {
+pub fn next_hop_under(
+    route: Option<&DomainSettings>,
+    domain: &str,
+    tls_request: TlsRequest,
+    share: LimitShare,
+) -> NextHop {
     let (tls, tls_min) = route.map_or_else(Default::default, |route| (route.tls, route.tls_min));
     let source = match route {
         Some(route) if !route.hosts.is_empty() => HostSource::Hosts(route.hosts.clone()),
@@ -119,7 +125,7 @@ pub fn next_hop_under(route: Option<&DomainSettings>, domain: &str, tls_request:
     let client_certificate =
         route.is_some_and(|route| route.client_certificate && !guarded && !route.hosts.is_empty());
     key += if client_certificate { "/client-certificate" } else { "" };
-    append_limits(&mut key, route.map(|route| route.limits).unwrap_or_default());
+    append_limits(&mut key, route.map(|route| share.divide(route.limits)).unwrap_or_default());
     NextHop {
         destination: key,
         source,

@@ -1,25 +1,26 @@
 //! Gathers the [`Evidence`] of watched domains on the leader, and replicates it.
 //!
 //! No delivery waits for a write. News is written within [`WRITE_INTERVAL`], and a result that only
-//! repeats itself once a minute. A leader that dies loses that much.
+//! repeats itself once a minute. A leader that dies loses that much. The leaders of a fleet share
+//! one record for each domain, which has the newest result of any of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use holdfast_cluster::{Bytes, Fence, LogIndex, Term};
-use holdfast_core::queue::answer::CommandResult;
+use holdfast_cluster::{Fence, LogIndex, Term};
 use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::queue::{Message, Queue};
 use holdfast_core::smtp::address::Mailbox;
 
 use super::notify::Notifier;
-use super::record_change;
+use super::record_change::{self, Written};
 use crate::clock;
 use crate::deliver::attempt::AttemptResult;
 use crate::deliver::client::transaction_end::Findings;
 use crate::deliver::context::DeliveryContext;
 use crate::deliver::diagnostic::{Diagnostic, DiagnosticCode};
+use crate::deliver::host::limit_share::LimitShare;
 use crate::deliver::host::next_hop::{NextHop, next_hop_under};
 use crate::sync::lock;
 use crate::tenancy::evidence::{Evidence, Observation, Outcome, Watch, request_retry};
@@ -62,6 +63,8 @@ struct Note {
     check_key: Option<Key<RelayCheck>>,
     /// The time of the last news.
     news_at: Timestamp,
+    /// The version of the record that this note has taken in, or replaces.
+    version: LogIndex,
 }
 
 impl Notes {
@@ -79,7 +82,15 @@ impl Notes {
             let view = View::new(queue, clock::wall());
             let (evidence, check_key) = (watch.evidence(&view).ok()?, watch.check_key(&view).ok()?);
             let (claim, routed_by, news_at) = (watch.claim, watch.routed_by, evidence.at);
-            self.by_name.insert(watch.name.into(), Note { evidence, claim, routed_by, check_key, news_at });
+            let note = Note {
+                evidence,
+                claim,
+                routed_by,
+                check_key,
+                news_at,
+                version: watch.evidence_version(queue),
+            };
+            self.by_name.insert(watch.name.into(), note);
         }
         let note = self.by_name.get_mut(watch.name)?;
         if std::mem::replace(&mut note.routed_by, watch.routed_by) != watch.routed_by {
@@ -104,8 +115,8 @@ pub(crate) struct Observer<'a> {
 impl Observer<'_> {
     /// Returns the watch of `domain`, unless its mail now goes elsewhere.
     fn watch<'q>(&self, queue: &'q Queue, domain: &'q str) -> Option<Watch<'q>> {
-        let present =
-            |watch: &Watch<'_>| next_hop_under(Some(watch.route), domain, self.next_hop.tls_request);
+        let (tls, share) = (self.next_hop.tls_request, LimitShare::of(queue));
+        let present = |watch: &Watch<'_>| next_hop_under(Some(watch.route), domain, tls, share);
         Watch::of(queue, domain).filter(|watch| present(watch).destination == self.next_hop.destination)
     }
 }
@@ -174,8 +185,18 @@ impl EvidenceKeeper {
         is_test: bool,
     ) -> bool {
         let (mut notes, now) = (lock(&self.0), Timestamp::from(clock::wall()));
+        // News is measured against the record, which another cluster's leader may have written since.
+        let is_shared = queue.fleet().is_some();
+        let is_outdated = |note: &Note| note.version != watch.evidence_version(queue);
+        if is_shared
+            && !notes.unwritten.contains_key(watch.name)
+            && notes.by_name.get(watch.name).is_some_and(is_outdated)
+        {
+            notes.by_name.remove(watch.name);
+        }
         let Some(note) = notes.of(queue, by.term, watch) else { return false };
-        let gist = |it: &Evidence| (it.outcome, it.rejections, it.taken.len(), it.node);
+        let gist =
+            |it: &Evidence| (it.outcome, it.rejections, it.taken.len(), (!is_shared).then_some(it.node));
         let (before, reply_before) = (gist(&note.evidence), std::mem::take(&mut note.evidence.reply));
         note.evidence.add(seen, now, by.node);
         let is_delivered = seen.outcome == Outcome::Delivered;
@@ -212,12 +233,9 @@ impl EvidenceKeeper {
                 (Term(notes.term), batch)
             };
             let id = notifier.new_id();
-            let command = record_change::command(context, id, &mut |tx| self.save(tx, term, &batch));
-            if let Some(command) = command {
+            if let Some(change) = record_change::prepare(context, id, &mut |tx| self.save(tx, term, &batch)) {
                 let (fence, deadline) = (Fence::Term(term), clock::after(WRITE_TIMEOUT));
-                let proposed = context.cluster.propose(command, Bytes::new(), fence, false, deadline).await;
-                let result = proposed.ok().and_then(|done| CommandResult::decode(&done.outcome));
-                if !matches!(result, Some(CommandResult::Recorded(_))) {
+                if record_change::commit(context, change, fence, deadline).await != Written::Done {
                     let mut notes = lock(&self.0);
                     for (name, retried) in batch {
                         let pending = notes.unwritten.entry(name).or_default();
@@ -237,8 +255,9 @@ impl EvidenceKeeper {
     ) -> ServiceResult<()> {
         let (queue, mut notes) = (tx.queue(), lock(&self.0));
         for (name, retried) in batch {
-            let note = Watch::of(queue, name).and_then(|watch| notes.of(queue, term, &watch));
-            if let Some(note) = note {
+            let Some(watch) = Watch::of(queue, name) else { continue };
+            if let Some(note) = notes.of(queue, term, &watch) {
+                note.version = watch.evidence_version(queue);
                 note.evidence.save(tx, name)?;
                 retried.iter().for_each(|domain| request_retry(tx, domain));
             }

@@ -6,13 +6,12 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use holdfast_cluster::{Bytes, Fence};
+use holdfast_cluster::Fence;
 use holdfast_core::queue::Message;
-use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::settlement::DeliveryStatus;
 
 use super::notify::Notifier;
-use super::record_change;
+use super::record_change::{self, Written};
 use crate::clock;
 use crate::deliver::attempt::{AttemptResult, AttemptSource};
 use crate::deliver::context::DeliveryContext;
@@ -47,15 +46,12 @@ pub(super) fn note<'a>(
         }
         let (attempt, deadline) = (attempt(context.cluster.id(), result, source), clock::after(NOTE_TIMEOUT));
         for _ in 0..PROPOSALS_MAX {
-            let Some(command) = record_change::command(context, notifier.new_id(), &mut |tx| {
+            let Some(change) = record_change::prepare(context, notifier.new_id(), &mut |tx| {
                 note_attempt(tx, domain, message, &attempt)
             }) else {
                 return;
             };
-            let proposed = context.cluster.propose(command, Bytes::new(), Fence::Any, false, deadline).await;
-            if proposed
-                .is_ok_and(|done| CommandResult::decode(&done.outcome) != Some(CommandResult::Conflict))
-            {
+            if record_change::commit(context, change, Fence::Any, deadline).await != Written::Missed {
                 return;
             }
         }

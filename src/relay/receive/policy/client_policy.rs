@@ -15,6 +15,7 @@ use holdfast_core::smtp::reply::Reply;
 use super::recipient_policy::{self, DomainFacts, RejectReason, RelayRight};
 use super::return_tags;
 use crate::config::OutboundTls;
+use crate::fleet::settings::word;
 use crate::receive::client::Client;
 use crate::receive::context::ListenerContext;
 use crate::receive::intake::Intake;
@@ -78,11 +79,12 @@ impl SessionPolicy for ClientPolicy<'_> {
         // Read before the lookup and checked after it, because this process may be paused in
         // between while a route is added.
         let complete = self.context.intake.complete_as_of();
+        let word = self.context.intake.shared_settings().word();
         // A node that is behind may have a deleted route, or lack a mailbox list.
         if !may_relay && !self.context.intake.is_current() {
             return Err(RejectReason::RoutesIncomplete);
         }
-        let (is_routed, wants_greylist, listing, is_blank) = {
+        let (is_routed, wants_greylist, listing, may_lack) = {
             let queue = self.context.intake.queue();
             // The restore began after MAIL.
             if queue.is_restoring() {
@@ -94,11 +96,11 @@ impl SessionPolicy for ClientPolicy<'_> {
                 route.is_some(),
                 route.is_some_and(|route| route.greylist),
                 return_tags::look_up(sender, mailbox, |to| queue.lookup_mailbox(to)),
-                queue.is_blank(),
+                queue.is_blank() || !word::is_complete(&queue, word),
             )
         };
-        // A blank cluster may have lost its routes with its disks.
-        let facts = DomainFacts { is_routed, listing, is_complete: !is_blank && Intake::is_recent(complete) };
+        // A blank cluster may have lost its routes with its disks, and one of a fleet may lag.
+        let facts = DomainFacts { is_routed, listing, is_complete: !may_lack && Intake::is_recent(complete) };
         let right = recipient_policy::recipient(may_relay, facts)?;
         if !may_relay {
             self.check_untrusted(sender, mailbox, wants_greylist)?;

@@ -53,6 +53,7 @@ fn connect(listener: &TcpListener) -> impl Future<Output = Connection> + use<> {
         bind: Vec::new(),
         helo: "relay.test".into(),
         cluster_marker: "\n".into(),
+        fleet_markers: Default::default(),
         connect_timeout: PATIENCE,
         reply_timeout: PATIENCE,
         tls: ClientTls::new(Vec::new()).unwrap(),

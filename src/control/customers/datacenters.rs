@@ -1,0 +1,103 @@
+//! The clusters of a fleet as the panel shows them, and their part in the verdict on whether mail flows.
+
+use holdfast_core::queue::fleet::ClusterState;
+use holdfast_relay::fleet::Report;
+use holdfast_relay::fleet::settings::roles;
+use holdfast_relay::fleet::settings::word::SettingsReport;
+use holdfast_relay::sync::lock;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::cluster_health::Health;
+use super::context::Service;
+use crate::operations::fleet_hosts::is_accepting;
+
+/// One cluster of a fleet. It has no counts, because these would include all customers' mail.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct Datacenter {
+    /// Its name.
+    pub name: String,
+    /// True if it keeps the settings, and answers the panel's requests.
+    pub is_primary: bool,
+    /// True if the answering node belongs to it.
+    pub answers_here: bool,
+    /// True if it is open, answers, and says that it accepts mail.
+    pub takes_mail: bool,
+    /// True if `remark` names a fault.
+    pub needs_attention: bool,
+    /// The reason why it takes no mail, or another fault, such as `does not answer`.
+    pub remark: Option<String>,
+}
+
+/// Returns whether a cluster takes mail, whether it has a fault, and the remark. `report` is recent.
+fn condition(number: u8, state: ClusterState, report: Option<&Report>) -> (bool, bool, Option<&'static str>) {
+    let fault = |takes_mail, remark| (takes_mail, true, Some(remark));
+    let report = match (state, report) {
+        (ClusterState::Invited, _) => return (false, false, Some("is being added")),
+        (ClusterState::Lost, _) => return fault(false, "was lost, and another has taken over its mail"),
+        (_, None) => return fault(false, "does not answer"),
+        (ClusterState::Joined, _) => return (false, false, Some("keeps copies, and is not open yet")),
+        (ClusterState::Draining | ClusterState::Drained, _) => return (false, false, Some("was drained")),
+        (ClusterState::Open, Some(report)) => report,
+    };
+    match SettingsReport::of(number, report) {
+        _ if report.leader.is_none() => fault(false, "has no leader"),
+        _ if !is_accepting(report) => fault(false, "refuses new mail"),
+        _ if report.is_alone => fault(true, "stands alone, so its new mail has no copy"),
+        Some(settings) if settings.is_current => (true, false, None),
+        _ => fault(true, "may lack the latest settings, and defers unknown recipients"),
+    }
+}
+
+impl Service {
+    /// Describes the clusters of the fleet; none outside one.
+    pub(super) fn datacenters(&self) -> Vec<Datacenter> {
+        let Some(table) = lock(&self.operations.queue).fleet().cloned() else { return Vec::new() };
+        let fleet = self.operations.fleet();
+        let (own_report, heard) = (fleet.report(), fleet.heard());
+        let describe = |number: u8| {
+            let report = match number == table.own {
+                true => own_report.as_ref(),
+                false => {
+                    heard.get(&number).filter(|_| fleet.why_silent(number).is_none()).map(|it| &*it.report)
+                }
+            };
+            let (takes_mail, needs_attention, remark) =
+                condition(number, table.roster.standing(number).state, report);
+            Datacenter {
+                name: table.roster.name_of(number).into(),
+                is_primary: roles::ruling(&table).is_some_and(|primacy| primacy.cluster == number),
+                answers_here: number == table.own,
+                takes_mail,
+                needs_attention,
+                remark: remark.map(String::from),
+            }
+        };
+        table.roster.present().map(|(number, _)| describe(number)).collect()
+    }
+}
+
+/// Turns the verdict on the answering cluster into one on the fleet, and adds the fleet's findings.
+pub(super) fn judge_fleet(
+    all: &[Datacenter],
+    own: Health,
+    is_stale: bool,
+    findings: &mut Vec<String>,
+) -> Health {
+    if all.is_empty() || own == Health::NoQuorum {
+        return own;
+    }
+    let fault = |it: &Datacenter| Some(format!("The datacenter {} {}.", it.name, it.remark.as_ref()?));
+    let mut faults = Vec::from_iter(all.iter().filter(|it| it.needs_attention).filter_map(fault));
+    if is_stale {
+        faults
+            .push("Nobody can log in or change settings until the primary returns or is taken over.".into());
+    }
+    findings.splice(..0, faults);
+    match own {
+        _ if !all.iter().any(|it| it.takes_mail) => Health::NotAccepting,
+        Health::NotAccepting if all.iter().any(|it| it.takes_mail && !it.answers_here) => Health::Degraded,
+        Health::Flowing if !findings.is_empty() => Health::Degraded,
+        own => own,
+    }
+}

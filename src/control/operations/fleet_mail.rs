@@ -1,0 +1,154 @@
+//! Counts the mail of the other clusters of a fleet, and holds or returns it when its route ends.
+//!
+//! Figures for the panel leave out a silent cluster, and name it. The end of a route needs them all:
+//! mail that nobody counted could reach the domain's next owner.
+
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, join_all};
+use holdfast_core::queue::fleet::ClusterNumber;
+use holdfast_core::queue::tables::traffic::{Counts, Day};
+use holdfast_relay::fleet::settings::roles;
+use holdfast_relay::sync::lock;
+use holdfast_relay::tenancy::elsewhere::Elsewhere;
+use holdfast_storage::codec;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::context::Operations;
+use super::error::OperationError;
+use super::fleet_call::{Parcel, Topic};
+
+/// Time for figures, while somebody waits for a page.
+const FIGURES_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for a cluster to scan its queue, and to return mail.
+const WORK_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A question. Its parcel's body is the primary's position in the journal of settings.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum MailCall {
+    /// Asks for an [`Elsewhere`].
+    Waiting,
+    /// Asks for the last day's sums of these domains, or of all mail.
+    Traffic(Option<Vec<String>>),
+    /// Asks for the count of each route's waiting mail.
+    UnderRoutes(Vec<String>),
+    /// Asks for the count of the mail that waits for a customer's domain.
+    OfDomain(String),
+    /// Asks for 1 if mail waits that was accepted for an earlier route of the domain, and else for 0.
+    OfEarlierRoute(String),
+    /// Logs the mail of a held route as held by the operator. Asks for its count.
+    Hold { domain: String, operator: String },
+    /// Returns the mail of a held route. Asks for the counts of recipients and of messages.
+    Bounce { domain: String, operator: String },
+}
+
+/// Another cluster.
+struct Partner {
+    number: ClusterNumber,
+    name: String,
+    /// False if it has not taken mail yet, or has handed all of it over.
+    may_have_mail: bool,
+}
+
+impl Operations {
+    fn partners(&self) -> Vec<Partner> {
+        let queue = lock(&self.queue);
+        let Some(fleet) = queue.fleet() else { return Vec::new() };
+        let partner = |number| Partner {
+            number,
+            name: fleet.roster.name_of(number).into(),
+            may_have_mail: fleet.others_delivering().any(|it| it == number),
+        };
+        roles::partners(fleet).into_iter().map(partner).collect()
+    }
+
+    /// Asks all other clusters at once. Returns the answers, and the clusters that may have mail and gave none.
+    fn ask_partners<'a>(
+        &'a self,
+        call: &'a MailCall,
+        timeout: Duration,
+    ) -> BoxFuture<'a, (Vec<Parcel>, Vec<(String, String)>)> {
+        Box::pin(async move {
+            let partners = self.partners();
+            let head = lock(&self.queue).settings_journal().head();
+            let call = Parcel::new(call, codec::encode(&head).into());
+            let ask = |partner: &Partner| match self.fleet().why_silent(partner.number) {
+                Some(why) => Box::pin(std::future::ready(Err(why))),
+                None => self.call_cluster(partner.number, Topic::Mail, &call, timeout),
+            };
+            let (results, mut answers, mut failures) =
+                (join_all(partners.iter().map(ask)).await, vec![], vec![]);
+            for (partner, result) in partners.into_iter().zip(results) {
+                match result {
+                    Ok(answer) => answers.push(answer),
+                    Err(why) if partner.may_have_mail => failures.push((partner.name, why)),
+                    Err(_) => {}
+                }
+            }
+            (answers, failures)
+        })
+    }
+
+    async fn figures<T: DeserializeOwned>(&self, call: MailCall) -> (Vec<T>, Vec<String>) {
+        let (answers, failures) = self.ask_partners(&call, FIGURES_TIMEOUT).await;
+        let answers = answers.iter().filter_map(|answer| answer.head().ok()).collect();
+        (answers, failures.into_iter().map(|(name, _)| name).collect())
+    }
+
+    /// Returns the mail that waits in the other clusters.
+    pub async fn waiting_elsewhere(&self) -> Elsewhere {
+        let (mut all, (answers, missing)) = (Elsewhere::default(), self.figures(MailCall::Waiting).await);
+        answers.into_iter().for_each(|answer| all.add(answer));
+        all.missing = missing;
+        all
+    }
+
+    /// Returns the other clusters' traffic of `domains`, or of all mail, and the clusters that are missing.
+    pub async fn traffic_elsewhere(&self, domains: Option<Vec<String>>) -> (Day, Vec<String>) {
+        let (answers, missing) = self.figures::<Vec<[u64; 3]>>(MailCall::Traffic(domains)).await;
+        let mut day = Day::default();
+        for hours in answers {
+            for (sum, [accepted, delivered, bounced]) in day.iter_mut().zip(hours) {
+                *sum += Counts { accepted, delivered, bounced };
+            }
+        }
+        (day, missing)
+    }
+
+    /// Adds up the counts with which each other cluster answers `call`.
+    ///
+    /// # Errors
+    /// [`OperationError::Refused`] if a cluster that may have mail gives none, or mail is being adopted.
+    pub(super) async fn count_elsewhere(&self, call: MailCall) -> Result<Vec<usize>, OperationError> {
+        let refusal = |why: String| {
+            OperationError::Refused(format!(
+                "the waiting mail cannot be counted in all datacenters ({why}): try again when all answer, or \
+                 after a lost one is taken over"
+            ))
+        };
+        let mut sums = vec![0; if let MailCall::UnderRoutes(names) = &call { names.len() } else { 2 }];
+        if lock(&self.queue).fleet().is_none() {
+            return Ok(sums);
+        }
+        self.refuse_if_adopting().map_err(refusal)?;
+        let (answers, failures) = self.ask_partners(&call, WORK_TIMEOUT).await;
+        if let Some((name, why)) = failures.first() {
+            return Err(refusal(format!("{name}: {why}")));
+        }
+        for answer in answers {
+            let counts: Vec<usize> = answer.head().map_err(refusal)?;
+            sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
+        }
+        Ok(sums)
+    }
+
+    /// Mail of a closed epoch is in nobody's count until the heir has adopted it.
+    pub(super) fn refuse_if_adopting(&self) -> Result<(), String> {
+        match self.fleet().report().map_or(0, |report| report.stranded) {
+            0 => Ok(()),
+            _ => Err("mail of a lost datacenter is still being adopted".into()),
+        }
+    }
+}

@@ -1,0 +1,28 @@
+//! Keeps routes, pauses, mailbox lists and records the same in all clusters of a fleet.
+//!
+//! The primary changes them, and each replica's leader follows its journal
+//! ([`holdfast_core::queue::shared_settings`]). All calls use [`Service::Settings`](super::link::Service).
+//!
+//! | file | job |
+//! | --- | --- |
+//! | `state` | [`SharedSettings`], the handle |
+//! | `messages` | the calls and their answers |
+//! | `roles` | the primary and its partners, according to a roster |
+//! | `word` | whether a node knows every confirmed change |
+//! | `source` | answers the calls of other clusters |
+//! | `follower` | follows a journal, or takes a full copy |
+//! | `succession` | makes the heir the primary; notices a restored primary |
+//! | `confirm` | waits for a second datacenter; passes a replica's records to the primary |
+//! | `task` | the loops of one node |
+
+pub mod confirm;
+mod follower;
+mod messages;
+pub mod roles;
+mod source;
+mod state;
+mod succession;
+mod task;
+pub mod word;
+
+pub use state::SharedSettings;

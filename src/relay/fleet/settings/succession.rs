@@ -1,0 +1,106 @@
+//! Moves the primary: the heir takes office after a closing, and a restored primary gives it up.
+//!
+//! A confirmed change is at the heir or at the witness, which confirm none after they have closed
+//! the epoch. The later of their two positions therefore includes every confirmed change.
+
+use std::time::Duration;
+
+use holdfast_cluster::Term;
+use holdfast_core::queue::fleet::{ClusterNumber, FleetTable, Primacy};
+
+use super::follower::Progress;
+use super::messages::{Answer, Ask};
+use super::roles;
+use super::state::SharedSettings;
+use super::word::{WORD_MAX, knows_more};
+use crate::sync::lock;
+
+/// Time after which a primary that knows of no closing has lost its word, with a margin.
+const WORD_OUTLASTED: Duration = WORD_MAX.saturating_add(Duration::from_millis(500));
+/// Time for a living former primary to give its unconfirmed changes.
+const FORMER_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time for a leader to confirm that it has all commits.
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl SharedSettings {
+    /// Makes this cluster the primary in the place of `fleet`'s, whose epoch is closed.
+    pub(super) async fn succeed(&self, term: Term, fleet: &FleetTable) -> Result<(), String> {
+        let (former, partners) = (fleet.roster.primary, roles::partners(fleet));
+        for witness in partners.iter().copied().filter(|it| *it != former.cluster) {
+            let fetched = self.fetch_final(term, witness, former, true).await;
+            // A forced takeover needs no witness, and risks the changes that only the witness has.
+            if !fleet.is_forced {
+                let name = fleet.roster.name_of(witness);
+                fetched.map_err(|why| format!("{name} must give its last changes, but: {why}"))?;
+            }
+        }
+        // A former primary may have been restored, so its changes count only if they follow ours.
+        let last_changes =
+            tokio::time::timeout(FORMER_TIMEOUT, self.fetch_final(term, former.cluster, former, false));
+        if former.cluster != fleet.own
+            && !(partners.contains(&former.cluster) && last_changes.await == Ok(Ok(())))
+        {
+            tokio::time::sleep(WORD_OUTLASTED).await;
+        }
+        let own = fleet.own;
+        self.fleet
+            .change_roster(move |roster| {
+                if let Some(member) = roster.members.get(&own).filter(|_| roster.primary == former) {
+                    roster.primary =
+                        Primacy { term: former.term + 1, cluster: own, epoch: member.standing.epoch };
+                }
+            })
+            .await?;
+        tracing::info!("this cluster is now the fleet's primary");
+        Ok(())
+    }
+
+    /// Takes what `source` has beyond this cluster's position, once it has closed `former`'s epoch.
+    async fn fetch_final(
+        &self,
+        term: Term,
+        source: ClusterNumber,
+        former: Primacy,
+        may_copy: bool,
+    ) -> Result<(), String> {
+        let Answer::Head(theirs) = self.ask(source, None, &Ask::FinalHead(former)).await? else {
+            return Err("it did not name its position".into());
+        };
+        loop {
+            let own = lock(&self.queue).settings_journal().head();
+            let progress = match own {
+                _ if own >= theirs => return Ok(()),
+                Some(own) => self.follow_once(term, source, own, false).await?,
+                None => Progress::Apart(theirs),
+            };
+            match progress {
+                Progress::Advanced => {}
+                Progress::Current => return Err("a node that lags has answered".into()),
+                Progress::Apart(_) if may_copy || own.is_none() => self.take_copy(term, source).await?,
+                Progress::Apart(_) => return Ok(()),
+            }
+        }
+    }
+
+    /// Closes this primary's epoch if a partner has changes of it that it lacks: it was restored.
+    pub(super) async fn step_down_if_restored(&self, primacy: Primacy) -> Result<(), String> {
+        let notes = self.notes();
+        let is_behind = || {
+            let queue = lock(&self.queue);
+            let history = queue.settings_journal().history();
+            let partners = queue.fleet().map(roles::partners).unwrap_or_default();
+            queue.own_primacy() == Some(primacy)
+                && partners
+                    .iter()
+                    .filter_map(|it| notes.get(it))
+                    .any(|(_, note)| note.primacy == Some(primacy) && knows_more(note, primacy, history))
+        };
+        if !is_behind() || !self.cluster.read_barrier(BARRIER_TIMEOUT).await || !is_behind() {
+            return Ok(());
+        }
+        tracing::warn!(
+            "another cluster has later settings, so this primary was restored: it closes its epoch"
+        );
+        self.fleet.change_roster(move |roster| roster.close(primacy.cluster, primacy.epoch, None)).await
+    }
+}

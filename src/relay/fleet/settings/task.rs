@@ -1,0 +1,124 @@
+//! The loops by which one node takes part in the fleet's settings. Outside a fleet they are idle.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use holdfast_cluster::{Bytes, Term};
+use holdfast_core::queue::MessageId;
+use holdfast_core::queue::fleet::{ClusterNumber, FleetTable, Primacy};
+use holdfast_storage::codec;
+
+use super::follower::Progress;
+use super::messages::{Answer, NOTE};
+use super::roles;
+use super::state::SharedSettings;
+use crate::clock;
+use crate::fleet::link::{Caller, Service};
+use crate::sync::lock;
+
+/// Pause between two looks at the reports and the roster.
+const TICK: Duration = Duration::from_millis(100);
+/// That pause outside a fleet, and the pause after a failure.
+const SLOW_TICK: Duration = Duration::from_millis(500);
+/// Time after a start in which a primary needs a report of every partner, since it may be an old copy.
+const ALL_PARTNERS_FOR: Duration = Duration::from_secs(10);
+
+impl SharedSettings {
+    /// Starts following, serving and reporting the fleet's settings. `new_id` numbers changes of records.
+    pub fn start(self: &Arc<Self>, new_id: Box<dyn Fn() -> MessageId + Send + Sync>) {
+        let (for_note, for_calls) = (Arc::downgrade(self), Arc::downgrade(self));
+        self.fleet
+            .add_note(NOTE, Box::new(move || for_note.upgrade().map(|it| it.note()).unwrap_or_default()));
+        let handler = move |caller: Caller, request: Bytes| -> BoxFuture<'static, Bytes> {
+            let (settings, id) = (for_calls.upgrade(), new_id());
+            Box::pin(async move {
+                let answer = match (settings, codec::decode("call", &request)) {
+                    (Some(settings), Ok(ask)) => settings.answer(caller.cluster, ask, id).await,
+                    (None, _) => Err("the node is stopping".into()),
+                    (_, Err(_)) => Err("it runs an older version".into()),
+                };
+                codec::encode(&answer.unwrap_or_else(Answer::Refused)).into()
+            })
+        };
+        self.fleet.link().serve(Service::Settings, Arc::new(handler));
+        tokio::spawn(self.clone().keep_word());
+        tokio::spawn(self.clone().lead());
+    }
+
+    async fn keep_word(self: Arc<Self>) {
+        let started = clock::now();
+        loop {
+            let is_in_fleet = lock(&self.queue).fleet().is_some();
+            if is_in_fleet {
+                self.renew_word(clock::now() < started + ALL_PARTNERS_FOR);
+                self.drop_idle_copies();
+            }
+            tokio::time::sleep(if is_in_fleet { TICK } else { SLOW_TICK }).await;
+        }
+    }
+
+    async fn lead(self: Arc<Self>) {
+        loop {
+            let fleet = lock(&self.queue).fleet().cloned();
+            let pause = match (self.cluster.leading(), fleet) {
+                (Some(term), Some(fleet)) => Box::pin(self.lead_once(term, &fleet)).await,
+                (None, Some(_)) => Ok(TICK),
+                (_, None) => Ok(SLOW_TICK),
+            };
+            let trouble = pause.clone().err();
+            let before = std::mem::replace(&mut *lock(&self.trouble), trouble.clone());
+            if let (None, Some(why)) = (before, trouble) {
+                tracing::warn!("the fleet's settings are not followed: {why}");
+            }
+            tokio::time::sleep(pause.unwrap_or(SLOW_TICK)).await;
+        }
+    }
+
+    /// Does what the roster asks of this leader. Returns the pause until the next turn.
+    async fn lead_once(&self, term: Term, fleet: &FleetTable) -> Result<Duration, String> {
+        match roles::ruling(fleet) {
+            _ if fleet.own_member().is_removed => {}
+            Some(primacy) if primacy.cluster == fleet.own => self.step_down_if_restored(primacy).await?,
+            Some(primacy) => return self.follow(term, fleet, primacy).await.map(|()| Duration::ZERO),
+            None if fleet.roster.heir_of(fleet.roster.primary.cluster) == Some(fleet.own) => {
+                Box::pin(self.succeed(term, fleet)).await?
+            }
+            None => {}
+        }
+        Ok(TICK)
+    }
+
+    /// Follows the primary, or the other replica if only that one answers and is further.
+    async fn follow(&self, term: Term, fleet: &FleetTable, primacy: Primacy) -> Result<(), String> {
+        let head = lock(&self.queue).settings_journal().head();
+        let notes = self.notes();
+        let is_further = |number: &ClusterNumber| {
+            let theirs = notes.get(number).and_then(|(_, note)| note.head);
+            *number != primacy.cluster && theirs > head && theirs.is_some_and(|it| it.primacy == primacy)
+        };
+        let relay = roles::partners(fleet).into_iter().find(is_further);
+        let source =
+            relay.filter(|_| self.fleet.why_silent(primacy.cluster).is_some()).unwrap_or(primacy.cluster);
+        let followed = async {
+            let Some(head) = head else { return self.take_copy(term, source).await };
+            match self.follow_once(term, source, head, true).await? {
+                Progress::Current | Progress::Advanced => Ok(()),
+                Progress::Apart(theirs) if theirs > Some(head) => self.take_copy(term, source).await,
+                Progress::Apart(_) => Err("it lacks changes that this cluster has".into()),
+            }
+        };
+        // A call to a primary that has burnt must not hold up its successor.
+        let has_moved = async {
+            while lock(&self.queue).fleet().and_then(roles::ruling) == Some(primacy) {
+                tokio::time::sleep(TICK).await;
+            }
+        };
+        let name = fleet.roster.name_of(source);
+        tokio::select! {
+            biased;
+            result = Box::pin(followed) => result.map_err(|why| format!("{name}: {why}")),
+            () = has_moved => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! Decides from the other clusters' reports whether this node knows every confirmed change.
+//!
+//! | a node of | has word when |
+//! | --- | --- |
+//! | the primary | a partner still takes it for the primary, and none has a change that it lacks |
+//! | a replica | the primary has word, and this node has passed the primary's position |
+//!
+//! Word lasts [`WORD_MAX`]. Without it a node defers unknown recipients, and a primary neither reads
+//! nor changes settings for anybody. Word is thus the primary's lease on each of its nodes.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use holdfast_core::queue::Queue;
+use holdfast_core::queue::fleet::{ClusterNumber, Primacy};
+use holdfast_core::queue::shared_settings::position::History;
+use holdfast_storage::codec;
+
+use super::messages::{NOTE, Note};
+use super::roles;
+use super::state::SharedSettings;
+use crate::clock;
+use crate::fleet::Report;
+use crate::sync::lock;
+
+/// Age beyond which word no longer counts.
+pub(super) const WORD_MAX: Duration = Duration::from_secs(2);
+
+/// The last note of each other cluster, with the time at which it was asked for.
+pub(super) type Notes = BTreeMap<ClusterNumber, (Instant, Note)>;
+
+/// The settings of one cluster, as `fleet status` shows them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SettingsReport {
+    /// True if the cluster is the primary, and knows of no closing of its epoch.
+    pub is_primary: bool,
+    /// True if it has every change that was confirmed a few seconds ago.
+    pub is_current: bool,
+    /// The number of its last change; `None` before and during a full copy.
+    pub serial: Option<u64>,
+    /// The reason why it is not current, as far as it knows one.
+    pub trouble: Option<String>,
+    /// Its changes of the last week that another primary's settings replaced.
+    pub discarded: Vec<String>,
+}
+
+impl SettingsReport {
+    /// Reads the report of cluster `number`.
+    pub fn of(number: ClusterNumber, report: &Report) -> Option<SettingsReport> {
+        let Note { primacy, head, is_complete, trouble, discarded } = note_in(report)?;
+        let reason = || match (head, primacy) {
+            (None, _) => "it is taking a full copy",
+            (_, None) => "it knows no primary",
+            (_, Some(primacy)) if primacy.cluster == number => "no other cluster answers it",
+            _ => "it has no word from the primary",
+        };
+        Some(SettingsReport {
+            is_primary: primacy.is_some_and(|primacy| primacy.cluster == number),
+            is_current: is_complete,
+            serial: head.map(|head| head.serial),
+            trouble: (!is_complete).then(|| trouble.unwrap_or_else(|| reason().into())),
+            discarded,
+        })
+    }
+
+    /// Returns the word for the column `settings`.
+    pub fn word(&self) -> &'static str {
+        match self {
+            SettingsReport { is_primary: true, .. } => "primary",
+            SettingsReport { is_current: true, .. } => "current",
+            SettingsReport { serial: None, .. } => "copying",
+            _ => "behind",
+        }
+    }
+}
+
+fn note_in(report: &Report) -> Option<Note> {
+    codec::decode("note", report.notes.get(NOTE)?).ok()
+}
+
+fn is_recent(time: Option<Instant>) -> bool {
+    time.is_some_and(|at| clock::now().saturating_duration_since(at) < WORD_MAX)
+}
+
+/// True if the settings in `queue` are complete, given the `word` from before they were read.
+pub(crate) fn is_complete(queue: &Queue, word: Option<Instant>) -> bool {
+    is_recent(word) || queue.fleet().is_none_or(roles::is_sole_primary)
+}
+
+/// True if `note` has a change of this primary, or a later one, that `history` lacks.
+pub(super) fn knows_more(note: &Note, primacy: Primacy, history: &History) -> bool {
+    note.head.is_some_and(|head| head.primacy >= primacy && !history.includes(head))
+}
+
+/// Returns the time of the latest word in `notes`. With `needs_all`, each partner must have reported.
+fn word_in(queue: &Queue, notes: &Notes, needs_all: bool) -> Option<Instant> {
+    let (fleet, history) = (queue.fleet()?, queue.settings_journal().history());
+    let primacy = roles::ruling(fleet)?;
+    if primacy.cluster != fleet.own {
+        let (at, note) = notes.get(&primacy.cluster)?;
+        return (note.is_complete && note.primacy == Some(primacy) && history.includes(note.head?))
+            .then_some(*at);
+    }
+    let partners = roles::partners(fleet);
+    if partners.is_empty() {
+        return Some(clock::now());
+    }
+    let heard = Vec::from_iter(partners.iter().filter_map(|partner| notes.get(partner)));
+    if needs_all && heard.len() < partners.len()
+        || heard.iter().any(|(_, it)| knows_more(it, primacy, history))
+    {
+        return None;
+    }
+    heard.iter().filter(|(_, note)| note.primacy == Some(primacy)).map(|(at, _)| *at).max()
+}
+
+impl SharedSettings {
+    /// Returns the latest time at which this node knew every confirmed change of the fleet's settings.
+    pub(crate) fn word(&self) -> Option<Instant> {
+        *lock(&self.word)
+    }
+
+    /// True if this node knows every change of settings that was confirmed a few seconds ago.
+    pub fn is_current(&self) -> bool {
+        let word = self.word();
+        is_complete(&lock(&self.queue), word)
+    }
+
+    pub(super) fn notes(&self) -> Notes {
+        let heard = self.fleet.heard().into_iter();
+        heard.filter_map(|(number, heard)| Some((number, (heard.at, note_in(&heard.report)?)))).collect()
+    }
+
+    /// Renews this node's word from the latest reports.
+    pub(super) fn renew_word(&self, needs_all: bool) {
+        let notes = self.notes();
+        let found = word_in(&lock(&self.queue), &notes, needs_all);
+        let mut word = lock(&self.word);
+        *word = found.max(*word);
+    }
+
+    /// Encodes this node's note.
+    pub(super) fn note(&self) -> Vec<u8> {
+        let (is_fresh, word) = (is_recent(self.cluster.complete_as_of()), self.word());
+        let trouble = lock(&self.trouble).clone();
+        let queue = lock(&self.queue);
+        let journal = queue.settings_journal();
+        codec::encode(&Note {
+            primacy: queue.fleet().and_then(roles::ruling).filter(|_| is_fresh),
+            head: journal.head(),
+            is_complete: is_fresh
+                && journal.head().is_some()
+                && !queue.is_restoring()
+                && is_complete(&queue, word),
+            trouble,
+            discarded: journal.discarded().to_vec(),
+        })
+    }
+}

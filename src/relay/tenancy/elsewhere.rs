@@ -1,0 +1,114 @@
+//! Pure. The mail that waits in the other clusters of a fleet, and its sum with this cluster's.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_core::queue::Queue;
+use holdfast_core::queue::backlog::DomainBacklog;
+use serde::{Deserialize, Serialize};
+
+/// Hours, including the running one, in which a delivery counts as recent.
+pub const RECENT_HOURS: usize = 2;
+
+/// The recipients that wait for one domain.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Waiting {
+    /// Their number.
+    pub recipients: u64,
+    /// Those that an operator holds.
+    pub on_hold: u64,
+    /// The minute in which the oldest arrived, in Unix seconds.
+    pub oldest_unix_s: Option<u64>,
+    /// The most frequent code among the last replies; of several clusters, that of the largest share.
+    pub code: Option<String>,
+    /// The domain's deliveries within [`RECENT_HOURS`], in the clusters in which it has waiting mail.
+    pub delivered: u64,
+}
+
+impl Waiting {
+    fn of(queue: &Queue, name: &str, backlog: &DomainBacklog) -> Waiting {
+        Waiting {
+            recipients: backlog.recipients,
+            on_hold: backlog.on_hold,
+            oldest_unix_s: backlog.oldest_unix_s(),
+            code: backlog.usual_code().map(String::from),
+            delivered: recent_deliveries(queue, Some(name)),
+        }
+    }
+
+    fn add(&mut self, other: &Waiting) {
+        if other.code.is_some() && (self.code.is_none() || other.recipients > self.recipients) {
+            self.code.clone_from(&other.code);
+        }
+        self.oldest_unix_s = self.oldest_unix_s.into_iter().chain(other.oldest_unix_s).min();
+        self.recipients += other.recipients;
+        self.on_hold += other.on_hold;
+        self.delivered += other.delivered;
+    }
+}
+
+/// The waiting mail of other clusters. It is empty outside a fleet.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Elsewhere {
+    recipients: u64,
+    domains: BTreeMap<String, Waiting>,
+    /// The names of the clusters that may have mail, and did not answer.
+    pub missing: Vec<String>,
+}
+
+/// The other clusters of a cluster that is in no fleet.
+pub(super) static NOTHING_ELSEWHERE: Elsewhere =
+    Elsewhere { recipients: 0, domains: BTreeMap::new(), missing: Vec::new() };
+
+impl Elsewhere {
+    /// Counts the mail in `queue`, for another cluster.
+    pub fn of(queue: &Queue) -> Elsewhere {
+        let backlog = queue.backlog();
+        let domains =
+            backlog.domains().map(|(name, it)| (name.into(), Waiting::of(queue, name, it))).collect();
+        Elsewhere { recipients: backlog.recipients, domains, missing: Vec::new() }
+    }
+
+    /// Adds the mail of a further cluster.
+    pub fn add(&mut self, other: Elsewhere) {
+        self.recipients += other.recipients;
+        for (name, waiting) in other.domains {
+            self.domains.entry(name).or_default().add(&waiting);
+        }
+    }
+
+    /// Returns the number of recipients that wait here and in `queue`.
+    pub fn recipients(&self, queue: &Queue) -> u64 {
+        self.recipients + queue.backlog().recipients
+    }
+
+    /// Returns the domains with mail here or in `queue`.
+    pub fn domains<'a>(&'a self, queue: &'a Queue) -> BTreeSet<&'a str> {
+        queue
+            .backlog()
+            .domains()
+            .map(|(name, _)| name)
+            .chain(self.domains.keys().map(String::as_str))
+            .collect()
+    }
+
+    /// Returns the mail for `name` here and in `queue`.
+    pub fn waiting(&self, queue: &Queue, name: &str) -> Option<Waiting> {
+        let own = queue.backlog().of(name).map(|backlog| Waiting::of(queue, name, backlog));
+        let Some(other) = self.domains.get(name) else { return own };
+        let mut sum = own.unwrap_or_default();
+        sum.add(other);
+        Some(sum)
+    }
+
+    /// True if certainly no mail waits for `name`, here or in `queue`.
+    pub fn is_drained(&self, queue: &Queue, name: &str) -> bool {
+        queue.backlog().exact_count(name) == Some(0)
+            && self.missing.is_empty()
+            && !self.domains.contains_key(name)
+    }
+}
+
+/// Counts the recipients that were delivered within [`RECENT_HOURS`], in `domain` or in all domains.
+pub fn recent_deliveries(queue: &Queue, domain: Option<&str>) -> u64 {
+    queue.traffic(domain).iter().rev().take(RECENT_HOURS).map(|hour| hour.delivered).sum()
+}
