@@ -24,12 +24,15 @@ const PATIENCE: Duration = Duration::from_secs(120);
 /// Clients send from now on.
 pub(super) fn start(world: &mut World) {
     let clients = CLIENTS.0 + world.chance.below(CLIENTS.1 - CLIENTS.0 + 1);
+    // A fleet's runs are long, and each message costs three times as much.
+    let nodes = world.nodes.len() as u64;
+    let clients = if nodes > NODES { CLIENTS.0 / 2 } else { clients };
     let seeds: Vec<u64> = (0..=clients).map(|_| world.chance.next()).collect();
     let (ledger, host) =
         (world.ledger.clone(), world.others.get_mut(&sites::client_address()).expect("a host for them"));
     host.start(seeds[0], |_| async move {
         for seed in &seeds[1..] {
-            tokio::spawn(client(Chance(*seed), ledger.clone()));
+            tokio::spawn(client(Chance(*seed), nodes, ledger.clone()));
         }
         std::future::pending::<()>().await;
     });
@@ -79,7 +82,8 @@ pub(super) async fn greet(door: SocketAddr) -> Option<BufReader<Stream>> {
 /// Each node takes a message now.
 pub(super) fn probe(world: &mut World) -> Result<(), String> {
     let taken = Arc::new(Mutex::new(Vec::new()));
-    for node in 1..=NODES {
+    let nodes = world.nodes.len() as u64;
+    for node in 1..=nodes {
         let (ledger, taken) = (world.ledger.clone(), taken.clone());
         let probe = async move {
             let door: SocketAddr = (relay::address(node), 25).into();
@@ -94,7 +98,7 @@ pub(super) fn probe(world: &mut World) -> Result<(), String> {
         spawned.ok_or("the clients' host is down")?;
     }
     let what = "a message taken by each node after all was mended";
-    world.wait_until(Duration::from_secs(20), what, |_| lock(&taken).len() as u64 == NODES)
+    world.wait_until(Duration::from_secs(20), what, |_| lock(&taken).len() as u64 == nodes)
 }
 
 async fn probe_once(door: SocketAddr, ledger: &Mutex<Ledger>) -> Told {
@@ -110,12 +114,13 @@ async fn probe_once(door: SocketAddr, ledger: &Mutex<Ledger>) -> Told {
     told
 }
 
-async fn client(mut chance: Chance, ledger: Arc<Mutex<Ledger>>) {
+async fn client(mut chance: Chance, nodes: u64, ledger: Arc<Mutex<Ledger>>) {
     let ledger = || lock(&ledger);
     while !ledger().is_over {
         sleep(chance.ms(1, 400)).await;
-        let node: SocketAddr = (relay::address(1 + chance.below(NODES)), 25).into();
-        let Ok(Ok(stream)) = timeout(Duration::from_secs(5), connect_from(None, node)).await else {
+        let node: SocketAddr = (relay::address(1 + chance.below(nodes)), 25).into();
+        let patience = Duration::from_millis(if nodes > NODES { 100 } else { 5000 });
+        let Ok(Ok(stream)) = timeout(patience, connect_from(None, node)).await else {
             continue;
         };
         let mut c = BufReader::new(stream);

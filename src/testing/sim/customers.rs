@@ -60,7 +60,9 @@ async fn serve(
             return None;
         }
         told.take().into_iter().for_each(|copy| lock(ledger).is_read(copy));
-        let is_calm = lock(ledger).is_over;
+        let is_calm = lock(ledger).is_calm();
+        let defers =
+            domain == DOMAINS[2] && lock(ledger).datacenters.as_ref().is_some_and(|it| it.is_deferring);
         let word = line.get(..4).unwrap_or("").to_ascii_uppercase();
         match word.as_str() {
             "EHLO" => {
@@ -84,7 +86,7 @@ async fn serve(
                 }
                 if is_refused(&recipient) {
                     say(&mut c, "550 5.1.1 no such user").await?;
-                } else if !is_calm && chance.below(20) == 0 {
+                } else if defers || !is_calm && chance.below(20) == 0 {
                     say(&mut c, "450 4.2.0 not now").await?;
                 } else {
                     recipients.push(recipient);
@@ -164,7 +166,7 @@ async fn conclude(
         .and_then(|(message, node)| lock(ledger).hold.dot(message, node, recipients.len()));
     if let Some((number, saying)) = held {
         if saying == Saying::Taken {
-            take(&mut lock(ledger), recipients, octets);
+            take(&mut lock(ledger), node, recipients, octets);
         }
         wait_for_release(ledger, number).await;
         return match saying {
@@ -172,7 +174,7 @@ async fn conclude(
             _ => say(c, "554 5.7.1 not wanted").await.map(|()| None),
         };
     }
-    let choice = if lock(ledger).is_over { 99 } else { chance.below(100) };
+    let choice = if lock(ledger).is_calm() { 99 } else { chance.below(100) };
     if choice < 4 {
         return say(c, "451 4.3.0 not now").await.map(|()| None);
     }
@@ -184,7 +186,7 @@ async fn conclude(
         lock(ledger).ambiguous += recipients.len() as u64;
     }
     if choice != 8 {
-        take(&mut lock(ledger), recipients, octets);
+        take(&mut lock(ledger), node, recipients, octets);
     }
     if is_silent {
         return None;
@@ -192,12 +194,17 @@ async fn conclude(
     say(c, "250 2.0.0 taken").await.map(|()| copy)
 }
 
-fn take(ledger: &mut Ledger, recipients: &[String], octets: &[u8]) {
+fn take(ledger: &mut Ledger, node: Option<u64>, recipients: &[String], octets: &[u8]) {
     for recipient in recipients {
         let sender = recipient.strip_suffix("@senders.test").and_then(|user| user.strip_prefix('s'));
         match sender.and_then(|number| number.parse().ok()) {
             Some(number) => ledger.noticed(number, octets),
-            None => ledger.taken(std::slice::from_ref(recipient), octets),
+            None => {
+                ledger.taken(std::slice::from_ref(recipient), octets);
+                number_of(octets)
+                    .into_iter()
+                    .for_each(|number| ledger.handed_off_by(node, number, recipient));
+            }
         }
     }
 }

@@ -1,14 +1,16 @@
 //! Checks at the end of a run. Each recipient of acknowledged mail has it, or its sender has a DSN.
 //! No refused message was delivered, no settled one is on a disk, and the nodes agree.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
 use holdfast_control::operations::error::OperationError;
+use holdfast_core::queue::Queue;
 use holdfast_relay::sync::lock;
 
 use super::mail::{Told, is_long, marked};
-use super::relay::NODES;
+use super::relay::{NODES, place_of};
 use super::world::World;
 use super::{record_writers, sites};
 
@@ -21,7 +23,8 @@ pub(super) fn is_ready(world: &World) -> bool {
 /// Whether all nodes serve and no mail is left anywhere.
 pub(super) fn is_settled(world: &World) -> bool {
     let running = world.running();
-    running.len() as u64 == NODES && running.values().all(|node| lock(&node.queue).totals().messages == 0)
+    let is_empty = |queue: &Queue| queue.totals().messages + queue.copy_totals().messages == 0;
+    running.len() == world.nodes.len() && running.values().all(|node| is_empty(&lock(&node.queue)))
 }
 
 /// What came of a run.
@@ -58,6 +61,14 @@ impl Summary {
             ("conflicts", self.conflicts),
             ("simulated_ms", self.simulated.as_millis() as u64),
         ]
+    }
+
+    /// Prints the counts and the world's faults, for the sum over all seeds.
+    pub(super) fn printed(self, world: &World) -> Summary {
+        let counts = self.counts().into_iter().map(|(what, count)| (what.to_string(), count));
+        let counts = counts.chain(world.faults.clone()).map(|(what, count)| format!("{what}={count}"));
+        println!("counts {}", Vec::from_iter(counts).join(" "));
+        self
     }
 
     pub(crate) fn took(self, simulated: Duration, real: Duration, trace: u64) -> Summary {
@@ -143,7 +154,7 @@ pub(super) fn judge(world: &World) -> Result<Summary, String> {
         summary.changes += u64::from(attempt.index.is_some());
         summary.conflicts += u64::from(matches!(attempt.error, Some(OperationError::Conflict(_))));
     }
-    let mut tables = None;
+    let (mut tables, mut routes) = (BTreeMap::new(), None);
     for (id, node) in &running {
         let queue = lock(&node.queue);
         queue.check();
@@ -151,7 +162,11 @@ pub(super) fn judge(world: &World) -> Result<Summary, String> {
         let records: Vec<_> = queue.records().range("", None).collect();
         let traffic = sites::DOMAINS.map(|domain| queue.traffic(Some(domain)));
         let own = format!("{:?} {records:?} {traffic:?} {:?}", queue.routes(), queue.traffic(None));
-        if tables.get_or_insert_with(|| own.clone()) != &own {
+        let settings =
+            Vec::from_iter(queue.routes().iter().map(|(name, it)| (name.clone(), it.route.clone())));
+        if tables.entry(place_of(*id)).or_insert_with(|| own.clone()) != &own
+            || routes.get_or_insert_with(|| settings.clone()) != &settings
+        {
             return Err(format!("node {id} has other routes, records or traffic counts"));
         }
     }

@@ -10,7 +10,9 @@ use holdfast_control::operations::error::OperationError;
 use holdfast_storage::disk::sim::SimDisk;
 
 use super::chance::Chance;
+use super::datacenters::Datacenters;
 use super::hold::Hold;
+use super::relay::{NODES, place_of};
 use super::sites::is_refused;
 use super::succession::Succession;
 
@@ -120,11 +122,14 @@ pub(super) struct Ledger {
     pub(super) hold: Hold,
     /// The time, for all hosts the same.
     pub(super) now: Duration,
-    disks: Vec<SimDisk>,
+    /// Set for a fleet.
+    pub(super) datacenters: Option<Datacenters>,
+    /// The disks of each cluster in a row, with those that were destroyed.
+    pub(super) disks: Vec<SimDisk>,
 }
 
 impl Ledger {
-    pub(super) fn new(disks: Vec<SimDisk>) -> Ledger {
+    pub(super) fn new(disks: Vec<SimDisk>, is_fleet: bool) -> Ledger {
         Ledger {
             mails: BTreeMap::new(),
             attempts: BTreeMap::new(),
@@ -137,6 +142,7 @@ impl Ledger {
             succession: Succession::default(),
             hold: Hold::default(),
             now: Duration::ZERO,
+            datacenters: is_fleet.then(Datacenters::default),
             disks,
         }
     }
@@ -167,7 +173,9 @@ impl Ledger {
             };
             let has_all = |disk: &&SimDisk| disk.marks_within(all.clone()).len() as u64 >= least;
             let copies = self.disks.iter().filter(has_all).count();
-            if copies < 2 {
+            let is_placed = |cluster: &&[SimDisk]| cluster.iter().filter(has_all).count() >= 2;
+            let is_shared = self.datacenters.as_ref().is_some_and(|it| self.now > it.alone_until);
+            if self.disks.chunks(NODES as usize).filter(is_placed).count() < 1 + usize::from(is_shared) {
                 let found: Vec<usize> =
                     self.disks.iter().map(|disk| disk.marks_within(all.clone()).len()).collect();
                 self.wrong.push(format!(
@@ -179,6 +187,9 @@ impl Ledger {
 
     /// A customer has the final dot of a node's, in a term. P4: once a leader knows that a copy was taken, its successor may not, and nobody else.
     pub(super) fn handed_off(&mut self, node: u64, copy: Option<&Copy>) {
+        if self.datacenters.is_some() {
+            return;
+        }
         self.wrong.extend(self.succession.hands_off(node, self.now).err());
         if let Some(Copy { message, recipients, term }) = copy {
             for recipient in recipients {
@@ -189,6 +200,18 @@ impl Ledger {
                 }
             }
         }
+    }
+
+    /// In a fleet, notes that `node` has handed off a message for `recipient`.
+    pub(super) fn handed_off_by(&mut self, node: Option<u64>, number: u64, recipient: &str) {
+        if let Some((datacenters, node)) = self.datacenters.as_mut().zip(node) {
+            self.wrong.extend(datacenters.handed_off((number, recipient), place_of(node), self.now).err());
+        }
+    }
+
+    /// True if the customers take and answer everything, except what a script has them defer.
+    pub(super) fn is_calm(&self) -> bool {
+        self.is_over || self.datacenters.is_some()
     }
 
     /// A leader goes on after a customer told it that it has taken a copy: it has read that.
@@ -240,7 +263,8 @@ impl Ledger {
                 None => self.wrong.push(format!("a notice about {recipient} of message {number}")),
             }
             let known = self.notices.entry((number, recipient.to_string())).or_insert_with(|| own.clone());
-            if *known != own {
+            // An heir bounces again what its home had not told it.
+            if *known != own && self.datacenters.is_none() {
                 self.wrong
                     .push(format!("two notices, {known} and {own}, about {recipient} of message {number}"));
             }

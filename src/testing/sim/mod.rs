@@ -7,6 +7,7 @@
 //! | `relay`, `clients`, `customers`, `record_writers`, `sites` | the processes and their addresses |
 //! | `nemesis`, `schedules`, `handoffs`, `hold` | random faults and fixed scenarios |
 //! | `mail`, `watch`, `succession`, `judge` | the evidence and its checks |
+//! | `fleet`, `datacenters` | three clusters under the faults of datacenters; their evidence |
 //! | `cost` | the instructions that accepting a message takes |
 #![expect(clippy::disallowed_methods, reason = "the test reads its environment and runs itself")]
 
@@ -14,6 +15,8 @@ mod chance;
 mod clients;
 mod cost;
 mod customers;
+mod datacenters;
+mod fleet;
 mod handoffs;
 mod hold;
 mod host;
@@ -37,6 +40,8 @@ pub(crate) use chance::Chance;
 use holdfast_relay::clock;
 use world::World;
 
+const TEST: &str = "testing::sim::p1_whatever_is_broken_no_mail_is_lost";
+
 /// What happens to a world under load.
 type Script = Box<dyn FnOnce(&mut World) -> Result<(), String> + Send>;
 
@@ -55,18 +60,21 @@ fn run(seed: u64, script: Script) -> Result<judge::Summary, String> {
     world.wait_until(Duration::from_secs(30), "an empty queue everywhere", judge::is_settled)?;
     // What was settled last is erased.
     world.go_on(Duration::from_secs(15))?;
-    let summary = judge::judge(&world)?.took(world.now(), began.elapsed(), world.trace());
-    let counts = summary.counts().into_iter().map(|(what, count)| (what.to_string(), count));
-    let counts: Vec<String> =
-        counts.chain(world.faults.clone()).map(|(what, count)| format!("{what}={count}")).collect();
-    println!("counts {}", counts.join(" "));
-    Ok(summary)
+    Ok(judge::judge(&world)?.took(world.now(), began.elapsed(), world.trace()).printed(&world))
 }
 
 /// The same on a thread of its own: all that is random there follows from the seed.
 fn play(
     seed: u64,
     script: impl FnOnce(&mut World) -> Result<(), String> + Send + 'static,
+) -> Result<judge::Summary, String> {
+    seeded(seed, move || run(seed, Box::new(script)))
+}
+
+/// Runs `run` on a thread whose randomness follows from `seed`.
+fn seeded(
+    seed: u64,
+    run: impl FnOnce() -> Result<judge::Summary, String> + Send + 'static,
 ) -> Result<judge::Summary, String> {
     if std::env::var_os("HOLDFAST_SIM_LOG").is_some() {
         let filter = tracing_subscriber::EnvFilter::from_env("HOLDFAST_SIM_LOG");
@@ -77,7 +85,7 @@ fn play(
     let run = move || {
         holdfast_seeded::follow(seed);
         world::note_panics();
-        run(seed, Box::new(script))
+        run()
     };
     std::thread::spawn(run).join().unwrap_or_else(|_| Err("it panicked".into()))
 }
@@ -103,9 +111,9 @@ fn number(name: &str) -> Option<u64> {
 }
 
 /// Runs a seed in a process of its own, on one core. Whether all was well, and what it said of the seed.
-fn run_apart(seed: u64, faults: Duration, core: usize) -> (bool, String) {
+fn run_apart(test: &str, seed: u64, faults: Duration, core: usize) -> (bool, String) {
     let ran = std::process::Command::new(std::env::current_exe().expect("this is a program"))
-        .args(["--nocapture", "--exact", "testing::sim::p1_whatever_is_broken_no_mail_is_lost"])
+        .args(["--nocapture", "--exact", test])
         .env("HOLDFAST_SEED", seed.to_string())
         .env("HOLDFAST_SECONDS", faults.as_secs().to_string())
         .env("HOLDFAST_CORE", core.to_string())
@@ -113,7 +121,7 @@ fn run_apart(seed: u64, faults: Duration, core: usize) -> (bool, String) {
         .expect("it starts once more");
     let text = String::from_utf8_lossy(&ran.stdout) + String::from_utf8_lossy(&ran.stderr);
     let own = ["counts ", "seed "].iter().filter_map(|word| text.find(word)).min().unwrap_or(0);
-    let lines: Vec<&str> = text[own..].lines().take(if ran.status.success() { 2 } else { 3 }).collect();
+    let lines: Vec<&str> = text[own..].lines().take(if ran.status.success() { 2 } else { 6 }).collect();
     (ran.status.success(), lines.join("\n"))
 }
 
@@ -126,7 +134,7 @@ fn add_up(totals: &mut BTreeMap<String, u64>, said: &str) {
 }
 
 /// Runs seeds on all cores. How many of them were not well.
-fn run_seeds(seeds: std::ops::Range<u64>, faults: Duration) -> u64 {
+fn run_seeds(test: &str, seeds: std::ops::Range<u64>, faults: Duration) -> u64 {
     let began = Instant::now();
     let (next, bad) = (AtomicU64::new(seeds.start), AtomicU64::new(0));
     let totals = Mutex::new(BTreeMap::new());
@@ -140,7 +148,7 @@ fn run_seeds(seeds: std::ops::Range<u64>, faults: Duration) -> u64 {
                     if seed >= seeds.end {
                         return;
                     }
-                    let (is_well, said) = run_apart(seed, faults, core);
+                    let (is_well, said) = run_apart(test, seed, faults, core);
                     said.lines()
                         .filter(|line| !line.starts_with("counts "))
                         .for_each(|line| println!("{line}"));
@@ -169,7 +177,7 @@ fn p1_whatever_is_broken_no_mail_is_lost() {
         let days = clock::unix_s() / 86_400;
         let first = days * 1_000_000;
         let seeds = number("HOLDFAST_SEEDS").unwrap_or(2);
-        assert_eq!(run_seeds(first..first + seeds, faults), 0, "seeds that were not well: see above");
+        assert_eq!(run_seeds(TEST, first..first + seeds, faults), 0, "seeds that were not well: see above");
         return;
     };
     if let Some(core) = number("HOLDFAST_CORE") {
@@ -194,7 +202,7 @@ fn p1_whatever_is_broken_no_mail_is_lost() {
 #[test]
 fn a_seed_is_a_schedule() {
     let run = || {
-        let (is_well, said) = run_apart(7, Duration::from_secs(15), 0);
+        let (is_well, said) = run_apart(TEST, 7, Duration::from_secs(15), 0);
         assert!(is_well, "{said}");
         let trace = said.split("trace ").nth(1).and_then(|rest| rest.get(..16)).map(str::to_owned);
         trace.expect("it tells its trace")

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -12,6 +14,8 @@ use holdfast_core::queue::command::Command;
 use holdfast_core::queue::tables::routes::{RouteChange, TlsPolicy};
 use holdfast_relay::clock;
 use holdfast_relay::config::{Config, Size, Span};
+use holdfast_relay::deliver::engine::DeliveryEngine;
+use holdfast_relay::fleet::Fleet;
 use holdfast_relay::maillog::MailLog;
 use holdfast_relay::sync::lock;
 use holdfast_storage::Keyring;
@@ -25,8 +29,10 @@ use crate::cli::init;
 use crate::node::tls::peer_tls;
 use crate::node::{MailService, NodeStorage, cluster_settings};
 
-/// Nodes of the cluster.
+/// Nodes of a cluster. In a fleet, the world numbers the nodes of all clusters in one row.
 pub(super) const NODES: u64 = 3;
+/// The names of a fleet's clusters, by their places.
+pub(super) const NAMES: [&str; 3] = ["la", "lv", "ny"];
 /// Octets of each disk that are kept for draining.
 pub(super) const RESERVE_BYTES: u64 = 16 << 20;
 
@@ -35,9 +41,19 @@ pub(super) fn address(id: u64) -> IpAddr {
     IpAddr::from([10, 0, 0, id as u8])
 }
 
+/// Returns the nodes of the cluster at `place`.
+pub(super) fn nodes_of(place: u64) -> RangeInclusive<u64> {
+    place * NODES + 1..=(place + 1) * NODES
+}
+
+/// Returns the place of a node's cluster.
+pub(super) fn place_of(id: u64) -> u64 {
+    (id - 1) / NODES
+}
+
 /// The node that is there, if any is.
 pub(super) fn number(address: IpAddr) -> Option<u64> {
-    (1..=NODES).find(|id| self::address(*id) == address)
+    (1..=NODES * NAMES.len() as u64).find(|id| self::address(*id) == address)
 }
 
 /// What a running node shows.
@@ -45,6 +61,8 @@ pub(super) fn number(address: IpAddr) -> Option<u64> {
 pub(super) struct Running {
     pub(super) cluster: Cluster,
     pub(super) queue: Arc<Mutex<Queue>>,
+    pub(super) fleet: Fleet,
+    pub(super) delivery: Arc<DeliveryEngine>,
 }
 
 /// What an operator may have a node do.
@@ -77,12 +95,18 @@ pub(super) struct Files {
 }
 
 impl Files {
-    pub(super) fn new() -> Files {
+    pub(super) fn new(clusters: u64) -> Files {
         let dir = tempfile::tempdir().unwrap();
+        let of = |place: u64| Files::of_cluster(&dir.path().join(place.to_string()), place, clusters > 1);
+        Files { configs: (0..clusters).flat_map(of).collect(), _dir: dir }
+    }
+
+    fn of_cluster(dir: &Path, place: u64, is_in_fleet: bool) -> Vec<(u64, (Config, PeerTls))> {
+        let address = |id| address(place * NODES + id);
         let label = |id: u64| char::from(b'A' + id as u8 - 1);
         let node = (1..=NODES).map(|id| format!("{id}={},power={},network={id}", address(id), label(id)));
         init::run(&init::Options {
-            dir: dir.path().join("cluster"),
+            dir: dir.into(),
             nodes: NODES,
             base_port: 2500,
             datacenter: "dc1".into(),
@@ -93,12 +117,12 @@ impl Files {
             panel: None,
             no_panel: true,
             bundle: false,
-            fleet: false,
+            fleet: is_in_fleet,
             region: None,
         })
         .unwrap();
         let configs = (1..=NODES).map(|id| {
-            let mut config = Config::load(&dir.path().join(format!("cluster/node-{id}.toml"))).unwrap();
+            let mut config = Config::load(&dir.join(format!("node-{id}.toml"))).unwrap();
             let (tls, _) = peer_tls(&config, &[]).unwrap();
             config.smtp.relay_networks = vec!["10.0.0.0/16".into()];
             config.smtp.reverse_dns = false; // DNS is not simulated.
@@ -111,9 +135,9 @@ impl Files {
             config.storage.young_horizon = Span(Duration::from_secs(3));
             config.storage.keep_entries = 200;
             config.storage.scrub_rate = Size(1 << 20);
-            (id, (config, tls))
+            (place * NODES + id, (config, tls))
         });
-        Files { configs: configs.collect(), _dir: dir }
+        configs.collect()
     }
 
     /// Runs node `id`.
@@ -159,13 +183,18 @@ impl Files {
             if let Err(e) = relay.open(&config).await {
                 return lock(&shown).ended = Some(e.to_string());
             }
-            tokio::spawn(routes(cluster.clone()));
+            // A cluster of a fleet has its routes from the founder's first start.
+            if config.fleet.listen.is_none() || id <= NODES && lock(&ledger).mails.is_empty() {
+                tokio::spawn(routes(cluster.clone()));
+            }
             tokio::spawn(record_writers::run(cluster.clone(), relay.intake_and_delivery(), ledger));
             let (orders, mut given) = mpsc::unbounded_channel();
             {
                 let mut shown = lock(&shown);
                 shown.orders = Some(orders);
-                shown.running = Some(Running { cluster: cluster.clone(), queue });
+                let (intake, delivery) = relay.intake_and_delivery();
+                let fleet = intake.fleet().clone();
+                shown.running = Some(Running { cluster: cluster.clone(), queue, fleet, delivery });
             }
             while let Some(order) = given.recv().await {
                 match order {

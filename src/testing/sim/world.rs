@@ -36,6 +36,13 @@ pub(super) fn note_panics() {
     }));
 }
 
+fn new_disk(chance: &mut Chance) -> SimDisk {
+    let disk = SimDisk::new(chance.next());
+    disk.watch(MARK.as_bytes());
+    disk.set_sync_time(Duration::from_micros(100), Duration::from_millis(1 + chance.below(10)));
+    disk
+}
+
 /// Everything.
 pub(super) struct World {
     pub(super) net: Net,
@@ -62,14 +69,17 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn new(seed: u64) -> World {
+        World::with_clusters(seed, 1)
+    }
+
+    /// Makes the world of one cluster, or of those that will be a fleet.
+    pub(super) fn with_clusters(seed: u64, clusters: u64) -> World {
         let mut chance = Chance(seed);
         let delay = (Duration::from_micros(200), Duration::from_millis(1 + chance.below(5)));
         let net = Net::new(chance.next(), Link { delay, loses: 0 });
         let mut nodes = BTreeMap::new();
-        for id in 1..=NODES {
-            let disk = SimDisk::new(chance.next());
-            disk.watch(MARK.as_bytes());
-            disk.set_sync_time(Duration::from_micros(100), Duration::from_millis(1 + chance.below(10)));
+        for id in 1..=NODES * clusters {
+            let disk = new_disk(&mut chance);
             let mut node = Host::new(relay::address(id), &net, disk);
             node.clock_rate = (1_000_000 - DRIFT_MAX + chance.below(2 * u64::from(DRIFT_MAX)) as u32).max(1);
             nodes.insert(id, node);
@@ -81,16 +91,16 @@ impl World {
             net,
             nodes,
             others,
-            shelves: (1..=NODES).map(|id| (id, SimIndexStore::default())).collect(),
+            shelves: (1..=NODES * clusters).map(|id| (id, SimIndexStore::default())).collect(),
             shown: BTreeMap::new(),
-            ledger: Arc::new(Mutex::new(Ledger::new(disks))),
+            ledger: Arc::new(Mutex::new(Ledger::new(disks, clusters > 1))),
             rotten: 1 + chance.below(NODES),
             chance,
             fails: BTreeSet::new(),
             stops: BTreeSet::new(),
             faults: BTreeMap::new(),
             watch: Watch::default(),
-            files: Files::new(),
+            files: Files::new(clusters),
             now: Duration::ZERO,
             trace: 0,
         }
@@ -118,9 +128,23 @@ impl World {
         host.start(seed, |disk| files.main(id, disk, shelf, shown, self.ledger.clone()));
     }
 
+    /// Makes an empty disk.
+    pub(super) fn new_disk(&mut self) -> SimDisk {
+        new_disk(&mut self.chance)
+    }
+
+    /// Gives other disks to the nodes of the cluster at `place`, which are down.
+    pub(super) fn replace_disks(&mut self, place: u64, disks: Vec<SimDisk>) {
+        lock(&self.ledger).disks.extend(disks.clone());
+        for (id, disk) in relay::nodes_of(place).zip(disks) {
+            self.nodes.get_mut(&id).expect("a node").disk = disk;
+            self.shelves.insert(id, SimIndexStore::default());
+        }
+    }
+
     /// Starts every node and every customer.
     pub(super) fn boot_all(&mut self) {
-        for id in 1..=NODES {
+        for id in 1..=self.nodes.len() as u64 {
             if !self.nodes[&id].is_up() {
                 self.boot(id);
             }

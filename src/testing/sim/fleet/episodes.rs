@@ -1,0 +1,311 @@
+//! What happens to a datacenter, what its operators do about it, and which duplicates that excuses.
+//!
+//! Each episode begins and ends with a healthy fleet. Mail for one domain waits meanwhile.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use holdfast_cluster::net::sim::Link;
+use holdfast_core::queue::fleet::ClusterState;
+use holdfast_core::queue::tables::routes::RouteChange;
+use holdfast_core::queue::{Command, DomainSettings, MessageId};
+use holdfast_relay::sync::lock;
+use holdfast_storage::disk::Disk;
+use holdfast_storage::disk::sim::SimDisk;
+
+use super::operator::{self, ALONE_AFTER};
+use crate::testing::sim::datacenters::Datacenters;
+use crate::testing::sim::relay::{self, RESERVE_BYTES, nodes_of};
+use crate::testing::sim::sites;
+use crate::testing::sim::world::World;
+
+const SECOND: Duration = Duration::from_secs(1);
+/// Time after its last request for which a cut-off home delivers: its lease, and its clock's drift.
+const LEASE: Duration = Duration::from_millis(10_500);
+
+/// An episode. Those before `Burn` end without a takeover.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Episode {
+    CutLink,
+    Freeze,
+    Fill,
+    KillLeaders,
+    Drain,
+    Alone,
+    Restore,
+    Burn,
+    BurnWhileBehind,
+    Blackout,
+    Isolate,
+    RestoreAfterTakeover,
+    BothGone,
+}
+
+pub(super) const EPISODES: [Episode; 13] = {
+    use Episode::*;
+    [
+        CutLink,
+        Freeze,
+        Fill,
+        KillLeaders,
+        Drain,
+        Alone,
+        Restore,
+        Burn,
+        BurnWhileBehind,
+        Blackout,
+        Isolate,
+        RestoreAfterTakeover,
+        BothGone,
+    ]
+};
+
+fn evidence<T>(world: &World, work: impl FnOnce(&mut Datacenters) -> T) -> T {
+    work(lock(&world.ledger).datacenters.as_mut().expect("a fleet's world has it"))
+}
+
+fn excuse(world: &World, place: u64, time: Range<Duration>) {
+    evidence(world, |it| it.excuse(place, time));
+}
+
+/// Excuses the hand-offs of the last second, and those under way.
+fn excuse_latest(world: &World, place: u64) {
+    excuse(world, place, world.now().saturating_sub(SECOND)..world.now() + SECOND);
+}
+
+fn pairs(from: u64, to: u64) -> impl Iterator<Item = (std::net::IpAddr, std::net::IpAddr)> {
+    nodes_of(from).flat_map(move |a| nodes_of(to).map(move |b| (relay::address(a), relay::address(b))))
+}
+
+/// Mends all links, with round trips of 8, 70 and 70 ms between the datacenters.
+pub(super) fn mend(world: &World) {
+    world.net.mend();
+    for (a, b, one_way_ms) in [(0, 1, 4), (0, 2, 35), (1, 2, 35)] {
+        let delay = (Duration::from_millis(one_way_ms), Duration::from_millis(one_way_ms + 1));
+        pairs(a, b)
+            .chain(pairs(b, a))
+            .for_each(|(from, to)| world.net.slow(from, to, Link { delay, loses: 1 }));
+    }
+}
+
+fn cut(world: &World, from: u64, to: u64) {
+    pairs(from, to).for_each(|(from, to)| world.net.cut(from, to));
+}
+
+fn isolate(world: &World, place: u64) {
+    for other in [(place + 1) % 3, (place + 2) % 3] {
+        cut(world, place, other);
+        cut(world, other, place);
+    }
+}
+
+fn power_off(world: &mut World, place: u64) {
+    excuse_latest(world, place);
+    nodes_of(place).for_each(|id| world.kill(id, false));
+}
+
+fn wait(world: &mut World, least_ms: u64, most_ms: u64) -> Result<(), String> {
+    let time = world.chance.ms(least_ms, most_ms);
+    world.go_on(time)
+}
+
+/// Copies what a loss of power would leave of each disk at `place`.
+fn back_up(world: &mut World, place: u64) -> Vec<SimDisk> {
+    let copy = |id| {
+        let (from, to) = (world.nodes[&id].disk.clone(), world.new_disk());
+        for name in from.list().expect("it lists") {
+            let file = to.create(&name).expect("it has room");
+            file.write_at(&from.contents(&name), 0).and_then(|()| file.sync_data()).expect("it has room");
+        }
+        to.sync_dir().expect("it syncs");
+        to
+    };
+    nodes_of(place).map(copy).collect()
+}
+
+/// Holds the first waiting messages at `place`, and returns them once both keepers know.
+fn hold_some(world: &mut World, place: u64) -> Result<Vec<(MessageId, Vec<u16>)>, String> {
+    let recipients: Vec<(MessageId, Vec<u16>)> = operator::operate(world, place, "queue list", |node| {
+        let page = lock(&node.queue).page(None, 10);
+        let waiting =
+            page.read().into_iter().map(|it| (it.id, it.unsettled_at(Some(sites::DOMAINS[2])).collect()));
+        let waiting: Vec<(MessageId, Vec<u16>)> = waiting.collect();
+        Box::pin(async move { Ok(waiting) })
+    })?;
+    operator::commit(world, place, &Command::Hold { recipients: recipients.clone(), is_held: true })?;
+    operator::wait_until_well(world)?;
+    // A recipient may have been settled before the hold.
+    operator::operate(world, place, "queue list", |node| {
+        let (queue, mut held) = (lock(&node.queue), recipients.clone());
+        for (id, numbers) in &mut held {
+            numbers.retain(|n| queue.message(*id).is_some_and(|it| it.unsettled().any(|open| open == *n)));
+        }
+        held.retain(|(id, numbers)| !numbers.is_empty() && queue.contains(*id));
+        Box::pin(async move { Ok(held) })
+    })
+}
+
+/// Checks that the heir holds what was held, and releases it.
+fn release(world: &mut World, heir: u64, recipients: Vec<(MessageId, Vec<u16>)>) -> Result<(), String> {
+    operator::operate(world, heir, "queue list", |node| {
+        let queue = lock(&node.queue);
+        let is_held = |(id, numbers): &&(MessageId, Vec<u16>)| {
+            queue.message(*id).is_some_and(|it| numbers.iter().all(|n| it.envelope.is_on_hold(*n)))
+        };
+        let free = recipients.iter().find(|it| !is_held(it)).map(|(id, _)| format!("{id} has lost its hold"));
+        Box::pin(async move { free.map_or(Ok(()), Err) })
+    })?;
+    operator::commit(world, heir, &Command::Hold { recipients, is_held: false })
+}
+
+/// Returns the place of the cluster with that number.
+fn place_of(
+    world: &mut World,
+    at: u64,
+    number: impl Fn(&holdfast_core::queue::fleet::Roster) -> Option<u8>,
+) -> Result<u64, String> {
+    let roster = operator::view(world, at)?.roster;
+    let name = roster.name_of(number(&roster).ok_or("no such cluster")?);
+    relay::NAMES
+        .iter()
+        .position(|it| *it == name)
+        .map(|place| place as u64)
+        .ok_or_else(|| "no such name".into())
+}
+
+/// Adds a route at the primary. All clusters must have it in the end.
+fn change_a_setting(world: &mut World) -> Result<(), String> {
+    let domain = format!("at-{}.test", world.now().as_millis());
+    let change = RouteChange::Set(DomainSettings::default());
+    let command = Command::Route { domain: domain.clone(), change, only_if: None };
+    for _ in 0..30 {
+        let primary = place_of(world, 0, |roster| Some(roster.primary.cluster))?;
+        // A primary that has just been succeeded refuses it, and the next turn finds the new one.
+        if operator::view(world, primary)?.is_primary() {
+            operator::commit(world, primary, &command)?;
+        }
+        world.go_on(SECOND)?;
+        if world.running().values().all(|node| lock(&node.queue).routes().contains_key(&domain)) {
+            return Ok(());
+        }
+    }
+    Err(format!("the route of {domain} does not reach all clusters"))
+}
+
+/// Destroys the cluster at `place`, has its heir take over, and adds a new cluster in its place.
+fn burn(world: &mut World, place: u64, other: u64, is_behind: bool) -> Result<(), String> {
+    let held = hold_some(world, place)?;
+    if is_behind {
+        excuse(world, place, world.now().saturating_sub(SECOND)..world.now() + 9 * SECOND);
+        cut(world, place, other);
+    }
+    wait(world, 0, 8000)?;
+    power_off(world, place);
+    let disks = nodes_of(place).map(|_| world.new_disk()).collect();
+    world.replace_disks(place, disks);
+    mend(world);
+    operator::take_over(world, other, place, false)?;
+    let name = relay::NAMES[place as usize];
+    let heir = place_of(world, other, |roster| roster.heir_of(roster.number_of(name)?))?;
+    release(world, heir, held)?;
+    operator::remove(world, heir, place)?;
+    world.boot_all();
+    operator::add(world, heir, place)
+}
+
+/// Plays `episode` at `place`.
+pub(super) fn play(world: &mut World, episode: Episode, place: u64) -> Result<(), String> {
+    *world.faults.entry(format!("{episode:?}")).or_default() += 1;
+    let other = (place + 1 + world.chance.below(2)) % 3;
+    change_a_setting(world)?;
+    evidence(world, |it| it.is_deferring = true);
+    wait(world, 1000, 4000)?;
+    let (began, alone_until) = (world.now(), evidence(world, |it| it.alone_until));
+    match episode {
+        Episode::CutLink => {
+            cut(world, place, other);
+            wait(world, 3000, 25_000)?;
+        }
+        Episode::Freeze => {
+            excuse_latest(world, place);
+            let time = world.chance.ms(1000, 20_000);
+            nodes_of(place).for_each(|id| world.nodes.get_mut(&id).expect("a node").stop_for(began, time));
+            // A final dot may wait behind its permit.
+            excuse(world, place, began + time..began + time + SECOND);
+            world.go_on(time)?;
+        }
+        Episode::Fill => {
+            let fill = |disk: &SimDisk| disk.set_capacity(disk.used_bytes() + RESERVE_BYTES * 7 / 4);
+            nodes_of(place).for_each(|id| fill(&world.nodes[&id].disk));
+            wait(world, 3000, 15_000)?;
+            nodes_of(place).for_each(|id| world.nodes[&id].disk.set_capacity(u64::MAX));
+        }
+        Episode::KillLeaders => {
+            for place in [place, other] {
+                let id = operator::operate(world, place, "status", |it| {
+                    Box::pin(async move { Ok(it.cluster.id()) })
+                })?;
+                excuse_latest(world, place);
+                world.kill(place * relay::NODES + id, false);
+                wait(world, 0, 3000)?;
+            }
+        }
+        Episode::Drain => {
+            operator::drain(world, place)?;
+            wait(world, 0, 3000)?;
+            operator::set_state(world, place, ClusterState::Open)?;
+        }
+        Episode::Alone => {
+            isolate(world, place);
+            world.go_on(ALONE_AFTER + 5 * SECOND)?;
+            if !operator::view(world, place)?.is_alone {
+                return Err("an isolated cluster does not stand alone".into());
+            }
+        }
+        Episode::Restore | Episode::RestoreAfterTakeover => {
+            let disks = back_up(world, place);
+            wait(world, 500, 6000)?;
+            excuse(world, place, began.saturating_sub(SECOND)..world.now() + SECOND);
+            power_off(world, place);
+            world.replace_disks(place, disks);
+            if episode == Episode::RestoreAfterTakeover {
+                operator::take_over(world, other, place, false)?;
+                evidence(world, |it| it.is_deferring = false);
+                wait(world, 0, 10_000)?;
+            }
+        }
+        Episode::Burn | Episode::BurnWhileBehind => burn(world, place, other, episode != Episode::Burn)?,
+        Episode::Blackout | Episode::Isolate => {
+            if episode == Episode::Blackout {
+                power_off(world, place);
+            } else {
+                excuse(world, place, began.saturating_sub(SECOND)..began + LEASE);
+                isolate(world, place);
+            }
+            operator::take_over(world, other, place, false)?;
+            evidence(world, |it| it.is_deferring = false);
+            wait(world, 0, 10_000)?;
+        }
+        Episode::BothGone => {
+            let gone = [other, 3 - place - other];
+            gone.iter().for_each(|place| power_off(world, *place));
+            // The two may come back together, and the third does not know what they missed.
+            (0..3).for_each(|place| excuse(world, place, began.saturating_sub(SECOND)..began + 2 * SECOND));
+            gone.iter().try_for_each(|lost| operator::take_over(world, place, *lost, true))?;
+            evidence(world, |it| it.is_deferring = false);
+            world.wait_until(60 * SECOND, "mail delivered by the last cluster", |world| {
+                let nodes = world.running();
+                nodes.values().all(|node| lock(&node.queue).holdings().shared.is_empty())
+            })?;
+        }
+    }
+    mend(world);
+    world.boot_all();
+    evidence(world, |it| it.is_deferring = false);
+    operator::wait_until_well(world)?;
+    let may_be_alone = matches!(episode, Episode::Alone | Episode::Isolate | Episode::BothGone);
+    match may_be_alone || evidence(world, |it| it.alone_until) == alone_until {
+        true => Ok(()),
+        false => Err("a cluster stood alone although it had a keeper".into()),
+    }
+}

@@ -1,0 +1,94 @@
+//! A fleet of three simulated clusters under load. A running cluster with mail becomes the fleet,
+//! and then datacenters fail, one episode after another.
+//!
+//! | file | job |
+//! | --- | --- |
+//! | `operator` | forming, taking over, draining and removing |
+//! | `episodes` | the faults of datacenters |
+
+mod episodes;
+mod operator;
+
+use std::time::{Duration, Instant};
+
+use episodes::{EPISODES, Episode};
+use holdfast_relay::sync::lock;
+
+use super::world::World;
+use super::{clients, judge, number, run_seeds, seeded, sites, stay_on};
+
+const TEST: &str = "testing::sim::fleet::p1_no_datacenter_loses_mail";
+
+/// Forms the fleet, plays the episodes that `choose` names with their places, and judges the run.
+fn run(seed: u64, choose: impl FnOnce(&mut World) -> Vec<(Episode, u64)>) -> Result<judge::Summary, String> {
+    let (began, mut world) = (Instant::now(), World::with_clusters(seed, 3));
+    episodes::mend(&world);
+    world.boot_all();
+    world.wait_until(Duration::from_secs(60), "a leader and routes", |world| {
+        let nodes = world.running();
+        (1..=3)
+            .all(|id| nodes.get(&id).is_some_and(|it| lock(&it.queue).routes().len() == sites::DOMAINS.len()))
+    })?;
+    lock(&world.ledger)
+        .datacenters
+        .iter_mut()
+        .for_each(|it| (it.is_deferring, it.alone_until) = (true, Duration::MAX));
+    clients::start(&mut world);
+    world.go_on(Duration::from_secs(2))?;
+    operator::found(&mut world, 0)?;
+    (1..3).try_for_each(|place| operator::add(&mut world, 0, place))?;
+    operator::wait_until_well(&mut world)?;
+    let now = world.now();
+    lock(&world.ledger).datacenters.iter_mut().for_each(|it| it.alone_until = now);
+    for (episode, place) in choose(&mut world) {
+        let at = world.now();
+        episodes::play(&mut world, episode, place)
+            .map_err(|why| format!("{episode:?} of {place} from {at:?}: {why}"))?;
+    }
+    clients::stop(&world);
+    let settled = world.wait_until(Duration::from_secs(200), "an empty queue everywhere", judge::is_settled);
+    settled.map_err(|why| why + &operator::describe(&world))?;
+    clients::probe(&mut world)?;
+    world.wait_until(Duration::from_secs(30), "an empty queue everywhere", judge::is_settled)?;
+    world.go_on(Duration::from_secs(8))?;
+    Ok(judge::judge(&world)?.took(world.now(), began.elapsed(), world.trace()).printed(&world))
+}
+
+/// P1, P3, P4 and P6 of a fleet. `HOLDFAST_SEEDS` is how many seeds are run, and `HOLDFAST_SEED` is
+/// one alone. A seed plays one episode for each minute of `HOLDFAST_SECONDS`.
+#[test]
+fn p1_no_datacenter_loses_mail() {
+    let seconds = number("HOLDFAST_SECONDS").unwrap_or(60);
+    let Some(seed) = number("HOLDFAST_SEED") else {
+        let first = holdfast_relay::clock::unix_s() / 86_400 * 1_000_000;
+        let seeds = first..first + number("HOLDFAST_SEEDS").unwrap_or(EPISODES.len() as u64);
+        return assert_eq!(
+            run_seeds(TEST, seeds, Duration::from_secs(seconds)),
+            0,
+            "seeds that failed: see above"
+        );
+    };
+    number("HOLDFAST_CORE").into_iter().for_each(|core| stay_on(core as usize));
+    // Consecutive seeds begin with each episode in turn.
+    let choose = move |world: &mut World| {
+        let kind =
+            |n, world: &mut World| if n == 0 { seed } else { world.chance.next() } % EPISODES.len() as u64;
+        (0..seconds.div_ceil(60))
+            .map(|n| (EPISODES[kind(n, world) as usize], world.chance.below(3)))
+            .collect()
+    };
+    match seeded(seed, move || run(seed, choose)) {
+        Ok(summary) => println!("seed {seed}: {summary}"),
+        Err(why) => panic!(
+            "seed {seed}: {why}\nagain: HOLDFAST_SEED={seed} HOLDFAST_SECONDS={seconds} cargo suite --no-capture \
+             p1_no_datacenter_loses_mail"
+        ),
+    }
+}
+
+/// The primary burns with its disks, and a new cluster takes its place.
+#[test]
+fn p1_the_primary_burns() {
+    let summary = seeded(1, || run(1, |_| vec![(Episode::Burn, 0)])).unwrap();
+    assert!(summary.accepted > 100 && summary.noticed > 0, "{summary}");
+}

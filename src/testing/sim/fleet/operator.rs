@@ -1,0 +1,203 @@
+//! What an operator does to a simulated fleet, through the same handle as the commands.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use holdfast_cluster::{Bytes, Fence};
+use holdfast_core::queue::Command;
+use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, Contact, FleetMember, FleetTable, Roster};
+use holdfast_core::queue::message::ClusterTime;
+use holdfast_core::queue::state_machine::RECENT_IDS_MS;
+use holdfast_relay::clock;
+use holdfast_relay::sync::lock;
+
+use crate::testing::sim::relay::{self, NAMES, Running, nodes_of};
+use crate::testing::sim::sites;
+use crate::testing::sim::world::World;
+
+/// Time for one operation, with its repetitions.
+const PATIENCE: Duration = Duration::from_secs(150);
+/// Time without a keeper after which a cluster stands alone.
+pub(super) const ALONE_AFTER: Duration = Duration::from_secs(12);
+
+type Operation<T> = BoxFuture<'static, Result<T, String>>;
+
+/// Returns the node that may deliver for the cluster at `place`.
+pub(super) fn leader(world: &World, place: u64) -> Option<(u64, Running)> {
+    let leads = |(id, node): &(u64, Running)| {
+        world.nodes[id].within(world.now(), || node.cluster.permit().is_some()) == Some(true)
+    };
+    world.running().into_iter().filter(|(id, _)| nodes_of(place).contains(id)).find(leads)
+}
+
+/// Runs `operation` on the leader at `place`, and again after a failure, as an operator would.
+pub(super) fn operate<T: Send + 'static>(
+    world: &mut World,
+    place: u64,
+    what: &str,
+    operation: impl Fn(Running) -> Operation<T>,
+) -> Result<T, String> {
+    let (until, mut why) = (world.now() + PATIENCE, "nobody leads".to_owned());
+    while world.now() < until {
+        let Some((id, node)) = leader(world, place) else {
+            world.step()?;
+            continue;
+        };
+        let (result, future) = (Arc::new(Mutex::new(None)), operation(node));
+        let told = result.clone();
+        let run = async move {
+            let result = future.await;
+            *lock(&told) = Some(result);
+        };
+        world.nodes[&id].within(world.now(), || drop(tokio::spawn(run)));
+        while Arc::strong_count(&result) > 1 && world.now() < until {
+            world.step()?;
+        }
+        match lock(&result).take() {
+            Some(Ok(done)) => return Ok(done),
+            Some(Err(failure)) => why = failure,
+            None => {}
+        }
+        world.go_on(Duration::from_millis(300))?;
+    }
+    Err(format!("`{what}` fails at {}: {why}; {}", NAMES[place as usize], describe(world)))
+}
+
+/// Describes each cluster, for a failure's message.
+pub(super) fn describe(world: &World) -> String {
+    let describe = |(id, node): (u64, Running)| {
+        let queue = lock(&node.queue);
+        let standings = |it: &FleetTable| Vec::from_iter(it.roster.members.values().map(|it| it.standing));
+        let (own, copies, fleet) = (queue.totals().messages, queue.copy_totals().messages, queue.fleet());
+        format!("\nnode {id}: {own} own, {copies} copies, {:?}, {:?}", queue.holdings(), fleet.map(standings))
+    };
+    world.running().into_iter().filter(|(id, _)| id % relay::NODES == 1).map(describe).collect()
+}
+
+/// Commits a command at `place`.
+pub(super) fn commit(world: &mut World, place: u64, command: &Command) -> Result<(), String> {
+    operate(world, place, "a change", |node| {
+        let command = command.encode().into();
+        Box::pin(async move {
+            let deadline = clock::after(Duration::from_secs(5));
+            let proposed = node.cluster.propose(command, Bytes::new(), Fence::Any, false, deadline).await;
+            proposed.map(drop).map_err(|error| format!("{error:?}"))
+        })
+    })
+}
+
+fn table(node: &Running) -> Result<FleetTable, String> {
+    lock(&node.queue).fleet().cloned().ok_or_else(|| "it is in no fleet".into())
+}
+
+/// Returns the view of the cluster at `place`.
+pub(super) fn view(world: &mut World, place: u64) -> Result<FleetTable, String> {
+    operate(world, place, "status", |node| Box::pin(async move { table(&node) }))
+}
+
+fn number_of(node: &Running, place: u64) -> Result<ClusterNumber, String> {
+    table(node)?.roster.number_of(NAMES[place as usize]).ok_or_else(|| "no such cluster".into())
+}
+
+fn member(world: &mut World, place: u64) -> Result<FleetMember, String> {
+    let authorities = operate(world, place, "contact", |node| {
+        let is_ready = lock(&node.queue).level() >= holdfast_core::queue::feature_level::FLEET;
+        Box::pin(async move { is_ready.then(|| node.fleet.link().authorities()).ok_or("too old".into()) })
+    })?;
+    let nodes = (1..).zip(nodes_of(place)).map(|(node, id)| (node, format!("{}:2530", relay::address(id))));
+    let contact = Contact { version: 1, authorities, nodes: nodes.collect() };
+    Ok(FleetMember { name: NAMES[place as usize].into(), contact, ..FleetMember::default() })
+}
+
+/// As `fleet init`.
+pub(super) fn found(world: &mut World, place: u64) -> Result<(), String> {
+    let mut roster = Roster::found(world.chance.next(), String::new(), member(world, place)?);
+    roster.policy.alone_after_ms = Some(ALONE_AFTER.as_millis() as u64);
+    operate(world, place, "init", |node| {
+        let roster = roster.clone();
+        Box::pin(async move { node.fleet.join(0, roster, ClusterTime(0)).await })
+    })
+}
+
+/// As `fleet add` at `primary`, and `fleet open`.
+pub(super) fn add(world: &mut World, primary: u64, place: u64) -> Result<(), String> {
+    let new = member(world, place)?;
+    let (number, roster, now) = operate(world, primary, "add", |node| {
+        let new = new.clone();
+        Box::pin(async move {
+            node.fleet.change_roster(|roster| drop(roster.invite(new))).await?;
+            let now = lock(&node.queue).now();
+            Ok((number_of(&node, place)?, table(&node)?.roster, now))
+        })
+    })?;
+    operate(world, place, "join", |node| {
+        let roster = roster.clone();
+        Box::pin(async move { node.fleet.join(number, roster, ClusterTime(now.0 + RECENT_IDS_MS)).await })
+    })?;
+    world.wait_until(PATIENCE, "a new cluster with the routes", |world| {
+        let has_routes = |node: &Running| lock(&node.queue).routes().len() >= sites::DOMAINS.len();
+        nodes_of(place).all(|id| world.running().get(&id).is_some_and(has_routes))
+    })?;
+    set_state(world, place, ClusterState::Open)
+}
+
+/// Has the cluster at `place` change its own state.
+pub(super) fn set_state(world: &mut World, place: u64, state: ClusterState) -> Result<(), String> {
+    operate(world, place, "open", |node| {
+        Box::pin(async move {
+            let own = table(&node)?.own;
+            node.fleet.change_roster(|roster| roster.set_state(own, state)).await
+        })
+    })
+}
+
+/// As `fleet take-over` at `at`.
+pub(super) fn take_over(world: &mut World, at: u64, lost: u64, force: bool) -> Result<(), String> {
+    operate(world, at, "take-over", |node| {
+        Box::pin(async move { node.fleet.take_over(number_of(&node, lost)?, force).await.map(drop) })
+    })
+}
+
+/// As `fleet drain`.
+pub(super) fn drain(world: &mut World, place: u64) -> Result<(), String> {
+    set_state(world, place, ClusterState::Draining)?;
+    operate(world, place, "drain", |node| {
+        Box::pin(async move {
+            let is_drained = node.delivery.drain(Duration::from_secs(15)).await;
+            let done = if is_drained { node.fleet.hand_over().await.map(drop) } else { Err("busy".into()) };
+            node.delivery.resume();
+            done
+        })
+    })
+}
+
+/// As `fleet remove` at `at`.
+pub(super) fn remove(world: &mut World, at: u64, place: u64) -> Result<(), String> {
+    operate(world, at, "remove", |node| {
+        Box::pin(async move {
+            let number = number_of(&node, place)?;
+            let remove = |it: &mut Roster| it.members.entry(number).or_default().is_removed = true;
+            node.fleet.change_roster(remove).await
+        })
+    })
+}
+
+/// Waits until all three clusters are open, agree, and have every change of each other's mail.
+pub(super) fn wait_until_well(world: &mut World) -> Result<(), String> {
+    for place in 0..NAMES.len() as u64 {
+        operate(world, place, "status --check", |node| {
+            Box::pin(async move {
+                let (own, heard) = (node.fleet.report().ok_or("no fleet")?, node.fleet.heard());
+                let is_open = own.roster.present().all(|(_, it)| it.standing.state == ClusterState::Open);
+                let agree = heard.values().filter(|heard| heard.report.roster == own.roster).count() == 2;
+                if !(is_open && agree) || own.is_alone || own.stranded > 0 || own.uncopied > 0 {
+                    return Err(format!("{:?}", (is_open, agree, own.is_alone, own.stranded, own.uncopied)));
+                }
+                let behind = node.fleet.wait_for_keepers(Duration::from_secs(5)).await;
+                if behind.is_empty() { Ok(()) } else { Err(format!("{behind:?} are behind")) }
+            })
+        })?;
+    }
+    Ok(())
+}
