@@ -13,6 +13,7 @@
 //! | `transfer` | the effect of joining, closing, sharing and adopting |
 //! | `reconcile` | what a keeper must be told |
 //! | `notes`, `queries` | the leader's feed and lease; questions about custody |
+//! | `schedules` | random schedules of three queues, as a test |
 
 mod command;
 mod custody;
@@ -22,6 +23,8 @@ mod notes;
 mod queries;
 mod reconcile;
 mod roster;
+#[cfg(test)]
+mod schedules;
 mod table;
 mod timelines;
 mod transfer;
