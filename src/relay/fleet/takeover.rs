@@ -25,6 +25,9 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time after which a granted lease shows that the home lives, and was not just under way.
 const LIVES_AFTER: Duration = Duration::from_secs(2);
 
+/// Most epochs that one takeover closes.
+const EPOCHS_MAX: usize = 3;
+
 const NOT_LEADER: &str = "this node no longer leads its cluster; run the command again";
 
 /// The result of a takeover or a drain.
@@ -73,16 +76,24 @@ pub(super) async fn take_over(
             "{name} is no other cluster of this fleet; run this with the --config of a living one"
         ));
     }
-    let (before, standing) =
-        (reports(context), context.view(|it| it.roster.standing(home)).unwrap_or_default());
-    let is_closed = standing.state == ClusterState::Lost;
-    let epoch = if is_closed && !force { standing.epoch - 1 } else { standing.epoch };
-    if force {
-        close_by_force(context, home, epoch).await?;
-    } else if !is_closed {
-        close_with_witness(context, home, epoch).await?;
+    let before = reports(context);
+    let standing = || context.view(|fleet| fleet.roster.standing(home)).unwrap_or_default();
+    for _ in 0..EPOCHS_MAX {
+        let (is_closed, open) = (standing().state == ClusterState::Lost, standing().epoch);
+        let epoch = if is_closed && !force { open - 1 } else { open };
+        if force {
+            close_by_force(context, home, epoch).await?;
+        } else if !is_closed {
+            close_with_witness(context, home, epoch).await?;
+        }
+        let done = wait_for_adoption(context, home, epoch, before.clone()).await?;
+        // A copy may show that the home had begun a later epoch before it fell silent.
+        let has_returned = reports(context).iter().any(|(cluster, _)| *cluster == home);
+        if standing().state == ClusterState::Lost || has_returned {
+            return Ok(done);
+        }
     }
-    wait_for_adoption(context, home, epoch, before).await
+    Err(format!("{name} keeps beginning new epochs; if it lives, run `holdfast fleet drain {name}`"))
 }
 
 async fn close_with_witness(context: &FleetContext, home: ClusterNumber, epoch: u32) -> Result<(), String> {

@@ -137,6 +137,7 @@ impl Queue {
             self.row_tables.marks.mark_adopted(&copy, self.tables.now);
         }
         if let Some(listed) = Listed::of(&copy) {
+            self.tables.fleet.iter_mut().for_each(|fleet| fleet.note_epoch(&listed.custody));
             self.fleet_notes.push(FleetChange::Stored(listed));
         }
         self.copies.insert(copy);

@@ -105,6 +105,20 @@ impl FleetTable {
         }
     }
 
+    /// Notes that a row shows its home in `custody.epoch`, which no report may have told yet.
+    ///
+    /// That home counts as living until it says more, so that this epoch is closed if it is lost.
+    pub(super) fn note_epoch(&mut self, custody: &Custody) {
+        let Custody { home, epoch, .. } = *custody;
+        let other = self.roster.members.get_mut(&home).filter(|_| home != self.own && epoch > 0);
+        if let Some(FleetMember { standing, .. }) = other
+            && (standing.epoch, standing.turn) < (epoch, 1)
+        {
+            *standing = Standing { epoch, turn: 1, state: ClusterState::Joined, ..*standing };
+            self.fence(home, epoch);
+        }
+    }
+
     /// Merges `other`. A cluster that learns of its own closing goes on in its next epoch.
     pub(super) fn merge(&mut self, other: &Roster) {
         let before = self.standing().state;

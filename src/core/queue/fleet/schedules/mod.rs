@@ -200,8 +200,10 @@ impl Fleet {
                 }
                 self.deliver_all(a);
             }
-            let is_stranded = |site: &Site| !site.queue().holdings().stranded.is_empty();
-            if let Some(number) = burnt.take_if(|_| !self.sites.values().any(is_stranded)) {
+            let has_rows_of =
+                |site: &Site, home| site.queue().holdings().shared.keys().any(|it| it.0 == home);
+            if let Some(number) = burnt.take_if(|it| !self.sites.values().any(|site| has_rows_of(site, *it)))
+            {
                 let mut roster = self.sites[&all[0]].fleet().roster.clone();
                 roster.members.get_mut(&number).unwrap().is_removed = true;
                 self.site(all[0]).change(FleetCommand::Merge(roster));
@@ -222,13 +224,13 @@ fn run(seed: u64) -> Fleet {
     let burnt = fleet.strike(disaster);
     (0..fleet.below(150)).for_each(|_| fleet.step(disaster));
     fleet.heal(burnt);
-    for id in &fleet.acknowledged {
-        assert!((0..fleet.accepted_at[id].1).all(|n| fleet.served.contains(&(*id, n))), "{id} is lost");
-    }
     for (number, site) in &fleet.sites {
-        assert_eq!(site.rows(), [], "cluster {number} never erases these");
+        assert_eq!(site.rows(), [], "cluster {number} keeps these for ever: {:?}", site.fleet());
         assert_eq!(site.world.bodies, BTreeSet::new(), "cluster {number} keeps bodies");
         site.queue().check();
+    }
+    for id in &fleet.acknowledged {
+        assert!((0..fleet.accepted_at[id].1).all(|n| fleet.served.contains(&(*id, n))), "{id} is lost");
     }
     fleet
 }
