@@ -13,10 +13,12 @@
 //! | `transfer` | the effect of joining, closing, sharing and adopting |
 //! | `reconcile` | what a keeper must be told |
 //! | `notes`, `queries` | the leader's feed and lease; questions about custody |
-//! | `schedules` | random schedules of three queues, as a test |
+//! | `schedules`, `golden` | tests: random schedules of three queues; the encodings |
 
 mod command;
 mod custody;
+#[cfg(test)]
+mod golden;
 mod keep;
 pub(super) mod marks;
 mod notes;
