@@ -19,14 +19,16 @@ fn golden_fleet() {
     let mut closed = roster.clone();
     closed.close(2, 0, None);
     let row = |n, home| {
-        let custody = Custody { home, changes: 2, stamp: Stamp { timeline: 300, index: 9 }, ..Custody::default() };
+        let custody =
+            Custody { home, changes: 2, stamp: Stamp { timeline: 300, index: 9 }, ..Custody::default() };
         Box::new(SharedRow { age_ms: 4000, ..SharedRow::accepted(id(n), envelope(2), 9, custody) })
     };
     let mut world = World::new();
     let tags = [1002, 1003].map(tagged::Tag).into();
     world.apply(Command::Allow { level: feature_level::FLEET, tags }, 0);
     let piece = PieceRef { bytes: 9, digest: 1 };
-    let fingerprint = Fingerprint::of(&row(8, 1).into_message(ClusterTime(0), Default::default(), Vec::new()));
+    let fingerprint =
+        Fingerprint::of(&row(8, 1).into_message(ClusterTime(0), holdfast_cluster::LogIndex(1), Vec::new()));
     let updates = vec![
         Update::Put { row: row(5, 1), notices: vec![id(6)] },
         Update::Drop { id: id(8), fingerprint, notices: vec![id(6)] },
