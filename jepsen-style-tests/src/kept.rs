@@ -61,6 +61,31 @@ pub fn prepare(name_server: &str) -> Nodes {
     })
 }
 
+/// Prepares three stopped nodes on an archive. Also returns the directory with the archive's other files.
+///
+/// # Panics
+/// If the archive cannot be unpacked.
+pub fn unpack(feature: &str, name_server: &str) -> (Nodes, tempfile::TempDir) {
+    let nodes = prepare(name_server);
+    let aside = tempfile::tempdir().expect("files of our own");
+    tar("xzf", &archive(feature), aside.path(), &[]);
+    let cluster = |file: &str| {
+        let id = file.lines().skip_while(|line| *line != "[cluster]").find(|line| line.starts_with("id ="));
+        id.expect("files of our own").to_string()
+    };
+    let kept = cluster(&std::fs::read_to_string(aside.path().join("node-1.toml")).expect("files of our own"));
+    for id in 1..=3 {
+        let file = nodes.config(id);
+        let text = std::fs::read_to_string(&file).expect("files of our own");
+        std::fs::write(&file, text.replace(&cluster(&text), &kept)).expect("files of our own");
+        std::fs::create_dir_all(nodes.data(id).parent().expect("files of our own")).expect("files of our own");
+        let moved =
+            Command::new("mv").arg(aside.path().join(format!("data/node-{id}"))).arg(nodes.data(id)).status();
+        assert!(moved.is_ok_and(|status| status.success()));
+    }
+    (nodes, aside)
+}
+
 /// Returns the reply code to RCPT for an untrusted client with the IP address `client`.
 ///
 /// # Panics

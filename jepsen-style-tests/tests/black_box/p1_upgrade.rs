@@ -11,12 +11,12 @@
 //! | `kept/commit-8268fad.tar.gz` | level 12, with a customer's mailboxes, an export, stories and receipts |
 
 use std::collections::BTreeSet;
-use std::process::{Command, Output};
+use std::process::Output;
 use std::time::Duration;
 
 use jepsen_style_tests::checkers::history::{Outcome, Sent, digest};
 use jepsen_style_tests::checkers::judge;
-use jepsen_style_tests::kept::{self, MESSAGES, archive, octets, rcpt, tar};
+use jepsen_style_tests::kept::{self, MESSAGES, octets, rcpt, unpack};
 use jepsen_style_tests::panel::{PEOPLE, Panel, Person, Totp};
 use jepsen_style_tests::peers::knot::Knot;
 use jepsen_style_tests::peers::zone_server::ZoneServer;
@@ -43,27 +43,6 @@ fn open_with_panel(feature: &str) -> (Panel, tempfile::TempDir) {
     let dns = ZoneServer::start();
     let (nodes, files) = unpack(feature, dns.address());
     (Panel::start_archived(nodes, dns), files)
-}
-
-fn unpack(feature: &str, name_server: &str) -> (Nodes, tempfile::TempDir) {
-    let nodes = kept::prepare(name_server);
-    let aside = tempfile::tempdir().unwrap();
-    tar("xzf", &archive(feature), aside.path(), &[]);
-    let cluster = |file: &str| {
-        let id = file.lines().skip_while(|line| *line != "[cluster]").find(|line| line.starts_with("id ="));
-        id.unwrap().to_string()
-    };
-    let kept = cluster(&std::fs::read_to_string(aside.path().join("node-1.toml")).unwrap());
-    for id in 1..=3 {
-        let file = nodes.config(id);
-        let text = std::fs::read_to_string(&file).unwrap();
-        std::fs::write(&file, text.replace(&cluster(&text), &kept)).unwrap();
-        std::fs::create_dir_all(nodes.data(id).parent().unwrap()).unwrap();
-        let moved =
-            Command::new("mv").arg(aside.path().join(format!("data/node-{id}"))).arg(nodes.data(id)).status();
-        assert!(moved.is_ok_and(|status| status.success()));
-    }
-    (nodes, aside)
 }
 
 /// Routes `test.example` to a new server and asserts that exactly the numbered messages arrive.
