@@ -78,7 +78,8 @@ pub fn unpack(feature: &str, name_server: &str) -> (Nodes, tempfile::TempDir) {
         let file = nodes.config(id);
         let text = std::fs::read_to_string(&file).expect("files of our own");
         std::fs::write(&file, text.replace(&cluster(&text), &kept)).expect("files of our own");
-        std::fs::create_dir_all(nodes.data(id).parent().expect("files of our own")).expect("files of our own");
+        std::fs::create_dir_all(nodes.data(id).parent().expect("files of our own"))
+            .expect("files of our own");
         let moved =
             Command::new("mv").arg(aside.path().join(format!("data/node-{id}"))).arg(nodes.data(id)).status();
         assert!(moved.is_ok_and(|status| status.success()));

@@ -48,7 +48,7 @@ pub struct ServiceSettings {
 
 /// The entry point of the panel and its API on one node.
 pub struct Service {
-    pub(crate) operations: Arc<Operations>,
+    pub(super) operations: Arc<Operations>,
     pub(super) logins: LoginLimits,
     settings: Reloadable<ServiceSettings>,
     /// The last poll of [`Service::watch_members`].

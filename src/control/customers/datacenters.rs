@@ -1,6 +1,9 @@
-//! The clusters of a fleet as the panel shows them, and their part in the verdict on whether mail flows.
+//! The clusters of a fleet as the panel shows them, and their part in the verdict on whether mail
+//! flows.
 
-use holdfast_core::queue::fleet::ClusterState;
+use std::time::Duration;
+
+use holdfast_core::queue::fleet::{ClusterNumber, ClusterState};
 use holdfast_relay::fleet::Report;
 use holdfast_relay::fleet::settings::roles;
 use holdfast_relay::fleet::settings::word::SettingsReport;
@@ -10,7 +13,12 @@ use serde::Serialize;
 
 use super::cluster_health::Health;
 use super::context::Service;
+use crate::operations::fleet_call::{Parcel, Topic};
 use crate::operations::fleet_hosts::is_accepting;
+use crate::operations::primary::Primary;
+
+/// Time for the primary's answer. It outlasts the slowest handler.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(130);
 
 /// One cluster of a fleet. It has no counts, because these would include all customers' mail.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
@@ -30,7 +38,11 @@ pub struct Datacenter {
 }
 
 /// Returns whether a cluster takes mail, whether it has a fault, and the remark. `report` is recent.
-fn condition(number: u8, state: ClusterState, report: Option<&Report>) -> (bool, bool, Option<&'static str>) {
+fn condition(
+    number: ClusterNumber,
+    state: ClusterState,
+    report: Option<&Report>,
+) -> (bool, bool, Option<&'static str>) {
     let fault = |takes_mail, remark| (takes_mail, true, Some(remark));
     let report = match (state, report) {
         (ClusterState::Invited, _) => return (false, false, Some("is being added")),
@@ -50,12 +62,28 @@ fn condition(number: u8, state: ClusterState, report: Option<&Report>) -> (bool,
 }
 
 impl Service {
+    /// Returns the fleet's primary, if that is another cluster and answers.
+    pub async fn primary_elsewhere(&self) -> Option<ClusterNumber> {
+        match self.operations.primary().await {
+            Primary::At(number, _) => Some(number),
+            Primary::Here | Primary::Away(_) => None,
+        }
+    }
+
+    /// Passes a request of the panel to the `primary`, which authorises it.
+    ///
+    /// # Errors
+    /// The reason why there is no answer.
+    pub async fn pass_on(&self, primary: ClusterNumber, call: &Parcel) -> Result<Parcel, String> {
+        self.operations.call_cluster(primary, Topic::Panel, call, ANSWER_TIMEOUT).await
+    }
+
     /// Describes the clusters of the fleet; none outside one.
     pub(super) fn datacenters(&self) -> Vec<Datacenter> {
         let Some(table) = lock(&self.operations.queue).fleet().cloned() else { return Vec::new() };
         let fleet = self.operations.fleet();
         let (own_report, heard) = (fleet.report(), fleet.heard());
-        let describe = |number: u8| {
+        let describe = |number: ClusterNumber| {
             let report = match number == table.own {
                 true => own_report.as_ref(),
                 false => {

@@ -7,13 +7,12 @@ use holdfast_relay::tenancy::{ServiceError, ServiceResult};
 
 use super::caller::Caller;
 use super::context::Service;
-use crate::operations::primary::Primary;
 
 impl Service {
     /// True if a load balancer should send requests to this node.
     pub async fn is_ready(&self) -> bool {
         self.operations.readiness.admission.state().is_in_service()
-            && (matches!(self.operations.primary().await, Primary::At(..)) || self.catch_up().await.is_ok())
+            && (self.primary_elsewhere().await.is_some() || self.catch_up().await.is_ok())
     }
 
     /// As [`Service::session_caller`], but without a quorum it still knows the sessions of staff.

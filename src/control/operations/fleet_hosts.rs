@@ -1,4 +1,5 @@
-//! Tells the other clusters of a fleet this cluster's names, addresses and settings, and learns theirs.
+//! Tells the other clusters of a fleet this cluster's names, addresses and settings, and learns
+//! theirs.
 //!
 //! They feed the guard, loop detection, the list of our addresses, and the warnings of drift.
 

@@ -1,7 +1,7 @@
 //! Counts the mail of the other clusters of a fleet, and holds or returns it when its route ends.
 //!
-//! Figures for the panel leave out a silent cluster, and name it. The end of a route needs them all:
-//! mail that nobody counted could reach the domain's next owner.
+//! Figures for the panel leave out a silent cluster, and name it. The end of a route needs them
+//! all: mail that nobody counted could reach the domain's next owner.
 
 use std::time::Duration;
 

@@ -35,7 +35,6 @@ use super::response::{add_header, build, secure};
 use super::routes::{Handler, Route};
 use super::{cookies, frame, table};
 use crate::customers::{Caller, Service};
-use crate::operations::primary::Primary;
 
 /// Longest run of a handler. After it the client gets 503.
 const HANDLER_TIMEOUT: Duration = Duration::from_secs(120);
@@ -143,9 +142,8 @@ impl Dispatcher {
         if is_plain || head.extensions.get::<Forwarded>().is_some() {
             return Ok(None);
         }
-        let operations = &*self.service.operations;
-        let Primary::At(primary, _) = operations.primary().await else { return Ok(None) };
-        let way = ToPrimary { operations, primary, bodies: &self.bodies, client };
+        let Some(primary) = self.service.primary_elsewhere().await else { return Ok(None) };
+        let way = ToPrimary { service: &self.service, primary, bodies: &self.bodies, client };
         let bytes_max = route.map_or(BODY_BYTES_MAX, |route| route.body_bytes_max);
         Box::pin(way.pass(head, std::mem::take(body), bytes_max)).await
     }

@@ -1,10 +1,10 @@
-//! Passes a request from a replica to the fleet's primary, with the client's address, and its answer back.
+//! Passes a request from a replica to the fleet's primary, with the client's address, and its
+//! answer back.
 //!
 //! The primary makes every check. A large body is read only once the primary has asked for it, so
 //! that a stranger cannot make a replica buffer one.
 
 use std::net::IpAddr;
-use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
 use axum::extract::Request;
@@ -19,11 +19,8 @@ use serde::{Deserialize, Serialize};
 use super::body::{BODY_BYTES_MAX, BodyReader};
 use super::failure::{Failure, Kind};
 use super::response::add_header;
-use crate::operations::Operations;
-use crate::operations::fleet_call::{Parcel, Topic};
-
-/// Time for the primary's answer. It outlasts the slowest handler.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(130);
+use crate::customers::Service;
+use crate::operations::fleet_call::Parcel;
 
 /// Marks a request that a replica has passed on. It is never passed on again.
 #[derive(Clone, Copy)]
@@ -65,7 +62,7 @@ fn no_answer() -> Failure {
 
 /// A replica's way to the primary.
 pub(super) struct ToPrimary<'a> {
-    pub(super) operations: &'a Operations,
+    pub(super) service: &'a Service,
     pub(super) primary: ClusterNumber,
     pub(super) bodies: &'a BodyReader,
     pub(super) client: IpAddr,
@@ -104,7 +101,7 @@ impl ToPrimary<'_> {
         let (method, uri, headers) = (head.method.to_string(), head.uri.to_string(), listed(&head.headers));
         let call =
             Parcel::new(&RequestHead { client: self.client, method, uri, headers, withholds_body }, body);
-        let answer = self.operations.call_cluster(self.primary, Topic::Panel, &call, ANSWER_TIMEOUT).await;
+        let answer = self.service.pass_on(self.primary, &call).await;
         let answer =
             answer.inspect_err(|why| tracing::debug!("panel: the primary gave no answer: {why}")).ok()?;
         let (status, headers): (u16, Headers) = answer.head().ok()?;

@@ -4,4 +4,5 @@ mod alerts;
 mod disasters;
 mod relaying;
 mod rescue;
+mod settings;
 mod tools;

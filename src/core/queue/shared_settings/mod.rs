@@ -1,4 +1,5 @@
-//! Pure. The settings that all clusters of a fleet share: routes, pauses, mailbox lists and records.
+//! Pure. The settings that all clusters of a fleet share: routes, pauses, mailbox lists and
+//! records.
 //!
 //! The primary's state machine appends the effect of each change to a journal. A replica applies
 //! one journal entry in one log entry of its own, and keeps the journal too.
@@ -18,3 +19,5 @@ pub mod copy;
 pub(super) mod effects;
 pub mod position;
 pub mod step;
+#[cfg(test)]
+mod tests;

@@ -1,4 +1,5 @@
-//! Pure. The commands by which a replica takes the primary's settings. Repeating one changes nothing.
+//! Pure. The commands by which a replica takes the primary's settings. Repeating one changes
+//! nothing.
 
 use std::sync::Arc;
 

@@ -340,7 +340,9 @@ mod tests {
     fn only_hosts_that_an_operator_named_get_the_client_certificate() {
         let named = DomainSettings { hosts: vec![("h".into(), 25)], ..DomainSettings::default() };
         let asks = DomainSettings { client_certificate: true, ..named.clone() };
-        let hop = |route: &DomainSettings| next_hop_under(Some(route), "a.example", TlsRequest::None);
+        let hop = |route: &DomainSettings| {
+            next_hop_under(Some(route), "a.example", TlsRequest::None, LimitShare::default())
+        };
         assert!(hop(&asks).client_certificate && hop(&asks).destination != hop(&named).destination);
         assert!(!hop(&DomainSettings { guarded: true, ..asks.clone() }).client_certificate);
         assert!(!hop(&DomainSettings { hosts: Vec::new(), ..asks }).client_certificate);

@@ -1,4 +1,5 @@
-//! Commits the changes that delivery makes to the panel's records. A replica has the primary make them.
+//! Commits the changes that delivery makes to the panel's records. A replica has the primary make
+//! them.
 
 use std::time::Instant;
 

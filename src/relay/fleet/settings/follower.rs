@@ -1,6 +1,8 @@
-//! Brings a cluster's settings to those of another, on its leader: change by change, or by a full copy.
+//! Brings a cluster's settings to those of another, on its leader: change by change, or by a full
+//! copy.
 //!
-//! A full copy is fetched whole before any of it is applied, so a source that fails leaves no mixture.
+//! A full copy is fetched whole before any of it is applied, so a source that fails leaves no
+//! mixture.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! Keeps routes, pauses, mailbox lists and records the same in all clusters of a fleet.
 //!
 //! The primary changes them, and each replica's leader follows its journal
-//! ([`holdfast_core::queue::shared_settings`]). All calls use [`Service::Settings`](super::link::Service).
+//! ([`holdfast_core::queue::shared_settings`]). All calls use
+//! [`Service::Settings`](super::link::Service).
 //!
 //! | file | job |
 //! | --- | --- |

@@ -1,4 +1,5 @@
-//! Answers the other clusters' calls about settings. Any node may, from the state that it has applied.
+//! Answers the other clusters' calls about settings. Any node may, from the state that it has
+//! applied.
 
 use std::time::Duration;
 
