@@ -20,6 +20,7 @@ use super::access::Access;
 use super::fleet_directory::FleetAccess;
 use super::fleet_reach::{Reach, Silent, Site};
 use super::parse::span_ms;
+use super::print;
 
 #[derive(Subcommand)]
 pub(super) enum AuditCommand {
@@ -106,9 +107,7 @@ fn verify_clusters(reach: &Reach, access: &Access, noted: Option<&Head>) -> anyh
 
 /// Adds the cluster's name to an item's JSON, if the command asks a fleet.
 pub(super) fn with_datacenter<T>(site: &Site, mut item: Item<T>) -> Item<T> {
-    if let Some((name, object)) = site.name.as_deref().zip(item.json.as_object_mut()) {
-        object.insert("datacenter".into(), name.into());
-    }
+    site.name.iter().for_each(|name| print::add_keys(&mut item.json, json!({"datacenter": name})));
     item
 }
 

@@ -13,6 +13,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::parse::route_host;
+use super::print;
 use super::rescue_text::{loss, may_be_missing, print_extent, print_uncommitted};
 use crate::node::at_rest_keys;
 use crate::rescue::folder::Folder;
@@ -124,7 +125,10 @@ pub(super) fn run(options: &ExportOptions) -> anyhow::Result<()> {
             "found": counts, "relay": relay, "journal": journal,
         });
         if let Some(copies) = survivor.copy_counts() {
-            summary["fleet"] = json!({"copies": copies, "copies_of": options.copies_of});
+            print::add_keys(
+                &mut summary,
+                json!({"fleet": {"copies": copies, "copies_of": options.copies_of}}),
+            );
         }
         println!("{summary}");
     } else if let Some((journal, counts)) = &sent {

@@ -101,6 +101,15 @@ fn note_only(fleet: &Outline) {
     }
 }
 
+/// Says that `cluster` is in no fleet, unless the directory has no `others`.
+pub(super) fn note_outsider(cluster: &str, others: usize) {
+    if others > 0 {
+        eprintln!(
+            "note: the cluster {cluster} is in no fleet, so only it was asked; name another with --config"
+        );
+    }
+}
+
 fn first_line(error: &anyhow::Error) -> String {
     format!("{error:#}").lines().next().unwrap_or_default().into()
 }
@@ -124,6 +133,9 @@ impl Reach {
         let fleets =
             Vec::from_iter(fleets.filter(|it| it.outline.clusters.iter().any(|it| it.cluster == given)));
         let Some(mut outline) = fleets.first().map(|fleet| fleet.outline.clone()) else {
+            if statuses[0].is_ok() {
+                note_outsider(&given, clients.len() - 1);
+            }
             return Ok(alone(clients.swap_remove(0)));
         };
         fleets.iter().for_each(|fleet| outline.extend(&fleet.outline));

@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use holdfast_storage::log::dump::DumpLine;
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// Set once the reader of standard output has closed it.
 pub(super) static STDOUT_CLOSED: AtomicBool = AtomicBool::new(false);
@@ -15,6 +15,13 @@ pub(super) fn line(line: std::fmt::Arguments<'_>) {
     match writeln!(std::io::stdout().lock(), "{line}") {
         Err(e) if e.kind() == std::io::ErrorKind::BrokenPipe => STDOUT_CLOSED.store(true, Ordering::Relaxed),
         written => written.expect("standard output can be written"),
+    }
+}
+
+/// Adds the keys of the object `more` to `object`.
+pub(super) fn add_keys(object: &mut Value, more: Value) {
+    if let (Value::Object(object), Value::Object(more)) = (object, more) {
+        object.extend(more);
     }
 }
 

@@ -12,7 +12,7 @@ use super::fleet_directory::FleetAccess;
 use super::fleet_reach::Reach;
 use super::queue_change::{ChangeOptions, change};
 use super::selection::MessageSelection;
-use super::{queue_list, shape};
+use super::{print, queue_list, shape};
 
 /// Least number of domains that each cluster of a fleet lists, so that the sums of the largest are right.
 const FLEET_DOMAINS_MIN: usize = 1000;
@@ -78,9 +78,9 @@ pub(super) fn run(command: QueueCommand) -> anyhow::Result<()> {
 
 fn print_shape(limit: usize, access: &Access) -> anyhow::Result<()> {
     let reach = Reach::open(access)?;
-    let print = |found: &Shape| shape::table(found).iter().for_each(|line| println!("{line}"));
+    let as_text = |found: &Shape| shape::table(found).iter().for_each(|line| println!("{line}"));
     if !reach.is_fleet() {
-        access.show(&reach.sites[0].call(Target::Leader, &calls::queue_shape(limit))?, print);
+        access.show(&reach.sites[0].call(Target::Leader, &calls::queue_shape(limit))?, as_text);
         reach.note_unasked();
         return Ok(());
     }
@@ -93,12 +93,15 @@ fn print_shape(limit: usize, access: &Access) -> anyhow::Result<()> {
         let clusters =
             shapes.iter().map(|(name, shape)| json!({"name": name, "recipients": shape.recipients}));
         let mut object = json!(sum);
-        (object["clusters"], object["silent"]) = (clusters.collect(), json!(reach.silent_names()));
+        print::add_keys(
+            &mut object,
+            json!({"clusters": Vec::from_iter(clusters), "silent": reach.silent_names()}),
+        );
         println!("{object}");
         return Ok(());
     }
     if sum.recipients > 0 || reach.silent.is_empty() {
-        print(&sum);
+        as_text(&sum);
     }
     let answered = shapes.iter().map(|(name, shape)| format!("{name} {}", shape.recipients));
     let silent = reach.silent.iter().map(|silent| format!("{} not known", silent.name));

@@ -280,8 +280,8 @@ impl Change<'_> {
             let mut object = json!({ participle: messages, "in_transit": in_transit, "missing": missing, "dry_run": is_count });
             if !self.reach.sites[0].name().is_empty() {
                 let cluster = |(site, it): (&Site, &Counts)| json!({ "name": site.name(), participle: it.messages, "lagging_keepers": it.lagging_keepers });
-                (object["clusters"], object["silent"]) =
-                    (sites.map(cluster).collect(), json!(self.reach.silent_names()));
+                let (clusters, silent) = (Vec::from_iter(sites.map(cluster)), self.reach.silent_names());
+                print::add_keys(&mut object, json!({"clusters": clusters, "silent": silent}));
             }
             return println!("{object}");
         }

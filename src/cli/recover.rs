@@ -57,7 +57,8 @@ pub(super) fn run(options: &RecoverOptions) -> anyhow::Result<()> {
         "damaged": plan.damaged, "warning": is_needed.then_some(CLOSED_PORT_WARNING),
     });
     if recovery.is_in_fleet() {
-        summary["fleet"] = json!({"copies": plan.copies, "left_to_fleet": plan.left_to_fleet.len()});
+        let fleet = json!({"copies": plan.copies, "left_to_fleet": plan.left_to_fleet.len()});
+        print::add_keys(&mut summary, json!({"fleet": fleet}));
     }
     if is_needed && !options.json {
         print_extent(&extent);

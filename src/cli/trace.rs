@@ -18,14 +18,15 @@ use holdfast_relay::tls::cluster_ca::RETIRED_FILE;
 use holdfast_relay::trace::receipt::{AbsenceCause, Receipt};
 use holdfast_relay::trace::search::{MESSAGES_MAX, Query};
 use holdfast_relay::trace::statement::{Statement, Time};
-use holdfast_relay::trace::story::{self, Story};
+use holdfast_relay::trace::story::Story;
 use holdfast_relay::trace::verify::{Authority, Trust, Verified, verify};
-use holdfast_relay::trace::{page, wording};
+use holdfast_relay::trace::{page, stories, wording};
 use serde_json::{Value, json};
 
 use super::access::{Access, block_on};
 use super::fleet_directory::{FleetAccess, FleetDirectory};
-use super::fleet_reach::Clients;
+use super::fleet_reach::{Clients, note_outsider};
+use super::print;
 
 /// Largest file that `receipt verify` reads.
 const RECEIPT_BYTES_MAX: u64 = 512 << 20;
@@ -131,13 +132,16 @@ fn trace(options: TraceOptions) -> anyhow::Result<()> {
             AbsenceCause::OldVersion => {}
         }
     }
-    fleet.iter().for_each(|fleet| clients.note_unasked(fleet));
+    match fleet {
+        Some(fleet) => clients.note_unasked(&fleet),
+        None => note_outsider(clients.own.cluster_id(), others.len()),
+    }
     present(&receipt, &files, access.json)
 }
 
 /// Prints a trace and writes its receipts.
 fn present(receipt: &Receipt, files: &[PathBuf], json: bool) -> anyhow::Result<()> {
-    let (inquiry, stories) = (&receipt.inquiry, story::stories(receipt));
+    let (inquiry, stories) = (&receipt.inquiry, stories::of(receipt));
     match json {
         true => println!("{}", to_json(receipt, &stories)),
         false => print_stories(receipt, &stories),
@@ -183,7 +187,7 @@ fn verify_file(options: &VerifyOptions) -> anyhow::Result<()> {
         println!("{}", json!({"valid": false, "error": format!("{e:#}"), "trusted_from": source}));
     }
     let Verified { receipt, authorities } = verified.with_context(|| format!("{name} is NOT valid"))?;
-    let (stories, first) = (story::stories(&receipt), &receipt.answers[0].statement);
+    let (stories, first) = (stories::of(&receipt), &receipt.answers[0].statement);
     if options.json {
         let trace = to_json(&receipt, &stories);
         let (cluster, time) = (&first.cluster, first.made_at);
@@ -254,7 +258,9 @@ fn to_json(receipt: &Receipt, stories: &[Story]) -> Value {
     let inquiry = &receipt.inquiry;
     let node = |each: &Statement| {
         let mut node = json!({"node": each.node, "journal": each.coverage});
-        inquiry.datacenter_of(each).into_iter().for_each(|name| node["datacenter"] = name.into());
+        if let Some(name) = inquiry.datacenter_of(each) {
+            print::add_keys(&mut node, json!({"datacenter": name}));
+        }
         node
     };
     let mut trace = json!({
@@ -272,7 +278,8 @@ fn to_json(receipt: &Receipt, stories: &[Story]) -> Value {
                 .iter()
                 .map(|it| json!({"datacenter": asked.name, "node": it.node, "cause": it.cause}))
         });
-        (trace["absent"], trace["limits"]) = (absent.collect(), json!(story::search_limits(receipt)));
+        let (absent, limits) = (Vec::from_iter(absent), stories::search_limits(receipt));
+        print::add_keys(&mut trace, json!({"absent": absent, "limits": limits}));
     }
     trace
 }
@@ -285,7 +292,7 @@ fn print_stories(receipt: &Receipt, stories: &[Story]) {
         print_story(story);
     }
     let is_search = matches!(Query::parse(&receipt.inquiry.query), Ok(Query::Names(_)));
-    let mut limits = story::search_limits(receipt);
+    let mut limits = stories::search_limits(receipt);
     limits.retain(|limit| stories.last().is_none_or(|last| is_search && !last.missing.contains(limit)));
     if receipt.inquiry.more {
         limits.push("More messages may match: raise --limit, or narrow the search with --since.".into());

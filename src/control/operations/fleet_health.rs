@@ -1,4 +1,4 @@
-//! Pure. What a fleet means for this cluster's mail: its counts and its problems.
+//! Pure. The counts and problems that a fleet adds to this cluster's status.
 
 use holdfast_core::queue::Queue;
 use holdfast_core::text::counted;
@@ -59,4 +59,61 @@ pub fn problems(queue: &Queue) -> Vec<String> {
         ));
     }
     problems
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_cluster::{LogIndex, LogPosition, StateMachine, Term};
+    use holdfast_core::queue::fleet::{ClusterState, FleetCommand, FleetMember, Roster};
+    use holdfast_core::queue::message::{ClusterTime, Envelope, Recipient};
+    use holdfast_core::queue::{Command, MessageId, feature_level, known_tags};
+    use holdfast_core::smtp::address::Mailbox;
+
+    use super::*;
+    use crate::operations::selector::MessageState;
+
+    #[test]
+    fn mail_without_a_lease_and_stranded_mail_are_problems_and_show_as_such() {
+        let (mut queue, mut index, id) = (Queue::default(), 0, MessageId(1));
+        let mut apply = |queue: &mut Queue, command: Command| {
+            index += 1;
+            queue.apply(LogPosition { term: Term(1), index: LogIndex(index) }, &command.encode(), 0).unwrap();
+        };
+        let fleet = |change| Command::Fleet { change };
+        let member = |name: &str| FleetMember { name: name.into(), ..FleetMember::default() };
+        let mut roster = Roster::found(7, String::new(), member("la"));
+        let recipients = vec![Recipient::new(Mailbox::parse("r@a.example").unwrap(), true)];
+        let (sender, extensions) = Default::default();
+        let envelope = Envelope {
+            sender,
+            recipients,
+            eight_bit: false,
+            arrival_unix_s: 0,
+            confidential: false,
+            extensions,
+        };
+        apply(&mut queue, Command::Allow { level: feature_level::FLEET, tags: known_tags::all() });
+        apply(
+            &mut queue,
+            fleet(FleetCommand::Join { own: 0, roster: roster.clone(), not_before: ClusterTime(0) }),
+        );
+        let keeper = roster.invite(member("lv")).unwrap();
+        roster.set_state(keeper, ClusterState::Open);
+        apply(&mut queue, fleet(FleetCommand::Merge(roster.clone())));
+        apply(&mut queue, Command::Accept { id, envelope, size: 0, pieces: Vec::new() });
+        let shown = |queue: &Queue| {
+            (MessageState::of(queue, &queue.message(id).unwrap()).word(), problems(queue).concat())
+        };
+        assert_eq!(shown(&queue), ("active", String::new()));
+
+        queue.hold_shared_mail(true);
+        assert_eq!(
+            shown(&queue),
+            ("held", "it holds 1 message, because no other datacenter grants a lease".into())
+        );
+        queue.hold_shared_mail(false);
+        roster.close(0, 0, None);
+        apply(&mut queue, fleet(FleetCommand::Merge(roster)));
+        assert_eq!(shown(&queue), ("stranded", "lv has yet to adopt 1 stranded message of la".into()));
+    }
 }

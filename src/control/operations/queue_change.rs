@@ -2,7 +2,7 @@
 //!
 //! With `to_domain`, every action but a retry changes only the recipients at that domain.
 //!
-//! In a fleet, a change takes only mail that this cluster may deliver, and then waits for the keepers.
+//! In a fleet, a change takes only mail that this cluster may deliver, and waits for the keepers.
 
 use std::time::Duration;
 

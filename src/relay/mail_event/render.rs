@@ -66,11 +66,7 @@ impl<'a> Writer<'a> {
                 (self.parenthesis(|line| line.put("queue active")), Some(Kind::Active))
             }
             MailEvent::Durable { ref nodes, power, network, index, copies, .. } => {
-                self.put("durable, nodes=").span(Key::Nodes, |line| line.joined(nodes));
-                self.field(", power=", Key::Power, OneLine(power));
-                self.field(", network=", Key::Network, OneLine(network));
-                self.field(", index=", Key::Index, index);
-                (self.optional(", copies=", Key::Copies, copies.map(OneLine)), Some(Kind::Durable))
+                (self.durable(nodes, [power, network], index, copies), Some(Kind::Durable))
             }
             MailEvent::CopyKept { from, ref nodes, .. } => {
                 self.datacenter("copy kept, from=", from).put(", nodes=");
@@ -87,12 +83,7 @@ impl<'a> Writer<'a> {
                 (self.field(">, size=", Key::Size, size_bytes), Some(Kind::Summary))
             }
             MailEvent::Acknowledged { code, text, .. } => {
-                self.field("acknowledged, reply=", Key::Code, code);
-                let reply = OneLine(text);
-                (
-                    self.parenthesis(|line| line.show("", code).field(" ", Key::Reply, reply)),
-                    Some(Kind::Acknowledged),
-                )
+                (self.acknowledged(code, text), Some(Kind::Acknowledged))
             }
             MailEvent::Envelope { greeting, ref recipients, .. } => {
                 self.put("envelope");
@@ -190,6 +181,24 @@ impl<'a> Writer<'a> {
         self.put("message-id=").span(Key::MessageIdHeader, |line| {
             line.field(open, Key::BareMessageId, OneLine(bare)).show("", OneLine(close))
         })
+    }
+
+    fn durable(
+        &mut self,
+        nodes: &[u64],
+        [power, network]: [&str; 2],
+        index: u64,
+        copies: Option<&str>,
+    ) -> &mut Self {
+        self.put("durable, nodes=").span(Key::Nodes, |line| line.joined(nodes));
+        self.field(", power=", Key::Power, OneLine(power));
+        self.field(", network=", Key::Network, OneLine(network));
+        self.field(", index=", Key::Index, index).optional(", copies=", Key::Copies, copies.map(OneLine))
+    }
+
+    fn acknowledged(&mut self, code: u16, text: &str) -> &mut Self {
+        self.field("acknowledged, reply=", Key::Code, code);
+        self.parenthesis(|line| line.show("", code).field(" ", Key::Reply, OneLine(text)))
     }
 
     fn datacenter(&mut self, before: &str, name: &str) -> &mut Self {

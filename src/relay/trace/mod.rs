@@ -10,14 +10,13 @@
 //! | `files`, `frame` | retention, gaps and key changes; the bytes on disk |
 //! | `search`, `account` | queries; from mail events to a message's steps |
 //! | `statement` | a node's answer, as it is sent and signed |
-//! | `story`, `wording` | merging statements, and putting the result into words |
-//! | `outline`, `fleet_story` | the clusters of a fleet; merging the statements of several |
+//! | `story`, `wording` | merging one cluster's statements, and putting the result into words |
+//! | `stories`, `outline` | a receipt's stories, also across a fleet; that fleet's clusters |
 //! | `receipt`, `page`, `signature`, `verify` | receipts as JSON and HTML, and their checks |
 
 pub mod account;
 pub mod feed;
 mod files;
-pub mod fleet_story;
 mod frame;
 pub mod journal;
 pub mod outline;
@@ -26,6 +25,7 @@ pub mod receipt;
 pub mod search;
 pub mod signature;
 pub mod statement;
+pub mod stories;
 pub mod story;
 pub mod verify;
 pub mod wording;

@@ -10,19 +10,19 @@ use maud::{Markup, html};
 
 use super::receipt::Receipt;
 use super::signature::{Fingerprint, chain_of};
-use super::story::{self, Outcome, Story};
-use super::wording;
+use super::story::{Outcome, Story};
+use super::{stories, wording};
 use crate::report;
 
 const DATA_URL: &str = "data:application/json;base64,";
 
 /// Renders the page.
 pub fn render(receipt: &Receipt) -> String {
-    let (inquiry, stories) = (&receipt.inquiry, story::stories(receipt));
+    let (inquiry, stories) = (&receipt.inquiry, stories::of(receipt));
     let cluster = receipt.statements().next().map_or("", |statement| &statement.cluster);
     let issued = receipt.statements().map(|statement| statement.made_at).max().unwrap_or_default();
     let is_search = MessageId::parse(&inquiry.query).is_none();
-    let limits = story::search_limits(receipt);
+    let limits = stories::search_limits(receipt);
     let body = html! {
         h1 { "Mail receipt" }
         p.muted.lead {

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::fleet_story::{self, Datacenter};
 use super::receipt::{AbsenceCause, Receipt};
 use super::statement::{Account, Custody, Event, GapCause, Statement, Step, Time};
 
@@ -33,6 +32,23 @@ pub struct Story {
     /// The part of each cluster of a fleet; empty outside one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub datacenters: Vec<Datacenter>,
+}
+
+/// One cluster's part in the story of a message.
+#[derive(Debug, Serialize)]
+pub struct Datacenter {
+    /// The cluster's name in the fleet.
+    pub name: String,
+    /// True if any node of it made a statement.
+    pub answered: bool,
+    /// True if a record or a queue shows that it has had the message. False proves nothing.
+    pub had_message: bool,
+    /// The time of its first record of the message.
+    pub since: Option<Time>,
+    /// The state of its copies: that of the node which is furthest from an erasure.
+    pub state: CopyState,
+    /// The time of its last erasure, once no node of it holds anything.
+    pub erased_at: Option<Time>,
 }
 
 /// An event and the node that recorded it.
@@ -111,14 +127,9 @@ pub enum CopyState {
 /// The accounts of one message, each with its node.
 pub(super) type Accounts<'a> = [(u64, &'a Account)];
 
-/// Returns the story of each message of which any node knows, oldest first.
-pub fn stories(receipt: &Receipt) -> Vec<Story> {
-    let mut stories = match receipt.inquiry.is_of_fleet() {
-        true => fleet_story::stories(receipt),
-        false => accounts(receipt).into_iter().map(|(id, accounts)| story(receipt, id, &accounts)).collect(),
-    };
-    stories.retain(|story| !story.events.is_empty() || story.sender.is_some());
-    stories
+/// Returns the story of each requested message in a cluster outside a fleet, oldest first.
+pub(super) fn of_cluster(receipt: &Receipt) -> Vec<Story> {
+    accounts(receipt).into_iter().map(|(id, accounts)| story(receipt, id, &accounts)).collect()
 }
 
 /// Sorts the accounts of one cluster by their message.
@@ -132,11 +143,8 @@ pub(super) fn accounts(receipt: &Receipt) -> BTreeMap<&str, Vec<(u64, &Account)>
     accounts
 }
 
-/// Lists the reasons why the search may have missed messages.
-pub fn search_limits(receipt: &Receipt) -> Vec<String> {
-    if receipt.inquiry.is_of_fleet() {
-        return fleet_story::search_limits(receipt);
-    }
+/// Lists the reasons why the search in one cluster may have missed messages.
+pub(super) fn search_limits(receipt: &Receipt) -> Vec<String> {
     let since = receipt.inquiry.since.unwrap_or_default();
     let mut limits = blind_spots(receipt, since, Time(u64::MAX));
     limits.extend(former_members(receipt, since).into_iter().map(has_left));

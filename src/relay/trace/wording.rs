@@ -6,10 +6,9 @@ use std::collections::BTreeMap;
 
 use holdfast_core::text::counted;
 
-use super::fleet_story::Datacenter;
 use super::receipt::Inquiry;
 use super::statement::{NO_COPIES, Step};
-use super::story::{CopyState, NodeCopy, NodeEvent, Outcome, RecipientStory, Story};
+use super::story::{CopyState, Datacenter, NodeCopy, NodeEvent, Outcome, RecipientStory, Story};
 
 /// Most identical deferrals in a row that are shown one by one.
 const REPEATS_SHOWN_MAX: usize = 3;

@@ -11,7 +11,7 @@ use crate::trace::receipt::{Answer, AskedCluster, FLEET_FORMAT, Inquiry, Receipt
 use crate::trace::statement::Custody::{Kept, NoCopy, NotQueued, Queued, Unknown};
 use crate::trace::statement::{Account, Coverage, Custody, Event, Gap, GapCause, Statement, Step, Time};
 use crate::trace::verify::{Trust, verify};
-use crate::trace::{page, story, wording};
+use crate::trace::{page, stories, wording};
 
 const NAMES: [&str; 2] = ["la", "lv"];
 const ERASED: Step = Step::Erased { lag_ms: 0 };
@@ -98,7 +98,7 @@ fn a_datacenter_has_erased_only_if_each_of_its_nodes_vouches() {
         ([node(&[], NoCopy), node(&[], NoCopy)], "Erased in la; no copy in lv.", None),
         ([None, None], "Erased in la; not known for lv.", None),
     ] {
-        let story = story::stories(&receipt(lv.clone())).remove(0);
+        let story = stories::of(&receipt(lv.clone())).remove(0);
         assert_eq!(
             (&*wording::copies(&story), story.datacenters[1].erased_at),
             (verdict, erased_ms.map(Time)),
@@ -111,7 +111,7 @@ fn a_datacenter_has_erased_only_if_each_of_its_nodes_vouches() {
 
 #[test]
 fn a_cluster_that_was_not_asked_or_has_left_is_named() {
-    let missing = |receipt: &Receipt| story::stories(receipt).remove(0).missing.concat();
+    let missing = |receipt: &Receipt| stories::of(receipt).remove(0).missing.concat();
     assert_eq!(missing(&erased_in_both()), "");
     let mut unasked = receipt([None, None]);
     unasked.inquiry.clusters.pop();

@@ -14,7 +14,7 @@ use crate::trace::receipt::{Answer, FORMAT, Inquiry, Receipt};
 use crate::trace::signature::Signer;
 use crate::trace::statement::{Account, Coverage, Custody, Gap, GapCause, Statement, Time, Waiting};
 use crate::trace::verify::{Trust, verify};
-use crate::trace::{page, story, wording};
+use crate::trace::{page, stories, wording};
 
 const ID: &str = "000001YG81002000";
 const ARRIVAL: [&str; 3] =
@@ -90,7 +90,7 @@ fn a_story_claims_only_what_the_nodes_know() {
         (&[removed], [NoCopy; 2], "removed by oncall", "No copy on nodes 1 and 2.", true),
         (&[], [NoCopy; 2], "outcome unknown", "No copy on nodes 1 and 2.", false),
     ] {
-        let story = story::stories(&receipt(&[(&ARRIVAL, custody[0]), (lines, custody[1])])).remove(0);
+        let story = stories::of(&receipt(&[(&ARRIVAL, custody[0]), (lines, custody[1])])).remove(0);
         let told =
             (wording::recipient(&story.recipients[0]), wording::copies(&story), story.missing.is_empty());
         assert_eq!(told, (outcome.into(), copies.into(), is_complete), "{lines:?}");
@@ -102,7 +102,7 @@ fn a_story_claims_only_what_the_nodes_know() {
             to: Time(to),
             cause: GapCause::Crash,
         });
-        assert_eq!(story::stories(&receipt)[0].missing.len(), usize::from(is_named), "{from} to {to}");
+        assert_eq!(stories::of(&receipt)[0].missing.len(), usize::from(is_named), "{from} to {to}");
     }
 }
 
@@ -110,7 +110,7 @@ fn a_story_claims_only_what_the_nodes_know() {
 fn only_long_runs_of_identical_deferrals_are_folded() {
     let deferred = "to=<a@x>, relay=none, dsn=4.4.1, status=deferred (down)";
     for (line, count, shown) in [(deferred, 3, 3), (deferred, 9, 2), (SENT, 9, 9)] {
-        let story = story::stories(&receipt(&[(&vec![line; count], Custody::Queued)])).remove(0);
+        let story = stories::of(&receipt(&[(&vec![line; count], Custody::Queued)])).remove(0);
         let rows = wording::timeline(&story);
         assert_eq!((story.events.len(), rows.len()), (count, shown));
         assert_eq!(rows[1].1.lines.concat().contains("after 7 further attempts"), shown < count);

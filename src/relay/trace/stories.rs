@@ -1,4 +1,5 @@
-//! Pure. Merges the statements of a fleet's clusters: which had a message, and when each erased it.
+//! Pure. The stories in a receipt. In a fleet they tell which clusters had a message, and when
+//! each erased it.
 //!
 //! A cluster counts as having erased a message only if each of its nodes vouches for itself. The
 //! nodes name the fleet's clusters, so one that the operator did not ask is still reported.
@@ -6,29 +7,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Serialize;
-
 use super::outline::{Outline, OutlinedCluster};
 use super::receipt::{AbsenceCause, Receipt};
 use super::statement::{Account, Custody, Event, GapCause, Step, Time};
-use super::story::{self, Accounts, CopyState, NodeCopy, Story};
-
-/// One cluster's part in the story of a message.
-#[derive(Debug, Serialize)]
-pub struct Datacenter {
-    /// The cluster's name in the fleet.
-    pub name: String,
-    /// True if any node of it made a statement.
-    pub answered: bool,
-    /// True if a record or a queue shows that it has had the message. False proves nothing.
-    pub had_message: bool,
-    /// The time of its first record of the message.
-    pub since: Option<Time>,
-    /// The state of its copies: that of the node which is furthest from an erasure.
-    pub state: CopyState,
-    /// The time of its last erasure, once no node of it holds anything.
-    pub erased_at: Option<Time>,
-}
+use super::story::{self, Accounts, CopyState, Datacenter, NodeCopy, Story};
 
 /// A cluster with its statements.
 struct Part {
@@ -39,8 +21,15 @@ struct Part {
     removed_at: Option<Time>,
 }
 
-/// Returns the story of each requested message, oldest first.
-pub(super) fn stories(receipt: &Receipt) -> Vec<Story> {
+/// Returns the story of each message of which any node knows, oldest first.
+pub fn of(receipt: &Receipt) -> Vec<Story> {
+    let mut stories =
+        if receipt.inquiry.is_of_fleet() { of_fleet(receipt) } else { story::of_cluster(receipt) };
+    stories.retain(|story| !story.events.is_empty() || story.sender.is_some());
+    stories
+}
+
+fn of_fleet(receipt: &Receipt) -> Vec<Story> {
     let parts = parts(receipt);
     let by_part: Vec<BTreeMap<_, _>> =
         parts.iter().map(|part| part.receipt.as_ref().map(story::accounts).unwrap_or_default()).collect();
@@ -53,7 +42,10 @@ pub(super) fn stories(receipt: &Receipt) -> Vec<Story> {
 }
 
 /// Lists the reasons why the search may have missed messages.
-pub(super) fn search_limits(receipt: &Receipt) -> Vec<String> {
+pub fn search_limits(receipt: &Receipt) -> Vec<String> {
+    if !receipt.inquiry.is_of_fleet() {
+        return story::search_limits(receipt);
+    }
     let (since, mut limits) = (receipt.inquiry.since.unwrap_or_default(), Vec::new());
     for part in parts(receipt).iter().filter(|part| part.was_member_after(since)) {
         limits.extend(part.limits(&story::search_limits));
