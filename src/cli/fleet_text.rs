@@ -135,20 +135,29 @@ pub(super) fn drained(changed: &Changed) -> String {
         Changed { dry_run: true, .. } => {
             format!("{heir} would adopt {messages} of {name}; nothing was changed")
         }
+        Changed { leaves_one: true, .. } => format!(
+            "{name} is drained. {heir} adopted {messages}.
+\
+             It is the only keeper: if it stops, {heir} refuses mail until it stands alone.
+\
+             To end the drain: holdfast fleet open {name}"
+        ),
         _ => format!(
-            "{name} is drained. {heir} adopted {messages}.\n\
-             It still keeps copies, and can be stopped. To end this: holdfast fleet open {name}"
+            "{name} is drained. {heir} adopted {messages}.
+\
+             It still keeps copies, and can be stopped. To end the drain: holdfast fleet open {name}"
         ),
     }
 }
 
-pub(super) fn removed(Changed { name, unchanged, dry_run, .. }: &Changed) -> String {
+pub(super) fn removed(Changed { name, unchanged, dry_run, leaves_one, .. }: &Changed) -> String {
+    let risk = if *leaves_one { "\nOne cluster remains, and its mail has no copy elsewhere." } else { "" };
     match (unchanged, dry_run) {
         (true, _) => format!("{name} was removed already"),
         (_, true) => format!("{name} can be removed; nothing was changed"),
         _ => format!(
             "{name} is no member of the fleet any more. Take its addresses out of the MX name.\n\
-             Stop its nodes and wipe their disks, which may still hold mail and customers' data."
+             Stop its nodes and wipe their disks, which may still hold mail and customers' data.{risk}"
         ),
     }
 }

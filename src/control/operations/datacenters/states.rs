@@ -55,6 +55,8 @@ pub struct Changed {
     pub heir: Option<String>,
     /// The messages that the heir has adopted.
     pub adopted: Option<u64>,
+    /// True if only one other cluster remains, which has no keeper without this one.
+    pub leaves_one: bool,
     /// The living clusters that have not heard of the change yet.
     pub unaware: Vec<String>,
 }
@@ -108,7 +110,10 @@ impl Operations {
         let (own, state) = (table.own, table.standing().state);
         let waiting = lock(&self.queue).totals().messages as u64;
         let heir = table.roster.heir_of(own).map(|heir| table.roster.name_of(heir).into());
-        let planned = Changed { dry_run, heir, adopted: Some(waiting), ..Changed::new(name, "drained") };
+        let is_living = |keeper: &ClusterNumber| table.roster.standing(*keeper).state != ClusterState::Lost;
+        let leaves_one = table.keepers().into_iter().filter(is_living).count() == 1;
+        let planned =
+            Changed { dry_run, heir, leaves_one, adopted: Some(waiting), ..Changed::new(name, "drained") };
         if state == ClusterState::Drained && waiting == 0 {
             return Ok(Changed { unchanged: true, ..planned });
         }
@@ -205,8 +210,9 @@ impl Operations {
     /// # Errors
     /// If its epoch is open, its mail is not adopted yet, or a remaining cluster is away.
     pub async fn remove_cluster(&self, name: &str, dry_run: bool) -> Result<Changed, OperationError> {
-        let removed = Changed { dry_run, ..Changed::new(name, "removed") };
         let roster = self.fleet_table()?.roster;
+        let leaves_one = roster.present().filter(|(_, it)| it.name != name && it.is_keeper()).count() == 1;
+        let removed = Changed { dry_run, leaves_one, ..Changed::new(name, "removed") };
         if roster.number_of(name).is_none() && roster.members.values().any(|member| member.name == name) {
             return Ok(Changed { unchanged: true, ..removed });
         }

@@ -59,7 +59,7 @@ impl Operations {
                 status.problems.extend(facts.faults(&line.name, &roster.region));
                 status.notes.extend(facts.refusals.iter().map(|refusal| format!("{}: {refusal}", line.name)));
                 let settings = SettingsReport::of(number, report);
-                line.settings = settings.as_ref().map_or("unknown", SettingsReport::word).into();
+                line.settings = settings.as_ref().map_or("unknown", SettingsReport::word).to_lowercase();
                 if let Some(SettingsReport { trouble, discarded, .. }) = settings {
                     line.why_behind = trouble;
                     let note =
