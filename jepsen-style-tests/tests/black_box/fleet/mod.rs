@@ -2,6 +2,7 @@
 
 mod alerts;
 mod disasters;
+mod members;
 mod relaying;
 mod rescue;
 mod settings;
