@@ -112,11 +112,19 @@ pub enum RouteNote {
     TlsMinOpportunistic,
     /// TLS 1.3 is the minimum, and TLS is off.
     TlsMinWithoutTls,
+    /// The limit of connections is below this number of clusters, each of which may open one.
+    LimitBelowClusters(usize),
 }
 
 impl fmt::Display for RouteNote {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
+            Self::LimitBelowClusters(clusters) => {
+                return write!(
+                    f,
+                    "each datacenter may open one connection, so {clusters} may be open at once"
+                );
+            }
             Self::WasHeld => "a held route keeps no options: those not named have their defaults",
             Self::GuardLifted => "the route is no longer guarded: its hosts may have any address and port",
             Self::PinsKept => "the pinned keys stay: if the new hosts have others, use --pin or --no-pin",
@@ -231,6 +239,9 @@ impl Operations {
         let was = entry.map(|entry| DomainRoute { domain: domain.into(), route: entry.route });
         let mut set = RouteSet::new(domain, was, &route, update, &|route| self.has_login(route));
         set.notes.extend(self.notes_on_node_file(domain, &route));
+        let clusters = lock(&self.queue).fleet().map_or(1, |fleet| fleet.others_delivering().count() + 1);
+        let is_below = route.limits.connections.is_some_and(|max| (max.get() as usize) < clusters);
+        set.notes.extend(is_below.then_some(RouteNote::LimitBelowClusters(clusters)));
         *proposed = Some(set.clone());
         let is_committed = self.change_route(domain, RouteChange::Set(route), only_if, fence).await?;
         if is_committed { Ok(set) } else { Err(changed_meanwhile(domain)) }

@@ -49,7 +49,8 @@ fn under_load(fleet: &Fleet, names: &[&str], work: impl FnOnce()) -> Vec<Sent> {
             self.0.store(true, Ordering::Relaxed);
         }
     }
-    let addresses = Vec::from_iter((1..=3).flat_map(|id| names.iter().map(move |name| fleet.nodes(name).smtp(id))));
+    let addresses =
+        Vec::from_iter((1..=3).flat_map(|id| names.iter().map(move |name| fleet.nodes(name).smtp(id))));
     static SENT: AtomicUsize = AtomicUsize::new(0);
     let is_done = AtomicBool::new(false);
     let send = |address: &String| {
@@ -113,14 +114,20 @@ fn p1_a_kept_cluster_with_mail_and_customers_becomes_a_fleet_without_a_pause() {
 #[test]
 fn only_an_empty_cluster_of_the_region_joins_and_a_stranger_is_told_why() {
     let customer = Customer::start();
-    let mut fleet = Fleet::unformed(Setup::new(&["ams", "fra"]).with_region("ams", "EU").with_region("fra", "uk"));
+    let mut fleet =
+        Fleet::unformed(Setup::new(&["ams", "fra"]).with_region("ams", "EU").with_region("fra", "uk"));
     assert_refused(&fleet, "ams", "fleet status", "is in no fleet");
     assert_refused(&fleet, "ams", "fleet init fra", "--config names cluster ams-");
     assert!(fleet.run("ams", "fleet init ams").contains("a new fleet in the region eu"));
     assert!(fleet.run("ams", "fleet init ams").contains("already"));
     assert_refused(&fleet, "ams", "fleet drain ams", "no cluster but ams takes mail");
     assert_refused(&fleet, "ams", "fleet set --take-over-after 14s", "from 15s");
-    assert_refused(&fleet, "ams", "fleet add fra", "fra declares the region uk, but the fleet has the region eu");
+    assert_refused(
+        &fleet,
+        "ams",
+        "fleet add fra",
+        "fra declares the region uk, but the fleet has the region eu",
+    );
     reload(&fleet, "fra", "region = \"uk\"", "region = \"eu\"");
     reload(&fleet, "fra", "address = \"127.0.0.1:", "address = \"127.0.0.9:");
     assert_refused(&fleet, "ams", "fleet add fra", "the primary cannot reach fra");
@@ -133,10 +140,17 @@ fn only_an_empty_cluster_of_the_region_joins_and_a_stranger_is_told_why() {
     assert!(fleet.run("ams", "fleet add fra --dry-run").contains("can be added as cluster 1"));
     assert_eq!(fleet.status("ams", "fra"), Value::Null);
     for at in ["ams", "fra"] {
-        assert!(fleet.run(at, "fleet add fra").contains("fra is cluster 1; it has the settings and 0 of 0 copies"));
+        assert!(
+            fleet
+                .run(at, "fleet add fra")
+                .contains("fra is cluster 1; it has the settings and 0 of 0 copies")
+        );
     }
     assert_eq!(fleet.recipient_reply("fra", 1, "ann@test.example"), Some(451));
-    assert_eq!([0; 2].map(|_| fleet.run("ams", "fleet open fra")), ["fra takes mail\n", "fra takes mail already\n"]);
+    assert_eq!(
+        [0; 2].map(|_| fleet.run("ams", "fleet open fra")),
+        ["fra takes mail\n", "fra takes mail already\n"]
+    );
     fleet.wait_well();
     assert_refused(&fleet, "ams", "fleet remove fra", "run `holdfast fleet drain fra` first");
     assert_refused(&fleet, "ams", "fleet take-over paris", "no cluster `paris`, but ams, fra");
@@ -144,7 +158,11 @@ fn only_an_empty_cluster_of_the_region_joins_and_a_stranger_is_told_why() {
     fleet.run("fra", "fleet set --alone-after never");
     assert_eq!(fleet.run("ams", "fleet set"), "alone after: never\ntake over after: never\n");
     let audit = fleet.run("ams", "audit");
-    assert!(["fleet init ams", "fleet open fra", "fleet set --alone-after never"].iter().all(|it| audit.contains(it)));
+    assert!(
+        ["fleet init ams", "fleet open fra", "fleet set --alone-after never"]
+            .iter()
+            .all(|it| audit.contains(it))
+    );
 
     fleet.rebuild("fra");
     wait_said(&fleet, "ams", "fleet status", "foreign authority");
@@ -152,7 +170,12 @@ fn only_an_empty_cluster_of_the_region_joins_and_a_stranger_is_told_why() {
     assert_refused(&fleet, "ams", "doctor", "foreign authority");
     assert_refused(&fleet, "ams", "upgrade plan", "stop no node now: fra is silent");
     assert!((1..=3).any(|id| fleet.nodes("fra").stderr(id).contains("foreign authority")));
-    assert_refused(&fleet, "ams", "fleet add fra", "`holdfast fleet take-over fra` and `holdfast fleet remove fra`");
+    assert_refused(
+        &fleet,
+        "ams",
+        "fleet add fra",
+        "`holdfast fleet take-over fra` and `holdfast fleet remove fra`",
+    );
 }
 
 #[test]
@@ -164,14 +187,18 @@ fn p4_a_cluster_is_drained_under_load_removed_and_added_anew() {
         wait_for("deliveries", PATIENCE, || customer.count() > 10);
         fleet.run("fra", "fleet drain ams");
     });
-    assert!(history.iter().all(|sent| matches!(sent.outcome, Outcome::Ok | Outcome::Fail(451))), "{history:?}");
+    assert!(
+        history.iter().all(|sent| matches!(sent.outcome, Outcome::Ok | Outcome::Fail(451))),
+        "{history:?}"
+    );
     assert_eq!(fleet.recipient_reply("ams", 1, "ann@test.example"), Some(451));
     assert_delivered_once(&fleet, &history, &customer);
     assert!(fleet.run("fra", "fleet drain ams").contains("drained already"));
 
     customer.set_down(true);
     history.push(fleet.send("fra", "waits", &["ann"], 2_000));
-    let has_copy = |fleet: &Fleet| (1..=3).any(|id| files_contain(&fleet.nodes("ams").data(id), b"canary-waits"));
+    let has_copy =
+        |fleet: &Fleet| (1..=3).any(|id| files_contain(&fleet.nodes("ams").data(id), b"canary-waits"));
     assert!(has_copy(&fleet), "a drained cluster is a keeper");
     let calm = under_load(&fleet, &["fra"], || {
         assert!(fleet.run("fra", "fleet remove ams").contains("no member"));
@@ -205,7 +232,9 @@ fn a_new_authority_and_a_new_node_reach_the_other_cluster_while_mail_flows() {
     assert!(old.is_string());
     let history = under_load(&fleet, &["ams", "fra"], || {
         assert!(fleet.run("fra", "pki rotate-ca").contains("ams trusts"));
-        fleet.wait_status("ams", "fra", |line| line["authorities"][0] != old && line["authorities"][1].is_null());
+        fleet.wait_status("ams", "fra", |line| {
+            line["authorities"][0] != old && line["authorities"][1].is_null()
+        });
         std::thread::sleep(Duration::from_secs(2));
     });
     assert_all_taken(&history);
@@ -217,12 +246,16 @@ fn a_new_authority_and_a_new_node_reach_the_other_cluster_while_mail_flows() {
         let section = text.split_once("[fleet]\n").unwrap().1;
         section.lines().find_map(|line| line.strip_prefix("address = ")).unwrap().to_string()
     };
-    let made: Value = serde_json::from_str(&fleet.run("fra", "node new 4 --host 127.0.0.4 --power D --network 4 --json")).unwrap();
+    let made: Value =
+        serde_json::from_str(&fleet.run("fra", "node new 4 --host 127.0.0.4 --power D --network 4 --json"))
+            .unwrap();
     assert_eq!(link_of(4), link_of(1).replace("127.0.0.1", "127.0.0.4"));
     let dir = fleet.nodes("fra").dir().to_path_buf();
     kept::tar("xf", &dir.join("node-4.tar"), &dir, &["pki/node-4.key"]);
     fleet.nodes_mut("fra").start(4);
-    wait_for("the new node", PATIENCE, || fleet.nodes("fra").stderr(4).contains("waiting for `holdfast cluster add"));
+    wait_for("the new node", PATIENCE, || {
+        fleet.nodes("fra").stderr(4).contains("waiting for `holdfast cluster add")
+    });
     fleet.run("fra", made["commands"][0].as_str().unwrap().strip_prefix("holdfast ").unwrap());
     wait_said(&fleet, "ams", "doctor", "all 4 nodes of fra accept this node");
 }

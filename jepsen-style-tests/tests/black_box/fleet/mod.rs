@@ -3,6 +3,7 @@
 mod alerts;
 mod disasters;
 mod members;
+mod rehearsals;
 mod relaying;
 mod rescue;
 mod settings;

@@ -20,11 +20,6 @@ pub fn partners(fleet: &FleetTable) -> Vec<ClusterNumber> {
     fleet.roster.members.keys().copied().filter(|it| *it != fleet.own && is_living(fleet, *it)).collect()
 }
 
-/// True if this cluster decides its settings without anybody's word: it is a primary without partners.
-pub fn is_sole_primary(fleet: &FleetTable) -> bool {
-    fleet.is_primary() && partners(fleet).is_empty()
-}
-
 /// True if this primary confirms changes that no other cluster has.
 ///
 /// It does so exactly when its mail needs no lease. No timer allows that in a fleet of three.

@@ -84,7 +84,7 @@ fn is_recent(time: Option<Instant>) -> bool {
 
 /// True if the settings in `queue` are complete, given the `word` from before they were read.
 pub(crate) fn is_complete(queue: &Queue, word: Option<Instant>) -> bool {
-    is_recent(word) || queue.fleet().is_none_or(roles::is_sole_primary)
+    is_recent(word) || queue.fleet().is_none_or(|fleet| fleet.is_primary() && !fleet.has_keepers())
 }
 
 /// True if `note` has a change of this primary, or a later one, that `history` lacks.
@@ -103,7 +103,8 @@ fn word_in(queue: &Queue, notes: &Notes, needs_all: bool) -> Option<Instant> {
     }
     let partners = roles::partners(fleet);
     if partners.is_empty() {
-        return Some(clock::now());
+        // An old copy of this cluster may take a keeper for lost that has long returned.
+        return (!needs_all || !fleet.has_keepers()).then(clock::now);
     }
     let heard = Vec::from_iter(partners.iter().filter_map(|partner| notes.get(partner)));
     if needs_all && heard.len() < partners.len()
