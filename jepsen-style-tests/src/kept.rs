@@ -38,6 +38,19 @@ pub const CUSTOMER_MAILBOXES: [&str; 3] = ["a@acme.example", "b@acme.example", "
 /// Receipts for the first story of `stories.json`. The authority that signed them is in `pki/ca.crt`.
 pub const RECEIPTS: [&str; 2] = ["receipt.json", "receipt.html"];
 
+/// The mail in an archive of `examples/keep_fleet.rs`: the datacenter that took it, its name, its size.
+/// The archive is of la. `bounced` and `expired` have left only their waiting DSNs.
+pub const FLEET_MAIL: [(&str, &str, usize); 8] = [
+    ("lv", "adopted", 1500),
+    ("la", "own", 1500),
+    ("la", "bounced", 1500),
+    ("lv", "copy", 1500),
+    ("lv", "pieces", 700_000),
+    ("lv", "held", 1500),
+    ("lv", "expired", 1500),
+    ("lv", "logged", 1500),
+];
+
 /// Node 1's listener that accepts XCLIENT.
 const PROXY_LISTENER: &str = "127.0.0.1:2600";
 

@@ -9,12 +9,13 @@
 //! | `kept/feature-11.tar.gz` | also a pause, a hold and each message's client |
 //! | `kept/feature-12.tar.gz` | the same, with the recent ids in packed pages |
 //! | `kept/commit-8268fad.tar.gz` | level 12, with a customer's mailboxes, an export, stories and receipts |
+//! | `kept/feature-15.tar.gz` | a fleet's primary: shared and adopted mail, copies, DSNs, receipts |
 
 use std::collections::BTreeSet;
 use std::process::Output;
 use std::time::Duration;
 
-use jepsen_style_tests::checkers::history::{Outcome, Sent, digest};
+use jepsen_style_tests::checkers::history::{Outcome, Sent, Taken, digest};
 use jepsen_style_tests::checkers::judge;
 use jepsen_style_tests::kept::{self, MESSAGES, octets, rcpt, unpack};
 use jepsen_style_tests::panel::{PEOPLE, Panel, Person, Totp};
@@ -186,6 +187,46 @@ fn p1_the_tagged_settings_of_feature_level_13_survive_an_upgrade() {
 fn p1_the_tables_of_feature_level_14_survive_an_upgrade() {
     if kept::can_be_opened() {
         assert_everything("feature-14");
+    }
+}
+
+/// The archived cluster comes back without its keeper, takes that over, and delivers the mail of both.
+#[test]
+fn p1_a_fleets_mail_and_copies_of_feature_level_15_survive_an_upgrade() {
+    if !kept::can_be_opened() {
+        return;
+    }
+    let (mut nodes, files) = unpack("feature-15", NO_NAME_SERVER);
+    let file = |name: &str| files.path().join(name).display().to_string();
+    for receipt in kept::RECEIPTS.map(file) {
+        let verify = ["receipt", "verify", &receipt, "--ca", &file("pki/ca.crt"), "--ca", &file("lv-ca.crt")];
+        assert!(succeeded(holdfast(&verify)).contains("Erased in la and lv."));
+    }
+    let copies = succeeded(holdfast(&["store", "copies", &nodes.data(1).display().to_string()]));
+    assert!(copies.contains("Found whole copies of 5 messages."), "{copies}");
+    for id in 1..=3 {
+        let text = std::fs::read_to_string(nodes.config(id)).unwrap();
+        let link = format!("\n[fleet]\nlisten = \"127.0.0.1:253{id}\"\naddress = \"127.0.0.1:253{id}\"\n");
+        std::fs::write(nodes.config(id), text + &link).unwrap();
+        nodes.start(id);
+    }
+    wait_for("the queue", TIMEOUT, || nodes.queued() == Some(3));
+    let run = |command: &str| succeeded(nodes.insist(&Vec::from_iter(command.split(' '))));
+    assert_eq!(run("route list"), std::fs::read_to_string(file("routes.txt")).unwrap());
+    assert!(run("trace r1@test.example").contains("adopted       from lv"));
+    run("fleet take-over lv --force --yes");
+    let customer = Customer::start_at("127.0.0.1:2601");
+    wait_for("all mail but the held message", TIMEOUT, || nodes.queued() == Some(1));
+    assert!(run("queue list").contains("on hold until"));
+    run("route set other.example --to 127.0.0.1:2601");
+    assert_eq!(run("queue release --all"), "1 released\n");
+    nodes.wait_drained(TIMEOUT);
+    let taken = customer.taken();
+    assert_eq!(taken.len(), kept::FLEET_MAIL.len());
+    for (_, name, bytes) in kept::FLEET_MAIL {
+        // A DSN goes to the sender, whose local part is the message's name.
+        let is_it = |it: &Taken| it.recipient == name || it.digest == Some(digest(&message(name, bytes)));
+        assert!(taken.iter().any(is_it), "{name}");
     }
 }
 
