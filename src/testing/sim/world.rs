@@ -20,6 +20,8 @@ use super::{customers, sites};
 
 /// Simulated time moves on in steps of this.
 const STEP: Duration = Duration::from_millis(1);
+/// The same for a fleet, whose runs are longer and have three times the nodes.
+const FLEET_STEP: Duration = Duration::from_millis(2);
 
 /// How far a node's clock goes too fast or too slow, in millionths. Real ones are off by some hundreds; the lease's margin is far more.
 const DRIFT_MAX: u32 = 20_000;
@@ -201,10 +203,11 @@ impl World {
 
     /// One step of time.
     pub(super) fn step(&mut self) -> Result<(), String> {
+        let step = if self.nodes.len() as u64 > NODES { FLEET_STEP } else { STEP };
         for node in self.nodes.values_mut().chain(self.others.values_mut()) {
-            node.step(self.now, STEP)?;
+            node.step(self.now, step)?;
         }
-        self.now += STEP;
+        self.now += step;
         lock(&self.ledger).now = self.now;
         let mut over = Vec::new();
         for (id, shown) in &self.shown {

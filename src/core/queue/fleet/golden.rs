@@ -17,7 +17,7 @@ fn golden_fleet() {
     let contact = &mut roster.members.get_mut(&1).unwrap().contact;
     (contact.authorities, contact.nodes) = (vec![vec![48, 0]], [(1, "lv1.example:2530".into())].into());
     let mut closed = roster.clone();
-    closed.close(2, 0, None);
+    closed.close(2, 0, Some(0));
     let row = |n, home| {
         let custody =
             Custody { home, changes: 2, stamp: Stamp { timeline: 300, index: 9 }, ..Custody::default() };

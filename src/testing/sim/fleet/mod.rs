@@ -40,6 +40,7 @@ fn run(seed: u64, choose: impl FnOnce(&mut World) -> Vec<(Episode, u64)>) -> Res
     operator::wait_until_well(&mut world)?;
     let now = world.now();
     lock(&world.ledger).datacenters.iter_mut().for_each(|it| it.alone_until = now);
+    world.go_on(Duration::from_secs(2))?;
     for (episode, place) in choose(&mut world) {
         let at = world.now();
         episodes::play(&mut world, episode, place)
@@ -91,4 +92,11 @@ fn p1_no_datacenter_loses_mail() {
 fn p1_the_primary_burns() {
     let summary = seeded(1, || run(1, |_| vec![(Episode::Burn, 0)])).unwrap();
     assert!(summary.accepted > 100 && summary.noticed > 0, "{summary}");
+}
+
+/// A running cluster becomes a fleet. From then on, two datacenters have each message at its 250.
+#[test]
+fn p2_the_250_waits_for_a_second_datacenter() {
+    let summary = seeded(2, || run(2, |_| Vec::new())).unwrap();
+    assert!(summary.accepted > 20, "{summary}");
 }
