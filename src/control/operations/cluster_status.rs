@@ -196,6 +196,7 @@ impl Operations {
                 .into_iter()
                 .chain(self.bouncing())
                 .chain(self.unused_logins())
+                .chain(self.fleet_drift())
                 .collect(),
             members,
             queue,

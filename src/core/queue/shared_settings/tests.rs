@@ -11,7 +11,7 @@ use super::step::{FollowedChange, SettingsStep};
 use crate::queue::answer::CommandResult;
 use crate::queue::config_change::ConfigChange;
 use crate::queue::fixture::{Checkpointed, World, read, records_entry, restore, write};
-use crate::queue::fleet::{FleetCommand, Primacy, Roster};
+use crate::queue::fleet::{ClusterState, FleetCommand, Primacy, Roster};
 use crate::queue::message::ClusterTime;
 use crate::queue::record_change::{ListWrite, RecordChange};
 use crate::queue::restore_step::RestoreStep;
@@ -45,7 +45,8 @@ impl Site {
         world.index = u64::from(own) * 1000;
         let mut site = Site { world, rows };
         site.apply(Command::Level { level: feature_level::NEWEST });
-        let roster = Roster::example(&["la", "lv", "ny"]);
+        let mut roster = Roster::example(&["la", "lv", "ny"]);
+        roster.set_state(own, ClusterState::Invited);
         site.apply(Command::Fleet { change: FleetCommand::Join { own, roster, not_before: ClusterTime(0) } });
         site
     }
