@@ -87,9 +87,10 @@ fn operators_change_and_remove_routes_through_a_replica() {
     wait_replies(&fleet, "fra", "ann", 550);
 
     // The replica's backup makes a working primary of a new cluster.
+    let old_id = fleet.status("fra", "fra")["cluster_id"].as_str().unwrap().to_owned();
     fleet.kill("ams");
     fleet.rebuild("fra");
-    fleet.run("fra", &format!("restore {} --yes", backup.display()));
+    fleet.run("fra", &format!("restore {} --yes --from-cluster {old_id}", backup.display()));
     fleet.run("fra", "fleet init fra");
     wait_replies(&fleet, "fra", "ann", 250);
     wait_replies(&fleet, "fra", "eve", 550);
