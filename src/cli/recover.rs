@@ -117,7 +117,7 @@ fn print_fleet(plan: &Plan) {
     if !plan.left_to_fleet.is_empty() {
         let messages = counted(plan.left_to_fleet.len(), "message");
         println!(
-            "  Leaves {messages} to the other datacenters, because the content is damaged or erased here."
+            "  Leaves {messages} to the other datacenters, because the content is damaged or erased here.\n  One that is named above, and that `holdfast trace` finds in no other datacenter, is lost."
         );
     }
 }

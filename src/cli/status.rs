@@ -66,8 +66,9 @@ pub(super) fn fleet_line(fleet: &FleetHealth) -> String {
     let names = Vec::from_iter(fleet.outline.present().map(|cluster| &*cluster.name)).join(", ");
     let FleetHealth { outline, copies, .. } = fleet;
     format!(
-        "fleet: this is {} of {names}, with {copies} copies of the others' mail; `holdfast fleet status` shows all",
-        outline.own
+        "fleet: this is {} of {names}, with copies of {}; `holdfast fleet status` shows all",
+        outline.own,
+        counted(copies, "message")
     )
 }
 

@@ -192,7 +192,6 @@ impl<'a> Recovery<'a> {
                 // A removal would make the keepers drop their intact copies.
                 Finding::Damaged(message, _) if message.custody().is_some() => {
                     plan.left_to_fleet.push(message.clone());
-                    return Ok(());
                 }
                 Finding::Damaged(message, _) => {
                     plan.removals.push(removal_of(message));

@@ -43,7 +43,7 @@ fn p1_copies_are_rescued_apart_and_a_recovery_loses_nothing_that_a_keeper_has() 
     send(&fleet, "fra", "last", 900);
     let data = fleet.nodes("fra").data(1);
     wait_for("node 1 to have all mail", PATIENCE, || files_contain(&data, b"canary-last-line"));
-    // The other two stop without a last checkpoint, so that their copies come from the log's entries.
+    // Node 1 stops in order, and the others without a last checkpoint.
     fleet.nodes_mut("fra").stop(1);
     fleet.kill("fra");
 
@@ -77,6 +77,7 @@ fn p1_copies_are_rescued_apart_and_a_recovery_loses_nothing_that_a_keeper_has() 
         "Leaves 2 messages to the other",
     );
     assert!(said.contains("copies of 1 message of other datacenters") && !said.contains("Gives up"));
+    assert!(said.contains(&format!("damaged: {own}")));
     fleet.nodes_mut("fra").start(1);
     operator.wait("status --config fleet/fra/node-1.toml", "fleet: this is fra of ams, fra");
     fleet.wait_log("ams", &format!("{own}: adopted, from=fra"));
