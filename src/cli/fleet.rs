@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use clap::Subcommand;
 use holdfast_control::admin::calls::{self, Call, Item};
-use holdfast_control::admin::client::Target;
+use holdfast_control::admin::client::{RequestFailed, Target};
 use holdfast_control::operations::datacenters::states::{Changed, Timer};
 use holdfast_control::operations::datacenters::status::{FleetStatus, KeeperLine};
 use holdfast_control::operations::error::OperationError;
@@ -31,6 +31,8 @@ const KEEPS_UP_FOR: Duration = Duration::from_secs(3);
 const LAG_MS_MAX: u64 = 2000;
 /// Time without a new copy after which `fleet add` stops waiting.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
+/// Time for a cluster to find its next leader.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(15);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Subcommand)]
@@ -184,12 +186,23 @@ fn show(access: &Access, changed: &Item<Changed>, in_words: fn(&Changed) -> Stri
     text::note_unaware(&changed.unaware);
 }
 
-/// Makes a call at a cluster's leader.
+/// Makes a call at a cluster's leader, and again at the next one after an election.
 fn ask<A: DeserializeOwned>(at: &Access, call: &Call<A>) -> anyhow::Result<Item<A>> {
-    at.call(Target::Leader, call).map_err(|error| {
-        let is_older = error.to_string().starts_with("not a request: unknown variant `fleet`");
-        if is_older { OperationError::LevelTooLow("fleets").into() } else { error }
-    })
+    let mut deadline = None;
+    loop {
+        let error = match at.call(Target::Leader, call) {
+            Ok(item) => return Ok(item),
+            Err(error) => error,
+        };
+        if error.to_string().starts_with("not a request: unknown variant `fleet`") {
+            return Err(OperationError::LevelTooLow("fleets").into());
+        }
+        let is_deposed = error.downcast_ref::<RequestFailed>().is_some_and(|failed| failed.0.not_leader);
+        if !is_deposed || clock::now() >= *deadline.get_or_insert_with(|| clock::after(ELECTION_TIMEOUT)) {
+            return Err(error);
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
 }
 
 fn cluster_id(access: &Access) -> anyhow::Result<String> {
@@ -220,6 +233,7 @@ fn any_cluster(given: &Access, except: Option<&str>) -> anyhow::Result<(Access, 
     for (name, access) in clusters {
         let answer = ask(&access, &calls::fleet_status());
         let why = match &answer {
+            Ok(status) if except.is_some() && status.is_removed() => "was removed",
             Ok(status) if status.cluster(&status.asked).is_some_and(|own| own.leader.is_some()) => {
                 passed_over.iter().for_each(|why| eprintln!("holdfast: {why}; asking {name}"));
                 return Ok((access, answer?));
@@ -299,8 +313,7 @@ fn wait_for_copies(primary: &Access, name: &str) -> anyhow::Result<(FleetStatus,
             bail!("{name} has joined, but does not catch up; mend the cause, then run this again{problems}");
         }
         if clock::now() >= next_report {
-            let settings = if line.has_settings() { "the settings" } else { "no settings yet," };
-            eprintln!("{name} has {settings} and {} of {} copies", thousands(copies), thousands(needed));
+            eprintln!("{name} is catching up: {} of {} copies", thousands(copies), thousands(needed));
             next_report = clock::after(PROGRESS_INTERVAL);
         }
         std::thread::sleep(POLL_INTERVAL);

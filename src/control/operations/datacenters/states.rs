@@ -134,7 +134,8 @@ impl Operations {
         if !self.delivery.drain(DELIVERIES_TIMEOUT).await {
             return Err(unfinished("its open deliveries did not end in time"));
         }
-        let done = self.fleet().hand_over().await.map_err(|why| unfinished(&why))?;
+        let done = self.fleet().hand_over().await.map_err(|why| self.unless_deposed(unfinished(&why)))?;
+        self.wait_for_primary(name).await;
         let unaware = self.spread_standing(own).await?;
         Ok(Changed {
             epoch: Some(done.epoch),
@@ -196,7 +197,9 @@ impl Operations {
             let heir = heir.map(|heir| roster.name_of(heir).into());
             return Ok(Changed { heir, adopted: Some(self.rows_of(lost)), ..lost_now });
         }
-        let done = self.fleet().take_over(lost, force).await.map_err(Incomplete)?;
+        let done =
+            self.fleet().take_over(lost, force).await.map_err(|why| self.unless_deposed(Incomplete(why)))?;
+        self.wait_for_primary(name).await;
         Ok(Changed {
             epoch: Some(done.epoch),
             heir: Some(done.heir),
@@ -328,6 +331,23 @@ impl Operations {
             NotFound(format!("the fleet has no cluster `{}`, but {names}", name.escape_debug()))
         })?;
         Ok((table, number))
+    }
+
+    /// Returns `failure`, or the error that sends the request to the next leader.
+    fn unless_deposed(&self, failure: OperationError) -> OperationError {
+        self.require_leader().err().unwrap_or(failure)
+    }
+
+    /// Gives the settings a moment to follow the mail of `former`, so that the operator's next change works.
+    async fn wait_for_primary(&self, former: &str) {
+        let has_moved = || {
+            let status = self.fleet_status()?;
+            let mut living = status.others(former).filter(|other| other.is_working());
+            let has_primary = status.others(former).any(|other| other.primary);
+            let is_done = has_primary && living.all(ClusterLine::has_settings);
+            if is_done { Ok(()) } else { Err(Incomplete("the fleet has no primary yet".into())) }
+        };
+        drop(self.wait_for_reports(&has_moved).await);
     }
 
     /// Counts the rows in this cluster whose home is `home`.

@@ -172,6 +172,11 @@ impl FleetStatus {
         self.problems.is_empty()
     }
 
+    /// True if the asked cluster was removed from the fleet.
+    pub fn is_removed(&self) -> bool {
+        self.cluster(&self.asked).is_some_and(|own| own.state == "removed")
+    }
+
     /// Returns the line of a cluster.
     pub fn cluster(&self, name: &str) -> Option<&ClusterLine> {
         self.clusters.iter().find(|line| line.name == name)
@@ -184,7 +189,7 @@ impl FleetStatus {
 
     /// Adds the problems and next steps that follow from the clusters' lines.
     pub(super) fn judge(&mut self) {
-        if self.cluster(&self.asked).is_some_and(|own| own.state == "removed") {
+        if self.is_removed() {
             let text = "was removed from the fleet, and takes no mail; stop its nodes and wipe their disks";
             return self.problems.push(format!("{} {text}", self.asked));
         }
@@ -199,8 +204,14 @@ impl FleetStatus {
         if line.state == "invited" {
             return Vec::new();
         } else if !line.is_working() {
-            return vec![line.absence()];
+            let text =
+                "is the primary: until it returns or is taken over, no setting changes and nobody logs in";
+            return [line.absence()]
+                .into_iter()
+                .chain(line.primary.then(|| format!("{name} {text}")))
+                .collect();
         }
+        let is_primary_away = self.clusters.iter().any(|it| it.primary && !it.is_working());
         let is_behind =
             |it: &&KeeperLine| it.is_behind() && self.cluster(&it.name).is_some_and(ClusterLine::is_working);
         let behind =
@@ -219,7 +230,8 @@ impl FleetStatus {
                 .then(|| format!("{name} stands alone: its new mail has no copy in another datacenter")),
             (line.state == "lost").then(|| format!("{name} was taken over, and has not noticed yet")),
             line.why_no_copies.as_ref().map(|why| format!("{name} takes no copies: {why}")),
-            (!line.has_settings()).then(|| format!("the settings of {name} are not current{why_behind}")),
+            (!line.has_settings() && !is_primary_away)
+                .then(|| format!("the settings of {name} are not current{why_behind}")),
             stranded.map(|rows| {
                 format!("{name} holds {} that no heir has adopted yet", counted(rows, "message"))
             }),
@@ -239,7 +251,7 @@ impl FleetStatus {
             _ if line.is_working() || *name == self.asked => return None,
             _ => match self.others(name).filter(|other| other.is_working()).count() {
                 0 => return None,
-                1 => format!(
+                1 if self.others(name).count() > 1 => format!(
                     "if {name} is down, {} can take its mail over without a witness: holdfast fleet take-over {name} --force",
                     self.asked
                 ),
@@ -275,6 +287,7 @@ fn each_fault_is_a_problem() {
     assert_eq!(judged(|it| it.leader = None), "lv has no leader");
     assert_eq!(judged(|it| it.keepers[0].behind_ms = Some(9000)), "la is 9s behind lv, and lacks 3 changes");
     assert!(judged(|it| it.keepers[0].behind_ms = None).contains("not been compared"));
+    assert!(judged(|it| (it.primary, it.leader) = (true, None)).contains("no setting changes"));
     assert!(judged(|it| it.alone = true).contains("stands alone"));
     assert!(judged(|it| it.settings = "behind".into()).contains("settings"));
     assert!(judged(|it| it.why_no_copies = Some("full".into())).contains("takes no copies"));
