@@ -104,12 +104,7 @@ pub(super) fn change(action: &QueueAction, options: &ChangeOptions) -> anyhow::R
     let mut done = change.send(false, &|at, selector| match found[at].messages {
         // A repeated command changes nothing, and still learns whether the keepers have the first one's result.
         0 if messages > 0 => None,
-        0 => Some(Selector {
-            ids: selector.id.clone().map(|id| vec![id]).or(selector.ids.clone()),
-            id: None,
-            limit: Some(0),
-            ..selector
-        }),
+        0 => Some(Selector { ids: Some(Vec::new()), ..Selector::default() }),
         _ if is_asked => Some(Selector { up_to: found[at].last.clone(), ..selector }),
         _ => Some(selector),
     });
