@@ -1,4 +1,4 @@
-//! `holdfast demo --datacenters`: a fleet relays mail while one datacenter is destroyed with its disks.
+//! `holdfast demo --datacenters`: a fleet relays mail while one datacenter is destroyed.
 //!
 //! A fifth of the mail is for a server that is down until the takeover, so it waits in every
 //! datacenter. Senders try the next address after a failure, as mail servers do.
@@ -29,9 +29,10 @@ use tokio::time::{sleep, sleep_until};
 
 use super::fleet_summary::{Fire, Observations, Summary, Transaction};
 use super::name_server::NameServer;
+use super::options::Options;
 use super::processes::{Customer, Nodes, this_program};
 use super::sender::{self, Mail, SendOutcome};
-use super::{DELIVERY_TIMEOUT, ERASE_WITHIN, Options, readable_bodies, say, until_stopped};
+use super::steps::{DELIVERY_TIMEOUT, ERASE_WITHIN, readable_bodies, say, until_stopped};
 use crate::testmail::smtp_client::Connection;
 
 /// The datacenters. The first is the primary and is destroyed; the second is its heir.

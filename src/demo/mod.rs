@@ -6,6 +6,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | `fleet`, `fleet_summary` | `--datacenters`: a datacenter is destroyed with its disks; the result |
+//! | `options`, `steps` | the arguments; what both demonstrations do |
 //! | `processes` | starting and killing the nodes and the customer's server |
 //! | `sender` | the SMTP clients |
 //! | `customer` | the destination's SMTP server |
@@ -21,76 +22,42 @@ mod fleet;
 mod fleet_summary;
 mod login_links;
 mod name_server;
+mod options;
 mod panel_client;
 mod processes;
 mod sender;
+mod steps;
 mod tour;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::io::IsTerminal;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use clap::Args;
 use futures_util::future::LocalBoxFuture;
-use holdfast_control::operations::drill::search::{BodySearch, canary};
 use holdfast_core::text::{Table, or_dash};
 use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
 use name_server::NameServer;
+pub use options::Options;
 use processes::{Customer, Nodes};
 use sender::{SendOutcome, SentMessage};
 use serde::Serialize;
 use serde_json::json;
+use steps::{DELIVERY_TIMEOUT, ERASE_WITHIN, readable_bodies, say, until_stopped};
 use tokio::signal::unix::{SignalKind, signal};
 use tour::Tour;
 
 use crate::drill::session::stop_signal;
 
-/// The arguments of `demo`.
-#[derive(Args, Clone, Debug)]
-pub struct Options {
-    /// With 3, run a fleet of three clusters, and destroy one with its disks
-    #[arg(long, default_value_t = 1, value_name = "1|3")]
-    datacenters: u8,
-    /// Messages to send
-    #[arg(long, default_value_t = 1500)]
-    messages: usize,
-    /// Messages per second, over all nodes; in a fleet 60 by default
-    #[arg(long, default_value_t = 150, default_value_if("datacenters", "3", "60"))]
-    rate: u32,
-    /// Typical message size in bytes; some messages are smaller and some much larger
-    #[arg(long, default_value_t = 4096)]
-    size: usize,
-    /// Keep files and logs in this directory
-    #[arg(long)]
-    keep: Option<PathBuf>,
-    /// Afterwards add customers, print links that log you in to the panel, and run until Ctrl-C
-    #[arg(long)]
-    keep_running: bool,
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
-}
-
 /// Clients of each node.
 const CLIENTS_PER_NODE: usize = 4;
-/// Time after the last message for the customer to have received everything.
-const DELIVERY_TIMEOUT: Duration = Duration::from_secs(40);
-/// The erasure time of the demonstration's nodes.
-const ERASE_WITHIN: Duration = Duration::from_secs(5);
 /// Exit status if a signal comes before the result, as shells report Ctrl-C.
 const EXIT_INTERRUPTED: u8 = 130;
-
-fn say(json: bool, text: &str) {
-    if !json {
-        println!("{text}");
-    }
-}
 
 /// Runs the demonstration. Exit status 1 if a property failed.
 ///
@@ -154,22 +121,6 @@ async fn show_cluster(
     let outcome = until_stopped(Box::pin(work), stop).await;
     nodes.stop().await;
     customer.stop().await;
-    outcome
-}
-
-/// Runs `work` unless `stop` comes first, which is no error.
-async fn until_stopped(
-    work: LocalBoxFuture<'_, anyhow::Result<()>>,
-    mut stop: LocalBoxFuture<'_, ()>,
-) -> anyhow::Result<()> {
-    let outcome = tokio::select! {
-        outcome = work => outcome,
-        () = &mut stop => Ok(()),
-    };
-    // Ctrl-C also reaches the child processes, whose end may be noticed first.
-    if outcome.is_err() && tokio::time::timeout(Duration::from_millis(200), stop).await.is_ok() {
-        return Ok(());
-    }
     outcome
 }
 
@@ -312,13 +263,6 @@ async fn send_and_kill_leader(
     }
     let history = std::mem::take(&mut *lock(&history));
     Ok((history, victim, killed_at))
-}
-
-/// Counts the bodies whose canary is still readable in any data directory.
-fn readable_bodies(dir: &Path) -> anyhow::Result<usize> {
-    let search =
-        BodySearch { canary: &canary(sender::RUN_ID), changed_within: Duration::MAX, decrypt: &|_| None };
-    Ok(search.run(&dir.join("data"))?.readable)
 }
 
 fn percentile(sorted: &[u64], percent: usize) -> u64 {

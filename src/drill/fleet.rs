@@ -1,4 +1,4 @@
-//! The drill that loses a datacenter: mail waits, all its nodes crash, another takes over, they return.
+//! The drill that loses a datacenter: mail waits, its nodes crash, and another takes over.
 //!
 //! Each cluster has its own session and its own route to the one sink, all under one secret. The
 //! heir therefore delivers the adopted test mail without any replicated setting.
