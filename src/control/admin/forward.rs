@@ -42,7 +42,7 @@ pub(super) enum Forwarded {
 }
 
 /// True if the primary answers `request`. Lists and exports do, because changes name their versions.
-fn is_for_primary(request: &Request) -> bool {
+pub(super) fn is_for_primary(request: &Request) -> bool {
     use Request::{ConfigApply, ConfigExport, MailboxChange, MailboxList, PanelInvite};
     use Request::{RoutePause, RouteRemove, RouteSet, RouteUpdate};
     matches!(

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_relay::sync::lock;
 use holdfast_relay::tls::operator::Operator;
 use serde_json::Value;
 use tokio::sync::mpsc;
 
 use super::api::RequestError;
-use super::forward::Forwarded;
+use super::forward::{Forwarded, is_for_primary};
 use super::{dispatch, panel};
 use crate::customers::Service;
 use crate::operations::Operations;
@@ -18,7 +19,7 @@ use crate::operations::fleet_call::Parcel;
 /// Answers a call.
 ///
 /// # Errors
-/// If it is of another version.
+/// If it is of another version, or not about settings.
 pub async fn answer(operations: &Operations, service: &Arc<Service>, call: Parcel) -> Result<Parcel, String> {
     let (operator, request) = match call.head()? {
         Forwarded::Request { name, role, issued_unix_ms, request } => {
@@ -29,10 +30,13 @@ pub async fn answer(operations: &Operations, service: &Arc<Service>, call: Parce
             return Ok(Parcel::new(&(), Bytes::new()));
         }
     };
+    if !is_for_primary(&request) {
+        return Err("another cluster may pass on only requests about settings".into());
+    }
     let (sender, mut items) = mpsc::channel::<Value>(256);
     let answered = async move {
         // Two clusters that each take the other for the primary must not pass a request back and forth.
-        if holdfast_relay::sync::lock(&operations.queue).is_replica() {
+        if lock(&operations.queue).is_replica() {
             return Err(OperationError::NoPrimary("the primary has just changed: try again".into()));
         }
         Box::pin(dispatch::answer(operations, service, &operator, request, &sender)).await

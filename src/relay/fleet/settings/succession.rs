@@ -34,6 +34,14 @@ impl SharedSettings {
                 fetched.map_err(|why| format!("{name} must give its last changes, but: {why}"))?;
             }
         }
+        // A cluster without whole settings would overrule those of a former primary that returns.
+        let is_gone = fleet.roster.members.get(&former.cluster).is_none_or(|member| member.is_removed);
+        if lock(&self.queue).settings_journal().head().is_none() && !is_gone && former.cluster != fleet.own {
+            let name = fleet.roster.name_of(former.cluster);
+            self.fetch_final(term, former.cluster, former, true).await.map_err(|why| {
+                format!("it has no full copy, and {name} gives none ({why}): start {name}, or remove it")
+            })?;
+        }
         // A former primary may have been restored, so its changes count only if they follow ours.
         let last_changes =
             tokio::time::timeout(FORMER_TIMEOUT, self.fetch_final(term, former.cluster, former, false));
@@ -76,7 +84,7 @@ impl SharedSettings {
             match progress {
                 Progress::Advanced => {}
                 Progress::Current => return Err("a node that lags has answered".into()),
-                Progress::Apart(_) if may_copy || own.is_none() => self.take_copy(term, source).await?,
+                Progress::Apart(_) if may_copy => self.take_copy(term, source).await?,
                 Progress::Apart(_) => return Ok(()),
             }
         }

@@ -100,25 +100,28 @@ impl SharedSettings {
         let relay = roles::partners(fleet).into_iter().find(is_further);
         let source =
             relay.filter(|_| self.fleet.why_silent(primacy.cluster).is_some()).unwrap_or(primacy.cluster);
-        let followed = async {
-            let Some(head) = head else { return self.take_copy(term, source).await };
-            match self.follow_once(term, source, head, true).await? {
-                Progress::Current | Progress::Advanced => Ok(()),
-                Progress::Apart(theirs) if theirs > Some(head) => self.take_copy(term, source).await,
-                Progress::Apart(_) => Err("it lacks changes that this cluster has".into()),
-            }
-        };
         // A call to a primary that has burnt must not hold up its successor.
         let has_moved = async {
             while lock(&self.queue).fleet().and_then(roles::ruling) == Some(primacy) {
                 tokio::time::sleep(TICK).await;
             }
         };
-        let name = fleet.roster.name_of(source);
-        tokio::select! {
-            biased;
-            result = Box::pin(followed) => result.map_err(|why| format!("{name}: {why}")),
-            () = has_moved => Ok(()),
-        }
+        let progress = match head {
+            Some(head) => tokio::select! {
+                biased;
+                progress = Box::pin(self.follow_once(term, source, head, true)) => progress,
+                () = has_moved => return Ok(()),
+            },
+            None => Ok(Progress::Apart(None)),
+        };
+        // A full copy is never given up halfway, because that leaves no position.
+        let followed = match progress {
+            Ok(Progress::Apart(theirs)) if head.is_none() || theirs > head => {
+                self.take_copy(term, source).await
+            }
+            Ok(Progress::Apart(_)) => Err("it lacks changes that this cluster has".into()),
+            progress => progress.map(drop),
+        };
+        followed.map_err(|why| format!("{}: {why}", fleet.roster.name_of(source)))
     }
 }

@@ -143,7 +143,7 @@ impl SharedSettings {
     /// Encodes this node's note.
     pub(super) fn note(&self) -> Vec<u8> {
         let (is_fresh, word) = (is_recent(self.cluster.complete_as_of()), self.word());
-        let trouble = lock(&self.trouble).clone();
+        let trouble = if is_fresh { lock(&self.trouble).clone() } else { Some("it has no quorum".into()) };
         let queue = lock(&self.queue);
         let journal = queue.settings_journal();
         codec::encode(&Note {
