@@ -10,6 +10,7 @@ use holdfast_control::admin::client::Target;
 use holdfast_control::operations::datacenters::status::{ClusterLine, FleetStatus};
 use holdfast_core::queue::feature_level::NEWEST;
 use holdfast_core::text::Table;
+use holdfast_relay::receive::not_accepting::NotAccepting;
 use serde_json::json;
 
 use super::access::{Access, block_on, client};
@@ -102,9 +103,13 @@ fn add_missing_versions(access: &Access, status: &mut Status) -> anyhow::Result<
 pub(super) fn run(UpgradeCommand::Plan { access }: UpgradeCommand) -> anyhow::Result<ExitCode> {
     let mut status = access.call(Target::Leader, &calls::status())?.typed;
     add_missing_versions(&access, &mut status)?;
-    let mut plan = Plan::of(&status, VERSION, NEWEST);
     // A cluster that is in no fleet, or too old for one, refuses this.
-    if let Ok(fleet) = access.call(Target::Leader, &calls::fleet_status()) {
+    let fleet = access.call(Target::Leader, &calls::fleet_status()).ok();
+    // A closed datacenter takes no mail on purpose, and is the best place for an upgrade.
+    let closed = String::from(NotAccepting::NotOpen);
+    status.nodes.iter_mut().for_each(|node| drop(node.why_not.take_if(|why| *why == closed)));
+    let mut plan = Plan::of(&status, VERSION, NEWEST);
+    if let Some(fleet) = fleet {
         plan = plan.within(&fleet, VERSION);
     }
     if access.json {

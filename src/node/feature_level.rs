@@ -1,6 +1,6 @@
 //! Raises the cluster's feature level, and the tags that it allows, once every member knows them.
 //!
-//! In a fleet that means every member of every cluster, because rows and settings travel between them.
+//! In a fleet that means every member of every cluster, because rows and settings travel.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

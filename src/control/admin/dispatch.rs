@@ -160,10 +160,7 @@ async fn carry_out(
             operations.drain(force, &progress).await?;
             json!(DrainItem::Drained { drained: own_id })
         }
-        Request::NodeResume => {
-            operations.resume()?;
-            json!(Resumed { resumed: own_id })
-        }
+        Request::NodeResume => operations.resume().map(|()| json!(Resumed { resumed: own_id }))?,
         Request::PanelInvite { address, superuser, us_person } => {
             json!(Box::pin(panel::invite(service, &operator.name, &address, superuser, us_person)).await?)
         }

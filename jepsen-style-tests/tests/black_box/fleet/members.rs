@@ -8,6 +8,7 @@ use jepsen_style_tests::checkers::judge;
 use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup};
 use jepsen_style_tests::kept::{self, MESSAGES};
 use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::run::nodes::holdfast;
 use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::{files_contain, signal, wait_for};
 use serde_json::Value;
@@ -168,7 +169,7 @@ fn only_an_empty_cluster_of_the_region_joins_and_a_stranger_is_told_why() {
     wait_said(&fleet, "ams", "fleet status", "foreign authority");
     assert_refused(&fleet, "ams", "fleet status --check", "PROBLEM: fra is silent");
     assert_refused(&fleet, "ams", "doctor", "foreign authority");
-    assert_refused(&fleet, "ams", "upgrade plan", "stop no node now: fra is silent");
+    assert_refused(&fleet, "ams", "upgrade plan", "one datacenter at a time: fra");
     assert!((1..=3).any(|id| fleet.nodes("fra").stderr(id).contains("foreign authority")));
     assert_refused(
         &fleet,
@@ -194,6 +195,7 @@ fn p4_a_cluster_is_drained_under_load_removed_and_added_anew() {
     assert_eq!(fleet.recipient_reply("ams", 1, "ann@test.example"), Some(451));
     assert_delivered_once(&fleet, &history, &customer);
     assert!(fleet.run("fra", "fleet drain ams").contains("drained already"));
+    assert!(fleet.run("ams", "upgrade plan").contains("all nodes run this version"));
 
     customer.set_down(true);
     history.push(fleet.send("fra", "waits", &["ann"], 2_000));
@@ -251,7 +253,9 @@ fn a_new_authority_and_a_new_node_reach_the_other_cluster_while_mail_flows() {
             .unwrap();
     assert_eq!(link_of(4), link_of(1).replace("127.0.0.1", "127.0.0.4"));
     let dir = fleet.nodes("fra").dir().to_path_buf();
-    kept::tar("xf", &dir.join("node-4.tar"), &dir, &["pki/node-4.key"]);
+    let [bundle, machine] = ["node-4.tar", "machine"].map(|name| dir.join(name).display().to_string());
+    assert!(holdfast(&["install", &bundle, "--dir", &machine]).status.success());
+    std::fs::copy(dir.join("machine/pki/node-4.key"), dir.join("pki/node-4.key")).unwrap();
     fleet.nodes_mut("fra").start(4);
     wait_for("the new node", PATIENCE, || {
         fleet.nodes("fra").stderr(4).contains("waiting for `holdfast cluster add")

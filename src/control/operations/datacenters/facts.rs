@@ -1,4 +1,4 @@
-//! Pure. What a node tells its peers of its link, and what a cluster tells the fleet of its nodes.
+//! Pure. The facts that a cluster tells its fleet about its nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

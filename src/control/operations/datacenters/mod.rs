@@ -1,4 +1,4 @@
-//! What an operator does with a fleet's clusters, and what each leader does to stay known to the others.
+//! Operations on a fleet's clusters, and each leader's upkeep of its entry in the roster.
 //!
 //! Each operation first looks at what is already done, so any of them can be repeated.
 //!

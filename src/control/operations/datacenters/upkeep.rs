@@ -1,4 +1,4 @@
-//! Keeps the cluster's contact in the roster, and its facts in the reports, current while this node leads.
+//! Keeps the cluster's contact and its reported facts current while this node leads.
 
 use std::sync::Arc;
 use std::time::Duration;

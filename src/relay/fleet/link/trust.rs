@@ -1,6 +1,6 @@
 //! This node's identity on the link, and the rules by which it admits a node of another cluster.
 //!
-//! TLS admits a certificate from any authority in the roster, so that a removed cluster can be told.
+//! TLS admits a certificate from any authority in the roster, so a removed cluster can be told.
 //! [`View::admit`] then ties that certificate to the cluster and the node that the hello claims.
 
 use std::io;
