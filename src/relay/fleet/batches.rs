@@ -1,4 +1,4 @@
-//! Tells one keeper what has changed, in batches, and checks the copies that it has stored meanwhile.
+//! Tells one keeper what has changed, in batches, and checks the copies that it has stored.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,10 +25,12 @@ const REFUSAL_PAUSE: Duration = Duration::from_secs(30);
 /// Most updates of a batch, and their bytes. A larger update goes alone.
 const UPDATES_MAX: usize = 1000;
 const BYTES_MAX: usize = 512 << 10;
+/// The limit of a batch after several have failed.
+const UPDATES_MIN: usize = 16;
 
 /// Sends batches for as long as the task runs.
 pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>, keeper: ClusterNumber) {
-    let (mut seen, mut has_failed) = (None, false);
+    let (mut seen, mut has_failed, mut limit) = (None, false, UPDATES_MAX);
     loop {
         let next = clock::after(INTERVAL);
         if context.leading().is_none() {
@@ -38,8 +40,14 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>, keeper:
         }
         // An empty batch finds out cheaply whether a silent keeper is back.
         let (updates, is_full) =
-            if has_failed { (Vec::new(), true) } else { gather(&context, &tenure, keeper) };
+            if has_failed { (Vec::new(), true) } else { gather(&context, &tenure, keeper, limit) };
         let exchanged = exchange(&context, &tenure, keeper, updates, &mut seen).await;
+        // A keeper that is short of time must still finish some batch.
+        limit = match (exchanged.is_err(), has_failed) {
+            (_, true) => limit,
+            (true, false) => (limit / 4).max(UPDATES_MIN),
+            (false, false) => (limit * 2).min(UPDATES_MAX),
+        };
         has_failed = exchanged.is_err();
         match exchanged {
             Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
@@ -50,10 +58,15 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>, keeper:
 }
 
 /// Takes the next updates. The flag is true if more may be due.
-fn gather(context: &FleetContext, tenure: &Tenure, keeper: ClusterNumber) -> (Vec<Update>, bool) {
+fn gather(
+    context: &FleetContext,
+    tenure: &Tenure,
+    keeper: ClusterNumber,
+    limit: usize,
+) -> (Vec<Update>, bool) {
     let (now, placed) = (clock::now(), context.placed(tenure.term));
-    let due = tenure.debts(keeper, |debts| debts.take(false, UPDATES_MAX, now));
-    let (mut updates, mut bytes, is_full) = (Vec::new(), 0, due.len() == UPDATES_MAX);
+    let due = tenure.debts(keeper, |debts| debts.take(false, limit, now));
+    let (mut updates, mut bytes, is_full) = (Vec::new(), 0, due.len() == limit);
     for (id, debt) in due {
         if bytes > BYTES_MAX {
             tenure.debts(keeper, |debts| debts.put_off(id, now, false));

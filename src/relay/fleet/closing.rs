@@ -28,6 +28,9 @@ pub(super) async fn merge(context: &FleetContext, tenure: &Tenure, heard: &Roste
         if is_closing && !lock(&tenure.grants).stop_below(*home, standing.epoch, clock::now()) {
             member.standing = before;
         }
+        if is_closing {
+            lock(&tenure.closings).get_or_insert_with(|| heard.clone()).merge(heard);
+        }
     }
     if merged == known {
         return Ok(());

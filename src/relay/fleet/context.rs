@@ -1,4 +1,4 @@
-//! The handles that all parts of custody share, and the two things that they all do: commit and ask.
+//! The handles that all parts of custody share, with their ways to commit and to ask.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,4 @@
-//! Acts on the copies that a keeper lists: it is owed a newer row or a drop, or this log was restored.
+//! Acts on the copies that a keeper lists: it is owed a row or a drop, or this log was restored.
 
 use holdfast_core::queue::fleet::{ClusterNumber, Finding, FleetTable, Listed};
 

@@ -1,9 +1,10 @@
 //! Sends a client's message to the keepers from the node that receives it. The first answer counts.
 //!
-//! The faster keeper paces the client. The slower one is served as long as that costs little memory,
+//! The faster keeper paces the client. The slower one is served while that costs little memory,
 //! and otherwise gets the message from the leader later.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -120,7 +121,8 @@ impl FirstCopy {
     ) -> Option<ClusterNumber> {
         let ((tell, told), context) = (oneshot::channel(), self.context.clone());
         tokio::spawn(async move {
-            let send = |(lane, piece)| send(&context, lane, piece, request.clone());
+            let is_answered = AtomicBool::new(false);
+            let send = |(lane, piece)| send(&context, lane, piece, request.clone(), &is_answered);
             let mut sends: FuturesUnordered<_> = lanes.into_iter().map(send).collect();
             let first = async {
                 loop {
@@ -131,6 +133,7 @@ impl FirstCopy {
             };
             let Ok(Some(keeper)) = tokio::time::timeout_at(deadline.into(), first).await else { return };
             tell.send(keeper).ok();
+            is_answered.store(true, Ordering::Relaxed);
             if let Ok(_memory) =
                 context.straggler_kib.try_acquire_many(request.len().div_ceil(1024) as u32 + 4)
             {
@@ -141,12 +144,14 @@ impl FirstCopy {
     }
 }
 
-/// Repeats a request until the keeper has stored it or refuses it. Returns the keeper on success.
+/// Repeats a request until it is stored, refused, or answered by the other keeper. Returns the
+/// keeper on success.
 async fn send(
     context: &FleetContext,
     lane: Lane,
     piece: Option<PieceUnderWay>,
     request: Bytes,
+    is_answered: &AtomicBool,
 ) -> Option<ClusterNumber> {
     if piece.is_none() {
         drop(lane.state.subscribe().wait_for(|state| state.pieces_under_way == 0).await);
@@ -154,6 +159,7 @@ async fn send(
     for attempt in 0.. {
         match context.ask((lane.keeper, attempt), Service::Copy, request.clone(), CALL_TIMEOUT).await {
             Ok(Answer::Verdict(Verdict::Done)) => break,
+            _ if is_answered.load(Ordering::Relaxed) => return None,
             // The leader sends a copy that stays missing, and then this request succeeds.
             Ok(Answer::Verdict(Verdict::LacksContent)) => tokio::time::sleep(5 * RETRY_PAUSE).await,
             Err(_) => tokio::time::sleep(RETRY_PAUSE).await,

@@ -52,15 +52,20 @@ impl Grants {
     }
 }
 
-#[test]
-fn an_epoch_closes_only_after_its_last_lease() {
-    let began = crate::clock::now();
-    let at = |s| began + Duration::from_secs(s);
-    let mut grants = Grants::new(began);
-    assert!(!grants.is_quiet(1, at(14)), "the last leader may have granted one");
-    assert!(grants.grant(1, 0, 0, at(20)) && !grants.grant(2, 0, 1, at(20)));
-    assert!(!grants.stop_below(1, 1, at(21)));
-    assert!(!grants.grant(1, 0, 0, at(22)));
-    assert!(!grants.stop_below(1, 1, at(34)) && grants.stop_below(1, 1, at(35)));
-    assert!(grants.grant(1, 1, 1, at(36)));
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_epoch_closes_only_after_its_last_lease() {
+        let began = crate::clock::now();
+        let at = |s| began + Duration::from_secs(s);
+        let mut grants = Grants::new(began);
+        assert!(!grants.is_quiet(1, at(14)), "the last leader may have granted one");
+        assert!(grants.grant(1, 0, 0, at(20)) && !grants.grant(2, 0, 1, at(20)));
+        assert!(!grants.stop_below(1, 1, at(21)));
+        assert!(!grants.grant(1, 0, 0, at(22)));
+        assert!(!grants.stop_below(1, 1, at(34)) && grants.stop_below(1, 1, at(35)));
+        assert!(grants.grant(1, 1, 1, at(36)));
+    }
 }

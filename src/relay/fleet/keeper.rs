@@ -1,4 +1,4 @@
-//! Answers the other clusters' requests of custody. Any node takes copies; the rest needs the leader.
+//! Answers the other clusters' requests of custody. Any node takes copies; the rest needs a leader.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! Several datacenters: what a cluster does for the other clusters of its fleet, and asks of them.
 //!
-//! The rules of custody are pure, and lie in `holdfast_core::queue::fleet`. These files carry them out.
+//! The rules of custody are pure, in `holdfast_core::queue::fleet`. These files carry them out.
 //!
 //! | file | content |
 //! | --- | --- |

@@ -1,4 +1,4 @@
-//! Pure. What this node has heard from each other cluster, and which of its nodes it calls.
+//! Pure. The last report of each other cluster, and the node of it that this node calls.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Walks over the rows whenever their counts show work: sharing, adopting, or erasing after a removal.
+//! Walks over the rows when their counts show work: sharing, adopting, or erasing after a removal.
 
 use std::sync::Arc;
 use std::time::Duration;

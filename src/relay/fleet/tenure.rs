@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::time::Instant;
 
 use holdfast_cluster::Term;
-use holdfast_core::queue::fleet::ClusterNumber;
+use holdfast_core::queue::fleet::{ClusterNumber, Roster};
 
 use super::debts::Debts;
 use super::grants::Grants;
@@ -23,6 +23,8 @@ pub(super) struct Tenure {
     pub(super) term: Term,
     pub(super) began: Instant,
     pub(super) grants: Mutex<Grants>,
+    /// A roster with the closings for which grants have stopped. Each must be committed in the end.
+    pub(super) closings: Mutex<Option<Roster>>,
     /// By keeper.
     debts: Mutex<BTreeMap<ClusterNumber, Debts>>,
     /// By home.
@@ -33,8 +35,8 @@ pub(super) struct Tenure {
 
 impl Tenure {
     pub(super) fn new(term: Term) -> Tenure {
-        let (began, (debts, stored, dispatching)) = (clock::now(), Default::default());
-        Tenure { term, began, grants: Mutex::new(Grants::new(began)), debts, stored, dispatching }
+        let (began, (closings, debts, stored, dispatching)) = (clock::now(), Default::default());
+        Tenure { term, began, grants: Mutex::new(Grants::new(began)), closings, debts, stored, dispatching }
     }
 
     /// Works on the debts to `keeper`.

@@ -30,6 +30,7 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>) {
         let peers: Vec<Peer> =
             present.iter().filter_map(|it| lock(&context.peers).get(it).cloned()).collect();
         peers.iter().flat_map(|peer| &peer.heard).for_each(|heard| roster.merge(&heard.report.roster));
+        lock(&tenure.closings).iter().for_each(|closings| roster.merge(closings));
         if let Some(member) = roster.members.get_mut(&own) {
             member.is_removed |= peers.iter().any(|peer| peer.has_removed_us);
         }

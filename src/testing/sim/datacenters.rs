@@ -1,4 +1,4 @@
-//! The evidence of a fleet's run: which cluster handed each recipient off, and when twice is allowed.
+//! The evidence of a fleet's run: who handed each recipient off, and when twice is allowed.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! Tests that pin the bytes of a fleet's commands, rows and tables, which every later version must read.
+//! Tests that pin the bytes of a fleet's commands, rows and tables for every later version.
 
 use holdfast_cluster::StateMachine;
 

@@ -1,6 +1,6 @@
-//! Pure. What a cluster's log holds of its fleet: the roster, and the custody of each message.
+//! Pure. A cluster's part in its fleet: the roster, and the custody of each message.
 //!
-//! A message has one home, which may deliver it. The other clusters are its keepers, and hold copies.
+//! A message has one home, which may deliver it. The other clusters, its keepers, hold copies.
 //! A row leaves a cluster only when its message is settled, so no loss depends on a clock.
 //!
 //! | file | content |

@@ -1,4 +1,4 @@
-//! Pure. What the leader of a fleet's cluster notes beside the log: a feed of changes, and its lease.
+//! Pure. The leader's notes beside the log: a feed of changes of custody, and its lease.
 
 use std::sync::Arc;
 use std::time::Instant;

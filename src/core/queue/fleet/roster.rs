@@ -1,4 +1,4 @@
-//! Pure. The clusters of a fleet. Each keeps a roster in its own log, and merges those that it hears.
+//! Pure. The clusters of a fleet. Each keeps a roster in its log, and merges those that it hears.
 //!
 //! | part | written by | a merge keeps |
 //! | --- | --- | --- |

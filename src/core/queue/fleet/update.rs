@@ -1,4 +1,4 @@
-//! Pure. What clusters tell each other about a message. It has no log index and no cluster time.
+//! Pure. News of a message between clusters. It has no log index and no cluster time.
 //!
 //! The order of variants and fields in this file is part of the formats of the log and of the link.
 

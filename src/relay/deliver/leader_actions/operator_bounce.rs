@@ -113,7 +113,8 @@ impl OperatorBounces {
         affected: &mut Affected,
     ) -> Option<Claimed> {
         let mut queue = lock(&self.context.queue);
-        let message = queue.mark_opened(id)?;
+        // Stranded mail is the heir's to bounce.
+        let message = queue.mark_opened(id).filter(|message| !queue.is_stranded(message))?;
         let mut claims = self.jobs.lock_claims();
         let (free, busy): (Vec<u16>, Vec<u16>) =
             message.unsettled_at(domain).partition(|n| claims.is_free(id, *n));

@@ -1,4 +1,4 @@
-//! What happens to a datacenter, what its operators do about it, and which duplicates that excuses.
+//! The faults of datacenters, their operators' remedies, and the duplicates that each excuses.
 //!
 //! Each episode begins and ends with a healthy fleet. Mail for one domain waits meanwhile.
 

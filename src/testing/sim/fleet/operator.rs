@@ -1,4 +1,4 @@
-//! What an operator does to a simulated fleet, through the same handle as the commands.
+//! An operator's actions on a simulated fleet, through the same handle as the commands.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Plays random schedules of custody on three real queues, and checks the fleet's promises.
 //!
-//! A cluster is one queue, and the link delays, repeats and loses requests at will. Unlike the whole
-//! nodes of the simulation, a thousand runs take seconds. `site` is a cluster; `steps` is what it does.
+//! A cluster is one queue, and the link delays, repeats and loses requests at will. Without nodes,
+//! a thousand runs take seconds. `site` is a cluster, and `steps` is what it does.
 
 mod site;
 mod steps;

@@ -1,4 +1,4 @@
-//! One cluster of a scheduled fleet: its queue with checkpoints, and a log from which it is restored.
+//! One cluster of a scheduled fleet: its queue with checkpoints, and a log to restore it from.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
