@@ -18,7 +18,7 @@ use holdfast_control::operations::drill::inspect::DrillMember;
 use holdfast_control::operations::drill::state::Fault;
 use holdfast_core::text::counted;
 use holdfast_relay::clock;
-use tokio::time::{sleep, sleep_until, timeout};
+use tokio::time::{sleep, sleep_until};
 
 use super::evidence;
 use super::faults::{EFFECT_TIMEOUT, Step, beat};
@@ -133,6 +133,18 @@ async fn check_fleet(links: &[&Link]) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// As [`check_fleet`], again and again for `limit`.
+async fn wait_for_fleet(links: &[&Link], limit: Duration) -> anyhow::Result<()> {
+    let deadline = clock::after(limit);
+    loop {
+        let checked = check_fleet(links).await;
+        if checked.is_ok() || clock::now() > deadline {
+            return checked;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
 async fn exercise_until_stopped(
     sessions: &[Rc<Session>],
     setup: &Setup,
@@ -175,7 +187,7 @@ async fn lose(lost: &Session, living: &[&Session], setup: &Setup, plan: &Plan) -
     let all = [living, &[lost]].concat();
     let links = Vec::from_iter(all.iter().map(|session| &session.link));
     check_flow(journal, setup, plan).await?;
-    check_fleet(&links).await?;
+    wait_for_fleet(&links, EFFECT_TIMEOUT).await?;
     let nodes = BTreeSet::from_iter(members.iter().map(|member| lost.number(member.id)));
     let step = Step { session: living[0], nodes, duration: plan.duration, timeout: plan.timeout };
 
@@ -203,13 +215,8 @@ async fn lose(lost: &Session, living: &[&Session], setup: &Setup, plan: &Plan) -
     }
     step.heal(&format!("the nodes of {name} start again"));
 
-    let is_well = async {
-        while check_fleet(&links).await.is_err() {
-            sleep(POLL_INTERVAL).await;
-        }
-    };
-    if timeout(plan.timeout, Box::pin(is_well)).await.is_err() {
-        journal.event(&format!("{name} is NOT back in the fleet: see `holdfast fleet status`"));
+    if let Err(why) = wait_for_fleet(&links, plan.timeout).await {
+        journal.event(&format!("the fleet is NOT whole again: {why:#}"));
         return Ok(());
     }
     journal.event(&format!("{name} is back in the fleet, and all copies are current"));
