@@ -1,5 +1,6 @@
 //! Clusters join a fleet and leave it, and stay known to each other while nodes and authorities change.
 
+use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -40,6 +41,13 @@ fn reload(fleet: &Fleet, name: &str, from: &str, to: &str) {
         assert!(signal("HUP", nodes.pid(id).unwrap()));
         wait_for("the reload", PATIENCE, || reloads() > before);
     }
+}
+
+/// Returns the `[fleet] address` in a node's file.
+fn link_of(fleet: &Fleet, name: &str, id: u64) -> String {
+    let text = std::fs::read_to_string(fleet.nodes(name).config(id)).unwrap();
+    let section = text.split_once("[fleet]\n").unwrap().1;
+    section.lines().find_map(|line| line.strip_prefix("address = ")).unwrap().trim_matches('"').into()
 }
 
 /// Runs `work` while a client sends to `names` in turn. Returns each attempt.
@@ -132,6 +140,11 @@ fn only_an_empty_cluster_of_the_region_joins_and_a_stranger_is_told_why() {
     reload(&fleet, "fra", "region = \"uk\"", "region = \"eu\"");
     reload(&fleet, "fra", "address = \"127.0.0.1:", "address = \"127.0.0.9:");
     assert_refused(&fleet, "ams", "fleet add fra", "the primary cannot reach fra");
+    assert_eq!(fleet.status("ams", "fra"), Value::Null);
+    let impostors = [1, 2, 3].map(|id| TcpListener::bind(link_of(&fleet, "fra", id)).unwrap());
+    assert_refused(&fleet, "ams", "fleet add fra", "fra is invited, but its link fails");
+    assert!(fleet.run("ams", "fleet status --check").contains("repeat `holdfast fleet add fra`"));
+    drop(impostors);
     reload(&fleet, "fra", "address = \"127.0.0.9:", "address = \"127.0.0.1:");
     fleet.run("fra", "route set own.example --to 192.0.2.1");
     assert_refused(&fleet, "ams", "fleet add fra", "only an empty cluster");
@@ -139,7 +152,7 @@ fn only_an_empty_cluster_of_the_region_joins_and_a_stranger_is_told_why() {
 
     fleet.run("ams", &format!("route set test.example --to {}", customer.address()));
     assert!(fleet.run("ams", "fleet add fra --dry-run").contains("can be added as cluster 1"));
-    assert_eq!(fleet.status("ams", "fra"), Value::Null);
+    assert_eq!(fleet.status("ams", "fra")["state"], "invited");
     for at in ["ams", "fra"] {
         assert!(
             fleet
@@ -243,15 +256,10 @@ fn a_new_authority_and_a_new_node_reach_the_other_cluster_while_mail_flows() {
     fleet.wait_well();
     assert_delivered_once(&fleet, &history, &customer);
 
-    let link_of = |id| {
-        let text = std::fs::read_to_string(fleet.nodes("fra").config(id)).unwrap();
-        let section = text.split_once("[fleet]\n").unwrap().1;
-        section.lines().find_map(|line| line.strip_prefix("address = ")).unwrap().to_string()
-    };
     let made: Value =
         serde_json::from_str(&fleet.run("fra", "node new 4 --host 127.0.0.4 --power D --network 4 --json"))
             .unwrap();
-    assert_eq!(link_of(4), link_of(1).replace("127.0.0.1", "127.0.0.4"));
+    assert_eq!(link_of(&fleet, "fra", 4), link_of(&fleet, "fra", 1).replace("127.0.0.1", "127.0.0.4"));
     let dir = fleet.nodes("fra").dir().to_path_buf();
     let [bundle, machine] = ["node-4.tar", "machine"].map(|name| dir.join(name).display().to_string());
     assert!(holdfast(&["install", &bundle, "--dir", &machine]).status.success());

@@ -243,6 +243,9 @@ impl FleetStatus {
         let name = &line.name;
         Some(match &*line.state {
             "invited" => format!("{name} has not joined: repeat `holdfast fleet add {name}`, or remove it"),
+            "drained" if !line.is_working() => {
+                format!("{name} was drained. If it stays off: holdfast fleet remove {name}")
+            }
             "joined" | "drained" => {
                 format!("{name} keeps copies, and takes mail after: holdfast fleet open {name}")
             }

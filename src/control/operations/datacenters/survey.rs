@@ -71,8 +71,11 @@ impl Operations {
             }
             if !line.is_heard() {
                 (line.why_silent, line.settings) = (self.fleet().why_silent(number), "unknown".into());
-                if !matches!(member.standing.state, ClusterState::Invited | ClusterState::Lost) {
-                    line.state = "silent".into();
+                match member.standing.state {
+                    // Its last report predates the adoption of its mail.
+                    ClusterState::Lost => (line.waiting, line.uncopied) = (Some(0), Some(0)),
+                    ClusterState::Invited | ClusterState::Drained => {}
+                    _ => line.state = "silent".into(),
                 }
             }
             status.clusters.push(line);
