@@ -115,13 +115,10 @@ pub(super) fn run(UpgradeCommand::Plan { access }: UpgradeCommand) -> anyhow::Re
     if access.json {
         let Plan { remaining, wait_for, raises_level, other_clusters } = &plan;
         let next = remaining.first().filter(|_| wait_for.is_none());
-        let mut item = json!({
+        let item = json!({
             "version": VERSION, "next": next, "remaining": remaining, "wait_for": wait_for,
-            "raises_level": raises_level,
+            "raises_level": raises_level, "remaining_clusters": other_clusters,
         });
-        if !other_clusters.is_empty() {
-            item["remaining_clusters"] = json!(other_clusters);
-        }
         println!("{item}");
     } else {
         print(&status, &plan);
