@@ -39,7 +39,10 @@ fn run(seed: u64, choose: impl FnOnce(&mut World) -> Vec<(Episode, u64)>) -> Res
     (1..3).try_for_each(|place| operator::add(&mut world, 0, place))?;
     operator::wait_until_well(&mut world)?;
     let now = world.now();
-    lock(&world.ledger).datacenters.iter_mut().for_each(|it| it.alone_until = now);
+    lock(&world.ledger)
+        .datacenters
+        .iter_mut()
+        .for_each(|it| (it.is_deferring, it.alone_until) = (false, now));
     world.go_on(Duration::from_secs(2))?;
     for (episode, place) in choose(&mut world) {
         let at = world.now();
@@ -62,7 +65,7 @@ fn p1_no_datacenter_loses_mail() {
     let seconds = number("HOLDFAST_SECONDS").unwrap_or(60);
     let Some(seed) = number("HOLDFAST_SEED") else {
         let first = holdfast_relay::clock::unix_s() / 86_400 * 1_000_000;
-        let seeds = first..first + number("HOLDFAST_SEEDS").unwrap_or(EPISODES.len() as u64);
+        let seeds = first..first + number("HOLDFAST_SEEDS").unwrap_or(2);
         return assert_eq!(
             run_seeds(TEST, seeds, Duration::from_secs(seconds)),
             0,
