@@ -208,14 +208,19 @@ fn the_panel_answers_everywhere_and_outlives_the_primary() {
         let page = browser.open(&acme.domain_path);
         page.status == 503 && page.text().contains("the datacenter that keeps the settings")
     });
-    root.open("/cluster").assert_text("The datacenter ams does not answer").assert_text("Mail flows");
+    wait_for("the cluster page to name the primary", PATIENCE, || {
+        let text = root.open("/cluster").text();
+        text.contains("The datacenter ams does not answer") && text.contains("Mail flows")
+    });
     fleet.take_over("fra", "ams");
     wait_for("the cookie to work again", PATIENCE, || browser.open(&acme.domain_path).status == 200);
     assert_eq!(log_in(&administrator, &stranger, &code).path, "/login", "the code worked twice");
-    let cluster = api.get("/cluster").json();
-    let taking =
-        cluster["datacenters"].as_array().unwrap().iter().map(|it| (&it["takes_mail"], &it["is_primary"]));
-    assert_eq!(json!(Vec::from_iter(taking)), json!([[false, false], [true, true], [true, false]]));
+    wait_for("the heir to show as the primary", PATIENCE, || {
+        let cluster = api.get("/cluster").json();
+        let states =
+            [0, 1, 2].map(|at| ["takes_mail", "is_primary"].map(|key| &cluster["datacenters"][at][key]));
+        json!(states) == json!([[false, false], [true, true], [true, false]])
+    });
     assert_eq!(api.get(&acme.domain_path).string("/status/state"), "ok");
     assert_eq!(api.get("/egress").json()["addresses"].as_array().unwrap().len(), 9);
     let tests = format!("{route}/test-mail");
