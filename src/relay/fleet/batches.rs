@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_core::queue::MessageId;
 use holdfast_core::queue::fleet::{ClusterNumber, Owed, Update, Verdict};
 use holdfast_storage::codec;
 
@@ -31,6 +32,7 @@ const UPDATES_MIN: usize = 16;
 /// Sends batches for as long as the task runs.
 pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>, keeper: ClusterNumber) {
     let (mut seen, mut has_failed, mut limit) = (None, false, UPDATES_MAX);
+    let mut leftovers = Vec::new();
     loop {
         let next = clock::after(INTERVAL);
         if context.leading().is_none() {
@@ -39,9 +41,10 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>, keeper:
             continue;
         }
         // An empty batch finds out cheaply whether a silent keeper is back.
-        let (updates, is_full) =
+        let (mut updates, is_full) =
             if has_failed { (Vec::new(), true) } else { gather(&context, &tenure, keeper, limit) };
-        let exchanged = exchange(&context, &tenure, keeper, updates, &mut seen).await;
+        updates.extend(leftovers.drain(..).map(|id| Update::DropPieces { id }));
+        let exchanged = exchange(&context, &tenure, keeper, updates, (&mut seen, &mut leftovers)).await;
         // A keeper that is short of time must still finish some batch.
         limit = match (exchanged.is_err(), has_failed) {
             (_, true) => limit,
@@ -89,16 +92,26 @@ fn gather(
 }
 
 /// Sends a batch and takes in the answer. Returns true if the keeper has more to list.
+///
+/// `leftovers` gets the messages that have left this cluster, and of which the keeper still has pieces.
 async fn exchange(
     context: &FleetContext,
     tenure: &Tenure,
     keeper: ClusterNumber,
     updates: Vec<Update>,
-    seen: &mut Option<FeedPosition>,
+    (seen, leftovers): (&mut Option<FeedPosition>, &mut Vec<MessageId>),
 ) -> Result<bool, String> {
     let request = Request::Sync { updates: updates.clone(), seen: *seen }.encode(&[]);
+    let (count, mut updates) = (updates.len(), updates);
+    // Leftovers come last, and pay no debt.
+    updates.retain(|update| !matches!(update, Update::DropPieces { .. }));
     let (stored, position) = match context.ask((keeper, 0), Service::Sync, request, CALL_TIMEOUT).await {
-        Ok(Answer::Synced { verdicts, stored, seen }) if verdicts.len() == updates.len() => {
+        Ok(Answer::Synced { verdicts, stored, seen, unfinished }) if verdicts.len() == count => {
+            if !unfinished.is_empty() {
+                let queue = lock(&context.queue);
+                leftovers
+                    .extend(unfinished.into_iter().filter(|id| queue.has_left(*id) && !queue.has_row(*id)));
+            }
             tenure.debts(keeper, |debts| updates.iter().zip(verdicts).for_each(|it| settle(debts, it)));
             (stored, seen)
         }

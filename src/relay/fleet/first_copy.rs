@@ -100,18 +100,6 @@ impl FirstCopy {
         Some(self.context.name_of(self.race(lanes, request, deadline).await?))
     }
 
-    /// Has the keepers erase the pieces of a message that is not accepted. They expire in any case.
-    pub(crate) async fn abandon(&self, id: MessageId) {
-        let request = Request::DropPieces { id }.encode(&[]);
-        let tell = async |lane: &Lane| {
-            drop(lane.state.subscribe().wait_for(|state| state.pieces_under_way == 0).await);
-            drop(self.context.ask((lane.keeper, 0), Service::Copy, request.clone(), CALL_TIMEOUT).await);
-        };
-        for lane in self.lanes.iter() {
-            tell(lane).await;
-        }
-    }
-
     /// Sends `request` on all `lanes`, in a task that outlives the first answer.
     async fn race(
         &self,

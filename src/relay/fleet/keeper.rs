@@ -22,6 +22,8 @@ use crate::sync::lock;
 
 /// Rows that are read for one page of a comparison.
 pub(super) const LIST_PAGE: usize = 10_000;
+/// Most unfinished messages in one answer.
+const UNFINISHED_MAX: usize = 5000;
 
 /// Answers the services of custody from now on.
 pub(super) fn serve(context: &Arc<FleetContext>) {
@@ -66,10 +68,6 @@ async fn answer(context: &FleetContext, caller: ClusterNumber, request: &Bytes) 
         }
         Request::Copy { row, notices, pieces } => {
             Answer::Verdict(store_copy(context, row, notices, pieces, content).await?)
-        }
-        Request::DropPieces { id } => {
-            context.commit(FleetCommand::Update(vec![Update::DropPieces { id }]), Fence::Any).await?;
-            Answer::Verdict(Verdict::Done)
         }
         Request::Sync { updates, seen } => sync(context, &*leading()?, caller, updates, seen).await?,
         Request::List { after, until } => {
@@ -149,7 +147,8 @@ async fn sync(
         batch.write();
     }
     let (stored, seen) = tenure.stored(caller, |feed| feed.after(seen));
-    Ok(Answer::Synced { verdicts, stored, seen })
+    let unfinished = lock(&context.queue).unfinished().take(UNFINISHED_MAX).collect();
+    Ok(Answer::Synced { verdicts, stored, seen, unfinished })
 }
 
 /// Lists a page of the copies whose home is `home`.

@@ -83,9 +83,6 @@ pub(super) enum Request {
         notices: Vec<MessageId>,
         pieces: Vec<PieceRef>,
     },
-    DropPieces {
-        id: MessageId,
-    },
     /// Brings updates, and asks for the caller's copies that were stored since `seen`.
     Sync {
         updates: Vec<Update>,
@@ -114,6 +111,8 @@ pub(super) enum Answer {
         verdicts: Vec<Verdict>,
         stored: Vec<Listed>,
         seen: FeedPosition,
+        /// Messages of which the keeper has only pieces.
+        unfinished: Vec<MessageId>,
     },
     /// The copies up to `through`, which is `None` at the end.
     Listed {

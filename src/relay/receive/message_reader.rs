@@ -380,7 +380,7 @@ impl IncomingMessage {
         self.buffer.shrink_to_fit();
         let (id, header) = (self.ensure_id(context), self.parse_header());
         let body = Bytes::from(std::mem::take(&mut self.buffer));
-        let pieces = (std::mem::take(&mut self.pieces), self.copy.clone());
+        let pieces = (std::mem::take(&mut self.pieces), self.copy.take());
         let envelope = envelope(context, client, &self.transaction, &header, self.eight_bit);
         let (arrived_at, began) = (clock::wall(), clock::now());
         let span = tracing::debug_span!("accept", %id);
@@ -388,9 +388,6 @@ impl IncomingMessage {
         // The queue now decides about the pieces. After `NoRoom`, `drop` withdraws them.
         if outcome != AcceptOutcome::NoRoom {
             self.seq = 0;
-        }
-        if matches!(outcome, AcceptOutcome::Accepted(..)) {
-            self.copy = None;
         }
         let reply = reply(&outcome, id);
         if let (AcceptOutcome::Accepted(receipt, copies), Some(reply)) = (&outcome, &reply) {
@@ -457,9 +454,6 @@ impl IncomingMessage {
     /// Returns the quota and withdraws the pieces proposed so far.
     fn withdraw(&mut self) {
         self.quota.clear();
-        if let Some((id, copy)) = self.id.zip(self.copy.take()) {
-            tokio::spawn(async move { copy.abandon(id).await });
-        }
         if let Some(id) = self.id.filter(|_| self.seq > 0) {
             self.seq = 0;
             let intake = self.intake.clone();

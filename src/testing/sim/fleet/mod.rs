@@ -103,3 +103,9 @@ fn p2_the_250_waits_for_a_second_datacenter() {
     let summary = seeded(2, || run(2, |_| Vec::new())).unwrap();
     assert!(summary.accepted > 20, "{summary}");
 }
+
+/// The far keeper gets pieces after their message's drop, and must still erase them.
+#[test]
+fn p3_late_pieces_are_erased_at_a_keeper() {
+    seeded(18, || run(18, |world| vec![(Episode::Alone, world.chance.below(3))])).unwrap();
+}
