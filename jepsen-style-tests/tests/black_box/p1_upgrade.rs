@@ -222,8 +222,10 @@ fn p1_a_fleets_mail_and_copies_of_feature_level_15_survive_an_upgrade() {
     assert_eq!(run("queue release --all"), "1 released\n");
     nodes.wait_drained(TIMEOUT);
     let taken = customer.taken();
-    assert_eq!(taken.len(), kept::FLEET_MAIL.len());
-    for (_, name, bytes) in kept::FLEET_MAIL {
+    // The test's server refuses every address that begins with `bounce`.
+    assert!(customer.commands().iter().any(|line| line.contains("TO:<bounced@client.test.example>")));
+    assert_eq!(taken.len(), kept::FLEET_MAIL.len() - 1);
+    for (_, name, bytes) in kept::FLEET_MAIL.into_iter().filter(|(_, name, _)| *name != "bounced") {
         // A DSN goes to the sender, whose local part is the message's name.
         let is_it = |it: &Taken| it.recipient == name || it.digest == Some(digest(&message(name, bytes)));
         assert!(taken.iter().any(is_it), "{name}");
