@@ -95,6 +95,15 @@ fn repeatable(window: &Window) -> Option<RangeInclusive<u64>> {
     Some(window.from.saturating_sub(UNHEARD)..=until)
 }
 
+/// Counts the failures in a fault that may each repeat a hand-off: a leader's death, an old log, an heir.
+fn failures(window: &Window) -> usize {
+    match window.fault.nemesis.as_str() {
+        "recover" => 3,
+        "restore" => 2,
+        _ => 1,
+    }
+}
+
 fn once(history: &History) -> Vec<Offence> {
     let (heirs, windows) = (heirs(history), history.windows());
     let sent: BTreeMap<&str, _> = history.sent().map(|(_, sent)| (sent.name.as_str(), sent)).collect();
@@ -106,7 +115,8 @@ fn once(history: &History) -> Vec<Offence> {
             let has_adopted = |id| heirs.get(id).is_some_and(|heirs| heirs.contains(&datacenter_of(*node)));
             datacenter_of(*node) == datacenter_of(sent.node) || sent.id.as_deref().is_none_or(has_adopted)
         };
-        let mut unused = windows.iter().filter(|w| w.fault.nodes.iter().any(was_home)).filter_map(repeatable);
+        let own = windows.iter().filter(|w| w.fault.nodes.iter().any(was_home));
+        let mut unused = own.flat_map(|w| std::iter::repeat_n(repeatable(w), failures(w))).flatten();
         if let Some(pair) = times.windows(2).find(|pair| !unused.any(|span| span.contains(&pair[0]))) {
             let what = format!("taken at {} ms and again, and no fault of its home explains it", pair[0]);
             offences.push(Offence::new("P4", format!("{name}/{recipient}"), pair[1], what));
