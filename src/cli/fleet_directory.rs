@@ -1,5 +1,4 @@
 //! The directory in `HOLDFAST_FLEET`: the operator's node file and identity for each cluster.
-#![expect(clippy::disallowed_methods, reason = "this is the edge to the operator's files")]
 
 use std::collections::BTreeMap;
 use std::ops::Deref;

@@ -34,6 +34,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(300);
 /// A call to the primary.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[expect(clippy::large_enum_variant, reason = "each call has one, for a moment")]
 pub(super) enum Forwarded {
     /// A request. The answer's head is its failure, if any, and the body has an item on each line.
     Request { name: String, role: String, issued_unix_ms: u64, request: Request },

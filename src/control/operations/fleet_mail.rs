@@ -19,6 +19,9 @@ use super::context::Operations;
 use super::error::OperationError;
 use super::fleet_call::{Parcel, Topic};
 
+/// The names of clusters that gave no answer, each with the reason.
+type Silent = Vec<(String, String)>;
+
 /// Time for figures, while somebody waits for a page.
 const FIGURES_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for a cluster to scan its queue, and to return mail.
@@ -69,7 +72,7 @@ impl Operations {
         &'a self,
         call: &'a MailCall,
         timeout: Duration,
-    ) -> BoxFuture<'a, (Vec<Parcel>, Vec<(String, String)>)> {
+    ) -> BoxFuture<'a, (Vec<Parcel>, Silent)> {
         Box::pin(async move {
             let partners = self.partners();
             let head = lock(&self.queue).settings_journal().head();

@@ -154,6 +154,8 @@ async fn send(
             Ok(_) => return None,
         }
     }
+    // A stored copy counts as a good report, which a busy node may get late.
+    context.peer(lane.keeper, |peer| peer.usable_at = clock::now());
     let is_in_vain = piece.is_some() && lane.state.borrow().has_gap;
     piece.into_iter().for_each(|mut piece| piece.has_arrived = true);
     (!is_in_vain).then_some(lane.keeper)

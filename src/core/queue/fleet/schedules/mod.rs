@@ -237,7 +237,6 @@ fn run(seed: u64) -> Fleet {
 
 /// P1, P3, P4, P6 and P10 of a fleet. `HOLDFAST_SEEDS` sets the number of runs.
 #[test]
-#[expect(clippy::disallowed_methods, reason = "the test reads its environment")]
 fn p1_custody_keeps_its_promises_in_any_schedule() {
     let runs = std::env::var("HOLDFAST_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(1000);
     let (mut acknowledged, mut adopted, mut notices, mut refused) = (0, 0, 0, 0);

@@ -27,6 +27,7 @@ pub(super) struct Sending {
 
 /// A request on the link.
 #[derive(Clone)]
+#[expect(clippy::large_enum_variant, reason = "a run has few")]
 pub(super) enum Request {
     /// A whole message with its DSNs' ids. `client_at` is the cluster whose client waits for it.
     Copy {
