@@ -46,6 +46,13 @@ read  | "drill","action":{"check_node":null},"secret":"s" |
 read  | "drill","action":"poll","secret":"s" |
 read  | "drill","action":"count","secret":"s" |
 read  | "drill","action":{"search":0},"secret":"s" |
+read  | "drill","action":"view_fleet","secret":"s" |
+read  | "fleet","action":"status" |
+read  | "fleet","action":"links" |
+read  | "fleet","action":"candidacy" |
+read  | "fleet","action":"drain","name":"la","dry_run":true |
+read  | "fleet","action":"take_over","name":"la","force":true,"dry_run":true |
+read  | "fleet","action":"remove","name":"la","dry_run":true |
 queue | "queue_retry","older_than_ms":7200000 | queue retry --older-than 2h
 queue | "queue_remove","selector":{"from":"\"canary one\"@a.example"},"dry_run":false | queue remove --from *@a.example
 queue | "queue_change","action":{"bounce":"spam"},"selector":{"ids":[]},"dry_run":false | queue bounce (0 ids) --because "spam"
@@ -73,9 +80,18 @@ admin | "pki","action":"trust","authority":PEM,"endorsement":PEM | pki rotate-ca
 admin | "pki","action":"retire","authority":PEM | pki rotate-ca: retire ...
 admin | "drill","action":{"arm":["isolate",0]},"secret":"s" | drill ...
 admin | "drill","action":{"begin":["handover","127.0.0.1:1"]},"secret":"s" | drill handover ...
+admin | "drill","action":{"take_over":"la"},"secret":"s" | drill ...
 admin | "drill","action":"end","secret":"s" | drill ...
 admin | "drill","action":"clean","secret":"s" | drill clean
 admin | "drill","action":{"record":{"drill":"own","title":"","started_at":"2030-01-01T00:00:00Z","verdict":"kept"}},"secret":"" | drill own: verdict ...
+admin | "fleet","action":"init","name":"la" | fleet init la
+admin | "fleet","action":"invite","name":"lv","dry_run":true,"candidate":{"cluster_id":"c","joined":null,"is_empty":true,"allows":[15,[]],"authorities":[],"facts":{}} | fleet add lv --dry-run
+admin | "fleet","action":"join","name":"lv","invitation":"" | fleet add lv
+admin | "fleet","action":"open","name":"la" | fleet open la
+admin | "fleet","action":"drain","name":"la","dry_run":false | fleet drain la
+admin | "fleet","action":"take_over","name":"la","force":true,"dry_run":false | fleet take-over la --force
+admin | "fleet","action":"remove","name":"la","dry_run":false | fleet remove la
+admin | "fleet","action":"set","alone_after":"never" | fleet set --alone-after never
 admin | "backup","action":"take","allows_stale":false | backup
 admin | "backup","action":"confirm","taken_unix_ms":0 |
 admin | "backup","action":"check","backup":DIGEST,"tags":[] |
@@ -238,7 +254,7 @@ fn every_role_gets_exactly_its_requests_and_every_change_is_recorded() {
         // `doctor` asks for views with the node's own certificate.
         assert_eq!(
             ask("node", request).contains("not an operator's"),
-            !line.contains("peer_view") && !line.contains("route_survey"),
+            !["peer_view", "route_survey", "links"].iter().any(|view| line.contains(view)),
             "{line}"
         );
     }
