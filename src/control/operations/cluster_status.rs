@@ -227,8 +227,15 @@ impl Operations {
         let mut worst = self.delivery.shape(DOMAINS_SURVEYED).domains;
         worst.retain(|it| it.state != DomainState::Active || it.ages.oldest_s >= OVERDUE_S);
         worst.truncate(WORST_MAX);
-        let ledger = lock(&self.queue).ledger();
-        QueueStatus { totals, held: held.map(|(held, _)| held), oldest_ms, young, worst, ledger }
+        // Read together, so that the counters add up while mail flows.
+        let ledger = {
+            let queue = lock(&self.queue);
+            totals.messages = queue.totals().messages;
+            queue.ledger()
+        };
+        totals.deferred = totals.deferred.min(totals.messages);
+        let held = held.map(|(held, _)| held.min(totals.messages - totals.deferred));
+        QueueStatus { totals, held, oldest_ms, young, worst, ledger }
     }
 }
 

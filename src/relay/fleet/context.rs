@@ -25,6 +25,7 @@ use crate::sync::lock;
 pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for another cluster to commit a request and answer.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(7);
+const PERMIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// KiB of copies that may still be on their way to a slower keeper after their clients have moved on.
 const STRAGGLER_KIB_MAX: usize = 32 << 10;
 
@@ -93,6 +94,19 @@ impl FleetContext {
     pub(super) fn leading(&self) -> Option<Arc<Tenure>> {
         let term = self.cluster.permit()?.term();
         lock(&self.tenure).clone().filter(|tenure| tenure.term == term)
+    }
+
+    /// Like [`FleetContext::leading`], but waits out a lapse of the permit while this node still leads.
+    pub(super) async fn wait_leading(&self) -> Option<Arc<Tenure>> {
+        let deadline = clock::after(CALL_TIMEOUT);
+        loop {
+            match self.leading() {
+                None if self.cluster.leading().is_some() && clock::now() < deadline => {
+                    tokio::time::sleep(PERMIT_POLL_INTERVAL).await;
+                }
+                tenure => return tenure,
+            }
+        }
     }
 
     /// Returns `term` with the index up to which its entries are placed.

@@ -149,7 +149,10 @@ impl Fleet {
             keepers.retain(|keeper| {
                 roster.as_ref().is_some_and(|it| it.standing(*keeper).state != ClusterState::Lost)
             });
-            match (self.0.leading(), keepers) {
+            if keepers.is_empty() {
+                return Vec::new();
+            }
+            match (self.0.wait_leading().await, keepers) {
                 (Some(tenure), keepers) => takeover::wait_for(&self.0, &tenure, keepers, timeout).await,
                 (None, keepers) => keepers.into_iter().map(|keeper| self.0.name_of(keeper)).collect(),
             }

@@ -99,7 +99,7 @@ pub(super) async fn take_over(
 async fn close_with_witness(context: &FleetContext, home: ClusterNumber, epoch: u32) -> Result<(), String> {
     let (name, began) = (context.name_of(home), clock::now());
     loop {
-        let tenure = context.leading().ok_or(NOT_LEADER)?;
+        let tenure = context.wait_leading().await.ok_or(NOT_LEADER)?;
         if lock(&tenure.grants).last(home).is_some_and(|at| at > began + LIVES_AFTER) {
             return Err(format!(
                 "{name} is alive and delivers; to move its mail, run `holdfast fleet drain {name}`"
@@ -120,7 +120,7 @@ async fn close_with_witness(context: &FleetContext, home: ClusterNumber, epoch: 
 
 async fn close_by_force(context: &FleetContext, home: ClusterNumber, epoch: u32) -> Result<(), String> {
     loop {
-        let tenure = context.leading().ok_or(NOT_LEADER)?;
+        let tenure = context.wait_leading().await.ok_or(NOT_LEADER)?;
         let (own, mut roster) = context.view(|fleet| (fleet.own, fleet.roster.clone())).ok_or(NOT_LEADER)?;
         if roster.standing(home).epoch > epoch {
             context.commit(FleetCommand::Fence { home, below: epoch + 1 }, Fence::Term(tenure.term)).await?;
@@ -144,7 +144,7 @@ pub(super) async fn hand_over(context: &FleetContext) -> Result<TakeOver, String
     }
     let (mut least, mut deadline) = (u64::MAX, clock::after(STALL_TIMEOUT));
     loop {
-        let (tenure, report) = context.leading().zip(own_report(context)).ok_or(NOT_LEADER)?;
+        let (tenure, report) = context.wait_leading().await.zip(own_report(context)).ok_or(NOT_LEADER)?;
         let unshared = lock(&context.queue).holdings().unshared as u64;
         let is_lost = |keeper: &ClusterNumber| report.roster.standing(*keeper).state == ClusterState::Lost;
         let living: Vec<ClusterNumber> = context.keepers().into_iter().filter(|it| !is_lost(it)).collect();
