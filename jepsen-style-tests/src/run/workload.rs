@@ -29,7 +29,7 @@ pub struct Workload {
     pub is_away: bool,
     /// Whether a Postfix hands it on.
     pub by_postfix: bool,
-    /// Whether a fifth is for [`WAITING`], some is refused for good, and some comes in pieces.
+    /// Whether a fifth is for `WAITING`, some is refused for good, and some comes in pieces.
     pub has_waiting: bool,
 }
 

@@ -1,5 +1,5 @@
 //! Proposes received messages to the cluster, and decides between 250, 451, 452 and hanging up
-//! (RFC 5321 §4.2.5, RFC 1047). [`Intake::accept`] finds the outcome; [`reply`] words it.
+//! (RFC 5321 §4.2.5, RFC 1047). `Intake::accept` finds the outcome; [`reply`] words it.
 //!
 //! | known about the message | outcome | reply |
 //! | --- | --- | --- |

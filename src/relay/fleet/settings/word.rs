@@ -5,7 +5,7 @@
 //! | the primary | a partner still takes it for the primary, and none has a change that it lacks |
 //! | a replica | the primary has word, and this node has passed the primary's position |
 //!
-//! Word lasts [`WORD_MAX`]. Without it a node defers unknown recipients, and a primary neither
+//! Word lasts `WORD_MAX`. Without it a node defers unknown recipients, and a primary neither
 //! reads nor changes settings for anybody. Word is thus the primary's lease on each of its nodes.
 
 use std::collections::BTreeMap;
