@@ -1,0 +1,59 @@
+---
+- name: Survey the machine
+  holdfast_survey:
+    directory: "{{ holdfast_etc }}"
+    pending: "{{ holdfast_pending }}"
+    id: "{{ holdfast_id }}"
+    data_dir: "{{ (holdfast_levels | combine(recursive=true)).node.data_dir | default('/var/lib/holdfast') }}"
+    digests: >-
+      {{ dict(holdfast_files | zip(
+        query('ansible.builtin.file', *(holdfast_files.values() | map('expanduser')), rstrip=false) | map('hash', 'sha256')
+      )) }}
+  register: holdfast_found
+
+- name: Refuse what needs an operator
+  ansible.builtin.assert:
+    that: holdfast_obstacles | length == 0
+    fail_msg: "{{ holdfast_obstacles }}"
+    quiet: true
+  vars:
+    holdfast_obstacles: >-
+      {{ holdfast_found | holdfast_refusals(
+        holdfast_cluster | holdfast_node_file(inventory_hostname, holdfast_levels), holdfast_cluster, holdfast_status
+      ) }}
+
+- name: Create the authorities of new clusters
+  ansible.builtin.include_tasks: authority.yml
+  when: holdfast_running_datacenters | map('extract', holdfast_clusters) | rejectattr('id') | length > 0
+
+- name: Write the node file in memory
+  ansible.builtin.set_fact:
+    holdfast_text: "{{ holdfast_cluster | holdfast_node_file(inventory_hostname, holdfast_levels) }}"
+
+- name: Decide what the node needs
+  ansible.builtin.set_fact:
+    holdfast_plan: "{{ holdfast_found | holdfast_decide(holdfast_text, holdfast_version.stdout, holdfast_status) }}"
+
+- name: Report drift
+  ansible.builtin.debug:
+    msg: "{{ holdfast_plan.action }}: {{ holdfast_plan.reasons | join('; ') }}"
+  when: holdfast_plan.action != 'none'
+  changed_when: true
+
+- name: Check the node file with the package's program
+  ansible.builtin.command:
+    argv: ["{{ holdfast_program }}", check, --config, /dev/stdin]
+    stdin: "{{ holdfast_text }}"
+  delegate_to: localhost
+  become: false
+  check_mode: false
+  when: holdfast_plan.action != 'none'
+  changed_when: false
+
+- name: Show the differences of the node file
+  ansible.builtin.copy:
+    content: "{{ holdfast_text }}"
+    dest: "{{ holdfast_etc }}/node.toml"
+    mode: "0644"
+  diff: true
+  when: ansible_check_mode and holdfast_found.text not in ['', holdfast_text]

@@ -1,0 +1,17 @@
+---
+- name: Prepare the controller
+  ansible.builtin.import_tasks: controller.yml
+
+- name: Compare each node with the inventory
+  ansible.builtin.import_tasks: compare.yml
+
+- name: Install and start nodes that do not run
+  ansible.builtin.include_tasks: start.yml
+  when: holdfast_plan.action == 'start' and not ansible_check_mode
+
+- name: Put the nodes in order
+  ansible.builtin.add_host:
+    name: "{{ item }}"
+    groups: holdfast_in_turn
+  loop: "{{ holdfast_clusters | holdfast_order(holdfast_statuses) | select('in', ansible_play_hosts) }}"
+  changed_when: false

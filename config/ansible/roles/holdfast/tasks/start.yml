@@ -1,0 +1,32 @@
+---
+# Handles nodes that serve nobody. They need no drain, and a new cluster forms only when all run.
+- name: Install Holdfast
+  ansible.builtin.import_tasks: package.yml
+  when: holdfast_found.version != holdfast_version.stdout
+
+- name: Write the node's files
+  ansible.builtin.import_tasks: files.yml
+
+- name: Start the node
+  ansible.builtin.systemd_service:
+    name: holdfast
+    state: restarted
+    enabled: true
+    no_block: true
+
+- name: Wait until the node is healthy
+  ansible.builtin.command:
+    argv: ["{{ holdfast_program }}", status, --json, --config, "{{ holdfast_cluster.config }}"]
+  delegate_to: localhost
+  become: false
+  register: holdfast_look
+  until: holdfast_look.stdout | holdfast_is_healthy(holdfast_member.id)
+  retries: "{{ holdfast_retries }}"
+  delay: 2
+  changed_when: false
+
+- name: Clear the unfinished change
+  ansible.builtin.file:
+    path: "{{ holdfast_pending }}"
+    state: absent
+  when: holdfast_found.pending != ''
