@@ -20,6 +20,7 @@ use serde_json::json;
 use super::access::Access;
 use super::fleet_directory::{FleetAccess, FleetDirectory, VARIABLE};
 use super::fleet_text as text;
+use super::knot_config::{self, KnotOptions};
 use super::parse::span_ms;
 use super::print::confirm;
 
@@ -73,6 +74,16 @@ pub(super) enum FleetCommand {
         #[command(flatten)]
         access: FleetAccess,
     },
+    /// Show the share of time in which a listed address took mail, and each gap
+    Availability {
+        /// The span, which ends now; the record keeps 400 days
+        #[arg(long, value_name = "DURATION", default_value = "30d", value_parser = parse_since)]
+        since: u64,
+        #[command(flatten)]
+        access: FleetAccess,
+    },
+    /// Print the configuration of this datacenter's Knot server for [fleet.dns]. It holds the TSIG secret
+    KnotConfig(KnotOptions),
     /// Change the fleet's timers; without an option, show them
     Set {
         /// Time for which a cluster that reaches no other refuses mail, before it takes mail without
@@ -80,7 +91,7 @@ pub(super) enum FleetCommand {
         #[arg(long, value_name = "DURATION|never", value_parser = parse_timer)]
         alone_after: Option<Timer>,
         /// Time after which a silent cluster of three is taken over without an operator; at least
-        /// 15s, and `never` in a new fleet
+        /// 15s, and 2m in a new fleet
         #[arg(long, value_name = "DURATION|never", value_parser = parse_timer)]
         take_over_after: Option<Timer>,
         #[command(flatten)]
@@ -133,6 +144,10 @@ fn parse_timer(text: &str) -> Result<Timer, &'static str> {
     }
 }
 
+fn parse_since(text: &str) -> Result<u64, &'static str> {
+    span_ms(text).ok().filter(|ms| *ms > 0).ok_or("write a duration such as 90m, 24h or 30d")
+}
+
 pub(super) fn run(command: FleetCommand) -> anyhow::Result<ExitCode> {
     match command {
         FleetCommand::Init { name, access } => init(name, &access)?,
@@ -145,6 +160,12 @@ pub(super) fn run(command: FleetCommand) -> anyhow::Result<ExitCode> {
             access.show(&status, text::print_status);
             return Ok(ExitCode::from(u8::from(check && !status.is_good())));
         }
+        FleetCommand::Availability { since, access } => {
+            let (at, _) = any_cluster(&access, None)?;
+            access
+                .show(&ask(&at, &calls::fleet_availability(since.div_ceil(1000)))?, text::print_availability);
+        }
+        FleetCommand::KnotConfig(options) => knot_config::print(&options)?,
         FleetCommand::Set { alone_after, take_over_after, access } => {
             let (at, status) = any_cluster(&access, None)?;
             if (alone_after, take_over_after) == (None, None) {

@@ -1,21 +1,23 @@
 //! The words and the table that `holdfast fleet` prints.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::net::IpAddr;
 
 use holdfast_control::operations::datacenters::joining::Place;
 use holdfast_control::operations::datacenters::states::Changed;
 use holdfast_control::operations::datacenters::status::{ClusterLine, FleetStatus, Timers};
-use holdfast_core::text::{Table, exact_duration, short_duration, thousands};
+use holdfast_control::operations::steering::availability::Availability;
+use holdfast_core::text::{Table, counted, exact_duration, short_duration, thousands};
 
 /// Age below which a report counts as of now.
 const NOW_MS: u64 = 2500;
 
 pub(super) fn print_status(status: &FleetStatus) {
     let width = status.clusters.iter().map(|line| line.name.len()).fold("cluster".len(), usize::max);
-    let table = Table::new(2)
-        .left("cluster", width)
-        .left("state", 11)
+    let table = Table::new(2).left("cluster", width).left("state", 11);
+    let is_steered = status.clusters.iter().any(|line| line.steering.listed.is_some());
+    let table = if is_steered { table.right("listed", 6).right("load", 4) } else { table }
         .right("waiting", 9)
         .right("uncopied", 9)
         .right("copies", 9)
@@ -40,10 +42,42 @@ pub(super) fn print_status(status: &FleetStatus) {
         };
         let settings = if settings == "behind" { "BEHIND" } else { settings };
         let (uncopied, copies) = (current(line.uncopied), current(line.copies));
-        println!("{}", table.row(&[&line.name, &state, &waiting, &uncopied, &copies, &heard, &settings]));
+        let listed = line.steering.listed.as_ref().map_or(0, BTreeSet::len);
+        let load = line.steering.load_percent.map_or("?".into(), |load| format!("{load}%"));
+        let mut cells: Vec<&dyn Display> =
+            vec![&line.name, &state, &waiting, &uncopied, &copies, &heard, &settings];
+        if is_steered {
+            cells.splice(2..2, [&listed as &dyn Display, &load]);
+        }
+        println!("{}", table.row(&cells));
     }
     status.problems.iter().for_each(|problem| println!("PROBLEM: {problem}"));
     status.notes.iter().for_each(|note| println!("{note}"));
+}
+
+pub(super) fn print_availability(measured: &Availability) {
+    let Some(share) = measured.share() else {
+        return println!(
+            "Nothing is measured yet: no listed address has passed a probe. See `holdfast fleet status`."
+        );
+    };
+    let utc = |unix_s: u64| {
+        chrono::DateTime::from_timestamp(unix_s as i64, 0).unwrap_or_default().format("%Y-%m-%d %H:%M:%S UTC")
+    };
+    println!(
+        "{share} available in the {} since {}",
+        short_duration(measured.measured_s),
+        utc(measured.from_unix_s)
+    );
+    if measured.gaps.is_empty() {
+        return println!("No gap");
+    }
+    println!("{}, {} in all:", counted(measured.gaps.len(), "gap"), short_duration(measured.unavailable_s));
+    for gap in &measured.gaps {
+        let lasts =
+            if gap.from_unix_s + gap.seconds == measured.until_unix_s { ", and not over" } else { "" };
+        println!("  {}  {}{lasts}", utc(gap.from_unix_s), short_duration(gap.seconds));
+    }
 }
 
 pub(super) fn print_timers(timers: &Timers, status: &FleetStatus) {
@@ -86,11 +120,13 @@ pub(super) fn added(line: &ClusterLine, needed: u64) -> String {
         true => otherwise.into(),
         false => Vec::from_iter(addresses.iter().map(IpAddr::to_string)).join(", "),
     };
+    let (egress, public) = (list(egress, "its source addresses"), list(public, "its nodes"));
+    let listing = match line.steering.listed {
+        Some(_) => format!("The fleet then lists {public} by itself."),
+        None => format!("After that, add {public} to the MX name."),
+    };
     format!(
-        "{done}\nIt takes no mail yet. Announce {} to customers, then: holdfast fleet open {name}\n\
-         After that, add {} to the MX name.",
-        list(egress, "its source addresses"),
-        list(public, "its nodes"),
+        "{done}\nIt takes no mail yet. Announce {egress} to customers, then: holdfast fleet open {name}\n{listing}"
     )
 }
 

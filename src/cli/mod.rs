@@ -36,6 +36,7 @@ mod fleet_directory;
 mod fleet_reach;
 mod fleet_text;
 pub(crate) mod init;
+mod knot_config;
 mod log_filter;
 mod mailboxes;
 mod members;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use holdfast_cluster::Cluster;
 use holdfast_control::operations::node_file_facts::NodeFileFacts;
+use holdfast_control::operations::steering::Steering;
 use holdfast_control::operations::succession::successor;
 use holdfast_core::queue::Queue;
 use holdfast_relay::clock;
@@ -21,7 +22,7 @@ use holdfast_relay::receive::intake::Intake;
 use holdfast_relay::receive::limits::admission::Admission;
 use holdfast_relay::receive::limits::sessions::SessionLimits;
 use holdfast_relay::receive::listener::{self};
-use holdfast_relay::receive::not_accepting::{NotAccepting, Readiness};
+use holdfast_relay::receive::not_accepting::{Listed, NotAccepting, Readiness};
 use holdfast_relay::reloadable::Reloadable;
 
 use super::listeners::ListenerFactory;
@@ -41,6 +42,7 @@ pub(crate) struct MailService {
     pub(super) readiness: Readiness,
     pub(super) delivery: Arc<DeliveryEngine>,
     pub(super) listeners: ListenerFactory,
+    pub(super) steering: Arc<Steering>,
     /// Tasks that hand leadership over. A stop aborts them, so that they cannot resume delivery.
     leadership_tasks: [tokio::task::JoinHandle<()>; 2],
 }
@@ -96,7 +98,16 @@ impl MailService {
         delivery.clone().spawn();
         let sessions =
             Arc::new(SessionLimits::new(config.smtp.max_sessions, config.smtp.max_sessions_per_client));
-        publish_status(&cluster, &delivery, &intake, admission.clone(), sessions.clone(), facts);
+        let steering = Arc::new(Steering::new(&config.node.data_dir));
+        publish_status(
+            &cluster,
+            &delivery,
+            &intake,
+            admission.clone(),
+            sessions.clone(),
+            facts,
+            steering.clone(),
+        );
         tokio::spawn(feature_level::run(cluster.clone(), queue.clone(), intake.fleet().clone()));
         tokio::spawn(learn_own_hosts(cluster.clone(), delivery.own_hosts().clone()));
         let reserve = config.storage.reserve_bytes.0;
@@ -104,7 +115,8 @@ impl MailService {
             tokio::spawn(capacity::run(cluster.clone(), queue.clone(), delivery.clone(), reserve));
         let when_removed =
             tokio::spawn(leadership::hand_over_when_removed(cluster.clone(), delivery.clone()));
-        let readiness = Readiness { admission, intake, from_peers, sessions };
+        let listed = Arc::new(Reloadable::new(Listed::Undecided));
+        let readiness = Readiness { admission, intake, from_peers, sessions, listed };
         let listeners = ListenerFactory::start(log, counters, &readiness, delivery.own_hosts().clone());
         Ok(MailService {
             cluster,
@@ -112,6 +124,7 @@ impl MailService {
             readiness,
             delivery,
             listeners,
+            steering,
             leadership_tasks: [when_unfit, when_removed],
         })
     }

@@ -232,6 +232,7 @@ impl JoinedNode<'_> {
             queue,
             delivery: mail.delivery.clone(),
             readiness: mail.readiness.clone(),
+            steering: mail.steering.clone(),
             drill: DrillState::new(&config),
             route_set_lock: tokio::sync::Mutex::default(),
             journal: journal.clone(),
@@ -253,6 +254,8 @@ impl JoinedNode<'_> {
         ));
         tokio::spawn(operations.clone().journal_members());
         tokio::spawn(operations.clone().keep_contact());
+        operations.steering.offer_keys(tls::smtp_keys(&config)?, false);
+        tokio::spawn(operations.clone().steer());
         tokio::spawn(operations.clone().watch_for_stranded_mail());
         watchdog::start(cluster.clone(), mail.delivery.clone())?;
         tokio::spawn(report_sender::run(Arc::downgrade(&mail.delivery)));

@@ -149,7 +149,7 @@ impl Reload {
     /// If a file is unusable, such as half of a new pair. Nothing changes, and the next poll
     /// retries.
     fn renew_certificates(&mut self) -> anyhow::Result<bool> {
-        if self_renew(&self.newest.0) {
+        if self_renew(&self.newest.0) || self.operations.steering.are_keys_due() {
             self.newest.1.clear();
         }
         if stamps(&self.newest.0) == self.newest.1 {
@@ -281,6 +281,15 @@ impl Reload {
         due.map(|due| Duration::from_secs((due - now).max(1) as u64)).fold(POLL_INTERVAL, Duration::min)
     }
 
+    /// Gives the new `contexts` the certificates in use. A later poll changes them, once their keys are due.
+    fn keep_smtp_certificates(&self, contexts: &mut [(SocketAddr, ListenerContext)]) {
+        tracing::info!("the new SMTP key is served once resolvers have its TLSA record");
+        for (address, context) in contexts.iter_mut().filter(|(_, it)| it.tls.is_some()) {
+            let in_use = self.listeners.get(address).and_then(|it| it.get().tls.clone());
+            context.tls = in_use.or(context.tls.take());
+        }
+    }
+
     fn apply(&mut self, new: &Config) -> anyhow::Result<Vec<String>> {
         let seen = stamps(new);
         if (&new.cluster.id, new.node.id) != (&self.config.cluster.id, self.config.node.id) {
@@ -292,13 +301,16 @@ impl Reload {
         let panel = PanelSettings::load(new)?;
         let link = self.operations.fleet().link().prepare(new)?;
         let signer = Signer::of(&new.with_installed_certificates()?);
-        let contexts = self.factory.contexts(new)?;
+        let (mut contexts, keys) = (self.factory.contexts(new)?, tls::smtp_keys(new)?);
         let old = self.operations.delivery.config();
         let setup = delivery_config(new, old.resolver.policies(), old.dialer.reports.clone())?;
         let mut facts = facts(&self.file, &self.config, new, certificates)?;
         self.log
             .reopen(&new.log.name, new.log.format, &new.log_output())
             .with_context(|| format!("[log] output = {}", new.log.output))?;
+        if !self.operations.steering.offer_keys(keys, new.fleet.dns.as_ref().is_some_and(|dns| dns.tlsa)) {
+            self.keep_smtp_certificates(&mut contexts);
+        }
         self.peer_tls.replace_by(&peer_tls);
         self.admin_tls.set(admin_tls);
         self.operations.fleet().link().apply(link);

@@ -7,6 +7,7 @@ use holdfast_cluster::Cluster;
 use holdfast_control::operations::fleet_health;
 use holdfast_control::operations::node_file_facts::NodeFileFacts;
 use holdfast_control::operations::node_status::{AtRest, NodeActivity, NodeLink, NodeStatus, Scrub};
+use holdfast_control::operations::steering::Steering;
 use holdfast_relay::config::{Config, host_of};
 use holdfast_relay::counters::Counters;
 use holdfast_relay::deliver::engine::DeliveryEngine;
@@ -64,6 +65,7 @@ pub(super) fn publish_status(
     admission: Arc<Admission>,
     sessions: Arc<SessionLimits>,
     facts: Arc<Reloadable<NodeFileFacts>>,
+    steering: Arc<Steering>,
 ) {
     // Weak references avoid a cycle, because both hold the cluster.
     let (delivery, intake) = (Arc::downgrade(delivery), Arc::downgrade(intake));
@@ -128,6 +130,7 @@ pub(super) fn publish_status(
             outputs: outputs.map(|(name, state)| (name.into(), state)).into(),
             reach: Arc::unwrap_or_clone(delivery.reach()),
             fleet_problems,
+            steering: steering.beacon().map(Box::new),
         };
         status.encode()
     });

@@ -3,12 +3,14 @@
 //! An expired peer certificate holds back the start. An expired SMTP certificate, or a key that
 //! everybody may read, is only a warning.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use holdfast_cluster::{PeerTls, node_name};
+use holdfast_core::text::hex;
 use holdfast_relay::config::{Config, secret_file};
-use holdfast_relay::tls::certificate::{Certificate, chain, key};
+use holdfast_relay::tls::certificate::{Certificate, chain, key, key_digest};
 use holdfast_relay::{cause, clock};
 use rustls::pki_types::CertificateDer;
 use rustls::server::WebPkiClientVerifier;
@@ -55,6 +57,21 @@ pub fn peer_tls(named: &Config, in_use: &[Certificate]) -> anyhow::Result<(PeerT
     let tls = PeerTls::new(chain("[cluster] ca", &c.ca)?, own, key("[cluster] key", &c.key)?)
         .with_context(|| format!("[cluster] cert = {}, key = {}", c.cert.display(), c.key.display()))?;
     Ok((tls, certificates))
+}
+
+/// Returns the SHA-256 of each public key in the SMTP certificates, in hexadecimal.
+///
+/// # Errors
+/// If a file cannot be read.
+pub(super) fn smtp_keys(config: &Config) -> anyhow::Result<BTreeSet<String>> {
+    let smtp = config.with_installed_certificates()?.smtp;
+    let by_name = smtp.certificate.iter().map(|own| &own.cert);
+    let listeners = smtp.listener.iter().flat_map(|listener| &listener.tls_cert);
+    let mut keys = BTreeSet::new();
+    for path in smtp.tls_cert.iter().chain(by_name).chain(listeners) {
+        keys.extend(chain("tls_cert", path)?.first().and_then(key_digest).map(|digest| hex(&digest)));
+    }
+    Ok(keys)
 }
 
 /// Returns the problem and its remedy if the peer certificate is readable and has expired.

@@ -48,6 +48,7 @@ read  | "drill","action":"count","secret":"s" |
 read  | "drill","action":{"search":0},"secret":"s" |
 read  | "drill","action":"view_fleet","secret":"s" |
 read  | "fleet","action":"status" |
+read  | "fleet","action":"availability","span_s":60 |
 read  | "fleet","action":"links" |
 read  | "fleet","action":"candidacy" |
 read  | "fleet","action":"drain","name":"la","dry_run":true |

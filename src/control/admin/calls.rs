@@ -46,6 +46,7 @@ use crate::operations::route_survey::RouteSurvey;
 use crate::operations::routes::QueuedMail;
 use crate::operations::selector::Selector;
 use crate::operations::settings_patch::SettingsPatch;
+use crate::operations::steering::availability::Availability;
 
 /// A request whose answer has items of type `A`.
 pub struct Call<A> {
@@ -113,6 +114,11 @@ pub fn peer_view() -> Call<PeerView> {
 /// Reports the state of the fleet's clusters.
 pub fn fleet_status() -> Call<FleetStatus> {
     call(Request::Fleet(FleetRequest::Status))
+}
+
+/// Reports the fleet's measured availability.
+pub fn fleet_availability(span_s: u64) -> Call<Availability> {
+    call(Request::Fleet(FleetRequest::Availability { span_s }))
 }
 
 /// Has a node try its link to the other clusters.

@@ -24,6 +24,11 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 pub enum FleetRequest {
     /// Reports the state of all clusters.
     Status,
+    /// Reports the measured availability.
+    Availability {
+        /// The span, which ends now.
+        span_s: u64,
+    },
     /// Has the node that is asked try its link. A member's certificate may ask for it too.
     Links,
     /// Describes this cluster to a fleet that is to add it.
@@ -100,10 +105,10 @@ impl FleetRequest {
     /// Returns the request in the words of the command line; `None` if it changes nothing.
     pub(super) fn recorded_as(&self) -> Option<String> {
         use FleetRequest::{
-            Candidacy, Drain, Init, Invite, Join, Links, Open, Remove, Set, Status, TakeOver,
+            Availability, Candidacy, Drain, Init, Invite, Join, Links, Open, Remove, Set, Status, TakeOver,
         };
         let (verb, name, options) = match self {
-            Status | Links | Candidacy => return None,
+            Status | Availability { .. } | Links | Candidacy => return None,
             Drain { dry_run: true, .. } | TakeOver { dry_run: true, .. } | Remove { dry_run: true, .. } => {
                 return None;
             }
@@ -162,6 +167,7 @@ async fn carry_out(
     };
     Ok(match request {
         FleetRequest::Status => json!(operations.fleet_status()?),
+        FleetRequest::Availability { span_s } => json!(operations.fleet_availability(span_s)?),
         FleetRequest::Links => json!(operations.fleet_links().await?),
         FleetRequest::Candidacy => json!(operations.candidacy().await?),
         FleetRequest::Init { name } => json!(operations.found_fleet(&name).await?),

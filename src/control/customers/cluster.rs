@@ -13,6 +13,8 @@ use super::caller::Caller;
 use super::cluster_health::{CertificateInUse, ClusterNode, Health, Members};
 use super::datacenters::{Datacenter, judge_fleet};
 pub use crate::operations::drill::record::{DrillRecord, Verdict};
+pub use crate::operations::steering::availability::Availability;
+use crate::operations::steering::availability::MONTH_S;
 use holdfast_relay::tenancy::domain::{Domain, Owner};
 use holdfast_relay::tenancy::egress::{EgressRecord, member_key};
 use holdfast_relay::tenancy::flow::Flow;
@@ -46,6 +48,9 @@ pub struct ClusterOverview {
     /// The clusters of a fleet, and absent outside one. `nodes` are those of the one that answers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub datacenters: Vec<Datacenter>,
+    /// The fleet's availability in the last 30 days; absent unless it is measured.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub availability: Option<Availability>,
 }
 
 impl Caller {
@@ -80,7 +85,13 @@ impl Caller {
         let no_mail = Flow::default();
         let (health, mut findings) =
             members.judge(mail.as_ref().or(has_quorum.then_some(&no_mail)), drills.first());
-        let health = judge_fleet(&datacenters, health, self.is_stale, &mut findings);
+        let mut health = judge_fleet(&datacenters, health, self.is_stale, &mut findings);
+        let availability =
+            self.service.operations.steering.availability(MONTH_S).filter(|it| it.measured_s > 0);
+        if availability.as_ref().is_some_and(Availability::is_down) && health != Health::NoQuorum {
+            findings.insert(0, "No listed address has passed the latest probes.".into());
+            health = Health::NotAccepting;
+        }
         Ok(ClusterOverview {
             health,
             findings,
@@ -92,6 +103,7 @@ impl Caller {
             certificates: members.certificates(),
             drills,
             datacenters,
+            availability,
         })
     }
 

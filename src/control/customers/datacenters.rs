@@ -1,6 +1,7 @@
 //! The clusters of a fleet as the panel shows them, and their part in the verdict on whether mail
 //! flows.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use holdfast_core::queue::fleet::{ClusterNumber, ClusterState};
@@ -13,9 +14,11 @@ use serde::Serialize;
 
 use super::cluster_health::Health;
 use super::context::Service;
+use crate::operations::datacenters::status::FleetStatus;
 use crate::operations::fleet_call::{Parcel, Topic};
 use crate::operations::fleet_hosts::is_accepting;
 use crate::operations::primary::Primary;
+use crate::operations::steering::outlook::SteeringLine;
 
 /// Time for the primary's answer. It outlasts the slowest handler.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(130);
@@ -35,6 +38,10 @@ pub struct Datacenter {
     pub needs_attention: bool,
     /// The reason why it takes no mail, or another fault, such as `does not answer`.
     pub remark: Option<String>,
+    /// Its addresses that senders are given; null unless the fleet steers them.
+    pub listed: Option<Vec<IpAddr>>,
+    /// The datacenters whose latest changes to mail it lacks.
+    pub behind: Vec<String>,
 }
 
 /// Returns whether a cluster takes mail, whether it has a fault, and the remark. `report` is recent.
@@ -61,6 +68,25 @@ fn condition(
     }
 }
 
+/// Words the gravest fault of steering. Load is left out, because it tells of all customers' mail.
+fn steering_fault(line: &SteeringLine) -> Option<&'static str> {
+    let faults = [
+        (line.flapping, "keeps failing, and is unlisted until it is well for a minute"),
+        (!line.failing_addresses.is_empty(), "cannot be reached at a public address"),
+        (line.name_server_trouble.is_some(), "cannot update its name server"),
+        (!line.wrong_clocks.is_empty(), "has a node with a wrong clock"),
+    ];
+    faults.into_iter().find(|(is_present, _)| *is_present).map(|(_, remark)| remark)
+}
+
+/// Names the working clusters behind which `keeper` lags.
+fn homes_ahead_of(status: &FleetStatus, keeper: &str) -> Vec<String> {
+    let is_working = status.cluster(keeper).is_some_and(|it| it.is_working());
+    let homes = status.others(keeper).filter(|home| is_working && home.is_working());
+    let ahead = homes.filter(|home| home.keepers.iter().any(|it| it.name == keeper && it.is_lagging()));
+    ahead.map(|home| home.name.clone()).collect()
+}
+
 impl Service {
     /// Returns the fleet's primary, if that is another cluster and answers.
     pub async fn primary_elsewhere(&self) -> Option<ClusterNumber> {
@@ -83,6 +109,7 @@ impl Service {
         let Some(table) = lock(&self.operations.queue).fleet().cloned() else { return Vec::new() };
         let fleet = self.operations.fleet();
         let (own_report, heard) = (fleet.report(), fleet.heard());
+        let status = self.operations.fleet_status().unwrap_or_default();
         let describe = |number: ClusterNumber| {
             let report = match number == table.own {
                 true => own_report.as_ref(),
@@ -92,8 +119,15 @@ impl Service {
             };
             let (takes_mail, needs_attention, remark) =
                 condition(number, table.roster.standing(number).state, report);
+            let (name, steering) = (table.roster.name_of(number), self.operations.steering.line(number));
+            let behind = homes_ahead_of(&status, name);
+            let lag = (!behind.is_empty()).then_some("lacks the latest changes to another's mail");
+            let fault = steering_fault(&steering).or(lag).filter(|_| !needs_attention);
+            let (needs_attention, remark) = (needs_attention || fault.is_some(), fault.or(remark));
             Datacenter {
-                name: table.roster.name_of(number).into(),
+                name: name.into(),
+                listed: steering.listed.map(Vec::from_iter),
+                behind,
                 is_primary: roles::ruling(&table).is_some_and(|primacy| primacy.cluster == number),
                 answers_here: number == table.own,
                 takes_mail,

@@ -25,6 +25,7 @@ use super::drill::state::DrillState;
 use super::error::OperationError;
 use super::node_file_facts::NodeFileFacts;
 use super::pki::PkiHandle;
+use super::steering::Steering;
 
 /// Time for an operator's change to be committed.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -50,6 +51,8 @@ pub struct Operations {
     pub route_set_lock: tokio::sync::Mutex<()>,
     /// This node's certificates.
     pub pki: PkiHandle,
+    /// This node's part in steering.
+    pub steering: Arc<Steering>,
     /// This node's part in drills.
     pub drill: DrillState,
     /// The cluster's id.

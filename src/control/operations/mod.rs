@@ -20,6 +20,7 @@
 //! | `primary`, `fleet_call` | the way to the fleet's primary; calls to another cluster |
 //! | `fleet_mail`, `fleet_mail_answers`, `fleet_hosts` | the other clusters' waiting mail; their addresses and settings |
 //! | `datacenters` | add, drain, take over and remove the clusters of a fleet; their status |
+//! | `steering` | the addresses that senders are given; probes and availability |
 //! | `drill` | failover drills |
 //! | `trace` | message traces |
 //! | `audit` | operators and the audit log |
@@ -58,6 +59,7 @@ pub mod routes;
 pub mod selector;
 pub mod settings_patch;
 pub mod shared_config;
+pub mod steering;
 mod stranded;
 pub mod succession;
 pub mod trace;

@@ -12,7 +12,8 @@ use holdfast_relay::tls::certificate::Certificate;
 use super::node_status::NodeStatus;
 
 /// Prefixes of the common settings in which the clusters of a fleet may differ.
-const PER_CLUSTER: [&str; 5] = ["cluster.", "log.name", "panel.proxy_from", "panel.url", "smtp.proxy_from"];
+const PER_CLUSTER: [&str; 6] =
+    ["cluster.", "fleet.dns.server", "log.name", "panel.proxy_from", "panel.url", "smtp.proxy_from"];
 
 /// The occasions on which a running node reads its files again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -13,6 +13,8 @@ use holdfast_relay::receive::not_accepting::NotAccepting;
 use holdfast_relay::tls::certificate::Certificate;
 use serde::{Deserialize, Serialize};
 
+use super::steering::note::Beacon;
+
 /// The mail-related part of a node's report.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
 pub struct NodeStatus {
@@ -77,6 +79,9 @@ pub struct NodeStatus {
     /// On the leader: the ways in which the fleet stops or endangers its mail.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fleet_problems: Vec<String>,
+    /// Its part in steering.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub steering: Option<Box<Beacon>>,
 }
 
 /// A node's `[fleet]` settings in effect, and the state of its link.

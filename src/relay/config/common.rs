@@ -79,6 +79,9 @@ pub fn common_settings(mut settings: BTreeMap<String, Value>) -> String {
     settings
         .retain(|name, _| name == "storage.key_file" || !PER_NODE.iter().any(|own| name.starts_with(own)));
     settings.entry("smtp.tls_cert".into()).or_insert("".into());
+    let updates = settings.remove("fleet.dns").and_then(|it| it.as_table().cloned()).unwrap_or_default();
+    settings.insert("fleet.dns.names".into(), Value::Array(Vec::new()));
+    settings.extend(updates.into_iter().map(|(key, value)| (format!("fleet.dns.{key}"), value)));
     let listeners = settings.remove("smtp.listener");
     let mut names = Vec::new();
     for listener in listeners.iter().filter_map(Value::as_array).flatten().filter_map(Value::as_table) {

@@ -68,7 +68,7 @@ pub struct Config {
 impl Config {
     /// Lists the paths that are set, except the mail log.
     pub fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
-        let Config { node, cluster, smtp, admin, delivery, dns, storage, panel, .. } = self;
+        let Config { node, cluster, smtp, admin, delivery, dns, storage, panel, fleet, .. } = self;
         let own = [
             &mut node.data_dir,
             &mut cluster.ca,
@@ -94,7 +94,8 @@ impl Config {
             &mut storage.key_file,
         ];
         let optional = optional.into_iter().filter(|path| !path.as_os_str().is_empty());
-        own.into_iter().chain(tls).chain(by_name).chain(listeners).chain(optional)
+        let tsig = fleet.dns.iter_mut().map(|dns| &mut dns.key_file);
+        own.into_iter().chain(tls).chain(by_name).chain(listeners).chain(optional).chain(tsig)
     }
 
     /// Lists the TLS keys, each with the name of its setting.

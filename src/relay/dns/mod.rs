@@ -12,13 +12,16 @@
 //! | `wording` | failures in plain words |
 //! | `reverse` | the names of SMTP clients |
 //! | `current` | records that have just been changed, past all caches |
+//! | `update`, `tsig_key` | dynamic updates of a name server; the key that signs them |
 #![expect(clippy::disallowed_methods, reason = "the trust anchor is a file")]
 
 pub mod answer;
 pub mod current;
 mod resolvers;
 pub mod reverse;
+pub mod tsig_key;
 mod unusable_keys;
+pub mod update;
 mod wording;
 
 use std::net::IpAddr;

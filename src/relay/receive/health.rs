@@ -1,4 +1,5 @@
-//! The health port for load balancers: `/live` (the process runs) and `/ready` (it takes mail).
+//! The health port for load balancers: `/live` (the process runs), `/ready` (it takes mail) and
+//! `/listed` (its fleet sends senders to it).
 //!
 //! The port speaks plain HTTP to anybody and reveals nothing else. It answers before the node has
 //! joined its cluster, so that a supervisor does not kill a slow start.
@@ -13,7 +14,7 @@ use holdfast_cluster::net::{Listener, Stream};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::timeout;
 
-use super::not_accepting::{NotAccepting, Readiness};
+use super::not_accepting::{Listed, NotAccepting, Readiness};
 use super::proxy;
 use crate::http::responder::{Response, respond};
 
@@ -37,16 +38,21 @@ pub async fn run(listener: Listener, readiness: Arc<OnceLock<Readiness>>) {
         let (readiness, slot) = (readiness.clone(), requests.enter());
         tokio::spawn(async move {
             let why_not = || readiness.get().map_or(Some(NotAccepting::Starting), Readiness::why_not);
+            let listed = readiness.get().map_or(Listed::Undecided, |it| *it.listed.get());
             // A failed or slow client gets no answer.
-            drop(slot.complete(timeout(REQUEST_TIMEOUT, serve(stream, why_not))).await);
+            drop(slot.complete(timeout(REQUEST_TIMEOUT, serve(stream, listed, why_not))).await);
         });
     }
 }
 
-async fn serve(stream: Stream, why_not: impl Fn() -> Option<NotAccepting>) -> std::io::Result<()> {
+async fn serve(
+    stream: Stream,
+    listed: Listed,
+    why_not: impl Fn() -> Option<NotAccepting>,
+) -> std::io::Result<()> {
     let mut stream = BufReader::with_capacity(LINE_BYTES_MAX, stream);
     let line = request_line(&mut stream).await?;
-    stream.write_all(answer(&line, why_not).as_bytes()).await?;
+    stream.write_all(answer(&line, listed, why_not).as_bytes()).await?;
     stream.shutdown().await?;
     tokio::io::copy_buf(&mut stream.take(REST_BYTES_MAX), &mut tokio::io::sink()).await.map(drop)
 }
@@ -71,10 +77,15 @@ async fn read_line(stream: &mut (impl AsyncBufRead + Unpin)) -> std::io::Result<
     }
 }
 
-fn answer(request: &str, why_not: impl Fn() -> Option<NotAccepting>) -> String {
-    respond(request, |path| match path {
-        "/live" => Response::line("200 OK", "alive"),
-        "/ready" => match why_not() {
+fn answer(request: &str, listed: Listed, why_not: impl Fn() -> Option<NotAccepting>) -> String {
+    respond(request, |path| match (path, listed) {
+        ("/live", _) => Response::line("200 OK", "alive"),
+        ("/listed", Listed::Yes) => Response::line("200 OK", "listed"),
+        ("/listed", Listed::No) => Response::line("503 Service Unavailable", "not listed"),
+        ("/listed", Listed::Off) => {
+            Response::line("404 Not Found", "needs a fleet, and [fleet] probe = true")
+        }
+        ("/ready", _) | ("/listed", Listed::Undecided) => match why_not() {
             None => Response::line("200 OK", "takes mail"),
             Some(why) => Response::line("503 Service Unavailable", String::from(why)),
         },
@@ -89,7 +100,11 @@ mod tests {
     #[test]
     fn alive_is_not_ready() {
         let first = |request: &str, why: Option<&str>| {
-            answer(request, || why.map(|why| why.to_string().into())).lines().next().unwrap().to_string()
+            answer(request, Listed::Off, || why.map(|why| why.to_string().into()))
+                .lines()
+                .next()
+                .unwrap()
+                .to_string()
         };
         assert_eq!(first("GET /live HTTP/1.1\r", Some("no quorum")), "HTTP/1.1 200 OK");
         assert_eq!(first("GET /ready HTTP/1.1\r", None), "HTTP/1.1 200 OK");
@@ -97,9 +112,19 @@ mod tests {
         assert_eq!(first("GET / HTTP/1.1", None), "HTTP/1.1 404 Not Found");
         assert_eq!(first("EHLO x", None), "HTTP/1.1 405 Method Not Allowed");
         assert!(
-            answer("GET /ready", || Some("no room".to_string().into()))
+            answer("GET /ready", Listed::Off, || Some("no room".to_string().into()))
                 .ends_with("Content-Length: 8\r\nConnection: close\r\n\r\nno room\n")
         );
-        assert!(answer("HEAD /live", || None).ends_with("\r\n\r\n"));
+        assert!(answer("HEAD /live", Listed::Off, || None).ends_with("\r\n\r\n"));
+    }
+
+    #[test]
+    fn listed_follows_the_choice_or_else_readiness() {
+        let code = |listed, why: Option<NotAccepting>| {
+            answer("GET /listed", listed, || why.clone())[9..12].to_owned()
+        };
+        let all = [Listed::Yes, Listed::No, Listed::Undecided, Listed::Off];
+        assert_eq!(all.map(|it| code(it, None)), ["200", "503", "200", "404"]);
+        assert_eq!(all.map(|it| code(it, Some(NotAccepting::NoQuorum))), ["200", "503", "503", "404"]);
     }
 }

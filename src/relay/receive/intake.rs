@@ -138,6 +138,11 @@ impl Intake {
         lock(&self.ids).next_id(committed, cluster, now)
     }
 
+    /// Returns the part of the receive memory that is in use, and the whole, in one unit.
+    pub fn memory_in_use(&self) -> (usize, usize) {
+        self.memory.in_use()
+    }
+
     /// Returns the memory budget of messages being received.
     pub(crate) fn memory(&self) -> &ReceiveMemory {
         &self.memory

@@ -151,6 +151,21 @@ pub struct Readiness {
     pub from_peers: Arc<Reloadable<Option<NotAccepting>>>,
     /// Counts the open sessions.
     pub sessions: Arc<SessionLimits>,
+    /// Whether senders are given this node's address.
+    pub listed: Arc<Reloadable<Listed>>,
+}
+
+/// A node's place in the addresses that a fleet has chosen for senders.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Listed {
+    /// The node does not steer.
+    Off,
+    /// It knows of no current choice.
+    Undecided,
+    /// It is among them.
+    Yes,
+    /// It is not.
+    No,
 }
 
 impl Readiness {

@@ -11,6 +11,8 @@ use super::{Gauges, Series, quoted};
 use crate::operations::Operations;
 use crate::operations::datacenters::status::{ClusterLine, KeeperLine};
 use crate::operations::fleet_health;
+use crate::operations::steering::availability::MONTH_S;
+use crate::operations::steering::outlook::SteeringLine;
 
 /// One cluster.
 #[derive(Default)]
@@ -25,7 +27,7 @@ struct Datacenter {
 /// A gauge of each cluster: its name, its help, and its value if that is known.
 type Column = (&'static str, &'static str, fn(&Datacenter) -> Option<u64>);
 
-const COLUMNS: [Column; 12] = [
+const COLUMNS: [Column; 18] = [
     ("primary", "Whether the datacenter owns the settings.", |it| Some(it.line.primary.into())),
     ("silent", "Whether the datacenter should answer with a leader, and does not.", |it| {
         Some((!it.line.is_working() && !matches!(&*it.line.state, "invited" | "lost")).into())
@@ -42,11 +44,31 @@ const COLUMNS: [Column; 12] = [
         Some(it.heard()?.why_no_copies.is_none().into())
     }),
     ("settings_current", "Whether it has all settings.", |it| Some(it.heard()?.has_settings().into())),
+    ("listed_addresses", "Its addresses that senders are given.", |it| {
+        Some(it.line.steering.listed.as_ref()?.len() as u64)
+    }),
+    ("load_percent", "The highest load of its nodes.", |it| Some(it.line.steering.load_percent?.into())),
+    ("flapping", "Whether it failed twice without a healthy minute between.", |it| {
+        Some(it.steered()?.flapping.into())
+    }),
+    ("failing_addresses", "Addresses of its ready nodes that fail the probes.", |it| {
+        Some(it.steered()?.failing_addresses.len() as u64)
+    }),
+    ("name_server_failing", "Whether the last update of its name server failed.", |it| {
+        Some(it.steered()?.name_server_trouble.is_some().into())
+    }),
+    ("wrong_clocks", "Its nodes whose clocks are over 30 s off.", |it| {
+        Some(it.steered()?.wrong_clocks.len() as u64)
+    }),
 ];
 
 impl Datacenter {
     fn heard(&self) -> Option<&ClusterLine> {
         Some(&self.line).filter(|line| line.is_heard())
+    }
+
+    fn steered(&self) -> Option<&SteeringLine> {
+        Some(&self.line.steering).filter(|it| it.listed.is_some())
     }
 
     fn led(&self) -> Option<&ClusterLine> {
@@ -77,6 +99,15 @@ pub(in crate::admin) fn text(operations: &Operations) -> String {
         "Messages that this leader holds for want of a lease. 0 on a follower.",
         held as u64,
     );
+    if let Some(month) = operations.steering.availability(MONTH_S).filter(|it| it.measured_s > 0) {
+        out.one(
+            "fleet_available",
+            "Whether a listed address passed its probe 15 s ago.",
+            (!month.is_down()).into(),
+        );
+        out.one("fleet_measured_seconds", "Time of the last 30 days that was measured.", month.measured_s);
+        out.one("fleet_unavailable_seconds", "The part of it without a passed probe.", month.unavailable_s);
+    }
     out.0
 }
 

@@ -32,6 +32,8 @@ use super::upkeep::unknown;
 use crate::operations::context::{Operations, restoring};
 use crate::operations::error::OperationError::{self, Incomplete, Invalid, LevelTooLow, Refused};
 
+/// Silence after which a cluster of a new fleet is taken over without an operator.
+const TAKE_OVER_AFTER_MS: u64 = 120_000;
 /// Time for a connection to another cluster's link.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -101,7 +103,8 @@ impl Operations {
             ..FleetMember::default()
         };
         let id = u64::from(clock::random()) << 32 | u64::from(clock::random());
-        let roster = Roster::found(id, region, founder);
+        let mut roster = Roster::found(id, region, founder);
+        roster.policy.take_over_after_ms = Some(TAKE_OVER_AFTER_MS);
         self.fleet().join(0, roster.clone(), ClusterTime(0)).await.map_err(unknown)?;
         Ok(Place::of(&roster, 0, false))
     }

@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use holdfast_core::queue::fleet::ClusterState;
-use holdfast_core::text::{counted, short_duration};
+use holdfast_core::text::{counted, exact_duration, short_duration};
 use serde::{Deserialize, Serialize};
+
+use crate::operations::steering::outlook::SteeringLine;
 
 /// Time without a report after which a cluster is silent.
 pub(super) const SILENT_MS: u64 = 5000;
@@ -96,6 +98,9 @@ pub struct ClusterLine {
     pub egress: BTreeSet<IpAddr>,
     /// The addresses at which senders reach it.
     pub public: BTreeSet<IpAddr>,
+    /// Its part in steering.
+    #[serde(flatten)]
+    pub steering: SteeringLine,
 }
 
 /// How far a keeper has followed a home.
@@ -135,7 +140,12 @@ pub(super) fn state_word(state: ClusterState) -> &'static str {
 impl KeeperLine {
     /// True if it lacks changes for longer than mail in flight explains.
     pub fn is_behind(&self) -> bool {
-        self.behind_ms.is_none_or(|ms| ms >= BEHIND_MS)
+        self.behind_ms.is_none() || self.is_lagging()
+    }
+
+    /// True if it is behind, and not merely uncompared since an election.
+    pub fn is_lagging(&self) -> bool {
+        self.behind_ms.is_some_and(|ms| ms >= BEHIND_MS)
     }
 }
 
@@ -197,6 +207,10 @@ impl FleetStatus {
         let notes = Vec::from_iter(self.clusters.iter().filter_map(|line| self.next_step(line)));
         self.problems.splice(..0, problems);
         self.notes.splice(..0, notes);
+        for line in &self.clusters {
+            self.problems.extend(line.steering.problems(&line.name));
+            self.notes.extend(line.steering.notes(&line.name, line.state == "open" && line.is_working()));
+        }
     }
 
     fn problems_of(&self, line: &ClusterLine) -> Vec<String> {
@@ -258,10 +272,17 @@ impl FleetStatus {
                     "if {name} is down, {} can take its mail over without a witness: holdfast fleet take-over {name} --force",
                     self.asked
                 ),
-                _ => format!(
-                    "{name} can be taken over by {}: holdfast fleet take-over {name}",
-                    line.heir.as_ref()?
-                ),
+                others => {
+                    let heir = line.heir.as_ref()?;
+                    let after = self.timers.take_over_after_ms.filter(|_| others > 1).map(exact_duration);
+                    let unasked = after.map(|after| {
+                        format!("\n{heir} does so by itself once no cluster has heard {name} for {after}")
+                    });
+                    format!(
+                        "{name} can be taken over by {heir}: holdfast fleet take-over {name}{}",
+                        unasked.unwrap_or_default()
+                    )
+                }
             },
         })
     }
@@ -291,6 +312,8 @@ fn each_fault_is_a_problem() {
     assert_eq!(judged(|it| it.keepers[0].behind_ms = Some(9000)), "la is 9s behind lv, and lacks 3 changes");
     assert!(judged(|it| it.keepers[0].behind_ms = None).contains("not been compared"));
     assert!(judged(|it| (it.primary, it.leader) = (true, None)).contains("no setting changes"));
+    assert!(judged(|it| it.steering.flapping = true).contains("lv is flapping"));
+    assert!(judged(|it| it.steering.load_percent = Some(90)).contains("high load"));
     assert!(judged(|it| it.alone = true).contains("stands alone"));
     assert!(judged(|it| it.settings = "behind".into()).contains("settings"));
     assert!(judged(|it| it.why_no_copies = Some("full".into())).contains("takes no copies"));

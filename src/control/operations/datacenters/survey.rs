@@ -14,6 +14,7 @@ use super::facts::ClusterFacts;
 use super::status::{ClusterLine, FleetStatus, KeeperLine, Links, Timers, state_word};
 use crate::operations::context::Operations;
 use crate::operations::error::OperationError;
+use crate::operations::steering::availability::Availability;
 
 /// Time for a change of the roster to show in the other clusters' reports.
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(8);
@@ -43,7 +44,8 @@ impl Operations {
         };
         for (&number, member) in roster.members.iter().filter(|(number, it)| *number == own || !it.is_removed)
         {
-            let mut line = roster_line(roster, number);
+            let mut line =
+                ClusterLine { steering: self.steering.line(number), ..roster_line(roster, number) };
             // An authority counts once each cluster that has joined was heard to know it.
             let keepers = roster.present().filter(|(_, it)| it.is_keeper());
             let views =
@@ -83,6 +85,17 @@ impl Operations {
         status.notes.extend(self.fleet_drift());
         status.judge();
         Ok(status)
+    }
+
+    /// Returns the measured availability of the last `span_s`.
+    ///
+    /// # Errors
+    /// If this cluster is in no fleet, or this node does not steer.
+    pub fn fleet_availability(&self, span_s: u64) -> Result<Availability, OperationError> {
+        self.fleet_table()?;
+        let remedy =
+            "nothing is measured: set [fleet] probe = true and `public` in all node files, and send SIGHUP";
+        self.steering.availability(span_s).ok_or_else(|| OperationError::Refused(remedy.into()))
     }
 
     /// Shakes hands with each node of the other clusters.

@@ -1,10 +1,11 @@
-//! The cluster page: one verdict, then mail, nodes, certificates and drills.
+//! The cluster page: one verdict, then the fleet, mail, nodes, certificates and drills.
 
+use holdfast_core::text::short_duration;
 use holdfast_relay::clock;
 use holdfast_relay::tenancy::Timestamp;
 use holdfast_relay::tenancy::flow::{Flow, WaitingDomain};
 
-use crate::customers::cluster::{ClusterOverview, DrillRecord, Expiry, Verdict};
+use crate::customers::cluster::{Availability, ClusterOverview, DrillRecord, Expiry, Verdict};
 use crate::customers::cluster_health::{CertificateInUse, ClusterNode, Health};
 use crate::customers::datacenters::Datacenter;
 use crate::panel::flow;
@@ -13,6 +14,8 @@ use crate::panel::prelude::*;
 const REFRESH_S: u64 = 30;
 /// Waiting domains that show without a click. More would push the nodes far down on a phone.
 const DOMAINS_UNFOLDED: usize = 4;
+/// The newest gaps that the page lists.
+const GAPS_SHOWN: usize = 5;
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.page("/cluster", show).without_quorum();
@@ -27,12 +30,13 @@ async fn show(cx: Context) -> PageResult {
     };
     let body = html! {
         (verdict(&cluster))
+        @if !cluster.datacenters.is_empty() { (ui::card("Datacenters", datacenters(&cluster.datacenters))) }
+        @if let Some(month) = &cluster.availability { (ui::card("Availability, last 30 days", availability(month))) }
         @if let Some(mail) = &cluster.mail {
             (ui::card(title, flow::last_day(mail)))
             @if mail.waiting > 0 { (ui::card("Waiting mail", waiting(mail))) }
         }
         @if let Some(own) = cluster.datacenters.iter().find(|it| it.answers_here) {
-            (ui::card("Datacenters", datacenters(&cluster.datacenters)))
             (ui::card(&format!("Nodes in {}", own.name), nodes(&cluster)))
         } @else {
             (ui::card("Nodes", nodes(&cluster)))
@@ -118,10 +122,37 @@ fn datacenters(all: &[Datacenter]) -> Markup {
                 @if it.is_primary { (ui::badge(Tone::Info, "Primary")) " " }
                 (ui::badge(tone, if it.takes_mail { "Takes mail" } else { "Takes no mail" }))
             }
-            @if let Some(remark) = &it.remark { div.muted.small { "It " (remark) "." } }
+            div.muted.small {
+                @if let Some(remark) = &it.remark { div { "It " (remark) "." } }
+                @match it.listed.as_deref() {
+                    Some([]) => div { "Not listed for senders" },
+                    Some(addresses) => div { "Listed: " (list(addresses)) },
+                    None => {}
+                }
+                @if !it.behind.is_empty() { div { "Behind " (it.behind.join(" and ")) } }
+            }
         }
     };
     html! { ul.tiles id="datacenters" { @for it in all { li { (tile(it)) } } } }
+}
+
+fn availability(month: &Availability) -> Markup {
+    let figures = vec![
+        ("Available", month.share().unwrap_or_default()),
+        ("Unavailable", short_duration(month.unavailable_s)),
+    ];
+    html! {
+        div id="availability" { (ui::stats(figures)) }
+        @if !month.gaps.is_empty() {
+            ul.entries { @for gap in month.gaps.iter().rev().take(GAPS_SHOWN) { li {
+                div.tile-head { span { (ui::time(gap.from_unix_s)) } " " (ui::badge(Tone::Bad, &short_duration(gap.seconds))) }
+            } } }
+        }
+        p.muted.small {
+            @if month.gaps.len() > GAPS_SHOWN { "These are the latest of " (month.gaps.len()) " gaps. " }
+            "Probed every 5 seconds since " (ui::time(month.from_unix_s)) "."
+        }
+    }
 }
 
 fn nodes(cluster: &ClusterOverview) -> Markup {

@@ -12,7 +12,7 @@ pub(crate) const STEP_BYTES: usize = 32 << 10;
 pub(crate) struct ReceiveMemory {
     shared: Arc<Semaphore>,
     reserved: Arc<Semaphore>,
-    short_below: usize,
+    shared_steps: usize,
 }
 
 impl ReceiveMemory {
@@ -21,12 +21,17 @@ impl ReceiveMemory {
         let steps = bytes as usize / STEP_BYTES;
         let shared = steps - steps / 4;
         let semaphore = |steps| Arc::new(Semaphore::new(steps));
-        ReceiveMemory { shared: semaphore(shared), reserved: semaphore(steps / 4), short_below: shared / 4 }
+        ReceiveMemory { shared: semaphore(shared), reserved: semaphore(steps / 4), shared_steps: shared }
     }
 
     /// Whether most of what strangers may have is taken.
     pub(crate) fn is_short(&self) -> bool {
-        self.shared.available_permits() < self.short_below
+        self.shared.available_permits() < self.shared_steps / 4
+    }
+
+    /// Returns the steps in use of those that strangers may have, and their number.
+    pub(crate) fn in_use(&self) -> (usize, usize) {
+        (self.shared_steps - self.shared.available_permits(), self.shared_steps)
     }
 
     /// Waits for a step.

@@ -1,0 +1,100 @@
+//! A leader's updates of name servers: its own datacenter's, and that of a silent cluster whose heir it is.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use holdfast_core::queue::fleet::{ClusterNumber, FleetTable};
+use holdfast_relay::clock;
+use holdfast_relay::config::fleet::DnsUpdateSection;
+use holdfast_relay::dns::update::{self, Records};
+
+use super::note::Server;
+use crate::operations::context::Operations;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Pause between two checks of a server whose records need no change.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Pause after a failed update.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// What is to be published, and how.
+#[derive(Clone, PartialEq)]
+struct Wanted {
+    settings: DnsUpdateSection,
+    records: Records,
+}
+
+impl Operations {
+    /// Returns the records, if this node leads and has a current listing.
+    fn wanted_records(&self) -> Option<(Wanted, FleetTable)> {
+        let (fleet, table) = self.cluster.leading().and_then(|_| self.steered())?;
+        let (settings, state) = (fleet.dns?, self.steering.state());
+        let listing = state.current_listing()?;
+        let keys = settings.tlsa.then(|| (fleet.public_port.get(), listing.keys()));
+        Some((Wanted { settings, records: Records { addresses: listing.addresses(), keys } }, table))
+    }
+
+    async fn update_name_server(&self, server: SocketAddr, wanted: &Wanted) -> Result<(), String> {
+        let unix_s = self.steering.state().unix_s();
+        update::publish(server, &wanted.settings, &wanted.records, unix_s).await
+    }
+
+    /// Keeps the records on this datacenter's server current.
+    pub(super) async fn publish_own(&self) {
+        let mut last: Option<(Wanted, Instant)> = None;
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let Some((wanted, _)) = self.wanted_records() else {
+                (last, self.steering.state().server) = (None, None);
+                continue;
+            };
+            if last.as_ref().is_some_and(|(sent, due)| *sent == wanted && clock::now() < *due) {
+                continue;
+            }
+            let address = wanted.settings.address();
+            let trouble = self.update_name_server(address, &wanted).await.err();
+            let keys = wanted.records.keys.clone().filter(|_| trouble.is_none()).unwrap_or_default().1;
+            let before =
+                self.steering.state().server.replace(Server { address, trouble: trouble.clone(), keys });
+            match (before.and_then(|it| it.trouble), &trouble) {
+                (None, Some(why)) => tracing::warn!("fleet: the name server at {address} {why}"),
+                (Some(_), None) => tracing::info!("fleet: the name server at {address} takes updates again"),
+                _ => {}
+            }
+            last =
+                Some((wanted, clock::after(if trouble.is_some() { RETRY_INTERVAL } else { CHECK_INTERVAL })));
+        }
+    }
+
+    /// Sends each change once to the server of a silent cluster. More would contend with that cluster, if it lives.
+    pub(super) async fn publish_as_heir(&self) {
+        let mut sent: BTreeMap<SocketAddr, Wanted> = BTreeMap::new();
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let Some((wanted, table)) = self.wanted_records() else { continue };
+            let servers = self.inherited_servers(&table);
+            sent.retain(|server, records| servers.contains(server) && *records == wanted);
+            for server in servers {
+                if sent.contains_key(&server) {
+                    continue;
+                }
+                // A dark datacenter's server is expected to fail, and its silence is reported already.
+                match self.update_name_server(server, &wanted).await {
+                    Ok(()) => drop(sent.insert(server, wanted.clone())),
+                    Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
+                }
+            }
+        }
+    }
+
+    fn inherited_servers(&self, table: &FleetTable) -> Vec<SocketAddr> {
+        let state = self.steering.state();
+        let is_heard = |number: ClusterNumber| state.outlook.0.contains_key(&number);
+        let is_mine =
+            |number| table.roster.heir_of(number).is_none_or(|heir| heir == table.own || !is_heard(heir));
+        let silent =
+            state.kept.listing.clusters.iter().filter(|(number, _)| !is_heard(**number) && is_mine(**number));
+        silent.filter_map(|(_, cluster)| cluster.server).collect()
+    }
+}
