@@ -247,3 +247,51 @@ groups:
         annotations:
           summary: "{{ $labels.datacenter }} was taken over, and has not returned."
           runbook: src/docs/alerts.md#holdfastdatacenterlost
+
+      - alert: HoldfastFleetUnavailable
+        expr: max(holdfast_fleet_available) == 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "No listed address passes the probes."
+          runbook: src/docs/alerts.md#holdfastfleetunavailable
+
+      - alert: HoldfastProbesFailing
+        expr: max by (datacenter) (holdfast_fleet_failing_addresses) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.datacenter }} is ready, but a public address does not answer."
+          runbook: src/docs/alerts.md#holdfastprobesfailing
+
+      - alert: HoldfastDatacenterFlapping
+        expr: max by (datacenter) (holdfast_fleet_flapping) == 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.datacenter }} keeps failing and returning."
+          runbook: src/docs/alerts.md#holdfastdatacenterflapping
+
+      - alert: HoldfastDatacenterLoaded
+        expr: max by (datacenter) (holdfast_fleet_load_percent) > 85
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.datacenter }} uses over 85 % of a limit."
+          runbook: src/docs/alerts.md#holdfastdatacenterloaded
+
+      - alert: HoldfastNameServerFailing
+        expr: max by (datacenter) (holdfast_fleet_name_server_failing) == 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The name server of {{ $labels.datacenter }} takes no updates."
+          runbook: src/docs/alerts.md#holdfastnameserverfailing
+
+      - alert: HoldfastClockWrong
+        expr: max by (datacenter) (holdfast_fleet_wrong_clocks) > 0
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A clock in {{ $labels.datacenter }} is over 30 s off."
+          runbook: src/docs/alerts.md#holdfastclockwrong

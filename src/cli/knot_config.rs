@@ -1,4 +1,4 @@
-//! `holdfast fleet knot-config`: prints the configuration of a Knot server that takes this node's updates.
+//! `holdfast fleet knot-config`: prints the configuration of a Knot server for `[fleet.dns]`.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -1,7 +1,7 @@
 //! Publishes addresses and keys on a name server, by signed dynamic updates (RFC 2136) over TCP.
 //!
-//! One message replaces all of a name's sets that differ, so no answer is ever empty. It is sent even
-//! if none differs, so that a wrong key shows before it matters.
+//! One message replaces all of a name's sets that differ, so no answer is ever empty. It is sent
+//! even if none differs, so that a wrong key shows before it matters.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};

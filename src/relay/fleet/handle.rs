@@ -13,6 +13,7 @@ use holdfast_core::queue::message::ClusterTime;
 
 use super::context::{FleetContext, FleetSettings, NoteSource};
 use super::first_copy::FirstCopy;
+use super::greylist::GreylistForwarder;
 use super::link::{Link, LinkError, Service};
 use super::peers::{AWAY_AFTER, Heard};
 use super::takeover::{self, TakeOver};
@@ -167,6 +168,11 @@ impl Fleet {
     /// Begins the copies of a client's message.
     pub(crate) fn first_copy(&self) -> FirstCopy {
         FirstCopy::new(self.0.clone())
+    }
+
+    /// Creates a sender of this node's greylist batches.
+    pub(crate) fn greylist_forwarder(&self) -> GreylistForwarder {
+        GreylistForwarder::new(self.0.clone())
     }
 
     /// Returns why the fleet keeps this cluster, whose state is `queue`, from taking mail.

@@ -1,4 +1,5 @@
-//! Answers the other clusters' requests of custody. Any node takes copies; the rest needs a leader.
+//! Answers the other clusters' requests of custody. Any node takes copies and batches of the
+//! greylist; the rest needs a leader.
 
 use std::sync::Arc;
 
@@ -12,6 +13,7 @@ use holdfast_storage::codec;
 
 use super::closing::close_if_quiet;
 use super::context::FleetContext;
+use super::greylist;
 use super::link::{Caller, Service};
 use super::reports::{own_report, why_no_room};
 use super::tenure::Tenure;
@@ -73,6 +75,10 @@ async fn answer(context: &FleetContext, caller: ClusterNumber, request: &Bytes) 
         Request::List { after, until } => {
             leading()?;
             list(context, caller, after, until).await?
+        }
+        Request::Greylist { triplets, networks } => {
+            greylist::learn(context, triplets, networks).await?;
+            Answer::Verdict(Verdict::Done)
         }
     })
 }

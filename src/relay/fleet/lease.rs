@@ -28,7 +28,8 @@ pub(super) async fn renew(context: Arc<FleetContext>, tenure: Arc<Tenure>, keepe
         let (wanted, asked_at) = (epoch(), clock::now());
         let is_fresh = granted.is_some_and(|(epoch, at)| epoch == wanted && asked_at < at + RENEW_INTERVAL);
         // A deposed leader's requests would keep its cluster from being taken over.
-        if !is_fresh && context.leading().is_some_and(|leading| leading.term == tenure.term) {
+        let is_leading = || context.leading().is_some_and(|leading| leading.term == tenure.term);
+        if !is_fresh && is_leading() && !may_have_closed(&context, wanted) {
             let request = Request::Lease { epoch: wanted }.encode(&[]);
             if context.ask((keeper, 0), Service::Report, request, TIMEOUT).await == Ok(Answer::Granted) {
                 granted = Some((wanted, asked_at));
@@ -37,6 +38,19 @@ pub(super) async fn renew(context: Arc<FleetContext>, tenure: Arc<Tenure>, keepe
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
+}
+
+/// True while a keeper has not been asked for its report, or has reported `epoch` as closed.
+///
+/// Two clusters that were taken over by force would otherwise grant each other leases when they return.
+fn may_have_closed(context: &FleetContext, epoch: u32) -> bool {
+    let Some(own) = context.view(|fleet| fleet.own) else { return true };
+    context.keepers().into_iter().any(|keeper| {
+        context.peer(keeper, |peer| match &peer.heard {
+            Some(heard) => heard.report.roster.standing(own).epoch > epoch,
+            None => peer.failure.is_none(),
+        })
+    })
 }
 
 /// Tells the queue whether it is isolated and must hold shared mail.

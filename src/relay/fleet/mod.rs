@@ -15,6 +15,7 @@
 //! | `lease`, `grants` | the right to deliver shared mail, at the home and at a keeper |
 //! | `closing`, `takeover`, `sweep` | closing an epoch; a whole takeover or drain; adopting and sharing |
 //! | `settings` | routes, lists and records, the same in all clusters |
+//! | `greylist` | the greylist's batches, to and from the other clusters |
 //! | `upkeep` | standing alone, and takeovers without an operator |
 
 mod batches;
@@ -27,6 +28,7 @@ mod dispatch;
 mod findings;
 mod first_copy;
 mod grants;
+mod greylist;
 mod handle;
 mod keeper;
 mod lease;

@@ -8,6 +8,7 @@ use bincode::{Decode, Encode};
 use holdfast_core::queue::MessageId;
 use holdfast_core::queue::fleet::{ClusterNumber, Listed, Roster, SharedRow, Update, Verdict};
 use holdfast_core::queue::pieces::PieceRef;
+use holdfast_core::queue::tables::greylist::GreylistKey;
 
 /// How far a keeper is behind a home.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode)]
@@ -93,6 +94,11 @@ pub(super) enum Request {
         after: Option<MessageId>,
         until: Option<MessageId>,
     },
+    /// Brings new rows of the caller's greylist.
+    Greylist {
+        triplets: Vec<GreylistKey>,
+        networks: Vec<GreylistKey>,
+    },
 }
 
 /// An answer.
@@ -134,5 +140,20 @@ impl Request {
         let head = rest.get(..u32::from_le_bytes(*length) as usize)?;
         let request = holdfast_storage::codec::decode("request", head).ok()?;
         Some((request, bytes.slice(length.len() + head.len()..)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Pins the numbers of requests. A node refuses one that a later version has appended.
+    #[test]
+    fn requests_keep_their_numbers_and_an_unknown_one_is_refused() {
+        assert_eq!(Request::List { after: None, until: None }.encode(&[])[..], [3, 0, 0, 0, 6, 0, 0]);
+        let batch = Request::Greylist { triplets: vec![GreylistKey(9)], networks: Vec::new() };
+        assert_eq!(batch.encode(&[])[..], [4, 0, 0, 0, 7, 1, 9, 0]);
+        assert_eq!(Request::decode(&batch.encode(&[])), Some((batch, bytes::Bytes::new())));
+        assert_eq!(Request::decode(&vec![4, 0, 0, 0, 200, 1, 9, 0].into()), None);
     }
 }

@@ -1,6 +1,6 @@
 //! Pure. The record of the intervals in which a listed address took mail.
 //!
-//! Only success is recorded, so records merge by union, and an interval without a witness counts as down.
+//! Only success is recorded, so records merge by union. An interval without a witness is down.
 
 use serde::{Deserialize, Serialize};
 

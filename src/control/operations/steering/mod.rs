@@ -1,7 +1,7 @@
-//! Steering of senders: which addresses are listed, their records in DNS, and the measured availability.
+//! Steering of senders: the listed addresses, their records in DNS, and the measured availability.
 //!
-//! It runs only with `[fleet] probe` or `[fleet.dns]`, and no message waits for it. Nothing of it is in
-//! the log: leaders exchange notes, and the lowest cluster that can decides for all (decision 13).
+//! It runs only with `[fleet] probe` or `[fleet.dns]`, and no message waits for it. Nothing of it
+//! is in the log: leaders exchange notes, and one of them decides for all (decision 13).
 //!
 //! | file | content |
 //! | --- | --- |

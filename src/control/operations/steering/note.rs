@@ -1,4 +1,4 @@
-//! Pure. What nodes and leaders tell each other about steering. The field names are part of both protocols.
+//! Pure. The notes of nodes and leaders on steering. The field names are part of both protocols.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

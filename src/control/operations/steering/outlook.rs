@@ -1,4 +1,4 @@
-//! Pure. The fleet as its leaders' recent notes show it: who decides, each node's health, and the faults.
+//! Pure. The fleet as its leaders' recent notes show it: the decider, health and faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};

@@ -1,4 +1,4 @@
-//! A leader's updates of name servers: its own datacenter's, and that of a silent cluster whose heir it is.
+//! A leader's updates of name servers: its own datacenter's, and that of a silent cluster.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

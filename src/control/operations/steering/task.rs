@@ -1,4 +1,4 @@
-//! The turn that each steering node takes every second: it tells its facts, reads the notes, and may decide.
+//! The turn that each steering node takes every second: it reads the notes, and may decide.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

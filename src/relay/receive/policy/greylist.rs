@@ -1,7 +1,8 @@
 //! Greylisting (RFC 6647): defers an untrusted client until it retries, at any node.
 //!
 //! `queue::tables::greylist` decides each attempt. This file commits new rows in batches, after the
-//! reply. If a batch is lost, the sender has to retry once more.
+//! reply, and forwards them to the other clusters of a fleet. If a batch is lost, the sender has to
+//! retry once more.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -93,6 +94,7 @@ impl GreylistPolicy {
 
     /// Has the cluster remember what was noted, for as long as the node runs.
     pub async fn run(self: Arc<Self>) {
+        let mut other_clusters = self.intake.fleet().greylist_forwarder();
         loop {
             self.wake.notified().await;
             tokio::time::sleep(BATCH_INTERVAL).await;
@@ -108,6 +110,7 @@ impl GreylistPolicy {
                 self.wake.notify_one();
                 continue;
             }
+            other_clusters.forward(triplets.iter().copied().collect(), networks.iter().copied().collect());
             let mut pending = self.pending();
             pending.triplets.retain(|key| !triplets.contains(key));
             pending.networks.retain(|key| !networks.contains(key));

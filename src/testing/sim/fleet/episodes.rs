@@ -22,6 +22,8 @@ use crate::testing::sim::world::World;
 const SECOND: Duration = Duration::from_secs(1);
 /// Time after its last request for which a cut-off home delivers: its lease, and its clock's drift.
 const LEASE: Duration = Duration::from_millis(10_500);
+/// Time that suffices for an election, but not to give up on all three nodes of a silent cluster.
+const SURVIVOR_UNHEARD: Duration = Duration::from_millis(2500);
 
 /// An episode. Those before `Burn` end without a takeover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,8 +41,11 @@ pub(super) enum Episode {
     Isolate,
     RestoreAfterTakeover,
     BothGone,
+    /// As `BothGone`, but the two reach each other before they reach the survivor.
+    BothReturnFirst,
 }
 
+/// The episodes that seeds choose from.
 pub(super) const EPISODES: [Episode; 13] = {
     use Episode::*;
     [
@@ -286,7 +291,7 @@ pub(super) fn play(world: &mut World, episode: Episode, place: u64) -> Result<()
             evidence(world, |it| it.is_deferring = false);
             wait(world, 0, 10_000)?;
         }
-        Episode::BothGone => {
+        Episode::BothGone | Episode::BothReturnFirst => {
             let gone = [other, 3 - place - other];
             gone.iter().for_each(|place| power_off(world, *place));
             // The two may come back together, and the third does not know what they missed.
@@ -297,13 +302,19 @@ pub(super) fn play(world: &mut World, episode: Episode, place: u64) -> Result<()
                 let nodes = world.running();
                 nodes.values().all(|node| lock(&node.queue).holdings().shared.is_empty())
             })?;
+            if episode == Episode::BothReturnFirst {
+                isolate(world, place);
+                world.boot_all();
+                world.go_on(SURVIVOR_UNHEARD)?;
+            }
         }
     }
     mend(world);
     world.boot_all();
     evidence(world, |it| it.is_deferring = false);
     operator::wait_until_well(world)?;
-    let may_be_alone = matches!(episode, Episode::Alone | Episode::Isolate | Episode::BothGone);
+    let may_be_alone =
+        matches!(episode, Episode::Alone | Episode::Isolate | Episode::BothGone | Episode::BothReturnFirst);
     match may_be_alone || evidence(world, |it| it.alone_until) == alone_until {
         true => Ok(()),
         false => Err("a cluster stood alone although it had a keeper".into()),

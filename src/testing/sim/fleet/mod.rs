@@ -109,3 +109,9 @@ fn p2_the_250_waits_for_a_second_datacenter() {
 fn p3_late_pieces_are_erased_at_a_keeper() {
     seeded(18, || run(18, |world| vec![(Episode::Alone, world.chance.below(3))])).unwrap();
 }
+
+/// Two clusters that the third has taken over by force must not deliver on each other's leases.
+#[test]
+fn p4_clusters_that_return_together_deliver_nothing_twice() {
+    seeded(110, || run(110, |_| vec![(Episode::BothReturnFirst, 2)])).unwrap();
+}
