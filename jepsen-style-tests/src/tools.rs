@@ -68,8 +68,13 @@ pub(crate) fn lane() -> u16 {
 /// # Panics
 /// If it says nothing.
 pub fn ready(health: &str) -> String {
+    get(health, "/ready")
+}
+
+/// The whole response of a node's `[smtp] health` for a path.
+pub(crate) fn get(health: &str, path: &str) -> String {
     let (mut stream, mut said) = (TcpStream::connect(health).expect("it listens"), String::new());
-    stream.write_all(b"GET /ready HTTP/1.0\r\n\r\n").expect("it takes a question");
+    stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).expect("it takes a question");
     stream.read_to_string(&mut said).expect("it answers");
     said
 }

@@ -122,8 +122,13 @@ impl Fleet {
         words.extend(region.into_iter().flat_map(|(_, region)| ["--region", region]));
         let machine = self.network.machine(index as u64 + 1);
         let mut nodes = Nodes::prepare_datacenter(base_port, machine, &words, |id, text| {
-            (self.setup.edit)(name, id, add_panel(id, self.network.node_file(base_port, id, text)))
+            let text =
+                self.setup.add_public(index as u64 + 1, id, self.network.node_file(base_port, id, text));
+            (self.setup.edit)(name, id, add_panel(id, text))
         });
+        if let Some(library) = &self.setup.faketime {
+            nodes.with_clocks(library.clone());
+        }
         for id in (1..=3).filter(|_| self.setup.has_small_disks) {
             hosts::mount_disk(&nodes.data(id), DISK_MIB).expect("a disk of our own");
         }
@@ -141,10 +146,12 @@ impl Fleet {
         nodes.set_fleet_dir(&self.dir());
     }
 
-    /// Runs `fleet init` for the first datacenter, and `fleet add` and `fleet open` for the others.
+    /// Runs `fleet init` and `fleet set` for the first datacenter, and `fleet add` and `fleet open` for the others.
     pub fn form(&self) {
         let names = self.names();
         self.run(&names[0], &format!("fleet init {}", names[0]));
+        let silence = self.setup.take_over_after.map_or("never".into(), |it| format!("{}s", it.as_secs()));
+        self.run(&names[0], &format!("fleet set --take-over-after {silence}"));
         names[1..].iter().for_each(|name| self.add(&names[0], name));
         self.wait_well();
     }
@@ -405,7 +412,7 @@ pub(super) fn text_of(output: &Output) -> String {
 }
 
 /// Whether `condition`, which runs a command, came to hold.
-pub(super) fn polled(patience: Duration, mut condition: impl FnMut() -> bool) -> bool {
+pub fn polled(patience: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let deadline = Instant::now() + patience;
     while !condition() {
         if Instant::now() > deadline {

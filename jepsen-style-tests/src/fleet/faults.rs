@@ -24,7 +24,17 @@ impl Fleet {
         }
     }
 
-    /// Mends all links.
+    /// No packet enters or leaves a datacenter, whose nodes run on. Needs machines.
+    pub fn darken(&self, name: &str) {
+        self.network.hosts().darken(self.index(name) as u64 + 1).expect("the machine is ours");
+    }
+
+    /// Nobody outside a datacenter reaches its port 25. Needs machines.
+    pub fn close_port(&self, name: &str) {
+        self.network.hosts().close_port(self.index(name) as u64 + 1, 25).expect("the machine is ours");
+    }
+
+    /// Mends all links and ports.
     pub fn mend(&self) {
         self.network.mend();
     }

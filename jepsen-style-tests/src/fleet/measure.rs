@@ -15,7 +15,7 @@ use crate::checkers::evidence::milliseconds;
 use crate::checkers::fleet::datacenter_of;
 use crate::checkers::history::{History, Outcome, What};
 use crate::checkers::report::{part, summary};
-use crate::checkers::verdict::{self, Answer};
+use crate::checkers::verdict::{self, Answer, Judgement};
 use crate::folder::{self, keep_history};
 use crate::run::customer::Customer;
 use crate::tools::free_port;
@@ -24,6 +24,8 @@ use crate::tools::free_port;
 const BULK_PATIENCE: Duration = Duration::from_secs(1_800);
 /// The first milliseconds of a load, in which connections open.
 const WARM_UP_MS: u64 = 2_000;
+/// The silence after which `availability` lets a datacenter be taken over.
+const TAKE_OVER_AFTER: Duration = Duration::from_secs(20);
 
 /// What is measured.
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -40,6 +42,8 @@ enum Row {
     TakeOver,
     /// A full list of --copies copies, while mail flows
     List,
+    /// --minutes of faults, one datacenter at a time, with nobody to take over by hand
+    Availability,
 }
 
 /// The options of `fleet`.
@@ -51,7 +55,7 @@ pub struct Options {
     /// Clusters that `destroy` destroys
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=200))]
     rounds: u64,
-    /// Messages a second over all nodes, in `destroy`, `reply`, `erasure` and `list`
+    /// Messages a second over all nodes, in `destroy`, `reply`, `erasure`, `list` and `availability`
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..))]
     rate: u64,
     /// Length of each load of `reply` and `erasure`
@@ -66,10 +70,13 @@ pub struct Options {
     /// Copies that `list` lists
     #[arg(long, default_value_t = 1_000_000)]
     copies: u64,
+    /// Length of `availability`
+    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=1_440))]
+    minutes: u64,
     /// What chances are taken from
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Keeps the histories and logs of `destroy` and `reply`
+    /// Keeps the histories and logs of `destroy`, `reply` and `availability`
     #[arg(long, default_value = "target/runs")]
     dir: PathBuf,
 }
@@ -109,6 +116,7 @@ pub fn run(options: &Options) -> Result<bool, String> {
             Row::Rate => rate(options, &mut table)?,
             Row::TakeOver => take_over(options, &mut table)?,
             Row::List => list(options, &mut table)?,
+            Row::Availability => availability(options, &mut table)?,
         }
     }
     Ok(table.misses == 0)
@@ -135,6 +143,63 @@ fn keep(options: &Options, name: &str, nemeses: &[String], mut trial: Trial) -> 
     history
 }
 
+/// Judges a history, and prints what is wrong with it.
+fn judge(history: &History, nemeses: &[String]) -> Judgement {
+    let judgement = verdict::judge(history, nemeses);
+    eprintln!("{}", summary(&judgement));
+    for offence in judgement.offences.iter().take(20) {
+        eprintln!("{} {} ms {} {}", offence.promise, offence.at, offence.whom, offence.what);
+    }
+    judgement.conditions.iter().filter(|it| !it.is_met).for_each(|it| eprintln!("not seen: {}", it.what));
+    judgement
+}
+
+fn availability(options: &Options, table: &mut Table) -> Result<(), String> {
+    let setup = setup(&NAMES).apart(ROUND_TRIPS_MS).with_public_addresses();
+    let fleet = Fleet::start_with(setup.with_take_over_after(TAKE_OVER_AFTER));
+    if !NAMES.iter().all(|name| fleet.becomes_listed(name)) {
+        return Err("the new fleet does not list all datacenters".into());
+    }
+    let (mut trial, began) = (Trial::start(fleet, options.rate, options.seed), Instant::now());
+    let (mut unused, mut nemeses, mut is_well) = (Vec::new(), Vec::new(), true);
+    while is_well && began.elapsed() < Duration::from_mins(options.minutes) {
+        // Each fault has a turn before any has its next.
+        if unused.is_empty() {
+            unused = nemesis::unattended();
+        }
+        let nemesis = unused.swap_remove(trial.random.within(0, unused.len() as u64) as usize);
+        let victim = *trial.random.pick(&NAMES);
+        is_well = trial.inflict(&nemesis, victim) && trial.fleet.becomes_listed(victim);
+        nemeses.push(nemesis.name.to_string());
+        if is_well {
+            eprintln!("{:>12}{:?}", "", trial.fleet.availability(victim, began));
+        }
+    }
+    let (faults, minutes) = (nemeses.len(), began.elapsed().as_secs() / 60);
+    let views = NAMES.map(|at| trial.fleet.availability_until_now(at, began));
+    let worst = views.iter().max_by_key(|view| view.unavailable_s).expect("three datacenters");
+    nemeses.sort();
+    nemeses.dedup();
+    let judgement = judge(&keep(options, "availability", &nemeses, trial), &nemeses);
+    let lost = judgement.offences.iter().filter(|offence| offence.promise == "P1").count();
+    table.row(
+        &format!("{faults} faults of {} kinds in {minutes} minutes, one datacenter at a time", nemeses.len()),
+        &format!("{lost} of {} lost{}", judgement.acknowledged, if is_well { "" } else { "; ended unwell" }),
+        "0 lost",
+        lost == 0 && is_well,
+    );
+    let measured = format!("{} of {} s, in {} gaps", worst.unavailable_s, worst.measured_s, worst.gaps.len());
+    table.row("Unavailable in that run, by `fleet availability`", &measured, "0 s", worst.unavailable_s == 0);
+    let others = judgement.offences.len() - lost;
+    table.row(
+        "Duplicates and all other promises in that run",
+        &format!("{} duplicates; {others} violations", judgement.repeated),
+        "0 violations",
+        others == 0 && judgement.answer != Answer::Unknown,
+    );
+    Ok(())
+}
+
 fn destroy(options: &Options, table: &mut Table) {
     let fleet = Fleet::start_with(setup(&NAMES).apart(ROUND_TRIPS_MS));
     let (mut trial, burn) =
@@ -145,14 +210,7 @@ fn destroy(options: &Options, table: &mut Table) {
     });
     let (rounds, nemeses) = (rounds.count() as u64, [burn.name.to_string()]);
     let history = keep(options, "destroy", &nemeses, trial);
-    let judgement = verdict::judge(&history, &nemeses);
-    eprintln!("{}", summary(&judgement));
-    judgement
-        .offences
-        .iter()
-        .take(20)
-        .for_each(|o| eprintln!("{} {} ms {} {}", o.promise, o.at, o.whom, o.what));
-    judgement.conditions.iter().filter(|it| !it.is_met).for_each(|it| eprintln!("not seen: {}", it.what));
+    let judgement = judge(&history, &nemeses);
     let missing = judgement.offences.iter().filter(|offence| offence.promise == "P1");
     let (untold, lost): (Vec<_>, Vec<_>) = missing.partition(|offence| offence.whom.contains("/bounce"));
     let (acknowledged, notices) = (judgement.acknowledged, judgement.notices);

@@ -13,6 +13,8 @@
 //! | --- | --- |
 //! | `setup`, `datacenters` | what a fleet is made of; its clusters and the operator's commands |
 //! | `faults` | what befalls a datacenter or a link |
+//! | `public` | public addresses, those that are listed, and availability |
+//! | `zone`, `strangers` | its name servers and a resolver; Postfix and Exim, which send by them |
 //! | `trial`, `nemesis` | a fleet under load with its history; the faults of a run, each with its runbook |
 //! | `measure` | the figures of a fleet, each beside its target |
 
@@ -20,8 +22,12 @@ mod datacenters;
 mod faults;
 pub mod measure;
 pub mod nemesis;
+mod public;
 mod setup;
+pub mod strangers;
 pub mod trial;
+pub mod zone;
 
-pub use datacenters::{Fleet, PATIENCE};
+pub use datacenters::{Fleet, PATIENCE, polled};
+pub use public::{Addresses, Availability, Gap};
 pub use setup::Setup;

@@ -35,6 +35,16 @@ pub const ALL: [Nemesis; 12] = [
     new("drain", "it hands its mail over, and is opened again", drain),
 ];
 
+/// The faults of a fleet with public addresses that takes over by itself. Only the drain has an operator.
+pub(super) fn unattended() -> Vec<Nemesis> {
+    let needs_operator = ["burn", "return-empty", "restore", "recover"];
+    let public = [
+        new("darken-datacenter", "it loses network and power, is taken over, and returns", darken),
+        new("close-port", "it is well inside, but nobody reaches its port 25", close_port),
+    ];
+    ALL.into_iter().filter(|nemesis| !needs_operator.contains(&nemesis.name)).chain(public).collect()
+}
+
 /// The one of this name.
 pub fn named(name: &str) -> Option<Nemesis> {
     ALL.into_iter().find(|nemesis| nemesis.name == name)
@@ -96,7 +106,7 @@ fn lose(trial: &mut Trial, victim: &str, other: &str) {
     load(trial, victim);
     trial.begin(Some(victim), format!("{victim} is killed and taken over"));
     trial.fleet.kill(victim);
-    trial.fleet.take_over(other, victim);
+    take_over(trial, victim, other);
     trial.hold(victim);
     trial.fleet.restart(victim);
 }
@@ -106,8 +116,27 @@ fn isolate(trial: &mut Trial, victim: &str, other: &str) {
     trial.begin(Some(victim), format!("{victim} is cut off and taken over"));
     trial.fleet.isolate(victim);
     wait_silent(trial, victim, other);
-    trial.fleet.take_over(other, victim);
+    take_over(trial, victim, other);
     trial.hold(victim);
+    trial.fleet.mend();
+}
+
+fn darken(trial: &mut Trial, victim: &str, other: &str) {
+    load(trial, victim);
+    trial.begin(Some(victim), format!("{victim} goes dark and is taken over"));
+    trial.fleet.darken(victim);
+    trial.fleet.kill(victim);
+    take_over(trial, victim, other);
+    trial.hold(victim);
+    trial.fleet.mend();
+    trial.fleet.restart(victim);
+}
+
+fn close_port(trial: &mut Trial, victim: &str, other: &str) {
+    trial.begin(None, format!("port 25 of {victim} is closed"));
+    trial.fleet.close_port(victim);
+    polled(PATIENCE, || trial.fleet.listed(other, victim).is_empty());
+    trial.hold("");
     trial.fleet.mend();
 }
 
@@ -168,6 +197,14 @@ fn drain(trial: &mut Trial, victim: &str, other: &str) {
     trial.fleet.run(other, &format!("fleet drain {victim}"));
     trial.hold(victim);
     trial.fleet.run(other, &format!("fleet open {victim}"));
+}
+
+/// Waits for the takeover of a fleet that needs no operator, and commands that of any other.
+fn take_over(trial: &Trial, victim: &str, other: &str) {
+    match trial.fleet.setup.take_over_after {
+        Some(_) => trial.fleet.wait_status(other, victim, |line| line["state"] == "lost"),
+        None => drop(trial.fleet.take_over(other, victim)),
+    }
 }
 
 fn wait_silent(trial: &Trial, victim: &str, other: &str) {

@@ -1,5 +1,6 @@
 //! What a fleet is made of: its datacenters, the network between them, and their node files.
 
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -14,6 +15,8 @@ use crate::tools::lock;
 const CALLED: u16 = 6;
 /// Behind a relay, node N listens at its base port + `BEHIND` + N.
 const BEHIND: u16 = 26;
+/// The port of `/ready` and `/listed` at a public address.
+pub(super) const HEALTH_PORT: u16 = 8025;
 
 /// Changes the file of a datacenter's node.
 type Edit = Box<dyn Fn(&str, u64, String) -> String + Send>;
@@ -25,6 +28,9 @@ pub struct Setup {
     pub(super) has_small_disks: bool,
     has_relays: bool,
     pub(super) round_trips_ms: Option<[u64; 3]>,
+    has_public: bool,
+    pub(super) take_over_after: Option<Duration>,
+    pub(super) faketime: Option<PathBuf>,
     pub(super) regions: Vec<(String, String)>,
     pub(super) edit: Edit,
 }
@@ -38,6 +44,9 @@ impl Setup {
             has_small_disks: false,
             has_relays: true,
             round_trips_ms: None,
+            has_public: false,
+            take_over_after: None,
+            faketime: None,
             regions: Vec::new(),
             edit: Box::new(|_, _, text| text),
         }
@@ -64,6 +73,21 @@ impl Setup {
         Setup { round_trips_ms: Some(round_trips_ms), ..self }
     }
 
+    /// Each node also takes mail at port 25 of a public address, which all probe. Needs [`Setup::apart`].
+    pub fn with_public_addresses(self) -> Setup {
+        Setup { has_public: true, ..self }
+    }
+
+    /// A silent datacenter is taken over after this time. Otherwise only operators take over.
+    pub fn with_take_over_after(self, silence: Duration) -> Setup {
+        Setup { take_over_after: Some(silence), ..self }
+    }
+
+    /// Each node has a wall clock of its own, by this library.
+    pub fn with_clocks(self, faketime: PathBuf) -> Setup {
+        Setup { faketime: Some(faketime), ..self }
+    }
+
     /// Passes `--region` to the `init` of one datacenter.
     pub fn with_region(mut self, name: &str, region: &str) -> Setup {
         self.regions.push((name.into(), region.into()));
@@ -74,6 +98,22 @@ impl Setup {
     pub fn with_edit(self, edit: impl Fn(&str, u64, String) -> String + Send + 'static) -> Setup {
         Setup { edit: Box::new(edit), ..self }
     }
+
+    /// Adds the public address of node `id` of datacenter `number` to its file, if there is one.
+    pub(super) fn add_public(&self, number: u64, id: u64, text: String) -> String {
+        if !self.has_public {
+            return text;
+        }
+        let ip = public_address(number, id);
+        let smtp = format!("[smtp]\nhealth = \"{ip}:{HEALTH_PORT}\"\nlisten = [\"{ip}:25\", ");
+        let fleet = format!("[fleet]\npublic = [\"{ip}\"]\nprobe = true\n");
+        text.replace("[smtp]\nlisten = [", &smtp).replace("[fleet]\n", &fleet)
+    }
+}
+
+/// The public address of node `id` of datacenter `number`.
+pub(super) fn public_address(number: u64, id: u64) -> Ipv4Addr {
+    Hosts::address(10 * number + id)
 }
 
 /// What lies between the datacenters, which it numbers from 1.
@@ -109,7 +149,13 @@ impl Network {
             };
             return Network::Loopback(Relays::with(&listeners, 0, Box::new(who)).expect("free ports"), dirs);
         };
-        let hosts = HOSTS.get_or_init(|| Hosts::new(3, Some(0)).expect("machines of our own"));
+        let hosts = HOSTS.get_or_init(|| {
+            let hosts = Hosts::new(3, Some(0)).expect("machines of our own");
+            for (number, id) in (1..=3).flat_map(|number| [1, 2, 3].map(|id| (number, id))) {
+                hosts.add_address(number, public_address(number, id)).expect("the machine is ours");
+            }
+            hosts
+        });
         let network = Network::Machines(hosts, round_trips_ms);
         network.mend();
         network
@@ -125,6 +171,11 @@ impl Network {
     /// The machine of a datacenter, if it has one.
     pub(super) fn machine(&self, number: u64) -> Option<u64> {
         matches!(self, Network::Machines(..)).then_some(number)
+    }
+
+    pub(super) fn hosts(&self) -> &Hosts {
+        let Network::Machines(hosts, _) = self else { panic!("this fleet has no machines") };
+        hosts
     }
 
     pub(super) fn links(&self) -> &dyn Links {

@@ -138,8 +138,8 @@ impl Hosts {
             run(&format!("ip -n n{id} link set eth0 up"))?;
             run(&format!("ip -n n{id} link set lo up"))?;
             run(&format!("ip netns exec n{id} nft add table ip links"))?;
-            let chain = "add chain ip links in { type filter hook input priority 0 ; }";
-            nft(id, chain)?;
+            nft(id, "add chain ip links in { type filter hook input priority 0 ; }")?;
+            nft(id, "add chain ip links out { type filter hook output priority 0 ; }")?;
         }
         Ok(Hosts { count, switch })
     }
@@ -157,6 +157,30 @@ impl Hosts {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &format!("n{id}")]);
         command
+    }
+
+    /// Gives a machine one more address.
+    ///
+    /// # Errors
+    /// If the command fails.
+    pub fn add_address(&self, id: u64, address: Ipv4Addr) -> Result<(), Unavailable> {
+        run(&format!("ip -n n{id} addr add {address}/24 dev eth0"))
+    }
+
+    /// Drops all packets that a machine sends or receives, until it is mended.
+    ///
+    /// # Errors
+    /// If a command fails.
+    pub fn darken(&self, id: u64) -> Result<(), Unavailable> {
+        nft(id, "add rule ip links in iifname eth0 drop ; add rule ip links out oifname eth0 drop")
+    }
+
+    /// Drops what other machines send to a TCP port of this one, until it is mended.
+    ///
+    /// # Errors
+    /// If the command fails.
+    pub fn close_port(&self, id: u64, port: u16) -> Result<(), Unavailable> {
+        nft(id, &format!("add rule ip links in iifname eth0 tcp dport {port} drop"))
     }
 
     /// The wires between these nodes are like this in both directions.
@@ -190,7 +214,7 @@ impl Links for Hosts {
 
     fn mend(&self) -> Result<(), Unavailable> {
         self.switch.iter().for_each(Switch::mend);
-        (1..=self.count).try_for_each(|id| nft(id, "flush chain ip links in"))
+        (1..=self.count).try_for_each(|id| nft(id, "flush table ip links"))
     }
 }
 
@@ -209,6 +233,23 @@ pub fn mount_disk(at: &Path, mib: u64) -> Result<(), Unavailable> {
 /// Takes it away again.
 pub fn unmount_disk(at: &Path) {
     drop(Command::new("umount").arg("-l").arg(at).status());
+}
+
+/// Makes all programs in this process's namespaces ask `resolver`, by a file in `dir`.
+pub(crate) fn use_resolver(resolver: Ipv4Addr, dir: &Path) -> Result<(), Unavailable> {
+    assert!(is_inside(), "the machine's own resolver must stay");
+    let (own, system) = (dir.join("resolv.conf"), Path::new("/etc/resolv.conf"));
+    let failed = |why: std::io::Error| Unavailable { what: "resolv.conf".into(), why: why.to_string() };
+    std::fs::write(&own, format!("nameserver {resolver}\noptions trust-ad\n")).map_err(failed)?;
+    // A link into `/run` has lost its target, because `Hosts::new` hides that directory.
+    if let Some(target) = std::fs::read_link(system).ok().filter(|_| !system.exists()) {
+        let target = Path::new("/etc").join(target);
+        target.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(failed)?;
+        std::fs::write(target, "").map_err(failed)?;
+    }
+    let mut command = Command::new("mount");
+    command.arg("--bind").arg(own).arg(system);
+    finish("mount --bind", command)
 }
 
 fn nft(id: u64, words: &str) -> Result<(), Unavailable> {

@@ -23,6 +23,44 @@ impl Exim {
     /// # Panics
     /// If it does not start, which takes root, or if it is not there and `HOLDFAST_REQUIRE_PEERS` is set.
     pub fn start(port: u16, relay: &str) -> Option<Exim> {
+        let (host, relay_port) = relay.rsplit_once(':').expect("HOST:PORT");
+        Exim::start_with(port, "", &[], &|dir| {
+            let at = dir.display();
+            format!(
+                "begin routers\n\
+                 out:\n  driver = manualroute\n  domains = via.example\n  route_list = * {host}::{relay_port}\n  self = send\n  transport = out\n\
+                 here:\n  driver = accept\n  domains = test.example\n  transport = here\n\
+                 begin transports\n\
+                 out:\n  driver = smtp\n  hosts_try_chunking = *\n  hosts_avoid_tls = *\n\
+                 here:\n  driver = appendfile\n  file = {at}/taken\n  user = daemon\n  group = daemon\n"
+            )
+        })
+    }
+
+    /// Starts an instance that sends everything by MX records, waits only briefly for a silent address,
+    /// and retries every few seconds. `None` without Exim or root.
+    pub(crate) fn start_as_sender(port: u16) -> Option<Exim> {
+        Exim::start_with(
+            port,
+            "deliver_drop_privilege\nsmtp_accept_queue_per_connection = 0\n",
+            &["-q3s"],
+            &|_| {
+                "begin routers\nout:\n  driver = dnslookup\n  transport = out\n\
+             begin transports\nout:\n  driver = smtp\n  hosts_avoid_tls = *\n  hosts_try_fastopen =\n  \
+             connect_timeout = 2s\n  command_timeout = 10s\n  data_timeout = 10s\n  final_timeout = 10s\n\
+             begin retry\n* * F,1h,3s\n"
+                    .into()
+            },
+        )
+    }
+
+    /// Starts the daemon with further main `settings` and `words`. `routes` gets its directory.
+    fn start_with(
+        port: u16,
+        settings: &str,
+        words: &[&str],
+        routes: &dyn Fn(&Path) -> String,
+    ) -> Option<Exim> {
         let program = crate::tools::unpacked("Exim", "HOLDFAST_EXIM", "exim/usr/sbin/exim4")?;
         programs(&["unshare", "mount", "bash"])?;
         crate::tools::root()?;
@@ -31,19 +69,14 @@ impl Exim {
         let binary = dir.path().join("exim4");
         std::fs::copy(program, &binary).expect("HOLDFAST_EXIM is a program");
         let (at, program) = (dir.path().display(), binary.display());
-        let (host, relay_port) = relay.rsplit_once(':').expect("HOST:PORT");
         let text = format!(
             "exim_path = {program}\nprimary_hostname = exim.example\nspool_directory = {at}/spool\n\
              log_file_path = {at}/%slog\nexim_user = daemon\nexim_group = daemon\nacl_smtp_rcpt = all\nkeep_environment =\n\
              local_interfaces = 127.0.0.1\ndaemon_smtp_ports = {port}\nchunking_advertise_hosts = *\n\
-             tls_advertise_hosts =\nhost_lookup =\n\
+             tls_advertise_hosts =\nhost_lookup =\n{settings}\
              begin acl\nall:\n  accept\n\
-             begin routers\n\
-             out:\n  driver = manualroute\n  domains = via.example\n  route_list = * {host}::{relay_port}\n  self = send\n  transport = out\n\
-             here:\n  driver = accept\n  domains = test.example\n  transport = here\n\
-             begin transports\n\
-             out:\n  driver = smtp\n  hosts_try_chunking = *\n  hosts_avoid_tls = *\n\
-             here:\n  driver = appendfile\n  file = {at}/taken\n  user = daemon\n  group = daemon\n"
+             {}",
+            routes(dir.path())
         );
         let conf = dir.path().join("conf");
         std::fs::write(&conf, text).expect("the directory is ours");
@@ -56,7 +89,12 @@ impl Exim {
             let text = std::fs::read_to_string(Path::new("/etc").join(file)).expect("it is there");
             std::fs::write(dir.path().join(file), text + line).expect("the directory is ours");
         }
-        let daemon = within(dir.path(), &binary).arg("-bdf").stdin(Stdio::null()).spawn().expect("unshare");
+        let daemon = within(dir.path(), &binary)
+            .arg("-bdf")
+            .args(words)
+            .stdin(Stdio::null())
+            .spawn()
+            .expect("unshare");
         let exim = Exim { dir, binary, port, daemon };
         wait_for("Exim to listen", Duration::from_secs(20), || {
             std::net::TcpStream::connect(("127.0.0.1", port)).is_ok()

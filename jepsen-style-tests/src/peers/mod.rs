@@ -7,5 +7,6 @@ pub mod knot;
 pub mod name_server;
 pub mod odd_host;
 pub mod postfix;
+pub mod question;
 pub mod unbound;
 pub mod zone_server;

@@ -1,6 +1,6 @@
 //! Unbound: a resolver that checks the proofs of Knot's zones and says with a bit what is proven.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -20,9 +20,14 @@ impl Unbound {
     /// # Panics
     /// If it does not start.
     pub fn start(knot: &Knot) -> Option<Unbound> {
+        let zones = [&["test"], &ZONES[..]].concat();
+        Unbound::start_at(free_port(), &knot.anchor(), &zones, &[knot.address()])
+    }
+
+    /// Listens at `port`, trusts the key in `anchor`, and asks any of `servers` for these zones of `test`.
+    pub(crate) fn start_at(port: u16, anchor: &Path, zones: &[&str], servers: &[String]) -> Option<Unbound> {
         let unbound = program("unbound")?;
         let dir = tempfile::Builder::new().prefix("holdfast-unbound-").tempdir().expect("a directory");
-        let port = free_port();
         let log: PathBuf = dir.path().join("log");
         let mut conf = format!(
             "server:\n    interface: 127.0.0.1@{port}\n    username: \"\"\n    chroot: \"\"\n    directory: \"{}\"\n    \
@@ -31,11 +36,13 @@ impl Unbound {
              remote-control:\n    control-enable: no\n",
             dir.path().display(),
             log.display(),
-            knot.anchor().display()
+            anchor.display()
         );
-        for zone in ["test"].iter().chain(&ZONES) {
-            let address = knot.address().replace(':', "@");
-            conf += &format!("stub-zone:\n    name: \"{zone}.\"\n    stub-addr: {address}\n");
+        for zone in zones {
+            conf += &format!("stub-zone:\n    name: \"{zone}.\"\n");
+            conf.extend(
+                servers.iter().map(|server| format!("    stub-addr: {}\n", server.replace(':', "@"))),
+            );
         }
         let file = dir.path().join("unbound.conf");
         std::fs::write(&file, conf).expect("the directory is ours");
