@@ -1,4 +1,4 @@
-//! HAProxy in front of the nodes, with a configuration that the test writes.
+//! HAProxy in front of the nodes, with a configuration that the test writes or the shipped one.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -22,8 +22,16 @@ impl Haproxy {
     /// # Panics
     /// If it does not start.
     pub fn start(program: &Path, dir: &Path, sections: &str) -> Haproxy {
+        Haproxy::start_with_file(program, dir, &format!("{COMMON}{sections}"))
+    }
+
+    /// Starts `program` in `dir` with `text` as its whole configuration.
+    ///
+    /// # Panics
+    /// If it does not start.
+    pub fn start_with_file(program: &Path, dir: &Path, text: &str) -> Haproxy {
         let log = dir.join("haproxy.log");
-        std::fs::write(dir.join("haproxy.cfg"), format!("{COMMON}{sections}")).expect("the folder is ours");
+        std::fs::write(dir.join("haproxy.cfg"), text).expect("the folder is ours");
         let mut command = Command::new(program);
         command.args(["-db", "-f", "haproxy.cfg"]).current_dir(dir);
         let process = command.stdout(File::create(&log).expect("the folder is ours")).spawn();

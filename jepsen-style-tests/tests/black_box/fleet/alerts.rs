@@ -1,6 +1,6 @@
 //! Prometheus scrapes a fleet with the files of `config/monitoring`, and its alerts turn red.
 
-use jepsen_style_tests::fleet::{Fleet, PATIENCE};
+use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup};
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::tools::{programs, wait_for};
 
@@ -10,17 +10,27 @@ use crate::tools::monitoring::{Prometheus, assert_dashboard_and_manual};
 const CONFIG: &str = include_str!("../../../../config/monitoring/prometheus-fleet.yml");
 const DASHBOARD: &str = include_str!("../../../../config/monitoring/fleet-dashboard.json");
 const ALERTS: &str = include_str!("../../../../config/monitoring/alerts.yml");
+/// Alerts that come and go with the faults' timing, or with this machine's disk.
+const OF_STEERING: [&str; 4] =
+    ["FleetUnavailable", "ProbesFailing", "DatacenterFlapping", "DatacenterLoaded"];
 
 /// Waits until, of the fleet's alerts, all of `red` fire and none of the others but those in `either`.
 #[track_caller]
 fn wait_alerts(prometheus: &Prometheus, red: &str, either: &str) {
     let (_, rules) = ALERTS.split_once("holdfast-fleet").unwrap();
     let names = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: Holdfast"));
-    let names = Vec::from_iter(names.filter(|name| !either.contains(name)));
+    let names = Vec::from_iter(names.filter(|name| !either.contains(name) && !OF_STEERING.contains(name)));
     wait_for(&format!("exactly these alerts: {red}"), PATIENCE, || {
         let firing = prometheus.alerts();
         names.iter().all(|name| firing.contains(&format!("Holdfast{name}")) == red.contains(name))
     });
+}
+
+/// Has the fleet probe the node's SMTP port.
+fn probed(_: &str, _: u64, text: String) -> String {
+    let (_, listen) = text.split_once("[smtp]\nlisten = [\"").unwrap();
+    let (ip, port) = listen.split_once('"').and_then(|(address, _)| address.split_once(':')).unwrap();
+    text.replace("[fleet]\n", &format!("[fleet]\npublic = [\"{ip}\"]\npublic_port = {port}\nprobe = true\n"))
 }
 
 #[test]
@@ -28,7 +38,7 @@ fn each_fault_of_a_fleet_raises_its_alert() {
     let Some(()) = programs(&["prometheus", "promtool", "curl", "bash"]) else { return };
     let customer = Customer::start();
     customer.set_down(true);
-    let mut fleet = Fleet::start(&["la", "lv"]);
+    let mut fleet = Fleet::start_with(Setup::new(&["la", "lv"]).with_edit(probed));
     fleet.route("test.example", customer.address());
     fleet.run("la", "fleet set --alone-after never");
     Operator::of(&fleet).expect("pki operator prometheus --role read", 0, "lv/pki/operator-prometheus.pem");
@@ -43,10 +53,14 @@ fn each_fault_of_a_fleet_raises_its_alert() {
     send(&fleet, "la", "shared", 900);
     prometheus.wait("count(holdfast_fleet_copies{datacenter='lv', job='holdfast'} == 1) == 6");
     wait_alerts(&prometheus, "", "");
+    prometheus.wait("min(holdfast_fleet_available) == 1");
     assert_dashboard_and_manual(&prometheus, DASHBOARD, true);
 
     fleet.isolate("la");
     wait_alerts(&prometheus, "DatacenterSilent NoLease", "FleetSettingsBehind");
+    wait_for("the probes to fail", PATIENCE, || {
+        prometheus.alerts().contains(&"HoldfastFleetUnavailable".to_string())
+    });
     fleet.run("la", "fleet set --alone-after 5s");
     wait_alerts(&prometheus, "DatacenterSilent StandingAlone", "FleetSettingsBehind NoLease");
     send(&fleet, "la", "alone", 900);

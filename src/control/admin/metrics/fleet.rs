@@ -122,18 +122,23 @@ fn gauges(datacenters: &[Datacenter]) -> Gauges {
     }
     let is_working: BTreeMap<&str, bool> =
         datacenters.iter().map(|it| (&*it.line.name, it.line.is_working())).collect();
-    let by_keeper = |value: &dyn Fn(&KeeperLine) -> Option<u64>| -> Vec<Series> {
+    let by_keeper = |value: &dyn Fn(&ClusterLine, &KeeperLine) -> Option<u64>| -> Vec<Series> {
         let pairs = datacenters.iter().flat_map(|it| {
             it.led().into_iter().flat_map(|line| &line.keepers).map(move |keeper| (it, keeper))
         });
         pairs
             .filter_map(|(it, keeper)| {
-                Some((labels(it, &format!(",keeper=\"{}\"", quoted(&keeper.name))), value(keeper)? as f64))
+                Some((
+                    labels(it, &format!(",keeper=\"{}\"", quoted(&keeper.name))),
+                    value(&it.line, keeper)? as f64,
+                ))
             })
             .collect()
     };
-    let is_behind = |keeper: &KeeperLine| {
-        Some((keeper.is_behind() && is_working.get(&*keeper.name) == Some(&true)).into())
+    let is_behind = |home: &ClusterLine, keeper: &KeeperLine| {
+        // Mail that was taken alone is owed to nobody until it is shared.
+        let lacks_mail = keeper.is_behind() || home.uncopied > Some(0);
+        Some((lacks_mail && is_working.get(&*keeper.name) == Some(&true)).into())
     };
     out.family(
         "fleet_keeper_behind",
@@ -143,12 +148,12 @@ fn gauges(datacenters: &[Datacenter]) -> Gauges {
     out.family(
         "fleet_keeper_owed_messages",
         "Messages whose latest state a keeper lacks.",
-        by_keeper(&|it| Some(it.owed)),
+        by_keeper(&|_, it| Some(it.owed)),
     );
     out.family(
         "fleet_keeper_behind_seconds",
         "Age of the oldest change that a keeper lacks.",
-        by_keeper(&|it| Some(it.behind_ms? / 1000)),
+        by_keeper(&|_, it| Some(it.behind_ms? / 1000)),
     );
     out
 }

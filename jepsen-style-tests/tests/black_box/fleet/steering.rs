@@ -1,0 +1,345 @@
+//! Senders are steered by DNS, nobody takes over by hand, and each fault has a name.
+
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use jepsen_style_tests::checkers::history::Outcome;
+use jepsen_style_tests::fleet::trial::NAMES;
+use jepsen_style_tests::fleet::zone::{self, MX, RESOLVER, TTL};
+use jepsen_style_tests::fleet::{Fleet, PATIENCE, polled};
+use jepsen_style_tests::machines::hosts::{self, Hosts};
+use jepsen_style_tests::panel::{Browser, Endpoint, ORIGIN, Person};
+use jepsen_style_tests::peers::knot::{certificate, key_digest};
+use jepsen_style_tests::peers::question::{A, ask};
+use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::run::sender::Client;
+use jepsen_style_tests::tools::{faketime, needed, program, signal, wait_for};
+use serde_json::Value;
+
+use super::steering_world::{AT_RESOLVER, World, apart, is_possible, number, server};
+
+const TAKE_OVER_AFTER: Duration = Duration::from_secs(20);
+/// The panel of node N listens at this port + N.
+const PANEL_PORT: u16 = 8440;
+/// `max_sessions` in the test of load.
+const SESSIONS: usize = 100;
+
+fn unchanged(_: &str, _: u64, text: String) -> String {
+    text
+}
+
+fn with_panel(name: &str, id: u64, text: String) -> String {
+    let (host, port) = (Hosts::address(number(name)), PANEL_PORT + id as u16);
+    format!(
+        "{text}\n[panel]\nlisten = \"{host}:{port}\"\nurl = \"{ORIGIN}\"\nsender = \"panel@people.example\"\n"
+    )
+}
+
+/// A superuser's browser that has logged in at node 1 of `at`.
+fn log_in(fleet: &Fleet, at: &str) -> Browser {
+    let mut endpoint = Endpoint::new(vec![(Hosts::address(number(at)), PANEL_PORT + 1).into()]);
+    endpoint.source = fleet.outside().into();
+    let invitation = fleet.run(at, "panel invite root@people.example --superuser --json");
+    let invitation: Value = serde_json::from_str(&invitation).unwrap();
+    let link = invitation["link"].as_str().unwrap();
+    Person::accept(Browser::new(endpoint), link, "/staff", "root@people.example").browser
+}
+
+/// Leaves one message waiting in each datacenter, named after it. Returns their server, which is down.
+fn leave_waiting(fleet: &Fleet) -> Customer {
+    let away = Customer::start_at(&format!("{}:0", fleet.outside()));
+    away.set_down(true);
+    fleet.route("away.example", away.address());
+    for name in NAMES {
+        assert_eq!(fleet.send(name, name, &["bob@away.example"], 2_000).outcome, Outcome::Ok);
+    }
+    fleet.wait_well();
+    away
+}
+
+fn has_arrived(at: &Customer, name: &str) -> bool {
+    at.taken().iter().any(|taken| taken.name.as_deref() == Some(name))
+}
+
+/// Keeps a fault on for its time.
+fn hold_until(end: Instant) {
+    std::thread::sleep(end.saturating_duration_since(Instant::now()));
+}
+
+#[test]
+fn p5_no_message_is_deferred_when_the_primary_goes_dark() {
+    if !is_possible() {
+        return;
+    }
+    let mut world = World::start(apart().with_take_over_after(TAKE_OVER_AFTER), with_panel);
+    assert!(ask(RESOLVER, MX, A).unwrap().is_proven);
+    let (away, browser) = (leave_waiting(&world.fleet), log_in(&world.fleet, "ny"));
+    browser.open("/customers").assert_ok();
+    assert_eq!(world.wait_agreed(&NAMES).len(), 9);
+
+    let dark = Instant::now();
+    world.fleet.darken("la");
+    world.fleet.kill("la");
+    world.zone.kill(1);
+    away.set_down(false);
+    let rest = world.public(&["lv", "ny"]);
+    let [mail, panel] = std::thread::scope(|scope| {
+        let time = |what: &'static str, is_back: &(dyn Fn() -> bool + Sync)| {
+            assert!(polled(PATIENCE, is_back), "{what} is not back");
+            dark.elapsed()
+        };
+        let (away, browser) = (&away, &browser);
+        let mail = scope.spawn(move || time("waiting mail", &|| has_arrived(away, "la")));
+        world.wait_problem("ny", &["la is silent"]);
+        let panel = time("the panel", &|| browser.open("/customers").status == 200);
+        [mail.join().unwrap(), panel]
+    });
+    let unlisted = world.wait_answer(AT_RESOLVER, |all| *all == rest) - dark;
+    println!(
+        "unlisted at the resolver after {unlisted:.1?}; waiting mail after {mail:.1?}; panel after {panel:.1?}"
+    );
+    assert!(unlisted <= TTL + Duration::from_secs(10));
+    assert!(mail.max(panel) <= TAKE_OVER_AFTER + Duration::from_secs(20));
+    assert_eq!(world.fleet.status("ny", "lv")["primary"], true);
+    assert_eq!(world.wait_agreed(&["lv", "ny"]), rest);
+    assert!(ask(RESOLVER, MX, A).unwrap().is_proven);
+    world.finish_unnoticed("ny");
+}
+
+#[test]
+fn p4_a_cut_link_causes_no_takeover_and_only_an_isolated_cluster_is_taken_over() {
+    if !hosts::are_own() {
+        return;
+    }
+    let fleet = Fleet::start_with(apart().with_take_over_after(TAKE_OVER_AFTER));
+    let away = leave_waiting(&fleet);
+    let epochs = |at| NAMES.map(|name| fleet.status(at, name)["epoch"].as_u64().unwrap());
+    let adoptions = || NAMES.map(|name| fleet.maillog(name).matches(": adopted, ").count());
+    let before = epochs("ny");
+
+    // lv is the heir of la, and la is the witness of lv.
+    fleet.cut("la", "lv");
+    fleet.cut("lv", "la");
+    let cut = Instant::now();
+    fleet.wait_status("lv", "la", |line| line["state"] == "silent");
+    hold_until(cut + 2 * TAKE_OVER_AFTER + Duration::from_secs(5));
+    assert_eq!((NAMES.map(epochs), adoptions()), ([before; 3], [0; 3]));
+    fleet.mend();
+    fleet.wait_well();
+
+    fleet.isolate("lv");
+    let isolated = Instant::now();
+    fleet.wait_log("ny", ": adopted, from=lv");
+    let took = isolated.elapsed();
+    println!("the isolated cluster was taken over after {took:.1?}");
+    assert!((TAKE_OVER_AFTER - Duration::from_secs(2)..TAKE_OVER_AFTER * 2).contains(&took));
+    // lv has missed both others for as long, and must not take them over.
+    hold_until(isolated + 2 * TAKE_OVER_AFTER);
+    fleet.mend();
+    fleet.wait_well();
+    let after = [before[0], before[1] + 1, before[2]];
+    assert_eq!((NAMES.map(epochs), adoptions()), ([after; 3], [0, 0, 1]));
+    away.set_down(false);
+    fleet.wait_drained();
+    assert!(NAMES.iter().all(|name| has_arrived(&away, name)) && away.count() == 3);
+}
+
+#[test]
+fn a_wrong_key_a_refusal_and_wrong_clocks_are_named() {
+    let Some(library) = needed("libfaketime", faketime()).filter(|_| is_possible()) else { return };
+    let mut world = World::start(apart().with_clocks(library.clone()), unchanged);
+    let (secret, other_secret) = (world.zone.secret(), format!("{}=", "A".repeat(43)));
+    for (name, [old, new], faketime, words) in [
+        ("la", [secret.as_str(), &other_secret], None, "TSIG key"),
+        ("lv", ["action: update", "action: notify"], None, "refuses updates"),
+        ("ny", ["", ""], Some(library.as_path()), "clock"),
+    ] {
+        world.zone.restart(number(name), &|text| text.replace(old, new), faketime);
+        NAMES.iter().for_each(|at| world.wait_problem(at, &["name server", words]));
+        assert!(!world.fleet.ask(name, "fleet status --check").status.success());
+        assert_eq!(world.wait_agreed(&NAMES).len(), 9);
+        world.zone.restart(number(name), &|text| text, None);
+        world.fleet.wait_well();
+    }
+
+    // The leader's clock also signs the updates and dates the probes.
+    let leader = world.fleet.nodes("lv").wait_leader();
+    world.fleet.nodes("lv").set_clock(leader, 1);
+    world.wait_problem("la", &[&format!("the clock of node {leader} of lv")]);
+    assert_eq!(world.wait_agreed(&NAMES).len(), 9);
+    world.fleet.nodes("lv").set_clock(leader, 0);
+    world.fleet.wait_well();
+    world.finish_unnoticed("lv");
+}
+
+/// Takes nine tenths of the sessions of one node of a datacenter.
+fn load(fleet: &Fleet, name: &str) -> Vec<Client> {
+    (0..SESSIONS * 9 / 10).map(|_| Client::connect(2, &fleet.nodes(name).smtp(2)).unwrap()).collect()
+}
+
+#[test]
+fn a_loaded_cluster_gets_less_mail_unless_all_are_loaded() {
+    if !is_possible() {
+        return;
+    }
+    let world = World::start(apart(), |_, _, text| {
+        let limits = format!("[smtp]\nmax_sessions = {SESSIONS}\nmax_sessions_per_client = {SESSIONS}\n");
+        text.replace("[smtp]\n", &limits)
+    });
+    let (loaded, _sessions, own) = (Instant::now(), load(&world.fleet, "lv"), world.public(&["lv"]));
+    let took = world.wait_answer(AT_RESOLVER, |all| 5 * (all & &own).len() < all.len()) - loaded;
+    let set = world.wait_agreed(&NAMES);
+    println!("lv has {} of {} addresses after {took:.1?}", (&set & &own).len(), set.len());
+    assert!(took <= TTL + Duration::from_secs(60));
+    assert_eq!(((&set & &own).len(), set.len()), (1, 7));
+    assert!(world.fleet.status("la", "lv")["load_percent"].as_u64() >= Some(90));
+
+    let (loaded, _sessions) = (Instant::now(), ["la", "ny"].map(|name| load(&world.fleet, name)));
+    world.wait_problem("la", &["high load"]);
+    let all_listed = world.wait_answer(AT_RESOLVER, |all| all.len() == 9);
+    println!("all nine are listed {:.1?} after all were loaded", all_listed - loaded);
+    // The next change by load would be due after 30 s.
+    hold_until(all_listed + Duration::from_secs(32));
+    assert_eq!(world.wait_agreed(&NAMES).len(), 9);
+    assert_eq!(world.wait_answer(AT_RESOLVER, |all| all.len() == 9), all_listed);
+    world.finish_unnoticed("la");
+}
+
+#[test]
+fn a_datacenter_whose_port_25_is_closed_is_unlisted() {
+    if !is_possible() {
+        return;
+    }
+    let world = World::start(apart(), unchanged);
+    let (closed, rest) = (Instant::now(), world.public(&["la", "lv"]));
+    world.fleet.close_port("ny");
+    ["la", "ny"].iter().for_each(|at| world.wait_problem(at, &["ny", "fails the probes"]));
+    println!(
+        "unlisted at the resolver after {:.1?}",
+        world.wait_answer(AT_RESOLVER, |all| *all == rest) - closed
+    );
+    assert_eq!(world.wait_agreed(&NAMES), rest);
+    assert_eq!(world.fleet.status("la", "ny")["state"], "open");
+    assert_eq!(world.fleet.send("ny", "inside", &["ann@fleet.test"], 500).outcome, Outcome::Ok);
+    world.finish_unnoticed("ny");
+}
+
+#[test]
+fn a_flapping_datacenter_stays_out_until_it_has_a_healthy_minute() {
+    if !is_possible() {
+        return;
+    }
+    let world = World::start(apart(), unchanged);
+    let (began, half, rest) = (Instant::now(), Duration::from_secs(10), world.public(&["la", "lv"]));
+    let mut is_named = false;
+    for flap in 0..4 {
+        hold_until(began + half * 2 * flap);
+        world.fleet.darken("ny");
+        hold_until(began + half * (2 * flap + 1));
+        world.fleet.mend();
+        is_named |= world.problems("la").iter().any(|line| line.contains("ny is flapping"));
+    }
+    let mended = Instant::now();
+    assert!(is_named, "{:#?}", world.problems("la"));
+    assert_eq!(world.wait_agreed(&NAMES), rest);
+    let back = world.wait_answer(1, |all| all.len() > 6) - mended;
+    assert!(back >= Duration::from_secs(55), "ny is listed after {back:.1?}");
+    assert_eq!(world.wait_agreed(&NAMES).len(), 7);
+    let busiest = (0..=AT_RESOLVER).map(|number| {
+        let changes = Vec::from_iter(world.answers(number).into_iter().skip(1).map(|(at, _)| at));
+        let minute = |from: &Instant| *from..*from + Duration::from_secs(60);
+        let most =
+            changes.iter().map(|from| changes.iter().filter(|at| minute(from).contains(at)).count()).max();
+        assert!(most <= Some(2), "{} answered {:#?}", server(number), world.answers(number));
+        most.unwrap()
+    });
+    println!("changes in a minute by server: {:?}; listed again after {back:.1?}", Vec::from_iter(busiest));
+    world.finish_unnoticed("la");
+}
+
+/// The TLSA record `3 1 1` for the key that a node presents, in hexadecimal.
+fn presented(fleet: &Fleet, name: &str, id: u64) -> Option<String> {
+    let (address, file) =
+        (format!("{}:25", fleet.public_of(name, id)), fleet.scratch().join("presented.crt"));
+    let words = ["s_client", "-starttls", "smtp", "-servername", MX, "-connect", &address];
+    std::fs::write(&file, Command::new(program("openssl")?).args(words).output().unwrap().stdout).unwrap();
+    Some(format!("030101{}", key_digest(&file)?))
+}
+
+#[test]
+fn a_new_smtp_key_is_published_before_it_is_presented() {
+    if !is_possible() {
+        return;
+    }
+    let world = World::start(apart(), unchanged);
+    let nodes = world.fleet.nodes("lv");
+    let (id, pki) = (nodes.wait_leader() % 3 + 1, nodes.dir().join("pki"));
+    certificate(&pki, "next", &[MX.into()]).unwrap();
+    let new = format!("030101{}", key_digest(&pki.join("next.crt")).unwrap());
+    let old = presented(&world.fleet, "lv", id).unwrap();
+    let text = std::fs::read_to_string(nodes.config(id)).unwrap();
+    let next = ["tls_cert", "tls_key"].iter().fold(text, |text, key| {
+        text.replace(&format!("{key} = \"pki/node-{id}."), &format!("{key} = \"pki/next."))
+    });
+    std::fs::write(nodes.config(id), next).unwrap();
+    let reloaded = Instant::now();
+    assert!(signal("HUP", nodes.pid(id).unwrap()));
+
+    let everywhere = |is_so: &dyn Fn(Vec<String>) -> bool, last| {
+        (0..=last).all(|number| zone::keys(server(number)).is_some_and(is_so))
+    };
+    let mut published = None;
+    let has_switched = polled(PATIENCE, || {
+        // The old record may go as soon as the key has, so records are read first.
+        let [has_old, has_new] = [&old, &new].map(|key| everywhere(&|all| all.contains(key), AT_RESOLVER));
+        if published.is_none() && everywhere(&|all| all.contains(&new), 3) {
+            published = Some(reloaded.elapsed());
+        }
+        let is_new = presented(&world.fleet, "lv", id).unwrap() == new;
+        assert!(if is_new { has_new } else { has_old }, "a presented key has no record; it is new: {is_new}");
+        is_new
+    });
+    assert!(has_switched, "the old key is still presented; the new was published after {published:?}");
+    let (published, switched) = (published.unwrap(), reloaded.elapsed());
+    wait_for("the old record to go", PATIENCE, || {
+        everywhere(&|all| all.len() == 9 && all.contains(&new) && !all.contains(&old), AT_RESOLVER)
+    });
+    println!(
+        "published after {published:.1?}, presented after {switched:.1?}; the old record went after {:.1?}",
+        reloaded.elapsed()
+    );
+    // Twice the TTL, less the secondary's delay and that of the first look.
+    assert!(switched - published >= 2 * TTL - Duration::from_secs(3));
+    assert_eq!(world.wait_agreed(&NAMES).len(), 9);
+    world.finish_unnoticed("la");
+}
+
+#[test]
+fn thirty_seconds_without_any_node_are_reported() {
+    if !is_possible() {
+        return;
+    }
+    let mut world = World::start(apart(), unchanged);
+    assert_eq!(world.fleet.availability_until_now("la", world.began).unavailable_s, 0);
+    let (stopped, stopped_unix) = (Instant::now(), std::time::UNIX_EPOCH.elapsed().unwrap());
+    NAMES.iter().for_each(|name| world.fleet.kill(name));
+    hold_until(stopped + Duration::from_secs(30));
+    for (name, id) in NAMES.iter().flat_map(|name| [1, 2, 3].map(|id| (name, id))) {
+        world.fleet.nodes_mut(name).start(id);
+    }
+    wait_for("a node to take mail", PATIENCE, || {
+        NAMES.iter().any(|name| world.fleet.recipient_reply(name, 1, "ann@fleet.test") == Some(250))
+    });
+    let outage = stopped.elapsed();
+    world.fleet.wait_well();
+    for at in NAMES {
+        let availability = world.fleet.availability_until_now(at, world.began);
+        println!("{at} reports {} s of an outage of {outage:.1?}", availability.unavailable_s);
+        assert!(availability.unavailable_s.abs_diff(outage.as_secs()) <= 10, "{availability:?}");
+        let [gap] = &availability.gaps[..] else { panic!("not one gap: {availability:?}") };
+        assert!(gap.from_unix_s.abs_diff(stopped_unix.as_secs()) <= 10, "{gap:?} from {stopped_unix:?}");
+        assert_eq!(gap.seconds, availability.unavailable_s);
+    }
+    world.wait_agreed(&NAMES);
+    world.finish();
+}
