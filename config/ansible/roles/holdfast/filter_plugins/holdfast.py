@@ -7,6 +7,7 @@ import tomllib
 from collections.abc import Mapping
 from pathlib import Path
 
+from ansible import constants
 from ansible.errors import AnsibleFilterError
 from ansible.module_utils.parsing.convert_bool import boolean
 from ansible.utils.vars import merge_hash
@@ -64,6 +65,11 @@ RELOADABLE = (
 IDENTITY = ("cluster.id", "node.id", "node.data_dir")
 ELECTION_TIMES = ("cluster.election_min", "cluster.election_max", "cluster.heartbeat")
 UNITS_MS = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
+
+
+def temporary(name):
+    """Returns a path in this run's directory. The `config` lookup would make a new directory at each use."""
+    return str(Path(constants.DEFAULT_LOCAL_TMP, name))
 
 
 def with_port(host, port):
@@ -323,4 +329,5 @@ class FilterModule:
             "holdfast_node_file": node_file,
             "holdfast_order": order,
             "holdfast_refusals": refusals,
+            "holdfast_temporary": temporary,
         }

@@ -4,7 +4,7 @@ holdfast_etc: /etc/holdfast
 holdfast_pending: /etc/holdfast/pending
 
 # Ansible deletes this directory when the run ends.
-holdfast_unpacked: "{{ lookup('ansible.builtin.config', 'DEFAULT_LOCAL_TMP') }}/holdfast"
+holdfast_unpacked: "{{ 'holdfast' | holdfast_temporary }}"
 holdfast_program: "{{ holdfast_unpacked }}/usr/bin/holdfast"
 holdfast_fleet_dir: "{{ holdfast_secrets | expanduser }}"
 
