@@ -1,7 +1,6 @@
 //! Postfix and Exim as senders on the internet: they find the fleet by its MX record, and keep sending.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -25,7 +24,7 @@ const POSTFIX: &str = "smtp_dns_support_level = dnssec\nsmtp_host_lookup = dns\n
 
 /// Both senders, at work.
 pub struct Strangers {
-    servers: Arc<(Postfix, Exim)>,
+    servers: (Postfix, Exim),
     stop: Sender<()>,
     feeder: JoinHandle<BTreeSet<String>>,
 }
@@ -45,8 +44,7 @@ pub struct Tally {
 impl Strangers {
     /// Starts both, and gives each a stream of mail for [`ZONE`]. `None` if one cannot run here.
     pub fn start() -> Option<Strangers> {
-        let servers =
-            Arc::new((Postfix::start_with(free_port(), POSTFIX)?, Exim::start_as_sender(free_port())?));
+        let servers = (Postfix::start_with(free_port(), POSTFIX)?, Exim::start_as_sender(free_port())?);
         let (entries, (stop, stopped)) =
             ([("postfix", servers.0.address()), ("exim", servers.1.address())], channel());
         let feeder = std::thread::spawn(move || {
@@ -79,6 +77,7 @@ impl Strangers {
         let log = self.servers.0.maillog() + &self.servers.1.log();
         assert!(have_arrived, "{missing:?} did not arrive:\n{log}");
         assert!(log.contains("Verified TLS connection established"), "Postfix used no DANE:\n{log}");
+        assert!(log.contains(" CV=dane "), "Exim used no DANE:\n{log}");
         let with = |words: &[&str]| {
             Vec::from_iter(
                 log.lines().filter(|line| words.iter().any(|it| line.contains(it))).map(String::from),

@@ -37,16 +37,16 @@ impl Exim {
         })
     }
 
-    /// Starts an instance that sends everything by MX records, waits only briefly for a silent address,
+    /// Starts an instance that sends everything by MX records with DANE, waits only briefly for a silent address,
     /// and retries every few seconds. `None` without Exim or root.
     pub(crate) fn start_as_sender(port: u16) -> Option<Exim> {
         Exim::start_with(
             port,
-            "deliver_drop_privilege\nsmtp_accept_queue_per_connection = 0\n",
+            "deliver_drop_privilege\nqueue_run_max = 1\nsmtp_accept_queue_per_connection = 0\n",
             &["-q3s"],
             &|_| {
                 "begin routers\nout:\n  driver = dnslookup\n  transport = out\n\
-             begin transports\nout:\n  driver = smtp\n  hosts_avoid_tls = *\n  hosts_try_fastopen =\n  \
+             begin transports\nout:\n  driver = smtp\n  hosts_require_dane = *\n  hosts_try_fastopen =\n  \
              connect_timeout = 2s\n  command_timeout = 10s\n  data_timeout = 10s\n  final_timeout = 10s\n\
              begin retry\n* * F,1h,3s\n"
                     .into()
