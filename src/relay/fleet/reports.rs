@@ -80,6 +80,10 @@ fn why_no_copies(context: &FleetContext) -> Option<String> {
 
 /// Asks `cluster` for reports for as long as the task runs.
 pub(super) async fn listen_to(context: Arc<FleetContext>, cluster: ClusterNumber) {
+    // A failure must mean that `cluster` was asked, because the first lease relies on that.
+    while !context.link.is_open() {
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
     let mut was_silent = false;
     loop {
         let is_led = ask_leader(&context, cluster).await;
@@ -131,6 +135,6 @@ pub(super) async fn ask_leader(context: &FleetContext, cluster: ClusterNumber) -
         };
         next = untried.first().copied();
     }
-    context.peer(cluster, |peer| peer.failure = failure.flatten());
+    context.peer(cluster, |peer| peer.failure = failure.unwrap_or_else(|| Some("no node is known".into())));
     false
 }

@@ -58,9 +58,7 @@ fn each_fault_of_a_fleet_raises_its_alert() {
 
     fleet.isolate("la");
     wait_alerts(&prometheus, "DatacenterSilent NoLease", "FleetSettingsBehind");
-    wait_for("the probes to fail", PATIENCE, || {
-        prometheus.alerts().contains(&"HoldfastFleetUnavailable".to_string())
-    });
+    wait_for("the probes to fail", PATIENCE, || prometheus.alerts().contains("HoldfastFleetUnavailable"));
     fleet.run("la", "fleet set --alone-after 5s");
     wait_alerts(&prometheus, "DatacenterSilent StandingAlone", "FleetSettingsBehind NoLease");
     send(&fleet, "la", "alone", 900);

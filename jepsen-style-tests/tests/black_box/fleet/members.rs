@@ -170,7 +170,7 @@ fn only_an_empty_cluster_of_the_region_joins_and_a_stranger_is_told_why() {
     assert_refused(&fleet, "ams", "fleet take-over paris", "no cluster `paris`, but ams, fra");
     assert_refused(&fleet, "ams", "fleet take-over fra --force", "may be delivered twice");
     fleet.run("fra", "fleet set --alone-after never");
-    assert_eq!(fleet.run("ams", "fleet set"), "alone after: never\ntake over after: never\n");
+    assert_eq!(fleet.run("ams", "fleet set"), "alone after: never\ntake over after: 2m\n");
     let audit = fleet.run("ams", "audit");
     assert!(
         ["fleet init ams", "fleet open fra", "fleet set --alone-after never"]

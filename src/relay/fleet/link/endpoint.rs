@@ -111,6 +111,11 @@ impl Link {
         *lock(&self.listening) = Some((address, task.abort_handle()));
     }
 
+    /// True once this node has its identity. Until then every call fails.
+    pub fn is_open(&self) -> bool {
+        self.trust.identity().is_some()
+    }
+
     /// Returns the authorities of this node's cluster in DER, as this node has last read them.
     pub fn authorities(&self) -> Vec<Vec<u8>> {
         self.trust.identity().map(|identity| identity.authorities.clone()).unwrap_or_default()
