@@ -68,7 +68,7 @@ impl Fleet {
 
     /// Runs `fleet availability` at `at` for the time from `since`.
     pub fn availability(&self, at: &str, since: Instant) -> Availability {
-        let words = format!("fleet availability --json --since {}s", since.elapsed().as_secs());
+        let words = format!("fleet availability --json --since {}s", since.elapsed().as_secs().max(1));
         serde_json::from_str(&self.run(at, &words)).expect("the keys of the manual")
     }
 
