@@ -319,3 +319,18 @@ fn each_fault_is_a_problem() {
     assert!(judged(|it| it.why_no_copies = Some("full".into())).contains("takes no copies"));
     assert!(judged(|it| it.stranded = Some(2)).contains("2 messages"));
 }
+
+#[test]
+fn every_fault_of_steering_survives_the_way_to_the_command_line() {
+    let json = serde_json::json!({
+        "listed": ["192.0.2.1"],
+        "failing_addresses": {"192.0.2.1:25": "no answer"},
+        "name_server": "192.0.2.53:53",
+        "name_server_trouble": "does not answer",
+        "wrong_clocks": {"1": 3600},
+        "changing_keys": [2],
+        "unaddressed_nodes": [3],
+    });
+    let line: ClusterLine = serde_json::from_str(&json.to_string()).unwrap();
+    assert_eq!((line.steering.problems("la").len(), line.steering.notes("la", true).len()), (3, 2));
+}

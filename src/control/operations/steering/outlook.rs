@@ -31,8 +31,8 @@ pub struct SteeringLine {
     pub name_server: Option<SocketAddr>,
     /// The reason why that server's last update failed.
     pub name_server_trouble: Option<String>,
-    /// The seconds by which its wrong clocks are ahead, by node.
-    pub wrong_clocks: BTreeMap<u64, i64>,
+    /// The seconds by which its wrong clocks are ahead, by node. A flattened map reads no numeric keys.
+    pub wrong_clocks: BTreeMap<String, i64>,
     /// Its nodes that still serve an old key, because resolvers may not know the new one.
     pub changing_keys: BTreeSet<u64>,
     /// Its nodes without `[fleet] public`, which cannot be listed.
@@ -207,7 +207,7 @@ impl Outlook {
         let clocks = self
             .clocks()
             .filter(|(of, ..)| *of == number)
-            .map(|(_, id, ahead_s)| (id, ahead_s - correction_s));
+            .map(|(_, id, ahead_s)| (id.to_string(), ahead_s - correction_s));
         SteeringLine {
             listed: Some(cluster.into_iter().flat_map(|it| it.listed()).map(|it| it.ip()).collect()),
             load_percent: nodes().map(|(_, facts)| facts.load_percent).max(),
