@@ -9,12 +9,14 @@ use super::cluster_health::Members;
 
 impl Caller {
     /// True if the cluster accepts no mail, by the last poll of its members, and no other does.
+    ///
+    /// Callers may hold the queue's lock, so this must not take it.
     pub(super) fn is_interrupted(&self) -> bool {
         let (report, leader) = (self.service.last_report.get(), self.service.operations.cluster.leader());
         // This request has reached a leader, so a poll from before its election is outdated.
         let current = Option::as_ref(&report).filter(|report| leader.is_some() && report.leader == leader);
         current.is_some_and(|report| Members::of(report).refusal().is_some())
-            && !self.service.datacenters().iter().any(|it| it.takes_mail && !it.answers_here)
+            && !*self.service.is_mail_taken_elsewhere.get()
     }
 
     /// Returns the status of a claim. `is_interrupted` is [`Caller::is_interrupted`].

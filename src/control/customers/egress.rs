@@ -24,7 +24,10 @@ impl Service {
     pub async fn watch_members(self: Arc<Self>) {
         let poll = async {
             loop {
-                self.last_report.set(Some(self.operations.cluster.report().await));
+                let report = self.operations.cluster.report().await;
+                let is_taken = self.datacenters().iter().any(|it| it.takes_mail && !it.answers_here);
+                self.is_mail_taken_elsewhere.set(is_taken);
+                self.last_report.set(Some(report));
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };

@@ -109,6 +109,16 @@ fn p6_on_full_disks_people_log_in_revoke_and_change_routes() {
     });
     let refused = format!("full{attempts}");
     assert!(!api.get("/customers").assert_ok().body.contains(&format!("{refused} Limited")));
+    set(&panel, &acme, &server(&panel), "opportunistic").assert_ok();
+    // Each node reads a domain's status under the queue's lock, also once it knows of the fault.
+    let domain = format!("{}/domains/acme.example", acme.path);
+    for node in 1..=3 {
+        let state = || key.on(node).get(&domain).assert_ok().string("/status/state");
+        wait_for("the fault to show", PATIENCE, || state() == "interrupted");
+        ["/checks", "/relay"]
+            .iter()
+            .for_each(|page| drop(key.on(node).get(&format!("{domain}{page}")).assert_ok()));
+    }
     admin.log_in(&panel.browser().on(2)).assert_text("Log out");
     set(&panel, &acme, &server(&panel), "opportunistic").assert_ok();
     api.delete(&key_path).assert_ok();
