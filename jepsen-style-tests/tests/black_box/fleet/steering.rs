@@ -76,6 +76,8 @@ fn p5_no_message_is_deferred_when_the_primary_goes_dark() {
     let (away, browser) = (leave_waiting(&world.fleet), log_in(&world.fleet, "ny"));
     browser.open("/customers").assert_ok();
     assert_eq!(world.wait_agreed(&NAMES).len(), 9);
+    let tiles = || browser.open("/cluster").assert_ok().text_of("datacenters");
+    assert_eq!(["Takes mail", "Listed: "].map(|words| tiles().matches(words).count()), [3, 3], "{}", tiles());
 
     let dark = Instant::now();
     world.fleet.darken("la");
@@ -103,6 +105,9 @@ fn p5_no_message_is_deferred_when_the_primary_goes_dark() {
     assert_eq!(world.fleet.status("ny", "lv")["primary"], true);
     assert_eq!(world.wait_agreed(&["lv", "ny"]), rest);
     assert!(ask(RESOLVER, MX, A).unwrap().is_proven);
+    let counts = ["Takes no mail", "Not listed", "Listed: "].map(|words| tiles().matches(words).count());
+    assert_eq!(counts, [1, 1, 2], "{}", tiles());
+    assert!(browser.open("/cluster").text_of("availability").contains("100"));
     world.finish_unnoticed("ny");
 }
 
@@ -156,6 +161,7 @@ fn a_wrong_key_a_refusal_and_wrong_clocks_are_named() {
     ] {
         world.zone.restart(number(name), &|text| text.replace(old, new), faketime);
         NAMES.iter().for_each(|at| world.wait_problem(at, &["name server", words]));
+        world.wait_gauge("lv", "name_server_failing", name, 1.0);
         assert!(!world.fleet.ask(name, "fleet status --check").status.success());
         assert_eq!(world.wait_agreed(&NAMES).len(), 9);
         world.zone.restart(number(name), &|text| text, None);
@@ -166,6 +172,7 @@ fn a_wrong_key_a_refusal_and_wrong_clocks_are_named() {
     let leader = world.fleet.nodes("lv").wait_leader();
     world.fleet.nodes("lv").set_clock(leader, 1);
     world.wait_problem("la", &[&format!("the clock of node {leader} of lv")]);
+    world.wait_gauge("la", "wrong_clocks", "lv", 1.0);
     assert_eq!(world.wait_agreed(&NAMES).len(), 9);
     world.fleet.nodes("lv").set_clock(leader, 0);
     world.fleet.wait_well();
@@ -193,6 +200,7 @@ fn a_loaded_cluster_gets_less_mail_unless_all_are_loaded() {
     assert!(took <= TTL + Duration::from_secs(60));
     assert_eq!(((&set & &own).len(), set.len()), (1, 7));
     assert!(world.fleet.status("la", "lv")["load_percent"].as_u64() >= Some(90));
+    world.wait_gauge("la", "load_percent", "lv", 86.0);
 
     let (loaded, _sessions) = (Instant::now(), ["la", "ny"].map(|name| load(&world.fleet, name)));
     world.wait_problem("la", &["high load"]);
@@ -220,6 +228,7 @@ fn a_datacenter_whose_port_25_is_closed_is_unlisted() {
     );
     assert_eq!(world.wait_agreed(&NAMES), rest);
     assert_eq!(world.fleet.status("la", "ny")["state"], "open");
+    world.wait_gauge("la", "failing_addresses", "ny", 3.0);
     assert_eq!(world.fleet.send("ny", "inside", &["ann@fleet.test"], 500).outcome, Outcome::Ok);
     world.finish_unnoticed("ny");
 }
@@ -241,6 +250,7 @@ fn a_flapping_datacenter_stays_out_until_it_has_a_healthy_minute() {
     }
     let mended = Instant::now();
     assert!(is_named, "{:#?}", world.problems("la"));
+    world.wait_gauge("la", "flapping", "ny", 1.0);
     assert_eq!(world.wait_agreed(&NAMES), rest);
     let back = world.wait_answer(1, |all| all.len() > 6) - mended;
     assert!(back >= Duration::from_secs(55), "ny is listed after {back:.1?}");

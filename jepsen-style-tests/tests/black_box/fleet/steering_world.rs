@@ -1,6 +1,7 @@
 //! What the tests of steering share: a fleet, its zone, real senders, and a record of each answer.
 
 use std::net::Ipv4Addr;
+use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -10,7 +11,7 @@ use jepsen_style_tests::fleet::zone::{self, RESOLVER, ZONE, Zone};
 use jepsen_style_tests::fleet::{Addresses, Fleet, PATIENCE, Setup, polled};
 use jepsen_style_tests::machines::hosts;
 use jepsen_style_tests::run::customer::Customer;
-use jepsen_style_tests::tools::{programs, root, unpacked, wait_for};
+use jepsen_style_tests::tools::{program, programs, root, unpacked, wait_for};
 use serde_json::Value;
 
 /// The pause between two questions to one name server.
@@ -50,7 +51,7 @@ pub fn apart() -> Setup {
 
 /// Whether the calling test can run, and is in the process that does so.
 pub fn is_possible() -> bool {
-    programs(&["knotd", "keymgr", "unbound", "postfix", "postconf", "bash", "openssl"])
+    programs(&["knotd", "keymgr", "unbound", "postfix", "postconf", "bash", "openssl", "curl"])
         .and_then(|()| unpacked("Exim", "HOLDFAST_EXIM", "exim/usr/sbin/exim4"))
         .and_then(|_| root())
         .is_some_and(|()| hosts::are_own())
@@ -143,6 +144,24 @@ impl World {
             panic!("no problem at {at} has {words:?}: {problems:#?}");
         };
         println!("named after {:.1?}: {line}", began.elapsed());
+    }
+
+    /// Waits until node 1 of `at` shows the gauge behind an alert at `min` or more for `datacenter`.
+    #[track_caller]
+    pub fn wait_gauge(&self, at: &str, gauge: &str, datacenter: &str, min: f64) {
+        let nodes = self.fleet.nodes(at);
+        let (pki, status) = (nodes.dir().join("pki"), nodes.status().unwrap());
+        let mut curl = Command::new(program("curl").unwrap_or_default());
+        curl.arg("--silent").arg("--cacert").arg(pki.join("ca.crt"));
+        curl.arg("--cert").arg(pki.join("node-1.crt")).arg("--key").arg(pki.join("node-1.key"));
+        curl.arg(format!("https://{}/metrics", status["nodes"][0]["admin"].as_str().unwrap()));
+        let series = format!("holdfast_fleet_{gauge}{{datacenter=\"{datacenter}\"}} ");
+        wait_for(&format!("{series}at {min}"), PATIENCE, || {
+            let text = String::from_utf8(curl.output().unwrap().stdout).unwrap();
+            text.lines()
+                .filter_map(|line| line.strip_prefix(&series)?.parse::<f64>().ok())
+                .any(|it| it >= min)
+        });
     }
 
     /// Ends the senders. Checks that all their mail arrived, none bounced, and no answer was empty.

@@ -132,6 +132,12 @@ const CAUSES: &[(&str, u32, &str, &str, &str)] = &[
     ("KeeperBehind", 10, "fleet_keeper_behind{datacenter='la',keeper='lv'}", "0+0", "1+0"),
     ("FleetSettingsBehind", 10, "fleet_settings_current{datacenter='lv'}", "1+0", "0+0"),
     ("DatacenterLost", 60, "fleet_state{datacenter='ny',state='lost'}", "0+0", "1+0"),
+    ("FleetUnavailable", 1, "fleet_available", "1+0", "0+0"),
+    ("ProbesFailing", 5, "fleet_failing_addresses{datacenter='ny'}", "0+0", "1+0"),
+    ("DatacenterFlapping", 5, "fleet_flapping{datacenter='ny'}", "0+0", "1+0"),
+    ("DatacenterLoaded", 15, "fleet_load_percent{datacenter='lv'}", "85+0", "86+0"),
+    ("NameServerFailing", 5, "fleet_name_server_failing{datacenter='la'}", "0+0", "1+0"),
+    ("ClockWrong", 10, "fleet_wrong_clocks{datacenter='lv'}", "0+0", "1+0"),
 ];
 
 /// The series with which the alerts compare their causes.
