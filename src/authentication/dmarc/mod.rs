@@ -1,4 +1,4 @@
-//! Pure. DMARC (RFC 9989): decides whether SPF or DKIM vouches for the author's domain.
+//! DMARC (RFC 9989): decides whether SPF or DKIM vouches for the author's domain.
 //!
 //! | Case | Verdict | Policy |
 //! | --- | --- | --- |

@@ -1,4 +1,4 @@
-//! Pure. DMARC's walk up the DNS tree, which finds records and organizations (RFC 9989 §4.10).
+//! DMARC's walk up the DNS tree, which finds records and organizations (RFC 9989 §4.10).
 
 use std::collections::BTreeMap;
 

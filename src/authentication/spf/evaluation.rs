@@ -1,4 +1,4 @@
-//! Pure. Evaluates SPF records within the limits of RFC 7208 §4.6.4.
+//! Evaluates SPF records within the limits of RFC 7208 §4.6.4.
 //!
 //! | Limit | Beyond it |
 //! | --- | --- |

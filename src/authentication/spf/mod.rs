@@ -1,4 +1,4 @@
-//! Pure. SPF (RFC 7208): decides whether a domain lets a client send in its name.
+//! SPF (RFC 7208): decides whether a domain lets a client send in its name.
 //!
 //! `exp=` is checked for syntax and never looked up, because no SPF result alone refuses mail.
 

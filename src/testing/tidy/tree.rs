@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// The crates within `src/`, lowest first. They count as one tree with the root package.
-pub(super) const INNER_CRATES: [&str; 3] = ["core", "relay", "control"];
+pub(super) const INNER_CRATES: [&str; 4] = ["authentication", "core", "relay", "control"];
 /// Source folders of the product's crates.
 pub(super) const PRODUCT_CRATES: [&str; 3] = ["src", "cluster/src", "storage/src"];
 
