@@ -163,6 +163,14 @@ groups:
           summary: "{{ $labels.instance }} could not reload its files, and may not start again."
           runbook: src/docs/alerts.md#holdfastreloadfailed
 
+      - alert: HoldfastOwnMailUnsigned
+        expr: holdfast_own_mail_unsigned > 0
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} cannot sign notices and invitations."
+          runbook: src/docs/alerts.md#holdfastownmailunsigned
+
       - alert: HoldfastSettingsDiffer
         expr: max by (cluster) (holdfast_settings_checksum) != min by (cluster) (holdfast_settings_checksum)
         for: 1h

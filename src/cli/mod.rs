@@ -29,6 +29,7 @@ mod bundle;
 mod config_file;
 mod config_plan;
 mod copies;
+mod dkim;
 mod drill;
 mod export;
 mod fleet;
@@ -157,6 +158,9 @@ enum Command {
     /// Plan a rolling upgrade
     #[command(subcommand)]
     Upgrade(upgrade::UpgradeCommand),
+    /// Manage the key that signs the service's own mail
+    #[command(subcommand)]
+    Dkim(dkim::DkimCommand),
     /// Invite staff to the control panel
     #[command(subcommand)]
     Panel(panel::PanelCommand),
@@ -288,6 +292,7 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Cluster(command) => members::run_cluster(command)?,
         Command::Node(command) => members::run_node(command)?,
         Command::Fleet(command) => return fleet::run(command),
+        Command::Dkim(command) => dkim::run(command)?,
         Command::Panel(command) => panel::run(command)?,
         Command::Pki(command) => return pki::run(command),
         Command::Drill(command) => return drill::run(command),

@@ -174,7 +174,8 @@ fn needed_files(mut config: Config, model: &NodeSettings) -> anyhow::Result<Vec<
     let mut member = Config::parse("the member's settings", &model.text, Path::new(&model.dir))?;
     let users = config.smtp.listener.iter().filter_map(|listener| listener.users.clone());
     let tsig = config.fleet.dns.iter().map(|dns| dns.key_file.clone());
-    let passwords = Vec::from_iter(users.chain(tsig).chain([config.delivery.credentials.clone()]));
+    let shared = [config.delivery.credentials.clone(), config.authentication.key_file.clone()];
+    let passwords = Vec::from_iter(users.chain(tsig).chain(shared));
     let (key, mut seen) = (config.storage.key_file.clone(), BTreeSet::from([config.node.data_dir.clone()]));
     let paths = config.paths().zip(member.paths()).filter(|(path, _)| seen.insert(path.to_path_buf()));
     let needed = paths.map(|(path, source)| Needed {

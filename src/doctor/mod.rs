@@ -10,6 +10,7 @@
 //! | `routes` | the routes, from every running node |
 //! | `fleet` | the link to the other datacenters |
 //! | `names` | the node's name and address in DNS |
+//! | `own_mail` | DKIM, SPF and DMARC of our own mail |
 //! | `finding` | results and their report |
 
 mod disk;
@@ -17,6 +18,7 @@ mod files;
 mod finding;
 mod fleet;
 mod names;
+mod own_mail;
 mod peers;
 mod ports;
 mod routes;
@@ -48,7 +50,9 @@ pub(crate) fn examine(file: &Path) -> anyhow::Result<Vec<Finding>> {
         peers::check(&known, &answers, &mut findings);
         routes::check(&config, &answers.running(), findings.about("routes")).await;
         fleet::check(&config, &answers.running(), findings.about("fleet")).await;
-        names::check(&config, own.map(|view| &view.egress[..]), findings.about("DNS")).await;
+        let egress = own.map(|view| &view.egress[..]);
+        names::check(&config, egress, findings.about("DNS")).await;
+        own_mail::check(&config, &answers.running(), egress, findings.about("own mail")).await;
     }));
     Ok(findings.all)
 }

@@ -12,6 +12,7 @@ use holdfast_relay::dns::reverse::ReverseDns;
 use holdfast_relay::maillog::MailLog;
 use holdfast_relay::own_hosts::OwnHosts;
 use holdfast_relay::receive::context::ListenerContext;
+use holdfast_relay::receive::inspection::{CHECKS_MAX, Inspector};
 use holdfast_relay::receive::intake::Intake;
 use holdfast_relay::receive::limits::admission::AdmissionState;
 use holdfast_relay::receive::limits::client_rates::{ClientRates, PerMinute};
@@ -23,7 +24,7 @@ use holdfast_relay::receive::policy::users::Users;
 use holdfast_relay::receive::session::SessionSettings;
 use holdfast_relay::receive::tls;
 use holdfast_relay::tls::certificate;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio_rustls::TlsAcceptor;
 
 use super::settings::cluster_marker;
@@ -39,6 +40,8 @@ pub(super) struct ListenerFactory {
     rates: ClientRates,
     greylist: Arc<GreylistPolicy>,
     own_hosts: Arc<OwnHosts>,
+    /// Permits for the messages whose checks wait for DNS.
+    checks: Arc<Semaphore>,
 }
 
 impl ListenerFactory {
@@ -61,6 +64,7 @@ impl ListenerFactory {
             rates: ClientRates::default(),
             greylist,
             own_hosts,
+            checks: Arc::new(Semaphore::new(CHECKS_MAX)),
         }
     }
 
@@ -74,11 +78,12 @@ impl ListenerFactory {
         let block_lists = Dnsbl::new(&smtp.block_lists, &config.dns).context("[dns]")?.map(Arc::new);
         let reverse_dns = smtp.reverse_dns.then(|| ReverseDns::new(&config.dns).map(Arc::new));
         let reverse_dns = reverse_dns.transpose().context("[dns]")?;
+        let inspector = Inspector::new(config, self.checks.clone()).context("[dns]")?.map(Arc::new);
         all_listeners(config)
             .map(|listener| {
                 Ok((
                     listener.address,
-                    self.listener_context(config, &listener, &block_lists, &reverse_dns)
+                    self.listener_context(config, &listener, &block_lists, &reverse_dns, &inspector)
                         .with_context(|| format!("listener {}", listener.name))?,
                 ))
             })
@@ -91,6 +96,7 @@ impl ListenerFactory {
         listener: &ListenerSection,
         block_lists: &Option<Arc<Dnsbl>>,
         reverse_dns: &Option<Arc<ReverseDns>>,
+        inspector: &Option<Arc<Inspector>>,
     ) -> anyhow::Result<ListenerContext> {
         let smtp = &config.smtp;
         let Ok(postmaster) = Mailbox::parse(&smtp.postmaster) else { bail!("smtp.postmaster was checked") };
@@ -135,6 +141,7 @@ impl ListenerFactory {
             }),
             untrusted_messages_max: config.queue.messages_max - config.queue.messages_max / 8,
             block_lists: block_lists.clone(),
+            inspector: inspector.clone(),
             greylist: (self.greylist.clone(), smtp.greylist_delay.0),
             exempt_networks: parse_networks(&smtp.exempt_networks),
             tls_networks: parse_networks(&smtp.tls_networks),

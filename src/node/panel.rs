@@ -88,6 +88,7 @@ impl Panel {
             tokio::spawn(service.clone().watch_members());
         }
         tokio::spawn(operations.clone().watch_other_clusters());
+        tokio::spawn(operations.clone().watch_service_keys());
         serve_clusters(&operations, service.clone(), handlers);
         Ok(Panel { service, listener })
     }

@@ -7,7 +7,7 @@ use holdfast_relay::tls::certificate::Certificate;
 
 use super::listeners::{self, all_listeners};
 use super::panel::PanelSettings;
-use super::settings::delivery_tls;
+use super::settings::{delivery_tls, signing};
 use super::{at_rest_keys, tls};
 
 /// Returns the certificates that the node would use.
@@ -28,6 +28,7 @@ pub(crate) fn read_files(config: &Config) -> anyhow::Result<Vec<Certificate>> {
 /// As [`read_files`].
 pub(super) fn read_mail_files(config: &Config) -> anyhow::Result<()> {
     delivery_tls(config)?;
+    signing(config)?;
     HostCredentials::read(&config.delivery.credentials)?;
     let installed = &config.with_installed_certificates()?;
     for listener in all_listeners(installed) {

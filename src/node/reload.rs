@@ -37,10 +37,11 @@ use super::signals::{SignalAction, Signals};
 use super::tls;
 
 /// Prefixes of the settings that a reload applies. All others wait for the next start.
-const RELOADABLE: [&str; 44] = [
+const RELOADABLE: [&str; 45] = [
     "admin.ca",
     "admin.cert",
     "admin.key",
+    "authentication.",
     "cluster.ca",
     "cluster.cert",
     "cluster.key",
@@ -341,7 +342,8 @@ impl Reload {
                     let old = listener.get();
                     let block_lists = old.block_lists.clone();
                     let reverse_dns = context.reverse_dns.and(old.reverse_dns.clone());
-                    listener.set(ListenerContext { block_lists, reverse_dns, ..context });
+                    let inspector = context.inspector.map(|new| old.inspector.clone().unwrap_or(new));
+                    listener.set(ListenerContext { block_lists, reverse_dns, inspector, ..context });
                 }
                 Some(context) => listener.set(context),
                 None => waiting.push(format!("listener {address}, gone from the file")),
@@ -414,6 +416,7 @@ pub(super) fn facts(
 ) -> anyhow::Result<NodeFileFacts> {
     let mut effective = old.clone();
     effective.fleet = new.fleet.clone();
+    effective.authentication = new.authentication.clone();
     effective.queue = new.queue.clone();
     effective.queue.erase_within = old.queue.erase_within;
     effective.queue.accept_timeout = old.queue.accept_timeout;

@@ -20,6 +20,7 @@ use holdfast_relay::deliver::tls::sts_cache::StsCache;
 use holdfast_relay::maillog::MailLog;
 use holdfast_relay::own_hosts::Identity;
 use holdfast_relay::schedule;
+use holdfast_relay::signing::Signing;
 use holdfast_relay::tls::certificate;
 use holdfast_storage::disk::Disk;
 use holdfast_storage::{IndexStore, Keyring, Options};
@@ -161,5 +162,25 @@ pub(crate) fn delivery_config(
             .filter(|it| !it.is_unspecified() && !it.is_loopback())
             .collect(),
     };
-    Ok(DeliveryConfig { dialer, resolver, settings, guard, own_names, identity, tls_with_certificate })
+    let signing = signing(config)?;
+    Ok(DeliveryConfig {
+        dialer,
+        resolver,
+        settings,
+        guard,
+        own_names,
+        identity,
+        tls_with_certificate,
+        signing,
+    })
+}
+
+/// Reads the keys that wrap DKIM keys; `None` if our own mail is not to be signed.
+///
+/// # Errors
+/// If the file cannot be read, anybody may read it, or it is no keyring.
+pub(super) fn signing(config: &Config) -> anyhow::Result<Option<Signing>> {
+    let section = &config.authentication;
+    let keyring = super::at_rest_keys::named_keyring("[authentication] key_file", &section.key_file)?;
+    Ok(section.signs().then(|| Signing::new(section.domain.clone(), keyring)))
 }

@@ -123,6 +123,7 @@ pub(super) fn publish_status(
             hostname,
             version: VERSION.into(),
             settings: facts.settings.clone(),
+            why_unsigned: delivery.signing_key().and_then(Result::err),
             reload_failures: facts.failures.values().cloned().collect(),
             unnamed_host: facts.unnamed_host.clone(),
             activity: Some(activity),

@@ -2,6 +2,7 @@
 //!
 //! Each event counts on one node only, so sums over the nodes are the cluster's totals.
 
+use holdfast_authentication::verdict::Verdict;
 use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::smtp::reply::Reply;
 use prometheus::core::Collector;
@@ -16,7 +17,7 @@ const QUEUE_BOUNDS_S: [f64; 11] =
 
 /// The label of a refusal, by reply code and enhanced status. The first matching row counts; an
 /// empty list or status matches all.
-const REFUSAL_REASONS: [(&str, &[u16], &str); 14] = [
+const REFUSAL_REASONS: [(&str, &[u16], &str); 15] = [
     ("unknown_mailbox", &[], "5.1.1"),
     ("relay_denied", &[550], "5.7.1"),
     ("block_list", &[554], "5.7.1"),
@@ -29,11 +30,15 @@ const REFUSAL_REASONS: [(&str, &[u16], &str); 14] = [
     ("too_big", &[], "5.3.4"),
     ("content", &[], "5.6.0"),
     ("loop", &[], "5.4.6"),
+    ("dmarc", &[], "5.7.26"),
     ("tls_or_login", &[454, 530, 535, 538, 550], ""),
     ("protocol", &[], ""),
 ];
 /// The label of a connection that was closed because the fate of its message was not known.
 const OUTCOME_UNKNOWN: &str = "outcome_unknown";
+
+/// The labels of the checks of a sender.
+const CHECKS: [&str; 3] = ["spf", "dkim", "dmarc"];
 
 /// The instruments. Their help texts are in [`Counters::default`].
 pub struct Counters {
@@ -44,6 +49,7 @@ pub struct Counters {
     pub(crate) accepted_recipients: IntCounter,
     pub(crate) accepted_bytes: IntCounter,
     refusals: IntCounterVec,
+    checks: IntCounterVec,
     delivered: IntCounter,
     /// Recipients whose delivery was deferred.
     pub deferred: IntCounter,
@@ -79,7 +85,15 @@ impl Default for Counters {
         for reason in REFUSAL_REASONS.map(|(reason, ..)| reason).into_iter().chain([OUTCOME_UNKNOWN]) {
             refusals.with_label_values(&[reason]);
         }
+        let checks = options("sender_checks_total", "Results of SPF, DKIM and DMARC.");
+        let checks = register(&registry, IntCounterVec::new(checks, &["check", "result"]));
+        for check in CHECKS {
+            for verdict in [Verdict::Pass, Verdict::Fail, Verdict::TempError] {
+                checks.with_label_values(&[check, verdict.as_str()]);
+            }
+        }
         Counters {
+            checks,
             connections: counter("smtp_connections_total", "Connections from clients."),
             accepted_messages: counter("accepted_messages_total", "Messages that got 250."),
             accepted_recipients: counter("accepted_recipients_total", "Recipients of those messages."),
@@ -111,6 +125,13 @@ impl Counters {
     /// Counts a refusal; `reply` is `None` for a hang-up.
     pub(crate) fn count_refusal(&self, reply: Option<&Reply>) {
         self.refusals.with_label_values(&[reply.map_or(OUTCOME_UNKNOWN, refusal_reason)]).inc();
+    }
+
+    /// Counts a message's results of SPF, DKIM and DMARC.
+    pub(crate) fn count_checks(&self, verdicts: [Verdict; 3]) {
+        for (check, verdict) in CHECKS.into_iter().zip(verdicts) {
+            self.checks.with_label_values(&[check, verdict.as_str()]).inc();
+        }
     }
 
     /// Counts `recipients` results of one kind.

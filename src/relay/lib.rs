@@ -23,6 +23,7 @@
 //! maillog       the mail log
 //! counters      counters and histograms for Prometheus
 //! dns           lookups and DNSSEC
+//! signing       DKIM signatures of our own mail
 //! fleet         the other datacenters: the link, copies and takeovers
 //! receive       the SMTP server
 //! schedule      order and concurrency of deliveries
@@ -46,6 +47,7 @@ pub mod receive;
 pub mod reloadable;
 pub mod report;
 pub mod schedule;
+pub mod signing;
 pub mod sync;
 pub mod tenancy;
 pub mod tls;

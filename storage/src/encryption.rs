@@ -211,6 +211,18 @@ impl Keyring {
         let (_, key) = self.keys.iter().find(|(other, _)| *other == id)?;
         open(&derive(key, &[b"backup", digest]), encrypted)
     }
+
+    /// Encrypts a secret, bound to its `name`. Returns `None` without an active key.
+    pub fn wrap(&self, name: &str, secret: &[u8]) -> Option<(KeyId, Vec<u8>)> {
+        let (id, key) = self.keys.first()?;
+        Some((*id, seal(&derive(key, &[b"wrap", name.as_bytes()]), secret)))
+    }
+
+    /// Decrypts the secret `name`. Returns `None` unless key `id` opens it.
+    pub fn unwrap_secret(&self, id: KeyId, name: &str, wrapped: &[u8]) -> Option<Vec<u8>> {
+        let (_, key) = self.keys.iter().find(|(other, _)| *other == id)?;
+        open(&derive(key, &[b"wrap", name.as_bytes()]), wrapped)
+    }
 }
 
 fn journal_key(key: &hkdf::Prk, file: u64) -> LessSafeKey {

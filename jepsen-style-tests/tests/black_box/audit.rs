@@ -74,6 +74,8 @@ admin | "cluster_update","id":9,"power":"X","force":false | cluster update 9 --p
 admin | "cluster_remove","id":9,"force":true | cluster remove 9 --force
 admin | "cluster_transfer","to":9 | cluster transfer --to 9
 admin | "panel_invite","address":"oncall@a.example","superuser":true,"us_person":true | panel invite oncall@a.example --superuser --us-person
+admin | "dkim_new" | dkim new
+admin | "dkim_revoke","selector":"old" | dkim revoke old
 admin | "audit","action":"revoke","name":"former","unix_ms":0 | pki revoke former
 admin | "pki","action":"new_key" | pki renew --new-keys
 admin | "pki","action":"install","port":"admin","certificate":PEM,"successors":[] | pki renew: install admin ...

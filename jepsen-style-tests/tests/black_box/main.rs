@@ -1,6 +1,7 @@
 //! Tests of real node processes, from outside. One program holds them all, to link only once.
 
 mod audit;
+mod authentication;
 mod backup;
 mod certificates;
 mod client_names;

@@ -150,6 +150,15 @@ pub enum Request {
         /// The next leader; by default the node with the longest log.
         to: Option<u64>,
     },
+    /// Lists the service's DKIM keys.
+    DkimShow,
+    /// Adds a DKIM key for the service, unless one is pending.
+    DkimNew,
+    /// Ends all use of one of the service's DKIM keys.
+    DkimRevoke {
+        /// The key's selector.
+        selector: String,
+    },
     /// Invites a member of staff to the panel, or resets their account.
     PanelInvite {
         /// The person's mail address.

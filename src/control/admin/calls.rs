@@ -36,6 +36,7 @@ use crate::operations::cluster_status::PeerView;
 use crate::operations::datacenters::joining::{Candidate, Place};
 use crate::operations::datacenters::states::{Changed, Timer};
 use crate::operations::datacenters::status::{FleetStatus, Links};
+use crate::operations::dkim::ServiceKeys;
 use crate::operations::drill::fleet::{Adoption, FleetView};
 use crate::operations::drill::inspect::{NodeView, Survey};
 use crate::operations::drill::search::SearchResult;
@@ -286,6 +287,21 @@ pub fn node_settings() -> Call<NodeSettings> {
 /// Ends a node's drain.
 pub fn node_resume() -> Call<Resumed> {
     call(Request::NodeResume)
+}
+
+/// Lists the service's DKIM keys.
+pub fn dkim_show() -> Call<ServiceKeys> {
+    call(Request::DkimShow)
+}
+
+/// Adds a DKIM key for the service, unless one is pending.
+pub fn dkim_new() -> Call<ServiceKeys> {
+    call(Request::DkimNew)
+}
+
+/// Ends all use of one of the service's DKIM keys.
+pub fn dkim_revoke(selector: String) -> Call<ServiceKeys> {
+    call(Request::DkimRevoke { selector })
 }
 
 /// Invites a member of staff to the panel, or resets their account.

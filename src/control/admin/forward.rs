@@ -57,6 +57,8 @@ pub(super) fn is_for_primary(request: &Request) -> bool {
             | ConfigExport
             | ConfigApply(_)
             | PanelInvite { .. }
+            | Request::DkimNew
+            | Request::DkimRevoke { .. }
     )
 }
 

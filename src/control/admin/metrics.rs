@@ -132,6 +132,12 @@ impl Sample {
             "Whether a reload of settings, certificates or the log has failed.",
             has_failed.into(),
         );
+        let is_unsigned = self.status.why_unsigned.is_some();
+        out.one(
+            "own_mail_unsigned",
+            "Whether our own mail should be signed, and is not.",
+            is_unsigned.into(),
+        );
         let expiry = |c: &Certificate| {
             let file = quoted(&c.path.display().to_string());
             (format!("{{setting=\"{}\",file=\"{file}\"}}", quoted(&c.setting)), c.expires_unix_s as f64)

@@ -56,6 +56,7 @@ pub(super) fn change_of(request: &Request) -> Option<Change> {
         | Request::ConfigExport
         | Request::ConfigApply(ConfigRequest { dry_run: true, .. })
         | Request::PeerView
+        | Request::DkimShow
         | Request::QueueChange { dry_run: true, .. }
         | Request::QueueRemove { dry_run: true, .. }
         | Request::Audit(AuditRequest::List { .. } | AuditRequest::Revoked)
@@ -114,6 +115,10 @@ pub(super) fn change_of(request: &Request) -> Option<Change> {
         Request::ClusterTransfer { .. } => (Admin, Leader, format!("cluster transfer{}", options(""))),
         Request::NodeDrain { .. } => (Admin, Node, format!("node drain{}", options(""))),
         Request::NodeResume => (Admin, Node, "node resume".into()),
+        Request::DkimNew => (Admin, Quorum, "dkim new".into()),
+        Request::DkimRevoke { selector } => {
+            (Admin, Quorum, format!("dkim revoke {}", selector.escape_debug()))
+        }
         Request::PanelInvite { address, superuser, us_person } => {
             let role = if *superuser { "superuser" } else { "support" };
             let mark = if *us_person { " --us-person" } else { "" };

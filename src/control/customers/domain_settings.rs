@@ -12,6 +12,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value;
 
+use super::caller::Caller;
 use super::relay::HELD;
 
 /// Most characters of an unknown name that an error repeats.
@@ -20,6 +21,14 @@ const NAME_CHARS_MAX: usize = 60;
 /// Lists the settings that customers see, each with its label.
 pub fn offered() -> impl Iterator<Item = (&'static NamedSetting<DomainSettings>, &'static str)> {
     DomainSettings::NAMED.iter().filter_map(|setting| Some((setting, setting.label?)))
+}
+
+impl Caller {
+    /// True if the service checks SPF, DKIM and DMARC, so that the setting `dmarc` has an effect.
+    pub fn checks_senders(&self) -> bool {
+        let facts = self.service.operations.facts.get();
+        facts.config.as_ref().is_some_and(|config| !config.authentication.domain.is_empty())
+    }
 }
 
 /// The settings in effect for a claim. Only the offered ones are serialised.

@@ -8,6 +8,7 @@
 //! | `stranded` | find mail that waits only because of the node that leads |
 //! | `route_end` | end the route of a domain that a customer gives up |
 //! | `mailboxes` | read and change the lists of valid recipients |
+//! | `dkim` | the keys that sign the service's own mail |
 //! | `records` | commit changes of records; the read barrier |
 //! | `queue`, `queue_change`, `selector` | list messages; hold, release, retry, return or remove them; select them |
 //! | `shared_config` | export and apply routes, lists and pauses; pause and resume |
@@ -35,6 +36,7 @@ pub mod backup;
 pub mod cluster_status;
 pub(crate) mod context;
 pub mod datacenters;
+pub mod dkim;
 pub mod drain;
 pub mod drill;
 pub mod error;

@@ -58,6 +58,9 @@ pub struct NodeStatus {
     /// The reloads that failed and have not succeeded since.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reload_failures: Vec<String>,
+    /// The reason why the node cannot sign its own mail, although its settings ask for that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub why_unsigned: Option<String>,
     /// The host to which the node has moved, while its certificate names only the former one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unnamed_host: Option<String>,
@@ -135,7 +138,8 @@ impl NodeStatus {
             let name = if name == "diagnostics" { "standard error".into() } else { name.replace('_', " ") };
             Some(format!("its {name} {}", state.problem.as_ref()?))
         });
-        let others = self.reload_failures.iter().chain(&self.fleet_problems).cloned();
+        let unsigned = self.why_unsigned.iter().map(|why| format!("its own mail leaves unsigned: {why}"));
+        let others = self.reload_failures.iter().chain(&self.fleet_problems).cloned().chain(unsigned);
         stalled.into_iter().chain(outputs).chain(others).map(plain).collect()
     }
 

@@ -97,7 +97,13 @@ pub async fn commit(
     }
     let (id, unix_s, config) = (intake.new_id(), clock::unix_s(), delivery.config());
     let (hostname, date) = (&config.settings.hostname, clock::rfc5322(unix_s));
-    let (change, body) = change.into_entry(id, &Origin { hostname, unix_s, date: &date });
+    let (mut change, mut body) = change.into_entry(id, &Origin { hostname, unix_s, date: &date });
+    if let Some((_, size)) = &mut change.notice
+        && let Some(Ok(key)) = delivery.signing_key()
+    {
+        key.sign(&mut body);
+        *size = body.len() as u64;
+    }
     change.check().map_err(OperationError::Invalid)?;
     let (notice, created) = (change.notice.clone(), clock::wall());
     let command = Command::Records { change };

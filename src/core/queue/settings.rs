@@ -44,6 +44,12 @@ settings! {
         /// Presents the node file's client certificate to the hosts. Needs named hosts and
         /// mandatory TLS.
         13 client_certificate: bool => None,
+        /// The checks of SPF, DKIM and DMARC for incoming mail, whose results go into the field
+        /// Authentication-Results. Google's servers rely on their gateway to refuse.
+        14 dmarc: DmarcAction => Some("Forged senders"),
+        /// Refuses senders that do not encrypt. Their mail is returned to them, and you never see
+        /// it. Some printers, scanners and old laboratory systems cannot encrypt.
+        15 require_sender_tls: bool => Some("Require TLS of senders"),
     }
 }
 
@@ -60,6 +66,21 @@ pub enum Delimiter {
     /// Both
     #[serde(rename = "+-", alias = "-+", alias = "both")]
     Both,
+}
+
+/// The treatment of mail that fails DMARC. The order of variants is part of the format.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum DmarcAction {
+    /// Default: a customer's domain records the results
+    #[default]
+    Auto,
+    /// Check nothing
+    Off,
+    /// Record the results, and pass all mail on
+    Record,
+    /// Also refuse mail that fails, if its author's domain asks for that
+    Follow,
 }
 
 impl Delimiter {

@@ -38,6 +38,8 @@ pub(super) fn check(config: &Config) -> Result<(), InvalidSetting> {
     config.trace.check()?;
     config.panel.check()?;
     config.fleet.check()?;
+    let sender = if config.panel.sender.is_empty() { "smtp.postmaster" } else { "panel.sender" };
+    config.authentication.check(&[("smtp.hostname", &smtp.hostname), (sender, config.panel_sender())])?;
     check_networks("panel.private_networks", &config.panel.private_networks)?;
     check_networks("panel.proxy_from", &config.panel.proxy_from)?;
     check_storage(storage)

@@ -2,7 +2,7 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `node_file`, `sections`, `smtp`, `drill`, `fleet`, `panel`, `pki`, `trace` | `Config`, its sections and their defaults |
+//! | `node_file`, `sections`, `smtp`, `authentication`, `drill`, `fleet`, `panel`, `pki`, `trace` | `Config`, its sections and their defaults |
 //! | `load` | reading the file |
 //! | `common` | the settings that nodes compare |
 //! | `template` | the file of a new node |
@@ -13,6 +13,7 @@
 //! | `known_members` | the present members, which stand in for `peers` |
 //! | `secret_file` | reading keys and passwords; their digests |
 
+pub mod authentication;
 pub mod check;
 pub mod common;
 pub mod drill;

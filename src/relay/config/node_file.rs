@@ -7,6 +7,7 @@ use holdfast_cluster::Member;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::authentication::AuthenticationSection;
 use super::drill::DrillSection;
 use super::fleet::FleetSection;
 use super::panel::PanelSection;
@@ -60,6 +61,9 @@ pub struct Config {
     /// The link to other datacenters.
     #[serde(default)]
     pub fleet: FleetSection,
+    /// SPF, DKIM and DMARC.
+    #[serde(default)]
+    pub authentication: AuthenticationSection,
     /// The text from which these settings were read.
     #[serde(skip)]
     pub text: String,
@@ -68,7 +72,9 @@ pub struct Config {
 impl Config {
     /// Lists the paths that are set, except the mail log.
     pub fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
-        let Config { node, cluster, smtp, admin, delivery, dns, storage, panel, fleet, .. } = self;
+        let Config {
+            node, cluster, smtp, admin, delivery, dns, storage, panel, fleet, authentication, ..
+        } = self;
         let own = [
             &mut node.data_dir,
             &mut cluster.ca,
@@ -92,6 +98,7 @@ impl Config {
             &mut delivery.client_cert,
             &mut delivery.client_key,
             &mut storage.key_file,
+            &mut authentication.key_file,
         ];
         let optional = optional.into_iter().filter(|path| !path.as_os_str().is_empty());
         let tsig = fleet.dns.iter_mut().map(|dns| &mut dns.key_file);

@@ -15,6 +15,7 @@ use crate::clock;
 use crate::config::EightBit;
 use crate::own_hosts::Identity;
 use crate::schedule::ConnectionLimits;
+use crate::signing::Signing;
 
 /// The settings, with the dialer and resolver built from the node file.
 pub struct DeliveryConfig {
@@ -32,6 +33,8 @@ pub struct DeliveryConfig {
     pub identity: Identity,
     /// TLS that presents `[delivery] client_cert`, if that is set.
     pub tls_with_certificate: Option<ClientTls>,
+    /// The signer of our own mail, if `[authentication] key_file` is set.
+    pub signing: Option<Signing>,
 }
 
 impl DeliveryConfig {

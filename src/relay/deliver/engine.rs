@@ -35,6 +35,7 @@ use crate::fleet::settings::SharedSettings;
 use crate::maillog::MailLog;
 use crate::own_hosts::OwnHosts;
 use crate::reloadable::Reloadable;
+use crate::signing::ActiveKey;
 use crate::sync::lock;
 
 /// Domains that stand for all mail that goes by MX.
@@ -145,6 +146,11 @@ impl DeliveryEngine {
         let markers = lock(&self.config().dialer.fleet_markers).clone();
         *lock(&config.dialer.fleet_markers) = markers;
         self.context.config.set(config);
+    }
+
+    /// Returns the key for our own mail, or why there is none; `None` if it is not to be signed.
+    pub fn signing_key(&self) -> Option<Result<ActiveKey, String>> {
+        self.config().signing.as_ref().map(|signing| signing.active(&self.context.queue))
     }
 
     /// Returns the cluster's own names and addresses.

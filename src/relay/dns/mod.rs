@@ -11,6 +11,7 @@
 //! | `unusable_keys` | zones that count as unsigned, because their keys are too short or odd |
 //! | `wording` | failures in plain words |
 //! | `reverse` | the names of SMTP clients |
+//! | `sender_records` | the records of SPF, DKIM and DMARC |
 //! | `current` | records that have just been changed, past all caches |
 //! | `update`, `tsig_key` | dynamic updates of a name server; the key that signs them |
 #![expect(clippy::disallowed_methods, reason = "the trust anchor is a file")]
@@ -19,6 +20,7 @@ pub mod answer;
 pub mod current;
 mod resolvers;
 pub mod reverse;
+pub mod sender_records;
 pub mod tsig_key;
 mod unusable_keys;
 pub mod update;

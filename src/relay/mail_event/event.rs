@@ -42,6 +42,8 @@ pub enum MailEvent<'a> {
     CreatedByPanel { id: MessageId },
     /// A message has `value` in its `Message-ID` header; `<>` if it has no such header.
     MessageIdHeader { id: MessageId, value: &'a str },
+    /// A message's sender was checked. `author` is the domain in From; empty if there is not just one.
+    Checked { id: MessageId, spf: &'a str, dkim: &'a str, dmarc: &'a str, author: &'a str },
     /// A message entered the queue, or an attempt took it up.
     Active { id: MessageId, sender: Address<'a>, size_bytes: u64, recipient_count: usize },
     /// A message is synced on `nodes`, at log index `index`. Their labels are joined by `+`.
@@ -143,7 +145,9 @@ impl<'a> MailEvent<'a> {
             | Self::Refused { .. }
             | Self::Received { .. }
             | Self::Acknowledged { .. } => Service::Smtpd,
-            Self::CreatedByPanel { .. } | Self::MessageIdHeader { .. } => Service::Cleanup,
+            Self::CreatedByPanel { .. } | Self::MessageIdHeader { .. } | Self::Checked { .. } => {
+                Service::Cleanup
+            }
             Self::Active { .. }
             | Self::OperatorAct { .. }
             | Self::RemovalUnconfirmed { .. }
@@ -190,6 +194,7 @@ impl<'a> MailEvent<'a> {
             Self::Received { id, .. }
             | Self::CreatedByPanel { id }
             | Self::MessageIdHeader { id, .. }
+            | Self::Checked { id, .. }
             | Self::Active { id, .. }
             | Self::Durable { id, .. }
             | Self::Acknowledged { id, .. }

@@ -59,6 +59,7 @@ kinds! {
     Adopted = b'J',
     Ceded = b'L',
     Summary = b'B',
+    Checked = b'V',
     Other = b'Z',
 }
 
@@ -73,6 +74,8 @@ pub(super) enum Key {
     Proto,
     /// All that the final parentheses hold.
     Text,
+    /// The domain in From.
+    Author = b'A',
     Client = b'c',
     Code = b'k',
     Copies = b'C',
@@ -80,6 +83,8 @@ pub(super) enum Key {
     Datacenter = b'D',
     Delay = b'd',
     Delays = b'y',
+    Dkim = b'K',
+    Dmarc = b'M',
     Dsn = b'q',
     /// Present if the lifetime decided an attempt.
     Expiry = b'a',
@@ -102,6 +107,7 @@ pub(super) enum Key {
     /// A reply's text, or another reason.
     Reply = b'x',
     Size = b's',
+    Spf = b'S',
     Status = b'z',
     Tls = b'e',
     To = b't',
@@ -117,6 +123,10 @@ impl Key {
             Key::Command => "command",
             Key::Proto => "proto",
             Key::Text => "text",
+            Key::Author => "author",
+            Key::Dkim => "dkim",
+            Key::Dmarc => "dmarc",
+            Key::Spf => "spf",
             Key::Client => "client",
             Key::Code => "reply",
             Key::Copies => "copies",

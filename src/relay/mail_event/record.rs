@@ -97,6 +97,13 @@ fn event<'a>(id: MessageId, kind: Kind, fields: &Fields<'a>) -> Option<MailEvent
         },
         Kind::CreatedByPanel => MailEvent::CreatedByPanel { id },
         Kind::MessageIdHeader => MailEvent::MessageIdHeader { id, value: fields.get(Key::MessageIdHeader)? },
+        Kind::Checked => MailEvent::Checked {
+            id,
+            spf: fields.get(Key::Spf)?,
+            dkim: fields.get(Key::Dkim)?,
+            dmarc: fields.get(Key::Dmarc)?,
+            author: fields.get(Key::Author)?,
+        },
         Kind::Active => MailEvent::Active {
             id,
             sender: address(Key::From)?,

@@ -60,6 +60,9 @@ impl<'a> Writer<'a> {
                 (self.put("created by the panel"), Some(Kind::CreatedByPanel))
             }
             MailEvent::MessageIdHeader { value, .. } => (self.message_id(value), Some(Kind::MessageIdHeader)),
+            MailEvent::Checked { spf, dkim, dmarc, author, .. } => {
+                (self.checked([spf, dkim, dmarc], author), Some(Kind::Checked))
+            }
             MailEvent::Active { sender, size_bytes, recipient_count, .. } => {
                 self.field("from=<", Key::From, sender).field(">, size=", Key::Size, size_bytes);
                 self.field(", nrcpt=", Key::RecipientCount, recipient_count);
@@ -173,6 +176,13 @@ impl<'a> Writer<'a> {
             self.field(" command=\"", Key::Command, OneLine(command)).put("\"");
         }
         self
+    }
+
+    fn checked(&mut self, [spf, dkim, dmarc]: [&str; 3], author: &str) -> &mut Self {
+        self.field("sender checked, spf=", Key::Spf, Word(spf)).field(", dkim=", Key::Dkim, Word(dkim));
+        self.field(", dmarc=", Key::Dmarc, Word(dmarc))
+            .field(", author=<", Key::Author, Word(author))
+            .put(">")
     }
 
     fn message_id(&mut self, value: &str) -> &mut Self {

@@ -119,8 +119,8 @@ fn examples() -> Vec<MailEvent<'static>> {
     ]
 }
 
-/// Lists the events of a fleet, which end the golden file. No version wrote them without a layout.
-fn fleet_examples() -> Vec<MailEvent<'static>> {
+/// Lists the events that end the golden file. No version wrote them without a layout.
+fn later_examples() -> Vec<MailEvent<'static>> {
     let id = ID;
     vec![
         Durable { id, nodes: vec![1, 2], power: "A+B", network: "1+2", index: 19, copies: Some("lv") },
@@ -130,6 +130,7 @@ fn fleet_examples() -> Vec<MailEvent<'static>> {
         Adopted { id, from: "ny" },
         Ceded { id, to: "la" },
         Summary { id, sender: "s@o.example".into(), size_bytes: 422 },
+        Checked { id, spf: "softfail", dkim: "pass", dmarc: "pass", author: "o.example" },
     ]
 }
 
@@ -151,7 +152,7 @@ fn read(records: &str) -> Vec<MailEvent<'_>> {
 /// Log analysers and journals depend on these bytes. If this fails, undo the change.
 #[test]
 fn every_event_has_its_golden_line_json_and_layout() {
-    let examples = [examples(), fleet_examples()].concat();
+    let examples = [examples(), later_examples()].concat();
     assert_eq!(GOLDEN.split("\n\n").count(), examples.len());
     for (event, expected) in examples.iter().zip(GOLDEN.split("\n\n")) {
         let (line, json, record) = render(event);
@@ -174,7 +175,7 @@ fn a_record_leads_back_to_its_event_with_and_without_its_layout() {
             "as an older version writes it"
         );
     }
-    for event in fleet_examples() {
+    for event in later_examples() {
         assert_eq!(read(&render(&event).2), [event]);
     }
     let over_lmtp = Paused { id: ID, protocol: Lmtp, description: "paused" };

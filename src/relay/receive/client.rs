@@ -115,6 +115,11 @@ impl Client {
         self.address_counts && context.relay_networks.iter().any(|network| network.contains(self.peer.ip()))
     }
 
+    /// True if the client may relay by its address or its TLS key.
+    pub(crate) fn may_relay(&self, context: &ListenerContext) -> bool {
+        self.has_listed_key || self.is_in_relay_networks(context)
+    }
+
     /// Reads once into `buffer`, without a timeout. Safe to cancel.
     pub(crate) async fn fill(&mut self) -> SessionResult {
         self.buffer.reserve(16 << 10);

@@ -12,6 +12,7 @@ use holdfast_core::smtp::reply::Reply;
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
+use super::inspection::Inspector;
 use super::intake::Intake;
 use super::limits::admission::AdmissionState;
 use super::limits::client_rates::ClientRates;
@@ -74,6 +75,8 @@ pub struct ListenerContext {
     pub untrusted_messages_max: usize,
     /// DNS block lists for untrusted clients, if any are set.
     pub block_lists: Option<Arc<Dnsbl>>,
+    /// The checks of SPF, DKIM and DMARC, if `[authentication] domain` is set.
+    pub inspector: Option<Arc<Inspector>>,
     /// The greylist and its delay.
     pub greylist: (Arc<GreylistPolicy>, Duration),
     /// Networks exempt from block lists, greylisting and the greet pause.

@@ -12,6 +12,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use holdfast_core::queue::message::{Envelope, Extensions, MessageId, Recipient, Submitter, TlsRequest};
 use holdfast_core::queue::pieces::PieceRef;
+use holdfast_core::queue::settings::DmarcAction;
 use holdfast_core::smtp::line_ends::Normalizer;
 use holdfast_core::smtp::reply::Reply;
 use holdfast_core::smtp::{chunk, data};
@@ -23,6 +24,7 @@ use tracing::Instrument;
 use super::accept_log::{add_acknowledgement, add_arrival};
 use super::client::{Client, SessionResult};
 use super::context::ListenerContext;
+use super::inspection::{self, Inspected, Inspection};
 use super::intake::{AcceptOutcome, Intake, reply};
 use super::limits::pace::{IdleLimit, ReceiveProgress};
 use super::limits::partial_quota::PartialShare;
@@ -162,6 +164,8 @@ pub(crate) struct IncomingMessage {
     quota: PartialShare,
     /// The client's header, once parsed.
     header: Option<MessageHeader>,
+    /// Set with the id, if a recipient's domain wants the message checked.
+    inspection: Option<Box<Inspection>>,
 }
 
 impl IncomingMessage {
@@ -237,6 +241,7 @@ impl IncomingMessage {
             is_untrusted: counted.is_some(),
             quota: context.intake.partial_quota().begin(counted),
             header: None,
+            inspection: None,
         }
     }
 
@@ -258,6 +263,37 @@ impl IncomingMessage {
         self.buffer[..added].copy_from_slice(header.as_bytes());
         self.id = Some(id);
         id
+    }
+
+    /// Screens the header before any of it leaves memory, and begins the checks that are wanted.
+    fn begin_inspection(&mut self, context: &ListenerContext, client: &Client) {
+        let Some(inspector) = context.inspector.as_ref().filter(|_| self.refused.is_none()) else { return };
+        let trace_bytes = self.trace_bytes as usize;
+        let start = &mut self.buffer[trace_bytes..];
+        let end = match inspector.screen(start) {
+            Ok(end) => end,
+            Err(refusal) => return self.refused = Some(refusal),
+        };
+        if client.may_relay(context) || self.transaction.user.is_some() {
+            return;
+        }
+        let action = inspection::action_for(&context.intake.queue(), &self.transaction);
+        if action != DmarcAction::Off {
+            let (fields, body_offset) = (&start[..end.fields_bytes], trace_bytes + end.body_offset);
+            self.inspection = Some(Box::new(Inspection::new(inspector.clone(), action, fields, body_offset)));
+        }
+    }
+
+    /// Ends the checks, if there are any. They may refuse the message.
+    async fn end_inspection(&mut self, context: &ListenerContext, client: &mut Client) -> Option<Inspected> {
+        let mut inspection = self.inspection.take().filter(|_| self.refused.is_none())?;
+        inspection.absorb(&self.buffer);
+        let address = self.transaction.forwarded_for.or(client.address_counts.then(|| client.peer.ip()));
+        let result = Box::pin(inspection.finish(address, &self.transaction)).await;
+        let findings =
+            result.as_ref().map_or_else(|(_, findings)| findings.as_ref(), |it| Some(&it.findings));
+        findings.into_iter().for_each(|findings| context.counters.count_checks(findings.verdicts()));
+        result.map_err(|(refusal, _)| self.refused = Some(refusal)).ok()
     }
 
     /// True if the message arrives below the minimum rate.
@@ -336,7 +372,10 @@ impl IncomingMessage {
                     self.refuse(451, "4.3.0", "Error: catching up, try again later");
                 }
                 self.progress.exclude_wait(since);
-                self.ensure_id(context); // The trace header must be in place before cutting.
+                if self.id.is_none() {
+                    self.ensure_id(context); // The trace header must be in place before cutting.
+                    self.begin_inspection(context, client);
+                }
             }
             self.replicate_full_pieces(context, &mut in_flight).await;
             if self.refused.is_some() {
@@ -372,6 +411,7 @@ impl IncomingMessage {
 
     /// Ends the transaction: submits the message unless it was refused, and logs the result.
     async fn finish(&mut self, context: &ListenerContext, client: &mut Client) -> Option<Reply> {
+        let inspected = self.end_inspection(context, client).await;
         if let Some(refusal) = self.refused.take() {
             self.log_refused(context, client, "END-OF-MESSAGE", Some(&refusal)).await;
             return Some(refusal);
@@ -381,7 +421,11 @@ impl IncomingMessage {
         let (id, header) = (self.ensure_id(context), self.parse_header());
         let body = Bytes::from(std::mem::take(&mut self.buffer));
         let pieces = (std::mem::take(&mut self.pieces), self.copy.take());
-        let envelope = envelope(context, client, &self.transaction, &header, self.eight_bit);
+        let mut envelope = envelope(context, client, &self.transaction, &header, self.eight_bit);
+        let findings = inspected.map(|Inspected { findings, field }| {
+            envelope.extensions.tagged.prefix = field;
+            findings
+        });
         let (arrived_at, began) = (clock::wall(), clock::now());
         let span = tracing::debug_span!("accept", %id);
         let outcome = context.intake.accept(id, envelope, self.size, body, pieces).instrument(span).await;
@@ -399,6 +443,7 @@ impl IncomingMessage {
             // The leader may have delivered it by now, and log summaries need the arrival first.
             let mut batch = context.log.batch(client.number);
             add_arrival(&mut batch, client, &self.transaction, id, &header.message_id, self.size);
+            findings.iter().for_each(|findings| batch.add(&findings.event(id)));
             batch.happened_at(arrived_at);
             add_acknowledgement(
                 &mut batch,
@@ -444,6 +489,7 @@ impl IncomingMessage {
     fn replicate(&mut self, context: &ListenerContext, bytes: Vec<u8>) -> PieceInFlight {
         let (id, seq, held) = (self.ensure_id(context), self.seq, self.held.split_off(bytes.len()));
         self.seq += 1;
+        self.inspection.iter_mut().for_each(|inspection| inspection.absorb(&bytes));
         if seq == 0 {
             self.copy = self.intake.first_copy();
         }

@@ -17,6 +17,7 @@
 //! | `connection` | the loop of one connection |
 //! | `session`, `transaction`, `reject_replies` | the protocol state machine and its output (pure) |
 //! | `message_reader`, `trace` | message data, its pieces, and the `Received` header |
+//! | `inspection`, `findings` | SPF, DKIM and DMARC; their field and their refusals |
 //! | `intake`, `accept_log` | proposals to the cluster; the log lines of a 250 |
 //! | `client`, `client_name` | a connection's stream and its client's identity |
 //! | `refused_command` | the log text of a refused line |
@@ -30,7 +31,9 @@ mod client;
 mod client_name;
 pub mod connection;
 pub mod context;
+mod findings;
 pub mod health;
+pub mod inspection;
 pub mod intake;
 pub mod limits;
 pub mod listener;

@@ -17,6 +17,10 @@ pub(crate) fn to_recipient(why: RejectReason, mailbox: &Mailbox) -> Reply {
             Reply::new(550, "5.1.1", &format!("<{}>: No such mailbox", address_for_log(mailbox)))
         }
         RejectReason::Blocked(why) => Reply::new(554, "5.7.1", &format!("Service unavailable; {why}")),
+        RejectReason::Unencrypted => {
+            let text = format!("<{}>: Must issue a STARTTLS command first", address_for_log(mailbox));
+            Reply::new(530, "5.7.0", &text)
+        }
         RejectReason::Greylisted => Reply::new(
             450,
             "4.7.1",

@@ -85,6 +85,10 @@ pub trait SessionPolicy {
         mailbox: &Mailbox,
         may_relay: bool,
     ) -> Result<RelayRight, RejectReason>;
+    /// False if recipients at these different domains need a transaction each.
+    fn may_share_transaction(&self, _domains: [&str; 2]) -> bool {
+        true
+    }
     /// True if a route covers `domain`, including the route `*`.
     fn has_route(&self, domain: &str) -> bool;
     /// Returns the reply to MAIL if the node accepts no mail at present.
@@ -650,6 +654,12 @@ impl Session {
             return simple(451, "4.3.5", "Error: no way is known to the postmaster yet, try again later");
         }
         let (mailbox, right) = named.unwrap_or_else(|| (postmaster.clone(), RelayRight::Anywhere));
+        // One reply to the data cannot refuse a message for one domain and take it for another.
+        let other = recipients.first().map(|first| first.mailbox.domain());
+        let other = other.filter(|other| !may_relay && !other.eq_ignore_ascii_case(mailbox.domain()));
+        if other.is_some_and(|other| !policy.may_share_transaction([other, mailbox.domain()])) {
+            return simple(452, "4.5.3", "Error: multiple destination domains, send this recipient again");
+        }
         // A duplicate recipient gets one copy, with the DSN options given first.
         if recipients.iter().all(|known| known.mailbox != mailbox) {
             let orcpt = dsn.orcpt.as_ref().map_or(0, String::len);

@@ -44,6 +44,7 @@ kinds! {
     Delivery "delivery" unsaved,
     DeliveryAlarm "delivery-alarm" unsaved,
     DeliveryRetry "delivery-retry" unsaved,
+    Dkim "dkim" saved,
     Domain "domain" saved,
     Drill "drill" saved,
     Egress "egress" saved,

@@ -24,6 +24,7 @@
 //! | `evidence`, `domain_status` | what last happened to a domain's mail; the one status that follows |
 //! | `flow`, `elsewhere` | the last day's mail, and what waits; what waits in a fleet's other clusters |
 //! | `egress`, `allow_rules` | our addresses; lines that admit them at a customer's server |
+//! | `dkim_keys` | the keys that sign for a domain |
 //! | `mail` | the mail that belongs to a change |
 
 pub mod activity;
@@ -32,6 +33,7 @@ pub mod allowance;
 pub mod api_key;
 pub mod customer;
 mod customer_search;
+pub mod dkim_keys;
 pub mod dns_checks;
 pub mod domain;
 pub mod domain_status;

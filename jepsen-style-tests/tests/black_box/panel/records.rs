@@ -115,7 +115,7 @@ fn p6_on_full_disks_people_log_in_revoke_and_change_routes() {
     for node in 1..=3 {
         let state = || key.on(node).get(&domain).assert_ok().string("/status/state");
         wait_for("the fault to show", PATIENCE, || state() == "interrupted");
-        ["/checks", "/relay"]
+        ["/checks", "/route"]
             .iter()
             .for_each(|page| drop(key.on(node).get(&format!("{domain}{page}")).assert_ok()));
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use holdfast_authentication::dkim::SIGNATURE_BYTES_MAX;
 use holdfast_cluster::{BODY_BYTES_MAX, Bytes};
 use holdfast_core::queue::dsn::{self, DsnAction, DsnContext, DsnRecipient, compose};
 use holdfast_core::queue::message::{Envelope, Extensions, Recipient, RecipientState, TlsRequest};
@@ -177,11 +178,19 @@ impl Notifier {
             || required_tls
             || route_may_require_tls(&lock(&self.context.queue), message);
         let hostname = &config.settings.hostname;
-        let context = DsnContext { id, hostname, date: &date, arrival: &arrival, confidential };
+        let key = config.signing.as_ref().and_then(|signing| signing.active(&self.context.queue).ok());
+        // A stranger could replay a body of its choice under our signature.
+        let withholds_body =
+            confidential || key.is_some() && !is_routed(&lock(&self.context.queue), sender.domain());
+        let context =
+            DsnContext { id, hostname, date: &date, arrival: &arrival, confidential: withholds_body };
         let to = sender.to_string();
         let mut body = compose(&context, action, message, &to, recipients, &original);
-        if body.len() > BODY_BYTES_MAX {
+        if body.len() + key.as_ref().map_or(0, |_| SIGNATURE_BYTES_MAX) > BODY_BYTES_MAX {
             body = compose(&context, action, message, &to, recipients, &dsn::identifying_headers(&original));
+        }
+        if let Some(key) = key.filter(|_| body.len() + SIGNATURE_BYTES_MAX <= BODY_BYTES_MAX) {
+            key.sign(&mut body);
         }
         let envelope = Envelope {
             sender: Default::default(),

@@ -8,6 +8,7 @@
 //!
 //! Other clients reach routed domains only, and must pass `check_untrusted`.
 
+use holdfast_core::queue::settings::DmarcAction;
 use holdfast_core::queue::{drill_domain, feature_level};
 use holdfast_core::smtp::address::{Mailbox, ReversePath};
 use holdfast_core::smtp::reply::Reply;
@@ -18,6 +19,7 @@ use crate::config::OutboundTls;
 use crate::fleet::settings::word;
 use crate::receive::client::Client;
 use crate::receive::context::ListenerContext;
+use crate::receive::inspection::action_of;
 use crate::receive::intake::Intake;
 use crate::receive::session::SessionPolicy;
 
@@ -33,7 +35,7 @@ impl ClientPolicy<'_> {
         &self,
         sender: &ReversePath,
         mailbox: &Mailbox,
-        wants_greylist: bool,
+        (wants_greylist, wants_tls): (bool, bool),
     ) -> Result<(), RejectReason> {
         // A sender that is blocked by mistake must be able to report it (RFC 5321 §4.5.1).
         if mailbox.local().eq_ignore_ascii_case("postmaster") {
@@ -44,6 +46,9 @@ impl ClientPolicy<'_> {
         }
         if let Some(Some(why)) = &self.client.dnsbl_reason {
             return Err(RejectReason::Blocked(why.clone()));
+        }
+        if wants_tls && self.client.tls.is_none() {
+            return Err(RejectReason::Unencrypted);
         }
         let (greylist, delay) = &self.context.greylist;
         let is_deferred = wants_greylist
@@ -59,7 +64,7 @@ impl SessionPolicy for ClientPolicy<'_> {
     }
 
     fn may_relay(&self) -> bool {
-        self.client.has_listed_key || self.client.is_in_relay_networks(self.context)
+        self.client.may_relay(self.context)
     }
 
     fn has_route(&self, domain: &str) -> bool {
@@ -84,7 +89,7 @@ impl SessionPolicy for ClientPolicy<'_> {
         if !may_relay && !self.context.intake.is_current() {
             return Err(RejectReason::RoutesIncomplete);
         }
-        let (is_routed, wants_greylist, listing, may_lack) = {
+        let (is_routed, wishes, listing, may_lack) = {
             let queue = self.context.intake.queue();
             // The restore began after MAIL.
             if queue.is_restoring() {
@@ -94,7 +99,7 @@ impl SessionPolicy for ClientPolicy<'_> {
             let route = route.and_then(|(_, entry)| entry.route.as_ref());
             (
                 route.is_some(),
-                route.is_some_and(|route| route.greylist),
+                route.map(|route| (route.greylist, route.require_sender_tls)).unwrap_or_default(),
                 return_tags::look_up(sender, mailbox, |to| queue.lookup_mailbox(to)),
                 queue.is_blank() || !word::is_complete(&queue, word),
             )
@@ -103,12 +108,18 @@ impl SessionPolicy for ClientPolicy<'_> {
         let facts = DomainFacts { is_routed, listing, is_complete: !may_lack && Intake::is_recent(complete) };
         let right = recipient_policy::recipient(may_relay, facts)?;
         if !may_relay {
-            self.check_untrusted(sender, mailbox, wants_greylist)?;
+            self.check_untrusted(sender, mailbox, wishes)?;
             if self.context.intake.queue().totals().messages >= self.context.untrusted_messages_max {
                 return Err(RejectReason::Full);
             }
         }
         Ok(right)
+    }
+
+    fn may_share_transaction(&self, domains: [&str; 2]) -> bool {
+        let queue = self.context.inspector.as_ref().map(|_| self.context.intake.queue());
+        queue
+            .is_none_or(|queue| domains.iter().all(|domain| action_of(&queue, domain) != DmarcAction::Follow))
     }
 
     fn not_accepting(&self) -> Option<Reply> {

@@ -22,6 +22,8 @@ pub enum RejectReason {
     NoMailbox,
     /// 554 5.7.1: a block list has the client, for this reason.
     Blocked(Arc<str>),
+    /// 530 5.7.0: its domain requires TLS of senders.
+    Unencrypted,
     /// 450 4.7.1: the untrusted client must try again later.
     Greylisted,
     /// 451 4.3.0: this node's routes or mailbox lists may be out of date.

@@ -19,6 +19,7 @@ RELOADABLE = (
     "admin.ca",
     "admin.cert",
     "admin.key",
+    "authentication.",
     "cluster.ca",
     "cluster.cert",
     "cluster.key",

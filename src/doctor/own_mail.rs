@@ -1,0 +1,96 @@
+//! Checks what large receivers demand of our own mail: a published DKIM key, SPF and DMARC.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use holdfast_authentication::author::Author;
+use holdfast_authentication::verdict::Verdict;
+use holdfast_authentication::{dmarc, spf};
+use holdfast_control::admin::calls;
+use holdfast_control::admin::client::{AdminClient, Target};
+use holdfast_control::operations::dkim::ServiceKeys;
+use holdfast_relay::config::Config;
+use holdfast_relay::dns::sender_records::SenderRecords;
+use holdfast_relay::tenancy::dkim_keys::KeyState;
+
+use super::finding::Findings;
+
+/// `running` has the members' admin addresses, and `egress` this node's source addresses.
+pub(super) async fn check(
+    config: &Config,
+    running: &BTreeMap<u64, String>,
+    egress: Option<&[IpAddr]>,
+    findings: &mut Findings,
+) {
+    if !config.authentication.signs() {
+        return;
+    }
+    let keys = match (AdminClient::as_node(config), running.get(&config.node.id)) {
+        (Ok(client), Some(admin)) => {
+            Some(client.call(Target::At(config.node.id, admin), &calls::dkim_show()).await)
+        }
+        _ => None,
+    };
+    match keys {
+        Some(Ok(keys)) => judge_keys(&keys.typed, findings),
+        Some(Err(why)) => findings.warn(format!("the DKIM key was not checked: {why:#}")),
+        None => findings.warn("the DKIM key is checked once this node runs"),
+    }
+    let Ok(records) = SenderRecords::new(&config.dns) else { return };
+    let (delivery, hostname) = (&config.delivery, &config.smtp.hostname);
+    let helo = if delivery.helo.is_empty() { hostname } else { &delivery.helo };
+    let configured =
+        if delivery.public_addresses.is_empty() { &delivery.bind } else { &delivery.public_addresses };
+    let panel_sender = config.panel.listen.map(|_| config.panel_sender());
+    for &client in egress.unwrap_or(configured) {
+        // A notice has the null sender, so receivers check the HELO name.
+        for sender in [""].into_iter().chain(panel_sender) {
+            let spf::Outcome { verdict, domain, .. } =
+                spf::check(&records.begin(), spf::Query { client, helo, sender }).await;
+            let term = format!("{}:{client}", if client.is_ipv4() { "ip4" } else { "ip6" });
+            match verdict {
+                Verdict::Pass => findings.ok(format!("SPF of {domain} passes for {client}")),
+                Verdict::None => {
+                    findings.warn(format!("{domain} has no SPF record; publish \"v=spf1 {term} -all\""))
+                }
+                other => findings.warn(format!(
+                    "SPF of {domain} gives {} for {client}; its record needs {term}",
+                    other.as_str()
+                )),
+            }
+        }
+    }
+    let (domain, signer) = (hostname.to_ascii_lowercase(), &config.authentication.domain);
+    let author = Author::One { address: format!("MAILER-DAEMON@{domain}"), domain, is_alone: true };
+    let signature = dmarc::Identifier { domain: signer, verdict: Verdict::Pass };
+    match dmarc::check(&records.begin(), &author, None, &[signature]).await.verdict {
+        Verdict::Pass => findings.ok(format!("a signature of {signer} passes DMARC for {hostname}")),
+        Verdict::None => findings.warn(format!("_dmarc.{signer} has no record; publish \"v=DMARC1; p=reject\"")),
+        other => findings.warn(format!(
+            "DMARC gives {} for mail from {hostname}; _dmarc.{signer} needs one valid record, without adkim=s",
+            other.as_str()
+        )),
+    }
+}
+
+fn judge_keys(ServiceKeys { keys, why_unsigned, .. }: &ServiceKeys, findings: &mut Findings) {
+    if let Some(why) = why_unsigned {
+        findings.warn(format!("our own mail leaves unsigned: {why}"));
+    }
+    for key in keys {
+        let name = &key.name;
+        match (key.state, key.published) {
+            (KeyState::Active, Some(true)) => findings.ok(format!("{name} has the DKIM key that signs")),
+            (KeyState::Active, Some(false)) => {
+                findings
+                    .fail(format!("{name} lacks the DKIM key that signs; `holdfast dkim show` prints it"));
+            }
+            (KeyState::Retired, Some(false)) => {
+                findings.warn(format!("{name} is gone, but waiting mail may need it; publish it again"));
+            }
+            (KeyState::Revoked, Some(true)) => findings.warn(format!("{name} has a revoked key; delete it")),
+            (_, None) => findings.warn(format!("DNS gives no answer for {name}")),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! The lookups of SPF, DKIM and DMARC, without DNSSEC validation.
+//!
+//! Strangers choose these names, so the answers have a cache of their own and evict none of delivery.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use hickory_resolver::net::{DnsError, NetError};
+use hickory_resolver::proto::rr::{Name, RData, RecordType};
+use holdfast_authentication::resolver::{Lookup, LookupFailed, Resolver};
+use tokio::time::{Instant, timeout_at};
+
+use super::answer::{LookupFailure, RECORDS_MAX, address, denied, follow, text};
+use super::resolvers::{CachingResolver, NameServers, PlainResolver, fully_qualified};
+use crate::config::DnsSection;
+
+/// Time for the lookups of SPF and DKIM (RFC 7208 §4.6.4), and again for those of DMARC.
+const TIMEOUT: Duration = Duration::from_secs(20);
+/// Most cached answers. A message needs about six.
+const ANSWERS_MAX: u64 = 8192;
+
+/// The resolver for senders' records.
+pub struct SenderRecords(Option<CachingResolver<PlainResolver>>);
+
+impl SenderRecords {
+    /// Uses the name servers of `settings`, or else those of the machine.
+    ///
+    /// # Errors
+    /// If the resolver cannot be built.
+    pub fn new(settings: &DnsSection) -> anyhow::Result<SenderRecords> {
+        Ok(SenderRecords(NameServers::new(settings).plain(ANSWERS_MAX)?))
+    }
+
+    /// Begins lookups that share one time limit.
+    pub fn begin(&self) -> Lookups<'_> {
+        Lookups { resolver: self.0.as_ref(), deadline: Instant::now() + TIMEOUT }
+    }
+}
+
+/// Lookups that share one time limit.
+pub struct Lookups<'a> {
+    resolver: Option<&'a CachingResolver<PlainResolver>>,
+    deadline: Instant,
+}
+
+impl Lookups<'_> {
+    /// Returns the records at `name`; `None` if the name does not exist.
+    async fn find(&self, name: &str, kind: RecordType) -> Result<Option<Vec<RData>>, LookupFailed> {
+        if name.contains('\\') || Name::from_ascii(fully_qualified(name)).is_err() {
+            return Ok(None);
+        }
+        let lookup = self.resolver.ok_or(LookupFailed)?.look_up(name, kind);
+        match timeout_at(self.deadline, lookup).await.map_err(|_| LookupFailed)? {
+            // The record that counts may lie beyond the bound.
+            Ok(found) if found.answers().len() > RECORDS_MAX => Err(LookupFailed),
+            Ok(found) => {
+                Ok(Some(follow(found.answers(), name, kind).map(|it| it.records).unwrap_or_default()))
+            }
+            Err(NetError::Dns(DnsError::NoRecordsFound(none))) => match denied(&none) {
+                LookupFailure::NoName => Ok(None),
+                LookupFailure::NoRecords => Ok(Some(Vec::new())),
+                LookupFailure::Failed(_) => Err(LookupFailed),
+            },
+            Err(_) => Err(LookupFailed),
+        }
+    }
+
+    fn records<T: Send + 'static>(
+        &self,
+        name: String,
+        kind: RecordType,
+        read: fn(&RData) -> Option<T>,
+    ) -> Lookup<'_, T> {
+        Box::pin(async move { Ok(self.find(&name, kind).await?.iter().flatten().filter_map(read).collect()) })
+    }
+}
+
+impl Resolver for Lookups<'_> {
+    fn texts<'a>(&'a self, name: &'a str) -> Lookup<'a, Vec<u8>> {
+        self.records(name.into(), RecordType::TXT, |data| match data {
+            RData::TXT(txt) => Some(txt.txt_data.concat()),
+            _ => None,
+        })
+    }
+
+    fn addresses<'a>(&'a self, name: &'a str, ipv6: bool) -> Lookup<'a, IpAddr> {
+        self.records(name.into(), if ipv6 { RecordType::AAAA } else { RecordType::A }, address)
+    }
+
+    fn mail_hosts<'a>(&'a self, name: &'a str) -> Lookup<'a, String> {
+        self.records(name.into(), RecordType::MX, |data| match data {
+            RData::MX(mx) => Some(text(&mx.exchange)),
+            _ => None,
+        })
+    }
+
+    fn names_of(&self, address: IpAddr) -> Lookup<'_, String> {
+        self.records(text(&Name::from(address)), RecordType::PTR, |data| match data {
+            RData::PTR(name) => Some(text(&name.0)),
+            _ => None,
+        })
+    }
+
+    fn exists<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<bool, LookupFailed>> {
+        Box::pin(async move { Ok(self.find(name, RecordType::A).await?.is_some()) })
+    }
+}

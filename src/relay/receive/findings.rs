@@ -1,0 +1,85 @@
+//! Pure. The results of SPF, DKIM and DMARC for one message: their field, and the refusal they cause.
+//!
+//! | DMARC | the author's policy | a domain that follows | any other |
+//! | --- | --- | --- | --- |
+//! | `fail` | `reject` | 550 5.7.26 | records |
+//! | `temperror` | `reject` | 451 4.4.3 | records |
+//! | any other pair | | records | records |
+
+use holdfast_authentication::dmarc::Policy;
+use holdfast_authentication::results::Field;
+use holdfast_authentication::verdict::Verdict;
+use holdfast_authentication::{dkim, dmarc, spf};
+use holdfast_core::queue::MessageId;
+use holdfast_core::smtp::reply::Reply;
+
+use crate::mail_event::MailEvent;
+
+/// The results of the three checks.
+pub(super) struct Findings {
+    /// `None` if a proxy did not name the client.
+    pub(super) spf: Option<spf::Outcome>,
+    pub(super) dkim: Vec<dkim::Outcome>,
+    pub(super) dmarc: dmarc::Outcome,
+}
+
+impl Findings {
+    /// Returns the reply by which a domain that follows DMARC refuses the message.
+    pub(super) fn refusal(&self) -> Option<Reply> {
+        let author = self.dmarc.domain.as_deref().filter(|_| self.dmarc.policy == Some(Policy::Reject))?;
+        match self.dmarc.verdict {
+            Verdict::Fail => {
+                let text =
+                    format!("Error: neither SPF nor DKIM passes for {author}, whose DMARC policy is reject");
+                Some(Reply::new(550, "5.7.26", &text))
+            }
+            Verdict::TempError => {
+                let text = format!("Error: DNS gives no answer for SPF or DKIM of {author}, try again later");
+                Some(Reply::new(451, "4.4.3", &text))
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns our `Authentication-Results` field.
+    pub(super) fn field(&self, identifier: &str) -> Vec<u8> {
+        let mut field = Field::new(identifier);
+        if let Some(spf) = &self.spf {
+            let property = if spf.is_helo { "smtp.helo" } else { "smtp.mailfrom" };
+            field.add("spf", spf.verdict, None, &[(property, &spf.domain)]);
+        }
+        if self.dkim.is_empty() {
+            field.add("dkim", Verdict::None, None, &[]);
+        }
+        for it in &self.dkim {
+            let properties =
+                [("header.d", &*it.domain), ("header.s", &it.selector), ("header.b", &it.signature_start)];
+            field.add("dkim", it.verdict, it.reason, &properties);
+        }
+        let policy = self.dmarc.policy.map_or("", Policy::as_str);
+        field.add(
+            "dmarc",
+            self.dmarc.verdict,
+            None,
+            &[("header.from", self.author()), ("policy.dmarc", policy)],
+        );
+        field.finish()
+    }
+
+    /// Returns one result for each check. That of DKIM is a pass if any signature passes.
+    pub(super) fn verdicts(&self) -> [Verdict; 3] {
+        let dkim = self.dkim.iter().find(|it| it.verdict == Verdict::Pass).or(self.dkim.first());
+        let spf = self.spf.as_ref().map_or(Verdict::None, |it| it.verdict);
+        [spf, dkim.map_or(Verdict::None, |it| it.verdict), self.dmarc.verdict]
+    }
+
+    /// Returns the line of the mail log.
+    pub(super) fn event(&self, id: MessageId) -> MailEvent<'_> {
+        let [spf, dkim, dmarc] = self.verdicts().map(Verdict::as_str);
+        MailEvent::Checked { id, spf, dkim, dmarc, author: self.author() }
+    }
+
+    fn author(&self) -> &str {
+        self.dmarc.domain.as_deref().unwrap_or_default()
+    }
+}

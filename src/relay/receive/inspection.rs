@@ -1,0 +1,177 @@
+//! Checks SPF, DKIM and DMARC of an incoming message, and renames the fields that pose as ours.
+//!
+//! An [`Inspection`] hashes each piece as it leaves memory, and asks DNS after the last one. No
+//! stored byte of the body changes. `findings.rs` decides what the results cause.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use holdfast_authentication::author::{self, Author};
+use holdfast_authentication::dkim::Verifier;
+use holdfast_authentication::dmarc::{self, Identifier};
+use holdfast_authentication::header::{self, Header, HeaderEnd};
+use holdfast_authentication::{results, spf};
+use holdfast_core::queue::Queue;
+use holdfast_core::queue::settings::DmarcAction;
+use holdfast_core::queue::tagged::Tag;
+use holdfast_core::smtp::reply::Reply;
+use tokio::sync::Semaphore;
+
+use super::findings::Findings;
+use super::trace::begins_with_body;
+use super::transaction::Transaction;
+use crate::clock;
+use crate::config::Config;
+use crate::dns::sender_records::SenderRecords;
+use crate::tenancy::domain::Owner;
+
+/// Longest header. Forged fields could hide behind a longer one, in a piece that has left memory.
+const HEADER_BYTES_MAX: usize = 240 << 10;
+/// Most messages that wait for DNS at once. A further one gets 451, so a flood turns no check off.
+pub const CHECKS_MAX: usize = 512;
+/// The tag of the envelope's prefix, which carries our field.
+const PREFIX_TAG: Tag = Tag(1001);
+
+/// The means of the checks, which all listeners share.
+pub struct Inspector {
+    /// The value of `[authentication] domain`.
+    identifier: String,
+    records: SenderRecords,
+    running: Arc<Semaphore>,
+}
+
+impl Inspector {
+    /// Returns `None` without `[authentication] domain`. `running` has [`CHECKS_MAX`] permits.
+    ///
+    /// # Errors
+    /// If the resolver cannot be built.
+    pub fn new(config: &Config, running: Arc<Semaphore>) -> anyhow::Result<Option<Inspector>> {
+        let identifier = config.authentication.domain.clone();
+        if identifier.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(Inspector { identifier, records: SenderRecords::new(&config.dns)?, running }))
+    }
+
+    /// Renames forged fields in `start`, the first bytes that the client sent, and finds their end.
+    ///
+    /// # Errors
+    /// The refusal of a header that is too long.
+    pub(super) fn screen(&self, start: &mut [u8]) -> Result<HeaderEnd, Reply> {
+        let all = |bytes| HeaderEnd { fields_bytes: bytes, body_offset: bytes };
+        let end = match header::end(&start[..start.len().min(HEADER_BYTES_MAX)]) {
+            _ if begins_with_body(start) => all(0),
+            Some(end) => end,
+            None if start.len() <= HEADER_BYTES_MAX => all(start.len()),
+            None => return Err(Reply::new(552, "5.3.4", "Error: the header is longer than 240 KiB")),
+        };
+        results::rename_forged(&mut start[..end.fields_bytes], &self.identifier);
+        Ok(end)
+    }
+}
+
+/// Returns the action of a recipient's domain, never [`DmarcAction::Auto`].
+pub(super) fn action_of(queue: &Queue, domain: &str) -> DmarcAction {
+    let route = queue.route(domain).filter(|(name, _)| *name != "*");
+    let Some((name, route)) = route.and_then(|(name, entry)| Some((name, entry.route.as_ref()?))) else {
+        return DmarcAction::Off;
+    };
+    match route.dmarc {
+        DmarcAction::Auto if queue.records().get(Owner::key(name).as_str()).is_some() => DmarcAction::Record,
+        DmarcAction::Auto => DmarcAction::Off,
+        chosen => chosen,
+    }
+}
+
+/// Returns the action for a whole message. It is refused only if all its recipients want that.
+pub(super) fn action_for(queue: &Queue, transaction: &Transaction) -> DmarcAction {
+    let recipients = || transaction.recipients.iter().map(|to| &to.mailbox);
+    let actions = || recipients().map(|to| action_of(queue, to.domain()));
+    // A sender that is refused by mistake must be able to report it (RFC 5321 §4.5.1).
+    let is_complaint = recipients().all(|to| to.local().eq_ignore_ascii_case("postmaster"));
+    if !queue.tags().contains(&PREFIX_TAG) || actions().all(|it| it == DmarcAction::Off) {
+        DmarcAction::Off
+    } else if !is_complaint && actions().all(|it| it == DmarcAction::Follow) {
+        DmarcAction::Follow
+    } else {
+        DmarcAction::Record
+    }
+}
+
+/// The checks of one message while it arrives.
+pub(super) struct Inspection {
+    inspector: Arc<Inspector>,
+    follows: bool,
+    author: Author,
+    verifier: Verifier,
+    /// Bytes that [`Inspection::absorb`] has yet to pass over before the body begins.
+    header_bytes_left: usize,
+}
+
+/// A message that may be accepted.
+pub(super) struct Inspected {
+    pub(super) findings: Findings,
+    /// Our `Authentication-Results`.
+    pub(super) field: Vec<u8>,
+}
+
+impl Inspection {
+    /// Begins with the client's header `fields`. The stored body begins at `body_offset`.
+    pub(super) fn new(
+        inspector: Arc<Inspector>,
+        action: DmarcAction,
+        fields: &[u8],
+        body_offset: usize,
+    ) -> Inspection {
+        let header = Header::parse(fields);
+        let author = author::find(header.values("From"));
+        let domain = if let Author::One { domain, .. } = &author { Some(domain.as_str()) } else { None };
+        let verifier = Verifier::new(&header, domain, clock::unix_s());
+        let follows = action == DmarcAction::Follow;
+        Inspection { inspector, follows, author, verifier, header_bytes_left: body_offset }
+    }
+
+    /// Takes the next stored bytes, from the message's first byte on.
+    pub(super) fn absorb(&mut self, bytes: &[u8]) {
+        let (header, body) = bytes.split_at(self.header_bytes_left.min(bytes.len()));
+        self.header_bytes_left -= header.len();
+        self.verifier.update(body);
+    }
+
+    /// Runs the checks. `client` is `None` if its address is unknown.
+    ///
+    /// # Errors
+    /// The refusal, with the findings if the checks have run.
+    pub(super) async fn finish(
+        self,
+        client: Option<IpAddr>,
+        transaction: &Transaction,
+    ) -> Result<Inspected, (Reply, Option<Findings>)> {
+        let Inspection { inspector, follows, author, verifier, .. } = self;
+        let Ok(_running) = inspector.running.try_acquire() else {
+            return Err((
+                Reply::new(451, "4.4.3", "Error: too many messages wait for DNS, try again later"),
+                None,
+            ));
+        };
+        let dns = inspector.records.begin();
+        let sender = transaction.sender.0.as_ref().map(ToString::to_string).unwrap_or_default();
+        let spf = async {
+            Some(
+                spf::check(&dns, spf::Query { client: client?, helo: &transaction.helo.0, sender: &sender })
+                    .await,
+            )
+        };
+        let (spf, dkim) = tokio::join!(spf, verifier.finish(&dns));
+        let by_spf = spf.as_ref().map(|it| Identifier { domain: &it.domain, verdict: it.verdict });
+        let by_dkim =
+            Vec::from_iter(dkim.iter().map(|it| Identifier { domain: &it.domain, verdict: it.verdict }));
+        // A forger's silent zone must not use up the time for the author's policy.
+        let dmarc = dmarc::check(&inspector.records.begin(), &author, by_spf, &by_dkim).await;
+        let findings = Findings { spf, dkim, dmarc };
+        match findings.refusal().filter(|_| follows) {
+            Some(refusal) => Err((refusal, Some(findings))),
+            None => Ok(Inspected { field: findings.field(&inspector.identifier), findings }),
+        }
+    }
+}

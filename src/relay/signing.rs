@@ -1,0 +1,124 @@
+//! Signs our own mail with the service's DKIM key: notices, invitations and login links.
+//!
+//! Mail is signed when it is written, so retries, rescue and other datacenters need no key. Without
+//! a usable key it leaves unsigned, and the node's status says why.
+
+use std::sync::{Arc, Mutex};
+
+use data_encoding::BASE64;
+use holdfast_authentication::dkim::{Signer, SigningKey};
+use holdfast_core::queue::Queue;
+use holdfast_core::text::hex;
+use holdfast_storage::Keyring;
+use holdfast_storage::encryption::KeyId;
+
+use crate::clock;
+use crate::sync::lock;
+use crate::tenancy::dkim_keys::{DkimKey, DkimKeys, KeyState, WrappedKey};
+use crate::tenancy::{Timestamp, View};
+
+/// The service's domain, and the means to unwrap its keys.
+pub struct Signing {
+    /// The value of `[authentication] domain`.
+    pub domain: String,
+    keyring: Keyring,
+    /// The last key that was unwrapped, because parsing takes longer than signing.
+    parsed: Mutex<Option<(WrappedKey, Arc<SigningKey>)>>,
+}
+
+/// The key that signs now.
+pub struct ActiveKey {
+    key: Arc<SigningKey>,
+    domain: String,
+    selector: String,
+}
+
+impl Signing {
+    /// Signs for `domain`, with keys that `keyring` wraps.
+    pub fn new(domain: String, keyring: Keyring) -> Signing {
+        Signing { domain, keyring, parsed: Mutex::default() }
+    }
+
+    /// Reads the domain's keys.
+    ///
+    /// # Errors
+    /// If a newer version has written them.
+    pub fn keys(&self, queue: &Queue) -> Result<DkimKeys, String> {
+        let keys = View::new(queue, clock::wall()).get(&DkimKeys::of_service(&self.domain));
+        keys.map(Option::unwrap_or_default).map_err(|why| why.to_string())
+    }
+
+    /// Generates a pending key. It blocks for a tenth of a second or more.
+    ///
+    /// # Errors
+    /// If the cryptographic library fails.
+    pub fn generate(&self) -> Result<DkimKey, String> {
+        let (key, now) = (SigningKey::generate().map_err(|why| why.to_string())?, clock::wall());
+        let selector = format!("hf{}{}", now.format("%Y%m"), hex(&clock::random().to_be_bytes()[..2]));
+        let secret = key.to_pkcs8().map_err(|why| why.to_string())?;
+        let (id, encrypted) =
+            self.keyring.wrap(&self.name_of(&selector), &secret).ok_or("no wrapping key")?;
+        Ok(DkimKey {
+            selector,
+            public_key: key.public_key(),
+            private_key: Some(WrappedKey { key_id: id.0, encrypted: BASE64.encode(&encrypted) }),
+            state: KeyState::Pending,
+            since: Timestamp::from(now),
+            found_since: None,
+        })
+    }
+
+    /// Returns the active key. `queue` is locked only to read it.
+    ///
+    /// # Errors
+    /// The reason why mail stays unsigned, with its remedy.
+    pub fn active(&self, queue: &Mutex<Queue>) -> Result<ActiveKey, String> {
+        let keys = self.keys(&lock(queue))?;
+        let Some(active) = keys.find(KeyState::Active) else {
+            return Err(match keys.find(KeyState::Pending) {
+                Some(_) => "DNS lacks the record that `holdfast dkim show` prints".into(),
+                None => "there is no DKIM key; run `holdfast dkim new`".into(),
+            });
+        };
+        let (domain, selector) = (self.domain.clone(), active.selector.clone());
+        Ok(ActiveKey { key: self.open(active)?, domain, selector })
+    }
+
+    fn open(&self, key: &DkimKey) -> Result<Arc<SigningKey>, String> {
+        let wrapped = key.private_key.as_ref().ok_or("the DKIM key has no private half")?;
+        if let Some((_, parsed)) = lock(&self.parsed).as_ref().filter(|(known, _)| known == wrapped) {
+            return Ok(parsed.clone());
+        }
+        let (id, encrypted) = (KeyId(wrapped.key_id), BASE64.decode(wrapped.encrypted.as_bytes()));
+        let secret =
+            self.keyring.unwrap_secret(id, &self.name_of(&key.selector), &encrypted.unwrap_or_default());
+        let secret = secret.ok_or_else(|| {
+            format!(
+                "[authentication] key_file lacks the key {id}; copy the file from another node, and reload"
+            )
+        })?;
+        let parsed = Arc::new(SigningKey::from_pkcs8(&secret).map_err(|why| why.to_string())?);
+        *lock(&self.parsed) = Some((wrapped.clone(), parsed.clone()));
+        Ok(parsed)
+    }
+
+    /// Returns the name to which a private key is bound, so that it opens in no other place.
+    fn name_of(&self, selector: &str) -> String {
+        format!("{}/{selector}", DkimKeys::of_service(&self.domain).as_str())
+    }
+}
+
+impl ActiveKey {
+    /// Adds a signature before the `Date` field, with which all our mail begins after its `Received`.
+    pub fn sign(&self, message: &mut Vec<u8>) {
+        let signer = Signer { key: &self.key, domain: &self.domain, selector: &self.selector };
+        let at = match message.starts_with(b"Date: ") {
+            true => 0,
+            false => memchr::memmem::find(message, b"\nDate: ").map_or(0, |end| end + 1),
+        };
+        match signer.sign_message(message, clock::unix_s()) {
+            Ok(field) => drop(message.splice(at..at, field)),
+            Err(why) => tracing::warn!("a mail of our own leaves unsigned: {why}"),
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! Pure. The DKIM keys of one domain, and the states through which each passes.
+//!
+//! | state | next | when |
+//! | --- | --- | --- |
+//! | pending | active | its record is found, and no key is active |
+//! | pending | active | its record has been found for an hour |
+//! | active | retired | its successor becomes active |
+//! | pending, active, retired | revoked | an operator says so |
+//! | retired, revoked | forgotten | 37 days have passed |
+//!
+//! At most one key is pending and one active. Only these two keep their private halves.
+
+use serde::{Deserialize, Serialize};
+
+use super::kind::Kind;
+use super::record::Key;
+use super::timestamp::Timestamp;
+
+/// Time for which a successor's record is visible first, because resolvers remember its absence.
+const SUCCESSION_S: u64 = 3600;
+/// Time for which a retired key's record is needed, because signed mail may still wait.
+pub const RETIRED_S: u64 = 37 * 86_400;
+/// Most keys of a domain in all states.
+pub const KEYS_MAX: usize = 12;
+
+/// The state of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum KeyState {
+    /// It waits for its record in DNS.
+    Pending,
+    /// It signs.
+    Active,
+    /// It signs no more, and its record must stay.
+    Retired,
+    /// It signs no more, and its record must go.
+    Revoked,
+}
+
+/// A private key, encrypted by a key of `[authentication] key_file`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WrappedKey {
+    /// The id of the wrapping key.
+    pub key_id: u32,
+    /// The encrypted PKCS #8, in base64.
+    pub encrypted: String,
+}
+
+/// One key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DkimKey {
+    /// The first label of its record's name.
+    pub selector: String,
+    /// The public half, as `p=` holds it.
+    pub public_key: String,
+    /// The private half, while the key is pending or active.
+    pub private_key: Option<WrappedKey>,
+    /// The state.
+    pub state: KeyState,
+    /// The time at which it entered that state.
+    pub since: Timestamp,
+    /// The time from which a pending key's record was found without a break.
+    pub found_since: Option<Timestamp>,
+}
+
+impl DkimKey {
+    /// Returns the name of its TXT record.
+    pub fn record_name(&self, domain: &str) -> String {
+        format!("{}._domainkey.{domain}", self.selector)
+    }
+
+    /// Returns the time from which a pending key replaces the active one.
+    pub fn succeeds_at(&self) -> Option<Timestamp> {
+        self.found_since.map(|since| since.plus(SUCCESSION_S))
+    }
+
+    fn end(&mut self, state: KeyState, now: Timestamp) {
+        (self.state, self.since, self.private_key, self.found_since) = (state, now, None, None);
+    }
+}
+
+/// The keys of a domain, oldest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DkimKeys {
+    /// The keys.
+    pub keys: Vec<DkimKey>,
+}
+
+impl DkimKeys {
+    /// Returns the key of the record for the service's own domain.
+    pub fn of_service(domain: &str) -> Key<DkimKeys> {
+        Key::new(Kind::Dkim, &format!("service/{domain}"))
+    }
+
+    /// Returns the key in `state`.
+    pub fn find(&self, state: KeyState) -> Option<&DkimKey> {
+        self.keys.iter().find(|key| key.state == state)
+    }
+
+    /// Notes whether DNS has the record of the pending key `selector`, which may then become active.
+    pub fn note_record(&mut self, selector: &str, is_found: bool, now: Timestamp) {
+        let has_active = self.find(KeyState::Active).is_some();
+        let is_it = |key: &DkimKey| key.selector == selector && key.state == KeyState::Pending;
+        let Some(at) = self.keys.iter().position(is_it) else { return };
+        let key = &mut self.keys[at];
+        key.found_since = is_found.then(|| key.found_since.unwrap_or(now));
+        if key.succeeds_at().is_some_and(|due| !has_active || now >= due) {
+            let active = self.keys.iter_mut().filter(|key| key.state == KeyState::Active);
+            active.for_each(|key| key.end(KeyState::Retired, now));
+            let key = &mut self.keys[at];
+            (key.state, key.since, key.found_since) = (KeyState::Active, now, None);
+        }
+    }
+
+    /// Ends all use of the key `selector`. Returns false if there is none.
+    pub fn revoke(&mut self, selector: &str, now: Timestamp) -> bool {
+        let Some(key) = self.keys.iter_mut().find(|key| key.selector == selector) else { return false };
+        if key.state != KeyState::Revoked {
+            key.end(KeyState::Revoked, now);
+        }
+        true
+    }
+
+    /// Drops the keys on which no waiting mail can depend.
+    pub fn forget_old(&mut self, now: Timestamp) {
+        self.keys.retain(|key| key.private_key.is_some() || now < key.since.plus(RETIRED_S));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::KeyState::{Active, Pending, Retired, Revoked};
+    use super::*;
+
+    fn add(keys: &mut DkimKeys, selector: &str) {
+        keys.keys.push(DkimKey {
+            selector: selector.into(),
+            public_key: String::new(),
+            private_key: Some(WrappedKey { key_id: 1, encrypted: String::new() }),
+            state: Pending,
+            since: Timestamp(0),
+            found_since: None,
+        });
+    }
+
+    fn after(keys: &mut DkimKeys, selector: &str, is_found: bool, now_s: u64) -> Vec<KeyState> {
+        keys.note_record(selector, is_found, Timestamp(now_s));
+        keys.forget_old(Timestamp(now_s));
+        assert!(keys.keys.iter().all(|it| it.private_key.is_some() == matches!(it.state, Pending | Active)));
+        keys.keys.iter().map(|key| key.state).collect()
+    }
+
+    #[test]
+    fn a_successor_signs_after_its_record_was_visible_for_an_unbroken_hour() {
+        let mut keys = DkimKeys::default();
+        add(&mut keys, "a");
+        assert_eq!(after(&mut keys, "a", false, 5), [Pending]);
+        assert_eq!(after(&mut keys, "a", true, 10), [Active]);
+        add(&mut keys, "b");
+        assert_eq!(after(&mut keys, "b", true, 100), [Active, Pending]);
+        assert_eq!(after(&mut keys, "b", false, 3000), [Active, Pending]);
+        assert_eq!(after(&mut keys, "b", true, 4000), [Active, Pending]);
+        assert_eq!(after(&mut keys, "b", true, 7599), [Active, Pending]);
+        assert_eq!(after(&mut keys, "b", true, 7600), [Retired, Active]);
+        assert_eq!(after(&mut keys, "a", true, 7599 + RETIRED_S), [Retired, Active]);
+        assert_eq!(after(&mut keys, "a", true, 7600 + RETIRED_S), [Active]);
+    }
+
+    #[test]
+    fn a_revoked_key_never_returns_and_its_successor_does_not_wait() {
+        let mut keys = DkimKeys::default();
+        add(&mut keys, "a");
+        after(&mut keys, "a", true, 1);
+        add(&mut keys, "b");
+        assert!(keys.revoke("a", Timestamp(2)) && !keys.revoke("c", Timestamp(2)));
+        assert_eq!(after(&mut keys, "a", true, 3), [Revoked, Pending]);
+        assert_eq!(after(&mut keys, "b", true, 4), [Revoked, Active]);
+    }
+}
