@@ -1,4 +1,4 @@
-//! Pure. The check of a message's signatures: header, then body, then keys (RFC 6376 §6).
+//! The check of a message's signatures: header, then body, then keys (RFC 6376 §6).
 
 use futures_util::future::join_all;
 
