@@ -191,7 +191,8 @@ fn a_loaded_cluster_gets_less_mail_unless_all_are_loaded() {
     }
     let world = World::start(apart(), |_, _, text| {
         let limits = format!("[smtp]\nmax_sessions = {SESSIONS}\nmax_sessions_per_client = {SESSIONS}\n");
-        text.replace("[smtp]\n", &limits)
+        // One stranger's network gets no more than three quarters of the sessions.
+        text.replace("[smtp]\n", &format!("{limits}exempt_networks = [\"10.99.0.254/32\"]\n"))
     });
     let (loaded, _sessions, own) = (Instant::now(), load(&world.fleet, "lv"), world.public(&["lv"]));
     let took = world.wait_answer(AT_RESOLVER, |all| 5 * (all & &own).len() < all.len()) - loaded;

@@ -87,6 +87,8 @@ pub(super) struct NodeListing {
     unready_ms: u64,
     /// Healthy time that it still needs.
     probation_ms: u64,
+    /// True from an amnesty until it next qualifies. A later failure costs a healthy minute again.
+    is_pardoned: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,7 +114,7 @@ pub(super) struct Listing {
     pub(super) clusters: BTreeMap<ClusterNumber, ClusterListing>,
     /// For each key, the time that must still pass on all name servers before it may be used.
     keys: BTreeMap<String, u64>,
-    /// Time for which no node needs a healthy minute, because none qualified.
+    /// Time for which a pardoned node needs no healthy minute, because none qualified.
     amnesty_ms: u64,
 }
 
@@ -251,6 +253,8 @@ impl Listing {
         let mut candidates = self.candidates(step, step.elapsed_ms);
         if candidates.values().all(Vec::is_empty) {
             self.amnesty_ms = HEALTHY_MS;
+            let nodes = self.clusters.values_mut().flat_map(|cluster| cluster.nodes.values_mut());
+            nodes.for_each(|node| node.is_pardoned = true);
             candidates = self.candidates(step, 0);
         }
         if candidates.values().all(Vec::is_empty) {
@@ -289,14 +293,15 @@ impl Listing {
         let is_key_needed = !is_amnesty && !self.keys().is_empty() && self.keys.values().any(|ms| *ms == 0);
         for (number, cluster) in &mut self.clusters {
             let (view, mut candidates) = (&step.clusters[number], Vec::new());
-            if is_amnesty && cluster.weight == Some(0) {
+            if is_amnesty && cluster.weight == Some(0) && cluster.nodes.values().any(|it| it.is_pardoned) {
                 cluster.weight = None;
             }
             for (id, node) in cluster.nodes.iter_mut().filter(|_| !view.is_closed) {
-                node.probation_ms = if is_amnesty { 0 } else { node.probation_ms };
+                node.probation_ms = if is_amnesty && node.is_pardoned { 0 } else { node.probation_ms };
                 let is_known = |key: &String| self.keys.get(key) == Some(&0);
                 let has_keys = node.is_listed || !is_key_needed || node.identity.keys.iter().all(is_known);
                 let qualifies = node.qualifies(view.nodes[id].health, elapsed_ms);
+                node.is_pardoned &= is_amnesty && !(qualifies && view.nodes[id].health == Health::Well);
                 if qualifies && has_keys && !node.identity.addresses.is_empty() {
                     candidates.push(*id);
                 }

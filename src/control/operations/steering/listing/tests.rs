@@ -117,6 +117,19 @@ fn the_last_set_outlasts_a_failure_of_all_and_nobody_waits_after_it() {
 }
 
 #[test]
+fn a_cluster_that_fails_right_after_a_return_of_all_needs_its_minute() {
+    let mut world = World::new();
+    for health in [Health::Down, Health::Well] {
+        (0..3).for_each(|number| world.set(number, |it| it.health = health));
+        assert_eq!(world.run(5), [3, 3, 3]);
+    }
+    for health in [Health::Down, Health::Well].repeat(3) {
+        world.set(2, |it| it.health = health);
+        (0..8).for_each(|_| assert_eq!(world.run(1), [3, 3, 0]));
+    }
+}
+
+#[test]
 fn a_cluster_has_at_most_four_addresses() {
     let mut world = World::new();
     world.set(0, |it| {
