@@ -1,7 +1,7 @@
-//! Pure. Who a message is from: SPF, DKIM and DMARC, and the field that reports them.
+//! Pure. The sender of a message: SPF, DKIM and DMARC, and the field that reports them.
 //!
-//! This crate must not know sockets, files, clocks, locks, the queue or customers. DNS comes through
-//! [`resolver::Resolver`], and the time as an argument.
+//! This crate must not know sockets, files, clocks, locks, the queue or customers. DNS comes
+//! through [`resolver::Resolver`], and the time as an argument.
 //!
 //! A module may name only the modules listed before it. `src/testing/tidy` enforces this list.
 //!

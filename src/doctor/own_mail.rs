@@ -42,7 +42,12 @@ pub(super) async fn check(
     let configured =
         if delivery.public_addresses.is_empty() { &delivery.bind } else { &delivery.public_addresses };
     let panel_sender = config.panel.listen.map(|_| config.panel_sender());
-    for &client in egress.unwrap_or(configured) {
+    let addresses = egress.unwrap_or(configured);
+    if addresses.is_empty() {
+        findings
+            .warn("SPF was not checked, because no source address is known; set [delivery] public_addresses");
+    }
+    for &client in addresses {
         // A notice has the null sender, so receivers check the HELO name.
         for sender in [""].into_iter().chain(panel_sender) {
             let spf::Outcome { verdict, domain, .. } =

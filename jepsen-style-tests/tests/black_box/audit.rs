@@ -34,6 +34,7 @@ read  | "queue_shape","limit":1 |
 read  | "config_export" |
 read  | "peer_view" |
 read  | "route_survey" |
+read  | "dkim_show" |
 read  | "node","action":"settings" |
 read  | "audit","action":"list","since_unix_ms":0,"records":true |
 read  | "audit","action":"revoked" |
@@ -257,7 +258,7 @@ fn every_role_gets_exactly_its_requests_and_every_change_is_recorded() {
         // `doctor` asks for views with the node's own certificate.
         assert_eq!(
             ask("node", request).contains("not an operator's"),
-            !["peer_view", "route_survey", "links"].iter().any(|view| line.contains(view)),
+            !["peer_view", "route_survey", "dkim_show", "links"].iter().any(|view| line.contains(view)),
             "{line}"
         );
     }

@@ -176,9 +176,7 @@ async fn carry_out(
         Request::Backup(request) => {
             return Box::pin(backup::answer(operations, operator, act, request, items)).await;
         }
-        Request::Node(request) => {
-            return Box::pin(node::answer(operations, operator, act, request, items)).await;
-        }
+        Request::Node(it) => return Box::pin(node::answer(operations, operator, act, it, items)).await,
         Request::Pki(request) => return Box::pin(pki::answer(operations, request, items)).await,
     };
     // The operation is done, even if the operator has gone.

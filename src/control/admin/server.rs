@@ -113,6 +113,10 @@ async fn serve(
             (None, Ok(Request::RouteSurvey)) if is_member() => {
                 send(&sender, Box::pin(operations.survey_routes()).await).await
             }
+            (None, Ok(Request::DkimShow)) if is_member() => match Box::pin(operations.service_keys()).await {
+                Ok(keys) => send(&sender, keys).await,
+                Err(error) => Err(error),
+            },
             (None, Ok(Request::Fleet(links @ FleetRequest::Links))) if is_member() => {
                 Box::pin(fleet::answer(&operations, None, links, &sender)).await
             }

@@ -94,7 +94,7 @@ impl Operations {
             published: is_published(&zone, domain, key).await,
         };
         let keys = keys.map_err(OperationError::Unavailable)?.keys;
-        let keys = futures_util::future::join_all(Vec::from_iter(keys.iter().map(|key| describe(key)))).await;
+        let keys = futures_util::future::join_all(Vec::from_iter(keys.iter().map(&describe))).await;
         Ok(ServiceKeys { domain: domain.clone(), keys, why_unsigned: signing.active(&self.queue).err() })
     }
 

@@ -1,6 +1,6 @@
 //! The lookups of SPF, DKIM and DMARC, without DNSSEC validation.
 //!
-//! Strangers choose these names, so the answers have a cache of their own and evict none of delivery.
+//! Strangers choose these names, so their answers have a cache apart from delivery's.
 
 use std::net::IpAddr;
 use std::time::Duration;

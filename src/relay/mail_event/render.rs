@@ -13,6 +13,8 @@ use super::values::{
     RefusedEnvelope, TEXT_CHARS_MAX, Word,
 };
 
+const BY_PANEL: &str = "created by the panel";
+
 /// Appends one line to a buffer, and notes where its fields lie.
 pub(super) struct Writer<'a> {
     text: &'a mut String,
@@ -56,9 +58,7 @@ impl<'a> Writer<'a> {
                 self.optional(", sasl_username=", Key::User, user.map(printable));
                 (self.optional(", orig_client=", Key::OriginalClient, original), Some(Kind::Received))
             }
-            MailEvent::CreatedByPanel { .. } => {
-                (self.put("created by the panel"), Some(Kind::CreatedByPanel))
-            }
+            MailEvent::CreatedByPanel { .. } => (self.put(BY_PANEL), Some(Kind::CreatedByPanel)),
             MailEvent::MessageIdHeader { value, .. } => (self.message_id(value), Some(Kind::MessageIdHeader)),
             MailEvent::Checked { spf, dkim, dmarc, author, .. } => {
                 (self.checked([spf, dkim, dmarc], author), Some(Kind::Checked))

@@ -1,4 +1,4 @@
-//! Pure. The results of SPF, DKIM and DMARC for one message: their field, and the refusal they cause.
+//! Pure. The results of SPF, DKIM and DMARC for a message: their field, and their refusals.
 //!
 //! | DMARC | the author's policy | a domain that follows | any other |
 //! | --- | --- | --- | --- |

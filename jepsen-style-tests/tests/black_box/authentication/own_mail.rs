@@ -34,6 +34,7 @@ fn each_kind_of_our_own_mail_is_signed_once_dns_has_the_key() {
     (1..=3).for_each(|id| secret(&key_file(id), &"5a".repeat(32)));
     let panel = Panel::start_with(&|id, text| {
         let text = text.replace("sender = \"panel@people.example", &format!("sender = \"panel@{OURS}"));
+        let text = text.replace("[delivery]\n", "[delivery]\npublic_addresses = [\"192.0.2.11\"]\n");
         format!("{text}\n[authentication]\ndomain = \"{OURS}\"\nkey_file = {:?}\n", key_file(id))
     });
     wait_unsigned(&panel, 3, "run `holdfast dkim new`");
@@ -74,9 +75,12 @@ fn each_kind_of_our_own_mail_is_signed_once_dns_has_the_key() {
     assert!(before.contains(&format!("_dmarc.{OURS} has no record")), "{before}");
     assert!(before.contains(&format!("node-1.{OURS} has no SPF record")), "{before}");
     panel.dns.set(&format!("_dmarc.{OURS}"), "TXT", &["v=DMARC1; p=reject"]);
+    panel.dns.set(&format!("node-1.{OURS}"), "TXT", &["v=spf1 ip4:192.0.2.11 -all"]);
     panel.dns.set(&record.0, "TXT", &[]);
     let after = doctor();
     assert!(after.contains("passes DMARC") && after.contains("lacks the DKIM key that signs"), "{after}");
+
+    assert!(after.contains("passes for 192.0.2.11"), "{after}");
 
     secret(&key_file(2), &"77".repeat(32));
     assert!(signal("HUP", panel.nodes.pid(2).unwrap()));
