@@ -1,6 +1,6 @@
 //! Checks SPF, DKIM and DMARC of an incoming message, and renames the fields that pose as ours.
 //!
-//! An [`Inspection`] hashes each piece as it leaves memory, and asks DNS after the last one. No
+//! An `Inspection` hashes each piece as it leaves memory, and asks DNS after the last one. No
 //! stored byte of the body changes. `findings.rs` decides what the results cause.
 
 use std::net::IpAddr;
