@@ -22,7 +22,7 @@ const TAKE_OVER_AFTER: Duration = Duration::from_secs(20);
 /// The panel of node N listens at this port + N.
 const PANEL_PORT: u16 = 8440;
 /// `max_sessions` in the test of load.
-const SESSIONS: usize = 100;
+const SESSIONS: usize = 400;
 
 fn unchanged(_: &str, _: u64, text: String) -> String {
     text
@@ -179,9 +179,9 @@ fn a_wrong_key_a_refusal_and_wrong_clocks_are_named() {
     world.finish_unnoticed("lv");
 }
 
-/// Takes nine tenths of the sessions of one node of a datacenter.
+/// Takes 86 % of the sessions of one node of a datacenter. From seven eighths on, it refuses probes.
 fn load(fleet: &Fleet, name: &str) -> Vec<Client> {
-    (0..SESSIONS * 9 / 10).map(|_| Client::connect(2, &fleet.nodes(name).smtp(2)).unwrap()).collect()
+    (0..SESSIONS * 86 / 100).map(|_| Client::connect(2, &fleet.nodes(name).smtp(2)).unwrap()).collect()
 }
 
 #[test]
@@ -200,7 +200,7 @@ fn a_loaded_cluster_gets_less_mail_unless_all_are_loaded() {
     println!("lv has {} of {} addresses after {took:.1?}", (&set & &own).len(), set.len());
     assert!(took <= TTL + Duration::from_secs(60));
     assert_eq!(((&set & &own).len(), set.len()), (1, 7));
-    assert!(world.fleet.status("la", "lv")["load_percent"].as_u64() >= Some(90));
+    assert!(world.fleet.status("la", "lv")["load_percent"].as_u64() >= Some(86));
     world.wait_gauge("la", "load_percent", "lv", 86.0);
 
     let (loaded, _sessions) = (Instant::now(), ["la", "ny"].map(|name| load(&world.fleet, name)));

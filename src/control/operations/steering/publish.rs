@@ -18,6 +18,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Pause after a failed update.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
+/// Age up to which a listing goes to another cluster's server. It is less than a cluster needs to count as silent.
+const HEIR_AGE_MAX: Duration = Duration::from_secs(3);
+
 /// What is to be published, and how.
 #[derive(Clone, PartialEq)]
 struct Wanted {
@@ -80,11 +83,23 @@ impl Operations {
                     continue;
                 }
                 // A dark datacenter's server is expected to fail, and its silence is reported already.
-                match self.update_name_server(server, &wanted).await {
-                    Ok(()) => drop(sent.insert(server, wanted.clone())),
-                    Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
+                tokio::select! {
+                    biased;
+                    () = self.until_disinherited(server, &table) => {}
+                    result = self.update_name_server(server, &wanted) => match result {
+                        Ok(()) => drop(sent.insert(server, wanted.clone())),
+                        Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
+                    },
                 }
             }
+        }
+    }
+
+    /// Waits until `server` must get no update from here. One that hung would bring old records later.
+    async fn until_disinherited(&self, server: SocketAddr, table: &FleetTable) {
+        let is_fresh = || self.steering.state().has_advanced_within(HEIR_AGE_MAX);
+        while is_fresh() && self.inherited_servers(table).contains(&server) {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -61,6 +61,11 @@ impl State {
         self.advanced_at.filter(|at| clock::now() < *at + STALE_AFTER).map(|_| &self.kept.listing)
     }
 
+    /// True if the listing has advanced within `age`. That of an isolated cluster stands still.
+    pub(super) fn has_advanced_within(&self, age: Duration) -> bool {
+        self.advanced_at.is_some_and(|at| clock::now() < at + age)
+    }
+
     /// Returns the time that most nodes have.
     pub(super) fn unix_s(&self) -> u64 {
         clock::unix_s().saturating_add_signed(self.clock_correction_s)
