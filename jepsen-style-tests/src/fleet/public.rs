@@ -78,6 +78,11 @@ impl Fleet {
         let is_counted =
             polled(3 * COUNTED_AFTER, || last.insert(self.availability(at, since)).measured_s >= length_s);
         assert!(is_counted, "{at} has not measured {length_s} s: {last:?}");
-        last.expect("it was asked")
+        // The span ends with the last interval that counts, so it may reach back into the fleet's forming.
+        let mut found = last.expect("it was asked");
+        let since_unix = std::time::UNIX_EPOCH.elapsed().expect("it is after 1970") - since.elapsed();
+        found.gaps.retain(|gap| gap.from_unix_s + gap.seconds > since_unix.as_secs());
+        found.unavailable_s = found.gaps.iter().map(|gap| gap.seconds).sum();
+        found
     }
 }

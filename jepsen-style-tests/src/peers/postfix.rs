@@ -183,6 +183,9 @@ fn master(port: u16) -> String {
         if fields[..2] == ["smtp", "inet"] {
             fields[0] = &own;
         }
+        if fields[0] == "qmgr" {
+            fields[5] = "5"; // A message whose retry found it locked waits for the next wake-up.
+        }
         lines.push(fields.join(" "));
     }
     lines.push("postlog unix-dgram n - n - 1 postlogd".into());
