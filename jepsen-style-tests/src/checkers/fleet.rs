@@ -64,6 +64,13 @@ fn copied(history: &History) -> Vec<Offence> {
     let (keepers, names): (BTreeMap<&str, &String>, _) = (told.collect(), history.datacenters());
     let uncopied = history.sent().filter_map(|(at, sent)| {
         let keeper = keepers.get(sent.id.as_deref()?).map_or("nobody", |keeper| keeper.as_str());
+        let was_taken = |recipient: &String| {
+            let mut taken = history.taken().filter(|(_, it)| it.name.as_ref() == Some(&sent.name));
+            taken.any(|(taken_at, it)| it.recipient == *recipient && taken_at <= at)
+        };
+        if keeper == "not-needed" && sent.recipients.iter().all(|it| super::is_refused(it) || was_taken(it)) {
+            return None;
+        }
         let index = names.iter().position(|name| name == keeper);
         let what = format!("acknowledged by node {} with copies={keeper}", sent.node);
         index
@@ -289,6 +296,7 @@ mod tests {
             (at_node(7, 451), &["P5"]),
             (copied("none"), &["P2"]),
             (copied("la"), &["P2"]),
+            (copied("not-needed"), &["P2"]),
             (What::Balance { datacenter: "lv".into(), entered: 3, accounted: 2 }, &["P1"]),
             (What::Searched { node: 9, found: vec!["m".into()] }, &["P3"]),
             (What::Notice(notice), &["P10"]),

@@ -2,6 +2,9 @@
 //!
 //! The faster keeper paces the client. The slower one is served while that costs little memory,
 //! and otherwise gets the message from the leader later.
+//!
+//! Delivery does not wait for the copy, so a message's drop can erase its pieces before its row
+//! arrives. Such a message needs no copy, once a keeper has its waiting DSNs.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,6 +22,8 @@ use super::context::{CALL_TIMEOUT, FleetContext};
 use super::link::Service;
 use super::wire::{Answer, Request};
 use crate::clock;
+use crate::mail_event::COPIES_NOT_NEEDED;
+use crate::sync::lock;
 
 /// Pieces by which a keeper may fall behind: 4 MiB.
 const PIECES_BEHIND_MAX: usize = 16;
@@ -54,6 +59,15 @@ impl Drop for PieceUnderWay {
     }
 }
 
+/// The reason why a client need not wait longer.
+#[derive(Clone, Copy)]
+enum Covered {
+    /// This keeper has stored what was sent.
+    By(ClusterNumber),
+    /// The message is settled, and a keeper has its waiting DSNs.
+    Settled,
+}
+
 /// The first copies of one message. Clones share them.
 #[derive(Clone)]
 pub(crate) struct FirstCopy {
@@ -87,7 +101,8 @@ impl FirstCopy {
         self.race(lanes, Request::Piece { id, seq }.encode(bytes), deadline).await.is_some()
     }
 
-    /// Sends the placed message. Returns the name of the first keeper that has placed it too.
+    /// Sends the placed message. Returns the name of the first keeper that has placed it too, or
+    /// [`COPIES_NOT_NEEDED`].
     pub(crate) async fn finish(
         &self,
         row: SharedRow,
@@ -97,7 +112,10 @@ impl FirstCopy {
     ) -> Option<String> {
         let request = Request::Copy { row: Box::new(row), notices: Vec::new(), pieces }.encode(body);
         let lanes = self.lanes.iter().map(|lane| (lane.clone(), None)).collect();
-        Some(self.context.name_of(self.race(lanes, request, deadline).await?))
+        Some(match self.race(lanes, request, deadline).await? {
+            Covered::By(keeper) => self.context.name_of(keeper),
+            Covered::Settled => COPIES_NOT_NEEDED.into(),
+        })
     }
 
     /// Sends `request` on all `lanes`, in a task that outlives the first answer.
@@ -106,7 +124,7 @@ impl FirstCopy {
         lanes: Vec<(Lane, Option<PieceUnderWay>)>,
         request: Bytes,
         deadline: Instant,
-    ) -> Option<ClusterNumber> {
+    ) -> Option<Covered> {
         let ((tell, told), context) = (oneshot::channel(), self.context.clone());
         tokio::spawn(async move {
             let is_answered = AtomicBool::new(false);
@@ -114,13 +132,13 @@ impl FirstCopy {
             let mut sends: FuturesUnordered<_> = lanes.into_iter().map(send).collect();
             let first = async {
                 loop {
-                    if let Some(keeper) = sends.next().await? {
-                        return Some(keeper);
+                    if let Some(covered) = sends.next().await? {
+                        return Some(covered);
                     }
                 }
             };
-            let Ok(Some(keeper)) = tokio::time::timeout_at(deadline.into(), first).await else { return };
-            tell.send(keeper).ok();
+            let Ok(Some(covered)) = tokio::time::timeout_at(deadline.into(), first).await else { return };
+            tell.send(covered).ok();
             is_answered.store(true, Ordering::Relaxed);
             if let Ok(_memory) =
                 context.straggler_kib.try_acquire_many(request.len().div_ceil(1024) as u32 + 4)
@@ -132,15 +150,14 @@ impl FirstCopy {
     }
 }
 
-/// Repeats a request until it is stored, refused, or answered by the other keeper. Returns the
-/// keeper on success.
+/// Repeats a request until it is stored, refused, or answered by the other keeper.
 async fn send(
     context: &FleetContext,
     lane: Lane,
     piece: Option<PieceUnderWay>,
     request: Bytes,
     is_answered: &AtomicBool,
-) -> Option<ClusterNumber> {
+) -> Option<Covered> {
     if piece.is_none() {
         drop(lane.state.subscribe().wait_for(|state| state.pieces_under_way == 0).await);
     }
@@ -148,8 +165,13 @@ async fn send(
         match context.ask((lane.keeper, attempt), Service::Copy, request.clone(), CALL_TIMEOUT).await {
             Ok(Answer::Verdict(Verdict::Done)) => break,
             _ if is_answered.load(Ordering::Relaxed) => return None,
-            // The leader sends a copy that stays missing, and then this request succeeds.
-            Ok(Answer::Verdict(Verdict::LacksContent)) => tokio::time::sleep(5 * RETRY_PAUSE).await,
+            Ok(Answer::Verdict(Verdict::LacksContent)) => {
+                if needs_no_copy(context, (lane.keeper, attempt), &request).await {
+                    return Some(Covered::Settled);
+                }
+                // The leader sends a copy that stays missing, and then this request succeeds.
+                tokio::time::sleep(5 * RETRY_PAUSE).await;
+            }
             Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
             Ok(_) => return None,
         }
@@ -158,5 +180,24 @@ async fn send(
     context.peer(lane.keeper, |peer| peer.usable_at = clock::now());
     let is_in_vain = piece.is_some() && lane.state.borrow().has_gap;
     piece.into_iter().for_each(|mut piece| piece.has_arrived = true);
-    (!is_in_vain).then_some(lane.keeper)
+    (!is_in_vain).then_some(Covered::By(lane.keeper))
+}
+
+/// True if the message of `request` is settled, and `keeper` has each of its DSNs that still waits.
+async fn needs_no_copy(context: &FleetContext, keeper: (ClusterNumber, usize), request: &Bytes) -> bool {
+    let Some((Request::Copy { row, pieces, .. }, _)) = Request::decode(request) else { return false };
+    let notices = {
+        let queue = lock(&context.queue);
+        if !queue.has_left(row.id) || queue.has_row(row.id) {
+            return false;
+        }
+        queue.waiting_notices(row.id)
+    };
+    if notices.is_empty() {
+        return true;
+    }
+    // A keeper answers `LacksNotices` before it looks for the content.
+    let request = Request::Copy { row, notices, pieces }.encode(&[]);
+    let answer = context.ask(keeper, Service::Copy, request, CALL_TIMEOUT).await;
+    matches!(answer, Ok(Answer::Verdict(Verdict::LacksContent)))
 }

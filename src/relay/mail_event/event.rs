@@ -47,7 +47,7 @@ pub enum MailEvent<'a> {
     /// A message entered the queue, or an attempt took it up.
     Active { id: MessageId, sender: Address<'a>, size_bytes: u64, recipient_count: usize },
     /// A message is synced on `nodes`, at log index `index`. Their labels are joined by `+`.
-    /// In a fleet, `copies` names the first keeper that has it, or is `none`.
+    /// In a fleet, `copies` names the first keeper that has it, or is `none` or `not-needed`.
     Durable {
         id: MessageId,
         nodes: Vec<u64>,

@@ -34,4 +34,4 @@ pub use self::values::{
     Act, Address, Decider, Delays, Greeting, HostTls, NoticeKind, Peer, RefusalReason, RefusedEnvelope,
     Relay, Service, Status, address_for_log, sanitize,
 };
-pub(crate) use self::values::{EXPIRY_PREFIX, unbracket};
+pub(crate) use self::values::{COPIES_NOT_NEEDED, EXPIRY_PREFIX, NO_COPIES, unbracket};

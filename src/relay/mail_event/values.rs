@@ -9,6 +9,10 @@ use holdfast_core::smtp::address::{Mailbox, ReversePath};
 pub(super) const TEXT_CHARS_MAX: usize = 500;
 /// The words before the last reply of an expired recipient.
 pub(crate) const EXPIRY_PREFIX: &str = "delivery time expired; last: ";
+/// The value of `copies=` for a message that a cluster took while it stood alone.
+pub(crate) const NO_COPIES: &str = "none";
+/// The value of `copies=` for a message that was settled before a keeper had all of it.
+pub(crate) const COPIES_NOT_NEEDED: &str = "not-needed";
 
 /// Declares an enum whose variants each have one word in the log.
 macro_rules! words {

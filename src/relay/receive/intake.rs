@@ -30,6 +30,7 @@ use super::limits::receive_memory::ReceiveMemory;
 use crate::clock;
 use crate::fleet::settings::SharedSettings;
 use crate::fleet::{FirstCopy, Fleet};
+use crate::mail_event::NO_COPIES;
 use crate::sync::lock;
 
 /// Attempts to withdraw the pieces of an abandoned message.
@@ -45,7 +46,7 @@ const STATE_AGE_MAX: Duration = Duration::from_secs(60);
 /// The outcome of a message, which determines the reply to its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AcceptOutcome {
-    /// 250: placed as the receipt says. In a fleet, the text names the first keeper, or is `none`.
+    /// 250: placed as the receipt says. In a fleet, the text is the value of `copies=`.
     Accepted(Receipt, Option<String>),
     /// 451 4.3.0: certainly not kept.
     NotAccepted,
@@ -371,7 +372,7 @@ fn accept_outcome(
 ) -> AcceptOutcome {
     match (result, receipt) {
         (Some(CommandResult::Accepted), Some(receipt)) => {
-            AcceptOutcome::Accepted(receipt, has_keepers.then(|| "none".into()))
+            AcceptOutcome::Accepted(receipt, has_keepers.then(|| NO_COPIES.into()))
         }
         (Some(CommandResult::Withdrawn | CommandResult::PiecesMissing | CommandResult::LevelTooLow), _) => {
             AcceptOutcome::NotAccepted

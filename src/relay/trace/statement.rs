@@ -9,9 +9,7 @@ use chrono::{DateTime, SecondsFormat, Utc};
 use serde::{Deserialize, Serialize};
 
 use super::outline::Outline;
-
-/// The keeper in [`Step::Durable`] of a cluster that stood alone.
-pub(super) const NO_COPIES: &str = "none";
+use crate::mail_event::{COPIES_NOT_NEEDED, NO_COPIES};
 
 /// Wall time in milliseconds since 1970. Its JSON form is RFC 3339.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -310,7 +308,9 @@ impl Step {
     /// Returns the other cluster that, by this step, has had the message.
     pub fn other_cluster(&self) -> Option<&str> {
         match self {
-            Step::Durable { copies, .. } => copies.as_deref().filter(|keeper| *keeper != NO_COPIES),
+            Step::Durable { copies, .. } => {
+                copies.as_deref().filter(|keeper| ![NO_COPIES, COPIES_NOT_NEEDED].contains(keeper))
+            }
             Step::CopyKept { from: name, .. }
             | Step::Copied { to: name }
             | Step::CopyDropped { by: name }

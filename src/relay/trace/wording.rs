@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use holdfast_core::text::counted;
 
 use super::receipt::Inquiry;
-use super::statement::{NO_COPIES, Step};
+use super::statement::Step;
 use super::story::{CopyState, Datacenter, NodeCopy, NodeEvent, Outcome, RecipientStory, Story};
+use crate::mail_event::{COPIES_NOT_NEEDED, NO_COPIES};
 
 /// Most identical deferrals in a row that are shown one by one.
 const REPEATS_SHOWN_MAX: usize = 3;
@@ -62,6 +63,7 @@ pub(super) fn phrase(step: &Step) -> Phrase<'_> {
             let line = format!("at {} (power {power}, network {network}), log index {index}", nodes(holders));
             let copy = copies.as_deref().map(|keeper| match keeper {
                 NO_COPIES => "and in no other datacenter".into(),
+                COPIES_NOT_NEEDED => "and settled before another datacenter had all of it".into(),
                 keeper => format!("and in datacenter {keeper}"),
             });
             ("on disk", [line].into_iter().chain(copy).collect(), None)

@@ -46,14 +46,25 @@ pub(super) fn stop(world: &World) {
 /// A client sends a message to a node, one that comes in one piece and has at least so many octets; its number. Whatever is said to it is in the ledger, and before that
 /// [`Told::Nothing`].
 pub(super) fn send_to(world: &World, node: u64, least: u64) -> Result<u64, String> {
-    let recipients = [sites::anybody()];
+    send_chosen(world, node, sites::anybody(), |number| !is_long(number) && size_of(number) >= least)
+}
+
+/// Sends the next message whose number is `wanted`, as [`send_to`] does.
+pub(super) fn send_chosen(
+    world: &World,
+    node: u64,
+    recipient: String,
+    wanted: impl Fn(u64) -> bool,
+) -> Result<u64, String> {
+    let recipients = [recipient];
     let number = {
         let mut ledger = lock(&world.ledger);
         loop {
             let number = ledger.send(&recipients);
-            if !is_long(number) && size_of(number) >= least {
+            if wanted(number) {
                 break number;
             }
+            ledger.answered(number, Told::Refused);
         }
     };
     let (ledger, door) = (world.ledger.clone(), SocketAddr::from((relay::address(node), 25)));

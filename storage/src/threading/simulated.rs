@@ -239,7 +239,7 @@ impl ProcessState {
             }
             !is_due
         });
-        self.turn = match ready.as_slice() {
+        let turn = match ready.as_slice() {
             [] => OWNER,
             // It waits in `block`, and sees for itself that it may go on.
             some if some.contains(&OWNER) => OWNER,
@@ -252,8 +252,10 @@ impl ProcessState {
                 ready.remove(chosen as usize)
             }
         };
-        self.seats[self.turn].notify_all();
-        self.turn
+        if std::mem::replace(&mut self.turn, turn) != turn {
+            self.seats[turn].notify_all();
+        }
+        turn
     }
 }
 

@@ -15,9 +15,10 @@ use holdfast_storage::disk::sim::SimDisk;
 
 use super::operator::{self, ALONE_AFTER};
 use crate::testing::sim::datacenters::Datacenters;
+use crate::testing::sim::mail::{Told, is_long};
 use crate::testing::sim::relay::{self, RESERVE_BYTES, nodes_of};
-use crate::testing::sim::sites;
 use crate::testing::sim::world::World;
+use crate::testing::sim::{clients, sites};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Time after its last request for which a cut-off home delivers: its lease, and its clock's drift.
@@ -34,6 +35,8 @@ pub(super) enum Episode {
     KillLeaders,
     Drain,
     Alone,
+    /// One follower is far from both keepers, so that drops overtake its copies.
+    SlowNode,
     Restore,
     Burn,
     BurnWhileBehind,
@@ -45,8 +48,15 @@ pub(super) enum Episode {
     BothReturnFirst,
 }
 
+impl Episode {
+    /// True if every final dot must get a reply.
+    pub(super) fn answers_all(self) -> bool {
+        matches!(self, Episode::CutLink | Episode::Fill | Episode::Drain | Episode::SlowNode)
+    }
+}
+
 /// The episodes that seeds choose from.
-pub(super) const EPISODES: [Episode; 13] = {
+pub(super) const EPISODES: [Episode; 14] = {
     use Episode::*;
     [
         CutLink,
@@ -62,6 +72,7 @@ pub(super) const EPISODES: [Episode; 13] = {
         Isolate,
         RestoreAfterTakeover,
         BothGone,
+        SlowNode,
     ]
 };
 
@@ -218,6 +229,26 @@ fn burn(world: &mut World, place: u64, other: u64, is_behind: bool) -> Result<()
     operator::add(world, heir, place)
 }
 
+/// Sends long messages to a follower with slow links. Each is settled before a keeper has its row.
+fn overtake_copies(world: &mut World, place: u64) -> Result<(), String> {
+    let leader = operator::leader(world, place).map(|(id, _)| id);
+    let node = nodes_of(place).find(|id| Some(*id) != leader).expect("a follower");
+    let delay = world.chance.ms(400, 600);
+    for keeper in nodes_of((place + 1) % 3).chain(nodes_of((place + 2) % 3)) {
+        world.net.slow(
+            relay::address(node),
+            relay::address(keeper),
+            Link { delay: (delay, delay + SECOND / 1000), loses: 0 },
+        );
+    }
+    for user in ["ann", "nobody"] {
+        let number = clients::send_chosen(world, node, format!("{user}@{}", sites::DOMAINS[1]), is_long)?;
+        let is_accepted = |world: &World| lock(&world.ledger).mails[&number].told == Told::Accepted;
+        world.wait_until(25 * SECOND, "a 250 for a message that is settled early", is_accepted)?;
+    }
+    Ok(())
+}
+
 /// Plays `episode` at `place`.
 pub(super) fn play(world: &mut World, episode: Episode, place: u64) -> Result<(), String> {
     *world.faults.entry(format!("{episode:?}")).or_default() += 1;
@@ -255,6 +286,7 @@ pub(super) fn play(world: &mut World, episode: Episode, place: u64) -> Result<()
                 wait(world, 0, 3000)?;
             }
         }
+        Episode::SlowNode => overtake_copies(world, place)?,
         Episode::Drain => {
             operator::drain(world, place)?;
             wait(world, 0, 3000)?;

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use episodes::{EPISODES, Episode};
 use holdfast_relay::sync::lock;
 
+use super::mail::Told;
 use super::world::World;
 use super::{clients, judge, number, run_seeds, seeded, sites, stay_on};
 
@@ -44,7 +45,9 @@ fn run(seed: u64, choose: impl FnOnce(&mut World) -> Vec<(Episode, u64)>) -> Res
         .iter_mut()
         .for_each(|it| (it.is_deferring, it.alone_until) = (false, now));
     world.go_on(Duration::from_secs(2))?;
-    for (episode, place) in choose(&mut world) {
+    let chosen = choose(&mut world);
+    let answers_all = chosen.iter().all(|(episode, _)| episode.answers_all());
+    for (episode, place) in chosen {
         let at = world.now();
         episodes::play(&mut world, episode, place)
             .map_err(|why| format!("{episode:?} of {place} from {at:?}: {why}"))?;
@@ -55,6 +58,11 @@ fn run(seed: u64, choose: impl FnOnce(&mut World) -> Vec<(Episode, u64)>) -> Res
     clients::probe(&mut world)?;
     world.wait_until(Duration::from_secs(30), "an empty queue everywhere", judge::is_settled)?;
     world.go_on(Duration::from_secs(8))?;
+    let unanswered =
+        lock(&world.ledger).mails.iter().find(|(_, it)| it.told == Told::Nothing).map(|it| *it.0);
+    if let Some(number) = unanswered.filter(|_| answers_all) {
+        return Err(format!("message {number} got no reply, although its cluster had a keeper"));
+    }
     Ok(judge::judge(&world)?.took(world.now(), began.elapsed(), world.trace()).printed(&world))
 }
 
@@ -114,4 +122,10 @@ fn p3_late_pieces_are_erased_at_a_keeper() {
 #[test]
 fn p4_clusters_that_return_together_deliver_nothing_twice() {
     seeded(110, || run(110, |_| vec![(Episode::BothReturnFirst, 2)])).unwrap();
+}
+
+/// A drop erases the pieces at both keepers before the row arrives. The client must get its 250.
+#[test]
+fn p5_a_message_that_is_settled_before_its_copy_gets_its_250() {
+    seeded(3, || run(3, |_| vec![(Episode::SlowNode, 1)])).unwrap();
 }
