@@ -171,6 +171,22 @@ groups:
           summary: "{{ $labels.instance }} cannot sign notices and invitations."
           runbook: src/docs/alerts.md#holdfastownmailunsigned
 
+      - alert: HoldfastCannotSign
+        expr: increase(holdfast_sending_refusals_total{reason="cannot_sign"}[30m]) > 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.instance }} defers customers' outgoing mail, because it cannot sign."
+          runbook: src/docs/alerts.md#holdfastcannotsign
+
+      - alert: HoldfastSendingLimited
+        expr: sum by (cluster) (increase(holdfast_sending_refusals_total{reason="limit"}[1h])) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A customer of {{ $labels.cluster }} has reached a limit on sending."
+          runbook: src/docs/alerts.md#holdfastsendinglimited
+
       - alert: HoldfastSettingsDiffer
         expr: max by (cluster) (holdfast_settings_checksum) != min by (cluster) (holdfast_settings_checksum)
         for: 1h

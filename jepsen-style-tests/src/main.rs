@@ -45,6 +45,8 @@ enum Command {
     Soak(Soak),
     /// Measure Holdfast and the installed Postfix, NATS and etcd by turns; needs root
     Compare(bench::compare::Options),
+    /// Measure the checks of senders, and signing beside Postfix with OpenDKIM; needs root
+    Authentication(bench::authentication::Options),
     /// Fill a queue step by step, and measure at each step what its length costs
     Scale(bench::scale::Options),
     /// Measure a fleet of nine nodes against its targets; needs namespaces and tap devices
@@ -167,9 +169,14 @@ fn main() -> ExitCode {
             one(&options, workload, &nemeses, &dir).report()
         }
         Command::Soak(soak) => soak.until_broken(),
-        Command::Compare(_) | Command::Scale(_) if !build() => usage("the program could not be built"),
+        Command::Compare(_) | Command::Authentication(_) | Command::Scale(_) if !build() => {
+            usage("the program could not be built")
+        }
         Command::Compare(options) => {
             bench::compare::run(&options).map_or_else(|why| usage(&why), |()| ExitCode::SUCCESS)
+        }
+        Command::Authentication(options) => {
+            bench::authentication::run(&options).map_or_else(|why| usage(&why), |()| ExitCode::SUCCESS)
         }
         Command::Scale(options) => {
             bench::scale::run(&options).map_or_else(|why| usage(&why), |()| ExitCode::SUCCESS)

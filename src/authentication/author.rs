@@ -76,7 +76,7 @@ pub(crate) fn fits_dns(name: &str) -> bool {
 }
 
 /// True if `name` is `domain` or lies below it. Both must be in lower case.
-pub(crate) fn is_within(name: &str, domain: &str) -> bool {
+pub fn is_within(name: &str, domain: &str) -> bool {
     name.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
 }
 

@@ -3,13 +3,10 @@
 use clap::Subcommand;
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::Target;
-use holdfast_control::operations::dkim::{ServiceKey, ServiceKeys};
+use holdfast_control::operations::dkim::{KeyReport, ServiceKeys};
 use holdfast_relay::tenancy::dkim_keys::KeyState;
 
 use super::access::Access;
-
-/// Longest string of a TXT record (RFC 1035 §3.3).
-const STRING_BYTES_MAX: usize = 255;
 
 #[derive(Subcommand)]
 pub(super) enum DkimCommand {
@@ -54,19 +51,17 @@ fn print(ServiceKeys { domain, keys, why_unsigned }: &ServiceKeys) {
     for key in keys {
         println!("\n{}: {}", key.selector, advice(key));
         if key.state != KeyState::Revoked {
-            let strings = key.value.as_bytes().chunks(STRING_BYTES_MAX).map(String::from_utf8_lossy);
-            let strings = Vec::from_iter(strings.map(|string| format!("\"{string}\"")));
-            println!("{}. IN TXT {}", key.name, strings.join(" "));
+            println!("{}", key.zone_line());
         }
     }
 }
 
-fn is_any_active(keys: &[ServiceKey]) -> bool {
+fn is_any_active(keys: &[KeyReport]) -> bool {
     keys.iter().any(|key| key.state == KeyState::Active)
 }
 
 /// Words a key's state, and the next step.
-fn advice(ServiceKey { state, since, until, name, published, .. }: &ServiceKey) -> String {
+fn advice(KeyReport { state, since, until, name, published, .. }: &KeyReport) -> String {
     let until = until.map(|until| until.to_string());
     let state = match (state, published, until) {
         (KeyState::Pending, Some(true), Some(until)) => {

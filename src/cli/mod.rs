@@ -57,6 +57,7 @@ mod route_options;
 mod route_state;
 mod routes;
 mod selection;
+mod sending;
 mod shape;
 mod shared_config;
 mod status;
@@ -161,6 +162,9 @@ enum Command {
     /// Manage the key that signs the service's own mail
     #[command(subcommand)]
     Dkim(dkim::DkimCommand),
+    /// Approve networks, resume senders and set limits for customers' outgoing mail
+    #[command(subcommand)]
+    Sending(sending::SendingCommand),
     /// Invite staff to the control panel
     #[command(subcommand)]
     Panel(panel::PanelCommand),
@@ -293,6 +297,7 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Node(command) => members::run_node(command)?,
         Command::Fleet(command) => return fleet::run(command),
         Command::Dkim(command) => dkim::run(command)?,
+        Command::Sending(command) => sending::run(command)?,
         Command::Panel(command) => panel::run(command)?,
         Command::Pki(command) => return pki::run(command),
         Command::Drill(command) => return drill::run(command),

@@ -42,6 +42,9 @@ pub(super) async fn check(
     let configured =
         if delivery.public_addresses.is_empty() { &delivery.bind } else { &delivery.public_addresses };
     let panel_sender = config.panel.listen.map(|_| config.panel_sender());
+    // Customers include this record in theirs.
+    let included =
+        config.smtp.is_smarthost().then(|| format!("postmaster@{}", config.authentication.spf_include()));
     let addresses = egress.unwrap_or(configured);
     if addresses.is_empty() {
         findings
@@ -49,7 +52,7 @@ pub(super) async fn check(
     }
     for &client in addresses {
         // A notice has the null sender, so receivers check the HELO name.
-        for sender in [""].into_iter().chain(panel_sender) {
+        for sender in [""].into_iter().chain(panel_sender).chain(included.as_deref()) {
             let spf::Outcome { verdict, domain, .. } =
                 spf::check(&records.begin(), spf::Query { client, helo, sender }).await;
             let term = format!("{}:{client}", if client.is_ipv4() { "ip4" } else { "ip6" });

@@ -22,12 +22,14 @@ use holdfast_relay::receive::policy::dnsbl::Dnsbl;
 use holdfast_relay::receive::policy::greylist::GreylistPolicy;
 use holdfast_relay::receive::policy::users::Users;
 use holdfast_relay::receive::session::SessionSettings;
+use holdfast_relay::receive::smarthost::gate::Smarthost;
+use holdfast_relay::receive::smarthost::refusals::Refusals;
 use holdfast_relay::receive::tls;
 use holdfast_relay::tls::certificate;
 use tokio::sync::{Semaphore, watch};
 use tokio_rustls::TlsAcceptor;
 
-use super::settings::cluster_marker;
+use super::settings::{cluster_marker, signing};
 
 /// The state that all SMTP listeners share and that survives a reload.
 #[derive(Clone)]
@@ -42,10 +44,11 @@ pub(super) struct ListenerFactory {
     own_hosts: Arc<OwnHosts>,
     /// Permits for the messages whose checks wait for DNS.
     checks: Arc<Semaphore>,
+    refusals: Arc<Refusals>,
 }
 
 impl ListenerFactory {
-    /// Creates the shared state and starts the task that commits greylist rows.
+    /// Creates the shared state and starts the tasks that commit greylist rows and refusals.
     pub(super) fn start(
         log: Arc<MailLog>,
         counters: Arc<Counters>,
@@ -55,6 +58,8 @@ impl ListenerFactory {
         let Readiness { admission, intake, sessions, .. } = readiness.clone();
         let greylist = Arc::new(GreylistPolicy::new(intake.clone()));
         tokio::spawn(greylist.clone().run());
+        let refusals = Arc::new(Refusals::default());
+        tokio::spawn(refusals.clone().run(intake.clone()));
         ListenerFactory {
             log,
             counters,
@@ -65,6 +70,7 @@ impl ListenerFactory {
             greylist,
             own_hosts,
             checks: Arc::new(Semaphore::new(CHECKS_MAX)),
+            refusals,
         }
     }
 
@@ -79,12 +85,23 @@ impl ListenerFactory {
         let reverse_dns = smtp.reverse_dns.then(|| ReverseDns::new(&config.dns).map(Arc::new));
         let reverse_dns = reverse_dns.transpose().context("[dns]")?;
         let inspector = Inspector::new(config, self.checks.clone()).context("[dns]")?.map(Arc::new);
+        let smarthost = signing(config)?.filter(|_| smtp.is_smarthost()).map(|signing| {
+            Smarthost::new(config, signing, self.intake.clone(), self.counters.clone(), self.refusals.clone())
+        });
+        let smarthost = smarthost.transpose().context("[dns]")?.map(Arc::new);
         all_listeners(config)
             .map(|listener| {
                 Ok((
                     listener.address,
-                    self.listener_context(config, &listener, &block_lists, &reverse_dns, &inspector)
-                        .with_context(|| format!("listener {}", listener.name))?,
+                    self.listener_context(
+                        config,
+                        &listener,
+                        &block_lists,
+                        &reverse_dns,
+                        &inspector,
+                        &smarthost,
+                    )
+                    .with_context(|| format!("listener {}", listener.name))?,
                 ))
             })
             .collect()
@@ -97,6 +114,7 @@ impl ListenerFactory {
         block_lists: &Option<Arc<Dnsbl>>,
         reverse_dns: &Option<Arc<ReverseDns>>,
         inspector: &Option<Arc<Inspector>>,
+        smarthost: &Option<Arc<Smarthost>>,
     ) -> anyhow::Result<ListenerContext> {
         let smtp = &config.smtp;
         let Ok(postmaster) = Mailbox::parse(&smtp.postmaster) else { bail!("smtp.postmaster was checked") };
@@ -112,8 +130,8 @@ impl ListenerFactory {
             own_hosts: self.own_hosts.clone(),
             message_bytes_max: smtp.max_message_bytes.0,
             starttls: tls.is_some() && listener.tls != ListenerTls::Implicit,
-            require_tls: listener.tls == ListenerTls::Require,
-            logins: users.is_some(),
+            require_tls: listener.tls == ListenerTls::Require || listener.customers,
+            logins: users.is_some() || listener.customers,
         };
         Ok(ListenerContext {
             tls_required_settings: Arc::new(SessionSettings { require_tls: true, ..settings.clone() }),
@@ -142,6 +160,8 @@ impl ListenerFactory {
             untrusted_messages_max: config.queue.messages_max - config.queue.messages_max / 8,
             block_lists: block_lists.clone(),
             inspector: inspector.clone(),
+            smarthost: smarthost.clone().filter(|_| listener.customers),
+            expects_members: smarthost.is_some() && !listener.customers,
             greylist: (self.greylist.clone(), smtp.greylist_delay.0),
             exempt_networks: parse_networks(&smtp.exempt_networks),
             tls_networks: parse_networks(&smtp.tls_networks),

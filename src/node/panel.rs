@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use holdfast_control::admin::forwarded;
+use holdfast_control::customers::sending_offer::SendingOffer;
 use holdfast_control::customers::{Service, ServiceSettings};
 use holdfast_control::operations::Operations;
 use holdfast_control::operations::fleet_call::Topic;
@@ -36,6 +37,7 @@ impl PanelSettings {
             sender: Mailbox::parse(config.panel_sender()).ok().context("[panel] sender is not an address")?,
             mx: config.panel.mx.clone(),
             max_message_bytes: config.smtp.max_message_bytes.0,
+            offer: SendingOffer::of(config),
         };
         let listener = ListenerSettings { tls, proxy_from: parse_networks(&config.panel.proxy_from) };
         Ok(PanelSettings { service, listener })
@@ -89,6 +91,8 @@ impl Panel {
         }
         tokio::spawn(operations.clone().watch_other_clusters());
         tokio::spawn(operations.clone().watch_service_keys());
+        tokio::spawn(operations.clone().follow_removals());
+        tokio::spawn(service.clone().watch_sending());
         serve_clusters(&operations, service.clone(), handlers);
         Ok(Panel { service, listener })
     }

@@ -37,7 +37,7 @@ use super::signals::{SignalAction, Signals};
 use super::tls;
 
 /// Prefixes of the settings that a reload applies. All others wait for the next start.
-const RELOADABLE: [&str; 45] = [
+const RELOADABLE: [&str; 46] = [
     "admin.ca",
     "admin.cert",
     "admin.key",
@@ -55,6 +55,7 @@ const RELOADABLE: [&str; 45] = [
     "panel.private_networks",
     "panel.proxy_from",
     "panel.sender",
+    "panel.smarthost",
     "panel.tls_",
     "panel.url",
     "pki.",

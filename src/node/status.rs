@@ -124,6 +124,7 @@ pub(super) fn publish_status(
             version: VERSION.into(),
             settings: facts.settings.clone(),
             why_unsigned: delivery.signing_key().and_then(Result::err),
+            signing_failure: intake.signing_failure(),
             reload_failures: facts.failures.values().cloned().collect(),
             unnamed_host: facts.unnamed_host.clone(),
             activity: Some(activity),

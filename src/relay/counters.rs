@@ -8,6 +8,8 @@ use holdfast_core::smtp::reply::Reply;
 use prometheus::core::Collector;
 use prometheus::{Histogram, HistogramOpts, IntCounter, IntCounterVec, Opts, Registry, TextEncoder};
 
+use crate::tenancy::sending::denial::Denial;
+
 /// Bounds of the histograms for replies and syncs, in seconds.
 const LATENCY_BOUNDS_S: [f64; 14] =
     [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 30.0];
@@ -37,6 +39,9 @@ const REFUSAL_REASONS: [(&str, &[u16], &str); 15] = [
 /// The label of a connection that was closed because the fate of its message was not known.
 const OUTCOME_UNKNOWN: &str = "outcome_unknown";
 
+/// The label of a refusal by the rules of customers' outgoing mail.
+const SENDING: &str = "sending";
+
 /// The labels of the checks of a sender.
 const CHECKS: [&str; 3] = ["spf", "dkim", "dmarc"];
 
@@ -50,6 +55,8 @@ pub struct Counters {
     pub(crate) accepted_bytes: IntCounter,
     refusals: IntCounterVec,
     checks: IntCounterVec,
+    denials: IntCounterVec,
+    pub(crate) outgoing_messages: IntCounter,
     delivered: IntCounter,
     /// Recipients whose delivery was deferred.
     pub deferred: IntCounter,
@@ -82,7 +89,8 @@ impl Default for Counters {
         let refusals = IntCounterVec::new(options("refusals_total", "Refusals of clients."), &["reason"]);
         let refusals = register(&registry, refusals);
         // A series that begins at 0 shows its first event as an increase.
-        for reason in REFUSAL_REASONS.map(|(reason, ..)| reason).into_iter().chain([OUTCOME_UNKNOWN]) {
+        for reason in REFUSAL_REASONS.map(|(reason, ..)| reason).into_iter().chain([OUTCOME_UNKNOWN, SENDING])
+        {
             refusals.with_label_values(&[reason]);
         }
         let checks = options("sender_checks_total", "Results of SPF, DKIM and DMARC.");
@@ -92,7 +100,17 @@ impl Default for Counters {
                 checks.with_label_values(&[check, verdict.as_str()]);
             }
         }
+        let denials = options("sending_refusals_total", "Refusals of customers' outgoing mail and logins.");
+        let denials = register(&registry, IntCounterVec::new(denials, &["reason"]));
+        for reason in Denial::LABELS {
+            denials.with_label_values(&[reason]);
+        }
         Counters {
+            denials,
+            outgoing_messages: counter(
+                "outgoing_messages_total",
+                "Customers' outgoing messages that got 250.",
+            ),
             checks,
             connections: counter("smtp_connections_total", "Connections from clients."),
             accepted_messages: counter("accepted_messages_total", "Messages that got 250."),
@@ -127,6 +145,19 @@ impl Counters {
         self.refusals.with_label_values(&[reply.map_or(OUTCOME_UNKNOWN, refusal_reason)]).inc();
     }
 
+    /// Counts a refusal at a listener for customers, where `x.7.1` is no greylisting or block list.
+    pub(crate) fn count_refusal_of_customer(&self, reply: Option<&Reply>) {
+        match reply.is_some_and(|reply| reply.status().ends_with(".7.1")) {
+            true => self.refusals.with_label_values(&[SENDING]).inc(),
+            false => self.count_refusal(reply),
+        }
+    }
+
+    /// Counts the reason why a customer's mail or login was refused.
+    pub(crate) fn count_denial(&self, denial: Denial) {
+        self.denials.with_label_values(&[denial.label()]).inc();
+    }
+
     /// Counts a message's results of SPF, DKIM and DMARC.
     pub(crate) fn count_checks(&self, verdicts: [Verdict; 3]) {
         for (check, verdict) in CHECKS.into_iter().zip(verdicts) {
@@ -149,7 +180,8 @@ impl Counters {
 
     /// Returns the number of refusals for all reasons.
     pub fn refusals(&self) -> u64 {
-        REFUSAL_REASONS.iter().map(|(reason, ..)| self.refusals.with_label_values(&[reason]).get()).sum()
+        let reasons = REFUSAL_REASONS.iter().map(|(reason, ..)| *reason).chain([SENDING]);
+        reasons.map(|reason| self.refusals.with_label_values(&[reason]).get()).sum()
     }
 
     /// Returns all values in the Prometheus exposition format.

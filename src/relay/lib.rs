@@ -10,6 +10,7 @@
 //! clock         time and randomness
 //! cause         errors of libraries and of the system, in plain words
 //! own_hosts     the cluster's own names and addresses
+//! limit_share   a cluster's part of a limit in a fleet
 //! reloadable    values that are replaced at run time
 //! output_state  the state of a log or journal
 //! report        the frame of HTML reports
@@ -23,7 +24,7 @@
 //! maillog       the mail log
 //! counters      counters and histograms for Prometheus
 //! dns           lookups and DNSSEC
-//! signing       DKIM signatures of our own mail
+//! signing       DKIM keys and signatures, ours and our customers'
 //! fleet         the other datacenters: the link, copies and takeovers
 //! receive       the SMTP server
 //! schedule      order and concurrency of deliveries
@@ -39,6 +40,7 @@ pub mod dns;
 pub mod fleet;
 pub mod http;
 pub mod import;
+pub mod limit_share;
 pub mod mail_event;
 pub mod maillog;
 pub mod output_state;

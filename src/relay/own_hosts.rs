@@ -68,6 +68,13 @@ impl OwnHosts {
         all
     }
 
+    /// True if a node of this cluster, or of another in its fleet, has `address`.
+    pub fn has_address(&self, address: IpAddr) -> bool {
+        let has = |identity: &Identity| identity.addresses.contains(&address.to_canonical());
+        let is_member = lock(&self.members).values().any(has);
+        is_member || has(&lock(&self.other_clusters))
+    }
+
     /// True if the domain of a mailbox is one of the names, or a literal of one of the addresses.
     pub fn has_domain(&self, domain: &str) -> bool {
         let literal = domain.trim_matches(['[', ']']).to_ascii_lowercase();

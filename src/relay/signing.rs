@@ -1,8 +1,9 @@
-//! Signs our own mail with the service's DKIM key: notices, invitations and login links.
+//! Makes and opens DKIM keys, and signs our own mail: notices, invitations and login links.
 //!
 //! Mail is signed when it is written, so retries, rescue and other datacenters need no key. Without
 //! a usable key it leaves unsigned, and the node's status says why.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use data_encoding::BASE64;
@@ -15,15 +16,18 @@ use holdfast_storage::encryption::KeyId;
 use crate::clock;
 use crate::sync::lock;
 use crate::tenancy::dkim_keys::{DkimKey, DkimKeys, KeyState, WrappedKey};
-use crate::tenancy::{Timestamp, View};
+use crate::tenancy::{Key, Timestamp, View};
 
-/// The service's domain, and the means to unwrap its keys.
+/// Most keys that are kept unwrapped. A further one empties the cache.
+const PARSED_MAX: usize = 4096;
+
+/// The service's domain, and the means to unwrap keys.
 pub struct Signing {
     /// The value of `[authentication] domain`.
     pub domain: String,
     keyring: Keyring,
-    /// The last key that was unwrapped, because parsing takes longer than signing.
-    parsed: Mutex<Option<(WrappedKey, Arc<SigningKey>)>>,
+    /// The unwrapped keys by their names, because parsing takes longer than signing.
+    parsed: Mutex<BTreeMap<String, (WrappedKey, Arc<SigningKey>)>>,
 }
 
 /// The key that signs now.
@@ -48,16 +52,16 @@ impl Signing {
         keys.map(Option::unwrap_or_default).map_err(|why| why.to_string())
     }
 
-    /// Generates a pending key. It blocks for a tenth of a second or more.
+    /// Generates a pending key for the record `owner`. It blocks for a tenth of a second or more.
     ///
     /// # Errors
     /// If the cryptographic library fails.
-    pub fn generate(&self) -> Result<DkimKey, String> {
+    pub fn generate(&self, owner: &Key<DkimKeys>) -> Result<DkimKey, String> {
         let (key, now) = (SigningKey::generate().map_err(|why| why.to_string())?, clock::wall());
         let selector = format!("hf{}{}", now.format("%Y%m"), hex(&clock::random().to_be_bytes()[..2]));
         let secret = key.to_pkcs8().map_err(|why| why.to_string())?;
         let (id, encrypted) =
-            self.keyring.wrap(&self.name_of(&selector), &secret).ok_or("no wrapping key")?;
+            self.keyring.wrap(&name_of(owner, &selector), &secret).ok_or("no wrapping key")?;
         Ok(DkimKey {
             selector,
             public_key: key.public_key(),
@@ -65,6 +69,7 @@ impl Signing {
             state: KeyState::Pending,
             since: Timestamp::from(now),
             found_since: None,
+            missing_since: None,
         })
     }
 
@@ -81,31 +86,36 @@ impl Signing {
             });
         };
         let (domain, selector) = (self.domain.clone(), active.selector.clone());
-        Ok(ActiveKey { key: self.open(active)?, domain, selector })
+        Ok(ActiveKey { key: self.open(&DkimKeys::of_service(&domain), active)?, domain, selector })
     }
 
-    fn open(&self, key: &DkimKey) -> Result<Arc<SigningKey>, String> {
+    /// Unwraps a key of the record `owner`.
+    pub(crate) fn open(&self, owner: &Key<DkimKeys>, key: &DkimKey) -> Result<Arc<SigningKey>, String> {
+        let name = name_of(owner, &key.selector);
         let wrapped = key.private_key.as_ref().ok_or("the DKIM key has no private half")?;
-        if let Some((_, parsed)) = lock(&self.parsed).as_ref().filter(|(known, _)| known == wrapped) {
+        if let Some((_, parsed)) = lock(&self.parsed).get(&name).filter(|(known, _)| known == wrapped) {
             return Ok(parsed.clone());
         }
         let (id, encrypted) = (KeyId(wrapped.key_id), BASE64.decode(wrapped.encrypted.as_bytes()));
-        let secret =
-            self.keyring.unwrap_secret(id, &self.name_of(&key.selector), &encrypted.unwrap_or_default());
+        let secret = self.keyring.unwrap_secret(id, &name, &encrypted.unwrap_or_default());
         let secret = secret.ok_or_else(|| {
             format!(
                 "[authentication] key_file lacks the key {id}; copy the file from another node, and reload"
             )
         })?;
         let parsed = Arc::new(SigningKey::from_pkcs8(&secret).map_err(|why| why.to_string())?);
-        *lock(&self.parsed) = Some((wrapped.clone(), parsed.clone()));
+        let mut all = lock(&self.parsed);
+        if all.len() >= PARSED_MAX {
+            all.clear();
+        }
+        all.insert(name, (wrapped.clone(), parsed.clone()));
         Ok(parsed)
     }
+}
 
-    /// Returns the name to which a private key is bound, so that it opens in no other place.
-    fn name_of(&self, selector: &str) -> String {
-        format!("{}/{selector}", DkimKeys::of_service(&self.domain).as_str())
-    }
+/// Returns the name to which a private key is bound, so that it opens in no other place.
+fn name_of(owner: &Key<DkimKeys>, selector: &str) -> String {
+    format!("{}/{selector}", owner.as_str())
 }
 
 impl ActiveKey {

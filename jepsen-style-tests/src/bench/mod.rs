@@ -3,11 +3,13 @@
 //! | file | content |
 //! | --- | --- |
 //! | `compare`, `plot` | Holdfast beside other systems, by turns |
+//! | `authentication` | the cost of checking and of signing |
 //! | `scale` | the cost of a long queue |
 //! | `cluster`, `load` | three nodes in a given directory; the load generator |
 //! | `stores` | NATS and etcd, with their clients |
 //! | `disk`, `meter` | a file system with a journal; processor time, memory and medians |
 
+pub mod authentication;
 mod cluster;
 pub mod compare;
 mod disk;

@@ -5,15 +5,27 @@ use std::sync::OnceLock;
 
 use super::cluster::{PEOPLE, Panel};
 use super::http::{Endpoint, ORIGIN};
+use super::smarthost;
 use crate::peers::zone_server::ZoneServer;
 use crate::run::customer::Customer;
 use crate::run::nodes::Nodes;
+use crate::tools::secret;
 
 const SERVER_PORT: u16 = 2602;
 
 impl Panel {
     /// Adds `[panel]` to the files of stopped nodes and starts them, with the mail server down.
-    pub fn start_archived(mut nodes: Nodes, dns: ZoneServer) -> Panel {
+    pub fn start_archived(nodes: Nodes, dns: ZoneServer) -> Panel {
+        Panel::start_archived_with(nodes, dns, str::to_string)
+    }
+
+    /// As [`Panel::start_archived`], with listeners for customers.
+    pub fn start_archived_smarthost(nodes: Nodes, dns: ZoneServer) -> Panel {
+        secret(&nodes.dir().join(smarthost::KEY_FILE), smarthost::WRAPPING_KEY);
+        Panel::start_archived_with(nodes, dns, smarthost::node_file)
+    }
+
+    fn start_archived_with(mut nodes: Nodes, dns: ZoneServer, edit: fn(&str) -> String) -> Panel {
         let server = Customer::start_at(&format!("127.0.0.1:{SERVER_PORT}"));
         server.set_down(true);
         dns.set("relay.example", "A", &["127.0.0.1"]);
@@ -26,7 +38,7 @@ impl Panel {
                 std::fs::read_to_string(nodes.config(id)).expect("a node file"),
                 endpoint.address(id),
             );
-            std::fs::write(nodes.config(id), text).expect("a scratch file");
+            std::fs::write(nodes.config(id), edit(&text)).expect("a scratch file");
             nodes.start(id);
         }
         nodes.wait_accepting();

@@ -24,6 +24,7 @@ mod http;
 mod mail;
 mod person;
 mod setup;
+pub mod smarthost;
 mod totp;
 
 pub use api::Api;

@@ -54,6 +54,18 @@ impl Exim {
         )
     }
 
+    /// Starts an instance that logs in at port 587 of `smarthost`, and sends everything there in chunks.
+    pub fn start_with_login(port: u16, smarthost: &str, user: &str, password: &str) -> Option<Exim> {
+        Exim::start_with(port, "deliver_drop_privilege\n", &["-q3s"], &|_| {
+            format!(
+                "begin routers\nout:\n  driver = manualroute\n  route_list = * {smarthost}::587\n  self = send\n  transport = out\n\
+                 begin transports\nout:\n  driver = smtp\n  hosts_require_auth = *\n  hosts_try_fastopen =\n\
+                 begin retry\n* * F,1h,3s\n\
+                 begin authenticators\nlogin:\n  driver = plaintext\n  public_name = LOGIN\n  client_send = : {user} : {password}\n"
+            )
+        })
+    }
+
     /// Starts the daemon with further main `settings` and `words`. `routes` gets its directory.
     fn start_with(
         port: u16,

@@ -1,6 +1,6 @@
 //! A name server on loopback whose records a test changes while nodes run.
 //!
-//! It answers for every name, unsigned and with a TTL of zero, and asks nobody else.
+//! It answers for every name, unsigned and by default with a TTL of zero, and asks nobody else.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr, UdpSocket};
@@ -18,6 +18,8 @@ const NXDOMAIN: u8 = 3;
 struct Zone {
     records: BTreeMap<(String, u16), Vec<Vec<u8>>>,
     failing: BTreeMap<String, bool>,
+    silent: Vec<String>,
+    ttl_s: u16,
     questions: Vec<String>,
 }
 
@@ -78,6 +80,16 @@ impl ZoneServer {
         lock(&self.zone).failing.insert(name.into(), fails);
     }
 
+    /// Lets resolvers keep the records that they get from now on.
+    pub(crate) fn set_ttl(&self, seconds: u16) {
+        lock(&self.zone).ttl_s = seconds;
+    }
+
+    /// Leaves all questions for a domain and the names below it unanswered.
+    pub fn silence(&self, domain: &str) {
+        lock(&self.zone).silent.push(format!(".{domain}"));
+    }
+
     /// The names asked for so far.
     pub fn questions(&self) -> Vec<String> {
         lock(&self.zone).questions.clone()
@@ -106,7 +118,9 @@ impl Zone {
         answer[2..12].copy_from_slice(&[0x85, 0x80 | code, 0, 1, 0, values.len() as u8, 0, 0, 0, 0]);
         for value in values {
             // Fields: pointer to the question's name, type, class, TTL in two halves, data length.
-            answer.extend([0xc00c, kind, 1, 0, 0, value.len() as u16].into_iter().flat_map(u16::to_be_bytes));
+            answer.extend(
+                [0xc00c, kind, 1, 0, self.ttl_s, value.len() as u16].into_iter().flat_map(u16::to_be_bytes),
+            );
             answer.extend(value);
         }
         if values.is_empty() && code != SERVFAIL {
@@ -117,8 +131,9 @@ impl Zone {
             answer[if asked == SOA && apex == name { 7 } else { 9 }] = 1;
             answer.extend(self.soa(&apex));
         }
+        let is_silent = self.silent.iter().any(|suffix| format!(".{name}").ends_with(suffix));
         self.questions.push(name);
-        Some(answer)
+        (!is_silent).then_some(answer)
     }
 
     /// The SOA record of a zone. A name with NS records begins a zone.

@@ -99,6 +99,11 @@ impl Client {
         }
     }
 
+    /// The last line of the last reply, without its code.
+    pub fn text(&self) -> &str {
+        self.text.trim_end()
+    }
+
     /// Sends octets and reads one reply's code.
     ///
     /// # Errors

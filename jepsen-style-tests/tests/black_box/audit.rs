@@ -35,6 +35,8 @@ read  | "config_export" |
 read  | "peer_view" |
 read  | "route_survey" |
 read  | "dkim_show" |
+read  | "sending","action":"list" |
+read  | "sending","action":"limits","customer":"a.example","update":{} |
 read  | "node","action":"settings" |
 read  | "audit","action":"list","since_unix_ms":0,"records":true |
 read  | "audit","action":"revoked" |
@@ -77,6 +79,9 @@ admin | "cluster_transfer","to":9 | cluster transfer --to 9
 admin | "panel_invite","address":"oncall@a.example","superuser":true,"us_person":true | panel invite oncall@a.example --superuser --us-person
 admin | "dkim_new" | dkim new
 admin | "dkim_revoke","selector":"old" | dkim revoke old
+admin | "sending","action":"approve","id":"none" | sending approve none
+admin | "sending","action":"resume","id":"none" | sending resume none
+admin | "sending","action":"limits","customer":"a.example","update":{"customer_per_day":0} | sending limits a.example --customer-per-day 0
 admin | "audit","action":"revoke","name":"former","unix_ms":0 | pki revoke former
 admin | "pki","action":"new_key" | pki renew --new-keys
 admin | "pki","action":"install","port":"admin","certificate":PEM,"successors":[] | pki renew: install admin ...

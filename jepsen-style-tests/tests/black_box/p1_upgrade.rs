@@ -10,6 +10,7 @@
 //! | `kept/feature-12.tar.gz` | the same, with the recent ids in packed pages |
 //! | `kept/commit-8268fad.tar.gz` | level 12, with a customer's mailboxes, an export, stories and receipts |
 //! | `kept/feature-15.tar.gz` | a fleet's primary: shared and adopted mail, copies, DSNs, receipts |
+//! | `kept/feature-16.tar.gz` | outgoing mail, keys, credentials, limits; `authentication::sending` opens it |
 
 use std::collections::BTreeSet;
 use std::process::Output;

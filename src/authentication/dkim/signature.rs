@@ -34,6 +34,8 @@ pub(super) struct Signature {
     pub(super) header_hash: Digest,
     /// The decoded `b=`.
     pub(super) value: Vec<u8>,
+    /// True if `h=` names `Date`.
+    pub(super) covers_date: bool,
 }
 
 impl Signature {
@@ -71,7 +73,17 @@ impl Signature {
         let gap = tags.span("b").ok_or(Flaw::Malformed)?;
         let unsigned = [&field.value[..gap.start], &field.value[gap.end..]].concat();
         let header_hash = header_hash(header, &names, RawField { value: &unsigned, ..field }, header_form);
-        Ok(Signature { algorithm, key_name, is_for_subdomain, body_form, body_hash, header_hash, value })
+        let covers_date = names.iter().any(|name| name.eq_ignore_ascii_case(b"date"));
+        Ok(Signature {
+            covers_date,
+            algorithm,
+            key_name,
+            is_for_subdomain,
+            body_form,
+            body_hash,
+            header_hash,
+            value,
+        })
     }
 }
 

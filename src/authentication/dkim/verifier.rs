@@ -33,6 +33,8 @@ pub struct Outcome {
     pub signature_start: String,
     /// Why the signature does not pass.
     pub reason: Option<&'static str>,
+    /// True if the signature covers the last `Date` field.
+    pub covers_date: bool,
 }
 
 /// Checks the signatures of one message. It keeps neither header nor body.
@@ -96,6 +98,7 @@ impl Candidate {
 
     async fn judge(self, hashes: &[(Form, BodyHash)], resolver: &dyn Resolver) -> Outcome {
         let Candidate { domain, selector, signature_start, signature } = self;
+        let covers_date = signature.as_ref().is_ok_and(|it| it.covers_date);
         let checked = match signature {
             Err(flaw) => Err(flaw),
             Ok(it) if !hashes.contains(&(it.body_form, it.body_hash)) => Err(Flaw::BodyChanged),
@@ -105,7 +108,14 @@ impl Candidate {
             },
         };
         let (verdict, reason) = checked.err().map(Flaw::judgement).unzip();
-        Outcome { verdict: verdict.unwrap_or(Verdict::Pass), domain, selector, signature_start, reason }
+        Outcome {
+            verdict: verdict.unwrap_or(Verdict::Pass),
+            domain,
+            selector,
+            signature_start,
+            reason,
+            covers_date,
+        }
     }
 }
 

@@ -13,6 +13,7 @@ use super::drill::DrillRequest;
 use super::fleet::FleetRequest;
 use super::node::NodeRequest;
 use super::pki::PkiRequest;
+use super::sending::SendingRequest;
 use super::trace::TraceRequest;
 use crate::operations::error::OperationError;
 use crate::operations::members::{MemberUpdate, NewMember};
@@ -150,6 +151,8 @@ pub enum Request {
         /// The next leader; by default the node with the longest log.
         to: Option<u64>,
     },
+    /// Concerns customers' outgoing mail.
+    Sending(SendingRequest),
     /// Lists the service's DKIM keys.
     DkimShow,
     /// Adds a DKIM key for the service, unless one is pending.

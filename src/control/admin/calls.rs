@@ -9,6 +9,7 @@ use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::tables::audit::AuditRecord;
 use holdfast_core::queue::tables::mailboxes::ListChange;
 use holdfast_core::text::hex;
+use holdfast_relay::tenancy::sending::settings::SendingLimits;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 
@@ -32,6 +33,8 @@ use super::config::{ConfigItem, ConfigRequest};
 use super::drill::{DrillAction, DrillRequest};
 use super::fleet::{FleetRequest, TimersSet};
 use super::node::NodeRequest;
+use super::sending::{Case, Cases, SendingRequest};
+use crate::customers::sending::suspensions::LimitsUpdate;
 use crate::operations::cluster_status::PeerView;
 use crate::operations::datacenters::joining::{Candidate, Place};
 use crate::operations::datacenters::states::{Changed, Timer};
@@ -287,6 +290,26 @@ pub fn node_settings() -> Call<NodeSettings> {
 /// Ends a node's drain.
 pub fn node_resume() -> Call<Resumed> {
     call(Request::NodeResume)
+}
+
+/// Lists the reached limits on sending, and the networks that await approval.
+pub fn sending_list() -> Call<Cases> {
+    call(Request::Sending(SendingRequest::List))
+}
+
+/// Approves a customer's network.
+pub fn sending_approve(id: String) -> Call<Case> {
+    call(Request::Sending(SendingRequest::Approve { id }))
+}
+
+/// Resumes a suspended sender.
+pub fn sending_resume(id: String) -> Call<Case> {
+    call(Request::Sending(SendingRequest::Resume { id }))
+}
+
+/// Reads a customer's limits on sending, after the changes in `update`.
+pub fn sending_limits(customer: String, update: LimitsUpdate) -> Call<SendingLimits> {
+    call(Request::Sending(SendingRequest::Limits { customer, update }))
 }
 
 /// Lists the service's DKIM keys.

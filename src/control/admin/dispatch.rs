@@ -161,6 +161,7 @@ async fn carry_out(
             json!(DrainItem::Drained { drained: own_id })
         }
         Request::NodeResume => operations.resume().map(|()| json!(Resumed { resumed: own_id }))?,
+        Request::Sending(it) => Box::pin(super::sending::answer(service, &operator.name, &it)).await?,
         Request::DkimShow => json!(Box::pin(operations.service_keys()).await?),
         Request::DkimNew => json!(Box::pin(operations.new_service_key()).await?),
         Request::DkimRevoke { selector } => json!(Box::pin(operations.revoke_service_key(&selector)).await?),

@@ -26,7 +26,6 @@ pub(super) async fn invite(
             "the node that answered has no panel: set `listen` in [panel] of its node file, and restart it";
         return Err(OperationError::Refused(remedy.into()));
     }
-    let unknown = || OperationError::OutcomeUnknown("the outcome is unknown: repeat the command".into());
     let (role, word) = if superuser { (Role::Superuser, "superuser") } else { (Role::Support, "support") };
     let invited =
         async { service.operator_caller(operator).await?.invite_staff(address, role, us_person).await };
@@ -34,9 +33,7 @@ pub(super) async fn invite(
         ServiceError::Invalid(_) => {
             OperationError::Invalid(format!("{address:?} is not an address like oncall@example.com"))
         }
-        ServiceError::Unavailable(_) if error == ServiceError::from(unknown()) => unknown(),
-        ServiceError::Unavailable(text) => OperationError::Incomplete(text),
-        other => OperationError::Refused(other.to_string()),
+        other => other.into(),
     })?;
     Ok(StaffInvitation {
         address: invitation.person.address,

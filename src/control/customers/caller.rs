@@ -7,10 +7,11 @@ use futures_util::future::BoxFuture;
 use holdfast_relay::tenancy::activity::{self, ActivityKind};
 use holdfast_relay::tenancy::api_key::ApiKey;
 use holdfast_relay::tenancy::customer::Customer;
+use holdfast_relay::tenancy::domain::Owner;
 use holdfast_relay::tenancy::session::Session;
 use holdfast_relay::tenancy::{
-    Credential, DomainAccess, Event, Permission, Principal, ServiceError, ServiceResult, Transaction, View,
-    sent_forms,
+    Credential, CustomerId, DomainAccess, Event, Permission, Principal, ServiceError, ServiceResult,
+    Transaction, View, input, sent_forms,
 };
 
 use super::context::Service;
@@ -85,6 +86,13 @@ impl Caller {
     /// Returns a customer that the caller sees, for headings and navigation. Records no look.
     pub fn visible_customer(&self, id: &str) -> ServiceResult<Customer> {
         self.read(|view| self.principal.visible_customer(view, id))
+    }
+
+    /// Finds a customer that the caller sees by its id, or by a domain that it owns.
+    pub fn customer_named(&self, typed: &str) -> ServiceResult<CustomerId> {
+        let domain = input::domain("customer", typed).unwrap_or_default();
+        let owner = self.read(|view| view.get(&Owner::key(&domain)))?;
+        Ok(self.visible_customer(owner.as_ref().map_or(typed.trim(), |it| it.customer.as_str()))?.id)
     }
 
     /// True if the caller has `permission` at the customer `id`.

@@ -13,6 +13,7 @@ use holdfast_relay::tenancy::elsewhere::Elsewhere;
 use holdfast_relay::tenancy::{Effects, ServiceError, ServiceResult, Transaction, View, sentence};
 
 use super::login_limits::LoginLimits;
+use super::sending_offer::SendingOffer;
 use crate::operations::context::Operations;
 use crate::operations::error::OperationError;
 use crate::operations::records::{Committed, Notice, RESTORING, RecordChange};
@@ -44,12 +45,16 @@ pub struct ServiceSettings {
     pub mx: Vec<String>,
     /// `[smtp] max_message_bytes`, which customers must know.
     pub max_message_bytes: u64,
+    /// The service's part in outgoing mail; `None` without a listener for customers.
+    pub offer: Option<SendingOffer>,
 }
 
 /// The entry point of the panel and its API on one node.
 pub struct Service {
     pub(super) operations: Arc<Operations>,
     pub(super) logins: LoginLimits,
+    /// Held while a request makes a key or scans the queue, so that such work takes one core at most.
+    pub(super) heavy_work: tokio::sync::Mutex<()>,
     settings: Reloadable<ServiceSettings>,
     /// The last poll of [`Service::watch_members`].
     pub(super) last_report: Reloadable<Option<ClusterReport>>,
@@ -69,6 +74,7 @@ impl Service {
         Arc::new(Service {
             operations,
             logins: LoginLimits::default(),
+            heavy_work: tokio::sync::Mutex::default(),
             settings: Reloadable::new(settings),
             last_report: Reloadable::new(None),
             is_mail_taken_elsewhere: Reloadable::new(false),
@@ -193,6 +199,17 @@ impl From<OperationError> for ServiceError {
                         .into(),
                 )
             }
+        }
+    }
+}
+
+impl From<ServiceError> for OperationError {
+    fn from(error: ServiceError) -> OperationError {
+        let unknown = || OperationError::OutcomeUnknown("the outcome is unknown: repeat the command".into());
+        match error {
+            ServiceError::Unavailable(_) if error == ServiceError::from(unknown()) => unknown(),
+            ServiceError::Unavailable(text) => OperationError::Incomplete(text),
+            other => OperationError::Refused(other.to_string()),
         }
     }
 }

@@ -8,6 +8,8 @@ use holdfast_relay::tenancy::domain::{self, Domain};
 use holdfast_relay::tenancy::domain_status::MailState;
 use holdfast_relay::tenancy::invitation::{self, Invitee};
 use holdfast_relay::tenancy::person::Person;
+use holdfast_relay::tenancy::sending;
+use holdfast_relay::tenancy::sending::credential::SendingCredential;
 use holdfast_relay::tenancy::{
     CustomerId, Event, Page, PageRequest, Permission, Realm, Role, ServiceError, ServiceResult, Timestamp,
     Transaction, Version, Versioned, View, activity, input,
@@ -326,6 +328,7 @@ impl Caller {
             }
             tx.guard(&ApiKey::prefix(&realm));
             tx.all(&ApiKey::prefix(&realm))?.iter().for_each(|key| key.delete(tx));
+            sending::settings::erase(tx, &customer.id)?;
             activity::erase(tx, &customer.id);
             customer.delete(tx);
             // Only marked staff can remove a restricted customer, and only they read this entry then.
@@ -357,7 +360,7 @@ fn differences(old: &Customer, new: &Customer) -> Vec<String> {
     texts
 }
 
-/// Ends the links that unmarked staff may have seen, and the keys that they made.
+/// Ends the links that unmarked staff may have seen, and the keys and logins that they made.
 fn shut_out_unmarked_staff(tx: &mut Transaction<'_>, customer: &CustomerId) -> ServiceResult<()> {
     let realm = Realm::Customer(customer.clone());
     tx.guard(&Person::prefix(&realm));
@@ -371,7 +374,7 @@ fn shut_out_unmarked_staff(tx: &mut Transaction<'_>, customer: &CustomerId) -> S
             key.delete(tx);
         }
     }
-    Ok(())
+    SendingCredential::delete_all(tx, customer, |it| it.is_by_unmarked_staff && it.secret_hash.is_some())
 }
 
 fn delete_claims(tx: &mut Transaction<'_>, customer: &CustomerId) -> ServiceResult<()> {

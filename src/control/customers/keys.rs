@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_core::queue::feature_level;
 use holdfast_relay::config::parse_networks;
 use holdfast_relay::tenancy::api_key::{ApiKey, KEYS_MAX};
 use holdfast_relay::tenancy::domain::Domain;
@@ -106,7 +107,7 @@ impl Caller {
         self.read(|view| {
             let realm = self.principal.realm(view, customer, permission)?;
             let domains = realm.customer().map(|id| view.names(&Domain::prefix(id))).unwrap_or_default();
-            let permissions = self.principal.permissions.iter().copied().filter(|it| fits(*it, &realm));
+            let permissions = self.principal.permissions.iter().copied().filter(|it| fits(view, *it, &realm));
             Ok(Grantable { permissions: permissions.collect(), domains })
         })
     }
@@ -144,7 +145,7 @@ impl Caller {
         self.change(|tx| {
             let realm = self.principal.realm(tx, customer, Permission::KeysManage)?;
             let name = input::name("name", &new.name);
-            let permissions = self.check_key_permissions(&realm, new);
+            let permissions = self.check_key_permissions(tx, &realm, new);
             let domains = roster::check_domains(tx, &realm, &new.domains);
             let networks = check_networks(&new.networks, self.principal.key.as_ref());
             let end = check_end(new.expires_at, tx.now(), self.principal.key.as_ref());
@@ -215,14 +216,19 @@ impl Caller {
             && view.get(&key.maker.key())?.is_some_and(|maker| maker.us_person))
     }
 
-    fn check_key_permissions(&self, realm: &Realm, new: &NewKey) -> ServiceResult<Permissions> {
+    fn check_key_permissions(
+        &self,
+        view: &View<'_>,
+        realm: &Realm,
+        new: &NewKey,
+    ) -> ServiceResult<Permissions> {
         let invalid = |fault: String| Err(ServiceError::invalid("permissions", fault));
         if new.permissions.is_empty() {
             return invalid("Choose at least one permission.".into());
         }
         for &permission in &new.permissions {
             let name = format!("\"{}\" (`{}`)", permission.label(), permission.word());
-            if !fits(permission, realm) {
+            if !fits(view, permission, realm) {
                 return invalid(format!("{name} is not available for this key. Leave it out."));
             }
             if permission.needs_all_domains() && !new.domains.is_empty() {
@@ -236,13 +242,14 @@ impl Caller {
     }
 }
 
-/// True if a key in `realm` has a use for `permission`.
-fn fits(permission: Permission, realm: &Realm) -> bool {
+/// True if a key in `realm` has a use for `permission`, and all nodes can read it.
+fn fits(view: &View<'_>, permission: Permission, realm: &Realm) -> bool {
     permission.is_offered()
+        && (!permission.is_of_sending() || view.queue().level() >= feature_level::SENDING)
         && (*realm == Realm::Staff || Role::CustomerAdmin.permissions().contains(&permission))
 }
 
-fn check_networks(typed: &[String], parent: Option<&ApiKey>) -> ServiceResult<Vec<String>> {
+pub(super) fn check_networks(typed: &[String], parent: Option<&ApiKey>) -> ServiceResult<Vec<String>> {
     let allowed = parent.map_or(&[][..], |parent| &parent.networks);
     let is_wrong = |text: &&String| {
         text.len() > NETWORK_CHARS_MAX || parse_networks(std::slice::from_ref(*text)).is_empty()

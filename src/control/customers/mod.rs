@@ -13,6 +13,9 @@
 //! | `domain_dns`, `domain_settings` | lookups of a domain's TXT and MX records; its named settings |
 //! | `domain_status` | a domain's status for one caller |
 //! | `relay`, `relay_check`, `test_mail` | a domain's route and its check; a real test mail |
+//! | `filter` | what a domain does about forged senders |
+//! | `sending/` | outgoing mail: DKIM keys, DNS checks, credentials, limits, suspensions |
+//! | `sending_offer` | the node file's part in that |
 //! | `cluster`, `cluster_health`, `egress` | the cluster at a glance; its verdict; our addresses |
 //! | `health` | readiness for load balancers; sessions without a quorum |
 
@@ -29,6 +32,7 @@ pub mod domain_settings;
 mod domain_status;
 pub mod domains;
 pub mod egress;
+pub mod filter;
 mod health;
 pub mod keys;
 pub mod login;
@@ -37,6 +41,8 @@ pub mod mailboxes;
 pub mod people;
 pub mod relay;
 pub mod relay_check;
+pub mod sending;
+pub mod sending_offer;
 pub mod start;
 pub mod test_mail;
 

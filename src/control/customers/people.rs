@@ -54,6 +54,8 @@ pub struct PersonInfo {
     pub us_person: bool,
     /// The state of the account.
     pub state: PersonState,
+    /// True if the mail with the open invitation was rejected.
+    pub undeliverable: bool,
     /// The time of the first invitation.
     pub created_at: Timestamp,
 }
@@ -107,14 +109,15 @@ pub struct IssuedInvitation {
 }
 
 impl PersonInfo {
-    fn of(person: Person, now: Timestamp) -> PersonInfo {
+    fn of(person: Person, view: &View<'_>) -> PersonInfo {
+        let (now, undeliverable) = (view.now(), invitation::is_undeliverable(view, &person));
         let state = match &person.invitation {
             _ if person.is_active() => PersonState::Active,
             Some(open) if now < open.expires_at => PersonState::Invited,
             _ => PersonState::InvitationEnded,
         };
         let Person { id, address, role, domains, us_person, created_at, .. } = person;
-        PersonInfo { id, address, role, domains, us_person, state, created_at }
+        PersonInfo { id, address, role, domains, us_person, state, undeliverable, created_at }
     }
 }
 
@@ -131,7 +134,7 @@ impl Caller {
                 .all(&Person::prefix(&realm))?
                 .into_iter()
                 .filter(|it| request.matches(&it.address) || request.names_id(it.id.as_str()));
-            let items = found.map(|person| (person.address.clone(), PersonInfo::of(person, view.now())));
+            let items = found.map(|person| (person.address.clone(), PersonInfo::of(person, view)));
             Ok((realm, Page::of(items.collect(), request)?))
         })?;
         self.look(Event::new(&realm, "Looked at the people")).await?;
@@ -297,7 +300,7 @@ impl Caller {
                     .into(),
             ));
         }
-        match role.permissions().into_iter().find(|it| it.is_offered() && !self.principal.has(*it)) {
+        match role.permissions().into_iter().find(|it| it.guards_roles() && !self.principal.has(*it)) {
             Some(missing) => Err(ServiceError::Forbidden(format!(
                 "The role {} includes the permission {}, which this key lacks.",
                 role.word(),
@@ -349,7 +352,7 @@ impl Caller {
     fn issued(&self, view: &View<'_>, invited: Invited) -> IssuedInvitation {
         let link = invited.link(&self.service.settings().url);
         IssuedInvitation {
-            person: PersonInfo::of(invited.person, view.now()),
+            person: PersonInfo::of(invited.person, view),
             link,
             mailed: false,
             expires_at: invited.expires_at,
@@ -391,7 +394,7 @@ fn version(view: &View<'_>, person: &Person) -> ServiceResult<Version> {
 }
 
 fn versioned(view: &View<'_>, person: Person) -> ServiceResult<Versioned<PersonInfo>> {
-    Ok(Versioned { version: version(view, &person)?, value: PersonInfo::of(person, view.now()) })
+    Ok(Versioned { version: version(view, &person)?, value: PersonInfo::of(person, view) })
 }
 
 fn event(person: &Person, verb: &str, detail: &str) -> Event {

@@ -10,8 +10,9 @@ use holdfast_relay::dns::answer::LookupFailure;
 use holdfast_relay::dns::current::Zone;
 use holdfast_relay::signing::Signing;
 use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::dkim_keys::{DkimKey, DkimKeys, KEYS_MAX, KeyState, RETIRED_S};
-use holdfast_relay::tenancy::{Timestamp, encode_new};
+use holdfast_relay::tenancy::dkim_keys::{DkimKey, DkimKeys, KeyState, RETIRED_S};
+use holdfast_relay::tenancy::{Key, Timestamp, encode_new};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::context::Operations;
@@ -20,6 +21,8 @@ use super::records::{RecordChange, RecordWrite};
 
 /// Pause between looks for a pending key's record.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Longest string of a TXT record (RFC 1035 §3.3).
+const STRING_BYTES_MAX: usize = 255;
 /// Attempts at a change that others keep overtaking.
 const ATTEMPTS_MAX: usize = 5;
 
@@ -29,21 +32,23 @@ pub struct ServiceKeys {
     /// The signing domain.
     pub domain: String,
     /// The keys, oldest first.
-    pub keys: Vec<ServiceKey>,
+    pub keys: Vec<KeyReport>,
     /// The reason why the answering node does not sign.
     pub why_unsigned: Option<String>,
 }
 
 /// One key, without its private half.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct ServiceKey {
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "DkimKey")]
+pub struct KeyReport {
     /// The selector.
     pub selector: String,
     /// The state.
     pub state: KeyState,
     /// The time at which it entered that state.
     pub since: Timestamp,
-    /// The time at which a pending key begins to sign, or a retired key's record may go.
+    /// The time at which a pending key begins to sign, an active one without a record lapses, or a
+    /// retired key's record may go.
     pub until: Option<Timestamp>,
     /// The name of its TXT record.
     pub name: String,
@@ -51,6 +56,39 @@ pub struct ServiceKey {
     pub value: String,
     /// True if DNS has the record now; null if DNS gave no answer.
     pub published: Option<bool>,
+}
+
+impl KeyReport {
+    /// Describes a key of `domain`.
+    pub(crate) fn of(key: &DkimKey, domain: &str, published: Option<bool>) -> KeyReport {
+        KeyReport {
+            selector: key.selector.clone(),
+            state: key.state,
+            since: key.since,
+            until: match key.state {
+                KeyState::Pending => key.succeeds_at(),
+                KeyState::Active => key.lapses_at(),
+                KeyState::Retired => Some(key.since.plus(RETIRED_S)),
+                KeyState::Revoked => None,
+            },
+            name: key.record_name(domain),
+            value: key_record(&key.public_key),
+            published,
+        }
+    }
+
+    /// Describes all keys of `domain`, and looks up their records.
+    pub(crate) async fn of_all(zone: &Zone<'_>, domain: &str, keys: &DkimKeys) -> Vec<KeyReport> {
+        let lookups = Vec::from_iter(keys.keys.iter().map(|key| is_published(zone, domain, key)));
+        let found = futures_util::future::join_all(lookups).await;
+        keys.keys.iter().zip(found).map(|(key, published)| KeyReport::of(key, domain, published)).collect()
+    }
+
+    /// Returns its record as a line of a zone file, in strings that DNS can carry.
+    pub fn zone_line(&self) -> String {
+        let strings = self.value.as_bytes().chunks(STRING_BYTES_MAX).map(String::from_utf8_lossy);
+        format!("{}. IN TXT \"{}\"", self.name, Vec::from_iter(strings).join("\" \""))
+    }
 }
 
 fn signing_of(config: &DeliveryConfig) -> Result<&Signing, OperationError> {
@@ -61,6 +99,7 @@ fn signing_of(config: &DeliveryConfig) -> Result<&Signing, OperationError> {
         .ok_or_else(|| OperationError::Refused(format!("this node signs nothing: {remedy}")))
 }
 
+/// True if DNS has the record of `key`; `None` if it gives no answer.
 async fn is_published(zone: &Zone<'_>, domain: &str, key: &DkimKey) -> Option<bool> {
     match zone.texts(&key.record_name(domain)).await {
         // Verifiers choose freely among several records (RFC 6376 §3.6.2.2).
@@ -80,21 +119,7 @@ impl Operations {
         let signing = signing_of(&config)?;
         let (keys, domain) = (signing.keys(&lock(&self.queue)), &signing.domain);
         let zone = self.own_zone(&config, domain).await;
-        let describe = async |key: &DkimKey| ServiceKey {
-            selector: key.selector.clone(),
-            state: key.state,
-            since: key.since,
-            until: if key.state == KeyState::Retired {
-                Some(key.since.plus(RETIRED_S))
-            } else {
-                key.succeeds_at()
-            },
-            name: key.record_name(domain),
-            value: key_record(&key.public_key),
-            published: is_published(&zone, domain, key).await,
-        };
-        let keys = keys.map_err(OperationError::Unavailable)?.keys;
-        let keys = futures_util::future::join_all(Vec::from_iter(keys.iter().map(&describe))).await;
+        let keys = KeyReport::of_all(&zone, domain, &keys.map_err(OperationError::Unavailable)?).await;
         Ok(ServiceKeys { domain: domain.clone(), keys, why_unsigned: signing.active(&self.queue).err() })
     }
 
@@ -104,27 +129,16 @@ impl Operations {
     /// If there are too many keys, or as [`Operations::commit_records`].
     pub async fn new_service_key(&self) -> Result<ServiceKeys, OperationError> {
         let config = self.delivery.config();
-        signing_of(&config)?;
-        let generate = move || signing_of(&config)?.generate().map_err(OperationError::Unavailable);
-        let key = tokio::task::spawn_blocking(generate).await.map_err(|_| OperationError::Cancelled)??;
-        self.change_service_keys(&|keys| {
-            if keys.find(KeyState::Pending).is_some() {
-                return Ok(());
-            }
-            if keys.keys.len() >= KEYS_MAX {
-                let oldest =
-                    keys.keys.iter().position(|key| key.state == KeyState::Revoked).ok_or_else(|| {
-                        OperationError::Refused(format!(
-                            "the limit is {KEYS_MAX} keys: revoke a retired one first"
-                        ))
-                    })?;
-                keys.keys.remove(oldest);
-            }
-            keys.keys.push(key.clone());
-            Ok(())
-        })
-        .await?;
+        let key = self.generate_key(DkimKeys::of_service(&signing_of(&config)?.domain)).await?;
+        self.change_service_keys(&|keys| keys.add(key.clone()).map_err(OperationError::Refused)).await?;
         self.service_keys().await
+    }
+
+    /// Makes a pending key for the record `owner`, on a thread of its own.
+    pub(crate) async fn generate_key(&self, owner: Key<DkimKeys>) -> Result<DkimKey, OperationError> {
+        let config = self.delivery.config();
+        let generate = move || signing_of(&config)?.generate(&owner).map_err(OperationError::Unavailable);
+        tokio::task::spawn_blocking(generate).await.map_err(|_| OperationError::Cancelled)?
     }
 
     /// Ends all use of a key at once.

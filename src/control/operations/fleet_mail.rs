@@ -11,6 +11,7 @@ use holdfast_core::queue::tables::traffic::{Counts, Day};
 use holdfast_relay::fleet::settings::roles;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tenancy::elsewhere::Elsewhere;
+use holdfast_relay::tenancy::sending::suspension::Selection;
 use holdfast_storage::codec;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -45,6 +46,12 @@ pub(super) enum MailCall {
     Hold { domain: String, operator: String },
     /// Returns the mail of a held route. Asks for the counts of recipients and of messages.
     Bounce { domain: String, operator: String },
+    /// Asks for the reached limits of sending that no record tells of.
+    Excesses,
+    /// Asks for a customer's counts and refusals of outgoing mail.
+    Usage { customer: String, credentials: Vec<String> },
+    /// Asks for the count of some of a customer's outgoing mail.
+    Outgoing(Selection),
 }
 
 /// Another cluster.
@@ -94,7 +101,8 @@ impl Operations {
         })
     }
 
-    async fn figures<T: DeserializeOwned>(&self, call: MailCall) -> (Vec<T>, Vec<String>) {
+    /// Returns the other clusters' answers, and the names of those that gave none.
+    pub(super) async fn figures<T: DeserializeOwned>(&self, call: MailCall) -> (Vec<T>, Vec<String>) {
         let (answers, failures) = self.ask_partners(&call, FIGURES_TIMEOUT).await;
         let answers = answers.iter().filter_map(|answer| answer.head().ok()).collect();
         (answers, failures.into_iter().map(|(name, _)| name).collect())

@@ -28,7 +28,10 @@ impl Operations {
     /// If this cluster lacks the primary's settings, or cannot do what is asked.
     pub async fn answer_about_mail(&self, parcel: Parcel) -> Result<Parcel, String> {
         let call: MailCall = parcel.head()?;
-        if !matches!(call, MailCall::Waiting | MailCall::Traffic(_)) {
+        if !matches!(
+            call,
+            MailCall::Waiting | MailCall::Traffic(_) | MailCall::Excesses | MailCall::Usage { .. }
+        ) {
             let head = codec::decode("position", &parcel.body).map_err(|why| why.to_string())?;
             if !self.shared_settings().reach(head, FOLLOW_TIMEOUT).await {
                 return Err("it lacks the latest settings".into());
@@ -45,6 +48,13 @@ impl Operations {
             MailCall::Traffic(domains) => {
                 let day = self.own_traffic(domains).await.map(|it| [it.accepted, it.delivered, it.bounced]);
                 return Ok(Parcel::new(&day, Bytes::new()));
+            }
+            MailCall::Excesses => return Ok(Parcel::new(&self.untold_excesses_here(), Bytes::new())),
+            MailCall::Usage { customer, credentials } => {
+                return Ok(Parcel::new(&self.usage_here(&customer, &credentials), Bytes::new()));
+            }
+            MailCall::Outgoing(selection) => {
+                counts.push(self.select_outgoing(&selection, u64::MAX).await.len() as u64)
             }
             MailCall::UnderRoutes(names) => counts = self.count_under_routes(&names).await,
             MailCall::OfDomain(domain) => counts.push(self.count_waiting_here(&domain).await),

@@ -27,6 +27,7 @@
 //! | `audit` | operators and the audit log |
 //! | `backup` | copy the state for a backup; restore one |
 //! | `pki` | the cluster's certificates |
+//! | `outgoing` | customers' outgoing mail in all clusters: counts, reached limits, removal |
 
 pub mod audit;
 pub mod audit_chain;
@@ -49,6 +50,7 @@ pub mod mailboxes;
 pub mod members;
 pub mod node_file_facts;
 pub mod node_status;
+pub mod outgoing;
 pub mod pki;
 pub mod primary;
 pub mod queue;

@@ -61,6 +61,9 @@ pub struct NodeStatus {
     /// The reason why the node cannot sign its own mail, although its settings ask for that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why_unsigned: Option<String>,
+    /// The reason why it could not sign a customer's mail in the last minutes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signing_failure: Option<String>,
     /// The host to which the node has moved, while its certificate names only the former one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unnamed_host: Option<String>,
@@ -139,6 +142,11 @@ impl NodeStatus {
             Some(format!("its {name} {}", state.problem.as_ref()?))
         });
         let unsigned = self.why_unsigned.iter().map(|why| format!("its own mail leaves unsigned: {why}"));
+        let unsigned = unsigned.chain(
+            self.signing_failure
+                .iter()
+                .map(|why| format!("it defers customers' mail that it cannot sign: {why}")),
+        );
         let others = self.reload_failures.iter().chain(&self.fleet_problems).cloned().chain(unsigned);
         stalled.into_iter().chain(outputs).chain(others).map(plain).collect()
     }

@@ -70,6 +70,11 @@ impl<'a> QueuePages<'a> {
         }
     }
 
+    /// Scans at least the messages whose envelope has `name` in it.
+    pub(super) fn naming(queue: &'a Mutex<Queue>, name: &str) -> QueuePages<'a> {
+        QueuePages { domain: name.into(), ..QueuePages::new(queue) }
+    }
+
     /// Scans all copies of other clusters' messages.
     pub(super) fn of_copies(queue: &'a Mutex<Queue>) -> QueuePages<'a> {
         QueuePages { of_copies: true, ..QueuePages::new(queue) }

@@ -114,6 +114,11 @@ impl Context {
         self.0.forms.typed.all(name)
     }
 
+    /// Returns the words of a field, which blanks or commas separate.
+    pub fn words(&self, name: &str) -> Vec<String> {
+        self.fields(name).join(" ").replace(',', " ").split_whitespace().map(String::from).collect()
+    }
+
     /// True if a checkbox was ticked.
     pub fn checked(&self, name: &str) -> bool {
         !self.field(name).is_empty()

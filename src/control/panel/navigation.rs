@@ -2,7 +2,7 @@
 
 use holdfast_relay::tenancy::Permission::{
     self, ActivityView, ClusterView, CustomersView, DomainChange, DomainView, KeysManage, MailboxesView,
-    PeopleManage, RouteView, SettingsView,
+    PeopleManage, RouteView, SendingView, SettingsView,
 };
 use holdfast_relay::tenancy::Role;
 
@@ -30,11 +30,12 @@ const CUSTOMER: [Entry; 5] = [
     ("Activity", "/activity", ActivityView),
     ("Settings", "/settings", SettingsView),
 ];
-const DOMAIN: [Entry; 5] = [
+const DOMAIN: [Entry; 6] = [
     ("Start", "", DomainView),
     ("Relay", "/relay", RouteView),
     ("Test mail", "/test-mail", RouteView),
     ("Mailboxes", "/mailboxes", MailboxesView),
+    ("Sending", "/sending", SendingView),
     ("Domain settings", "/settings", DomainChange),
 ];
 
@@ -84,7 +85,8 @@ impl Navigation {
         self.crumbs.push(link(&customer.name, format!("{base}/domains")));
         if !domain.is_empty() {
             let base = format!("{base}/domains/{}", encode(domain));
-            self.tabs = links(&base, &DOMAIN, &may);
+            let is_offered = |permission| permission != SendingView || !caller.credential_kinds().is_empty();
+            self.tabs = links(&base, &DOMAIN, &|permission| is_offered(permission) && may(permission));
             self.crumbs.push(link(&idna::domain_to_unicode(domain).0, base));
         } else if caller.principal().is_staff() {
             self.tabs = links(&base, &CUSTOMER, &may);

@@ -39,6 +39,8 @@ pub enum CommandResult {
     Kept(Vec<Verdict>),
     /// Another cluster of the fleet decides the settings.
     NotPrimary,
+    /// The message would pass a limit of its customer's sending.
+    OverLimit,
 }
 
 impl CommandResult {

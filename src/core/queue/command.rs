@@ -17,6 +17,7 @@ use super::tables::greylist::GreylistKey;
 use super::tables::mailboxes::ListChange;
 use super::tables::revocations::Revocation;
 use super::tables::routes;
+use super::tables::sending::Refusal;
 use super::tables::sts_policies::FetchedPolicy;
 use super::tagged::Tags;
 
@@ -155,6 +156,11 @@ pub enum Command {
         /// The step.
         step: SettingsStep,
     },
+    /// Notes refusals of customers' outgoing mail. Needs [`feature_level::SENDING`].
+    Refusals {
+        /// Each customer's id with its refusals, newest first.
+        by_customer: Vec<(String, Vec<Refusal>)>,
+    },
 }
 
 impl Command {
@@ -181,6 +187,7 @@ impl Command {
             Command::Hold { .. } => feature_level::HOLDS,
             Command::Restore { .. } => feature_level::RESTORE,
             Command::Fleet { .. } | Command::Settings { .. } => feature_level::FLEET,
+            Command::Refusals { .. } => feature_level::SENDING,
             Command::Configure { change } => {
                 let routes = change.routes.values().map(|(_, change)| routes::required_level(change));
                 routes.fold(feature_level::CONFIGURE, u8::max)

@@ -23,13 +23,14 @@
 //! | 13 | [tagged fields](super::tagged) of settings and envelopes; routes in their own rows |
 //! | 14 | the steps of a restore, and the row of its state |
 //! | 15 | fleets: the roster, custody, copies and the journal of settings |
+//! | 16 | customers' outgoing mail: its counts, reached limits and refusals |
 //!
 //! A new field of a domain's settings or of an envelope needs a tag, and no level.
 
 /// The oldest level that is read, and the level of a cluster that was never raised.
 pub const OLDEST: u8 = 2;
 /// The newest level that this version knows.
-pub const NEWEST: u8 = 15;
+pub const NEWEST: u8 = 16;
 /// The level that routes with pinned keys need.
 pub const PINS: u8 = 3;
 /// The level that envelope extensions and non-ASCII addresses need.
@@ -70,6 +71,8 @@ pub const TAGS: u8 = 13;
 pub const RESTORE: u8 = 14;
 /// The level that a fleet needs.
 pub const FLEET: u8 = 15;
+/// The level that customers' outgoing mail needs.
+pub const SENDING: u8 = 16;
 
 /// True if this version can read data of `level`.
 pub fn is_known(level: u8) -> bool {

@@ -26,6 +26,7 @@ use holdfast_cluster::LogIndex;
 
 use super::feature_level;
 use super::fleet::Custody;
+use super::outgoing::Outgoing;
 use super::tables::row_codec::{decode_row, encode_row, row_level};
 use super::tagged::tagged;
 use crate::smtp::address::{Mailbox, ReversePath};
@@ -225,6 +226,8 @@ tagged! {
         1002 custody: Option<Box<Custody>>,
         /// In a fleet, the message that a DSN reports on. Only the state machine sets it.
         1003 notice_of: Option<MessageId>,
+        /// Set for mail that a customer sends through us.
+        1004 outgoing: Option<Box<Outgoing>>,
     }
 }
 
@@ -320,6 +323,9 @@ bincode::impl_borrow_decode!(Envelope);
 impl Envelope {
     /// Returns the lowest feature level that can express the envelope.
     pub fn required_level(&self) -> u8 {
+        if self.outgoing().is_some() {
+            return feature_level::SENDING;
+        }
         if self.extensions.tagged.tags().next().is_some() {
             return feature_level::TAGS;
         }
@@ -335,6 +341,11 @@ impl Envelope {
             }
             false => feature_level::EXTENSIONS,
         }
+    }
+
+    /// Returns the mark of mail that a customer sends through us.
+    pub fn outgoing(&self) -> Option<&Outgoing> {
+        self.extensions.tagged.outgoing.as_deref()
     }
 
     /// True if an operator holds this recipient by `queue hold`.

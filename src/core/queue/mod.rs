@@ -9,6 +9,7 @@
 //! | `command`, `answer` | the commands and their results |
 //! | `message`, `message_store` | one message; all messages, in memory or spilled |
 //! | `content` | the bytes that leave: prefix and pieces |
+//! | `outgoing` | the mark and the limits of mail that customers send |
 //! | `pieces` | parts of large messages before acceptance |
 //! | `settlement`, `dsn`, `retry` | delivery results; the text of DSNs; backoff and expiry |
 //! | `tables` | routes, pauses, mailbox lists, greylist, MTA-STS policies, records, traffic counts |
@@ -55,6 +56,7 @@ pub mod message_store;
 pub mod named_setting;
 pub mod notice;
 mod operator_commands;
+pub mod outgoing;
 pub mod pieces;
 pub mod quoting;
 pub mod record_change;
@@ -67,6 +69,8 @@ mod restore_tests;
 pub mod retry;
 mod route_options;
 mod salvage;
+#[cfg(test)]
+mod sending_tests;
 pub mod service_state;
 pub mod settings;
 pub mod settlement;

@@ -22,6 +22,7 @@ use super::tables::pauses::{Pauses, RoutePause};
 use super::tables::records::Records;
 use super::tables::revocations::Revocations;
 use super::tables::routes::{self, RouteEntry};
+use super::tables::sending::Sending;
 use super::tables::small_tables::SmallTables;
 use super::tables::sts_policies::FetchedPolicy;
 use super::tables::traffic::Day;
@@ -182,6 +183,11 @@ impl Queue {
     /// Returns the last day's recipients in a domain with its own route, or else in all domains.
     pub fn traffic(&self, domain: Option<&str>) -> Day {
         self.row_tables.traffic.day(domain, self.tables.now)
+    }
+
+    /// Returns the counts and refusals of customers' outgoing mail.
+    pub fn sending(&self) -> &Sending {
+        &self.row_tables.sending
     }
 
     /// Returns the unsettled recipients by domain.

@@ -55,9 +55,7 @@ impl Queue {
             self.fleet_notes.push(news(id));
         }
         self.row_tables.marks.row_added(&message);
-        for recipient in &message.envelope.recipients {
-            self.row_tables.traffic.count_accepted(&self.tables, &self.row_tables.routes, recipient);
-        }
+        self.row_tables.traffic.count_accepted(&self.tables, &self.row_tables.routes, &message.envelope);
         self.messages.insert(message);
         if let Some(ledger) = &mut self.tables.ledger {
             ledger.accepted += 1;
@@ -128,29 +126,46 @@ impl Queue {
             }
             return answer;
         }
-        // `admit` checks this too, but may have seen an outdated state.
-        if envelope.required_level() > self.level()
-            || envelope.extensions.tagged.tags().any(|tag| !self.tags().contains(&tag))
-        {
+        if let Err(refusal) = self.admit_message(id, &envelope, size, &pieces) {
             erase.push(at.index);
             self.drop_pieces(id, erase);
             self.tables.recent_ids.insert(id, true);
-            return CommandResult::LevelTooLow;
+            return refusal;
         }
         let bodies = if pieces.is_empty() {
             vec![at.index]
         } else {
-            if !self.tables.pieces.get(&id).is_some_and(|stored| stored.matches(&pieces, size)) {
-                self.drop_pieces(id, erase);
-                self.tables.recent_ids.insert(id, true);
-                return CommandResult::PiecesMissing;
-            }
             self.piece_bytes -= size;
             self.tables.pieces.remove(&id).unwrap_or_default().bodies().collect()
         };
         let accepted = (at.term.0, at.index);
         self.insert(at, Message { id, envelope, size, accepted, bodies }, FleetChange::Accepted);
         CommandResult::Accepted
+    }
+
+    /// Checks a new message, and counts it against its customer's limits if it is outgoing.
+    fn admit_message(
+        &mut self,
+        id: MessageId,
+        envelope: &Envelope,
+        size: u64,
+        pieces: &[PieceRef],
+    ) -> Result<(), CommandResult> {
+        // `admit` checks this too, but may have seen an outdated state.
+        if envelope.required_level() > self.level()
+            || envelope.extensions.tagged.tags().any(|tag| !self.tags().contains(&tag))
+        {
+            return Err(CommandResult::LevelTooLow);
+        }
+        if !pieces.is_empty()
+            && !self.tables.pieces.get(&id).is_some_and(|stored| stored.matches(pieces, size))
+        {
+            return Err(CommandResult::PiecesMissing);
+        }
+        let (now, recipients) = (self.tables.now, envelope.recipients.len() as u32);
+        let fits =
+            envelope.outgoing().is_none_or(|it| self.row_tables.sending.count_accepted(now, it, recipients));
+        fits.then_some(()).ok_or(CommandResult::OverLimit)
     }
 
     fn piece(
@@ -198,8 +213,10 @@ impl Queue {
                 return Ok(CommandResult::NotWithdrawn);
             }
             Some(message) => {
-                for recipient in &message.envelope.recipients {
-                    self.row_tables.traffic.count_withdrawn(&self.tables, &self.row_tables.routes, recipient);
+                let envelope = &message.envelope;
+                self.row_tables.traffic.count_withdrawn(&self.tables, &self.row_tables.routes, envelope);
+                if let Some(outgoing) = envelope.outgoing() {
+                    self.row_tables.sending.count_withdrawn(outgoing, envelope.recipients.len() as u32);
                 }
                 self.remove_finished(&message, erase);
             }
@@ -233,6 +250,11 @@ impl Queue {
                 continue;
             }
             reported = reported.or(outcome.is_reported(&message.envelope).then_some(message.id));
+            if let Some(outgoing) =
+                message.envelope.outgoing().filter(|_| outcome.status == DeliveryStatus::Failed)
+            {
+                self.row_tables.sending.count_rejected(self.tables.now, outgoing);
+            }
             let is_news = outcome.status != DeliveryStatus::Deferred;
             let message = self.messages.change(message, number, |message| {
                 if is_news {
@@ -243,7 +265,8 @@ impl Queue {
             self.row_tables.traffic.count_outcome(
                 &self.tables,
                 &self.row_tables.routes,
-                &message.envelope.recipients[number],
+                &message.envelope,
+                number,
             );
             if message.unsettled().next().is_none() {
                 self.remove_finished(&message, erase);

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use holdfast_core::smtp::address::is_host_name;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Longest domain, so that a selector and `_domainkey` fit before it in a DNS name.
@@ -16,9 +17,36 @@ pub struct AuthenticationSection {
     pub domain: String,
     /// The keyring that wraps DKIM keys. Without it, nothing is signed.
     pub key_file: PathBuf,
+    /// The clouds whose tenants may send through us without a login.
+    pub clouds: Vec<Cloud>,
+}
+
+/// A mail provider whose tenants share addresses, and cannot log in at a smarthost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Cloud {
+    /// Microsoft 365.
+    Microsoft,
+    /// Google Workspace.
+    Google,
+}
+
+impl Cloud {
+    /// Returns the domains whose SPF records list its addresses.
+    pub fn spf_domains(self) -> &'static [&'static str] {
+        match self {
+            Cloud::Microsoft => &["spf.protection.outlook.com", "spf.protection.office365.us"],
+            Cloud::Google => &["_spf.google.com"],
+        }
+    }
 }
 
 impl AuthenticationSection {
+    /// Returns the name of the SPF record that customers include in theirs.
+    pub fn spf_include(&self) -> String {
+        format!("_spf.{}", self.domain)
+    }
+
     /// True if our own mail is to be signed.
     pub fn signs(&self) -> bool {
         !self.key_file.as_os_str().is_empty()
@@ -57,7 +85,11 @@ mod tests {
     #[test]
     fn our_own_names_lie_under_the_domain_that_signs() {
         let refused = |domain: &str, key_file: &str, name| {
-            let section = AuthenticationSection { domain: domain.into(), key_file: key_file.into() };
+            let section = AuthenticationSection {
+                domain: domain.into(),
+                key_file: key_file.into(),
+                clouds: Vec::new(),
+            };
             section.check(&[("name", name)]).err().map(|(key, _)| key)
         };
         for name in ["relay.example", "MX1.Relay.example", "panel@relay.example"] {

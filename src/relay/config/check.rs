@@ -31,6 +31,7 @@ pub(super) fn check(config: &Config) -> Result<(), InvalidSetting> {
     check_names(smtp, delivery)?;
     check_smtp(smtp)?;
     check_listeners(smtp)?;
+    check_smarthost(config)?;
     check_limits(queue, smtp, delivery)?;
     check_name_servers(dns)?;
     check_delays(smtp)?;
@@ -137,6 +138,23 @@ fn check_smtp(smtp: &SmtpSection) -> Result<(), InvalidSetting> {
     check_networks("smtp.tls_networks", &smtp.tls_networks)?;
     if !smtp.tls_networks.is_empty() && smtp.tls_cert.is_none() {
         return invalid("smtp.tls_networks", "needs tls_cert and tls_key");
+    }
+    Ok(())
+}
+
+fn check_smarthost(Config { smtp, authentication, .. }: &Config) -> Result<(), InvalidSetting> {
+    for listener in smtp.listener.iter().filter(|listener| listener.customers) {
+        let others = [&listener.relay_networks, &listener.xclient_from, &listener.client_keys];
+        let remedy = if listener.users.is_some() || others.iter().any(|list| !list.is_empty()) {
+            "admits only customers: give users, client_keys, relay_networks and xclient_from another listener"
+        } else if listener.tls_cert.is_none() && smtp.tls_cert.is_none() {
+            "requires TLS, which needs tls_cert and tls_key"
+        } else if !authentication.signs() {
+            "needs `domain` and `key_file` in [authentication], because customers' mail is signed"
+        } else {
+            continue;
+        };
+        return invalid("listener.customers", remedy);
     }
     Ok(())
 }

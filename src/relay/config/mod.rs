@@ -34,6 +34,7 @@ mod smtp;
 pub mod template;
 pub mod trace;
 
+pub use self::authentication::Cloud;
 pub use load::ConfigError;
 pub use network::parse_networks;
 pub use node_file::Config;

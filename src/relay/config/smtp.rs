@@ -123,6 +123,9 @@ pub struct ListenerSection {
     /// Overrides `[smtp] bare_line_ends`.
     #[serde(default)]
     pub bare_line_ends: Option<BareLineEnds>,
+    /// True if it takes customers' outgoing mail, and no other.
+    #[serde(default)]
+    pub customers: bool,
     /// Who may log in there; then nobody else may send through it but `relay_networks`.
     #[serde(default)]
     pub users: Option<PathBuf>,
@@ -152,6 +155,7 @@ impl ListenerSection {
             xclient_from: Vec::new(),
             relay_networks: relay_networks.to_vec(),
             bare_line_ends: None,
+            customers: false,
             users: None,
             client_keys: Vec::new(),
             outbound_tls: OutboundTls::ByRoute,
@@ -198,9 +202,15 @@ pub enum BareLineEnds {
 }
 
 impl SmtpSection {
+    /// True if a listener takes customers' outgoing mail.
+    pub fn is_smarthost(&self) -> bool {
+        self.listener.iter().any(|listener| listener.customers)
+    }
+
     /// True if `listener` repairs bare CR and LF for all clients.
     pub fn normalizes_line_ends(&self, listener: &ListenerSection) -> bool {
-        listener.bare_line_ends.unwrap_or(self.bare_line_ends) == BareLineEnds::Normalize
+        let default = if listener.customers { BareLineEnds::Normalize } else { self.bare_line_ends };
+        listener.bare_line_ends.unwrap_or(default) == BareLineEnds::Normalize
     }
 }
 

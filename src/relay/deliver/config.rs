@@ -48,7 +48,12 @@ impl DeliveryConfig {
             };
         }
         let hints = self.dialer.hints.of_guarded(&next_hop.destination, clock::now());
-        Cow::Owned(Dialer { credentials: HostCredentials::default(), hints, ..self.dialer.clone() })
+        let mut dialer = Dialer { credentials: HostCredentials::default(), hints, ..self.dialer.clone() };
+        if next_hop.may_be_self {
+            // No line of a greeting ends so.
+            (dialer.cluster_marker, dialer.fleet_markers) = ("\n".into(), Default::default());
+        }
+        Cow::Owned(dialer)
     }
 }
 

@@ -56,10 +56,17 @@ impl DeliveryContext {
                 let why = "the route needs a client certificate: set [delivery] client_cert and client_key";
                 return Err(ResolveError::Temporary(Diagnostic::local(EnhancedStatus::LOGIN_FAILED, why)));
             }
-            let guard = if next_hop.guarded { Some(self.guard().await) } else { None };
+            let guard = if next_hop.guarded {
+                Some(self.guard().await.admitting_own(next_hop.may_be_self))
+            } else {
+                None
+            };
             let mut found = config.resolver.hosts(next_hop, guard.as_ref()).await?;
             let has_choice = found.hosts.iter().any(|host| host.name != found.hosts[0].name);
-            if matches!(next_hop.source, HostSource::Mx(_)) && (has_choice || !found.rejected.is_empty()) {
+            if matches!(next_hop.source, HostSource::Mx(_))
+                && !next_hop.may_be_self
+                && (has_choice || !found.rejected.is_empty())
+            {
                 found.mark_own(&with_published(self.own_hosts.all(), config.resolver.dns_and_tls().0).await);
                 put_self_in_place(&mut found.hosts);
             }

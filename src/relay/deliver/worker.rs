@@ -384,6 +384,10 @@ impl Worker<'_> {
         results: &mut [AttemptResult],
         findings: &mut Findings,
     ) {
+        // A customer's outgoing mail went to an MX, not to the watched server.
+        if message.envelope.outgoing().is_some() {
+            return;
+        }
         let address =
             |result: &AttemptResult| &message.envelope.recipients[result.recipient as usize].address;
         let rejected: Vec<&Mailbox> =

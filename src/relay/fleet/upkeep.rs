@@ -16,11 +16,14 @@ use crate::clock;
 use crate::sync::lock;
 
 const INTERVAL: Duration = Duration::from_millis(100);
+/// A longer time between two turns means that this node stood still, and asked no keeper meanwhile.
+const TURN_MAX: Duration = Duration::from_secs(3);
 /// Time between two requests to the witness.
 const TAKE_OVER_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Decides for as long as the task runs. A step that fails is due again at the next turn.
 pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>) {
+    let (mut awake_since, mut last_turn) = (clock::now(), clock::now());
     loop {
         tokio::time::sleep(INTERVAL).await;
         let Some((own, mut roster)) = context.view(|fleet| (fleet.own, fleet.roster.clone())) else {
@@ -35,7 +38,11 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>) {
             member.is_removed |= peers.iter().any(|peer| peer.has_removed_us);
         }
         drop(merge(&context, &tenure, &roster).await);
-        for command in fences_due(&context).into_iter().chain(commands_due(&context)) {
+        let now = clock::now();
+        if now > std::mem::replace(&mut last_turn, now) + TURN_MAX {
+            awake_since = now;
+        }
+        for command in fences_due(&context).into_iter().chain(commands_due(&context, awake_since, now)) {
             let alone = if let FleetCommand::Alone(is_alone) = command { Some(is_alone) } else { None };
             match (context.commit(command, Fence::Term(tenure.term)).await, alone) {
                 (Ok(_), Some(true)) => {
@@ -48,9 +55,9 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>) {
     }
 }
 
-fn commands_due(context: &FleetContext) -> Vec<FleetCommand> {
+fn commands_due(context: &FleetContext, awake_since: Instant, now: Instant) -> Vec<FleetCommand> {
     let peers = Vec::from_iter(context.keepers().into_iter().map(|it| context.peer(it, |peer| peer.clone())));
-    let (queue, now) = (lock(&context.queue), clock::now());
+    let queue = lock(&context.queue);
     let Some(fleet) = queue.fleet() else { return Vec::new() };
     let mut due = Vec::new();
     let is_recent = |at: Instant| now < at + AWAY_AFTER;
@@ -58,7 +65,8 @@ fn commands_due(context: &FleetContext) -> Vec<FleetCommand> {
     let has_keeper = peers.is_empty() || recent().any(|heard| heard.report.why_no_copies.is_none());
     let alone_after = fleet.roster.policy.alone_after_ms.map(Duration::from_millis);
     let is_overdue = alone_after.is_some_and(|after| peers.iter().all(|peer| now >= peer.usable_at + after));
-    let is_alone = !has_keeper && alone_after.is_some() && (fleet.is_alone || is_overdue);
+    let has_asked = !is_recent(awake_since);
+    let is_alone = !has_keeper && alone_after.is_some() && (fleet.is_alone || is_overdue && has_asked);
     if is_alone != fleet.is_alone {
         due.push(FleetCommand::Alone(is_alone));
     }

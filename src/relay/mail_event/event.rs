@@ -44,6 +44,8 @@ pub enum MailEvent<'a> {
     MessageIdHeader { id: MessageId, value: &'a str },
     /// A message's sender was checked. `author` is the domain in From; empty if there is not just one.
     Checked { id: MessageId, spf: &'a str, dkim: &'a str, dmarc: &'a str, author: &'a str },
+    /// A customer sends a message. `key` is the DNS name of the key that signed it, or `none`.
+    Outgoing { id: MessageId, customer: &'a str, credential: &'a str, key: &'a str },
     /// A message entered the queue, or an attempt took it up.
     Active { id: MessageId, sender: Address<'a>, size_bytes: u64, recipient_count: usize },
     /// A message is synced on `nodes`, at log index `index`. Their labels are joined by `+`.
@@ -145,9 +147,10 @@ impl<'a> MailEvent<'a> {
             | Self::Refused { .. }
             | Self::Received { .. }
             | Self::Acknowledged { .. } => Service::Smtpd,
-            Self::CreatedByPanel { .. } | Self::MessageIdHeader { .. } | Self::Checked { .. } => {
-                Service::Cleanup
-            }
+            Self::CreatedByPanel { .. }
+            | Self::MessageIdHeader { .. }
+            | Self::Checked { .. }
+            | Self::Outgoing { .. } => Service::Cleanup,
             Self::Active { .. }
             | Self::OperatorAct { .. }
             | Self::RemovalUnconfirmed { .. }
@@ -195,6 +198,7 @@ impl<'a> MailEvent<'a> {
             | Self::CreatedByPanel { id }
             | Self::MessageIdHeader { id, .. }
             | Self::Checked { id, .. }
+            | Self::Outgoing { id, .. }
             | Self::Active { id, .. }
             | Self::Durable { id, .. }
             | Self::Acknowledged { id, .. }

@@ -60,6 +60,7 @@ kinds! {
     Ceded = b'L',
     Summary = b'B',
     Checked = b'V',
+    Outgoing = b'Y',
     Other = b'Z',
 }
 
@@ -79,11 +80,15 @@ pub(super) enum Key {
     Client = b'c',
     Code = b'k',
     Copies = b'C',
+    Credential = b'R',
+    Customer = b'U',
     /// The other cluster in an event of a fleet.
     Datacenter = b'D',
     Delay = b'd',
     Delays = b'y',
     Dkim = b'K',
+    /// The DNS name of the key with which we signed.
+    Signed = b'G',
     Dmarc = b'M',
     Dsn = b'q',
     /// Present if the lifetime decided an attempt.
@@ -125,6 +130,9 @@ impl Key {
             Key::Text => "text",
             Key::Author => "author",
             Key::Dkim => "dkim",
+            Key::Signed => "signed",
+            Key::Credential => "credential",
+            Key::Customer => "customer",
             Key::Dmarc => "dmarc",
             Key::Spf => "spf",
             Key::Client => "client",

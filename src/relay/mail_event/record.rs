@@ -97,6 +97,12 @@ fn event<'a>(id: MessageId, kind: Kind, fields: &Fields<'a>) -> Option<MailEvent
         },
         Kind::CreatedByPanel => MailEvent::CreatedByPanel { id },
         Kind::MessageIdHeader => MailEvent::MessageIdHeader { id, value: fields.get(Key::MessageIdHeader)? },
+        Kind::Outgoing => MailEvent::Outgoing {
+            id,
+            customer: fields.get(Key::Customer)?,
+            credential: fields.get(Key::Credential)?,
+            key: fields.get(Key::Signed)?,
+        },
         Kind::Checked => MailEvent::Checked {
             id,
             spf: fields.get(Key::Spf)?,

@@ -9,7 +9,7 @@ use holdfast_core::queue::tables::routes::Protocol;
 use super::event::MailEvent;
 use super::layout::{Key, Kind, Span};
 use super::values::{
-    Address, Decider, Delays, EXPIRY_PREFIX, HostTls, OneLine, Peer, Printable, RefusalReason,
+    Address, Decider, Delays, EXPIRY_PREFIX, Greeting, HostTls, OneLine, Peer, Printable, RefusalReason,
     RefusedEnvelope, TEXT_CHARS_MAX, Word,
 };
 
@@ -60,6 +60,9 @@ impl<'a> Writer<'a> {
             }
             MailEvent::CreatedByPanel { .. } => (self.put(BY_PANEL), Some(Kind::CreatedByPanel)),
             MailEvent::MessageIdHeader { value, .. } => (self.message_id(value), Some(Kind::MessageIdHeader)),
+            MailEvent::Outgoing { customer, credential, key, .. } => {
+                (self.outgoing(customer, credential, key), Some(Kind::Outgoing))
+            }
             MailEvent::Checked { spf, dkim, dmarc, author, .. } => {
                 (self.checked([spf, dkim, dmarc], author), Some(Kind::Checked))
             }
@@ -89,11 +92,7 @@ impl<'a> Writer<'a> {
                 (self.acknowledged(code, text), Some(Kind::Acknowledged))
             }
             MailEvent::Envelope { greeting, ref recipients, .. } => {
-                self.put("envelope");
-                if let Some(greeting) = greeting {
-                    self.field(", helo=<", Key::Helo, Word(greeting.helo)).put(">").tls(greeting.tls);
-                }
-                (self.recipients(recipients), Some(Kind::Envelope))
+                (self.put("envelope").greeting(greeting).recipients(recipients), Some(Kind::Envelope))
             }
             MailEvent::HostSkipped { host, reason, .. } => {
                 (self.show("", OneLine(host)).show(" is passed over: ", printable(reason)), None)
@@ -149,6 +148,11 @@ impl<'a> Writer<'a> {
         kind
     }
 
+    fn greeting(&mut self, greeting: Option<Greeting<'_>>) -> &mut Self {
+        let Some(greeting) = greeting else { return self };
+        self.field(", helo=<", Key::Helo, Word(greeting.helo)).put(">").tls(greeting.tls)
+    }
+
     fn refusal(
         &mut self,
         reason: RefusalReason<'_>,
@@ -176,6 +180,15 @@ impl<'a> Writer<'a> {
             self.field(" command=\"", Key::Command, OneLine(command)).put("\"");
         }
         self
+    }
+
+    fn outgoing(&mut self, customer: &str, credential: &str, key: &str) -> &mut Self {
+        self.field("outgoing, customer=", Key::Customer, Word(customer));
+        self.field(", credential=", Key::Credential, Word(credential)).field(
+            ", signed=",
+            Key::Signed,
+            Word(key),
+        )
     }
 
     fn checked(&mut self, [spf, dkim, dmarc]: [&str; 3], author: &str) -> &mut Self {

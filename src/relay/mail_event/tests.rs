@@ -131,6 +131,7 @@ fn later_examples() -> Vec<MailEvent<'static>> {
         Ceded { id, to: "la" },
         Summary { id, sender: "s@o.example".into(), size_bytes: 422 },
         Checked { id, spf: "softfail", dkim: "pass", dmarc: "pass", author: "o.example" },
+        Outgoing { id, customer: "c1", credential: "d2", key: "s._domainkey.o.example" },
     ]
 }
 

@@ -17,7 +17,10 @@ use super::refused_command::RefusedCommand;
 use super::session::SessionSettings;
 use crate::cause::plain;
 use crate::clock;
+use crate::config::Cloud;
 use crate::mail_event::{Address, MailEvent, RefusalReason, RefusedEnvelope};
+use crate::tenancy::sending::denial::Denial;
+use crate::tenancy::sending::grant::Applicant;
 use crate::tls::certificate;
 use crate::tls::raw_key::has_short_rsa_key;
 
@@ -53,7 +56,7 @@ pub(crate) struct Client {
     pub(crate) tls: Option<String>,
     /// True if the client presented a TLS key that is in `client_keys`.
     pub(crate) has_listed_key: bool,
-    /// True if the session has a user, by AUTH or XCLIENT.
+    /// True if the session has an operator's user, by AUTH or XCLIENT.
     pub(crate) is_authenticated: bool,
     /// True for a client in `xclient_from`, until it uses XCLIENT.
     pub(crate) may_use_xclient: bool,
@@ -65,6 +68,8 @@ pub(crate) struct Client {
     closed_since: Option<Instant>,
     /// The block lists' answer: `None` before the lookup, `Some(None)` if the client is not listed.
     pub(crate) dnsbl_reason: Option<Option<Arc<str>>>,
+    /// The cloud that lists the client's address; `None` before the lookup.
+    pub(crate) cloud: Option<Result<Option<Cloud>, Denial>>,
 }
 
 impl Client {
@@ -93,6 +98,7 @@ impl Client {
             waited_for_routes: false,
             closed_since: None,
             dnsbl_reason: None,
+            cloud: None,
         }
     }
 
@@ -118,6 +124,24 @@ impl Client {
     /// True if the client may relay by its address or its TLS key.
     pub(crate) fn may_relay(&self, context: &ListenerContext) -> bool {
         self.has_listed_key || self.is_in_relay_networks(context)
+    }
+
+    /// Describes the client for the rules of customers' sending.
+    pub(crate) fn applicant<'a>(&self, user: Option<&'a str>) -> Applicant<'a> {
+        let (address, cloud) =
+            (self.address_counts.then(|| self.peer.ip()), self.cloud.and_then(|it| it.ok()?));
+        Applicant { user, address, cloud, tenant: None }
+    }
+
+    /// Finds the client's cloud, if `line` is its first MAIL at a listener for customers.
+    pub(crate) async fn prepare_first_mail(&mut self, context: &ListenerContext, line: &[u8]) {
+        if let Some(smarthost) = &context.smarthost
+            && self.cloud.is_none()
+            && self.address_counts
+            && has_verb(line, &["MAIL"])
+        {
+            self.cloud = Some(Box::pin(smarthost.cloud_of(self.peer.ip())).await);
+        }
     }
 
     /// Reads once into `buffer`, without a timeout. Safe to cancel.
@@ -242,7 +266,10 @@ impl Client {
         let reason =
             reply.map_or(RefusalReason::HangUp, |reply| RefusalReason::Reply(reply.code(), reply.text()));
         if !reply.is_some_and(super::reject_replies::repeats_rejection) {
-            context.counters.count_refusal(reply);
+            match context.smarthost {
+                Some(_) => context.counters.count_refusal_of_customer(reply),
+                None => context.counters.count_refusal(reply),
+            }
         }
         let (number, client) = (self.number, self.wait_for_name().await.peer());
         context.log.write(number, &MailEvent::Refused { client, stage, reason, envelope, command });

@@ -139,10 +139,12 @@ impl<'a> SessionLoop<'a> {
 
     /// Executes one command line and queues its reply.
     async fn execute(&mut self, line: &Line) -> SessionResult<Flow> {
-        if let Line::Whole(line) = line
-            && self.session.is_within_message()
-        {
-            self.client.prepare_first_rcpt(self.context, line).await;
+        if let Line::Whole(line) = line {
+            if self.session.is_within_message() {
+                self.client.prepare_first_rcpt(self.context, line).await;
+            } else if self.session.is_encrypted() && !self.session.has_user() {
+                self.client.prepare_first_mail(self.context, line).await;
+            }
         }
         let (reply, action) = self.decide(line);
         let has_credentials = self.credential_lines.note(line.bytes(), reply.code());
@@ -267,9 +269,13 @@ impl<'a> SessionLoop<'a> {
             return Ok(try_later());
         }
         self.flush().await?;
-        let Some(users) = &context.users else { return Ok(try_later()) };
         let name = credentials.name.clone();
-        let reply = match users.verify(credentials).await {
+        let verified = match (&context.smarthost, &context.users) {
+            (Some(smarthost), _) => smarthost.verify(&credentials, self.client.applicant(None).address),
+            (None, Some(users)) => users.verify(credentials).await,
+            (None, None) => None,
+        };
+        let reply = match verified {
             Some(true) => {
                 self.session.log_in(name);
                 success
@@ -342,7 +348,7 @@ impl<'a> SessionLoop<'a> {
 
     /// Returns the next command line, or `None` after closing because the node drains or stops.
     async fn next_line(&mut self) -> SessionResult<Option<Line>> {
-        self.client.is_authenticated = self.session.has_user();
+        self.client.is_authenticated = self.session.has_user() && self.context.smarthost.is_none();
         let mut waiting_since = None;
         loop {
             let limit = self.client.idle_limit(self.context);

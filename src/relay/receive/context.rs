@@ -22,6 +22,7 @@ use super::policy::dnsbl::Dnsbl;
 use super::policy::greylist::GreylistPolicy;
 use super::policy::users::Users;
 use super::session::SessionSettings;
+use super::smarthost::gate::Smarthost;
 use crate::config::OutboundTls;
 use crate::config::network::Network;
 use crate::counters::Counters;
@@ -77,6 +78,10 @@ pub struct ListenerContext {
     pub block_lists: Option<Arc<Dnsbl>>,
     /// The checks of SPF, DKIM and DMARC, if `[authentication] domain` is set.
     pub inspector: Option<Arc<Inspector>>,
+    /// Set if this listener takes customers' outgoing mail, and no other.
+    pub smarthost: Option<Arc<Smarthost>>,
+    /// True if our own nodes come as clients, with one customer's mail to another.
+    pub expects_members: bool,
     /// The greylist and its delay.
     pub greylist: (Arc<GreylistPolicy>, Duration),
     /// Networks exempt from block lists, greylisting and the greet pause.
@@ -92,10 +97,12 @@ impl ListenerContext {
         if is_strict && address_counts { &self.tls_required_settings } else { &self.settings }
     }
 
-    /// Returns the address to charge for rate limits; `None` for relay networks and proxies.
+    /// Returns the address to charge for rate limits; `None` for relay networks, proxies and members.
     pub(crate) fn rate_limit_key(&self, client: IpAddr, address_counts: bool) -> Option<IpAddr> {
         let may_relay = self.relay_networks.iter().any(|network| network.contains(client));
-        let is_free = !address_counts || may_relay || self.is_xclient_proxy(client);
+        let is_member =
+            || self.expects_members && !client.is_loopback() && self.settings.own_hosts.has_address(client);
+        let is_free = !address_counts || may_relay || self.is_xclient_proxy(client) || is_member();
         (!is_free).then_some(client)
     }
 

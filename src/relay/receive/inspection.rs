@@ -104,8 +104,6 @@ pub(super) struct Inspection {
     follows: bool,
     author: Author,
     verifier: Verifier,
-    /// Bytes that [`Inspection::absorb`] has yet to pass over before the body begins.
-    header_bytes_left: usize,
 }
 
 /// A message that may be accepted.
@@ -116,25 +114,18 @@ pub(super) struct Inspected {
 }
 
 impl Inspection {
-    /// Begins with the client's header `fields`. The stored body begins at `body_offset`.
-    pub(super) fn new(
-        inspector: Arc<Inspector>,
-        action: DmarcAction,
-        fields: &[u8],
-        body_offset: usize,
-    ) -> Inspection {
+    /// Begins with the client's header `fields`.
+    pub(super) fn new(inspector: Arc<Inspector>, action: DmarcAction, fields: &[u8]) -> Inspection {
         let header = Header::parse(fields);
         let author = author::find(header.values("From"));
         let domain = if let Author::One { domain, .. } = &author { Some(domain.as_str()) } else { None };
         let verifier = Verifier::new(&header, domain, clock::unix_s());
         let follows = action == DmarcAction::Follow;
-        Inspection { inspector, follows, author, verifier, header_bytes_left: body_offset }
+        Inspection { inspector, follows, author, verifier }
     }
 
-    /// Takes the next stored bytes, from the message's first byte on.
-    pub(super) fn absorb(&mut self, bytes: &[u8]) {
-        let (header, body) = bytes.split_at(self.header_bytes_left.min(bytes.len()));
-        self.header_bytes_left -= header.len();
+    /// Takes the next bytes of the body.
+    pub(super) fn absorb(&mut self, body: &[u8]) {
         self.verifier.update(body);
     }
 
@@ -147,7 +138,7 @@ impl Inspection {
         client: Option<IpAddr>,
         transaction: &Transaction,
     ) -> Result<Inspected, (Reply, Option<Findings>)> {
-        let Inspection { inspector, follows, author, verifier, .. } = self;
+        let Inspection { inspector, follows, author, verifier } = self;
         let Ok(_running) = inspector.running.try_acquire() else {
             return Err((
                 Reply::new(451, "4.4.3", "Error: too many messages wait for DNS, try again later"),

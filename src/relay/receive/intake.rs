@@ -6,6 +6,7 @@
 //! | committed and placed, proven by a [`Receipt`]; if shared, at a keeper too | `Accepted` | 250 |
 //! | no leader took it, the queue refused it, or it was withdrawn | `NotAccepted` | 451 |
 //! | certainly refused for lack of room | `NoRoom` | 452 |
+//! | it would pass a limit of its customer's sending | `OverLimit` | 450 |
 //! | none of these in time | `Unknown` | none; the connection closes |
 //!
 //! No reply is a guess. A client that gets none sends the message again.
@@ -43,6 +44,9 @@ const ROUTES_FRESH_MAX: Duration = Duration::from_secs(2);
 /// queue's `RECENT_IDS_MS`.
 const STATE_AGE_MAX: Duration = Duration::from_secs(60);
 
+/// Time for which a failure to sign stays in the node's status.
+const SIGNING_FAILURE_SHOWN: Duration = Duration::from_secs(300);
+
 /// The outcome of a message, which determines the reply to its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AcceptOutcome {
@@ -52,6 +56,8 @@ pub enum AcceptOutcome {
     NotAccepted,
     /// 452 4.3.1: no room, certainly not kept.
     NoRoom,
+    /// 450 4.7.1: beyond a limit of its customer's sending, certainly not kept.
+    OverLimit,
     /// No reply: the message may or may not be kept, and the connection closes.
     Unknown,
 }
@@ -71,6 +77,8 @@ pub struct Intake {
     partial_quota: Arc<PartialQuota>,
     /// True if the operator has said that a blank cluster is to be restored.
     expects_restore: bool,
+    /// The last failure to sign a customer's mail, and its time.
+    signing_failure: Mutex<Option<(Instant, String)>>,
 }
 
 impl Intake {
@@ -99,6 +107,7 @@ impl Intake {
             memory,
             partial_quota: unfinished,
             expects_restore: false,
+            signing_failure: Mutex::default(),
         }
     }
 
@@ -127,6 +136,17 @@ impl Intake {
     pub(crate) fn first_copy(&self) -> Option<FirstCopy> {
         let shares = self.queue().fleet().is_some_and(FleetTable::shares);
         shares.then(|| self.fleet.first_copy())
+    }
+
+    /// Notes why a customer's mail could not be signed.
+    pub(crate) fn note_signing_failure(&self, why: String) {
+        *lock(&self.signing_failure) = Some((clock::now(), why));
+    }
+
+    /// Returns why a customer's mail could not be signed in the last minutes.
+    pub fn signing_failure(&self) -> Option<String> {
+        let (at, why) = lock(&self.signing_failure).clone()?;
+        (clock::now() < at + SIGNING_FAILURE_SHOWN).then_some(why)
     }
 
     /// Returns a fresh message id.
@@ -272,9 +292,13 @@ impl Intake {
         triplets: impl Iterator<Item = GreylistKey>,
         networks: impl Iterator<Item = GreylistKey>,
     ) -> bool {
-        let command = Command::Greylist { triplets: triplets.collect(), networks: networks.collect() };
+        self.commit(&Command::Greylist { triplets: triplets.collect(), networks: networks.collect() }).await
+    }
+
+    /// Commits a command without a body. Returns true on success.
+    pub(crate) async fn commit(&self, command: &Command) -> bool {
         let deadline = clock::after(self.accept_timeout);
-        let reply = self.propose(&command, Bytes::new(), false, deadline).await;
+        let reply = self.propose(command, Bytes::new(), false, deadline).await;
         matches!(reply, ProposalReply::Answer(Some(CommandResult::Done), _))
     }
 
@@ -288,6 +312,12 @@ impl Intake {
                 return;
             }
         }
+    }
+
+    /// Accepts a message of one piece without a session.
+    #[cfg(feature = "sim")]
+    pub async fn accept_whole(&self, envelope: Envelope, body: Bytes) -> AcceptOutcome {
+        self.accept(self.new_id(), envelope, body.len() as u64, body, (Vec::new(), None)).await
     }
 
     /// Proposes a message and waits for its placement, and for a keeper's if it is shared.
@@ -378,6 +408,7 @@ fn accept_outcome(
             AcceptOutcome::NotAccepted
         }
         (Some(CommandResult::NoRoom), _) => AcceptOutcome::NoRoom,
+        (Some(CommandResult::OverLimit), _) => AcceptOutcome::OverLimit,
         _ => AcceptOutcome::Unknown,
     }
 }
@@ -390,6 +421,9 @@ pub fn reply(outcome: &AcceptOutcome, id: MessageId) -> Option<Reply> {
             Some(Reply::new(451, "4.3.0", "Error: not replicated, nothing was kept, try again later"))
         }
         AcceptOutcome::NoRoom => Some(Reply::new(452, "4.3.1", "Error: no room, try again later")),
+        AcceptOutcome::OverLimit => {
+            Some(Reply::new(450, "4.7.1", "A limit on sending is reached, try again later"))
+        }
         AcceptOutcome::Unknown => None,
     }
 }

@@ -12,7 +12,6 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use holdfast_core::queue::message::{Envelope, Extensions, MessageId, Recipient, Submitter, TlsRequest};
 use holdfast_core::queue::pieces::PieceRef;
-use holdfast_core::queue::settings::DmarcAction;
 use holdfast_core::smtp::line_ends::Normalizer;
 use holdfast_core::smtp::reply::Reply;
 use holdfast_core::smtp::{chunk, data};
@@ -24,12 +23,13 @@ use tracing::Instrument;
 use super::accept_log::{add_acknowledgement, add_arrival};
 use super::client::{Client, SessionResult};
 use super::context::ListenerContext;
-use super::inspection::{self, Inspected, Inspection};
+use super::examination::{Examination, Examined};
 use super::intake::{AcceptOutcome, Intake, reply};
 use super::limits::pace::{IdleLimit, ReceiveProgress};
 use super::limits::partial_quota::PartialShare;
 use super::limits::receive_memory::STEP_BYTES;
 use super::policy::recipient_policy::RelayRight;
+use super::smarthost::submission::missing_fields;
 use super::trace::{self, MessageHeader, Trace};
 use super::transaction::{AcceptedRecipient, Transaction};
 use crate::clock;
@@ -164,8 +164,8 @@ pub(crate) struct IncomingMessage {
     quota: PartialShare,
     /// The client's header, once parsed.
     header: Option<MessageHeader>,
-    /// Set with the id, if a recipient's domain wants the message checked.
-    inspection: Option<Box<Inspection>>,
+    /// Set with the id, if the message is to be checked or signed.
+    examination: Option<Examination>,
 }
 
 impl IncomingMessage {
@@ -241,7 +241,7 @@ impl IncomingMessage {
             is_untrusted: counted.is_some(),
             quota: context.intake.partial_quota().begin(counted),
             header: None,
-            inspection: None,
+            examination: None,
         }
     }
 
@@ -255,45 +255,49 @@ impl IncomingMessage {
         if trace::begins_with_body(&self.buffer) {
             header.push_str("\r\n"); // An indented first line would otherwise continue our field.
         }
-        self.trace_bytes = header.len() as u64;
-        self.size += self.trace_bytes;
-        let (added, before) = (header.len(), self.buffer.len());
-        self.buffer.extend_from_slice(header.as_bytes());
-        self.buffer.copy_within(..before, added);
-        self.buffer[..added].copy_from_slice(header.as_bytes());
+        self.add_fields(&header);
         self.id = Some(id);
         id
     }
 
-    /// Screens the header before any of it leaves memory, and begins the checks that are wanted.
-    fn begin_inspection(&mut self, context: &ListenerContext, client: &Client) {
+    /// Puts fields of ours before the client's first byte.
+    fn add_fields(&mut self, fields: &str) {
+        let (at, added, before) = (self.trace_bytes as usize, fields.len(), self.buffer.len());
+        self.buffer.extend_from_slice(fields.as_bytes());
+        self.buffer.copy_within(at..before, at + added);
+        self.buffer[at..at + added].copy_from_slice(fields.as_bytes());
+        self.trace_bytes += added as u64;
+        self.size += added as u64;
+    }
+
+    /// Screens and completes the header before any of it leaves memory, and begins the examination.
+    fn begin_examination(&mut self, context: &ListenerContext, client: &Client, id: MessageId) {
         let Some(inspector) = context.inspector.as_ref().filter(|_| self.refused.is_none()) else { return };
-        let trace_bytes = self.trace_bytes as usize;
-        let start = &mut self.buffer[trace_bytes..];
-        let end = match inspector.screen(start) {
+        let start = self.trace_bytes as usize;
+        let end = match inspector.screen(&mut self.buffer[start..]) {
             Ok(end) => end,
             Err(refusal) => return self.refused = Some(refusal),
         };
-        if client.may_relay(context) || self.transaction.user.is_some() {
-            return;
+        if context.smarthost.is_some() {
+            let message_id = format!("<{id}@{}>", context.settings.hostname);
+            let missing = missing_fields(&self.buffer[start..][..end.fields_bytes], &message_id);
+            if let Some(header) = self.header.as_mut().filter(|_| missing.contains(&message_id)) {
+                header.message_id = message_id;
+            }
+            self.add_fields(&missing);
         }
-        let action = inspection::action_for(&context.intake.queue(), &self.transaction);
-        if action != DmarcAction::Off {
-            let (fields, body_offset) = (&start[..end.fields_bytes], trace_bytes + end.body_offset);
-            self.inspection = Some(Box::new(Inspection::new(inspector.clone(), action, fields, body_offset)));
-        }
+        let own = self.trace_bytes as usize;
+        let fields = &self.buffer[start..own + end.fields_bytes];
+        self.examination =
+            Examination::begin(context, client, &self.transaction, fields, own + end.body_offset);
     }
 
-    /// Ends the checks, if there are any. They may refuse the message.
-    async fn end_inspection(&mut self, context: &ListenerContext, client: &mut Client) -> Option<Inspected> {
-        let mut inspection = self.inspection.take().filter(|_| self.refused.is_none())?;
-        inspection.absorb(&self.buffer);
-        let address = self.transaction.forwarded_for.or(client.address_counts.then(|| client.peer.ip()));
-        let result = Box::pin(inspection.finish(address, &self.transaction)).await;
-        let findings =
-            result.as_ref().map_or_else(|(_, findings)| findings.as_ref(), |it| Some(&it.findings));
-        findings.into_iter().for_each(|findings| context.counters.count_checks(findings.verdicts()));
-        result.map_err(|(refusal, _)| self.refused = Some(refusal)).ok()
+    /// Ends the examination, if there is one. It may refuse the message.
+    async fn end_examination(&mut self, context: &ListenerContext, client: &mut Client) -> Option<Examined> {
+        let mut examination = self.examination.take().filter(|_| self.refused.is_none())?;
+        examination.absorb(&self.buffer);
+        let result = Box::pin(examination.finish(context, client, &self.transaction)).await;
+        result.map_err(|refusal| self.refused = Some(refusal)).ok()
     }
 
     /// True if the message arrives below the minimum rate.
@@ -373,8 +377,8 @@ impl IncomingMessage {
                 }
                 self.progress.exclude_wait(since);
                 if self.id.is_none() {
-                    self.ensure_id(context); // The trace header must be in place before cutting.
-                    self.begin_inspection(context, client);
+                    let id = self.ensure_id(context); // The trace header must precede the cutting.
+                    self.begin_examination(context, client, id);
                 }
             }
             self.replicate_full_pieces(context, &mut in_flight).await;
@@ -411,7 +415,7 @@ impl IncomingMessage {
 
     /// Ends the transaction: submits the message unless it was refused, and logs the result.
     async fn finish(&mut self, context: &ListenerContext, client: &mut Client) -> Option<Reply> {
-        let inspected = self.end_inspection(context, client).await;
+        let examined = self.end_examination(context, client).await;
         if let Some(refusal) = self.refused.take() {
             self.log_refused(context, client, "END-OF-MESSAGE", Some(&refusal)).await;
             return Some(refusal);
@@ -422,10 +426,7 @@ impl IncomingMessage {
         let body = Bytes::from(std::mem::take(&mut self.buffer));
         let pieces = (std::mem::take(&mut self.pieces), self.copy.take());
         let mut envelope = envelope(context, client, &self.transaction, &header, self.eight_bit);
-        let findings = inspected.map(|Inspected { findings, field }| {
-            envelope.extensions.tagged.prefix = field;
-            findings
-        });
+        examined.iter().for_each(|examined| examined.mark(&mut envelope));
         let (arrived_at, began) = (clock::wall(), clock::now());
         let span = tracing::debug_span!("accept", %id);
         let outcome = context.intake.accept(id, envelope, self.size, body, pieces).instrument(span).await;
@@ -438,12 +439,15 @@ impl IncomingMessage {
             let counters = &context.counters;
             counters.accept_seconds.observe(clock::now().duration_since(began).as_secs_f64());
             counters.accepted_messages.inc();
+            if context.smarthost.is_some() {
+                counters.outgoing_messages.inc();
+            }
             counters.accepted_recipients.inc_by(self.transaction.recipients.len() as u64);
             counters.accepted_bytes.inc_by(self.size);
             // The leader may have delivered it by now, and log summaries need the arrival first.
             let mut batch = context.log.batch(client.number);
             add_arrival(&mut batch, client, &self.transaction, id, &header.message_id, self.size);
-            findings.iter().for_each(|findings| batch.add(&findings.event(id)));
+            examined.iter().for_each(|examined| batch.add(&examined.event(id)));
             batch.happened_at(arrived_at);
             add_acknowledgement(
                 &mut batch,
@@ -489,7 +493,7 @@ impl IncomingMessage {
     fn replicate(&mut self, context: &ListenerContext, bytes: Vec<u8>) -> PieceInFlight {
         let (id, seq, held) = (self.ensure_id(context), self.seq, self.held.split_off(bytes.len()));
         self.seq += 1;
-        self.inspection.iter_mut().for_each(|inspection| inspection.absorb(&bytes));
+        self.examination.iter_mut().for_each(|examination| examination.absorb(&bytes));
         if seq == 0 {
             self.copy = self.intake.first_copy();
         }

@@ -15,9 +15,11 @@
 //! | --- | --- |
 //! | `listener`, `proxy`, `tls` | sockets, the PROXY header, server certificates |
 //! | `connection` | the loop of one connection |
-//! | `session`, `transaction`, `reject_replies` | the protocol state machine and its output (pure) |
+//! | `session`, `session_policy`, `transaction`, `reject_replies` | the protocol state machine and its output (pure) |
 //! | `message_reader`, `trace` | message data, its pieces, and the `Received` header |
+//! | `examination` | the choice between checking a message and signing it |
 //! | `inspection`, `findings` | SPF, DKIM and DMARC; their field and their refusals |
+//! | `smarthost/` | customers' outgoing mail: logins, rights, signatures, refusals |
 //! | `intake`, `accept_log` | proposals to the cluster; the log lines of a 250 |
 //! | `client`, `client_name` | a connection's stream and its client's identity |
 //! | `refused_command` | the log text of a refused line |
@@ -31,6 +33,7 @@ mod client;
 mod client_name;
 pub mod connection;
 pub mod context;
+mod examination;
 mod findings;
 pub mod health;
 pub mod inspection;
@@ -44,6 +47,8 @@ pub mod proxy;
 pub mod refused_command;
 mod reject_replies;
 pub mod session;
+mod session_policy;
+pub mod smarthost;
 pub mod tls;
 pub mod trace;
 pub mod transaction;

@@ -16,6 +16,11 @@ pub(crate) fn to_recipient(why: RejectReason, mailbox: &Mailbox) -> Reply {
         RejectReason::NoMailbox => {
             Reply::new(550, "5.1.1", &format!("<{}>: No such mailbox", address_for_log(mailbox)))
         }
+        RejectReason::NoDomain => Reply::new(
+            550,
+            "5.1.3",
+            &format!("<{}>: A recipient needs a full domain name", address_for_log(mailbox)),
+        ),
         RejectReason::Blocked(why) => Reply::new(554, "5.7.1", &format!("Service unavailable; {why}")),
         RejectReason::Unencrypted => {
             let text = format!("<{}>: Must issue a STARTTLS command first", address_for_log(mailbox));

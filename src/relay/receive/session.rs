@@ -31,6 +31,7 @@ use super::policy::recipient_policy::{RejectReason, RelayRight};
 use super::reject_replies::{
     bad_helo, bad_sequence, no_valid_recipients, not_offered, refusal, tls_required, to_recipient,
 };
+pub use super::session_policy::SessionPolicy;
 use super::transaction::{AcceptedRecipient, Transaction};
 use crate::own_hosts::OwnHosts;
 
@@ -70,31 +71,6 @@ pub struct SessionSettings {
     pub require_tls: bool,
     /// True if AUTH (RFC 4954) is offered within TLS. Only clients that may relay can then send.
     pub logins: bool,
-}
-
-/// The questions that a session asks about its client and the node.
-pub trait SessionPolicy {
-    /// True if the client may use XCLIENT and XFORWARD.
-    fn may_use_xclient(&self) -> bool;
-    /// True if the client may relay without logging in.
-    fn may_relay(&self) -> bool;
-    /// Decides whether a recipient is accepted, and on which ground.
-    fn recipient(
-        &self,
-        sender: &ReversePath,
-        mailbox: &Mailbox,
-        may_relay: bool,
-    ) -> Result<RelayRight, RejectReason>;
-    /// False if recipients at these different domains need a transaction each.
-    fn may_share_transaction(&self, _domains: [&str; 2]) -> bool {
-        true
-    }
-    /// True if a route covers `domain`, including the route `*`.
-    fn has_route(&self, domain: &str) -> bool;
-    /// Returns the reply to MAIL if the node accepts no mail at present.
-    fn not_accepting(&self) -> Option<Reply>;
-    /// True if every member of the cluster can store DSN and SMTPUTF8 parameters.
-    fn keeps_extensions(&self) -> bool;
 }
 
 /// The I/O that the connection performs for a command: after the reply, unless stated otherwise.
@@ -138,6 +114,8 @@ enum SessionState {
         recipients: Vec<AcceptedRecipient>,
         /// Bytes of the recipients' addresses and ORCPT parameters.
         recipient_bytes: usize,
+        /// Most recipients of this transaction.
+        room: usize,
         refused: Option<RejectReason>,
         with: MailParameters,
     },
@@ -279,7 +257,7 @@ impl Session {
 
     /// True if the client may send to any domain: by its login, its address or its TLS key.
     fn may_relay(&self, policy: &dyn SessionPolicy) -> bool {
-        self.user.is_some() || policy.may_relay()
+        self.user.is_some() && !policy.is_for_customers() || policy.may_relay()
     }
 
     fn out_of_order(&self) -> Reply {
@@ -576,7 +554,7 @@ impl Session {
         let SessionState::Greeted { helo } = &self.state else {
             return (bad_sequence(), SessionAction::Continue);
         };
-        if self.settings.logins && !self.may_relay(policy) {
+        if self.settings.logins && !self.may_relay(policy) && !policy.is_for_customers() {
             return simple(530, "5.7.0", "Authentication required");
         }
         if with.auth && !self.settings.logins {
@@ -591,15 +569,20 @@ impl Session {
         if with.size.is_some_and(|size| size > self.settings.message_bytes_max) {
             return simple(552, "5.3.4", "Error: message too big");
         }
-        if let Some(reply) = policy.not_accepting() {
-            self.remember_rejection(Some(&reply));
-            return (reply, SessionAction::Continue);
-        }
+        let room =
+            match policy.not_accepting().map_or_else(|| policy.sender(&sender, self.user.as_deref()), Err) {
+                Ok(room) => room.min(RECIPIENTS_MAX),
+                Err(reply) => {
+                    self.remember_rejection(Some(&reply));
+                    return (reply, SessionAction::Continue);
+                }
+            };
         self.state = SessionState::Mail {
             helo: helo.clone(),
             sender,
             recipients: Vec::new(),
             recipient_bytes: 0,
+            room,
             refused: None,
             with,
         };
@@ -613,7 +596,8 @@ impl Session {
         policy: &dyn SessionPolicy,
     ) -> (Reply, SessionAction) {
         let may_relay = self.may_relay(policy);
-        let SessionState::Mail { sender, recipients, recipient_bytes, refused, .. } = &mut self.state else {
+        let SessionState::Mail { sender, recipients, recipient_bytes, room, refused, .. } = &mut self.state
+        else {
             let reply = Reply::new(503, "5.5.1", "Error: need MAIL command");
             return (self.deferral.clone().unwrap_or(reply), SessionAction::Continue);
         };
@@ -623,7 +607,7 @@ impl Session {
         let taken = *recipient_bytes + recipients.len() * RECIPIENT_OVERHEAD_BYTES;
         let most = if recipients.len() < 100 { FEW_RECIPIENTS_BYTES_MAX } else { MANY_RECIPIENTS_BYTES_MAX };
         let is_much = !may_relay && taken >= most;
-        if recipients.len() >= RECIPIENTS_MAX || *recipient_bytes >= RECIPIENT_BYTES_MAX || is_much {
+        if recipients.len() >= *room || *recipient_bytes >= RECIPIENT_BYTES_MAX || is_much {
             return simple(452, "4.5.3", "Error: too many recipients");
         }
         let (postmaster, hostname) = (&self.settings.postmaster, &self.settings.hostname);

@@ -160,6 +160,8 @@ pub enum ActorKind {
     Key,
     /// By an operator's certificate.
     Operator,
+    /// Nobody: the service acted by a rule.
+    Service,
 }
 
 /// The one who acted.
@@ -173,6 +175,13 @@ pub struct Actor {
     pub is_staff: bool,
     /// True for staff who are marked as US persons.
     pub us_person: bool,
+}
+
+impl Actor {
+    /// Returns the actor of what follows from a rule.
+    pub fn service() -> Actor {
+        Actor { kind: ActorKind::Service, name: "Holdfast".into(), is_staff: false, us_person: false }
+    }
 }
 
 /// One entry of the activity.
@@ -346,8 +355,5 @@ impl Excerpt {
 
 /// Deletes the entries of a customer that is being removed.
 pub fn erase(tx: &mut Transaction<'_>, customer: &CustomerId) {
-    let prefix = Kind::Activity.key(&format!("{customer}/"));
-    for name in tx.names_under(&prefix) {
-        tx.write(&format!("{prefix}{name}"), None, None);
-    }
+    tx.delete_under(&Kind::Activity.key(&format!("{customer}/")));
 }

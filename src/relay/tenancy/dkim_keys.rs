@@ -5,13 +5,15 @@
 //! | pending | active | its record is found, and no key is active |
 //! | pending | active | its record has been found for an hour |
 //! | active | retired | its successor becomes active |
-//! | pending, active, retired | revoked | an operator says so |
+//! | pending, active, retired | revoked | an operator or administrator says so |
 //! | retired, revoked | forgotten | 37 days have passed |
 //!
 //! At most one key is pending and one active. Only these two keep their private halves.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::ids::CustomerId;
 use super::kind::Kind;
 use super::record::Key;
 use super::timestamp::Timestamp;
@@ -20,11 +22,14 @@ use super::timestamp::Timestamp;
 const SUCCESSION_S: u64 = 3600;
 /// Time for which a retired key's record is needed, because signed mail may still wait.
 pub const RETIRED_S: u64 = 37 * 86_400;
+/// Time for which a customer's mail is still signed and sent after its key's record has gone.
+const MISSING_S: u64 = 3 * 86_400;
 /// Most keys of a domain in all states.
 pub const KEYS_MAX: usize = 12;
 
 /// The state of a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "DkimState")]
 #[serde(rename_all = "snake_case")]
 pub enum KeyState {
     /// It waits for its record in DNS.
@@ -61,6 +66,9 @@ pub struct DkimKey {
     pub since: Timestamp,
     /// The time from which a pending key's record was found without a break.
     pub found_since: Option<Timestamp>,
+    /// The time from which an active key's record was missing without a break.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing_since: Option<Timestamp>,
 }
 
 impl DkimKey {
@@ -72,6 +80,11 @@ impl DkimKey {
     /// Returns the time from which a pending key replaces the active one.
     pub fn succeeds_at(&self) -> Option<Timestamp> {
         self.found_since.map(|since| since.plus(SUCCESSION_S))
+    }
+
+    /// Returns the time from which mail is refused, because the key's record is missing.
+    pub fn lapses_at(&self) -> Option<Timestamp> {
+        self.missing_since.map(|since| since.plus(MISSING_S))
     }
 
     fn end(&mut self, state: KeyState, now: Timestamp) {
@@ -92,13 +105,43 @@ impl DkimKeys {
         Key::new(Kind::Dkim, &format!("service/{domain}"))
     }
 
+    /// Returns the key of the record for a customer's domain.
+    pub fn of_customer(customer: &CustomerId, domain: &str) -> Key<DkimKeys> {
+        Key::new(Kind::Dkim, &format!("{customer}/{domain}"))
+    }
+
+    /// Adds a pending key, unless one is pending already. At [`KEYS_MAX`] it displaces a revoked one.
+    ///
+    /// # Errors
+    /// If there is no room.
+    pub fn add(&mut self, key: DkimKey) -> Result<(), String> {
+        if self.find(KeyState::Pending).is_some() {
+            return Ok(());
+        }
+        if self.keys.iter().any(|known| known.selector == key.selector) {
+            return Err("the new key drew a selector that is taken: try again".into());
+        }
+        if self.keys.len() >= KEYS_MAX {
+            let oldest = self.keys.iter().position(|key| key.state == KeyState::Revoked);
+            self.keys
+                .remove(oldest.ok_or(format!("the limit is {KEYS_MAX} keys: revoke a retired one first"))?);
+        }
+        self.keys.push(key);
+        Ok(())
+    }
+
     /// Returns the key in `state`.
     pub fn find(&self, state: KeyState) -> Option<&DkimKey> {
         self.keys.iter().find(|key| key.state == state)
     }
 
-    /// Notes whether DNS has the record of the pending key `selector`, which may then become active.
+    /// Notes whether DNS has the record of the key `selector`. A pending one may then become active.
     pub fn note_record(&mut self, selector: &str, is_found: bool, now: Timestamp) {
+        for key in
+            self.keys.iter_mut().filter(|key| key.selector == selector && key.state == KeyState::Active)
+        {
+            key.missing_since = (!is_found).then(|| key.missing_since.unwrap_or(now));
+        }
         let has_active = self.find(KeyState::Active).is_some();
         let is_it = |key: &DkimKey| key.selector == selector && key.state == KeyState::Pending;
         let Some(at) = self.keys.iter().position(is_it) else { return };
@@ -140,6 +183,7 @@ mod tests {
             state: Pending,
             since: Timestamp(0),
             found_since: None,
+            missing_since: None,
         });
     }
 
@@ -164,6 +208,17 @@ mod tests {
         assert_eq!(after(&mut keys, "b", true, 7600), [Retired, Active]);
         assert_eq!(after(&mut keys, "a", true, 7599 + RETIRED_S), [Retired, Active]);
         assert_eq!(after(&mut keys, "a", true, 7600 + RETIRED_S), [Active]);
+    }
+
+    #[test]
+    fn an_active_key_lapses_after_three_days_without_its_record() {
+        let mut keys = DkimKeys::default();
+        add(&mut keys, "a");
+        let lapses = [(true, 1), (false, 10), (false, 20), (true, 30)].map(|(is_found, now_s)| {
+            after(&mut keys, "a", is_found, now_s);
+            keys.keys[0].lapses_at().map(|time| time.0 - MISSING_S)
+        });
+        assert_eq!(lapses, [None, Some(10), Some(10), None]);
     }
 
     #[test]

@@ -45,6 +45,7 @@ macro_rules! id {
 id!(CustomerId, "The id of a customer.");
 id!(PersonId, "The id of a person.");
 id!(KeyId, "The id of an API key.");
+id!(CredentialId, "The id of a credential for sending.");
 
 /// The organisation to which people, keys and activity belong.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

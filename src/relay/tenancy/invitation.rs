@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_core::queue::Message;
 use holdfast_core::smtp::address::Mailbox;
 
 use super::customer::Customer;
-use super::domain::Owner;
 use super::error::{ServiceError, ServiceResult};
 use super::ids::Realm;
 use super::input;
 use super::kind::Kind;
 use super::mail::Mail;
+use super::outbox::is_open_to_all_staff;
 use super::permission::Role;
 use super::person::{OpenInvitation, PEOPLE_MAX, Person, PersonRef};
 use super::record::Key;
@@ -75,10 +76,7 @@ impl Invited {
         );
         let to = Mailbox::parse(&self.person.address)
             .map_err(|_| ServiceError::Refused("Mail cannot be sent to this address.".into()))?;
-        if is_restricted
-            && let Some(owner) = tx.get(&Owner::key(to.domain()))?
-            && Customer::find(tx, &owner.customer, false)?.is_some()
-        {
+        if is_restricted && is_open_to_all_staff(tx, &to)? {
             return Ok(false);
         }
         tx.send(Mail { to, subject: "Your invitation to the Holdfast control panel".into(), text });
@@ -141,4 +139,31 @@ pub fn find(view: &View<'_>, token: &str) -> ServiceResult<Person> {
     let is_open = |open: &OpenInvitation| open.token_hash == token_hash && view.now() < open.expires_at;
     let person = view.get(&reference.key())?;
     person.filter(|person| person.invitation.as_ref().is_some_and(is_open)).ok_or(ServiceError::NotFound)
+}
+
+/// Returns the key of the time at which an invitation's mail was rejected.
+fn bounce_key(open: &OpenInvitation) -> Key<Timestamp> {
+    Key::new(Kind::InvitationBounce, &open.token_hash)
+}
+
+/// True if the mail of the person's open invitation was rejected.
+pub fn is_undeliverable(view: &View<'_>, person: &Person) -> bool {
+    person.invitation.as_ref().is_some_and(|open| matches!(view.peek(&bounce_key(open)), Ok(Some(_))))
+}
+
+/// Notes that the panel's mail `message` was rejected, if it is an open invitation.
+pub fn note_bounce(tx: &mut Transaction<'_>, message: &Message) -> ServiceResult<()> {
+    let Some(to) = message.envelope.recipients.first() else { return Ok(()) };
+    for reference in tx.all(&PersonRef::by_address(&to.address.to_string()))? {
+        let Some(open) = tx.get(&reference.key())?.and_then(|person| person.invitation) else { continue };
+        // An heir has adopted the message in another log entry, and knows it by its time.
+        let is_it = match message.custody().is_some_and(|custody| custody.adoptions > 0) {
+            true => open.expires_at.0.abs_diff(message.envelope.arrival_unix_s + INVITATION_S) <= 1,
+            false => tx.queue().records().version(key(&open.token_hash).as_str()) == message.accepted.1,
+        };
+        if is_it {
+            tx.put_until(&bounce_key(&open), &tx.now(), open.expires_at)?;
+        }
+    }
+    Ok(())
 }

@@ -25,7 +25,8 @@
 //! | `flow`, `elsewhere` | the last day's mail, and what waits; what waits in a fleet's other clusters |
 //! | `egress`, `allow_rules` | our addresses; lines that admit them at a customer's server |
 //! | `dkim_keys` | the keys that sign for a domain |
-//! | `mail` | the mail that belongs to a change |
+//! | `sending` | customers' outgoing mail: credentials, limits, suspensions |
+//! | `mail`, `outbox` | the mail that belongs to a change; mail to all administrators |
 
 pub mod activity;
 pub mod allow_rules;
@@ -50,6 +51,7 @@ pub mod lapsed_logins;
 pub mod login_link;
 pub mod mail;
 pub mod mailboxes;
+pub mod outbox;
 pub mod ownership;
 pub mod paging;
 pub mod password;
@@ -63,6 +65,7 @@ pub mod relay_advice;
 pub mod relay_host;
 pub mod roster;
 pub mod secret;
+pub mod sending;
 pub mod sent_forms;
 pub mod session;
 pub mod test_mail;
@@ -76,7 +79,7 @@ mod view;
 
 pub use activity::{Actor, ActorKind, Event};
 pub use error::{FieldError, ServiceError, ServiceResult, sentence};
-pub use ids::{CustomerId, KeyId, PersonId, Realm};
+pub use ids::{CredentialId, CustomerId, KeyId, PersonId, Realm};
 pub use paging::{Page, PageRequest};
 pub use permission::{Permission, Permissions, Role};
 pub use principal::{Credential, DomainAccess, Principal};

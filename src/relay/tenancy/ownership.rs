@@ -13,7 +13,7 @@ use super::domain::{Domain, Owner};
 use super::error::{ServiceError, ServiceResult};
 use super::transaction::Transaction;
 use super::view::View;
-use super::{evidence, mailboxes, relay};
+use super::{evidence, mailboxes, relay, sending};
 
 /// Returns the refusal of a correct proof. It does not say who holds the domain.
 pub fn needs_assignment(name: &str) -> ServiceError {
@@ -59,4 +59,5 @@ pub fn release(tx: &mut Transaction<'_>, claim: &Domain) {
     tx.delete(&mailboxes::LastChange::key(claim));
     relay::forget(tx, &claim.customer, &claim.name);
     evidence::forget(tx, &claim.name);
+    sending::settings::forget(tx, claim);
 }

@@ -53,6 +53,8 @@ matrix! {
     RouteChange          "route_change"           [N N Y Y N Y] "Change and test the relay",
     MailboxesView        "mailboxes_view"         [N N Y Y Y Y] "View mailboxes",
     MailboxesChange      "mailboxes_change"       [N N Y Y N Y] "Change mailboxes",
+    SendingView          "sending_view"           [N N Y Y Y Y] "View outgoing mail's setup and usage",
+    SendingChange        "sending_change"         [N N Y Y N Y] "Manage credentials, DKIM keys and senders",
     ActivityView         "activity_view"          [N N Y Y C Y] "View the activity",
     PeopleManage         "people_manage"          [N N N Y N Y] "Manage people",
     KeysManage           "keys_manage"            [N N N Y N Y] "Manage API keys",
@@ -80,9 +82,21 @@ impl Permission {
         Self::ALL.iter().copied().find(|permission| permission.word() == word)
     }
 
-    /// False for the permissions of filter and quarantine, which no operation asks for.
+    /// False for the permissions of quarantine and sender lists, which no operation asks for.
     pub fn is_offered(self) -> bool {
-        self >= Permission::DomainView
+        self >= Permission::FilterView
+    }
+
+    /// True for the permissions of sending, which a node below that feature level cannot read.
+    pub fn is_of_sending(self) -> bool {
+        matches!(self, Permission::SendingView | Permission::SendingChange)
+    }
+
+    /// True if a key needs the permission to handle people whose role has it.
+    ///
+    /// The set is fixed, so that a new permission takes no right from an existing key.
+    pub fn guards_roles(self) -> bool {
+        self >= Permission::DomainView && !self.is_of_sending()
     }
 
     /// True if the permission reaches beyond single domains. A limit to some domains removes it.

@@ -125,6 +125,13 @@ impl<'a> Transaction<'a> {
         }
     }
 
+    /// Deletes all records whose keys begin with `prefix`, without reading them.
+    pub(super) fn delete_under(&mut self, prefix: &str) {
+        for name in self.names_under(prefix) {
+            self.write(&format!("{prefix}{name}"), None, None);
+        }
+    }
+
     /// Conflicts with every other change that guards this list. Reads alone miss a new item.
     pub fn guard<T>(&mut self, prefix: &Prefix<T>) {
         let key = Kind::Guard.key(prefix.as_str());

@@ -13,6 +13,7 @@
 
 mod link;
 mod readers;
+mod senders;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -90,7 +91,8 @@ readers!(
     http_fields,
     http_uploads,
     backups,
-    link_frames
+    link_frames,
+    sender_checks
 );
 
 /// Runs one reader, and says how it was.

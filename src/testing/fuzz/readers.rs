@@ -42,6 +42,7 @@ use holdfast_relay::trace::verify::{Trust, verify};
 use rustls::pki_types::CertificateDer;
 
 pub(super) use super::link::link_frames;
+pub(super) use super::senders::sender_checks;
 
 /// What came of an input, in a number.
 fn kind(what: impl Hash) -> u64 {

@@ -106,6 +106,8 @@ pub(super) struct Ledger {
     pub(super) attempts: BTreeMap<u64, Attempt>,
     /// True if the nodes change records.
     pub(super) writes_records: bool,
+    /// Customers' outgoing messages, each with its credential. Nodes that start while it is set send some.
+    pub(super) outgoing: Option<Vec<(u64, u64)>>,
     /// Messages and recipients, each with the term whose leader has read that it was taken.
     known: BTreeSet<(u64, String, u64)>,
     /// By message and recipient: the id of the notice that told of it.
@@ -134,6 +136,7 @@ impl Ledger {
             mails: BTreeMap::new(),
             attempts: BTreeMap::new(),
             writes_records: false,
+            outgoing: None,
             known: BTreeSet::new(),
             notices: BTreeMap::new(),
             wrong: Vec::new(),

@@ -4,8 +4,8 @@
 //! | files | job |
 //! | --- | --- |
 //! | `host`, `world`, `chance` | machines, network, time and randomness |
-//! | `relay`, `clients`, `customers`, `record_writers`, `sites` | the processes and their addresses |
-//! | `nemesis`, `schedules`, `handoffs`, `hold` | random faults and fixed scenarios |
+//! | `relay`, `clients`, `customers`, `record_writers`, `submitters`, `sites` | the processes and their addresses |
+//! | `nemesis`, `schedules`, `handoffs`, `outgoing`, `hold` | random faults and fixed scenarios |
 //! | `mail`, `watch`, `succession`, `judge` | the evidence and its checks |
 //! | `fleet`, `datacenters` | three clusters under the faults of datacenters; their evidence |
 //! | `cost` | the instructions that accepting a message takes |
@@ -23,10 +23,12 @@ mod host;
 mod judge;
 mod mail;
 mod nemesis;
+mod outgoing;
 mod record_writers;
 mod relay;
 mod schedules;
 mod sites;
+mod submitters;
 mod succession;
 mod watch;
 mod world;

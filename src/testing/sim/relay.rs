@@ -24,7 +24,7 @@ use holdfast_storage::index::sim::SimIndexStore;
 use tokio::sync::mpsc;
 
 use super::mail::Ledger;
-use super::{record_writers, sites};
+use super::{record_writers, sites, submitters};
 use crate::cli::init;
 use crate::node::tls::peer_tls;
 use crate::node::{MailService, NodeStorage, cluster_settings};
@@ -186,6 +186,9 @@ impl Files {
             // A cluster of a fleet has its routes from the founder's first start.
             if config.fleet.listen.is_none() || id <= NODES && lock(&ledger).mails.is_empty() {
                 tokio::spawn(routes(cluster.clone()));
+            }
+            if lock(&ledger).outgoing.is_some() {
+                tokio::spawn(submitters::run(cluster.clone(), relay.intake_and_delivery().0, ledger.clone()));
             }
             tokio::spawn(record_writers::run(cluster.clone(), relay.intake_and_delivery(), ledger));
             let (orders, mut given) = mpsc::unbounded_channel();

@@ -1,13 +1,11 @@
 //! Incoming mail is checked, its results stand in one field, and a domain may refuse by them.
 
-use std::process::Command;
-
 use jepsen_style_tests::panel::{PATIENCE, Panel, Tenant};
 use jepsen_style_tests::run::sender::Client;
-use jepsen_style_tests::tools::{program, wait_for};
+use jepsen_style_tests::tools::wait_for;
 use serde_json::{Value, json};
 
-use super::{Dkimpy, OURS, arrived, said, send};
+use super::{Dkimpy, OURS, arrived, new_key, said, send};
 
 const PIECE_BYTES: usize = 256 << 10;
 const FORGED: &str = "Authentication-Results: HOLDFAST.test;\r\n dmarc=pass header.from=bank.example\r\n";
@@ -132,7 +130,9 @@ fn a_domain_refuses_by_dmarc_and_requires_tls_if_it_wants() {
         let rcpt = |(n, name)| client.say(&format!("RCPT TO:<r{n}@{name}.example>\r\n")).unwrap();
         assert_eq!(Vec::from_iter(order.into_iter().enumerate().map(rcpt)), [250, 250, 452]);
     }
-    set(&panel, &acme, json!({ "dmarc": "record" }));
+    let filter = format!("{}/filter", acme.domain_path);
+    assert_eq!(panel.api().get(&filter).string("/dmarc"), "follow");
+    panel.api().patch(&filter, json!({ "dmarc": "record" })).assert_ok();
     assert_eq!(reply("lab.example", "unsure@acme.example", 0), 250);
     assert!(results(&arrived(&panel, "unsure")).contains("dmarc=temperror"));
 
@@ -147,17 +147,11 @@ fn a_domain_refuses_by_dmarc_and_requires_tls_if_it_wants() {
 
 #[test]
 fn p7_signatures_verify_at_each_boundary_of_a_piece() {
-    let (Some(dkimpy), Some(openssl)) = (Dkimpy::find(), program("openssl")) else { return };
+    let Some(dkimpy) = Dkimpy::find() else { return };
     let (panel, _) = start();
-    let script = format!(
-        "{0} genrsa -traditional -out dkim.key 2048 && {0} rsa -in dkim.key -pubout -outform DER | {0} base64 -A",
-        openssl.display()
-    );
-    let public = Command::new("sh").args(["-c", &script]).current_dir(panel.nodes.dir()).output().unwrap();
-    let record = format!("v=DKIM1; p={}", String::from_utf8(public.stdout).unwrap().trim());
-    let record = ("s._domainkey.bank.example".to_string(), record);
+    let Some((key, public)) = new_key(&panel) else { return };
+    let record = ("s._domainkey.bank.example".to_string(), public);
     panel.dns.set(&record.0, "TXT", &[&record.1]);
-    let key = panel.nodes.dir().join("dkim.key").display().to_string();
     let signed = |filler_bytes: usize| {
         let lines = format!("{}\r\n", "x ".repeat(31)).repeat(filler_bytes / 64);
         let message = format!("{}{lines}{}\r\n\r\n", mail("bank.example"), "y".repeat(filler_bytes % 64));
@@ -194,4 +188,40 @@ fn p7_signatures_verify_at_each_boundary_of_a_piece() {
     message[at] = b'z';
     let found = results(&relay(&message, true));
     assert!(found.contains("dkim=fail") && found.contains("dmarc=fail"), "{found}");
+}
+
+#[test]
+fn silent_dns_delays_only_its_own_mail_and_hides_no_policy() {
+    let (panel, acme) = start();
+    set(&panel, &acme, json!({ "dmarc": "follow" }));
+    ["silent.example", "_spf.lab.example"].iter().for_each(|name| panel.dns.silence(name));
+    let reply = |from: &str, to: &str, message: &str| {
+        send(&panel, &format!("<ann@{from}>"), &format!("{to}@acme.example"), message.as_bytes(), false)
+    };
+    std::thread::scope(|scope| {
+        let slow = [
+            ("silent.example", "silent.example"),
+            ("lab.example", "lab.example"),
+            ("silent.example", "bank.example"),
+        ]
+        .map(|(from, author)| scope.spawn(move || reply(from, "unsure", &mail(author))));
+        let signature = |n| {
+            format!("DKIM-Signature: v=1; a=rsa-sha256; d=many.example; s=s{n}; h=from; bh=AAAA; b=AAAA\r\n")
+        };
+        assert_eq!(
+            reply(
+                "many.example",
+                "many",
+                &(String::from_iter((0..300).map(signature)) + &mail("many.example"))
+            ),
+            250
+        );
+        assert!(!slow[0].is_finished());
+        assert_eq!(slow.map(|it| it.join().unwrap()), [250, 451, 550]);
+    });
+    let unsure = results(&arrived(&panel, "unsure"));
+    assert!(unsure.contains("spf=temperror") && unsure.contains("dmarc=temperror"), "{unsure}");
+    assert_eq!(results(&arrived(&panel, "many")).matches("dkim=").count(), 10);
+    let asked = std::collections::BTreeSet::from_iter(panel.dns.questions());
+    assert!(asked.iter().filter(|name| name.ends_with("._domainkey.many.example")).count() <= 10);
 }

@@ -1,18 +1,18 @@
-//! SPF, DKIM and DMARC: of incoming mail, and of our own.
+//! SPF, DKIM and DMARC: of incoming mail, of our own, and of customers' outgoing mail.
 
 mod incoming;
+mod opendmarc;
 mod own_mail;
+mod sending;
 
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
+use jepsen_style_tests::panel::smarthost::OURS;
 use jepsen_style_tests::panel::{PATIENCE, Panel};
 use jepsen_style_tests::run::sender::Client;
-use jepsen_style_tests::tools::{unpacked, wait_for};
-
-/// The service's domain, under which the nodes' names lie.
-const OURS: &str = "holdfast.test";
+use jepsen_style_tests::tools::{program, unpacked, wait_for};
 
 /// Signs standard input for a domain with a key file, or verifies it against a TXT record.
 const DKIMPY: &str = "
@@ -47,6 +47,17 @@ impl Dkimpy {
     fn accepts(&self, (name, value): &(String, String), message: &[u8]) -> bool {
         self.run(["verify", name, value], message) == b"True\n"
     }
+}
+
+/// Makes a stranger's DKIM key. Returns its file and the text of its record.
+fn new_key(panel: &Panel) -> Option<(String, String)> {
+    let script = format!(
+        "{0} genrsa -traditional -out dkim.key 2048 && {0} rsa -in dkim.key -pubout -outform DER | {0} base64 -A",
+        program("openssl")?.display()
+    );
+    let public = Command::new("sh").args(["-c", &script]).current_dir(panel.nodes.dir()).output().unwrap();
+    let record = format!("v=DKIM1; p={}", String::from_utf8(public.stdout).unwrap().trim());
+    Some((panel.nodes.dir().join("dkim.key").display().to_string(), record))
 }
 
 /// Sends `message` from `from` to `to` at node 1, by BDAT if `chunked`. Returns the last reply's code.

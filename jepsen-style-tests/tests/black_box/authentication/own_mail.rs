@@ -6,13 +6,13 @@ use serde_json::{Value, json};
 
 use super::{Dkimpy, OURS, arrived, said, send};
 
-fn keys(panel: &Panel, command: &str) -> Vec<Value> {
+pub(super) fn keys(panel: &Panel, command: &str) -> Vec<Value> {
     let answer: Value = serde_json::from_str(&said(panel, &format!("dkim {command} --json"))).unwrap();
     answer["keys"].as_array().unwrap().clone()
 }
 
 /// Publishes a key's record, and waits until it has `state`. Returns the record's name and text.
-fn publish(panel: &Panel, key: &Value, state: &str) -> (String, String) {
+pub(super) fn publish(panel: &Panel, key: &Value, state: &str) -> (String, String) {
     let [name, value] = ["name", "value"].map(|field| key[field].as_str().unwrap().to_string());
     panel.dns.set(&name, "TXT", &[&value]);
     wait_for("the key's record to be found", PATIENCE, || said(panel, "dkim show").contains(state));
@@ -96,4 +96,19 @@ fn each_kind_of_our_own_mail_is_signed_once_dns_has_the_key() {
     assert!(said(&panel, "audit").contains("dkim revoke hf"));
     // These letters begin every unencrypted RSA key of PKCS #8 in base64.
     assert!(!files_contain(&panel.nodes.data(1), b"IBADANBgkqhkiG9w0BAQEFAASC"));
+}
+
+#[test]
+fn an_invitation_that_bounces_shows_as_undeliverable() {
+    let panel = Panel::start();
+    let acme = panel.customer("Acme", "acme.example");
+    let [good, bad] = ["ann", "bounce"].map(|name| {
+        let id = panel.invite(&acme.path, name, "customer_admin", &[]).string("/person/id");
+        format!("{}/people/{id}", acme.path)
+    });
+    wait_for("the bounce", PATIENCE, || panel.api().get(&bad).json()["undeliverable"] == true);
+    panel.wait_mail("ann", 0);
+    assert_eq!(panel.api().get(&good).json()["undeliverable"], false);
+    let people = panel.administrator(&acme).browser.open(&format!("{}/people", acme.path));
+    assert_eq!(people.text().to_lowercase().matches("undeliverable").count(), 1, "{people}");
 }

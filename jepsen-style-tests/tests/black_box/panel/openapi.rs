@@ -6,7 +6,7 @@ use std::process::Command;
 use jepsen_style_tests::machines::network;
 use jepsen_style_tests::panel::Panel;
 use jepsen_style_tests::tools::unpacked;
-use serde_json::json;
+use serde_json::{Value, json};
 
 #[test]
 fn the_description_and_the_reference_list_exactly_the_routes() {
@@ -33,11 +33,12 @@ fn schemathesis_gets_no_answer_that_the_description_lacks() {
     if !network::is_own() {
         return;
     }
-    let panel = Panel::start();
+    let panel = Panel::start_smarthost();
     let customers = ["examples.example", "generated.example"].map(|domain| {
         let tenant = panel.customer("Acme", domain);
         panel.administrator(&tenant);
-        json!({ "customer": tenant.id, "domain": domain })
+        let ids = panel.furnish_sending(&tenant);
+        Value::from_iter(ids.into_iter().chain([("customer", tenant.id), ("domain", domain.into())]))
     });
     let setup = json!({
         "url": format!("https://{}", panel.endpoint.address(panel.nodes.wait_leader())),

@@ -68,7 +68,7 @@ fn in_both(worlds: &[World; 2], crawl: &(dyn Fn(&World) -> Crawler + Sync)) -> [
 
 impl World {
     fn start() -> World {
-        let mut panel = Panel::start();
+        let mut panel = Panel::start_smarthost();
         panel.nodes.stop(1);
         panel.nodes.set_log_filter("holdfast=info,holdfast::customers=debug");
         panel.nodes.start(1);
@@ -103,7 +103,7 @@ impl World {
         assert!(client.transact("report", &[to], &message("report", 2000)).id.is_some(), "{to}");
     }
 
-    /// Adds people, a key, a list, and mail that was delivered, bounced or still waits.
+    /// Adds people, a key, a list, a suspended sender, and mail that was delivered, bounced or still waits.
     fn add_restricted_customer(&self) -> Target {
         let panel = &self.panel;
         let tenant = panel.restricted_customer(NAME, DOMAIN);
@@ -137,7 +137,9 @@ impl World {
         panel.api().delete(&panel.unproven_customer("Falcon Labs", "former.example", true).path).assert_ok();
 
         let first = |list| key.get(&format!("{}/{list}", tenant.path)).string("/items/0/id");
-        let items = vec![first("people"), first("keys"), test.assert_ok().string("/id"), "design".into()];
+        let mut items = vec![first("people"), first("keys"), test.assert_ok().string("/id"), "design".into()];
+        items.extend(panel.furnish_sending(&tenant).map(|(_, id)| id));
+        panel.wait_mail(ADMINISTRATOR, 1);
         Target { customer: tenant.id, domain: DOMAIN.into(), items }
     }
 
@@ -196,6 +198,11 @@ impl World {
             (format!("{base}/people"), json!({ "address": ADMINISTRATOR, "role": "customer_admin" })),
             ("/staff/people".into(), json!({ "address": ADMINISTRATOR, "role": "support" })),
             (format!("{claim}/proof"), Value::Null),
+            (format!("{claim}/dkim"), Value::Null),
+            (
+                format!("{base}/credentials"),
+                json!({ "name": "Exchange", "kind": "network", "networks": ["192.0.2.7"] }),
+            ),
             (format!("{claim}/route/check"), Value::Null),
             (format!("{claim}/route/test-mail"), json!({ "to": format!("design@{DOMAIN}") })),
         ] {

@@ -123,6 +123,8 @@ const CAUSES: &[(&str, u32, &str, &str, &str)] = &[
     ("CertificateExpiring", 60, "certificates_expiring", "0+0", "1+0"),
     ("ReloadFailed", 5, "reload_failed", "0+0", "1+0"),
     ("OwnMailUnsigned", 15, "own_mail_unsigned", "0+0", "1+0"),
+    ("CannotSign", 2, "sending_refusals_total{reason='cannot_sign'}", "3+0", "0+1"),
+    ("SendingLimited", 6, "sending_refusals_total{reason='limit'}", "3+0", "0+1"),
     ("SettingsDiffer", 60, "settings_checksum{instance='b'}", "100+0", "7+0"),
     ("BackupOld", 26 * 60 + 1, "backup_timestamp_seconds", "0+60", "0+0"),
     ("DatacenterSilent", 1, "fleet_silent{datacenter='ny'}", "0+0", "1+0"),

@@ -10,6 +10,7 @@ mod keys;
 mod mailboxes;
 mod people;
 mod relay;
+mod sending;
 mod start;
 mod test_mail;
 
@@ -28,6 +29,8 @@ pub(super) fn routes(routes: &mut Routes) {
     test_mail::routes(routes);
     routes.tag = "Mailboxes";
     mailboxes::routes(routes);
+    routes.tag = "Sending";
+    sending::routes(routes);
     routes.tag = "People";
     people::routes(routes);
     routes.tag = "API keys";

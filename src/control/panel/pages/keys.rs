@@ -32,7 +32,7 @@ fn maker(key: &KeyInfo) -> Markup {
 }
 
 /// Renders a limit, which is none if it is empty.
-fn limit(items: &[String]) -> Markup {
+pub(super) fn limit(items: &[String]) -> Markup {
     html! { @if items.is_empty() { "All" } @else { (items.join(", ")) } }
 }
 
@@ -112,13 +112,10 @@ async fn key_form(cx: Context) -> PageResult {
 
 fn posted_key(cx: &Context) -> Result<NewKey, Failure> {
     let grantable = cx.caller()?.grantable(customer(cx), Permission::KeysManage)?.permissions;
-    let words = |field: &str| -> Vec<String> {
-        cx.fields(field).join(" ").replace(',', " ").split_whitespace().map(String::from).collect()
-    };
-    let domains = words("domains");
+    let domains = cx.words("domains");
     let permissions = match cx.field("access") {
         "all" => grantable.into_iter().filter(|it| domains.is_empty() || !it.needs_all_domains()).collect(),
-        _ => words("permissions").iter().filter_map(|word| Permission::parse(word)).collect(),
+        _ => cx.words("permissions").iter().filter_map(|word| Permission::parse(word)).collect(),
     };
     let Ok(days @ 1..=DAYS_MAX) = cx.field("days").parse::<u64>() else {
         return Err(Failure::invalid("days", format!("Enter a number from 1 to {DAYS_MAX}.")));
@@ -128,7 +125,7 @@ fn posted_key(cx: &Context) -> Result<NewKey, Failure> {
         name: cx.field("name").into(),
         permissions,
         domains,
-        networks: words("networks"),
+        networks: cx.words("networks"),
         expires_at,
     })
 }

@@ -11,6 +11,7 @@ mod login;
 mod mailboxes;
 mod people;
 mod relay;
+mod sending;
 mod start;
 mod test_mail;
 
@@ -25,6 +26,7 @@ pub(super) fn routes(routes: &mut Routes) {
     relay::routes(routes);
     test_mail::routes(routes);
     mailboxes::routes(routes);
+    sending::routes(routes);
     people::routes(routes);
     keys::routes(routes);
     activity::routes(routes);

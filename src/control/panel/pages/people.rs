@@ -33,6 +33,7 @@ async fn read(cx: &Context) -> Result<Versioned<PersonInfo>, Failure> {
 fn state(person: &PersonInfo) -> Markup {
     match person.state {
         PersonState::Active => ui::badge(Tone::Good, "Active"),
+        _ if person.undeliverable => ui::badge(Tone::Bad, "Invitation undeliverable"),
         PersonState::Invited => ui::badge(Tone::Info, "Invited"),
         PersonState::InvitationEnded => ui::badge(Tone::Warn, "Invitation expired"),
     }
@@ -183,7 +184,10 @@ async fn show(cx: Context) -> PageResult {
     let form = cx.form(cx.path()).version(&version).with("role", person.role.word());
     let form = form.with_all("domains", &person.domains).with_flag("us_person", person.us_person);
     let facts = vec![
-        ("State", state(&person)),
+        (
+            "State",
+            html! { (state(&person)) @if person.undeliverable { " Its mail was rejected. Check the address." } },
+        ),
         ("Role", html! { (person.role.label()) }),
         ("First invited", ui::date(person.created_at.0)),
     ];

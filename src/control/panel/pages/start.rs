@@ -55,7 +55,7 @@ async fn start(cx: Context) -> PageResult {
     if waits { screen.refresh(REFRESH_S).ok() } else { screen.ok() }
 }
 
-fn step(title: &str, check: &StepCheck, body: Markup) -> ui::Step {
+pub(super) fn step(title: &str, check: &StepCheck, body: Markup) -> ui::Step {
     let (tone, state) = match check.state {
         StepState::Done => (Tone::Good, "Done"),
         StepState::Open => (Tone::Info, "To do"),
@@ -71,7 +71,7 @@ fn finding(check: &StepCheck) -> Markup {
 }
 
 /// Returns a name as DNS editors want it: relative to its zone.
-fn relative<'a>(name: &'a str, zone: &str) -> &'a str {
+pub(super) fn relative<'a>(name: &'a str, zone: &str) -> &'a str {
     name.strip_suffix(zone).map_or(name, |rest| rest.strip_suffix('.').unwrap_or("@"))
 }
 

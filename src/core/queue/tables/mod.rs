@@ -7,6 +7,7 @@
 //! | `table` | `trait Table`, for tables that are checkpointed row by row |
 //! | `mailboxes`, `greylist`, `audit`, `revocations`, `sts_policies` | one such table each |
 //! | `records`, `change_results`, `traffic` | such tables that the state machine changes itself |
+//! | `sending` | customers' outgoing recipients, reached limits and refusals |
 //! | `settings_journal` | the recent changes of a fleet's settings |
 //! | `restore_state` | whether a restore is awaited or under way |
 //! | `saved` | `trait SavedTable`, for tables that are backed up |
@@ -28,6 +29,7 @@ pub mod revocations;
 pub mod routes;
 pub(super) mod row_codec;
 mod saved;
+pub mod sending;
 pub mod settings_journal;
 pub(super) mod small_tables;
 pub mod sts_policies;
@@ -144,6 +146,7 @@ row_tables! {
     unsaved change_results: change_results::ChangeResults,
     unsaved traffic: traffic::Traffic,
     unsaved marks: marks::Marks,
+    unsaved sending: sending::Sending => Command::Refusals { by_customer },
     unsaved settings_journal: settings_journal::SettingsJournal,
     unsaved restore: restore_state::RestoreTable,
     saved policies: sts_policies::SharedStsPolicies => Command::Policy { fetched },

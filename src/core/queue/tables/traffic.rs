@@ -16,7 +16,7 @@ use super::small_tables::SmallTables;
 use super::table::{RowChanges, Table, named_row_key, read_rows};
 use crate::queue::answer::CommandResult;
 use crate::queue::feature_level;
-use crate::queue::message::{ClusterTime, Recipient, RecipientState};
+use crate::queue::message::{ClusterTime, Envelope, RecipientState};
 
 /// The table's first row key.
 const ROWS_FROM: u128 = 219 << 120;
@@ -98,38 +98,58 @@ impl Traffic {
         series.map(|series| series.day_until(now.0 / HOUR_MS)).unwrap_or_default()
     }
 
-    pub(crate) fn count_accepted(&mut self, tables: &SmallTables, routes: &Routes, recipient: &Recipient) {
-        self.change(tables, routes, recipient, |day| day[HOURS - 1].accepted += 1);
+    pub(crate) fn count_accepted(&mut self, tables: &SmallTables, routes: &Routes, envelope: &Envelope) {
+        for number in 0..envelope.recipients.len() {
+            self.change(tables, routes, (envelope, number), |day| day[HOURS - 1].accepted += 1);
+        }
     }
 
-    /// Takes back the latest acceptance, because its client got no 250.
-    pub(crate) fn count_withdrawn(&mut self, tables: &SmallTables, routes: &Routes, recipient: &Recipient) {
-        self.change(tables, routes, recipient, |day| {
-            if let Some(counts) = day.iter_mut().rfind(|counts| counts.accepted > 0) {
-                counts.accepted -= 1;
-            }
-        });
+    /// Takes back the latest acceptances, because their client got no 250.
+    pub(crate) fn count_withdrawn(&mut self, tables: &SmallTables, routes: &Routes, envelope: &Envelope) {
+        for number in 0..envelope.recipients.len() {
+            self.change(tables, routes, (envelope, number), |day| {
+                if let Some(counts) = day.iter_mut().rfind(|counts| counts.accepted > 0) {
+                    counts.accepted -= 1;
+                }
+            });
+        }
     }
 
-    /// Counts the state that a pending recipient has just reached.
-    pub(crate) fn count_outcome(&mut self, tables: &SmallTables, routes: &Routes, recipient: &Recipient) {
-        match recipient.state {
+    /// Counts the state that the pending recipient `number` has just reached.
+    pub(crate) fn count_outcome(
+        &mut self,
+        tables: &SmallTables,
+        routes: &Routes,
+        envelope: &Envelope,
+        number: usize,
+    ) {
+        match envelope.recipients[number].state {
             RecipientState::Delivered => {
-                self.change(tables, routes, recipient, |day| day[HOURS - 1].delivered += 1)
+                self.change(tables, routes, (envelope, number), |day| day[HOURS - 1].delivered += 1)
             }
             RecipientState::Failed | RecipientState::Expired => {
-                self.change(tables, routes, recipient, |day| day[HOURS - 1].bounced += 1);
+                self.change(tables, routes, (envelope, number), |day| day[HOURS - 1].bounced += 1);
             }
             RecipientState::Pending | RecipientState::Removed => {}
         }
     }
 
-    fn change(&mut self, tables: &SmallTables, routes: &Routes, recipient: &Recipient, change: fn(&mut Day)) {
+    fn change(
+        &mut self,
+        tables: &SmallTables,
+        routes: &Routes,
+        (envelope, number): (&Envelope, usize),
+        change: fn(&mut Day),
+    ) {
         if tables.level() < Self::LEVEL {
             return;
         }
-        let (domain, hour) = (recipient.address.domain(), tables.now.0 / HOUR_MS);
+        let (domain, hour) = (envelope.recipients[number].address.domain(), tables.now.0 / HOUR_MS);
         self.total.get_or_insert_default().change(hour, change);
+        // A customer's mail to another counts for that domain when it comes in by the MX.
+        if envelope.outgoing().is_some() {
+            return;
+        }
         if let Some(series) = self.domains.get_mut(domain) {
             series.change(hour, change);
         } else if routes.entries().contains_key(domain) {

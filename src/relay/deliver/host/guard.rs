@@ -40,19 +40,25 @@ pub struct Guard {
     private_networks: Vec<Network>,
     extra_ports: Vec<u16>,
     own: BTreeSet<IpAddr>,
+    admits_own: bool,
 }
 
 impl Guard {
     /// Creates the rules from the validated exceptions of `[panel]`.
     pub fn new(private_networks: &[String], extra_ports: &[u16]) -> Guard {
         let private_networks = parse_networks(private_networks);
-        Guard { private_networks, extra_ports: extra_ports.into(), own: BTreeSet::new() }
+        Guard { private_networks, extra_ports: extra_ports.into(), ..Guard::default() }
     }
 
     /// Adds addresses of the cluster's nodes.
     pub fn with_own(mut self, addresses: &[IpAddr]) -> Guard {
         self.own.extend(addresses.iter().map(IpAddr::to_canonical));
         self
+    }
+
+    /// Sets whether the nodes' addresses count as anybody's, for one customer's mail to another.
+    pub fn admitting_own(self, admits_own: bool) -> Guard {
+        Guard { admits_own, ..self }
     }
 
     /// True if `port` is allowed at some address.
@@ -91,7 +97,11 @@ impl Guard {
         let is_listed = || {
             Network::parse(&address.to_string()).is_some_and(|single| self.private_networks.contains(&single))
         };
-        if is_own && !address.is_loopback() && !is_listed() { Err(Blocked::Own) } else { Ok(()) }
+        if is_own && !self.admits_own && !address.is_loopback() && !is_listed() {
+            Err(Blocked::Own)
+        } else {
+            Ok(())
+        }
     }
 
     fn is_excepted(&self, address: IpAddr) -> bool {

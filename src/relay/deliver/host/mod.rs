@@ -5,7 +5,6 @@
 //! | `next_hop.rs` | a recipient's route or MX domain; holds and lifetimes |
 //! | `resolve.rs` | MX, address, TLSA and MTA-STS lookups |
 //! | `candidate.rs` | the hosts that these lookups return |
-//! | `limit_share.rs` | a cluster's part of a route's limits in a fleet |
 //! | `guard.rs`, `own_addresses.rs` | the addresses and ports that customers' hosts may have |
 //! | `selection.rs` | loop detection; the error if no host is usable |
 //! | `family.rs` | mail that a host refuses over one IP version |
@@ -15,7 +14,6 @@ pub mod candidate;
 pub mod family;
 pub mod guard;
 pub(crate) mod hints;
-pub mod limit_share;
 pub mod next_hop;
 pub mod own_addresses;
 pub mod resolve;

@@ -6,6 +6,9 @@
 //! | removed with `--hold` | held | held |
 //! | nothing | goes to the MX | held: its route is gone |
 //!
+//! A customer's outgoing mail knows only the route `*`. Any other would bypass the checks of the
+//! recipient's domain, so such mail goes to the MX, even if that is this service.
+//!
 //! Whatever its route, mail is also held by `queue hold` and by `route pause`. In a fleet it
 //! is held while it is stranded, or its home has no lease.
 
@@ -13,10 +16,10 @@ use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::message::{ClusterTime, Envelope, Recipient, TlsRequest};
 use holdfast_core::queue::retry::{GRACE_MS, is_expired};
 use holdfast_core::queue::tables::routes::{AddressFamily, Protocol, TlsMin, TlsPolicy};
-use holdfast_core::queue::{Message, Queue};
+use holdfast_core::queue::{Message, Queue, RouteEntry};
 use holdfast_core::text::hex;
 
-use super::limit_share::LimitShare;
+use crate::limit_share::LimitShare;
 use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId, append_limits};
 use crate::tenancy::domain::Owner;
 
@@ -53,6 +56,8 @@ pub struct NextHop {
     pub tls_request: TlsRequest,
     /// True if a customer chose the hosts, so [`super::guard`] applies.
     pub guarded: bool,
+    /// True if the MX may be this service, which then takes the mail as incoming.
+    pub may_be_self: bool,
     /// The route's choice of IP versions.
     pub address_family: AddressFamily,
     /// True if the hosts get our client certificate. Only an operator's named hosts do.
@@ -135,9 +140,40 @@ pub fn next_hop_under(
         protocol,
         tls_request,
         guarded,
+        may_be_self: false,
         address_family,
         client_certificate,
     }
+}
+
+/// Finds the route that a recipient at `domain` follows, with its name.
+fn route_of<'a>(queue: &'a Queue, envelope: &Envelope, domain: &str) -> Option<(&'a str, &'a RouteEntry)> {
+    match envelope.outgoing() {
+        Some(_) => queue.routes().get("*").map(|entry| ("*", entry)),
+        None => queue.route(domain),
+    }
+}
+
+/// Returns a recipient's next hop as far as routes decide it.
+fn routed_hop(queue: &Queue, envelope: &Envelope, recipient: &Recipient) -> Option<NextHop> {
+    let Some(outgoing) = envelope.outgoing() else {
+        return next_hop_for(queue, recipient, envelope.tls_request());
+    };
+    let domain = recipient.address.domain();
+    let route = match route_of(queue, envelope, domain) {
+        Some((_, entry)) => Some(entry.route.as_ref()?),
+        None => None,
+    };
+    let mut target = next_hop_under(route, domain, envelope.tls_request(), LimitShare::of(queue));
+    if matches!(target.source, HostSource::Mx(_)) {
+        (target.guarded, target.may_be_self) = (true, is_routed(queue, domain));
+        target.destination.extend([GUARDED_LABEL, if target.may_be_self { "/inward" } else { "" }]);
+    }
+    // Each customer has its own turn and connections, unless the operator bounds their sum.
+    if route.is_none_or(|route| route.limits.connections.or(route.limits.messages_per_hour).is_none()) {
+        target.destination.extend(["/customer=", &outgoing.account.customer]);
+    }
+    Some(target)
 }
 
 /// Whether an operator has said where a domain's mail goes, by its own name or that of a parent.
@@ -149,7 +185,9 @@ pub fn is_routed(queue: &Queue, domain: &str) -> bool {
 /// addressed.
 pub fn is_backscatter(queue: &Queue, envelope: &Envelope, number: u16) -> bool {
     let is_unknown = |to: &Recipient| !is_routed(queue, to.address.domain());
-    envelope.is_dsn(number) && envelope.recipients.get(number as usize).is_some_and(is_unknown)
+    envelope.is_dsn(number)
+        && envelope.outgoing().is_none()
+        && envelope.recipients.get(number as usize).is_some_and(is_unknown)
 }
 
 /// True if the fleet does not let this cluster deliver the message.
@@ -170,9 +208,10 @@ pub fn next_hop_of(queue: &Queue, message: &Message, number: u16) -> Option<Next
     let envelope = &message.envelope;
     let is_free = || !is_held_by_operator(queue, envelope, number) && !is_held_by_custody(queue, message);
     let recipient = envelope.recipients.get(number as usize).filter(|_| is_free())?;
-    let mut target = next_hop_for(queue, recipient, envelope.tls_request())?;
+    let mut target = routed_hop(queue, envelope, recipient)?;
     let has_null_sender = envelope.sender.0.is_none();
     if (has_null_sender || envelope.extensions.guarded)
+        && envelope.outgoing().is_none()
         && matches!(target.source, HostSource::Mx(_))
         && !is_routed(queue, recipient.address.domain())
     {
@@ -222,14 +261,14 @@ pub fn unsettled_under<'a>(
 ) -> impl Iterator<Item = u16> + 'a {
     message.unsettled().filter(move |n| {
         let domain = message.envelope.recipients[*n as usize].address.domain();
-        queue.route(domain).is_some_and(|(found, _)| found == name)
+        route_of(queue, &message.envelope, domain).is_some_and(|(found, _)| found == name)
     })
 }
 
 /// For how long mail waits for one of its recipients, ms.
 pub fn lifetime_ms(queue: &Queue, envelope: &Envelope, number: u16, lifetimes: Lifetimes) -> u64 {
     let domain = envelope.recipients[number as usize].address.domain();
-    let route = queue.route(domain).and_then(|(_, entry)| entry.route.as_ref());
+    let route = route_of(queue, envelope, domain).and_then(|(_, entry)| entry.route.as_ref());
     let lifetime = route.and_then(|route| route.lifetime_ms).unwrap_or(lifetimes.mail);
     match is_backscatter(queue, envelope, number) {
         true => lifetime.min(lifetimes.notices),
@@ -249,12 +288,12 @@ pub fn is_too_old(
     let lifetime = lifetime_ms(queue, &message.envelope, number, lifetimes);
     let domain = recipient.address.domain();
     let released_at = message.envelope.extensions.hold.as_ref().and_then(|hold| hold.released_at);
-    let routed_at = queue.route(domain).map(|(_, entry)| entry.since);
+    let routed_at = route_of(queue, &message.envelope, domain).map(|(_, entry)| entry.since);
     let adopted_at = message.custody().and_then(|custody| custody.adopted_ms).map(ClusterTime);
     let since = routed_at.max(released_at).max(adopted_at).max(queue.pauses().resumed_at(domain));
     is_expired(message.born(), lifetime, now)
         && !is_held_by_custody(queue, message)
-        && next_hop_for(queue, recipient, TlsRequest::None).is_some()
+        && routed_hop(queue, &message.envelope, recipient).is_some()
         && !is_held_by_operator(queue, &message.envelope, number)
         && since.is_none_or(|since| is_expired(since, lifetime.min(GRACE_MS), now))
 }

@@ -6,7 +6,7 @@
 //! | `log.rs` | mail log lines |
 //! | `notify.rs` | makes or suppresses a DSN |
 //! | `settle.rs` | commits results to the Raft log |
-//! | `test_mail.rs` | replicates the attempts at customers' test mails |
+//! | `panel_mail.rs` | replicates the attempts at customers' test mails, and bounced invitations |
 //! | `evidence.rs` | replicates what last happened to each customer's domain |
 //! | `record_change.rs` | the log entry of those two |
 //! | `dsn_tracker.rs` | the leader's in-memory state about DSNs |
@@ -19,7 +19,7 @@ pub(crate) mod dsn_tracker;
 pub(crate) mod evidence;
 pub(crate) mod log;
 pub(crate) mod notify;
+mod panel_mail;
 pub(crate) mod record;
 mod record_change;
 pub(crate) mod settle;
-mod test_mail;

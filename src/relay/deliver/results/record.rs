@@ -14,8 +14,8 @@ use super::dsn_tracker::DsnTracker;
 use super::evidence::{EvidenceKeeper, Observer};
 use super::log::log_results;
 use super::notify::Notifier;
+use super::panel_mail;
 use super::settle::{Settlement, Settler};
-use super::test_mail;
 use crate::clock;
 use crate::deliver::attempt::{AttemptResult, AttemptSource};
 use crate::deliver::client::transaction_end::Findings;
@@ -95,9 +95,10 @@ impl Results {
         term: Term,
     ) {
         log_results(&self.context.log, message, &results, source, None);
-        if let Some(result) = results.first().filter(|result| test_mail::may_concern(message, result, source))
+        if let Some(result) =
+            results.first().filter(|result| panel_mail::may_concern(message, result, source))
         {
-            test_mail::note(&self.context, &self.notifier, message, result, source).await;
+            panel_mail::note(&self.context, &self.notifier, message, result, source).await;
         }
         self.settle_and_notify(message, results, source, term).await;
     }

@@ -31,8 +31,11 @@ const QUEUE_MAX: usize = 4096;
 /// Longest reply that is kept of a destination, octets: with one for each recipient a message still
 /// fits into its row.
 const REPLY_BYTES_MAX: usize = 500;
-const _: () =
-    assert!(RECIPIENT_BYTES_MAX + RECIPIENTS_MAX * (REPLY_BYTES_MAX + 32) < COMMAND_BYTES_MAX - 4096);
+/// Room for the rest of a row, with our fields in its prefix.
+const OTHER_BYTES_MAX: usize = 32 << 10;
+const _: () = assert!(
+    RECIPIENT_BYTES_MAX + RECIPIENTS_MAX * (REPLY_BYTES_MAX + 32) < COMMAND_BYTES_MAX - OTHER_BYTES_MAX
+);
 /// Timeout of one proposal.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 

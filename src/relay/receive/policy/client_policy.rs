@@ -7,6 +7,8 @@
 //! | it has logged in, by AUTH or XCLIENT | `users`, `xclient_from` | `Session::may_relay` |
 //!
 //! Other clients reach routed domains only, and must pass `check_untrusted`.
+//!
+//! At a listener for customers nobody may relay. A sender that passes there reaches any domain.
 
 use holdfast_core::queue::settings::DmarcAction;
 use holdfast_core::queue::{drill_domain, feature_level};
@@ -22,6 +24,7 @@ use crate::receive::context::ListenerContext;
 use crate::receive::inspection::action_of;
 use crate::receive::intake::Intake;
 use crate::receive::session::SessionPolicy;
+use crate::tenancy::sending::denial::Denial;
 
 /// Answers a session's policy questions from the listener's settings and the queue's tables.
 pub(crate) struct ClientPolicy<'a> {
@@ -30,6 +33,24 @@ pub(crate) struct ClientPolicy<'a> {
 }
 
 impl ClientPolicy<'_> {
+    /// Checks a recipient of a customer's outgoing mail. No route is read, so none is revealed.
+    fn check_outgoing(&self, mailbox: &Mailbox) -> Result<(), RejectReason> {
+        let domain = mailbox.domain();
+        if domain.starts_with('[') || !domain.contains('.') {
+            return Err(RejectReason::NoDomain);
+        }
+        if drill_domain::is_reserved(domain) || recipient_policy::has_embedded_route(mailbox.local()) {
+            return Err(RejectReason::Relaying);
+        }
+        self.check_room()
+    }
+
+    /// Keeps the last part of the queue for clients that may relay.
+    fn check_room(&self) -> Result<(), RejectReason> {
+        let has_room = self.context.intake.queue().totals().messages < self.context.untrusted_messages_max;
+        has_room.then_some(()).ok_or(RejectReason::Full)
+    }
+
     /// Checks a routed recipient of a client that may not relay.
     fn check_untrusted(
         &self,
@@ -67,6 +88,22 @@ impl SessionPolicy for ClientPolicy<'_> {
         self.client.may_relay(self.context)
     }
 
+    fn is_for_customers(&self) -> bool {
+        self.context.smarthost.is_some()
+    }
+
+    fn sender(&self, sender: &ReversePath, user: Option<&str>) -> Result<usize, Reply> {
+        let Some(smarthost) = &self.context.smarthost else { return Ok(usize::MAX) };
+        let sender = sender.0.as_ref().map(ToString::to_string);
+        smarthost.admit_sender(self.client.applicant(user), sender.as_deref()).map_err(|denial| {
+            match (denial, self.client.cloud) {
+                // The client may be a cloud's, about which DNS was silent.
+                (Denial::Unknown, Some(Err(unsure))) => unsure.reply(),
+                _ => denial.reply(),
+            }
+        })
+    }
+
     fn has_route(&self, domain: &str) -> bool {
         let queue = self.context.intake.queue();
         queue.route(domain).is_some_and(|(_, entry)| entry.route.is_some())
@@ -80,6 +117,9 @@ impl SessionPolicy for ClientPolicy<'_> {
     ) -> Result<RelayRight, RejectReason> {
         if drill_domain::is_forbidden(mailbox) {
             return Err(RejectReason::Relaying);
+        }
+        if self.is_for_customers() {
+            return self.check_outgoing(mailbox).map(|()| RelayRight::Anywhere);
         }
         // Read before the lookup and checked after it, because this process may be paused in
         // between while a route is added.
@@ -109,15 +149,18 @@ impl SessionPolicy for ClientPolicy<'_> {
         let right = recipient_policy::recipient(may_relay, facts)?;
         if !may_relay {
             self.check_untrusted(sender, mailbox, wishes)?;
-            if self.context.intake.queue().totals().messages >= self.context.untrusted_messages_max {
-                return Err(RejectReason::Full);
-            }
+            self.check_room()?;
         }
         Ok(right)
     }
 
     fn may_share_transaction(&self, domains: [&str; 2]) -> bool {
-        let queue = self.context.inspector.as_ref().map(|_| self.context.intake.queue());
+        let queue = self
+            .context
+            .inspector
+            .as_ref()
+            .filter(|_| !self.is_for_customers())
+            .map(|_| self.context.intake.queue());
         queue
             .is_none_or(|queue| domains.iter().all(|domain| action_of(&queue, domain) != DmarcAction::Follow))
     }

@@ -20,6 +20,8 @@ pub enum RejectReason {
     Relaying,
     /// 550 5.1.1: the list of its domain lacks it.
     NoMailbox,
+    /// 550 5.1.3: a customer's recipient has an address literal or a bare host name.
+    NoDomain,
     /// 554 5.7.1: a block list has the client, for this reason.
     Blocked(Arc<str>),
     /// 530 5.7.0: its domain requires TLS of senders.

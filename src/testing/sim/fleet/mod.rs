@@ -112,6 +112,12 @@ fn p2_the_250_waits_for_a_second_datacenter() {
     assert!(summary.accepted > 20, "{summary}");
 }
 
+/// A cluster that thaws has heard no keeper for long, and must ask them before it stands alone.
+#[test]
+fn p2_a_cluster_that_was_frozen_does_not_stand_alone() {
+    seeded(29, || run(29, |world| vec![(Episode::Freeze, world.chance.below(3))])).unwrap();
+}
+
 /// The far keeper gets pieces after their message's drop, and must still erase them.
 #[test]
 fn p3_late_pieces_are_erased_at_a_keeper() {

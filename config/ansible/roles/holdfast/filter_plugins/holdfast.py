@@ -35,6 +35,7 @@ RELOADABLE = (
     "panel.private_networks",
     "panel.proxy_from",
     "panel.sender",
+    "panel.smarthost",
     "panel.tls_",
     "panel.url",
     "pki.",

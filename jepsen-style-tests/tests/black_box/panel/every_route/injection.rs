@@ -176,6 +176,7 @@ fn stored_faults(world: &World, rows: &[Row]) -> Vec<String> {
 fn mail_faults(World { panel, .. }: &World) -> Vec<String> {
     let (tenant, test_mails) = (panel.customer(MARKUP, "hostile.example"), panel.mails("sales").len());
     furnish(panel, &tenant);
+    panel.furnish_sending(&tenant);
     panel.mailbox_user("info@hostile.example");
     wait_for("the test mail", PATIENCE, || panel.mails("sales").len() > test_mails);
     let mails: Vec<_> = panel.server.taken().iter().map(|taken| Mail::parse(&taken.octets)).collect();

@@ -9,7 +9,8 @@ use super::table::{Row, Values, rows};
 use super::world::{World, furnish};
 
 /// Placeholders that name an object within a customer or staff.
-const OWNED: [&str; 5] = ["domain", "person", "key", "mail", "session"];
+const OWNED: [&str; 8] =
+    ["domain", "person", "key", "mail", "session", "selector", "credential", "suspension"];
 /// Placeholders for what is public, a secret in itself, or a name within a domain.
 const UNOWNED: [&str; 3] = ["ip", "token", "mailbox"];
 
@@ -17,8 +18,11 @@ const UNOWNED: [&str; 3] = ["ip", "token", "mailbox"];
 fn the_objects_of_others_are_absent_on_every_route() {
     let world = World::start("MADsr");
     let World { panel, tenant, .. } = &world;
-    let other = furnish(panel, &panel.customer("Other", "other.example"));
-    let restricted = furnish(panel, &panel.restricted_customer("Restricted", "restricted.example"));
+    let [other, restricted] = [
+        panel.customer("Other", "other.example"),
+        panel.restricted_customer("Restricted", "restricted.example"),
+    ]
+    .map(|it| Values::from_iter(furnish(panel, &it).into_iter().chain(panel.furnish_sending(&it))));
     panel.domain(tenant, "sibling.example");
     let [mailbox, admin, domain_admin, support, superuser] =
         ['M', 'A', 'D', 's', 'r'].map(|it| world.caller(it));

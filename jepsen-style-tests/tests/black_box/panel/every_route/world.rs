@@ -24,11 +24,12 @@ pub struct World {
 impl World {
     /// Starts a cluster with the callers of these columns. `A` must come before `Q` and `D`.
     pub fn start(columns: &str) -> World {
-        let panel = Panel::start_with(&|id, text| {
+        let panel = Panel::start_smarthost_with(&|id, text| {
             text.replace("[delivery]\n", &format!("[delivery]\npublic_addresses = [\"192.0.2.{id}\"]\n"))
         });
         let tenant = panel.customer("Acme", "acme.example");
         let mut own = furnish(&panel, &tenant);
+        own.extend(panel.furnish_sending(&tenant));
         let date = Command::new("date").args(["-d", "60 days", "+%F"]).output().unwrap().stdout;
         own.insert("date", String::from_utf8(date).unwrap().trim().into());
         own.insert("ip", new_ip(&panel, &own["date"]));
@@ -76,6 +77,9 @@ impl World {
             "domain" => {
                 panel.api().post(&format!("{}/domains", tenant.path), json!({ "name": domain })).assert_ok();
                 vec![("domain", domain)]
+            }
+            "credential" => {
+                vec![("credential", panel.credential(tenant, json!({ "domains": [tenant.domain] })).user)]
             }
             "account" => {
                 let person = panel.person(tenant, &name, "customer_admin", &[]);

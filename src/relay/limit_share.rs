@@ -1,4 +1,4 @@
-//! Pure. Divides a route's limits among the clusters of a fleet that deliver mail.
+//! Pure. Divides limits among the clusters of a fleet that deliver mail.
 
 use std::num::NonZeroU32;
 
@@ -26,13 +26,15 @@ impl LimitShare {
         share
     }
 
-    /// Returns this cluster's limits. Each is at least 1, or its mail would never leave.
-    pub(super) fn divide(self, limits: RouteLimits) -> RouteLimits {
+    /// Returns this cluster's part of `all`, which is 0 only if `all` is.
+    pub(crate) fn part(self, all: u32) -> u32 {
         let clusters = self.others + 1;
-        let part = |all: NonZeroU32| {
-            let part = all.get() / clusters + u32::from(self.before < all.get() % clusters);
-            NonZeroU32::new(part).unwrap_or(NonZeroU32::MIN)
-        };
+        (all / clusters + u32::from(self.before < all % clusters)).max(all.min(1))
+    }
+
+    /// Returns this cluster's limits. Each is at least 1, or its mail would never leave.
+    pub(crate) fn divide(self, limits: RouteLimits) -> RouteLimits {
+        let part = |all: NonZeroU32| NonZeroU32::new(self.part(all.get())).unwrap_or(NonZeroU32::MIN);
         let (connections, messages_per_hour) =
             (limits.connections.map(part), limits.messages_per_hour.map(part));
         RouteLimits { connections, messages_per_hour, ..limits }

@@ -1,4 +1,4 @@
-//! Replicates the attempts at customers' test mails, so that every node can show their way.
+//! Replicates the attempts at customers' test mails, and the bounces of invitations, for the panel.
 //!
 //! An attempt is noted before its result is settled. A leader that dies in between leaves the mail
 //! queued, so the next leader's attempt is noted instead.
@@ -17,6 +17,7 @@ use crate::deliver::attempt::{AttemptResult, AttemptSource};
 use crate::deliver::context::DeliveryContext;
 use crate::maillog::sanitize;
 use crate::sync::lock;
+use crate::tenancy::invitation;
 use crate::tenancy::test_mail::{Attempt, TestMailState, exist_for, note_attempt};
 
 /// Longest delay of a settlement.
@@ -28,10 +29,11 @@ const REPLY_CHARS_MAX: usize = 400;
 
 /// True if the result may concern a test mail: it is for the panel's mail, or no host was reached.
 pub(super) fn may_concern(message: &Message, result: &AttemptResult, source: &AttemptSource) -> bool {
-    message.envelope.extensions.guarded || (source.host.is_none() && result.is_deferred())
+    message.envelope.outgoing().is_none()
+        && (message.envelope.extensions.guarded || (source.host.is_none() && result.is_deferred()))
 }
 
-/// Notes `result` for the test mails that it concerns.
+/// Notes `result` for the test mails or the invitation that it concerns.
 pub(super) fn note<'a>(
     context: &'a DeliveryContext,
     notifier: &'a Notifier,
@@ -41,12 +43,16 @@ pub(super) fn note<'a>(
 ) -> BoxFuture<'a, ()> {
     Box::pin(async move {
         let domain = message.envelope.recipients[result.recipient as usize].address.domain();
-        if !exist_for(&lock(&context.queue), domain) {
+        let is_bounce = result.status == DeliveryStatus::Failed && message.envelope.sender.0.is_some();
+        if !is_bounce && !exist_for(&lock(&context.queue), domain) {
             return;
         }
         let (attempt, deadline) = (attempt(context.cluster.id(), result, source), clock::after(NOTE_TIMEOUT));
         for _ in 0..PROPOSALS_MAX {
             let Some(change) = record_change::prepare(context, notifier.new_id(), &mut |tx| {
+                if is_bounce {
+                    invitation::note_bounce(tx, message)?;
+                }
                 note_attempt(tx, domain, message, &attempt)
             }) else {
                 return;
@@ -55,7 +61,7 @@ pub(super) fn note<'a>(
                 return;
             }
         }
-        tracing::info!(id = %message.id, "an attempt at a test mail was not recorded");
+        tracing::info!(id = %message.id, "an attempt at a test mail or an invitation was not recorded");
     })
 }
 

@@ -1,0 +1,108 @@
+//! Outgoing mail, keys and credentials outlive a datacenter, a cluster and a version.
+
+use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup};
+use jepsen_style_tests::kept;
+use jepsen_style_tests::panel::Panel;
+use jepsen_style_tests::panel::smarthost::{self, KEY_FILE, Login, WRAPPING_KEY};
+use jepsen_style_tests::peers::zone_server::ZoneServer;
+use jepsen_style_tests::tools::{secret, wait_for};
+use serde_json::{Value, json};
+
+use super::{ANN, Dkimpy, Sender, arrived, assert_refused, catch_up, said};
+
+const SUSPENDED: &str = "450 4.7.1 This sender is suspended";
+
+#[test]
+fn p1_signed_mail_and_a_suspension_outlive_their_datacenter() {
+    let Some(dkimpy) = Dkimpy::find() else { return };
+    let dir = tempfile::tempdir().unwrap();
+    let key_file = dir.path().join(KEY_FILE);
+    secret(&key_file, WRAPPING_KEY);
+    let edit = move |_: &str, _, text: String| {
+        smarthost::node_file(&text).replace(KEY_FILE, key_file.to_str().unwrap())
+    };
+    let mut fleet = Fleet::start_with(Setup::new(&["la", "lv"]).with_panel().with_edit(edit));
+    let panel = fleet.panel();
+    panel.nodes.route("*", panel.server.address());
+    panel.server.set_refusal("RCPT TO:<waits", Some("450 4.2.0 later"));
+    let Sender { tenant, login, record } = Sender::new(panel, "acme");
+    panel.administrator(&tenant);
+    let (replica, limits) =
+        (panel.api().on(fleet.number("lv", 1)), format!("{}/sending-limits", tenant.path));
+    panel.limit(&tenant, json!({ "sender_per_hour": 10 }));
+    wait_for("the replica", PATIENCE, || replica.get(&limits).json()["sender_per_hour"] == 10);
+    let [mut at_la, mut at_lv] = ["la", "lv"].map(|name| login.connect(fleet.nodes(name), 1));
+    at_lv.send_as("colleague@acme.example", "waits-patient@far.example").unwrap();
+    at_la.send_as(ANN, "waits-victim@far.example").unwrap();
+    let passed = (0..10).take_while(|_| at_lv.send_as(ANN, "waits-victim@far.example").is_ok()).count();
+    assert_eq!(passed, 5, "each datacenter has half of the limit");
+    let suspension = format!("{}/suspensions/{}", tenant.path, panel.wait_suspension(&tenant));
+    assert_refused(at_la.send_as(ANN, "bob@far.example"), SUSPENDED);
+    wait_for("the count of both", PATIENCE, || replica.get(&suspension).json()["waiting"] == 6);
+    assert_eq!(replica.get(&format!("{}/sending", tenant.domain_path)).json()["recipients_this_day"], 7);
+    replica.post(&format!("{suspension}/remove-mail"), Value::Null).assert_ok();
+    wait_for("the removal in both", PATIENCE, || panel.api().get(&suspension).json()["waiting"] == 0);
+    fleet.wait_status("la", "la", |line| line["copies"] == 1);
+
+    fleet.burn("lv");
+    fleet.take_over("la", "lv");
+    let panel = fleet.panel();
+    panel.server.set_refusal("RCPT TO:<waits", None);
+    assert!(dkimpy.accepts(&record, arrived(panel, "waits-patient").as_bytes()));
+    fleet.wait_drained();
+    assert_eq!(["waits-victim", &tenant.administrator].map(|to| panel.mails(to).len()), [0, 2]);
+}
+
+#[test]
+fn p1_a_backup_restores_keys_credentials_and_suspensions() {
+    let Some(dkimpy) = Dkimpy::find() else { return };
+    let mut panel = Panel::start_smarthost();
+    let Sender { tenant, login, record } = Sender::new(&panel, "acme");
+    panel.limit(&tenant, json!({ "sender_per_hour": 1 }));
+    login.connect(&panel.nodes, 1).send_as(ANN, "before@far.example").unwrap();
+    panel.wait_suspension(&tenant);
+    panel.nodes.wait_drained(PATIENCE);
+    let file = panel.nodes.dir().join("all.backup").display().to_string();
+    println!("{}", said(&panel, &format!("backup {file}")));
+    panel.nodes.kill_all();
+    for id in 1..=3 {
+        std::fs::remove_dir_all(panel.nodes.data(id)).unwrap();
+        panel.nodes.start(id);
+    }
+    panel.nodes.wait_healthy();
+    panel.nodes.wait_level(16);
+    println!("{}", said(&panel, &format!("restore {file} --yes")));
+    catch_up(&panel);
+    assert_goes_on(&panel, &dkimpy, &login, &record);
+}
+
+/// `examples/keep_sending.rs` has written the archive.
+#[test]
+fn p1_the_directories_of_level_16_open() {
+    let Some(dkimpy) = Dkimpy::find().filter(|_| kept::can_be_opened()) else { return };
+    let dns = ZoneServer::start();
+    let (nodes, files) = kept::unpack("feature-16", dns.address());
+    let facts: Value =
+        serde_json::from_slice(&std::fs::read(files.path().join("sending.json")).unwrap()).unwrap();
+    let [user, password, name, value, id] =
+        ["user", "password", "name", "value", "id"].map(|it| facts[it].as_str().unwrap().to_string());
+    dns.set(&name, "TXT", &[&value]);
+    let panel = Panel::start_archived_smarthost(nodes, dns);
+    panel.nodes.wait_healthy();
+    assert!(said(&panel, &format!("trace {id}")).contains(&format!("credential={user}, signed={name}")));
+    assert!(said(&panel, "sending list").contains("192.0.2.7"));
+    let record = (name, value);
+    assert_goes_on(&panel, &dkimpy, &Login { user, password }, &record);
+    assert!(dkimpy.accepts(&record, arrived(&panel, "logged").as_bytes()));
+}
+
+/// Checks that Ann is still suspended, that her mail leaves, and that the same key signs new mail.
+fn assert_goes_on(panel: &Panel, dkimpy: &Dkimpy, login: &Login, record: &(String, String)) {
+    let mut client = login.connect(&panel.nodes, 1);
+    assert_refused(client.send_as(ANN, "bob@far.example"), SUSPENDED);
+    client.send_as("colleague@acme.example", "after@far.example").unwrap();
+    panel.server.set_down(false);
+    for to in ["before", "after"] {
+        assert!(dkimpy.accepts(record, arrived(panel, to).as_bytes()), "{to}");
+    }
+}

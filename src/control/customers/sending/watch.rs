@@ -1,0 +1,123 @@
+//! The rounds of the primary's leader: reached limits, mail to administrators, and DNS records.
+//!
+//! | a domain's keys | its records are checked |
+//! | --- | --- |
+//! | one is pending, or lacks its record | after a tenth of that time: from 5 s to an hour |
+//! | any other | daily, at a new leader, and when our addresses change |
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::{StreamExt, stream};
+use holdfast_cluster::LogIndex;
+use holdfast_relay::clock;
+use holdfast_relay::sync::lock;
+use holdfast_relay::tenancy::dkim_keys::{DkimKeys, KeyState};
+use holdfast_relay::tenancy::domain::Domain;
+use holdfast_relay::tenancy::kind::Kind;
+use holdfast_relay::tenancy::sending::suspension::Suspension;
+use holdfast_relay::tenancy::{CustomerId, ServiceError, ServiceResult, outbox};
+
+use crate::customers::context::Service;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const DAY: Duration = Duration::from_secs(86_400);
+/// Pause after a check that failed, or that DNS did not answer.
+const RETRY_PAUSE: Duration = Duration::from_secs(600);
+/// Domains that one round looks at, and those that are checked at the same time.
+const ROUND_DOMAINS: usize = 200;
+const CHECKS_AT_ONCE: usize = 8;
+/// Most mails of one round.
+const MAILS_MAX: usize = 100;
+
+/// For each record of keys, its version at the last check and the time of the next.
+type Schedule = BTreeMap<String, (LogIndex, Instant)>;
+
+impl Service {
+    /// Makes the rounds while this node leads the primary, and takes outgoing mail. Never ends.
+    pub async fn watch_sending(self: Arc<Self>) {
+        let limits = async {
+            loop {
+                if self.next_round().await
+                    && let Err(why) = Box::pin(self.tell_excesses()).await
+                {
+                    tracing::debug!("a reached limit is not told yet: {why}");
+                }
+            }
+        };
+        // Silent name servers must not delay a suspension.
+        let records = async {
+            let (mut schedule, mut after, mut addresses) = (Schedule::new(), None, None);
+            loop {
+                let present = self.next_round().await.then(|| self.sending_addresses());
+                if std::mem::replace(&mut addresses, present) != addresses {
+                    schedule.clear();
+                }
+                if addresses.is_some() {
+                    after = Box::pin(self.check_due(&mut schedule, after)).await;
+                }
+            }
+        };
+        futures_util::future::join(limits, records).await;
+    }
+
+    /// Waits for the next round. Returns true if it is this node's.
+    async fn next_round(&self) -> bool {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        self.settings().offer.is_some()
+            && self.operations.cluster.leading().is_some()
+            && self.operations.shared_settings().check_primary().is_ok()
+    }
+
+    async fn tell_excesses(&self) -> ServiceResult<()> {
+        for (excess, left_s) in self.operations.untold_excesses().await {
+            self.commit(|tx| Suspension::begin(tx, &excess, left_s, &self.settings().url)).await?;
+        }
+        for _ in 0..MAILS_MAX {
+            if self.read(|view| Ok(outbox::is_empty(view)))? {
+                break;
+            }
+            self.commit(outbox::send_next).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks the due domains among those after the record `after`. Returns the place to go on from.
+    async fn check_due(&self, schedule: &mut Schedule, after: Option<String>) -> Option<String> {
+        let (prefix, now) = (Kind::Dkim.key(""), clock::now());
+        let mut page: Vec<(String, LogIndex)> = {
+            let queue = lock(&self.operations.queue);
+            let records = queue.records().range(&prefix, after.as_deref()).take(ROUND_DOMAINS);
+            records.map(|(key, record)| (key.into(), record.changed_by)).collect()
+        };
+        let next = page.get(ROUND_DOMAINS - 1).map(|(key, _)| key.clone());
+        schedule.retain(|_, (_, due)| now < *due);
+        page.retain(|(key, version)| schedule.get(key).is_none_or(|(checked, _)| checked != version));
+        let start = prefix.len();
+        let check = |(key, version): (String, LogIndex)| async move {
+            let pause = self.check_one(&key[start..]).await.unwrap_or(RETRY_PAUSE);
+            (key, (version, clock::after(pause)))
+        };
+        schedule
+            .extend(stream::iter(page).map(check).buffer_unordered(CHECKS_AT_ONCE).collect::<Vec<_>>().await);
+        next
+    }
+
+    /// Checks the domain `CUSTOMER/NAME`, and returns the pause until its next check.
+    async fn check_one(&self, place: &str) -> ServiceResult<Duration> {
+        let (customer, name) = place.split_once('/').unwrap_or_default();
+        // The service's own keys have no customer.
+        let Some(customer) = CustomerId::parse(customer) else { return Ok(DAY) };
+        let claim =
+            self.read(|view| view.get(&Domain::key(&customer, name)))?.ok_or(ServiceError::NotFound)?;
+        let is_answered = self.check_sending(&claim).await?.records.iter().all(|it| it.passed().is_some());
+        let keys = self.read(|view| view.get(&DkimKeys::of_customer(&customer, name)))?.unwrap_or_default();
+        let pending_since = keys.find(KeyState::Pending).map(|key| key.since);
+        Ok(match pending_since.max(keys.find(KeyState::Active).and_then(|key| key.missing_since)) {
+            Some(since) => Duration::from_secs((clock::unix_s().saturating_sub(since.0) / 10).clamp(5, 3600)),
+            None if is_answered => DAY,
+            None => RETRY_PAUSE,
+        })
+    }
+}

@@ -1,0 +1,150 @@
+//! Admits customers' logins and senders. Rights are read at each MAIL and each final dot, so a
+//! revocation reaches open connections.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use holdfast_authentication::spf;
+use holdfast_authentication::verdict::Verdict;
+use holdfast_core::queue::feature_level;
+use holdfast_core::queue::tables::sending::Refusal;
+use holdfast_core::smtp::auth::Credentials;
+
+use super::refusals::Refusals;
+use crate::clock;
+use crate::config::{Cloud, Config};
+use crate::counters::Counters;
+use crate::dns::sender_records::SenderRecords;
+use crate::fleet::settings::word;
+use crate::receive::intake::Intake;
+use crate::signing::Signing;
+use crate::tenancy::sending::credential::SendingCredential;
+use crate::tenancy::sending::denial::Denial;
+use crate::tenancy::sending::grant::{Applicant, Rights, domain_of};
+use crate::tenancy::{View, secret};
+
+/// The means that all listeners for customers share.
+pub struct Smarthost {
+    pub(super) signing: Signing,
+    pub(super) records: SenderRecords,
+    pub(super) intake: Arc<Intake>,
+    clouds: Vec<Cloud>,
+    counters: Arc<Counters>,
+    refusals: Arc<Refusals>,
+}
+
+impl Smarthost {
+    /// Creates it from the node file.
+    ///
+    /// # Errors
+    /// If the resolver cannot be built.
+    pub fn new(
+        config: &Config,
+        signing: Signing,
+        intake: Arc<Intake>,
+        counters: Arc<Counters>,
+        refusals: Arc<Refusals>,
+    ) -> anyhow::Result<Smarthost> {
+        let (records, clouds) = (SenderRecords::new(&config.dns)?, config.authentication.clouds.clone());
+        Ok(Smarthost { signing, records, intake, clouds, counters, refusals })
+    }
+
+    /// Finds the enabled cloud that lists `client`.
+    pub(crate) async fn cloud_of(&self, client: IpAddr) -> Result<Option<Cloud>, Denial> {
+        let (dns, mut found) = (self.records.begin(), Ok(None));
+        for cloud in &self.clouds {
+            for helo in cloud.spf_domains() {
+                match spf::check(&dns, spf::Query { client, helo, sender: "" }).await.verdict {
+                    Verdict::Pass => return Ok(Some(*cloud)),
+                    Verdict::TempError => found = Err(Denial::Unsure),
+                    _ => {}
+                }
+            }
+        }
+        found
+    }
+
+    /// Verifies a login. Returns `None` if this node may lack it.
+    pub(crate) fn verify(
+        &self,
+        Credentials { name, password }: &Credentials,
+        address: Option<IpAddr>,
+    ) -> Option<bool> {
+        let (applicant, hash) =
+            (Applicant { user: Some(name), address, cloud: None, tenant: None }, secret::hash(password));
+        let is_right = |rights: &Rights<'_>| {
+            rights.credential.secret_hash.as_ref().is_some_and(|it| secret::equal(it, &hash))
+        };
+        match self
+            .decide(applicant, None, |rights| is_right(rights).then_some(()).ok_or(Denial::WrongPassword))
+        {
+            Err(Denial::Unsure) => None,
+            verified => Some(verified.is_ok()),
+        }
+    }
+
+    /// Checks an envelope sender, and returns how many recipients it may name.
+    pub(crate) fn admit_sender(
+        &self,
+        applicant: Applicant<'_>,
+        sender: Option<&str>,
+    ) -> Result<usize, Denial> {
+        let room =
+            |rights: &Rights<'_>| sender.map_or(Ok(usize::MAX), |sender| Ok(rights.sender(sender, 1)?.1));
+        self.decide(applicant, sender, room)
+    }
+
+    /// Runs `rule` with the rights of the applicant's credential, and notes a refusal.
+    pub(super) fn decide<T>(
+        &self,
+        applicant: Applicant<'_>,
+        sender: Option<&str>,
+        rule: impl FnOnce(&Rights<'_>) -> Result<T, Denial>,
+    ) -> Result<T, Denial> {
+        // Read before the records and checked after them, because the process may pause in between.
+        let (complete, word) = (self.intake.complete_as_of(), self.intake.shared_settings().word());
+        let (is_current, queue) = (self.intake.is_current(), self.intake.queue());
+        let view = &View::new(&queue, clock::wall());
+        let credential = match is_current && queue.level() >= feature_level::SENDING && !queue.is_restoring()
+        {
+            true => applicant.credential(view, sender.map(domain_of)),
+            false => Err(Denial::Unsure),
+        };
+        let result = credential.as_ref().map_err(|denial| *denial).and_then(|credential| {
+            applicant.check(view, credential)?;
+            rule(&Rights { view, credential, service_domain: &self.signing.domain })
+        });
+        result.map_err(|denial| {
+            // A cluster that lost its disks has no records at all.
+            let is_complete = Intake::is_recent(complete)
+                && word::is_complete(&queue, word)
+                && !(queue.is_blank() && credential.is_err());
+            let rests_on_absence =
+                matches!(denial, Denial::Unknown | Denial::ForeignSender | Denial::ForeignAuthor);
+            let denial = if rests_on_absence && !is_complete { Denial::Unsure } else { denial };
+            self.note(denial, credential.as_ref().ok(), applicant, sender);
+            denial
+        })
+    }
+
+    /// Counts a refusal, and shows it to the customer of `credential`.
+    pub(super) fn note(
+        &self,
+        denial: Denial,
+        credential: Option<&SendingCredential>,
+        applicant: Applicant<'_>,
+        sender: Option<&str>,
+    ) {
+        self.counters.count_denial(denial);
+        let (Some(credential), reply) = (credential, denial.reply()) else { return };
+        let refusal = Refusal {
+            credential: credential.id.to_string(),
+            sender: sender.unwrap_or_default().into(),
+            reply: format!("{} {}", reply.code(), reply.text()),
+            client: applicant.address.map_or("unknown".into(), |address| address.to_canonical().to_string()),
+            unix_s: clock::unix_s(),
+            times: 1,
+        };
+        self.refusals.add(credential.customer.as_str(), refusal);
+    }
+}

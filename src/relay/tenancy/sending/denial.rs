@@ -1,0 +1,119 @@
+//! Pure. The reasons for refusing a customer's outgoing mail or login, and their replies.
+//!
+//! A reply is temporary if the customer can mend its cause while the mail waits at its server.
+
+use holdfast_core::queue::outgoing::Limit;
+use holdfast_core::smtp::reply::Reply;
+
+use crate::tenancy::error::ServiceError;
+
+/// A reason.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Denial {
+    /// The client has no credential, or none for the sender's domain.
+    Unknown,
+    /// The password is wrong.
+    WrongPassword,
+    /// The credential has reached its end.
+    Expired,
+    /// The login is limited to other networks.
+    WrongNetwork,
+    /// Staff have not approved the network.
+    Unapproved,
+    /// The envelope sender is not in the credential's proven domains.
+    ForeignSender,
+    /// The author is not in them, and the mail is no permitted forwarding.
+    ForeignAuthor,
+    /// The header has no From with exactly one address.
+    NoAuthor,
+    /// A cloud's mail lacks the tenant's id, or a recent signature of its domain.
+    NotOfTenant,
+    /// The domain has no active DKIM key.
+    NoKey,
+    /// DNS has lacked the active key's record for days.
+    KeyUnpublished,
+    /// The sender waits for an administrator.
+    Suspended,
+    /// This limit leaves no room.
+    OverLimit(Limit),
+    /// This node cannot open the domain's key.
+    CannotSign,
+    /// This node may lack records, or DNS gave no answer.
+    Unsure,
+}
+
+impl From<ServiceError> for Denial {
+    fn from(_: ServiceError) -> Denial {
+        Denial::Unsure
+    }
+}
+
+impl Denial {
+    /// The values of [`Denial::label`].
+    pub const LABELS: [&str; 6] = ["credential", "identity", "dkim_key", "limit", "cannot_sign", "unsure"];
+
+    /// Returns the label under which it is counted.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Unknown | Self::WrongPassword | Self::Expired | Self::WrongNetwork | Self::Unapproved => {
+                "credential"
+            }
+            Self::ForeignSender | Self::ForeignAuthor | Self::NoAuthor | Self::NotOfTenant => "identity",
+            Self::NoKey | Self::KeyUnpublished => "dkim_key",
+            Self::Suspended | Self::OverLimit(_) => "limit",
+            Self::CannotSign => "cannot_sign",
+            Self::Unsure => "unsure",
+        }
+    }
+
+    /// Returns the reply.
+    pub fn reply(self) -> Reply {
+        let (code, status, text) = match self {
+            Self::Unknown => (
+                530,
+                "5.7.0",
+                "Authentication required: log in, or send as your own domain from an approved address",
+            ),
+            Self::WrongPassword => (535, "5.7.8", "The password is wrong"),
+            Self::Expired => (530, "5.7.0", "This credential has expired"),
+            Self::WrongNetwork => (530, "5.7.0", "This login may not be used from this address"),
+            Self::Unapproved => (450, "4.7.1", "Support has not approved this address yet"),
+            Self::ForeignSender => (550, "5.7.1", "The sender is not in a proven domain of this credential"),
+            Self::ForeignAuthor => {
+                (550, "5.7.1", "The address in From is not in a proven domain of this credential")
+            }
+            Self::NoAuthor => (550, "5.7.1", "The message needs one From field with exactly one address"),
+            Self::NotOfTenant => (
+                550,
+                "5.7.1",
+                "The message lacks your tenant's id, or its DKIM signature of the last three days",
+            ),
+            Self::NoKey => {
+                (450, "4.7.1", "The domain has no active DKIM key; see Sending in the control panel")
+            }
+            Self::KeyUnpublished => {
+                (450, "4.7.1", "The domain's DKIM record is gone; see Sending in the control panel")
+            }
+            Self::Suspended => (
+                450,
+                "4.7.1",
+                "This sender is suspended; an administrator can resume it under Sending in the control panel",
+            ),
+            Self::OverLimit(limit) => (
+                450,
+                "4.7.1",
+                match limit {
+                    Limit::SenderPerHour | Limit::RejectedPerHour => {
+                        "The sender's limit for this hour is reached"
+                    }
+                    Limit::CredentialPerHour => "The credential's limit for this hour is reached",
+                    Limit::CredentialPerDay => "The credential's limit for this day is reached",
+                    Limit::CustomerPerDay => "The account's limit for this day is reached",
+                },
+            ),
+            Self::CannotSign => (451, "4.3.5", "This node cannot sign mail now, try again later"),
+            Self::Unsure => (451, "4.3.0", "Temporary lookup failure, try again later"),
+        };
+        Reply::new(code, status, text)
+    }
+}
