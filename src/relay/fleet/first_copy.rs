@@ -111,7 +111,13 @@ impl FirstCopy {
         deadline: Instant,
     ) -> Option<String> {
         let request = Request::Copy { row: Box::new(row), notices: Vec::new(), pieces }.encode(body);
-        let lanes = self.lanes.iter().map(|lane| (lane.clone(), None)).collect();
+        let mut lanes = self.lanes.clone();
+        // The leader may share a message before this node has applied the first keeper's arrival.
+        while lanes.is_empty() && clock::now() < deadline {
+            tokio::time::sleep(RETRY_PAUSE).await;
+            lanes = FirstCopy::new(self.context.clone()).lanes;
+        }
+        let lanes = lanes.iter().map(|lane| (lane.clone(), None)).collect();
         Some(match self.race(lanes, request, deadline).await? {
             Covered::By(keeper) => self.context.name_of(keeper),
             Covered::Settled => COPIES_NOT_NEEDED.into(),

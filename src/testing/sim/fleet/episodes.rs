@@ -23,6 +23,8 @@ use crate::testing::sim::{clients, sites};
 const SECOND: Duration = Duration::from_secs(1);
 /// Time after its last request for which a cut-off home delivers: its lease, and its clock's drift.
 const LEASE: Duration = Duration::from_millis(10_500);
+/// Time from its start until a restored cluster has compared with a keeper, and stops delivering.
+const UNCOMPARED: Duration = Duration::from_secs(3);
 /// Time that suffices for an election, but not to give up on all three nodes of a silent cluster.
 const SURVIVOR_UNHEARD: Duration = Duration::from_millis(2500);
 
@@ -309,6 +311,8 @@ pub(super) fn play(world: &mut World, episode: Episode, place: u64) -> Result<()
                 operator::take_over(world, other, place, false)?;
                 evidence(world, |it| it.is_deferring = false);
                 wait(world, 0, 10_000)?;
+            } else {
+                excuse(world, place, world.now()..world.now() + UNCOMPARED);
             }
         }
         Episode::Burn | Episode::BurnWhileBehind => burn(world, place, other, episode != Episode::Burn)?,

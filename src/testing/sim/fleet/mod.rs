@@ -135,3 +135,9 @@ fn p4_clusters_that_return_together_deliver_nothing_twice() {
 fn p5_a_message_that_is_settled_before_its_copy_gets_its_250() {
     seeded(3, || run(3, |_| vec![(Episode::SlowNode, 1)])).unwrap();
 }
+
+/// A follower hears that its message is shared before it knows a keeper. The client must get its 250.
+#[test]
+fn p5_a_message_that_meets_the_first_keeper_gets_its_250() {
+    seeded(226, || run(226, |_| Vec::new())).unwrap();
+}
