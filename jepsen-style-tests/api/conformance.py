@@ -61,6 +61,7 @@ def example_body(operation, domain):
 def order(operation):
     """Sorts writes before reads and parents before children. Deletions come last, children first."""
     method, depth = operation.method.upper(), operation.path.count("/")
+    depth += operation.path.endswith("/filter")  # It needs the route.
     return {"GET": (1, depth), "DELETE": (2, -depth)}.get(method, (0, depth))
 
 

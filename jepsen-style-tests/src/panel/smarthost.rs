@@ -43,7 +43,7 @@ fn host_beside(smtp: &str) -> String {
 
 /// A short message of `author`.
 pub fn letter(author: &str) -> String {
-    format!("From: Ann <{author}>\r\nSubject: Results\r\n\r\nThey are ready.\r\n")
+    format!("From: Ann <{author}>\r\nSubject: Results\r\nContent-Type: text/plain\r\n\r\nThey are ready.\r\n")
 }
 
 impl Panel {

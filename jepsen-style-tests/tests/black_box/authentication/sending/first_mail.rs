@@ -9,7 +9,7 @@ use jepsen_style_tests::peers::exim::Exim;
 use jepsen_style_tests::peers::knot::certificate;
 use jepsen_style_tests::peers::postfix::Postfix;
 use jepsen_style_tests::run::sender::Client;
-use jepsen_style_tests::tools::{files_contain, free_port, program, signal, wait_for};
+use jepsen_style_tests::tools::{files_contain, free_port, program, wait_for};
 
 use super::{ANN, Dkimpy, Sender, arrived, assert_refused, catch_up, said};
 
@@ -77,7 +77,7 @@ fn postfix_exim_and_msmtp_send_at_587_and_465() {
     if !network::is_own() {
         return;
     }
-    let panel = Panel::start_smarthost_with(&|_, text| {
+    let mut panel = Panel::start_smarthost_with(&|_, text| {
         let text = text.replace(":2587", ":587").replace(":2465", ":465");
         text.replace("[panel]\n", "[panel]\nsmarthost = \"localhost\"\n")
     });
@@ -91,8 +91,10 @@ fn postfix_exim_and_msmtp_send_at_587_and_465() {
                  tls_cert = \"pki/named.crt\"\ntls_key = \"pki/named.key\"\n";
     let file = panel.nodes.config(1);
     std::fs::write(&file, std::fs::read_to_string(&file).unwrap() + named).unwrap();
-    assert!(signal("HUP", panel.nodes.pid(1).unwrap()));
-    wait_for("the new listener", PATIENCE, || Client::connect(1, "127.0.0.1:587").is_ok());
+    panel.nodes.stop(1);
+    panel.nodes.start(1);
+    panel.nodes.wait_healthy();
+    panel.nodes.wait_open(1);
 
     // Postfix gets the page's own lines, with this test's files and authority.
     let (text, dir) = (page.text(), panel.nodes.dir().display().to_string());

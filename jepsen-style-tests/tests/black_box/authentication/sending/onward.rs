@@ -11,20 +11,20 @@ use serde_json::json;
 use super::{ANN, Sender, arrived, assert_refused, said};
 
 /// Starts a cluster without the route `*`. 192.0.2.0/24 stands for the internet, where node 1 is at 192.0.2.1.
-fn start() -> Panel {
+fn start() -> Option<Panel> {
+    network::is_own().then_some(())?;
     for network in ["192.0.2.0/24", "10.0.0.0/24"] {
-        let added = Command::new(program("ip").unwrap())
-            .args(["route", "add", "local", network, "dev", "lo"])
-            .status();
+        let added =
+            Command::new(program("ip")?).args(["route", "add", "local", network, "dev", "lo"]).status();
         assert!(added.unwrap().success());
     }
     let panel = Panel::start_smarthost_with(&|id, text| {
-        text.replace("private_networks = [", "private_networks = [\"192.0.2.0/24\", ")
+        text.replace("private_networks = [", "private_networks = [\"192.0.2.0/24\", \"192.0.2.9/32\", ")
             .replace("[delivery]\n", &format!("[delivery]\npublic_addresses = [\"192.0.2.{id}\"]\n"))
             + &format!("[[smtp.listener]]\nname = \"mx\"\naddress = \"192.0.2.{id}:25\"\n")
     });
     assert!(panel.nodes.insist(&["route", "remove", "*"]).status.success());
-    panel
+    Some(panel)
 }
 
 fn set_mx(panel: &Panel, domain: &str, address: &str) {
@@ -47,10 +47,8 @@ fn attempt(panel: &Panel, to: &str) -> String {
 
 #[test]
 fn mail_follows_mx_records_but_not_into_our_networks_or_routes() {
-    if !network::is_own() {
-        return;
-    }
-    let (panel, [far, inner]) = (start(), ["192.0.2.9:25", "10.0.0.9:25"].map(Customer::start_at));
+    let Some(panel) = start() else { return };
+    let [far, inner] = ["192.0.2.9:25", "10.0.0.9:25"].map(Customer::start_at);
     let Sender { tenant, login, .. } = Sender::new(&panel, "acme");
     panel.customer("Bank", "bank.example");
     panel.nodes.route("acme.example", panel.server.address());
@@ -94,10 +92,8 @@ fn mail_follows_mx_records_but_not_into_our_networks_or_routes() {
 
 #[test]
 fn a_burst_does_not_delay_another_customer_at_the_same_destination() {
-    if !network::is_own() {
-        return;
-    }
-    let (panel, far) = (start(), Customer::start_at("192.0.2.9:25"));
+    let Some(panel) = start() else { return };
+    let far = Customer::start_at("192.0.2.9:25");
     let [acme, bank] = ["acme", "bank"].map(|name| Sender::new(&panel, name));
     set_mx(&panel, "far.example", "192.0.2.9");
     let mut client = acme.login.connect(&panel.nodes, 1);

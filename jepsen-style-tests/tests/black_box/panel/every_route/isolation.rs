@@ -45,7 +45,7 @@ fn the_objects_of_others_are_absent_on_every_route() {
         faults.extend(compare(row, &[support, superuser], &restricted, "customer"));
         faults.extend(compare(row, &[domain_admin, limited], &with("domain", "sibling.example"), "domain"));
         for name in OWNED {
-            let caller = if row.pattern.contains("/staff/") { superuser } else { admin };
+            let caller = if row.allows('A') { admin } else { superuser };
             faults.extend(compare(row, &[caller], &with(name, &other[name]), name));
         }
         for name in ["person", "key"].into_iter().filter(|_| row.takes("customer")) {
