@@ -11,6 +11,7 @@
 //! | `fleet` | the link to the other datacenters |
 //! | `names` | the node's name and address in DNS |
 //! | `own_mail` | DKIM, SPF and DMARC of our own mail |
+//! | `smarthost` | the name and certificate that customers send to |
 //! | `finding` | results and their report |
 
 mod disk;
@@ -22,6 +23,7 @@ mod own_mail;
 mod peers;
 mod ports;
 mod routes;
+mod smarthost;
 
 use std::path::Path;
 
@@ -53,6 +55,7 @@ pub(crate) fn examine(file: &Path) -> anyhow::Result<Vec<Finding>> {
         let egress = own.map(|view| &view.egress[..]);
         names::check(&config, egress, findings.about("DNS")).await;
         own_mail::check(&config, &answers.running(), egress, findings.about("own mail")).await;
+        smarthost::check(&config, findings.about("sending")).await;
     }));
     Ok(findings.all)
 }

@@ -59,7 +59,10 @@ pub(super) async fn check(
             match verdict {
                 Verdict::Pass => findings.ok(format!("SPF of {domain} passes for {client}")),
                 Verdict::None => {
-                    findings.warn(format!("{domain} has no SPF record; publish \"v=spf1 {term} -all\""))
+                    let others =
+                        if sender.is_empty() { "" } else { ", with such a term for each other node" };
+                    findings
+                        .warn(format!("{domain} has no SPF record; publish \"v=spf1 {term} -all\"{others}"))
                 }
                 other => findings.warn(format!(
                     "SPF of {domain} gives {} for {client}; its record needs {term}",

@@ -54,15 +54,20 @@ impl Panel {
 
     /// As [`Panel::start_smarthost`], after `edit` has changed each file from [`node_file`].
     pub fn start_smarthost_with(edit: &dyn Fn(u64, String) -> String) -> Panel {
+        let panel = Panel::start_smarthost_without_routes(edit);
+        [PEOPLE, "*"].iter().for_each(|domain| panel.nodes.route(domain, panel.server.address()));
+        panel
+    }
+
+    /// As [`Panel::start_smarthost_with`], for a cluster that has never had a route.
+    pub fn start_smarthost_without_routes(edit: &dyn Fn(u64, String) -> String) -> Panel {
         let surroundings = Surroundings::start(3);
         let mut nodes = Nodes::prepare(|id, text| edit(id, node_file(&surroundings.node_file(id, &text))));
         secret(&nodes.dir().join(KEY_FILE), WRAPPING_KEY);
         (1..=3).for_each(|id| nodes.start(id));
         nodes.wait_accepting();
         nodes.wait_level(FEATURE_LEVEL);
-        let panel = surroundings.around(nodes);
-        [PEOPLE, "*"].iter().for_each(|domain| panel.nodes.route(domain, panel.server.address()));
-        panel
+        surroundings.around(nodes)
     }
 
     /// Makes and publishes a DKIM key. Returns its record's name and text.

@@ -56,6 +56,9 @@ pub struct KeyReport {
     pub value: String,
     /// True if DNS has the record now; null if DNS gave no answer.
     pub published: Option<bool>,
+    /// True if its name has another text, or several.
+    #[serde(default)]
+    pub differs: bool,
 }
 
 impl KeyReport {
@@ -74,14 +77,14 @@ impl KeyReport {
             name: key.record_name(domain),
             value: key_record(&key.public_key),
             published,
+            differs: false,
         }
     }
 
     /// Describes all keys of `domain`, and looks up their records.
     pub(crate) async fn of_all(zone: &Zone<'_>, domain: &str, keys: &DkimKeys) -> Vec<KeyReport> {
-        let lookups = Vec::from_iter(keys.keys.iter().map(|key| is_published(zone, domain, key)));
-        let found = futures_util::future::join_all(lookups).await;
-        keys.keys.iter().zip(found).map(|(key, published)| KeyReport::of(key, domain, published)).collect()
+        let lookups = Vec::from_iter(keys.keys.iter().map(|key| look_up(zone, domain, key)));
+        futures_util::future::join_all(lookups).await
     }
 
     /// Returns its record as a line of a zone file, in strings that DNS can carry.
@@ -99,14 +102,17 @@ fn signing_of(config: &DeliveryConfig) -> Result<&Signing, OperationError> {
         .ok_or_else(|| OperationError::Refused(format!("this node signs nothing: {remedy}")))
 }
 
-/// True if DNS has the record of `key`; `None` if it gives no answer.
-async fn is_published(zone: &Zone<'_>, domain: &str, key: &DkimKey) -> Option<bool> {
-    match zone.texts(&key.record_name(domain)).await {
+/// Describes `key` with the state of its record.
+async fn look_up(zone: &Zone<'_>, domain: &str, key: &DkimKey) -> KeyReport {
+    let found = zone.texts(&key.record_name(domain)).await;
+    let published = match &found {
         // Verifiers choose freely among several records (RFC 6376 §3.6.2.2).
         Ok(texts) => Some(matches!(&texts[..], [only] if publishes(only.as_bytes(), &key.public_key))),
         Err(LookupFailure::Failed(_)) => None,
         Err(LookupFailure::NoName | LookupFailure::NoRecords) => Some(false),
-    }
+    };
+    let differs = published == Some(false) && found.is_ok_and(|texts| !texts.is_empty());
+    KeyReport { differs, ..KeyReport::of(key, domain, published) }
 }
 
 impl Operations {
@@ -173,7 +179,7 @@ impl Operations {
         let mut found = None;
         if let Some(key) = known.find(KeyState::Pending) {
             let zone = self.own_zone(&config, &signing.domain).await;
-            found = Some(&key.selector).zip(is_published(&zone, &signing.domain, key).await);
+            found = Some(&key.selector).zip(look_up(&zone, &signing.domain, key).await.published);
         }
         let advance = |keys: &mut DkimKeys| {
             let now = clock::wall().into();

@@ -155,11 +155,17 @@ impl DkimKeys {
         }
     }
 
-    /// Ends all use of the key `selector`. Returns false if there is none.
+    /// Ends all use of the key `selector`; a published successor signs at once. Returns false if there is none.
     pub fn revoke(&mut self, selector: &str, now: Timestamp) -> bool {
         let Some(key) = self.keys.iter_mut().find(|key| key.selector == selector) else { return false };
         if key.state != KeyState::Revoked {
             key.end(KeyState::Revoked, now);
+        }
+        let successor = self.find(KeyState::Pending).filter(|key| key.found_since.is_some());
+        if let (Some(successor), None) =
+            (successor.map(|key| key.selector.clone()), self.find(KeyState::Active))
+        {
+            self.note_record(&successor, true, now);
         }
         true
     }
@@ -230,5 +236,9 @@ mod tests {
         assert!(keys.revoke("a", Timestamp(2)) && !keys.revoke("c", Timestamp(2)));
         assert_eq!(after(&mut keys, "a", true, 3), [Revoked, Pending]);
         assert_eq!(after(&mut keys, "b", true, 4), [Revoked, Active]);
+        add(&mut keys, "c");
+        after(&mut keys, "c", true, 5);
+        assert!(keys.revoke("b", Timestamp(6)));
+        assert_eq!(keys.find(Active).map(|key| &*key.selector), Some("c"));
     }
 }

@@ -61,7 +61,8 @@ impl Service {
             );
             let (spf, dmarc) =
                 tokio::join!(published.judge_spf(&addresses, &offer.spf_include), published.judge_dmarc());
-            let is_published = |key: &DkimKey| found.iter().find(|it| it.selector == key.selector)?.published;
+            let report = |key: &DkimKey| found.iter().find(|it| it.selector == key.selector);
+            let is_published = |key: &DkimKey| report(key)?.published;
             let checked = self.commit(|tx| {
                 let before = tx.get(&record)?.unwrap_or_default();
                 let mut after = before.clone();
@@ -74,8 +75,10 @@ impl Service {
                 if after != before {
                     tx.put(&record, &after)?;
                 }
-                let keys =
-                    Vec::from_iter(after.keys.iter().map(|key| KeyReport::of(key, name, is_published(key))));
+                let keys = Vec::from_iter(after.keys.iter().map(|key| KeyReport {
+                    differs: report(key).is_some_and(|it| it.differs),
+                    ..KeyReport::of(key, name, is_published(key))
+                }));
                 let records = [judge_dkim(&keys), spf.clone(), dmarc.clone()];
                 if after.find(KeyState::Active).is_some() {
                     self.tell_changes(tx, claim, &records)?;

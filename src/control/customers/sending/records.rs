@@ -70,6 +70,10 @@ pub(super) fn judge_dkim(keys: &[KeyReport]) -> RecordCheck {
                 format!("The record of your key is gone or changed, so your signatures fail.{end}"),
             )
         }
+        _ if key.differs => RecordCheck::new(
+            Problem,
+            "This name has another text, or several. Publish one record with the whole value; some providers cut it at 255 characters.",
+        ),
         _ => RecordCheck::new(
             Open,
             "We do not see this record yet. A new one can take some minutes to appear.",

@@ -18,6 +18,7 @@ use crate::dns::sender_records::SenderRecords;
 use crate::fleet::settings::word;
 use crate::receive::intake::Intake;
 use crate::signing::Signing;
+use crate::tenancy::domain::Owner;
 use crate::tenancy::sending::credential::SendingCredential;
 use crate::tenancy::sending::denial::Denial;
 use crate::tenancy::sending::grant::{Applicant, Rights, domain_of};
@@ -115,10 +116,11 @@ impl Smarthost {
             rule(&Rights { view, credential, service_domain: &self.signing.domain })
         });
         result.map_err(|denial| {
-            // A cluster that lost its disks has no records at all.
+            // A cluster that lost its disks has neither routes nor proven domains.
+            let has_owners = || queue.records().range(Owner::key("").as_str(), None).next().is_some();
             let is_complete = Intake::is_recent(complete)
                 && word::is_complete(&queue, word)
-                && !(queue.is_blank() && credential.is_err());
+                && (!queue.is_blank() || credential.is_ok() || has_owners());
             let rests_on_absence =
                 matches!(denial, Denial::Unknown | Denial::ForeignSender | Denial::ForeignAuthor);
             let denial = if rests_on_absence && !is_complete { Denial::Unsure } else { denial };

@@ -34,6 +34,8 @@ pub enum Denial {
     KeyUnpublished,
     /// The sender waits for an administrator.
     Suspended,
+    /// Staff have set the limit of the customer to zero.
+    Stopped,
     /// This limit leaves no room.
     OverLimit(Limit),
     /// This node cannot open the domain's key.
@@ -60,7 +62,7 @@ impl Denial {
             }
             Self::ForeignSender | Self::ForeignAuthor | Self::NoAuthor | Self::NotOfTenant => "identity",
             Self::NoKey | Self::KeyUnpublished => "dkim_key",
-            Self::Suspended | Self::OverLimit(_) => "limit",
+            Self::Suspended | Self::Stopped | Self::OverLimit(_) => "limit",
             Self::CannotSign => "cannot_sign",
             Self::Unsure => "unsure",
         }
@@ -82,7 +84,9 @@ impl Denial {
             Self::ForeignAuthor => {
                 (550, "5.7.1", "The address in From is not in a proven domain of this credential")
             }
-            Self::NoAuthor => (550, "5.7.1", "The message needs one From field with exactly one address"),
+            Self::NoAuthor => {
+                (550, "5.7.1", "The message needs one From field with exactly one address, with its domain")
+            }
             Self::NotOfTenant => (
                 550,
                 "5.7.1",
@@ -99,6 +103,7 @@ impl Denial {
                 "4.7.1",
                 "This sender is suspended; an administrator can resume it under Sending in the control panel",
             ),
+            Self::Stopped => (450, "4.7.1", "Outgoing mail of this account is stopped; ask support"),
             Self::OverLimit(limit) => (
                 450,
                 "4.7.1",

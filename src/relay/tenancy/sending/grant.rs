@@ -137,6 +137,7 @@ impl Rights<'_> {
             (room, _) if room as usize >= recipients => {
                 Ok((Outgoing { account, quota, key_name: None }, room as usize))
             }
+            _ if limits.customer_per_day == 0 => Err(Denial::Stopped),
             _ if queue.sending().is_suspended(&account) => Err(Denial::Suspended),
             (_, limit) => Err(Denial::OverLimit(limit)),
         }

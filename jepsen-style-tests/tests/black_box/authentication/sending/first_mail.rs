@@ -40,6 +40,9 @@ fn the_page_leads_to_a_signed_mail_and_its_ticks_follow_dns() {
     let mut client = login.connect(&panel.nodes, 1);
     assert_refused(client.send_as(ANN, "bob@far.example"), "450 4.7.1 The domain has no active DKIM key");
     wait_for("the refusal on the page", PATIENCE, || page().text().contains("450 4.7.1"));
+    let pending = panel.api().get(&path);
+    panel.dns.set(&pending.string("/keys/0/name"), "TXT", &[&pending.string("/keys/0/value")[..255]]);
+    page().assert_text("cut it at 255 characters");
     let key = publish("/keys/0");
     page().assert_text("2 of 4 steps");
     let id = client.send_as(ANN, "bob@far.example").unwrap();
@@ -95,6 +98,10 @@ fn postfix_exim_and_msmtp_send_at_587_and_465() {
     panel.nodes.start(1);
     panel.nodes.wait_healthy();
     panel.nodes.wait_open(1);
+
+    let doctor = said(&panel, "doctor");
+    assert!(doctor.contains("127.0.0.1:587 has a certificate for localhost"), "{doctor}");
+    assert!(doctor.contains(":465 has no certificate for localhost"), "{doctor}");
 
     // Postfix gets the page's own lines, with this test's files and authority.
     let (text, dir) = (page.text(), panel.nodes.dir().display().to_string());

@@ -157,3 +157,18 @@ fn a_cloud_address_alone_proves_no_tenant() {
     panel.nodes.wait_drained(PATIENCE);
     assert_eq!(panel.mails("bob").len(), 2);
 }
+
+#[test]
+fn a_cluster_that_may_await_its_backup_refuses_no_login_for_good() {
+    let panel = Panel::start_smarthost_without_routes(&|_, text| text);
+    assert_eq!(Submitter::connect(&panel.nodes, 1).0.say("AUTH PLAIN AGEAYg==\r\n").unwrap(), 454);
+    let customer = json!({ "name": "Acme", "domain": "acme.example", "administrator": ANN });
+    panel.prove(&format!(
+        "/customers/{}/domains/acme.example",
+        panel.api().post("/customers", customer).string("/id")
+    ));
+    assert_eq!(
+        Submitter::connect(&panel.nodes, 1).log_in(&Login { user: "a".into(), password: "b".into() }),
+        535
+    );
+}

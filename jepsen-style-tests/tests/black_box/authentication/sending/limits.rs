@@ -74,6 +74,11 @@ fn changing_senders_meet_the_limits_of_credential_and_customer() {
     panel.wait_mail(&tenant.administrator, 2);
     panel.limit(&tenant, json!({ "customer_per_day": 100 }));
     second.connect(&panel.nodes, 1).send_as(ANN, "bob@far.example").unwrap();
+    panel.limit(&tenant, json!({ "customer_per_day": 0 }));
+    assert_refused(
+        second.connect(&panel.nodes, 1).send_as(ANN, "bob@far.example"),
+        "450 4.7.1 Outgoing mail",
+    );
 
     // Guessed addresses suspend a sender long before its limit.
     panel.limit(&bank.tenant, json!({ "rejected_per_hour": 3 }));

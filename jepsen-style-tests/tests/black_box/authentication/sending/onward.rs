@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use jepsen_style_tests::machines::network;
-use jepsen_style_tests::panel::{PATIENCE, Panel};
+use jepsen_style_tests::panel::{PATIENCE, PEOPLE, Panel};
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::tools::{program, wait_for};
 use serde_json::json;
@@ -18,12 +18,12 @@ fn start() -> Option<Panel> {
             Command::new(program("ip")?).args(["route", "add", "local", network, "dev", "lo"]).status();
         assert!(added.unwrap().success());
     }
-    let panel = Panel::start_smarthost_with(&|id, text| {
+    let panel = Panel::start_smarthost_without_routes(&|id, text| {
         text.replace("private_networks = [", "private_networks = [\"192.0.2.0/24\", \"192.0.2.9/32\", ")
             .replace("[delivery]\n", &format!("[delivery]\npublic_addresses = [\"192.0.2.{id}\"]\n"))
             + &format!("[[smtp.listener]]\nname = \"mx\"\naddress = \"192.0.2.{id}:25\"\n")
     });
-    assert!(panel.nodes.insist(&["route", "remove", "*"]).status.success());
+    panel.nodes.route(PEOPLE, panel.server.address());
     Some(panel)
 }
 

@@ -51,7 +51,7 @@ async fn form(cx: Context) -> PageResult {
         (form.radios("kind", "Kind", &Vec::from_iter(kinds.iter().map(|kind| kind.names())))
             .hint("A login works at once. Fixed addresses need no password, and support approves them."))
         (form.textarea("networks", "Your server's public addresses").optional().rows(2).mono()
-            .hint("One on each line, such as `192.0.2.7`. A login then works only from these."))
+            .hint("One on each line, such as `192.0.2.7`. Required for fixed addresses. A login with addresses works only from these."))
         @if kinds.contains(&CredentialKind::Microsoft) {
             (form.input("tenant", "Tenant ID").optional().mono().hint("Only for Microsoft 365."))
         }

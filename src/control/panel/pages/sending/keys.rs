@@ -40,7 +40,7 @@ async fn ask_to_revoke(cx: Context) -> PageResult {
     let consequences = html! {
         p { "Revoke a key if it may have leaked, and then delete its record " code { (key.name) } "." }
         @if key.state == KeyState::Active {
-            p { strong { "We defer your mail until another key is published. " } "To replace a key without a pause, make a new one instead." }
+            p { strong { "Unless a new key is published already, we defer your mail until one is. " } "To avoid that pause, publish one first." }
         }
         p { @match waiting {
             Some(0) => "No waiting mail has its signature.",

@@ -32,7 +32,7 @@ async fn show(cx: Context) -> PageResult {
         step("Add us to your SPF record", sending.spf.state, record(&cx, &sending.spf, &sending.zone)),
         step("Publish a DMARC record", sending.dmarc.state, record(&cx, &sending.dmarc, &sending.zone)),
         step(
-            "Connect your server",
+            "Create a credential for your server",
             if has_credential { StepState::Done } else { StepState::Open },
             server(&cx, &sending),
         ),
@@ -160,7 +160,7 @@ fn refusals(sending: &Sending) -> Markup {
         }
         false => ui::table(
             "Refusals",
-            &["Last", "Credential", "Sender", "Our reply", "#Times"],
+            &["Last", "Credential", "Sender", "Reason", "#Times"],
             sending.refusals.iter().map(row).collect(),
         ),
     }

@@ -33,7 +33,10 @@ pub(super) fn render(smarthost: &Smarthost, credential: &CredentialInfo, passwor
             li { "Under " strong { "Routing" } ", add a rule for outbound messages that changes the route to that host." }
         } },
         CredentialKind::Login | CredentialKind::Network => html! {
-            (ui::details("Postfix", ui::copy("As root", &postfix(smarthost, login))))
+            (ui::details("Postfix", html! {
+                @if login.is_some() { p { "On Debian and Ubuntu, a login needs the package " code { "libsasl2-modules" } "." } }
+                (ui::copy("As root", &postfix(smarthost, login)))
+            }))
             @if !first.implicit_tls {
                 (ui::details("Exchange Server", html! {
                     (ui::copy("Exchange Management Shell", &exchange(host, first.port, login)))
@@ -46,7 +49,7 @@ pub(super) fn render(smarthost: &Smarthost, credential: &CredentialInfo, passwor
                         "For one address, open Gmail's settings, Accounts, " strong { "Send mail as" } ". Enter the server "
                         code { (host) } ", port " code { (first.port) } ", the user name " code { (user) } " and the password."
                     }
-                    p { "A whole tenant of Google Workspace or Microsoft 365 cannot log in, and needs a credential of its own kind." }
+                    p { "A whole tenant of Google Workspace or Microsoft 365 cannot log in. If the form offers no kind for it, ask support." }
                 }))
             }
         },

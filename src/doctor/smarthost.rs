@@ -1,0 +1,40 @@
+//! Checks that customers can find and verify the host to which the panel tells them to send.
+
+use holdfast_authentication::resolver::Resolver;
+use holdfast_relay::config::Config;
+use holdfast_relay::dns::sender_records::SenderRecords;
+use holdfast_relay::receive::tls::is_for;
+use holdfast_relay::tls::certificate;
+
+use super::finding::Findings;
+
+pub(super) async fn check(Config { smtp, panel, dns, .. }: &Config, findings: &mut Findings) {
+    if !smtp.is_smarthost() {
+        return;
+    }
+    let Some(name) = [&panel.smarthost].into_iter().chain(&panel.mx).find(|name| !name.is_empty()) else {
+        return findings.warn("all customers send to one node; set [panel] smarthost to a name of all nodes");
+    };
+    for listener in smtp.listener.iter().filter(|listener| listener.customers) {
+        let files = match &listener.tls_cert {
+            Some(own) => vec![own],
+            None => smtp.tls_cert.iter().chain(smtp.certificate.iter().map(|it| &it.cert)).collect(),
+        };
+        let mut leaves =
+            files.iter().filter_map(|file| certificate::chain("tls_cert", file).ok()?.into_iter().next());
+        let address = listener.address;
+        match leaves.any(|leaf| is_for(&leaf, name)) {
+            true => findings.ok(format!("{address} has a certificate for {name}")),
+            false => findings.warn(format!(
+                "{address} has no certificate for {name}, so customers cannot verify it; set tls_cert"
+            )),
+        }
+    }
+    let Ok(records) = SenderRecords::new(dns) else { return };
+    let lookups = records.begin();
+    let (v4, v6) = tokio::join!(lookups.addresses(name, false), lookups.addresses(name, true));
+    match [v4, v6].into_iter().flatten().flatten().next() {
+        Some(_) => findings.ok(format!("{name} has an address")),
+        None => findings.warn(format!("DNS gives no address for {name}; publish those of the nodes")),
+    }
+}
