@@ -8,7 +8,9 @@ use holdfast_core::queue::fleet::{Custody, Fingerprint, FleetCommand, FleetTable
 use holdfast_core::queue::{Message, Queue};
 
 use super::context::FleetContext;
+use super::peers::{AWAY_AFTER, Peer};
 use super::tenure::{Tenure, nonce};
+use crate::clock;
 use crate::sync::lock;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -70,6 +72,18 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>) {
     }
 }
 
+/// True while only a copy has shown a living home's new epoch. Its report may name another heir than the ring.
+fn awaits_heir(context: &FleetContext) -> bool {
+    context.keepers().into_iter().any(|home| {
+        let known = context.view(|fleet| fleet.roster.standing(home)).unwrap_or_default();
+        let may_say_more = |peer: &mut Peer| {
+            clock::now() < peer.led_at + AWAY_AFTER
+                && peer.heard.as_ref().is_none_or(|heard| heard.report.roster.standing(home) != known)
+        };
+        known.epoch > 0 && known.heir.is_none() && context.peer(home, may_say_more)
+    })
+}
+
 /// Walks until the rows end, the work is done, or a commit fails.
 async fn walk(context: &FleetContext, tenure: &Tenure, work: Work, in_copies: bool) -> Option<()> {
     let mut after = None;
@@ -81,6 +95,9 @@ async fn walk(context: &FleetContext, tenure: &Tenure, work: Work, in_copies: bo
         after = Some(page.last?);
         let mut rows = holdfast_cluster::blocking(|| page.read()).await.ok()?;
         context.view(|fleet| rows.retain(|row| work.selects(fleet, row.custody())));
+        if work == Work::Adopt && awaits_heir(context) {
+            return None;
+        }
         if !rows.is_empty() {
             context.commit(work.command(&rows), Fence::Term(tenure.term)).await.ok()?;
         }

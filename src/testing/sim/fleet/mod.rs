@@ -130,6 +130,12 @@ fn p4_clusters_that_return_together_deliver_nothing_twice() {
     seeded(110, || run(110, |_| vec![(Episode::BothReturnFirst, 2)])).unwrap();
 }
 
+/// A copy of a home's new epoch comes before the report that names its heir. No other cluster may adopt.
+#[test]
+fn p4_only_the_named_heir_adopts() {
+    seeded(362, || run(362, |world| vec![(Episode::BothGone, world.chance.below(3))])).unwrap();
+}
+
 /// A drop erases the pieces at both keepers before the row arrives. The client must get its 250.
 #[test]
 fn p5_a_message_that_is_settled_before_its_copy_gets_its_250() {
