@@ -152,6 +152,7 @@ def first_day(staff):
 
 
 def read_everything(staff):
+    sender = Program(staff.client, staff.key, **SETUP["sender"])
     for name, operation in OPERATIONS.items():
         staff.client.function(name)
         if operation["method"] == "get":
@@ -159,7 +160,8 @@ def read_everything(staff):
                 kind, plural = ("key", "keys") if member[2] == "key" else ("person", "people")
                 listing = f"list_{member[1] or ''}{plural}".replace("staff_people", "staff")
                 staff.ids[kind] = staff(listing)["items"][0]["id"]
-            assert staff(name), name
+            call = sender if re.search("credential|suspension", name) else staff
+            assert call(name), name
 
 
 CLIENTS = {"openapi-python-client": OpenapiPythonClient, "openapi-generator": OpenapiGenerator}

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_core::queue::fleet::{ClusterNumber, Standing};
+
 use super::wire::Report;
 
 /// Time without a good report after which a cluster counts as away.
@@ -55,10 +57,31 @@ impl Peer {
         !refuses && now < self.usable_at + AWAY_AFTER
     }
 
+    /// True if `known` has a closing without an heir, and this cluster, `home`, may still report one.
+    pub(super) fn may_name_heir(&self, home: ClusterNumber, known: Standing, now: Instant) -> bool {
+        let differs = self.heard.as_ref().is_none_or(|heard| heard.report.roster.standing(home) != known);
+        known.epoch > 0 && known.heir.is_none() && differs && now < self.led_at + AWAY_AFTER
+    }
+
     /// Orders `nodes` for calling: the one that last answered, then the others.
     pub(super) fn order(&self, mut nodes: Vec<u64>) -> Vec<u64> {
         let last = self.heard.as_ref().map(|heard| heard.report.node);
         nodes.sort_by_key(|node| Some(*node) != last);
         nodes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn p4_adoption_waits_for_a_living_home_to_name_its_heir() {
+        let now = crate::clock::now();
+        let (peer, from_copy) = (Peer::new(now), Standing { epoch: 1, turn: 1, ..Standing::default() });
+        assert!(peer.may_name_heir(1, from_copy, now));
+        assert!(!peer.may_name_heir(1, from_copy, now + AWAY_AFTER));
+        assert!(!peer.may_name_heir(1, Standing { heir: Some(0), ..from_copy }, now));
+        assert!(!peer.may_name_heir(1, Standing::default(), now));
     }
 }

@@ -8,7 +8,6 @@ use holdfast_core::queue::fleet::{Custody, Fingerprint, FleetCommand, FleetTable
 use holdfast_core::queue::{Message, Queue};
 
 use super::context::FleetContext;
-use super::peers::{AWAY_AFTER, Peer};
 use super::tenure::{Tenure, nonce};
 use crate::clock;
 use crate::sync::lock;
@@ -76,11 +75,7 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>) {
 fn awaits_heir(context: &FleetContext) -> bool {
     context.keepers().into_iter().any(|home| {
         let known = context.view(|fleet| fleet.roster.standing(home)).unwrap_or_default();
-        let may_say_more = |peer: &mut Peer| {
-            clock::now() < peer.led_at + AWAY_AFTER
-                && peer.heard.as_ref().is_none_or(|heard| heard.report.roster.standing(home) != known)
-        };
-        known.epoch > 0 && known.heir.is_none() && context.peer(home, may_say_more)
+        context.peer(home, |peer| peer.may_name_heir(home, known, clock::now()))
     })
 }
 

@@ -124,8 +124,11 @@ fn first_day(generator: &str) {
     if !network::is_own() {
         return;
     }
-    let mut panel = Panel::start();
+    let mut panel = Panel::start_smarthost();
+    let sender = panel.customer("Acme", "acme.example");
+    let ids = panel.furnish_sending(&sender).into_iter().chain([("customer", sender.id)]);
     let setup = json!({
+        "sender": serde_json::Value::from_iter(ids),
         "generator": generator,
         "url": format!("https://{}", panel.endpoint.address(1)),
         "key": panel.api().key,

@@ -20,9 +20,9 @@ use super::{clients, judge, number, run_seeds, seeded, sites, stay_on};
 
 const TEST: &str = "testing::sim::fleet::p1_no_datacenter_loses_mail";
 
-/// Forms the fleet, plays the episodes that `choose` names with their places, and judges the run.
-fn run(seed: u64, choose: impl FnOnce(&mut World) -> Vec<(Episode, u64)>) -> Result<judge::Summary, String> {
-    let (began, mut world) = (Instant::now(), World::with_clusters(seed, 3));
+/// Starts three clusters, of which the first has the routes.
+fn unformed(seed: u64) -> Result<World, String> {
+    let mut world = World::with_clusters(seed, 3);
     episodes::mend(&world);
     world.boot_all();
     world.wait_until(Duration::from_secs(60), "a leader and routes", |world| {
@@ -30,6 +30,12 @@ fn run(seed: u64, choose: impl FnOnce(&mut World) -> Vec<(Episode, u64)>) -> Res
         (1..=3)
             .all(|id| nodes.get(&id).is_some_and(|it| lock(&it.queue).routes().len() == sites::DOMAINS.len()))
     })?;
+    Ok(world)
+}
+
+/// Forms the fleet, plays the episodes that `choose` names with their places, and judges the run.
+fn run(seed: u64, choose: impl FnOnce(&mut World) -> Vec<(Episode, u64)>) -> Result<judge::Summary, String> {
+    let (began, mut world) = (Instant::now(), unformed(seed)?);
     lock(&world.ledger)
         .datacenters
         .iter_mut()
@@ -130,12 +136,6 @@ fn p4_clusters_that_return_together_deliver_nothing_twice() {
     seeded(110, || run(110, |_| vec![(Episode::BothReturnFirst, 2)])).unwrap();
 }
 
-/// A copy of a home's new epoch comes before the report that names its heir. No other cluster may adopt.
-#[test]
-fn p4_only_the_named_heir_adopts() {
-    seeded(362, || run(362, |world| vec![(Episode::BothGone, world.chance.below(3))])).unwrap();
-}
-
 /// A drop erases the pieces at both keepers before the row arrives. The client must get its 250.
 #[test]
 fn p5_a_message_that_is_settled_before_its_copy_gets_its_250() {
@@ -145,5 +145,20 @@ fn p5_a_message_that_is_settled_before_its_copy_gets_its_250() {
 /// A follower hears that its message is shared before it knows a keeper. The client must get its 250.
 #[test]
 fn p5_a_message_that_meets_the_first_keeper_gets_its_250() {
-    seeded(226, || run(226, |_| Vec::new())).unwrap();
+    let script = || {
+        let (mut world, second) = (unformed(1)?, Duration::from_secs(1));
+        lock(&world.ledger).datacenters.iter_mut().for_each(|it| it.alone_until = Duration::MAX);
+        clients::start(&mut world);
+        world.go_on(2 * second)?;
+        operator::found(&mut world, 0)?;
+        world.go_on(second)?;
+        let follower = operator::leader(&world, 0).ok_or("no leader")?.0 % 3 + 1;
+        world.nodes[&follower].disk.set_sync_time(2 * second, 3 * second);
+        operator::add(&mut world, 0, 1)?;
+        let number = clients::send_to(&world, follower, 0)?;
+        let is_accepted = |world: &World| lock(&world.ledger).mails[&number].told == Told::Accepted;
+        world.wait_until(20 * second, "a 250 of the slow follower", is_accepted)?;
+        Ok(judge::Summary::default())
+    };
+    seeded(1, script).unwrap();
 }
