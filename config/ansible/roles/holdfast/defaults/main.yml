@@ -15,6 +15,9 @@ holdfast_public: []
 # Text files that the settings name, as NAME in /etc/holdfast: PATH on the controller. Ansible Vault may encrypt them.
 holdfast_files: {}
 
+# Scanners' units to start when the node file changes, such as holdfast-rspamd. Their programs must be installed.
+holdfast_scanners: []
+
 # File for `holdfast apply`. Empty: routes, pauses and mailbox lists are left alone.
 holdfast_routes: ""
 # Permits the removal of more than a fifth of the routes, or of a list.

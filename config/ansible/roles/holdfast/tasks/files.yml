@@ -18,6 +18,12 @@
     group: holdfast
     mode: "0644"
 
+- name: Start the scanners
+  ansible.builtin.systemd_service:
+    name: "{{ item }}"
+    state: started
+  loop: "{{ holdfast_scanners }}"
+
 - name: Install the node's certificate and key
   when: not holdfast_found.has_certificates
   block:

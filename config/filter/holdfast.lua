@@ -1,0 +1,106 @@
+-- Holdfast's rules for rspamd. scores.conf has their scores.
+-- luacheck: read globals rspamd_config
+
+-- Symbols for the request header `Holdfast-Auth: spf=pass dkim=fail dmarc=fail policy=reject`.
+local AUTH_SYMBOLS = {
+  spf = {
+    pass = 'R_SPF_ALLOW',
+    fail = 'R_SPF_FAIL',
+    softfail = 'R_SPF_SOFTFAIL',
+    neutral = 'R_SPF_NEUTRAL',
+    none = 'R_SPF_NA',
+    temperror = 'R_SPF_DNSFAIL',
+    permerror = 'R_SPF_PERMFAIL',
+  },
+  dkim = {
+    pass = 'R_DKIM_ALLOW',
+    fail = 'R_DKIM_REJECT',
+    none = 'R_DKIM_NA',
+    temperror = 'R_DKIM_TEMPFAIL',
+    permerror = 'R_DKIM_PERMFAIL',
+    neutral = 'R_DKIM_PERMFAIL',
+    policy = 'R_DKIM_PERMFAIL',
+  },
+  dmarc = {
+    pass = 'DMARC_POLICY_ALLOW',
+    none = 'DMARC_NA',
+    temperror = 'DMARC_DNSFAIL',
+    permerror = 'DMARC_BAD_POLICY',
+  },
+  policy = {
+    none = 'DMARC_POLICY_SOFTFAIL',
+    quarantine = 'DMARC_POLICY_QUARANTINE',
+    reject = 'DMARC_POLICY_REJECT',
+  },
+}
+
+local function insert_auth_results(task)
+  local results = {}
+  for method, result in tostring(task:get_request_header('Holdfast-Auth') or ''):gmatch('(%a+)=(%a+)') do
+    results[method] = result
+  end
+  -- The policy counts only where DMARC fails.
+  results.policy = results.dmarc == 'fail' and (results.policy or 'none')
+  for method, symbols in pairs(AUTH_SYMBOLS) do
+    local symbol = symbols[results[method]]
+    if symbol then
+      task:insert_result(symbol, 1.0)
+    end
+  end
+end
+
+local auth = rspamd_config:register_symbol { name = 'HOLDFAST_AUTH', type = 'callback', callback = insert_auth_results }
+local registered = {}
+for _, symbols in pairs(AUTH_SYMBOLS) do
+  for _, name in pairs(symbols) do
+    registered[name] = registered[name]
+      or rspamd_config:register_symbol { name = name, type = 'virtual', parent = auth }
+  end
+end
+
+-- Extensions that Windows runs or mounts on a double click. `com` is absent because files get named after domains.
+local BANNED = {}
+for extension in ([[
+  bat chm cmd cpl exe hta iso jar js jse lnk msc msi msp pif ps1 reg scf scr sct vbe vbs vhd vhdx wsc wsf wsh xll
+]]):gmatch('%w+') do
+  BANNED[extension] = true
+end
+
+-- Windows drops dots and blanks from the end of a name.
+local function is_banned(name)
+  return name and BANNED[name:lower():match('%.(%w+)[. ]*$')]
+end
+
+local function has_banned_attachment(task)
+  for _, part in ipairs(task:get_parts() or {}) do
+    if is_banned(part:get_filename()) then
+      return true
+    end
+    for _, name in ipairs(part:is_archive() and part:get_archive():get_files() or {}) do
+      if is_banned(name) then
+        return true
+      end
+    end
+  end
+  return false
+end
+
+rspamd_config:register_symbol { name = 'HOLDFAST_BANNED_ATTACHMENT', callback = has_banned_attachment }
+
+local function has_test_text(task)
+  for _, part in ipairs(task:get_text_parts() or {}) do
+    if tostring(part:get_content() or ''):find('HOLDFAST-QUARANTINE-TEST', 1, true) then
+      return true
+    end
+  end
+  return false
+end
+
+rspamd_config:register_symbol { name = 'HOLDFAST_QUARANTINE_TEST', callback = has_test_text }
+
+local function log_score(task)
+  io.stdout:write(('%s: score=%.2f\n'):format(task:get_queue_id() or '-', task:get_metric_score()[1]))
+  io.stdout:flush()
+end
+
+rspamd_config:register_symbol { name = 'HOLDFAST_LOG', type = 'idempotent', callback = log_score }
