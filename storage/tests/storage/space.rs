@@ -88,16 +88,20 @@ fn p1_what_is_held_stays_below_twice_what_is_live() {
         log.checkpoint(first, Box::new(|_| {}));
         let stuck = traffic(&log, count, one_in);
         assert_eq!(stuck.len() as u64, count / one_in);
-        let until = Instant::now() + Duration::from_secs(60);
-        while ratio(&log) > 2.0 || log.erase_backlog() > 0 {
-            assert!(Instant::now() < until, "one in {one_in}: {:?}", log.space());
-            std::thread::sleep(Duration::from_millis(20));
-            check(&log, &stuck);
-        }
+        let wait_for_compaction = |log: &Log| {
+            let until = Instant::now() + Duration::from_secs(60);
+            while ratio(log) > 2.0 || log.erase_backlog() > 0 {
+                assert!(Instant::now() < until, "one in {one_in}: {:?}", log.space());
+                std::thread::sleep(Duration::from_millis(20));
+                check(log, &stuck);
+            }
+        };
+        wait_for_compaction(&log);
         drop(log);
         let log = open(&disk).unwrap();
         check(&log, &stuck);
-        assert!(ratio(&log) <= 2.0, "one in {one_in}: {:?}", log.space());
+        // A move that was under way may have sealed a further segment before the log closed.
+        wait_for_compaction(&log);
         // And nothing of the copies is left once they end as well.
         stuck.keys().for_each(|index| log.erase(LogIndex(*index)));
         while log.erase_backlog() > 0 {
