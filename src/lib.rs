@@ -19,6 +19,7 @@
 //! testmail    a plain SMTP client and server for test mail
 //! drill       failover drills
 //! bench       a load generator and its sink
+//! rules       trials and new scores for the filter's rules
 //! doctor      checks of a node's machine and its peers
 //! demo        a cluster on one machine
 //! cli         the command line
@@ -34,6 +35,7 @@ pub mod drill;
 pub mod node;
 mod pki;
 pub mod rescue;
+mod rules;
 mod testmail;
 mod version;
 

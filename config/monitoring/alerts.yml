@@ -187,6 +187,30 @@ groups:
           summary: "A customer of {{ $labels.cluster }} has reached a limit on sending."
           runbook: src/docs/alerts.md#holdfastsendinglimited
 
+      - alert: HoldfastScannerDown
+        expr: holdfast_scanner_up == 0
+        for: 2m
+        labels: { severity: page }
+        annotations:
+          summary: "The scanner {{ $labels.scanner }} of {{ $labels.instance }} gives no results."
+          runbook: src/docs/alerts.md#holdfastscannerdown
+
+      - alert: HoldfastVirusSignaturesOld
+        expr: time() - holdfast_virus_signatures_timestamp_seconds > 3 * 86400
+        for: 1h
+        labels: { severity: ticket }
+        annotations:
+          summary: "The virus signatures of {{ $labels.instance }} are over three days old."
+          runbook: src/docs/alerts.md#holdfastvirussignaturesold
+
+      - alert: HoldfastQuarantineFull
+        expr: increase(holdfast_quarantine_full_total[15m]) > 0
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A quarantine has no room, so suspicious mail is refused."
+          runbook: src/docs/alerts.md#holdfastquarantinefull
+
       - alert: HoldfastSettingsDiffer
         expr: max by (cluster) (holdfast_settings_checksum) != min by (cluster) (holdfast_settings_checksum)
         for: 1h

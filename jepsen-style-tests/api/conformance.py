@@ -47,7 +47,10 @@ def example_body(operation, domain):
         "mailboxes": {"addresses": ["sales@" + domain, "support@" + domain]},
         "route": {"hosts": [f"relay.example:{SETUP['relay_port']}"], "tls": "opportunistic"},
         "test-mail": {"to": "sales@" + domain},
-        "filter": {"dmarc": "follow"},
+        "filter": {"refuse_at": 20} if "{mailbox}" in operation.path else {"dmarc": "follow"},
+        "senders": {"sender": "pest.example", "action": "block"},
+        "reports": {"label": "spam", "message": "From: a@pest.example\n\nBuy now"},
+        "quarantine-acts": {"act": "delete", "ids": ["none"]},
         "sending": {"require_tls": True},
         "sending-limits": {"customer_per_day": 30000},
         "credentials": {"name": "Scanner"},
@@ -81,13 +84,15 @@ class Customer:
     """A customer's real ids, and those of the objects that the examples have made."""
 
     def __init__(self, ids):
-        self.ids = {**ids, "mailbox": "billing", "ip": "192.0.2.9"}
+        self.ids = {**ids, "mailbox": "billing", "ip": "192.0.2.9", "sender": "pest.example"}
         self.members = {}
 
     def path_parameters(self, operation):
         def member(name):
             return self.members.get(operation.path.split("/{" + name)[0], "none")
-        return {p.name: self.ids.get(p.name) or member(p.name) for p in operation.path_parameters}
+        # An act that uses its item up has one of its own.
+        ids = {**self.ids, "item": self.ids.get(operation.path.rsplit("/", 1)[1], self.ids["item"])}
+        return {p.name: ids.get(p.name) or member(p.name) for p in operation.path_parameters}
 
     def send_example(self, operation):
         parts = {"path_parameters": self.path_parameters(operation), "headers": {"If-Match": "*"}}

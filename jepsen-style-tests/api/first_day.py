@@ -148,7 +148,7 @@ def first_day(staff):
     assert call("check_setup_of_domain")["done"] == 5
     assert ask("send mail", "1", "reception@" + DOMAIN)
     ask("read mail", "reception@" + DOMAIN)
-    staff.ids.update(call.ids)
+    staff.ids.update(call.ids, mailbox="billing")
 
 
 def read_everything(staff):
@@ -160,7 +160,7 @@ def read_everything(staff):
                 kind, plural = ("key", "keys") if member[2] == "key" else ("person", "people")
                 listing = f"list_{member[1] or ''}{plural}".replace("staff_people", "staff")
                 staff.ids[kind] = staff(listing)["items"][0]["id"]
-            call = sender if re.search("credential|suspension", name) else staff
+            call = sender if re.search("credential|suspension|quarantine", name) else staff
             assert call(name), name
 
 

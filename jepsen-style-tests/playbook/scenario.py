@@ -139,7 +139,7 @@ def found(fleet, mail):
     assert fleet.states() == {"la": "open", "lv": "joined"}, fleet.states()
     assert fleet.status("fleet")["alone_after_ms"] == 90_000
     for machine in fleet.of("la", "lv"):
-        assert sorted(os.listdir(machine.path("/etc/holdfast"))) == ["at-rest.key", "node.toml", "pki"]
+        assert sorted(os.listdir(machine.path("/etc/holdfast"))) == ["at-rest.key", "filter", "node.toml", "pki"]
         assert len(os.listdir(machine.path("/etc/holdfast/pki"))) == 3
     wait(lambda: mail.send(fleet.of("la")), "la to take mail")
     del fleet.groups["lv"]["vars"]["holdfast_open"]

@@ -16,7 +16,7 @@ use super::parse::route_host;
 use super::print;
 use super::rescue_text::{loss, may_be_missing, print_extent, print_uncommitted};
 use crate::node::at_rest_keys;
-use crate::rescue::folder::Folder;
+use crate::rescue::folder::{Folder, QUARANTINE_FOLDER};
 use crate::rescue::inventory::{self, Finding, Mail};
 use crate::rescue::journal::Journal;
 use crate::rescue::relay::{Relay, RelayCounts, RelaySettings};
@@ -75,6 +75,8 @@ struct Counts {
     uncommitted: usize,
     damaged: usize,
     fragments: usize,
+    /// Whole messages with a quarantined recipient.
+    quarantined: usize,
 }
 
 pub(super) fn run(options: &ExportOptions) -> anyhow::Result<()> {
@@ -107,6 +109,12 @@ pub(super) fn run(options: &ExportOptions) -> anyhow::Result<()> {
             None => println!("Found {found}."),
         }
         print_uncommitted(counts.uncommitted);
+        if counts.quarantined > 0 {
+            println!(
+                "  In quarantine: {} of them. --to writes those to {QUARANTINE_FOLDER}/; --send-to leaves them out.",
+                counts.quarantined
+            );
+        }
     }
     let sent = match settings {
         Some(settings) => {
@@ -214,6 +222,7 @@ impl ExportOptions {
                 Finding::Whole(message) => {
                     folder.iter().try_for_each(|folder| folder.write(message))?;
                     counts.messages += 1;
+                    counts.quarantined += usize::from(message.has_quarantined());
                     counts.bytes += message.size;
                     counts.uncommitted += usize::from(message.accepted.1.0 > extent.committed_index);
                 }

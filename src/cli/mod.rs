@@ -5,6 +5,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | `status`, `routes`, `mailboxes`, `members`, `upgrade`, `panel` | commands for a running cluster |
+//! | `quarantine`, `filter` | quarantined mail; the filter's rules |
 //! | `queue`, `queue_list`, `queue_change`, `selection`, `shape`, `top`, `top_screen` | the queue, and its live view |
 //! | `shared_config`, `config_file`, `config_plan` | `export`, `diff` and `apply` |
 //! | `drill`, `trace`, `audit`, `operators`, `pki` | drills, proof, operators and certificates |
@@ -32,6 +33,7 @@ mod copies;
 mod dkim;
 mod drill;
 mod export;
+mod filter;
 mod fleet;
 mod fleet_directory;
 mod fleet_reach;
@@ -48,6 +50,7 @@ mod parse;
 mod pki;
 mod pki_status;
 mod print;
+mod quarantine;
 mod queue;
 mod queue_change;
 mod queue_list;
@@ -165,6 +168,12 @@ enum Command {
     /// Approve networks, resume senders and set limits for customers' outgoing mail
     #[command(subcommand)]
     Sending(sending::SendingCommand),
+    /// List, recover and discard the mail that the filter keeps back
+    #[command(subcommand)]
+    Quarantine(quarantine::QuarantineCommand),
+    /// Try the filter's rules on a corpus, or fit new scores to one
+    #[command(subcommand)]
+    Filter(filter::FilterCommand),
     /// Invite staff to the control panel
     #[command(subcommand)]
     Panel(panel::PanelCommand),
@@ -298,6 +307,8 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Fleet(command) => return fleet::run(command),
         Command::Dkim(command) => dkim::run(command)?,
         Command::Sending(command) => sending::run(command)?,
+        Command::Quarantine(command) => quarantine::run(command)?,
+        Command::Filter(command) => filter::run(command)?,
         Command::Panel(command) => panel::run(command)?,
         Command::Pki(command) => return pki::run(command),
         Command::Drill(command) => return drill::run(command),

@@ -58,7 +58,31 @@ fn print(status: &Status) {
     print_nodes(&status.nodes);
     print_versions(&status.nodes);
     print_queue(status);
+    print_filter(&status.nodes);
     status.fleet.iter().for_each(|fleet| println!("{}", fleet_line(fleet)));
+}
+
+/// Prints the quarantine, the scanners and their judgements, if the filter is in use.
+fn print_filter(nodes: &[Node]) {
+    let all = || nodes.iter().filter_map(|node| node.filter.as_ref());
+    let Some(tightest) = all().min_by_key(|it| it.quarantine_bytes_max) else { return };
+    let [used, max] =
+        [tightest.quarantine_bytes, tightest.quarantine_bytes_max].map(|bytes| bytes.div_ceil(1 << 20));
+    println!("quarantine: {}, {used} of {max} MiB", counted(tightest.quarantined, "recipient"));
+    let scanners = || all().flat_map(|it| it.scanners.values());
+    let working = scanners().filter(|health| health.fault().is_none()).count();
+    let mut line = format!("filter: {working} of {} work", counted(scanners().count(), "scanner"));
+    if let Some(published) = scanners().filter_map(|health| health.signatures_unix_s).min() {
+        line +=
+            &format!(", virus signatures {} old", short_duration(clock::unix_s().saturating_sub(published)));
+    }
+    let mut judged = BTreeMap::<&str, u64>::new();
+    all().flat_map(|it| &it.judged).for_each(|(class, count)| *judged.entry(class).or_default() += count);
+    let judged = Vec::from_iter(judged.iter().map(|(class, count)| format!("{count} {class}")));
+    println!(
+        "{line}; judged since the nodes' start: {}",
+        if judged.is_empty() { "nothing".into() } else { judged.join(", ") }
+    );
 }
 
 /// Names the cluster's place in its fleet, and where the others are shown.

@@ -90,10 +90,13 @@ impl Inbox for PrintingInbox {
     }
 }
 
-/// Returns the recipient and the link of an invitation or a login mail.
+/// Returns the recipient and the first link of a mail of the panel, or tells of a recovered message.
 fn panel_link(message: &[u8]) -> Option<String> {
     let (header, body) = std::str::from_utf8(message).ok()?.split_once("\r\n\r\n")?;
     let to = header.lines().find_map(|line| line.strip_prefix("To: "))?;
+    if header.contains("X-Holdfast-Filter: recovered") {
+        return Some(format!("{to}: delivered from the quarantine").replace(char::is_control, ""));
+    }
     // Joins the soft line breaks of quoted-printable.
     let body = body.replace("=\r\n", "");
     let link = body.split_whitespace().find(|word| word.starts_with("https://127.0.0.1:"))?;

@@ -12,6 +12,7 @@
 //! | `customer` | the destination's SMTP server |
 //! | `name_server` | the only name server that the nodes ask |
 //! | `tour`, `login_links`, `panel_client` | `--keep-running`: customers, one-click logins, their client |
+//! | `scanners`, `samples` | its rspamd and clamd; the mail that they judge |
 #![expect(
     clippy::disallowed_methods,
     reason = "the demonstration starts processes, binds free ports and reads files"
@@ -25,6 +26,8 @@ mod name_server;
 mod options;
 mod panel_client;
 mod processes;
+mod samples;
+mod scanners;
 mod sender;
 mod steps;
 mod tour;
@@ -45,6 +48,7 @@ use holdfast_relay::sync::lock;
 use name_server::NameServer;
 pub use options::Options;
 use processes::{Customer, Nodes};
+use scanners::Scanners;
 use sender::{SendOutcome, SentMessage};
 use serde::Serialize;
 use serde_json::json;
@@ -110,9 +114,15 @@ async fn show_cluster(
     let (customer, dns) = (Customer::start(dir).await?, NameServer::start()?);
     nodes.configure(ERASE_WITHIN, dns.address, Some(customer.address.port()))?;
     let work = async {
+        let mut scanners = Scanners::default();
+        if options.keep_running {
+            scanners = Box::pin(Scanners::start(&std::path::absolute(dir)?, options.json)).await;
+        }
+        nodes.add_sections(&scanners.sections().unwrap_or_default())?;
         *is_good = Some(Box::pin(relay_and_judge(options, &mut nodes, &customer)).await?);
         if options.keep_running && *is_good == Some(true) {
-            let tour = Tour { nodes: &nodes, dns: &dns, server: &customer, json: options.json };
+            let tour =
+                Tour { nodes: &nodes, dns: &dns, server: &customer, scanners: &scanners, json: options.json };
             return Box::pin(tour.run()).await.context("setting up the panel");
         }
         say(options.json, "to click through the panel, run `holdfast demo --keep-running`");

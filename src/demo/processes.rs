@@ -94,6 +94,12 @@ impl Nodes {
         Ok(())
     }
 
+    pub(super) fn add_sections(&self, text: &str) -> std::io::Result<()> {
+        (1..=3).try_for_each(|id| {
+            std::fs::write(self.config(id), std::fs::read_to_string(self.config(id))? + text)
+        })
+    }
+
     pub(super) fn panel(&self, id: u64) -> String {
         format!("127.0.0.1:{}", self.base_port + PANEL_PORTS + id as u16)
     }

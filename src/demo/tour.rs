@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use holdfast_core::queue::tables::routes::TlsMin;
+use holdfast_core::text::counted;
 use holdfast_relay::receive::tls::acceptor;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
@@ -14,8 +15,8 @@ use super::login_links::{self, Account, new_secret};
 use super::name_server::{NameServer, TxtRecords};
 use super::panel_client::{PanelClient, text_of};
 use super::processes::{Customer, Nodes, RELAY_HOST, SUPERUSER};
-use super::sender::RUN_ID;
-use crate::testmail::mail::compose;
+use super::samples::{self, Sample};
+use super::scanners::{INSTALL, Scanners};
 use crate::testmail::smtp_client::Connection;
 
 /// Name, domain and restriction of each customer.
@@ -31,11 +32,16 @@ pub(super) struct Tour<'a> {
     pub(super) dns: &'a NameServer,
     /// The mail server of all customers.
     pub(super) server: &'a Customer,
+    pub(super) scanners: &'a Scanners,
     pub(super) json: bool,
 }
 
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
+}
+
+fn date() -> String {
+    holdfast_relay::clock::wall().to_rfc2822()
 }
 
 impl Tour<'_> {
@@ -56,8 +62,18 @@ impl Tour<'_> {
         let accounts = self
             .serve_links([("superuser", superuser), ("support", support), ("customer", customer)])
             .await?;
+        let filter = format!("/customers/{}/domains/{}/filter", text(&clinic["id"]), CUSTOMERS[0].1);
+        if self.scanners.sections().is_some() {
+            api.api("PATCH", &filter, json!({ "on": true })).await?;
+            for sample in samples::suspicious(&date()) {
+                self.send(1, sample).await?;
+            }
+        }
+        let quarantine =
+            api.api("GET", &format!("/customers/{}/quarantine", text(&clinic["id"])), Value::Null).await?;
         self.server.shows_links.store(true, Ordering::Relaxed);
-        self.print(&accounts, &api.api_key);
+        self.print(&accounts, &api.api_key, quarantine["items"].as_array().map_or(0, Vec::len));
+        api.api("POST", &format!("{filter}/digests"), Value::Null).await?;
         for round in 0.. {
             // The visitor may have removed the mailbox or revoked the key.
             drop(self.send_mail(round).await);
@@ -110,9 +126,13 @@ impl Tour<'_> {
 
     async fn send_mail(&self, round: usize) -> std::io::Result<()> {
         let (_, domain, _) = CUSTOMERS[usize::from(round % 4 == 3)];
-        let to = [format!("{}@{domain}", MAILBOXES[round % MAILBOXES.len()])];
-        let mut connection = Connection::open(&self.nodes.smtp(1 + round as u64 % 3), true).await?;
-        connection.send("sender@client.demo.example", &to, &compose(RUN_ID, "trickles", 2000)).await.map(drop)
+        let to = format!("{}@{domain}", MAILBOXES[round % MAILBOXES.len()]);
+        self.send(1 + round as u64 % 3, samples::wanted(&to, round, &date())).await
+    }
+
+    async fn send(&self, node: u64, (from, to, content): Sample) -> std::io::Result<()> {
+        let mut connection = Connection::open(&self.nodes.smtp(node), true).await?;
+        connection.send(&from, &[to], content.as_bytes()).await.map(drop)
     }
 
     /// Starts the server of the links, and describes each account.
@@ -134,13 +154,14 @@ impl Tour<'_> {
         Ok(described)
     }
 
-    fn print(&self, accounts: &Value, api_key: &str) {
+    fn print(&self, accounts: &Value, api_key: &str, quarantined: usize) {
         let panels = [1, 2, 3].map(|id| format!("https://{}", self.nodes.panel(id)));
         let (smtp, config) = (self.nodes.smtp(1), self.nodes.config(1).display().to_string());
         let relay = format!("{RELAY_HOST}:{}", self.server.address.port());
         if self.json {
             let all = json!({
                 "panels": panels, "accounts": accounts, "api_key": api_key, "smtp": smtp, "relay": relay, "config": config,
+                "quarantined": quarantined, "missing_scanners": self.scanners.missing,
             });
             return println!("{all}");
         }
@@ -160,6 +181,16 @@ impl Tour<'_> {
         }
         println!("  panel     {}", panels.join("  "));
         println!("  API key   {api_key}\n  SMTP      {smtp}\n  commands  export HOLDFAST_CONFIG={config}\n");
+        if quarantined > 0 {
+            println!(
+                "Example Clinic has {} in its quarantine. The links of its digests appear below.\n",
+                counted(quarantined, "message")
+            );
+        }
+        if !self.scanners.missing.is_empty() {
+            println!("The filter lacks scanners: {}.", self.scanners.missing.join(", and "));
+            println!("To see a filled quarantine, install both and start again:\n  {INSTALL}\n");
+        }
         println!("For a domain that you add, the demo publishes the DNS records. Relay it to {relay}.");
         println!(
             "No mail leaves this machine; links in the panel's mails appear here. Ctrl-C stops everything."

@@ -12,6 +12,7 @@
 //! | `names` | the node's name and address in DNS |
 //! | `own_mail` | DKIM, SPF and DMARC of our own mail |
 //! | `smarthost` | the name and certificate that customers send to |
+//! | `scanners` | rspamd and clamd, and their confinement |
 //! | `finding` | results and their report |
 
 mod disk;
@@ -23,6 +24,7 @@ mod own_mail;
 mod peers;
 mod ports;
 mod routes;
+mod scanners;
 mod smarthost;
 
 use std::path::Path;
@@ -56,6 +58,7 @@ pub(crate) fn examine(file: &Path) -> anyhow::Result<Vec<Finding>> {
         names::check(&config, egress, findings.about("DNS")).await;
         own_mail::check(&config, &answers.running(), egress, findings.about("own mail")).await;
         smarthost::check(&config, findings.about("sending")).await;
+        scanners::check(&config, findings.about("filter")).await;
     }));
     Ok(findings.all)
 }

@@ -133,6 +133,7 @@ fn balance(name: Option<&str>, balances: [Option<Balance>; 2]) -> Markup {
             }
         }
     };
+    let is_filtered = balances.iter().flatten().any(|it| it.ledger.quarantined + it.ledger.discarded > 0);
     let has_moved = balances.iter().flatten().any(|it| it.ledger.adopted + it.ledger.ceded > 0);
     html! {
         section.whole {
@@ -143,10 +144,12 @@ fn balance(name: Option<&str>, balances: [Option<Balance>; 2]) -> Markup {
                 @if has_moved { (row("", "+ adopted from other datacenters", |own| own.ledger.adopted)) }
                 (row("", "= handed off", |own| own.ledger.handed_off))
                 (row("", "+ waiting", |own| own.waiting))
+                @if is_filtered { (row("", "+ in quarantine", |own| own.ledger.quarantined)) }
                 (row("", "+ settled otherwise", |own| own.ledger.settled_otherwise()))
                 (row("part", "bounced or expired", |own| own.ledger.bounced))
                 (row("part", "removed on request", |own| own.ledger.removed))
                 (row("part", "withdrawn unacknowledged", |own| own.ledger.withdrawn))
+                @if is_filtered { (row("part", "discarded from the quarantine", |own| own.ledger.discarded)) }
                 @if has_moved { (row("", "+ ceded to other datacenters", |own| own.ledger.ceded)) }
             }
             p.note {

@@ -294,13 +294,14 @@ impl Summary {
     }
 }
 
-/// Words one cluster's balances. Adopted mail counts as accepted, and ceded mail as settled otherwise.
+/// Words one cluster's balances. Adopted mail counts as accepted, quarantined as waiting, ceded as settled otherwise.
 fn balance_lines(name: &str, [before, after]: [Option<Balance>; 2]) -> [String; 3] {
     let line = |when: &str, balance: Option<Balance>| {
         let Some(Balance { ledger, waiting, .. }) = balance else {
             return format!("  {when:<8}{:>14}", "unknown");
         };
         let sign = if ledger.balances(waiting) { '=' } else { '≠' };
+        let waiting = waiting + ledger.quarantined;
         let (entered, otherwise) =
             (ledger.accepted + ledger.adopted, ledger.settled_otherwise() + ledger.ceded);
         let line = format!(

@@ -107,7 +107,7 @@ pub(super) async fn run(
         let messages_max = delivery.config().settings.messages_max;
         {
             let mut queue = lock(&queue);
-            let is_full = queue.totals().messages + queue.copy_totals().messages >= messages_max;
+            let is_full = queue.waiting_rows() >= messages_max;
             queue.set_takes_mail(takes_mail && !is_full);
         }
         if let Some(to) = step_down.due(hand_over_to, clock::now()) {

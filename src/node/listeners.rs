@@ -158,6 +158,7 @@ impl ListenerFactory {
                 refusals: smtp.refusals_per_minute,
             }),
             untrusted_messages_max: config.queue.messages_max - config.queue.messages_max / 8,
+            quarantine_bytes_max: config.quarantine.max_bytes.0,
             block_lists: block_lists.clone(),
             inspector: inspector.clone(),
             smarthost: smarthost.clone().filter(|_| listener.customers),

@@ -15,6 +15,7 @@ use holdfast_relay::config::Config;
 use holdfast_relay::counters::Counters;
 use holdfast_relay::deliver::engine::DeliveryEngine;
 use holdfast_relay::deliver::tls::sts_cache::StsCache;
+use holdfast_relay::filter::upkeep::Upkeep;
 use holdfast_relay::fleet::{Fleet, FleetSettings};
 use holdfast_relay::maillog::MailLog;
 use holdfast_relay::receive::context::ListenerContext;
@@ -85,6 +86,12 @@ impl MailService {
         let new_id = Box::new(move || ids.new_id());
         let shared_settings = intake.shared_settings().clone();
         shared_settings.start(new_id.clone());
+        intake.scanners().configure(&config.filter);
+        tokio::spawn(intake.scanners().clone().watch(queue.clone()));
+        let settings = shared_settings.clone();
+        tokio::spawn(
+            Upkeep { cluster: cluster.clone(), queue: queue.clone(), settings, log: log.clone() }.run(),
+        );
         let delivery = DeliveryEngine::new(
             cluster.clone(),
             queue.clone(),

@@ -93,6 +93,9 @@ impl Panel {
         tokio::spawn(operations.clone().watch_service_keys());
         tokio::spawn(operations.clone().follow_removals());
         tokio::spawn(service.clone().watch_sending());
+        tokio::spawn(service.clone().empty_outbox());
+        tokio::spawn(service.clone().watch_quarantine());
+        tokio::spawn(service.clone().watch_corpus());
         serve_clusters(&operations, service.clone(), handlers);
         Ok(Panel { service, listener })
     }

@@ -37,7 +37,7 @@ use super::signals::{SignalAction, Signals};
 use super::tls;
 
 /// Prefixes of the settings that a reload applies. All others wait for the next start.
-const RELOADABLE: [&str; 46] = [
+const RELOADABLE: [&str; 48] = [
     "admin.ca",
     "admin.cert",
     "admin.key",
@@ -48,7 +48,9 @@ const RELOADABLE: [&str; 46] = [
     "delivery.",
     "dns.",
     "drill.",
+    "filter.",
     "fleet.",
+    "quarantine.",
     "log.",
     "panel.extra_ports",
     "panel.mx",
@@ -317,6 +319,7 @@ impl Reload {
         self.admin_tls.set(admin_tls);
         self.operations.fleet().link().apply(link);
         self.panel.apply(panel);
+        self.operations.readiness.intake.scanners().configure(&new.filter);
         self.operations.signer.set(signer);
         self.operations.journal.set_retention(new.trace.clone());
         // Only a reload of the node file shows that the file is usable again.
@@ -418,6 +421,7 @@ pub(super) fn facts(
     let mut effective = old.clone();
     effective.fleet = new.fleet.clone();
     effective.authentication = new.authentication.clone();
+    (effective.filter, effective.quarantine) = (new.filter.clone(), new.quarantine.clone());
     effective.queue = new.queue.clone();
     effective.queue.erase_within = old.queue.erase_within;
     effective.queue.accept_timeout = old.queue.accept_timeout;

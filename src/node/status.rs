@@ -6,7 +6,9 @@ use std::time::Duration;
 use holdfast_cluster::Cluster;
 use holdfast_control::operations::fleet_health;
 use holdfast_control::operations::node_file_facts::NodeFileFacts;
-use holdfast_control::operations::node_status::{AtRest, NodeActivity, NodeLink, NodeStatus, Scrub};
+use holdfast_control::operations::node_status::{
+    AtRest, FilterStatus, NodeActivity, NodeLink, NodeStatus, Scrub,
+};
 use holdfast_control::operations::steering::Steering;
 use holdfast_relay::config::{Config, host_of};
 use holdfast_relay::counters::Counters;
@@ -109,6 +111,7 @@ pub(super) fn publish_status(
             }
         });
         let status = NodeStatus {
+            filter: facts.config.as_ref().and_then(|config| filter(&intake, counters, config)),
             link,
             egress,
             why_not,
@@ -136,6 +139,17 @@ pub(super) fn publish_status(
         };
         status.encode()
     });
+}
+
+fn filter(intake: &Intake, counters: &Counters, config: &Config) -> Option<FilterStatus> {
+    let (scanners, usage) = (intake.scanners().health(), intake.queue().quarantine_usage(None));
+    (!scanners.is_empty() || usage.items > 0).then(|| FilterStatus {
+        scanners,
+        judged: counters.judged(),
+        quarantined: usage.items,
+        quarantine_bytes: usage.bytes,
+        quarantine_bytes_max: intake.quarantine_room(config.quarantine.max_bytes.0).bound_bytes(usage.bytes),
+    })
 }
 
 fn scrub((report, to_mend): &(ScrubReport, usize)) -> Scrub {

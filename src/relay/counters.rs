@@ -2,7 +2,10 @@
 //!
 //! Each event counts on one node only, so sums over the nodes are the cluster's totals.
 
+use std::collections::BTreeMap;
+
 use holdfast_authentication::verdict::Verdict;
+use holdfast_core::queue::quarantine::Class;
 use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::smtp::reply::Reply;
 use prometheus::core::Collector;
@@ -19,11 +22,12 @@ const QUEUE_BOUNDS_S: [f64; 11] =
 
 /// The label of a refusal, by reply code and enhanced status. The first matching row counts; an
 /// empty list or status matches all.
-const REFUSAL_REASONS: [(&str, &[u16], &str); 15] = [
+const REFUSAL_REASONS: [(&str, &[u16], &str); 16] = [
     ("unknown_mailbox", &[], "5.1.1"),
     ("relay_denied", &[550], "5.7.1"),
     ("block_list", &[554], "5.7.1"),
     ("greylisted", &[450], "4.7.1"),
+    ("filter_away", &[451], "4.7.1"),
     ("unavailable", &[451], ""),
     ("no_room", &[], "4.3.1"),
     ("out_of_service", &[], "4.3.2"),
@@ -41,6 +45,10 @@ const OUTCOME_UNKNOWN: &str = "outcome_unknown";
 
 /// The label of a refusal by the rules of customers' outgoing mail.
 const SENDING: &str = "sending";
+/// The label of a refusal by the content filter, whose codes are those of a denied relay.
+const FILTER: &str = "filter";
+/// The words that begin such a refusal.
+pub(crate) const FILTER_REFUSAL: &str = "Refused by the content filter:";
 
 /// The labels of the checks of a sender.
 const CHECKS: [&str; 3] = ["spf", "dkim", "dmarc"];
@@ -56,6 +64,9 @@ pub struct Counters {
     refusals: IntCounterVec,
     checks: IntCounterVec,
     denials: IntCounterVec,
+    pub(crate) judgements: IntCounterVec,
+    pub(crate) quarantine_full: IntCounter,
+    pub(crate) scan_seconds: Histogram,
     pub(crate) outgoing_messages: IntCounter,
     delivered: IntCounter,
     /// Recipients whose delivery was deferred.
@@ -89,7 +100,8 @@ impl Default for Counters {
         let refusals = IntCounterVec::new(options("refusals_total", "Refusals of clients."), &["reason"]);
         let refusals = register(&registry, refusals);
         // A series that begins at 0 shows its first event as an increase.
-        for reason in REFUSAL_REASONS.map(|(reason, ..)| reason).into_iter().chain([OUTCOME_UNKNOWN, SENDING])
+        for reason in
+            REFUSAL_REASONS.map(|(reason, ..)| reason).into_iter().chain([OUTCOME_UNKNOWN, SENDING, FILTER])
         {
             refusals.with_label_values(&[reason]);
         }
@@ -105,8 +117,22 @@ impl Default for Counters {
         for reason in Denial::LABELS {
             denials.with_label_values(&[reason]);
         }
+        let judgements = options("filter_judgements_total", "Recipients that the filter judged.");
+        let judgements = register(&registry, IntCounterVec::new(judgements, &["class", "action"]));
+        for class in Class::ALL {
+            for action in actions_of(*class) {
+                judgements.with_label_values(&[class.word(), action]);
+            }
+        }
         Counters {
             denials,
+            judgements,
+            quarantine_full: counter("quarantine_full_total", "Messages for which a quarantine had no room."),
+            scan_seconds: histogram(
+                "scan_duration_seconds",
+                "Time for the scans of a message.",
+                &LATENCY_BOUNDS_S,
+            ),
             outgoing_messages: counter(
                 "outgoing_messages_total",
                 "Customers' outgoing messages that got 250.",
@@ -147,7 +173,9 @@ impl Counters {
 
     /// Counts a refusal at a listener for customers, where `x.7.1` is no greylisting or block list.
     pub(crate) fn count_refusal_of_customer(&self, reply: Option<&Reply>) {
-        match reply.is_some_and(|reply| reply.status().ends_with(".7.1")) {
+        match reply.is_some_and(|reply| {
+            reply.status().ends_with(".7.1") && !refusal_reason(reply).starts_with(FILTER)
+        }) {
             true => self.refusals.with_label_values(&[SENDING]).inc(),
             false => self.count_refusal(reply),
         }
@@ -178,9 +206,24 @@ impl Counters {
         counter.inc_by(recipients as u64);
     }
 
+    /// Returns the numbers of judged recipients, by class.
+    pub fn judged(&self) -> BTreeMap<String, u64> {
+        let count = |class: Class| {
+            actions_of(class)
+                .iter()
+                .map(|it| self.judgements.with_label_values(&[class.word(), it]).get())
+                .sum()
+        };
+        Class::ALL
+            .iter()
+            .map(|class| (class.word().into(), count(*class)))
+            .filter(|(_, count)| *count > 0)
+            .collect()
+    }
+
     /// Returns the number of refusals for all reasons.
     pub fn refusals(&self) -> u64 {
-        let reasons = REFUSAL_REASONS.iter().map(|(reason, ..)| *reason).chain([SENDING]);
+        let reasons = REFUSAL_REASONS.iter().map(|(reason, ..)| *reason).chain([SENDING, FILTER]);
         reasons.map(|reason| self.refusals.with_label_values(&[reason]).get()).sum()
     }
 
@@ -190,7 +233,15 @@ impl Counters {
     }
 }
 
+/// Lists the labels of what the filter can do with mail of a class.
+fn actions_of(class: Class) -> &'static [&'static str] {
+    if class.is_adverse() { &["deliver", "quarantine", "refuse"] } else { &["deliver"] }
+}
+
 fn refusal_reason(reply: &Reply) -> &'static str {
+    if reply.text().strip_prefix("5.7.1 ").is_some_and(|text| text.starts_with(FILTER_REFUSAL)) {
+        return FILTER;
+    }
     let matches = |(_, codes, status): &(&str, &[u16], &str)| {
         (codes.is_empty() || codes.contains(&reply.code()))
             && (status.is_empty() || *status == reply.status())

@@ -26,6 +26,7 @@
 //! dns           lookups and DNSSEC
 //! signing       DKIM keys and signatures, ours and our customers'
 //! fleet         the other datacenters: the link, copies and takeovers
+//! filter        the scanners, the judgement, and the upkeep of the quarantine
 //! receive       the SMTP server
 //! schedule      order and concurrency of deliveries
 //! deliver       the leader's delivery engine and SMTP client
@@ -37,6 +38,7 @@ pub mod config;
 pub mod counters;
 pub mod deliver;
 pub mod dns;
+pub mod filter;
 pub mod fleet;
 pub mod http;
 pub mod import;

@@ -3,6 +3,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | `ID.eml`, `ID.json` | a message as it would be delivered, and its envelope |
+//! | `quarantine/ID.eml`, `.json` | the same for its quarantined recipients |
 //! | `node-N-entry-I.fragment` | an intact body that is part of no whole message |
 //! | `INCOMPLETE-node-N` | present until an export has ended without a loss; lists the losses |
 //! | `*.partial` | a file being written; it gets its name once it is synced |
@@ -24,6 +25,9 @@ use holdfast_core::queue::message::{RecipientState, TlsRequest};
 use serde_json::{Value, json};
 
 use super::survivor::Survivor;
+
+/// The subfolder for quarantined mail, which nobody should send on unseen.
+pub const QUARANTINE_FOLDER: &str = "quarantine";
 
 /// The target of an export, locked against a second export.
 pub struct Folder<'a> {
@@ -65,12 +69,27 @@ impl<'a> Folder<'a> {
     /// # Errors
     /// If a write fails. Neither file appears then.
     pub fn write(&self, message: &Message) -> anyhow::Result<()> {
-        let path = self.path.join(format!("{}.eml", message.id));
+        if message.has_quarantined() {
+            let folder = self.path.join(QUARANTINE_FOLDER);
+            let created = DirBuilder::new().recursive(true).mode(0o700).create(&folder);
+            created.with_context(|| format!("creating {}", folder.display()))?;
+            self.write_for(message, &Vec::from_iter(message.quarantined()), &folder)?;
+        }
+        if message.is_only_quarantined() {
+            return Ok(());
+        }
+        self.write_for(message, &Vec::from_iter(message.pending()), &self.path)
+    }
+
+    fn write_for(&self, message: &Message, recipients: &[u16], folder: &Path) -> anyhow::Result<()> {
+        let path = folder.join(format!("{}.eml", message.id));
         let write = || {
             let (content, sha256) =
-                copy(Content::of(message).parts(|index| self.survivor.log.body(index)), &path)?;
+                copy(Content::of(message, recipients).parts(|index| self.survivor.log.body(index)), &path)?;
             let mut envelope = PartialFile::create(path.with_extension("json"))?;
-            envelope.file.write_all(format!("{:#}\n", self.envelope(message, &sha256)).as_bytes())?;
+            envelope
+                .file
+                .write_all(format!("{:#}\n", self.envelope(message, recipients, &sha256)).as_bytes())?;
             envelope.file.sync_all()?;
             content.publish()?;
             anyhow::Ok(envelope.publish()?)
@@ -104,6 +123,9 @@ impl<'a> Folder<'a> {
     /// If a sync fails.
     pub fn finish(self) -> anyhow::Result<()> {
         let finish = || {
+            if let Ok(quarantine) = File::open(self.path.join(QUARANTINE_FOLDER)) {
+                quarantine.sync_all()?;
+            }
             self.directory.sync_all()?;
             if self.has_losses {
                 return self.marker.sync_all();
@@ -114,13 +136,18 @@ impl<'a> Folder<'a> {
         finish().with_context(|| format!("syncing {}", self.path.display()))
     }
 
-    fn envelope(&self, message: &Message, sha256: &str) -> Value {
+    fn envelope(&self, message: &Message, recipients: &[u16], sha256: &str) -> Value {
         let (envelope, extensions) = (&message.envelope, &message.envelope.extensions);
         let (mut pending, mut settled) = (Vec::new(), Vec::new());
         let mut smtputf8 = extensions.utf8_header || !envelope.sender.is_ascii();
         for (number, recipient) in (0..).zip(&envelope.recipients) {
             let (list, state) = match recipient.state {
+                RecipientState::Pending | RecipientState::Quarantined if !recipients.contains(&number) => {
+                    continue;
+                }
                 RecipientState::Pending => (&mut pending, "pending"),
+                RecipientState::Quarantined => (&mut pending, "quarantined"),
+                RecipientState::Discarded => (&mut settled, "discarded"),
                 RecipientState::Delivered => (&mut settled, "delivered"),
                 RecipientState::Failed => (&mut settled, "failed"),
                 RecipientState::Expired => (&mut settled, "expired"),
@@ -138,7 +165,7 @@ impl<'a> Folder<'a> {
         let mut object = json!({
             "id": message.id.to_string(), "sender": envelope.sender.to_string(),
             "recipients": pending, "settled_recipients": settled,
-            "size": Content::of(message).size(), "sha256": sha256,
+            "size": Content::of(message, recipients).size(), "sha256": sha256,
             "arrival_time": arrival.to_rfc3339_opts(SecondsFormat::Secs, true),
             "index": message.accepted.1.0, "committed": self.survivor.is_committed(message.accepted.1),
             "eight_bit": envelope.eight_bit, "smtputf8": smtputf8, "confidential": envelope.confidential,

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_cluster::recovery::offline::{EntryContent, decode_entry};
 use holdfast_cluster::{LogIndex, ReadError};
 use holdfast_core::queue::fleet::{ClusterNumber, FleetCommand};
-use holdfast_core::queue::message_store::COPY_ROWS_FROM;
+use holdfast_core::queue::message_store::id_of_row;
 use holdfast_core::queue::settlement::Dsn;
 use holdfast_core::queue::{Command, Message, MessageId, ids_in};
 
@@ -130,7 +130,7 @@ impl Inventory<'_, '_> {
         for (key, location) in log.row_records() {
             // Rows of other tables do not decode to a message with their own key.
             if let Ok(message) = Message::from_row(&log.row(*location)?)
-                && [message.id.0, COPY_ROWS_FROM + message.id.0].contains(key)
+                && id_of_row(*key) == Some(message.id)
             {
                 self.consider(&message)?;
             }

@@ -17,6 +17,7 @@ use futures_util::future::{join, join_all};
 use holdfast_cluster::recovery::fencing::{RecoveryFence, is_marked_removed};
 use holdfast_cluster::recovery::offline::{force_sole_member, recovery_position};
 use holdfast_cluster::{Member, StateMachine, net};
+use holdfast_core::queue::quarantine::{ItemId, QuarantineAct};
 use holdfast_core::queue::settlement::{DeliveryStatus, RecipientOutcome};
 use holdfast_core::queue::tables::audit::{AuditEvent, Stage};
 use holdfast_core::queue::{Command, Message};
@@ -188,13 +189,13 @@ impl<'a> Recovery<'a> {
                     plan.uncommitted += usize::from(!self.survivor.is_committed(message.accepted.1));
                     plan.additions.extend((!queue.contains(message.id)).then(|| message.clone()));
                 }
-                Finding::Settled(message) => plan.removals.push(removal_of(message)),
+                Finding::Settled(message) => plan.removals.extend(removal_of(message)),
                 // A removal would make the keepers drop their intact copies.
                 Finding::Damaged(message, _) if message.custody().is_some() => {
                     plan.left_to_fleet.push(message.clone());
                 }
                 Finding::Damaged(message, _) => {
-                    plan.removals.push(removal_of(message));
+                    plan.removals.extend(removal_of(message));
                     plan.damaged += 1;
                 }
                 Finding::Fragment(..) | Finding::Unreadable(_) => {}
@@ -239,14 +240,20 @@ impl<'a> Recovery<'a> {
     }
 }
 
-fn removal_of(message: &Message) -> Command {
+fn removal_of(message: &Message) -> Vec<Command> {
     let outcome = |recipient| RecipientOutcome {
         id: message.id,
         recipient,
         status: DeliveryStatus::Removed,
         reply: String::new(),
     };
-    Command::Settle { outcomes: message.unsettled().map(outcome).collect(), dsn: None }
+    let items = message.quarantined().map(|recipient| ItemId { message: message.id, recipient }).collect();
+    let discard =
+        message.has_quarantined().then_some(Command::Quarantine { items, act: QuarantineAct::Discard });
+    discard
+        .into_iter()
+        .chain([Command::Settle { outcomes: message.pending().map(outcome).collect(), dsn: None }])
+        .collect()
 }
 
 /// Records the act under the local user id, because no operator's certificate is involved.

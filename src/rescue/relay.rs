@@ -153,16 +153,15 @@ impl<'a> Relay<'a> {
         let is_real = |n: &u16| {
             !drill_domain::is_reserved(message.envelope.recipients[usize::from(*n)].address.domain())
         };
-        let (before, mut waiting): (Vec<u16>, Vec<u16>) = message
-            .unsettled()
-            .filter(is_real)
-            .partition(|number| self.journal.was_taken(message.id, *number));
+        let (before, mut waiting): (Vec<u16>, Vec<u16>) =
+            message.pending().filter(is_real).partition(|number| self.journal.was_taken(message.id, *number));
         self.counts.taken_before += before.len();
         let mut refusals = Refusals::new();
         // Each round decides a recipient or discards a used connection, so the loop ends.
         while !waiting.is_empty() {
-            let mut batch: Vec<u16> =
-                waiting.drain(..waiting.len().min(RECIPIENTS_PER_TRANSACTION)).collect();
+            let alike = waiting.iter().take_while(|n| Content::is_same_for(message, [waiting[0], **n]));
+            let count = alike.take(RECIPIENTS_PER_TRANSACTION).count();
+            let mut batch: Vec<u16> = waiting.drain(..count).collect();
             let mut connection = self.connect().await?;
             let mut transaction = Transaction::default();
             let result = transaction.run(&mut connection, self.survivor, message, &batch).await;
@@ -261,7 +260,7 @@ impl Transaction {
         }
         expect(connection, "DATA", 3).await?;
         let (mut encoder, mut out) = (Encoder::default(), Vec::new());
-        for body in Content::of(message).parts(|index| survivor.log.body(index)) {
+        for body in Content::of(message, recipients).parts(|index| survivor.log.body(index)) {
             // Without the final dot the relay keeps nothing.
             let body = body.map_err(|error| Failure::Lost(error.to_string()))?;
             out.clear();

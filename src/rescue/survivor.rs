@@ -15,7 +15,7 @@ use holdfast_cluster::recovery::offline::{EntryContent, decode_entry, decode_tab
 use holdfast_cluster::{Bytes, LogIndex, LogPosition, Member, ReadError, RowSource, StateMachine};
 use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::fleet::{ClusterNumber, Verdict};
-use holdfast_core::queue::message_store::COPY_ROWS_FROM;
+use holdfast_core::queue::message_store::MAIL_ROWS_END;
 use holdfast_core::queue::{Command, Message, Queue};
 use holdfast_storage::disk::Disk;
 use holdfast_storage::disk::os::OsDisk;
@@ -234,7 +234,7 @@ impl Survivor {
         }
         // A restored cluster can have copies of its own earlier mail.
         counts.entry(own).and_modify(|count: &mut usize| {
-            *count = count.saturating_sub(self.queue.totals().messages - holdings.unshared)
+            *count = count.saturating_sub(self.queue.own_count() - holdings.unshared)
         });
         let mut named = BTreeMap::new();
         for (home, count) in counts.into_iter().filter(|(_, count)| *count > 0) {
@@ -273,9 +273,6 @@ impl Survivor {
 
 /// A view of the checkpoint that lists only the rows of messages and copies.
 struct MailRows(Arc<dyn RowSource>);
-
-/// The first row key after the copies.
-const MAIL_ROWS_END: u128 = 2 * COPY_ROWS_FROM;
 
 impl RowSource for MailRows {
     fn contains(&self, key: u128) -> bool {

@@ -13,6 +13,7 @@ use super::drill::DrillRequest;
 use super::fleet::FleetRequest;
 use super::node::NodeRequest;
 use super::pki::PkiRequest;
+use super::quarantine::QuarantineRequest;
 use super::sending::SendingRequest;
 use super::trace::TraceRequest;
 use crate::operations::error::OperationError;
@@ -153,6 +154,8 @@ pub enum Request {
     },
     /// Concerns customers' outgoing mail.
     Sending(SendingRequest),
+    /// Lists, recovers or discards quarantined mail.
+    Quarantine(QuarantineRequest),
     /// Lists the service's DKIM keys.
     DkimShow,
     /// Adds a DKIM key for the service, unless one is pending.

@@ -33,7 +33,9 @@ use super::config::{ConfigItem, ConfigRequest};
 use super::drill::{DrillAction, DrillRequest};
 use super::fleet::{FleetRequest, TimersSet};
 use super::node::NodeRequest;
+use super::quarantine::QuarantineRequest;
 use super::sending::{Case, Cases, SendingRequest};
+use crate::customers::quarantine::operator::{Progress, Selection, Work};
 use crate::customers::sending::suspensions::LimitsUpdate;
 use crate::operations::cluster_status::PeerView;
 use crate::operations::datacenters::joining::{Candidate, Place};
@@ -295,6 +297,11 @@ pub fn node_resume() -> Call<Resumed> {
 /// Lists the reached limits on sending, and the networks that await approval.
 pub fn sending_list() -> Call<Cases> {
     call(Request::Sending(SendingRequest::List))
+}
+
+/// Does some of `work` on the quarantine.
+pub fn quarantine(work: Work, selection: Selection) -> Call<Progress> {
+    call(Request::Quarantine(QuarantineRequest { work, selection }))
 }
 
 /// Approves a customer's network.

@@ -153,15 +153,10 @@ async fn carry_out(
             record((leader != own_id).then(|| format!("leader: {own_id} -> {leader}")));
             json!(Transferred { leader })
         }
-        Request::NodeDrain { force } => {
-            let progress = |DrainProgress { sessions, leads }| {
-                offer(items, DrainItem::Progress { id: own_id, sessions, leads });
-            };
-            operations.drain(force, &progress).await?;
-            json!(DrainItem::Drained { drained: own_id })
-        }
+        Request::NodeDrain { force } => json!(drain(operations, force, items).await?),
         Request::NodeResume => operations.resume().map(|()| json!(Resumed { resumed: own_id }))?,
         Request::Sending(it) => Box::pin(super::sending::answer(service, &operator.name, &it)).await?,
+        Request::Quarantine(it) => json!(Box::pin(it.answer(service, &operator.name, act)).await?),
         Request::DkimShow => json!(Box::pin(operations.service_keys()).await?),
         Request::DkimNew => json!(Box::pin(operations.new_service_key()).await?),
         Request::DkimRevoke { selector } => json!(Box::pin(operations.revoke_service_key(&selector)).await?),
@@ -183,6 +178,14 @@ async fn carry_out(
     // The operation is done, even if the operator has gone.
     drop(send(items, result).await);
     Ok(())
+}
+
+async fn drain(operations: &Operations, force: bool, items: &Items) -> Result<DrainItem, OperationError> {
+    let id = operations.cluster.id();
+    let progress = |DrainProgress { sessions, leads }| {
+        offer(items, DrainItem::Progress { id, sessions, leads });
+    };
+    operations.drain(force, &progress).await.map(|()| DrainItem::Drained { drained: id })
 }
 
 /// Changes the selected messages. A dry run, which alone has no `act`, only counts them.

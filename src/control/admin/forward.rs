@@ -58,6 +58,7 @@ pub(super) fn is_for_primary(request: &Request) -> bool {
             | ConfigApply(_)
             | PanelInvite { .. }
             | Request::Sending(_)
+            | Request::Quarantine(_)
             | Request::DkimNew
             | Request::DkimRevoke { .. }
     )

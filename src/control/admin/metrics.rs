@@ -91,6 +91,7 @@ impl Sample {
         self.add_node(&mut out);
         self.add_progress(&mut out);
         self.add_queue(&mut out);
+        self.add_filter(&mut out);
         self.add_storage(&mut out);
         out.0
     }
@@ -215,6 +216,32 @@ impl Sample {
         };
         let help = "The state of that domain's mail. Leader only.";
         out.family("domain_state", help, self.domains.iter().map(state).collect());
+    }
+
+    fn add_filter(&self, out: &mut Gauges) {
+        let Some(filter) = &self.status.filter else { return };
+        let up = filter.scanners.iter().map(|(scanner, health)| {
+            (format!("{{scanner=\"{}\"}}", scanner.word()), health.fault().is_none().into())
+        });
+        out.family(
+            "scanner_up",
+            "Whether a scanner finds its test sample, and gives results for mail.",
+            up.collect(),
+        );
+        if let Some(published) = filter.scanners.values().find_map(|health| health.signatures_unix_s) {
+            out.one(
+                "virus_signatures_timestamp_seconds",
+                "When clamd's signatures were published, Unix time.",
+                published,
+            );
+        }
+        out.one("quarantine_recipients", "Recipients in quarantine, a fleet's included.", filter.quarantined);
+        out.one("quarantine_bytes", "Octets that their messages count.", filter.quarantine_bytes);
+        out.one(
+            "quarantine_max_bytes",
+            "The bound on those, by the setting and by the disk.",
+            filter.quarantine_bytes_max,
+        );
     }
 
     fn add_storage(&self, out: &mut Gauges) {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use holdfast_relay::filter::policy::filtered;
 use holdfast_relay::tenancy::activity::ActivityKind;
 use holdfast_relay::tenancy::person::Person;
 use holdfast_relay::tenancy::session::{self, Session, Subject};
@@ -68,6 +69,8 @@ pub struct OwnMailbox {
     pub customer_name: String,
     /// True if the domain has a route, so that its mail is accepted.
     pub is_routed: bool,
+    /// True if the domain is filtered.
+    pub is_filtered: bool,
 }
 
 impl Caller {
@@ -79,12 +82,7 @@ impl Caller {
             role: me.role,
             customer: me.realm.customer().cloned(),
             customer_name: me.customer_name.clone(),
-            permissions: me
-                .permissions
-                .iter()
-                .copied()
-                .filter(|permission| permission.is_offered())
-                .collect(),
+            permissions: me.permissions.iter().copied().collect(),
             domains: me.domains.clone(),
             us_person: me.us_person,
             key: me.key.as_ref().map(|key| key.id.clone()),
@@ -106,6 +104,9 @@ impl Caller {
             address: me.actor.name.clone(),
             customer_name: me.customer_name.clone().unwrap_or_default(),
             is_routed,
+            is_filtered: self.read(|view| {
+                Ok(me.domains.iter().flatten().any(|it| filtered(view.queue(), it).is_some()))
+            })?,
         })
     }
 

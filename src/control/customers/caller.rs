@@ -65,7 +65,11 @@ impl Service {
         self.caller(Credential::Operator(name.into()), None)
     }
 
-    fn caller(self: &Arc<Self>, credential: Credential, client: Option<IpAddr>) -> ServiceResult<Caller> {
+    pub(super) fn caller(
+        self: &Arc<Self>,
+        credential: Credential,
+        client: Option<IpAddr>,
+    ) -> ServiceResult<Caller> {
         let principal = Arc::new(self.read(|view| Principal::resolve(view, &credential))?);
         Ok(Caller { service: self.clone(), principal, client, credential, is_stale: false, form: None })
     }
@@ -97,7 +101,12 @@ impl Caller {
 
     /// True if the caller has `permission` at the customer `id`.
     pub fn may(&self, id: &str, permission: Permission) -> bool {
-        self.read(|view| self.principal.customer(view, id, permission)).is_ok()
+        self.require(id, permission).is_ok()
+    }
+
+    /// Refuses unless the caller has `permission` at the customer `id`.
+    pub fn require(&self, id: &str, permission: Permission) -> ServiceResult<()> {
+        self.read(|view| self.principal.customer(view, id, permission)).map(drop)
     }
 
     /// Runs `read` while the queue is locked. It begins with a check by the principal.
@@ -173,6 +182,11 @@ impl Caller {
         let is_required = self.principal.actor.is_staff && event.concerns_customer();
         let recorded = self.commit_entry(ActivityKind::Look, event).await;
         if is_required { recorded } else { Ok(()) }
+    }
+
+    /// Records a look at a message, once an hour. Nobody sees it unless that succeeds.
+    pub(super) async fn required_look(&self, event: Event) -> ServiceResult<()> {
+        self.commit_entry(ActivityKind::Look, event).await
     }
 
     /// Checks `permission` on a claim, and records that the caller "Looked at `what`".

@@ -7,6 +7,7 @@ use futures_util::future::BoxFuture;
 use holdfast_cluster::ClusterReport;
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::clock;
+use holdfast_relay::config::filter::FilterSection;
 use holdfast_relay::reloadable::Reloadable;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tenancy::elsewhere::Elsewhere;
@@ -91,6 +92,17 @@ impl Service {
     /// Replaces the settings after a reload.
     pub fn set_settings(&self, settings: ServiceSettings) {
         self.settings.set(settings);
+    }
+
+    /// True if this node leads the cluster that decides the settings.
+    pub(super) fn leads_primary(&self) -> bool {
+        self.operations.cluster.leading().is_some()
+            && self.operations.shared_settings().check_primary().is_ok()
+    }
+
+    /// Returns this node's `[filter]`.
+    pub(super) fn filter_section(&self) -> Arc<FilterSection> {
+        self.operations.readiness.intake.scanners().section()
     }
 
     /// Waits until this node has every change that was confirmed on any node.

@@ -90,20 +90,34 @@ impl SettingsChange {
         if now == was {
             return Ok((ShownSettings(now), Vec::new()));
         }
-        access.require_owner()?;
-        let domain = access.domain.name.clone();
-        let only_if = match tx.queue().routes().get(&domain) {
-            Some(entry) if entry.route.is_some() => Some(entry.made_by),
-            Some(_) => return Err(ServiceError::Refused(HELD.into())),
-            None => return Err(ServiceError::Refused("Set the domain's relay first.".into())),
-        };
+        write_route(tx, access, &now)?;
         let acts = offered().filter(|(it, _)| it.get(&was) != it.get(&now)).map(|(it, label)| {
             format!("Changed \"{label}\" from {} to {}", text_of(&it.get(&was)), text_of(&it.get(&now)))
         });
         let acts = acts.collect();
-        tx.set_route(RouteWrite { domain, change: RouteChange::Set(now.clone()), only_if });
+
         Ok((ShownSettings(now), acts))
     }
+}
+
+/// Adds the new `settings` of a domain that has a relay to `tx`.
+pub(super) fn write_route(
+    tx: &mut Transaction<'_>,
+    access: &DomainAccess,
+    settings: &DomainSettings,
+) -> ServiceResult<()> {
+    access.require_owner()?;
+    if let Some((name, remedy)) = settings.filter_contradiction() {
+        return Err(ServiceError::invalid(name, format!("This {remedy}.")));
+    }
+    let domain = access.domain.name.clone();
+    let only_if = match tx.queue().routes().get(&domain) {
+        Some(entry) if entry.route.is_some() => Some(entry.made_by),
+        Some(_) => return Err(ServiceError::Refused(HELD.into())),
+        None => return Err(ServiceError::Refused("Set the domain's relay first.".into())),
+    };
+    tx.set_route(RouteWrite { domain, change: RouteChange::Set(settings.clone()), only_if });
+    Ok(())
 }
 
 fn properties() -> serde_json::Map<String, Value> {

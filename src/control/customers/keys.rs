@@ -244,8 +244,7 @@ impl Caller {
 
 /// True if a key in `realm` has a use for `permission`, and all nodes can read it.
 fn fits(view: &View<'_>, permission: Permission, realm: &Realm) -> bool {
-    permission.is_offered()
-        && (!permission.is_of_sending() || view.queue().level() >= feature_level::SENDING)
+    (!permission.is_of_sending() || view.queue().level() >= feature_level::SENDING)
         && (*realm == Realm::Staff || Role::CustomerAdmin.permissions().contains(&permission))
 }
 

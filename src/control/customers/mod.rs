@@ -13,8 +13,10 @@
 //! | `domain_dns`, `domain_settings` | lookups of a domain's TXT and MX records; its named settings |
 //! | `domain_status` | a domain's status for one caller |
 //! | `relay`, `relay_check`, `test_mail` | a domain's route and its check; a real test mail |
-//! | `filter` | what a domain does about forged senders |
+//! | `filter/` | the filter's settings, users' rights, sender lists, reports |
+//! | `quarantine/` | lists, acts, links and digests |
 //! | `sending/` | outgoing mail: DKIM keys, DNS checks, credentials, limits, suspensions |
+//! | `outbox` | mail to several administrators |
 //! | `sending_offer` | the node file's part in that |
 //! | `cluster`, `cluster_health`, `egress` | the cluster at a glance; its verdict; our addresses |
 //! | `health` | readiness for load balancers; sessions without a quorum |
@@ -38,7 +40,9 @@ pub mod keys;
 pub mod login;
 mod login_limits;
 pub mod mailboxes;
+mod outbox;
 pub mod people;
+pub mod quarantine;
 pub mod relay;
 pub mod relay_check;
 pub mod sending;

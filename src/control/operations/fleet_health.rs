@@ -34,7 +34,7 @@ impl FleetHealth {
 
 /// Counts the messages that the leader holds for want of a lease; 0 on a follower.
 pub fn awaiting_lease(queue: &Queue) -> usize {
-    if queue.holds_shared_mail() { queue.totals().messages - queue.holdings().unshared } else { 0 }
+    if queue.holds_shared_mail() { queue.shared_waiting() } else { 0 }
 }
 
 /// Lists the ways in which the fleet stops or endangers the mail in a leader's `queue`.

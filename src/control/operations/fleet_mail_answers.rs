@@ -83,7 +83,7 @@ impl Operations {
             let queue = lock(&self.queue);
             for message in &messages {
                 let domains =
-                    message.unsettled().map(|n| message.envelope.recipients[usize::from(n)].address.domain());
+                    message.pending().map(|n| message.envelope.recipients[usize::from(n)].address.domain());
                 for name in BTreeSet::from_iter(domains.filter_map(|domain| Some(queue.route(domain)?.0))) {
                     counts.get_mut(name).into_iter().for_each(|count| *count += 1);
                 }

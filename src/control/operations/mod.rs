@@ -10,6 +10,7 @@
 //! | `mailboxes` | read and change the lists of valid recipients |
 //! | `dkim` | the keys that sign the service's own mail |
 //! | `records` | commit changes of records; the read barrier |
+//! | `quarantine` | read quarantined mail |
 //! | `queue`, `queue_change`, `selector` | list messages; hold, release, retry, return or remove them; select them |
 //! | `shared_config` | export and apply routes, lists and pauses; pause and resume |
 //! | `members`, `drain` | add, remove, drain and resume nodes; transfer leadership |
@@ -53,6 +54,7 @@ pub mod node_status;
 pub mod outgoing;
 pub mod pki;
 pub mod primary;
+pub(crate) mod quarantine;
 pub mod queue;
 pub mod queue_change;
 pub mod records;

@@ -7,7 +7,9 @@ use holdfast_cluster::{ClusterReport, NodeReport};
 use holdfast_core::queue::tagged::Tags;
 use holdfast_core::text::short_duration;
 use holdfast_relay::cause::plain;
+use holdfast_relay::config::filter::Scanner;
 use holdfast_relay::deliver::reach::Reach;
+use holdfast_relay::filter::scanners::Health;
 use holdfast_relay::output_state::OutputState;
 use holdfast_relay::receive::not_accepting::NotAccepting;
 use holdfast_relay::tls::certificate::Certificate;
@@ -88,6 +90,25 @@ pub struct NodeStatus {
     /// Its part in steering.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub steering: Option<Box<Beacon>>,
+    /// The filter; `None` while no domain is filtered and nothing is quarantined.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub filter: Option<FilterStatus>,
+}
+
+/// A node's scanners, and the quarantine as it has it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(default)]
+pub struct FilterStatus {
+    /// The scanners that filtered domains need.
+    pub scanners: BTreeMap<Scanner, Health>,
+    /// The recipients that it has judged since its start, by class.
+    pub judged: BTreeMap<String, u64>,
+    /// Quarantined recipients, a fleet's included.
+    pub quarantined: u64,
+    /// The bytes that they count.
+    pub quarantine_bytes: u64,
+    /// The bound on those bytes, by the setting and by this node's disk.
+    pub quarantine_bytes_max: u64,
 }
 
 /// A node's `[fleet]` settings in effect, and the state of its link.
@@ -148,7 +169,12 @@ impl NodeStatus {
                 .map(|why| format!("it defers customers' mail that it cannot sign: {why}")),
         );
         let others = self.reload_failures.iter().chain(&self.fleet_problems).cloned().chain(unsigned);
-        stalled.into_iter().chain(outputs).chain(others).map(plain).collect()
+        let scanners = self
+            .filter
+            .iter()
+            .flat_map(|it| &it.scanners)
+            .filter_map(|(scanner, health)| health.problem(*scanner));
+        stalled.into_iter().chain(outputs).chain(scanners).chain(others).map(plain).collect()
     }
 
     /// Encodes the status for the node's report.

@@ -13,6 +13,8 @@ use super::selector::{MessageState, Selector, age_ms, home_of};
 
 /// Messages in one page of a queue scan.
 const PAGE_MESSAGES: usize = 500;
+/// Most recovered messages that the search for the oldest waiting one passes over.
+const RECOVERED_SEEN_MAX: usize = 500;
 
 /// A message in a queue listing.
 pub struct ListedMessage {
@@ -89,7 +91,7 @@ impl<'a> QueuePages<'a> {
                 (page_of(&lock(self.queue), ids), ids.last().copied())
             }
             None => {
-                let page = if self.of_copies { Queue::copy_page } else { Queue::page };
+                let page = if self.of_copies { Queue::waiting_copy_page } else { Queue::page };
                 let page = page(&lock(self.queue), self.after, PAGE_MESSAGES);
                 let last = page.last;
                 (page, last)
@@ -143,7 +145,13 @@ impl Operations {
         };
         let recipients = message.envelope.recipients.iter().zip(0..).map(recipient).collect();
         let defaults = self.delivery.config().settings.lifetimes;
-        let lifetime = message.unsettled().map(|n| lifetime_ms(queue, &message.envelope, n, defaults)).min();
+        let lifetime = message
+            .pending()
+            .map(|n| {
+                lifetime_ms(queue, &message.envelope, n, defaults)
+                    .saturating_add(message.envelope.recovered_after_ms(n).unwrap_or(0))
+            })
+            .min();
         let expires_in_ms = lifetime.unwrap_or(defaults.mail).saturating_sub(age_ms);
         let state = MessageState::of(queue, &message);
         let next_attempt_ms =
@@ -183,10 +191,15 @@ impl Operations {
     /// Returns the queue's totals and the age of its oldest message in milliseconds.
     pub fn queue_size(&self) -> (Totals, u64) {
         let queue = lock(&self.queue);
-        let oldest = queue.ids(None, 1).first().copied();
-        // An adopted message has an id in another cluster's time.
-        let born = oldest
-            .map(|id| queue.fleet().and_then(|_| queue.message(id)).map_or(id.created_at(), |it| it.born()));
+        // An adopted message has an id in another cluster's time, and a recovered one has not waited since then.
+        let mut born = None;
+        for message in queue.ids(None, RECOVERED_SEEN_MAX).into_iter().filter_map(|id| queue.message(id)) {
+            let since = message.pending().map(|n| message.waiting_since(n)).min();
+            born = born.into_iter().chain(since).min();
+            if since == Some(message.born()) {
+                break;
+            }
+        }
         (queue.totals(), born.map_or(0, |born| queue.now().0.saturating_sub(born.0)))
     }
 }

@@ -67,7 +67,7 @@ impl QueueAction {
 
     /// True if the action would change a recipient at `domain`, or at any if that is `None`.
     fn changes(&self, queue: &Queue, message: &Message, domain: Option<&str>) -> bool {
-        message.unsettled_at(domain).any(|n| match self {
+        message.pending_at(domain).any(|n| match self {
             QueueAction::Hold => !message.envelope.is_on_hold(n),
             QueueAction::Release => message.envelope.is_on_hold(n),
             QueueAction::Retry => next_hop_of(queue, message, n).is_some(),

@@ -10,6 +10,7 @@
 //! can set a held route, so the domain's next owner never gets the mail.
 
 use holdfast_cluster::{Fence, LogIndex};
+use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::record_change::RouteWrite;
 use holdfast_core::queue::tables::routes::RouteChange;
 use holdfast_relay::sync::lock;
@@ -66,6 +67,11 @@ impl Operations {
     }
 
     pub(super) async fn has_earlier_mail_here(&self, name: &str) -> bool {
+        // A former customer's quarantine is being erased, and nobody can recover it. The operators' stays.
+        let of_operators = Holder { customer: String::new(), domain: name.into() };
+        if lock(&self.queue).quarantine_usage(Some(&of_operators)).items > 0 {
+            return true;
+        }
         // The duration of a scan would show other customers' mail.
         if lock(&self.queue).backlog().exact_count(name) == Some(0) {
             return false;
@@ -73,7 +79,7 @@ impl Operations {
         let mut pages = QueuePages::new(&self.queue);
         while let Some(messages) = pages.next().await {
             for message in messages {
-                let mut pending = message.unsettled().map(|at| &message.envelope.recipients[usize::from(at)]);
+                let mut pending = message.pending().map(|at| &message.envelope.recipients[usize::from(at)]);
                 if pending.any(|to| !to.relay_allowed && to.address.domain() == name) {
                     return true;
                 }

@@ -13,7 +13,7 @@ use holdfast_core::queue::feature_level;
 use holdfast_core::queue::tables::routes::{RouteChange, TlsMin, TlsPolicy};
 use holdfast_relay::clock;
 pub use holdfast_relay::config::host::ascii_name;
-use holdfast_relay::deliver::host::next_hop::unsettled_under;
+use holdfast_relay::deliver::host::next_hop::pending_under;
 use holdfast_relay::deliver::leader_actions::operator::Actor;
 use holdfast_relay::sync::lock;
 use serde::{Deserialize, Serialize};
@@ -226,6 +226,7 @@ impl Operations {
             return Ok(set);
         }
         let route = update.apply(current).map_err(|why| OperationError::Invalid(why.to_string()))?;
+        self.check_filter(domain, current, &route)?;
         let (only_if, fence) = match &entry {
             Some(entry) => (Some(entry.made_by), Fence::Any),
             // A replacement does not depend on what was read.
@@ -409,7 +410,7 @@ impl Operations {
         let mut pages = QueuePages::new(&self.queue);
         while let Some(messages) = pages.next().await {
             let queue = lock(&self.queue);
-            let under = messages.iter().filter(|m| unsettled_under(&queue, m, name).next().is_some());
+            let under = messages.iter().filter(|m| pending_under(&queue, m, name).next().is_some());
             found.extend(under.map(|m| m.id));
         }
         found

@@ -105,7 +105,7 @@ impl Selector {
         let is_in = |network: &String| Some(Network::parse(network)?.contains(submitter?.address));
         let is_user = |user: &String| Some(submitter?.user.as_ref()?.eq_ignore_ascii_case(user));
         // Recipients that are already settled do not count.
-        message.unsettled_at(self.to_domain.as_deref()).next().is_some()
+        message.pending_at(self.to_domain.as_deref()).next().is_some()
             && self.copies_of.as_ref().is_none_or(|homes| {
                 queue.is_stranded(message)
                     || home_of(queue, message).is_some_and(|home| homes.contains(&home))

@@ -178,6 +178,11 @@ impl SettingsPatch {
             ..kept.clone()
         };
         route.set_named(&self.named).map_err(InvalidRoute::Value)?;
+        route.follow_filter_switch(&kept);
+        route.greylist = self.greylist.unwrap_or(route.greylist);
+        if let Some((name, remedy)) = route.filter_contradiction() {
+            return Err(InvalidRoute::Value(format!("{name} {remedy}")));
+        }
         // Keeping a customer's host does not vouch for it.
         route.guarded &= route.hosts.iter().any(|host| kept.hosts.contains(host));
         self.check(&route)?;

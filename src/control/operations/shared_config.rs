@@ -200,7 +200,7 @@ impl Operations {
         {
             let queue = lock(&self.queue);
             let recipients =
-                messages.iter().flat_map(|it| it.unsettled().map(|n| &it.envelope.recipients[n as usize]));
+                messages.iter().flat_map(|it| it.pending().map(|n| &it.envelope.recipients[n as usize]));
             let mut names =
                 recipients.filter_map(|recipient| Some(queue.route(recipient.address.domain())?.0));
             if let Some(name) = names.find(|name| is_removed(name)) {

@@ -94,6 +94,12 @@ impl Operations {
                 more |= !find_queued(pages, names, &mut ids, limit + 1).await;
             }
         }
+        if let Query::Names(names) = &query {
+            names
+                .iter()
+                .flat_map(|name| self.quarantined_for(name, limit + 1))
+                .for_each(|id| keep_newest(&mut ids, id, limit + 1));
+        }
         Ok(Matches {
             more: more || ids.len() > limit,
             ids: ids.iter().rev().take(limit).map(MessageId::to_string).collect(),
@@ -132,9 +138,13 @@ impl Operations {
                 (None, true) => Custody::NotQueued,
                 (_, false) => Custody::Unknown,
             };
-            if let Some(Account { sender: sender @ Some(_), size, recipients, waiting, .. }) = queued {
+            if let Some(Account {
+                sender: sender @ Some(_), size, recipients, waiting, quarantined, ..
+            }) = queued
+            {
                 (account.sender, account.size) = (sender, size);
-                (account.recipients, account.waiting) = (recipients, waiting);
+                (account.recipients, account.waiting, account.quarantined) =
+                    (recipients, waiting, quarantined);
             }
         }
         let placement = members.get(&node).map(|member| &member.placement);
@@ -185,10 +195,15 @@ impl Operations {
                 .as_deref()
                 .map(sanitize),
         };
+        let quarantined = |number: u16| Waiting {
+            recipient: recipients[usize::from(number)].clone(),
+            reason: message.envelope.judged(number).map(|it| format!("as {}", it.class.word())),
+        };
         Some(Account {
             sender: Some(address_for_log(&message.envelope.sender)),
             size: Some(message.size),
-            waiting: message.unsettled().map(waiting).collect(),
+            waiting: message.pending().map(waiting).collect(),
+            quarantined: message.quarantined().map(quarantined).collect(),
             recipients,
             custody,
             ..Account::default()

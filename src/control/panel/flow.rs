@@ -29,8 +29,10 @@ pub(super) fn last_day(flow: &Flow) -> Markup {
         ("Bounced", bounced),
         ("Waiting now", flow.waiting),
     ];
+    let figures =
+        figures.into_iter().chain((flow.quarantined > 0).then_some(("In quarantine", flow.quarantined)));
     html! {
-        (ui::stats(figures.map(|(name, count)| (name, ui::number(count))).into()))
+        (ui::stats(figures.map(|(name, count)| (name, ui::number(count))).collect()))
         @if !flow.missing_datacenters.is_empty() {
             p.muted id="missing" {
                 "These figures lack the mail in " (flow.missing_datacenters.join(" and ")) ", which gave no answer."

@@ -303,6 +303,12 @@ impl Field<'_> {
         self
     }
 
+    /// Asks phones for a keypad with a decimal point.
+    pub fn decimal(mut self) -> Self {
+        self.options.input_mode = Some("decimal");
+        self
+    }
+
     /// Sets the height of a text area.
     pub fn rows(mut self, rows: u32) -> Self {
         self.options.rows = Some(rows);

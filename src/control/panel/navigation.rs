@@ -1,8 +1,9 @@
 //! Chooses the links around a page from its path and the caller's permissions.
 
 use holdfast_relay::tenancy::Permission::{
-    self, ActivityView, ClusterView, CustomersView, DomainChange, DomainView, KeysManage, MailboxesView,
-    PeopleManage, RouteView, SendingView, SettingsView,
+    self, ActivityView, ClusterView, CustomersView, DomainChange, DomainView, FilterView, KeysManage,
+    MailboxFilterChange, MailboxesView, PeopleManage, QuarantineView, RouteView, SendersChange, SendingView,
+    SettingsView,
 };
 use holdfast_relay::tenancy::Role;
 
@@ -23,18 +24,21 @@ const STAFF: [Entry; 3] = [
     ("API keys", "/keys", KeysManage),
     ("Activity", "/activity", ActivityView),
 ];
-const CUSTOMER: [Entry; 5] = [
+const CUSTOMER: [Entry; 6] = [
     ("Domains", "/domains", DomainView),
+    ("Quarantine", "/quarantine", QuarantineView),
     ("People", "/people", PeopleManage),
     ("API keys", "/keys", KeysManage),
     ("Activity", "/activity", ActivityView),
     ("Settings", "/settings", SettingsView),
 ];
-const DOMAIN: [Entry; 6] = [
+const DOMAIN: [Entry; 8] = [
     ("Start", "", DomainView),
     ("Relay", "/relay", RouteView),
     ("Test mail", "/test-mail", RouteView),
     ("Mailboxes", "/mailboxes", MailboxesView),
+    ("Filter", "/filter", FilterView),
+    ("Senders", "/senders", SendersChange),
     ("Sending", "/sending", SendingView),
     ("Domain settings", "/settings", DomainChange),
 ];
@@ -79,14 +83,19 @@ impl Navigation {
     }
 
     fn add_place(&mut self, caller: &Caller, id: &str, domain: &str) {
-        let Ok(customer) = caller.visible_customer(id) else { return };
-        let (base, may) = (format!("/customers/{}", customer.id), |permission| caller.may(id, permission));
+        // The crumbs lead to pages that need this permission.
+        let Some(customer) = caller.visible_customer(id).ok().filter(|_| caller.principal().has(DomainView))
+        else {
+            return;
+        };
+        let (base, may) = (format!("/customers/{}", customer.id), |permission| {
+            is_offered(caller, permission) && caller.may(id, permission)
+        });
         self.is_restricted = customer.restricted;
         self.crumbs.push(link(&customer.name, format!("{base}/domains")));
         if !domain.is_empty() {
             let base = format!("{base}/domains/{}", encode(domain));
-            let is_offered = |permission| permission != SendingView || !caller.credential_kinds().is_empty();
-            self.tabs = links(&base, &DOMAIN, &|permission| is_offered(permission) && may(permission));
+            self.tabs = links(&base, &DOMAIN, &may);
             self.crumbs.push(link(&idna::domain_to_unicode(domain).0, base));
         } else if caller.principal().is_staff() {
             self.tabs = links(&base, &CUSTOMER, &may);
@@ -96,17 +105,48 @@ impl Navigation {
 
 fn sections(caller: &Caller) -> Vec<Link> {
     let principal = caller.principal();
-    let has = |permission| principal.has(permission);
+    let has = |permission| is_offered(caller, permission) && principal.has(permission);
     let mut sections = match principal.realm.customer() {
-        _ if principal.role == Role::MailboxUser => return vec![link("Your mailbox", "/mailbox".into())],
+        Some(id) if principal.role == Role::MailboxUser => {
+            let mut sections = links(&format!("/customers/{id}"), &CUSTOMER, &has);
+            let own = |label, page| link(label, mailbox_page(id.as_str(), &principal.actor.name, page));
+            sections.extend(has(SendersChange).then(|| own("Senders", "senders")));
+            sections
+                .extend((has(QuarantineView) || has(MailboxFilterChange)).then(|| own("Filter", "filter")));
+            sections.push(link("Your mailbox", "/mailbox".into()));
+            return sections;
+        }
         Some(id) => links(&format!("/customers/{id}"), &CUSTOMER, &has),
         None => links("", &SERVICE, &has),
     };
     if principal.is_staff() && !has(PeopleManage) && has(ActivityView) {
         sections.push(link("Activity", "/staff/activity".into()));
     }
+    if let Some((id, first)) = principal.realm.customer().zip(principal.domains.iter().flatten().next())
+        && has(SendersChange)
+        && !has(DomainView)
+    {
+        sections.push(link("Senders", format!("/customers/{id}/domains/{first}/senders")));
+    }
     sections.push(link("Our addresses", "/addresses".into()));
     sections
+}
+
+/// False for the pages of sending and of the filter in a service without those.
+fn is_offered(caller: &Caller, permission: Permission) -> bool {
+    match permission {
+        SendingView => !caller.credential_kinds().is_empty(),
+        QuarantineView | FilterView | SendersChange | MailboxFilterChange => {
+            !caller.filter_offer(false).profiles.is_empty()
+        }
+        _ => true,
+    }
+}
+
+/// Returns the path of a page of the mailbox `address`.
+pub(super) fn mailbox_page(customer: &str, address: &str, page: &str) -> String {
+    let domain = address.rsplit('@').next().unwrap_or_default();
+    format!("/customers/{}/domains/{}/mailboxes/{}/{page}", encode(customer), encode(domain), encode(address))
 }
 
 fn link(label: &str, href: String) -> Link {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use bincode::{Decode, Encode};
 use holdfast_cluster::LogIndex;
 
-use super::message::{Message, MessageId, Recipient};
+use super::message::{Message, MessageId, Recipient, RecipientState};
 
 /// Domains that are counted by name. Recipients of further domains count only in the total.
 const DOMAINS_MAX: usize = if cfg!(test) { 4 } else { 20_000 };
@@ -27,7 +27,7 @@ fn code_of(recipient: &Recipient) -> Code {
 fn pending(message: &Message, only: Option<usize>) -> impl Iterator<Item = (usize, &Recipient)> {
     let recipients = &message.envelope.recipients;
     let numbers = only.map_or(0..recipients.len(), |only| only..only + 1);
-    numbers.map(|n| (n, &recipients[n])).filter(|(_, recipient)| !recipient.state.is_settled())
+    numbers.map(|n| (n, &recipients[n])).filter(|(_, recipient)| recipient.state == RecipientState::Pending)
 }
 
 /// Counts of recipients by minute of arrival, in Unix time.
@@ -40,19 +40,19 @@ impl Arrivals {
         self.0.iter().map(move |(minute, count)| (now_unix_s.saturating_sub(minute * 60 + 59), *count))
     }
 
-    fn add(&mut self, message: &Message) {
-        *self.0.entry(message.envelope.arrival_unix_s / 60).or_default() += 1;
+    fn add(&mut self, message: &Message, number: usize) {
+        *self.0.entry(message.envelope.waiting_since_unix_s(number as u16) / 60).or_default() += 1;
     }
 
-    fn remove(&mut self, message: &Message) {
-        decrement(&mut self.0, &(message.envelope.arrival_unix_s / 60));
+    fn remove(&mut self, message: &Message, number: usize) {
+        decrement(&mut self.0, &(message.envelope.waiting_since_unix_s(number as u16) / 60));
     }
 }
 
 /// The pending recipients of one domain.
 #[derive(Default, Encode, Decode)]
 pub struct DomainBacklog {
-    /// Unsettled recipients of the domain.
+    /// Pending recipients of the domain.
     pub recipients: u64,
     /// Recipients that an operator holds by `queue hold`.
     pub on_hold: u64,
@@ -86,7 +86,7 @@ impl DomainBacklog {
         let is_on_hold = message.envelope.is_on_hold(number as u16);
         self.recipients += 1;
         self.on_hold += u64::from(is_on_hold);
-        self.arrivals.add(message);
+        self.arrivals.add(message, number);
         if !is_on_hold && (!recipient.last_reply.is_empty() || self.codes.is_empty()) {
             self.sample = Some(message.id);
         }
@@ -98,7 +98,7 @@ impl DomainBacklog {
     fn remove(&mut self, message: &Message, (number, recipient): (usize, &Recipient)) {
         self.recipients -= 1;
         self.on_hold -= u64::from(message.envelope.is_on_hold(number as u16));
-        self.arrivals.remove(message);
+        self.arrivals.remove(message, number);
         if !recipient.last_reply.is_empty() {
             decrement(&mut self.codes, &code_of(recipient));
         }
@@ -115,7 +115,7 @@ fn decrement<K: Ord>(counts: &mut BTreeMap<K, u32>, key: &K) {
 /// The pending recipients of the whole queue.
 #[derive(Default, Encode, Decode)]
 pub struct Backlog {
-    /// Unsettled recipients of all domains.
+    /// Pending recipients of all domains.
     pub recipients: u64,
     /// Their times of arrival.
     pub arrivals: Arrivals,
@@ -131,7 +131,7 @@ impl Backlog {
     pub(super) fn add(&mut self, message: &Message, only: Option<usize>) {
         for (number, recipient) in pending(message, only) {
             self.recipients += 1;
-            self.arrivals.add(message);
+            self.arrivals.add(message, number);
             let (name, is_full) = (recipient.address.domain(), self.domains.len() >= DOMAINS_MAX);
             let domain = match self.domains.get_mut(name) {
                 Some(domain) => domain,
@@ -154,7 +154,7 @@ impl Backlog {
     pub(super) fn remove(&mut self, message: &Message, only: Option<usize>) {
         for (number, recipient) in pending(message, only) {
             self.recipients -= 1;
-            self.arrivals.remove(message);
+            self.arrivals.remove(message, number);
             let domain = self.domains.get_mut(recipient.address.domain());
             if let Some(domain) = domain.filter(|domain| domain.counts(message)) {
                 domain.remove(message, (number, recipient));
@@ -205,7 +205,7 @@ impl Backlog {
         let mut arrivals = Arrivals::default();
         for message in messages {
             for (number, recipient) in pending(message, None) {
-                arrivals.add(message);
+                arrivals.add(message, number);
                 let name = recipient.address.domain();
                 match self.domains.get(name).is_some_and(|domain| domain.counts(message)) {
                     true => recounted.entry(name).or_default().add(message, (number, recipient)),
@@ -221,7 +221,7 @@ impl Backlog {
         );
         assert_eq!(
             self.recipients,
-            messages.iter().map(|message| message.unsettled().count() as u64).sum::<u64>()
+            messages.iter().map(|message| message.pending().count() as u64).sum::<u64>()
         );
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::message::{ClusterTime, MessageId};
-use super::message_store::{MessageStore, Page};
+use super::message_table::{MessageTable, Page};
 
 /// An event for the leader's scheduler.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -17,6 +17,8 @@ pub enum Change {
     Removed(MessageId),
     /// A message left the queue, because another cluster has it now.
     Ceded(MessageId),
+    /// A message has no pending recipient left, and stays for a quarantined one.
+    OnlyQuarantined(MessageId),
     /// Routes, pauses or holds changed, first at this time. The queue must be scanned again.
     Routes(ClusterTime),
 }
@@ -44,7 +46,7 @@ struct QueueScan {
 }
 
 impl QueueScan {
-    fn new(messages: &MessageStore, now: ClusterTime) -> QueueScan {
+    fn new(messages: &MessageTable, now: ClusterTime) -> QueueScan {
         let recent_from = MessageId::new(ClusterTime(now.0.saturating_sub(RECENT_MS)), 0, 0, 0);
         let postponed = Some(recent_from).filter(|_| messages.totals().messages >= LONG_QUEUE);
         QueueScan { seen: postponed, postponed, ..QueueScan::default() }
@@ -55,7 +57,7 @@ impl QueueScan {
         Some(id) <= self.postponed || Some(id) > self.seen && self.last.is_none_or(|last| id <= last)
     }
 
-    fn next_ids(&mut self, messages: &MessageStore, max: usize) -> Vec<MessageId> {
+    fn next_ids(&mut self, messages: &MessageTable, max: usize) -> Vec<MessageId> {
         let mut ids = messages.ids(self.seen, max);
         if ids.is_empty() && self.postponed.is_some() {
             (self.seen, self.last) = (None, self.postponed.take());
@@ -76,7 +78,7 @@ pub(crate) struct ChangeFeed {
 
 impl ChangeFeed {
     /// Creates an empty feed with a scan at its start.
-    pub(crate) fn new(messages: &MessageStore, now: ClusterTime) -> ChangeFeed {
+    pub(crate) fn new(messages: &MessageTable, now: ClusterTime) -> ChangeFeed {
         ChangeFeed { changes: Vec::new(), scan: Some(QueueScan::new(messages, now)) }
     }
 
@@ -103,12 +105,12 @@ impl ChangeFeed {
         !self.changes.is_empty()
     }
 
-    pub(crate) fn restart_scan(&mut self, messages: &MessageStore, now: ClusterTime) {
+    pub(crate) fn restart_scan(&mut self, messages: &MessageTable, now: ClusterTime) {
         self.scan = Some(QueueScan::new(messages, now));
     }
 
     /// Returns the scan's next page of up to `max` messages; `None` once the scan is complete.
-    pub(crate) fn next_page(&mut self, messages: &MessageStore, max: usize) -> Option<Page> {
+    pub(crate) fn next_page(&mut self, messages: &MessageTable, max: usize) -> Option<Page> {
         let scan = self.scan.as_mut()?;
         let page = messages.page_of(scan.next_ids(messages, max));
         if page.last.is_none() {

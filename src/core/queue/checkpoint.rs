@@ -29,7 +29,11 @@ pub(super) fn encode(tables: &SmallTables, routes: &RouteEntries, (counts, copie
         level => {
             let moved = ledger.map(|ledger| (ledger.adopted, ledger.ceded)).unwrap_or_default();
             let earlier = (tags, now, recent_ids, pieces, ledger, pauses, counts);
-            encode_row(level, &(earlier, fleet, moved, copies))
+            let discarded = ledger.map_or(0, |ledger| ledger.discarded);
+            match level {
+                ..feature_level::FILTER => encode_row(level, &(earlier, fleet, moved, copies)),
+                _ => encode_row(level, &(earlier, fleet, moved, copies, discarded)),
+            }
         }
     }
 }
@@ -44,13 +48,17 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Decoded, String> {
         let (tables, routes, counts) = legacy::decode_tables(bytes)?;
         return Ok(Decoded { tables, routes: Some(routes), counts: (counts, Vec::new()) });
     }
-    let (earlier, fleet, moved, copies) = match raised_to {
-        ..feature_level::FLEET => (decode_row(WHAT, bytes)?, None, (0, 0), Vec::new()),
+    let ((earlier, fleet, moved, copies), discarded) = match raised_to {
+        ..feature_level::FLEET => ((decode_row(WHAT, bytes)?, None, (0, 0), Vec::new()), 0),
+        feature_level::FLEET..feature_level::FILTER => (decode_row(WHAT, bytes)?, 0),
         _ => decode_row(WHAT, bytes)?,
     };
     let (tags, now, recent_ids, pieces, ledger, pauses, counts) = earlier;
     let mut tables = SmallTables { raised_to, now, recent_ids, pieces, ledger, pauses, tags, fleet };
-    tables.ledger.iter_mut().for_each(|ledger| (ledger.adopted, ledger.ceded) = moved);
+    tables
+        .ledger
+        .iter_mut()
+        .for_each(|ledger| ((ledger.adopted, ledger.ceded), ledger.discarded) = (moved, discarded));
     match known_tags::first_unknown(&tables.tags) {
         Some(tag) => Err(format!("{WHAT}: {}", tagged::unknown(tag))),
         None => Ok(Decoded { tables, routes: None, counts: (counts, copies) }),

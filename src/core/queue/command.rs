@@ -9,6 +9,7 @@ use super::config_change::ConfigChange;
 use super::feature_level;
 use super::fleet::FleetCommand;
 use super::message::{ClusterTime, Envelope, Extensions, MessageId};
+use super::quarantine::act::{ItemId, QuarantineAct};
 use super::record_change::RecordsCommand;
 use super::restore_step::RestoreStep;
 use super::shared_settings::step::SettingsStep;
@@ -161,6 +162,13 @@ pub enum Command {
         /// Each customer's id with its refusals, newest first.
         by_customer: Vec<(String, Vec<Refusal>)>,
     },
+    /// Takes recipients out of the quarantine. Needs [`feature_level::FILTER`].
+    Quarantine {
+        /// The recipients. Those that are not quarantined are skipped.
+        items: Vec<ItemId>,
+        /// Their way out.
+        act: QuarantineAct,
+    },
 }
 
 impl Command {
@@ -188,6 +196,7 @@ impl Command {
             Command::Restore { .. } => feature_level::RESTORE,
             Command::Fleet { .. } | Command::Settings { .. } => feature_level::FLEET,
             Command::Refusals { .. } => feature_level::SENDING,
+            Command::Quarantine { .. } => feature_level::FILTER,
             Command::Configure { change } => {
                 let routes = change.routes.values().map(|(_, change)| routes::required_level(change));
                 routes.fold(feature_level::CONFIGURE, u8::max)

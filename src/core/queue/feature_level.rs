@@ -24,13 +24,14 @@
 //! | 14 | the steps of a restore, and the row of its state |
 //! | 15 | fleets: the roster, custody, copies and the journal of settings |
 //! | 16 | customers' outgoing mail: its counts, reached limits and refusals |
+//! | 17 | the filter's judgement; quarantined recipients, and their two tables |
 //!
 //! A new field of a domain's settings or of an envelope needs a tag, and no level.
 
 /// The oldest level that is read, and the level of a cluster that was never raised.
 pub const OLDEST: u8 = 2;
 /// The newest level that this version knows.
-pub const NEWEST: u8 = 16;
+pub const NEWEST: u8 = 17;
 /// The level that routes with pinned keys need.
 pub const PINS: u8 = 3;
 /// The level that envelope extensions and non-ASCII addresses need.
@@ -73,6 +74,8 @@ pub const RESTORE: u8 = 14;
 pub const FLEET: u8 = 15;
 /// The level that customers' outgoing mail needs.
 pub const SENDING: u8 = 16;
+/// The level that the filter and its quarantine need.
+pub const FILTER: u8 = 17;
 
 /// True if this version can read data of `level`.
 pub fn is_known(level: u8) -> bool {

@@ -1,6 +1,6 @@
 //! Pure. Invariants of the queue, checked after every command in tests and debug builds.
 //!
-//! * P1: a queued message has a pending recipient; a settled message is not queued.
+//! * P1: a queued message has a pending or quarantined recipient; a settled message is not queued.
 //! * P3: each body belongs to one message or one set of pieces, so erasing it harms no other.
 //! * An id is queued or among the recent ids, never both.
 //! * The audit log is one unbroken chain, and holds each event once.
@@ -13,7 +13,7 @@ use super::state::Queue;
 impl Queue {
     /// The cheap part, after every command.
     pub(crate) fn check_touched(&self) {
-        self.messages.newest().into_iter().for_each(|message| self.check_message(message));
+        self.messages.waiting().newest().into_iter().for_each(|message| self.check_message(message));
         let (ledger, waiting) = (self.ledger(), self.totals().messages as u64);
         assert!(ledger.is_none_or(|ledger| ledger.balances(waiting)), "{waiting} wait: {ledger:?}");
     }
@@ -43,7 +43,10 @@ impl Queue {
             totals.deferred += message.is_deferred() as usize;
         });
         assert!(each.is_ok(), "a row is unreadable");
-        assert_eq!(self.totals(), totals);
+        assert_eq!(self.messages.totals(), totals);
+        assert_eq!(self.totals().messages, messages.iter().filter(|it| !it.is_only_quarantined()).count());
+        self.messages.index().check(&messages);
+        let mut copies = Vec::new();
         let mut by_epoch = std::collections::BTreeMap::new();
         let mut count = |message: &Message| {
             message.custody().iter().for_each(|it| *by_epoch.entry((it.home, it.epoch)).or_default() += 1);
@@ -53,10 +56,12 @@ impl Queue {
             assert!(copy.bodies.iter().all(|index| seen.insert(*index)), "a body of {} is shared", copy.id);
             assert!(copy.custody().is_some() && !self.contains(copy.id), "{} is no copy", copy.id);
             count(copy);
+            copies.push(copy.clone());
         });
         assert!(each.is_ok(), "a copy is unreadable");
         assert_eq!(self.holdings().shared, by_epoch);
-        self.messages.backlog().check(&messages);
+        self.copies.index().check(&copies);
+        self.messages.waiting().backlog().check(&messages);
         self.audit_log().check();
         self.records().check();
         let parts = self.tables.pieces.values().flat_map(|p| p.parts.values());
@@ -361,14 +366,14 @@ mod tests {
             w.queue.checkpointed()
         };
         w.accept(1, 2);
-        assert_eq!((checkpoint(&mut w), w.queue.messages.young()), (vec![], 1));
-        assert_eq!((checkpoint(&mut w), w.queue.messages.young()), (vec![id(1).0], 0));
+        assert_eq!((checkpoint(&mut w), w.queue.messages.waiting().young()), (vec![], 1));
+        assert_eq!((checkpoint(&mut w), w.queue.messages.waiting().young()), (vec![id(1).0], 0));
         assert_eq!(w.queue.message(id(1)).unwrap().unsettled().count(), 2);
         w.settle(1, 0, DeliveryStatus::Deferred, None);
-        assert_eq!((w.queue.messages.young(), w.queue.totals().deferred), (1, 1));
+        assert_eq!((w.queue.messages.waiting().young(), w.queue.totals().deferred), (1, 1));
         checkpoint(&mut w);
         checkpoint(&mut w);
-        assert_eq!(w.queue.messages.young(), 0);
+        assert_eq!(w.queue.messages.waiting().young(), 0);
         w.settle(1, 0, DeliveryStatus::Delivered, None);
         w.settle(1, 1, DeliveryStatus::Delivered, None);
         assert!(

@@ -30,6 +30,12 @@ pub struct Ledger {
     /// Messages that another cluster of the fleet has adopted or settled.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub ceded: u64,
+    /// Messages with a recipient that was discarded from the quarantine, and no other failure.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub discarded: u64,
+    /// Messages that only the quarantine keeps now. The store counts them, so this is never stored.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub quarantined: u64,
 }
 
 fn is_zero(count: &u64) -> bool {
@@ -46,7 +52,7 @@ impl Encode for Ledger {
 impl<Context> Decode<Context> for Ledger {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Ledger, DecodeError> {
         let (accepted, handed_off, bounced, removed, withdrawn) = Decode::decode(decoder)?;
-        Ok(Ledger { accepted, handed_off, bounced, removed, withdrawn, adopted: 0, ceded: 0 })
+        Ok(Ledger { accepted, handed_off, bounced, removed, withdrawn, ..Ledger::default() })
     }
 }
 
@@ -62,6 +68,8 @@ impl Ledger {
             self.removed += 1;
         } else if has(RecipientState::Failed) || has(RecipientState::Expired) {
             self.bounced += 1;
+        } else if has(RecipientState::Discarded) {
+            self.discarded += 1;
         } else {
             self.handed_off += 1;
         }
@@ -69,11 +77,12 @@ impl Ledger {
 
     /// Messages that left the queue without a complete hand-off.
     pub fn settled_otherwise(&self) -> u64 {
-        self.bounced + self.removed + self.withdrawn
+        self.bounced + self.removed + self.withdrawn + self.discarded
     }
 
     /// True if every accepted message is accounted for, given that `waiting` are in the queue.
     pub fn balances(&self, waiting: u64) -> bool {
-        self.accepted + self.adopted == self.handed_off + waiting + self.settled_otherwise() + self.ceded
+        self.accepted + self.adopted
+            == self.handed_off + waiting + self.quarantined + self.settled_otherwise() + self.ceded
     }
 }

@@ -12,7 +12,7 @@ use super::command::Command;
 use super::feature_level;
 use super::fixture::{Checkpointed, World, envelope};
 use super::message::{ClusterTime, MessageId};
-use super::message_store::MessageStore;
+use super::message_table::MessageTable;
 use super::tables::table::TABLE_ROWS_FROM;
 
 const NOW_S: u64 = 1000;
@@ -88,7 +88,7 @@ fn checkpoint_at(level: u8) -> (World, Checkpointed, Vec<u8>) {
 #[test]
 fn a_start_trusts_stored_counts_only_if_they_cover_all_rows() {
     let (world, rows, counts) = checkpoint_at(feature_level::COUNTS);
-    let load = |counts: &[u8]| MessageStore::load(Some(Arc::new(rows.clone())), counts);
+    let load = |counts: &[u8]| MessageTable::load(Some(Arc::new(rows.clone())), counts, &mut |_| {});
     let counted = load(&[]).unwrap();
     assert_eq!((counted.totals(), counted.encode_counts()), (world.queue.messages.totals(), counts.clone()));
 
@@ -108,7 +108,7 @@ fn counts_are_stored_only_from_their_feature_level_on() {
 #[test]
 fn a_scan_for_a_domain_skips_only_the_rows_that_lack_it() {
     let (_, rows, counts) = checkpoint_at(feature_level::COUNTS);
-    let store = MessageStore::load(Some(Arc::new(rows)), &counts).unwrap();
+    let store = MessageTable::load(Some(Arc::new(rows)), &counts, &mut |_| {}).unwrap();
     let found = |domain: &str| store.page(None, 10).read_naming(domain).len();
     let envelope = envelope(2);
     for address in envelope.recipients.iter().map(|it| &it.address).chain(&envelope.sender.0) {

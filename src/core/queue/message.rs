@@ -6,13 +6,15 @@
 //! | pending | failed | a 5yz, with a DSN to the sender in the same entry |
 //! | pending | expired | the lifetime in cluster time, with a DSN |
 //! | pending | removed | an operator |
+//! | quarantined | pending | a recovery |
+//! | quarantined | discarded | a deletion, its age, or its domain's removal; no DSN |
 //! | any other | none | a recipient settles once; later results for it are ignored |
 //!
 //! [`RecipientState::is_settled`] decides whether a recipient keeps the message, and
 //! [`Envelope::is_deliverable`] whether it is scheduled. Both name every state.
 //!
 //! A message whose last recipient settles leaves the queue in that entry, and its bodies are
-//! erased. A crash at any point leaves a recipient pending or settled, nothing between.
+//! erased. A crash at any point leaves a recipient in one of these states.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -27,6 +29,7 @@ use holdfast_cluster::LogIndex;
 use super::feature_level;
 use super::fleet::Custody;
 use super::outgoing::Outgoing;
+use super::quarantine::judgement::{Judged, Judgement};
 use super::tables::row_codec::{decode_row, encode_row, row_level};
 use super::tagged::tagged;
 use crate::smtp::address::{Mailbox, ReversePath};
@@ -105,6 +108,10 @@ pub enum RecipientState {
     Expired,
     /// Removed by an operator, without a DSN.
     Removed,
+    /// Kept back by the filter since acceptance.
+    Quarantined,
+    /// Deleted from the quarantine.
+    Discarded,
 }
 
 impl RecipientState {
@@ -112,11 +119,12 @@ impl RecipientState {
     /// settled is erased.
     pub fn is_settled(self) -> bool {
         match self {
-            RecipientState::Pending => false,
+            RecipientState::Pending | RecipientState::Quarantined => false,
             RecipientState::Delivered
             | RecipientState::Failed
             | RecipientState::Expired
-            | RecipientState::Removed => true,
+            | RecipientState::Removed
+            | RecipientState::Discarded => true,
         }
     }
 }
@@ -228,6 +236,8 @@ tagged! {
         1003 notice_of: Option<MessageId>,
         /// Set for mail that a customer sends through us.
         1004 outgoing: Option<Box<Outgoing>>,
+        /// Set for incoming mail that the filter has judged.
+        1005 judgement: Option<Box<Judgement>>,
     }
 }
 
@@ -323,6 +333,9 @@ bincode::impl_borrow_decode!(Envelope);
 impl Envelope {
     /// Returns the lowest feature level that can express the envelope.
     pub fn required_level(&self) -> u8 {
+        if self.judgement().is_some() {
+            return feature_level::FILTER;
+        }
         if self.outgoing().is_some() {
             return feature_level::SENDING;
         }
@@ -348,6 +361,36 @@ impl Envelope {
         self.extensions.tagged.outgoing.as_deref()
     }
 
+    /// Returns the filter's judgement.
+    pub fn judgement(&self) -> Option<&Judgement> {
+        self.extensions.tagged.judgement.as_deref()
+    }
+
+    /// Returns the filter's judgement for one recipient.
+    pub fn judged(&self, recipient: u16) -> Option<&Judged> {
+        self.judgement()?.recipients.get(usize::from(recipient))
+    }
+
+    /// True if there is such a recipient, and it is quarantined.
+    pub fn is_quarantined(&self, recipient: u16) -> bool {
+        self.recipients.get(usize::from(recipient)).is_some_and(|it| it.state == RecipientState::Quarantined)
+    }
+
+    /// True if there is such a recipient, and it is pending.
+    pub fn is_pending(&self, recipient: u16) -> bool {
+        self.recipients.get(usize::from(recipient)).is_some_and(|it| it.state == RecipientState::Pending)
+    }
+
+    /// Returns the time that a recovered recipient has spent in quarantine.
+    pub fn recovered_after_ms(&self, recipient: u16) -> Option<u64> {
+        self.judged(recipient)?.recovered_after_ms
+    }
+
+    /// Returns the wall-clock time from which a recipient has waited for delivery; for display only.
+    pub fn waiting_since_unix_s(&self, recipient: u16) -> u64 {
+        self.arrival_unix_s.saturating_add(self.recovered_after_ms(recipient).unwrap_or(0) / 1000)
+    }
+
     /// True if an operator holds this recipient by `queue hold`.
     pub fn is_on_hold(&self, recipient: u16) -> bool {
         self.extensions.hold.as_ref().is_some_and(|hold| hold.recipients.contains(&recipient))
@@ -360,7 +403,9 @@ impl Envelope {
             RecipientState::Delivered
             | RecipientState::Failed
             | RecipientState::Expired
-            | RecipientState::Removed => false,
+            | RecipientState::Removed
+            | RecipientState::Quarantined
+            | RecipientState::Discarded => false,
         }
     }
 
@@ -417,6 +462,11 @@ impl Message {
         self.custody().map_or(self.id.created_at(), |custody| ClusterTime(custody.born_ms))
     }
 
+    /// Returns the time from which a recipient has waited for delivery: its acceptance or its recovery.
+    pub fn waiting_since(&self, recipient: u16) -> ClusterTime {
+        ClusterTime(self.born().0.saturating_add(self.envelope.recovered_after_ms(recipient).unwrap_or(0)))
+    }
+
     /// Counts a change that keepers must hear of.
     pub(super) fn count_change(&mut self) {
         if let Some(custody) = &mut self.envelope.extensions.tagged.custody {
@@ -424,21 +474,47 @@ impl Message {
         }
     }
 
-    /// Numbers of the recipients for which the message is kept, counted and rescued.
+    /// Numbers of the recipients for which the message is kept: pending or quarantined.
     pub fn unsettled(&self) -> impl Iterator<Item = u16> + '_ {
         let numbered = self.envelope.recipients.iter().enumerate();
         numbered.filter(|(_, r)| !r.state.is_settled()).map(|(n, _)| n as u16)
     }
 
-    /// Numbers of the recipients that may be scheduled.
-    pub fn deliverable(&self) -> impl Iterator<Item = u16> + '_ {
-        self.unsettled().filter(|n| self.envelope.is_deliverable(*n))
+    /// Numbers of the recipients that wait for delivery, held or not.
+    pub fn pending(&self) -> impl Iterator<Item = u16> + '_ {
+        self.unsettled().filter(|n| self.envelope.is_pending(*n))
     }
 
-    /// Numbers of the unsettled recipients at `domain`, or of all if it is `None`.
-    pub fn unsettled_at<'a>(&'a self, domain: Option<&'a str>) -> impl Iterator<Item = u16> + 'a {
+    /// Numbers of the recipients in quarantine.
+    pub fn quarantined(&self) -> impl Iterator<Item = u16> + '_ {
+        self.unsettled().filter(|n| self.envelope.is_quarantined(*n))
+    }
+
+    /// True if any recipient is in quarantine.
+    pub fn has_quarantined(&self) -> bool {
+        self.envelope.judgement().is_some() && self.quarantined().next().is_some()
+    }
+
+    /// True if nothing but the quarantine keeps the message.
+    pub fn is_only_quarantined(&self) -> bool {
+        self.has_quarantined() && self.pending().next().is_none()
+    }
+
+    /// True if any recipient has been settled or recovered.
+    pub(super) fn is_begun(&self) -> bool {
+        let mut recipients = self.envelope.recipients.iter().zip(0..);
+        recipients.any(|(it, n)| it.state.is_settled() || self.envelope.recovered_after_ms(n).is_some())
+    }
+
+    /// Numbers of the recipients that may be scheduled.
+    pub fn deliverable(&self) -> impl Iterator<Item = u16> + '_ {
+        self.pending().filter(|n| self.envelope.is_deliverable(*n))
+    }
+
+    /// Numbers of the pending recipients at `domain`, or of all if it is `None`.
+    pub fn pending_at<'a>(&'a self, domain: Option<&'a str>) -> impl Iterator<Item = u16> + 'a {
         let domain_of = |n: &u16| self.envelope.recipients[*n as usize].address.domain();
-        self.unsettled().filter(move |n| domain.is_none_or(|domain| domain_of(n) == domain))
+        self.pending().filter(move |n| domain.is_none_or(|domain| domain_of(n) == domain))
     }
 
     /// Indexes of pending recipients for which a delay DSN is wanted and not yet sent.
@@ -449,12 +525,12 @@ impl Message {
             has_sender
                 && extensions.recipients.get(n).is_some_and(dsn_options::DsnRecipientOptions::wants_delay)
         };
-        self.unsettled().filter(move |n| wants(n) && !extensions.delay_reported.contains(n))
+        self.pending().filter(move |n| wants(n) && !extensions.delay_reported.contains(n))
     }
 
     /// True if a pending recipient has been tried, as in Postfix's deferred queue.
     pub fn is_deferred(&self) -> bool {
-        self.unsettled().any(|n| self.envelope.recipients[n as usize].attempts > 0)
+        self.pending().any(|n| self.envelope.recipients[n as usize].attempts > 0)
     }
 
     /// Encodes the message as a checkpoint row. From [`feature_level::EXTENSIONS`] on, the

@@ -1,176 +1,137 @@
-//! Pure. The queued messages: young ones in memory, spilled ones in the newest checkpoint's rows.
+//! Pure. A cluster's own messages, or its copies: those that wait, and those only in quarantine.
 //!
-//! | message | in memory | in the rows | until |
-//! | --- | --- | --- | --- |
-//! | new or changed | yes | no, or an older state | the next checkpoint writes its row |
-//! | written | yes | yes | the following checkpoint finds it unchanged and spills it |
-//! | spilled | no | yes | a change loads it again |
-//! | removed | no | masked | the next checkpoint deletes its row |
+//! Each kind has its own table and range of row keys. Scans, counts and ages of the queue therefore
+//! cost nothing for spam. A message moves when it gains or loses its last pending recipient.
 //!
-//! A message stays young for one to two checkpoints, so memory depends on recent traffic, not on
-//! the queue's length. After a crash, the log is replayed over the newest complete checkpoint.
+//! | rows from | table |
+//! | --- | --- |
+//! | 0 | own messages with a pending recipient |
+//! | 1 << 100 | such copies |
+//! | 2 << 100 | own messages without one |
+//! | 3 << 100 | such copies |
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
 use std::sync::Arc;
 
-use bincode::{Decode, Encode};
-use holdfast_cluster::{Bytes, ReadError, RowSource};
-use holdfast_storage::codec;
-use memchr::memmem;
+use holdfast_cluster::{Delta, ReadError, RowSource, SnapshotChunk};
 
-use super::backlog::Backlog;
 use super::message::{Message, MessageId};
+use super::message_table::{AllMessages, MessageRows, MessageTable, Page, TABLE_KEYS, Totals};
+use super::quarantine::index::QuarantineIndex;
 
-/// The row keys that one store has. Those of own messages are their ids.
-const STORE_KEYS: u128 = 1 << 100;
 /// The first row key of the copies.
-pub const COPY_ROWS_FROM: u128 = STORE_KEYS;
+pub(crate) const COPY_ROWS_FROM: u128 = TABLE_KEYS;
+/// The distance of a store's second table from its first.
+const QUARANTINE_OFFSET: u128 = 2 * TABLE_KEYS;
+/// The first row key after all messages and copies.
+pub const MAIL_ROWS_END: u128 = 4 * TABLE_KEYS;
 
-/// The numbers of shared messages, by home and epoch.
-type ByEpoch = BTreeMap<(u8, u32), usize>;
-
-/// Messages that are read in one step. One may have a row of a megabyte.
-const READ_BATCH: usize = 100;
-
-/// Fewest messages whose counts a checkpoint stores. Fewer are quickly counted at a start.
-const STORED_COUNTS_FROM: usize = if cfg!(test) { 2 } else { 50_000 };
-/// Largest [`Backlog::size`] that is stored, because every checkpoint writes it whole.
-const STORED_COUNTS_MAX: usize = 250_000;
-
-/// What a queue amounts to. The order of fields is part of the format.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
-pub struct Totals {
-    /// Messages.
-    pub messages: usize,
-    /// Their octets.
-    pub bytes: u64,
-    /// Messages that were tried and put off.
-    pub deferred: usize,
+/// Returns the message whose row has this key, in whichever table.
+pub fn id_of_row(key: u128) -> Option<MessageId> {
+    (key < MAIL_ROWS_END).then_some(MessageId(key % TABLE_KEYS))
 }
 
-/// A message in memory.
-struct CachedMessage {
-    message: Arc<Message>,
-    /// Whether the rows have it too, or will when the checkpoint under way is complete.
-    has_row: bool,
-}
-
-/// All messages.
+/// The store.
 #[derive(Default)]
 pub(crate) struct MessageStore {
-    young: BTreeMap<MessageId, CachedMessage>,
-    /// Where rows are read. Without it everything stays in memory.
-    rows: Option<Arc<dyn RowSource>>,
-    totals: Totals,
-    backlog: Backlog,
-    by_epoch: ByEpoch,
-    /// In memory and newer than any row.
-    dirty: BTreeSet<MessageId>,
-    /// Rows of the checkpoint under way, and of the newest complete one, as far as they are still in memory and unchanged.
-    writing: BTreeSet<MessageId>,
-    written: BTreeSet<MessageId>,
-    /// Rows that are void: since the last checkpoint was begun, and in the one under way.
-    left: BTreeSet<MessageId>,
-    leaving: BTreeSet<MessageId>,
+    waiting: MessageTable,
+    quarantined: MessageTable,
+    index: QuarantineIndex,
+}
+
+fn rows_from(all: &Arc<dyn RowSource>, from: u128) -> Arc<dyn RowSource> {
+    Arc::new(MessageRows { all: all.clone(), from })
 }
 
 impl MessageStore {
-    /// No messages, and where their rows will be.
-    pub(crate) fn with_rows(rows: Arc<dyn RowSource>) -> MessageStore {
-        MessageStore { rows: Some(rows), ..MessageStore::default() }
+    /// Creates an empty store whose row keys begin at `from`.
+    pub(crate) fn with_rows(all: &Arc<dyn RowSource>, from: u128) -> MessageStore {
+        let [waiting, quarantined] =
+            [from, from + QUARANTINE_OFFSET].map(|from| MessageTable::with_rows(rows_from(all, from)));
+        MessageStore { waiting, quarantined, index: QuarantineIndex::default() }
     }
 
+    /// Loads the store from the newest checkpoint. Every row with a quarantined recipient is read.
+    pub(crate) fn load(
+        all: Option<&Arc<dyn RowSource>>,
+        from: u128,
+        counts: &[u8],
+    ) -> Result<MessageStore, String> {
+        let mut index = QuarantineIndex::default();
+        let mut load = |from, counts| {
+            MessageTable::load(all.map(|all| rows_from(all, from)), counts, &mut |it| index.add(it, None))
+        };
+        let (quarantined, waiting) = (load(from + QUARANTINE_OFFSET, &[][..])?, load(from, counts)?);
+        Ok(MessageStore { waiting, quarantined, index })
+    }
+
+    /// Returns the messages that have a pending recipient.
+    pub(crate) fn waiting(&self) -> &MessageTable {
+        &self.waiting
+    }
+
+    pub(crate) fn index(&self) -> &QuarantineIndex {
+        &self.index
+    }
+
+    /// Returns the totals of both tables.
     pub(crate) fn totals(&self) -> Totals {
-        self.totals
+        let [a, b] = [self.waiting.totals(), self.quarantined.totals()];
+        Totals { messages: a.messages + b.messages, bytes: a.bytes + b.bytes, deferred: a.deferred }
     }
 
-    pub(crate) fn backlog(&self) -> &Backlog {
-        &self.backlog
+    /// Lists the numbers of shared messages by home and epoch. A key may occur twice.
+    pub(crate) fn by_epoch(&self) -> impl Iterator<Item = (&(u8, u32), &usize)> {
+        self.waiting.by_epoch().iter().chain(self.quarantined.by_epoch())
     }
 
-    pub(crate) fn by_epoch(&self) -> &ByEpoch {
-        &self.by_epoch
-    }
-
-    fn row_of(&self, id: MessageId) -> Option<&Arc<dyn RowSource>> {
-        let masked = self.left.contains(&id) || self.leaving.contains(&id);
-        self.rows.as_ref().filter(|rows| !masked && rows.contains(id.0))
+    /// Returns the second table unless it is empty, which saves most clusters every look into it.
+    fn quarantined(&self) -> Option<&MessageTable> {
+        Some(&self.quarantined).filter(|table| table.totals().messages > 0)
     }
 
     pub(crate) fn contains(&self, id: MessageId) -> bool {
-        self.young.contains_key(&id) || self.row_of(id).is_some()
+        self.waiting.contains(id) || self.quarantined().is_some_and(|table| table.contains(id))
     }
 
-    /// A message, from memory or from its row.
     pub(crate) fn get(&self, id: MessageId) -> Result<Option<Arc<Message>>, ReadError> {
-        if let Some(young) = self.young.get(&id) {
-            return Ok(Some(young.message.clone()));
+        match (self.waiting.get(id)?, self.quarantined()) {
+            (None, Some(table)) => table.get(id),
+            (found, _) => Ok(found),
         }
-        let Some(rows) = self.row_of(id) else { return Ok(None) };
-        let row = rows.get(id.0)?;
-        Ok(row.map(|row| {
-            Arc::new(Message::from_row(&row).expect("a row has the CRC of what this version wrote"))
-        }))
     }
 
-    /// Up to `max` ids above `after`, in rising order.
+    /// Returns up to `max` ids above `after`, in rising order.
     pub(crate) fn ids(&self, after: Option<MessageId>, max: usize) -> Vec<MessageId> {
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let young = self.young.range((from, Bound::Unbounded)).take(max);
-        let mut ids: Vec<MessageId> = young.map(|(id, _)| *id).collect();
-        let Some(rows) = &self.rows else { return ids };
-        let mut cursor = after.map(|id| id.0);
-        let (mut found, mut step) = (0, max);
-        while found < max {
-            let keys = rows.keys(cursor, step);
-            let visible = keys.iter().map(|key| MessageId(*key));
-            let visible = visible.filter(|id| !self.left.contains(id) && !self.leaving.contains(id));
-            let before = ids.len();
-            ids.extend(visible);
-            found += ids.len() - before;
-            if keys.len() < step {
-                break;
-            }
-            // Thousands of removed messages may come first.
-            (cursor, step) = (keys.last().copied(), step.max(READ_BATCH));
-        }
+        let mut ids = [self.waiting.ids(after, max), self.quarantined.ids(after, max)].concat();
         ids.sort();
-        ids.dedup();
         ids.truncate(max);
         ids
     }
 
-    fn count(&mut self, message: &Message) {
-        self.totals.messages += 1;
-        self.totals.bytes += message.size;
-        self.totals.deferred += message.is_deferred() as usize;
-        if let Some(custody) = message.custody() {
-            *self.by_epoch.entry((custody.home, custody.epoch)).or_default() += 1;
-        }
+    /// Returns up to `max` messages above `after`.
+    pub(crate) fn page(&self, after: Option<MessageId>, max: usize) -> Page {
+        self.page_of(&self.ids(after, max))
     }
 
-    fn discount(&mut self, message: &Message) {
-        self.totals.messages -= 1;
-        self.totals.bytes -= message.size;
-        self.totals.deferred -= message.is_deferred() as usize;
-        if let Some(key) = message.custody().map(|custody| (custody.home, custody.epoch))
-            && let Some(count @ 2..) = self.by_epoch.remove(&key)
-        {
-            self.by_epoch.insert(key, count - 1);
-        }
+    /// Makes a page of those of `ids` that are here. They must be in rising order.
+    pub(crate) fn page_of(&self, ids: &[MessageId]) -> Page {
+        let page = |table: &MessageTable| table.page_of(ids.iter().copied().filter(|id| table.contains(*id)));
+        self.quarantined().map(page).into_iter().fold(page(&self.waiting), Page::and)
+    }
+
+    /// Returns every message, to be read without the store.
+    pub(crate) fn all(&self) -> AllMessages {
+        self.waiting.all().and(self.quarantined.all())
+    }
+
+    fn table_of(&mut self, is_only_quarantined: bool) -> &mut MessageTable {
+        if is_only_quarantined { &mut self.quarantined } else { &mut self.waiting }
     }
 
     /// Takes in a message that is not here yet.
     pub(crate) fn insert(&mut self, message: Message) -> Arc<Message> {
-        let id = message.id;
-        self.count(&message);
-        self.backlog.add(&message, None);
-        self.dirty.insert(id);
-        // A message that returns replaces its old row, so the next checkpoint must not delete that.
-        let (message, has_row) = (Arc::new(message), self.left.remove(&id));
-        self.young.insert(id, CachedMessage { message: message.clone(), has_row });
-        message
+        self.index.add(&message, None);
+        self.table_of(message.is_only_quarantined()).insert(message)
     }
 
     /// Changes one recipient of a message that is here.
@@ -180,255 +141,57 @@ impl MessageStore {
         recipient: usize,
         change: impl FnOnce(&mut Message),
     ) -> Arc<Message> {
-        let id = message.id;
-        self.discount(&message);
-        self.backlog.remove(&message, Some(recipient));
-        let young = self.young.entry(id).or_insert(CachedMessage { message: message.clone(), has_row: true });
-        drop(message);
-        change(Arc::make_mut(&mut young.message));
-        let changed = young.message.clone();
-        self.count(&changed);
-        self.backlog.add(&changed, Some(recipient));
-        self.written.remove(&id);
-        self.dirty.insert(id);
-        changed
+        let was = message.is_only_quarantined();
+        self.index.remove(&message, Some(recipient));
+        let changed = self.table_of(was).change(message, recipient, change);
+        self.index.add(&changed, Some(recipient));
+        if changed.is_only_quarantined() == was {
+            return changed;
+        }
+        self.table_of(was).remove(&changed);
+        self.table_of(!was).insert(Arc::unwrap_or_clone(changed))
     }
 
     /// Takes out a message that is here.
     pub(crate) fn remove(&mut self, message: &Message) {
-        let id = message.id;
-        self.discount(message);
-        self.backlog.remove(message, None);
-        self.dirty.remove(&id);
-        self.written.remove(&id);
-        if self.young.remove(&id).is_none_or(|young| young.has_row) {
-            self.left.insert(id);
+        self.index.remove(message, None);
+        self.table_of(message.is_only_quarantined()).remove(message);
+    }
+
+    fn tables(&mut self, from: u128) -> [(&mut MessageTable, u128); 2] {
+        [(&mut self.waiting, from), (&mut self.quarantined, from + QUARANTINE_OFFSET)]
+    }
+
+    /// Appends what changed since the last call to `delta`.
+    pub(crate) fn delta(&mut self, from: u128, delta: &mut Delta) {
+        for (table, from) in self.tables(from) {
+            let (rows, gone) = table.delta();
+            delta.rows.extend(rows.into_iter().map(|(id, row)| (from + id, row)));
+            delta.gone.extend(gone.into_iter().map(|id| from + id));
         }
     }
 
-    /// Rows of what changed since the last call, and keys of rows that are void since.
-    pub(crate) fn delta(&mut self) -> (Vec<(u128, Vec<u8>)>, Vec<u128>) {
-        let mut rows = Vec::with_capacity(self.dirty.len());
-        for id in &self.dirty {
-            if let Some(young) = self.young.get_mut(id) {
-                young.has_row = true;
-                rows.push((id.0, young.message.row()));
-            }
-        }
-        self.writing = std::mem::take(&mut self.dirty);
-        self.leaving = std::mem::take(&mut self.left);
-        (rows, self.leaving.iter().map(|id| id.0).collect())
+    /// Notes that the checkpoint is complete. Returns the keys of the messages that were spilled.
+    pub(crate) fn checkpointed(&mut self, from: u128) -> Vec<u128> {
+        let tables = self.tables(from).into_iter();
+        tables.flat_map(|(table, from)| table.checkpointed().into_iter().map(move |id| from + id)).collect()
     }
 
-    /// The checkpoint of the last [`MessageStore::delta`] is complete. Returns the keys of messages that were spilled.
-    pub(crate) fn checkpointed(&mut self) -> Vec<u128> {
-        self.leaving.clear();
-        self.backlog.drop_empty_domains();
-        let unchanged = |id: &MessageId| self.young.contains_key(id) && !self.dirty.contains(id);
-        let writing = std::mem::take(&mut self.writing).into_iter().filter(unchanged).collect();
-        let spilled = std::mem::replace(&mut self.written, writing);
-        if self.rows.is_none() {
-            return Vec::new();
-        }
-        spilled.into_iter().filter_map(|id| self.young.remove(&id).map(|_| id.0)).collect()
-    }
-
-    /// Encodes the counts for a checkpoint. Returns nothing if a start should count the rows.
-    pub(crate) fn encode_counts(&self) -> Vec<u8> {
-        let is_worthwhile =
-            self.totals.messages >= STORED_COUNTS_FROM && self.backlog.size() <= STORED_COUNTS_MAX;
-        match is_worthwhile {
-            true if self.by_epoch.is_empty() => codec::encode(&(self.totals, &self.backlog)),
-            true => codec::encode(&(self.totals, &self.backlog, &self.by_epoch)),
-            false => Vec::new(),
-        }
-    }
-
-    /// The messages of the newest checkpoint. They are read only if its `counts` do not cover them.
-    pub(crate) fn load(rows: Option<Arc<dyn RowSource>>, counts: &[u8]) -> Result<MessageStore, String> {
-        let unshared = codec::decode_large("counts", counts);
-        let unshared = unshared.map(|(totals, backlog): (Totals, Backlog)| (totals, backlog, ByEpoch::new()));
-        if let Ok((totals, backlog, by_epoch)) = unshared.or_else(|_| codec::decode_large("counts", counts))
-            && rows.as_ref().and_then(|rows| rows.count_below(STORE_KEYS)) == Some(totals.messages)
-        {
-            return Ok(MessageStore { rows, totals, backlog, by_epoch, ..MessageStore::default() });
-        }
-        let mut messages = MessageStore { rows, ..MessageStore::default() };
-        let mut after = None;
-        while let Some(rows) = messages.rows.clone() {
-            let keys = rows.keys(after, READ_BATCH);
-            let Some(last) = keys.last() else { break };
-            after = Some(*last);
-            for (_, row) in rows.read(&keys).map_err(|e| e.to_string())? {
-                let message = Message::from_row(&row)?;
-                messages.count(&message);
-                messages.backlog.add(&message, None);
-            }
-        }
-        Ok(messages)
-    }
-
-    /// Where rows are read.
-    pub(crate) fn rows(&self) -> Option<Arc<dyn RowSource>> {
-        self.rows.clone()
-    }
-
-    /// Up to `max` messages above `after`: those in memory, and the ids of those to be read.
-    pub(crate) fn page(&self, after: Option<MessageId>, max: usize) -> Page {
-        self.page_of(self.ids(after, max))
-    }
-
-    /// Makes a page of queued messages, whose `ids` must be in rising order.
-    pub(crate) fn page_of(&self, ids: impl IntoIterator<Item = MessageId>) -> Page {
-        let mut page = Page { rows: self.rows.clone(), ..Page::default() };
-        for id in ids {
-            page.last = Some(id);
-            match self.young.get(&id) {
-                Some(young) => page.young.push(young.message.clone()),
-                None => page.spilled.push(id.0),
-            }
-        }
-        page
-    }
-
-    /// What a reading of all messages needs: it goes on without this.
-    pub(crate) fn all(&self) -> AllMessages {
-        AllMessages {
-            young: self.young.iter().map(|(id, young)| (*id, young.message.clone())).collect(),
-            void: self.left.union(&self.leaving).copied().collect(),
-            rows: self.rows.clone(),
-            after: None,
-        }
-    }
-
-    /// The newest message in memory.
-    pub(crate) fn newest(&self) -> Option<&Message> {
-        self.young.last_key_value().map(|(_, young)| &*young.message)
-    }
-
-    /// How many messages are in memory.
-    pub(crate) fn young(&self) -> usize {
-        self.young.len()
-    }
-}
-
-/// A step of a walk over the queue. The queue is not locked while it is read.
-#[derive(Default)]
-pub struct Page {
-    /// The last id, where the next page goes on; `None` if the walk is over.
-    pub last: Option<MessageId>,
-    young: Vec<Arc<Message>>,
-    spilled: Vec<u128>,
-    rows: Option<Arc<dyn RowSource>>,
-}
-
-impl Page {
-    /// Without some messages, which were looked at before.
-    pub(crate) fn without(mut self, seen: &BTreeSet<MessageId>) -> Page {
-        if !seen.is_empty() {
-            self.young.retain(|message| !seen.contains(&message.id));
-            self.spilled.retain(|id| !seen.contains(&MessageId(*id)));
-        }
-        self
-    }
-
-    /// The messages in order of their ids, as they were when the page was made or a little later. May block: not to be called
-    /// with the queue locked. What cannot be read is left out, as its node is ending.
-    pub fn read(self) -> Vec<Arc<Message>> {
-        self.read_naming("")
-    }
-
-    /// Reads like [`Page::read`], but may skip the messages that have no address at `domain`.
-    pub fn read_naming(mut self, domain: &str) -> Vec<Arc<Message>> {
-        if let Some(rows) = self.rows.filter(|_| !self.spilled.is_empty()) {
-            let mut rows = rows.read(&self.spilled).unwrap_or_default();
-            // A row holds its domains verbatim, and a search costs far less than decoding.
-            let domain = memmem::Finder::new(domain);
-            rows.retain(|(_, row)| domain.find(row).is_some());
-            self.young.extend(rows.iter().filter_map(|(_, row)| Message::from_row(row).ok()).map(Arc::new));
-            self.young.sort_by_key(|message| message.id);
-        }
-        self.young
-    }
-}
-
-/// All messages at one moment, to be read some at a time: those of the rows, and then the young ones, each kind in order. No checkpoint
-/// may be completed meanwhile.
-pub struct AllMessages {
-    young: BTreeMap<MessageId, Arc<Message>>,
-    void: BTreeSet<MessageId>,
-    /// None once all rows were read.
-    rows: Option<Arc<dyn RowSource>>,
-    after: Option<u128>,
-}
-
-impl AllMessages {
-    /// Reads all of them, one after the other.
-    pub(crate) fn each(self, mut each: impl FnMut(&Message)) -> Result<(), ReadError> {
-        for messages in self {
-            messages?.iter().for_each(|message| each(message));
-        }
-        Ok(())
-    }
-
-    fn read(&self, keys: Vec<u128>) -> Result<Vec<Arc<Message>>, ReadError> {
-        let Some(rows) = &self.rows else { return Ok(Vec::new()) };
-        let is_wanted = |id: MessageId| !self.void.contains(&id) && !self.young.contains_key(&id);
-        let keys: Vec<u128> = keys.into_iter().filter(|key| is_wanted(MessageId(*key))).collect();
-        let message =
-            |row: &Bytes| Message::from_row(row).expect("a row has the CRC of what this version wrote");
-        Ok(rows.read(&keys)?.iter().map(|(_, row)| Arc::new(message(row))).collect())
-    }
-}
-
-impl Iterator for AllMessages {
-    type Item = Result<Vec<Arc<Message>>, ReadError>;
-
-    fn next(&mut self) -> Option<Result<Vec<Arc<Message>>, ReadError>> {
-        let keys = self.rows.as_ref().map(|rows| rows.keys(self.after, READ_BATCH)).unwrap_or_default();
-        if let Some(last) = keys.last() {
-            self.after = Some(*last);
-            return Some(self.read(keys));
-        }
-        self.rows = None;
-        let step: Vec<Arc<Message>> = std::iter::from_fn(|| self.young.pop_first())
-            .take(READ_BATCH)
-            .map(|(_, message)| message)
-            .collect();
-        (!step.is_empty()).then_some(Ok(step))
-    }
-}
-
-/// A view of the checkpoint that has only the rows of one store, under their ids.
-pub struct MessageRows {
-    /// All rows.
-    pub all: Arc<dyn RowSource>,
-    /// The store's first row key: 0 or [`COPY_ROWS_FROM`].
-    pub from: u128,
-}
-
-impl RowSource for MessageRows {
-    fn contains(&self, id: u128) -> bool {
-        id < STORE_KEYS && self.all.contains(self.from + id)
-    }
-
-    fn get(&self, id: u128) -> Result<Option<Bytes>, ReadError> {
-        self.all.get(self.from + id)
-    }
-
-    fn read(&self, ids: &[u128]) -> Result<Vec<(u128, Bytes)>, ReadError> {
-        let mut rows = self.all.read(&Vec::from_iter(ids.iter().map(|id| self.from + id)))?;
-        rows.iter_mut().for_each(|(key, _)| *key -= self.from);
-        Ok(rows)
-    }
-
-    fn keys(&self, after: Option<u128>, max: usize) -> Vec<u128> {
-        let after = after.map_or(self.from.checked_sub(1), |id| Some(self.from + id.min(STORE_KEYS)));
-        let ids = self.all.keys(after, max).into_iter().map(|key| key - self.from);
-        ids.filter(|id| *id < STORE_KEYS).collect()
-    }
-
-    fn count_below(&self, id: u128) -> Option<usize> {
-        Some(self.all.count_below(self.from + id.min(STORE_KEYS))? - self.all.count_below(self.from)?)
+    /// Returns all rows: one a chunk, because a row may be large.
+    pub(crate) fn snapshot(
+        &self,
+        from: u128,
+    ) -> impl Iterator<Item = Result<SnapshotChunk, ReadError>> + use<> {
+        let chunk = move |message: Arc<Message>| {
+            let from = if message.is_only_quarantined() { from + QUARANTINE_OFFSET } else { from };
+            Ok(SnapshotChunk {
+                rows: vec![(from + message.id.0, message.row())],
+                bodies: message.bodies.clone(),
+            })
+        };
+        self.all().flat_map(move |messages| {
+            let (messages, failed) = messages.map_or_else(|e| (Vec::new(), Some(Err(e))), |all| (all, None));
+            messages.into_iter().map(chunk).chain(failed)
+        })
     }
 }

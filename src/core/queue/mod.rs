@@ -7,7 +7,8 @@
 //! | --- | --- |
 //! | `state`, `state_machine` | `Queue` and its queries; the effect of each command |
 //! | `command`, `answer` | the commands and their results |
-//! | `message`, `message_store` | one message; all messages, in memory or spilled |
+//! | `message`, `message_store`, `message_table` | one message; all of them; their place in memory or in rows |
+//! | `quarantine` | the filter's judgement, and the recipients that it keeps back |
 //! | `content` | the bytes that leave: prefix and pieces |
 //! | `outgoing` | the mark and the limits of mail that customers send |
 //! | `pieces` | parts of large messages before acceptance |
@@ -53,11 +54,13 @@ mod legacy;
 mod long_queue_tests;
 pub mod message;
 pub mod message_store;
+pub mod message_table;
 pub mod named_setting;
 pub mod notice;
 mod operator_commands;
 pub mod outgoing;
 pub mod pieces;
+pub mod quarantine;
 pub mod quoting;
 pub mod record_change;
 #[cfg(test)]
@@ -86,7 +89,7 @@ mod trace_ids;
 pub use changes::Change;
 pub use command::Command;
 pub use message::{Message, MessageId};
-pub use message_store::{Page, Totals};
+pub use message_table::{Page, Totals};
 pub use settings::DomainSettings;
 pub use state::Queue;
 pub use tables::routes::RouteEntry;

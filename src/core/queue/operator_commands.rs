@@ -6,7 +6,7 @@ use super::answer::CommandResult;
 use super::changes::Change;
 use super::config_change::ConfigChange;
 use super::fleet::FleetChange;
-use super::message::{MessageId, RecipientState};
+use super::message::MessageId;
 use super::state::Queue;
 use super::tables::mailboxes::ListChange;
 
@@ -21,10 +21,7 @@ impl Queue {
         for (id, numbers) in recipients {
             let Some(mut message) = self.messages.get(id)? else { continue };
             for number in numbers {
-                let state = message.envelope.recipients.get(number as usize).map(|it| it.state);
-                if state.is_none_or(RecipientState::is_settled)
-                    || message.envelope.is_on_hold(number) == is_held
-                {
+                if !message.envelope.is_pending(number) || message.envelope.is_on_hold(number) == is_held {
                     continue;
                 }
                 has_changed = true;

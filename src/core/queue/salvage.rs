@@ -2,7 +2,7 @@
 //! commands, and calls none of the changes here.
 
 use super::message::{Message, MessageId};
-use super::message_store::AllMessages;
+use super::message_table::AllMessages;
 use super::state::Queue;
 use super::{checkpoint, feature_level, known_tags};
 

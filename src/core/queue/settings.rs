@@ -8,8 +8,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::named_setting::{NamedSetting, NamedValues, quoted, settings};
+use super::quarantine::options::{Days, IfAway, Profile, QuarantineAt, RefuseAt, UsuallyOn, VirusAction};
 use super::route_options::{AddressFamily, Protocol, RouteLimits, TlsMin, TlsPolicy};
-use super::tagged::Tags;
+use super::tagged::{Tag, Tags};
+
+/// The tag of `filter`. Members that know it also know [`DmarcAction::Quarantine`].
+pub const FILTER_TAG: Tag = Tag(16);
 
 settings! {
     /// A domain's route, and all other settings that decide about its mail.
@@ -50,6 +54,26 @@ settings! {
         /// Refuses senders that do not encrypt. Their mail is returned to them, and you never see
         /// it. Some printers, scanners and old laboratory systems cannot encrypt.
         15 require_sender_tls: bool => Some("Require TLS of senders"),
+        /// Scans incoming and outgoing mail for spam and viruses. Turning it off also ends greylisting.
+        16 filter: bool => None,
+        /// The instance of rspamd that scores the mail.
+        17 filter_profile: Profile => None,
+        /// Keeps suspicious mail back. Without it such mail is delivered with its class in a
+        /// header field, and viruses are refused.
+        18 quarantine: UsuallyOn => None,
+        /// The days after which quarantined mail is erased, from 1 to 90. A change also applies to
+        /// what is there.
+        19 quarantine_days: Days => None,
+        /// The score from which mail is quarantined.
+        20 quarantine_at: QuarantineAt => None,
+        /// The score from which mail is refused.
+        21 refuse_at: RefuseAt => None,
+        /// The treatment of mail with a virus.
+        22 viruses: VirusAction => None,
+        /// The treatment of mail while a scanner gives no answer.
+        23 if_away: IfAway => None,
+        /// Marks encrypted mail as UNCHECKED in a header field.
+        24 unchecked_header: UsuallyOn => None,
     }
 }
 
@@ -81,6 +105,8 @@ pub enum DmarcAction {
     Record,
     /// Also refuse mail that fails, if its author's domain asks for that
     Follow,
+    /// Quarantine such mail instead; needs the filter
+    Quarantine,
 }
 
 impl Delimiter {
@@ -116,7 +142,27 @@ impl DomainSettings {
 
     /// Returns their tags, which all members must know. Feature levels cover the other fields.
     pub fn required_tags(&self) -> Tags {
-        self.changed().map(|setting| setting.tag).collect()
+        let of_variant = (self.dmarc == DmarcAction::Quarantine).then_some(FILTER_TAG);
+        self.changed().map(|setting| setting.tag).chain(of_variant).collect()
+    }
+
+    /// Makes a domain whose filter was just turned off a pass-through: nothing delays its mail or keeps it back.
+    pub fn follow_filter_switch(&mut self, before: &DomainSettings) {
+        if before.filter && !self.filter {
+            self.greylist = false;
+            if self.dmarc == DmarcAction::Quarantine {
+                self.dmarc = DmarcAction::Record;
+            }
+        }
+    }
+
+    /// Returns the name of a setting of the filter that contradicts another, with the remedy.
+    pub fn filter_contradiction(&self) -> Option<(&'static str, &'static str)> {
+        if self.quarantine_at.0 > self.refuse_at.0 {
+            return Some(("quarantine_at", "must not be above the score from which mail is refused"));
+        }
+        let is_idle = self.dmarc == DmarcAction::Quarantine && !self.filter;
+        is_idle.then_some(("dmarc", "can quarantine only while the filter is on"))
     }
 
     /// Changes the named settings that `values` has.

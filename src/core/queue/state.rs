@@ -13,11 +13,12 @@ use super::command::Command;
 use super::fleet::LeaderNotes;
 use super::ledger::Ledger;
 use super::message::{ClusterTime, Message, MessageId};
-use super::message_store::{MessageStore, Page, Totals};
+use super::message_store::MessageStore;
+use super::message_table::{Page, Totals};
 use super::tables::RowTables;
 use super::tables::audit::AuditLog;
 use super::tables::greylist::{GreylistDecision, GreylistKeys};
-use super::tables::mailboxes::{MailboxList, MailboxLookup};
+use super::tables::mailboxes::{self, MailboxList, MailboxLookup};
 use super::tables::pauses::{Pauses, RoutePause};
 use super::tables::records::Records;
 use super::tables::revocations::Revocations;
@@ -79,22 +80,22 @@ impl Queue {
         command.required_level() <= self.level() && command.required_tags().is_subset(self.tags())
     }
 
-    /// Returns up to `max` messages after `after`. The whole queue may be larger than memory.
+    /// Returns up to `max` waiting messages after `after`. The whole queue may be larger than memory.
     pub fn page(&self, after: Option<MessageId>, max: usize) -> Page {
-        self.messages.page(after, max)
+        self.messages.waiting().page(after, max)
     }
 
     /// Returns those of the messages `ids` that are queued.
     pub fn page_of(&self, ids: &[MessageId]) -> Page {
-        self.messages.page_of(ids.iter().copied().filter(|id| self.contains(*id)))
+        self.messages.page_of(ids)
     }
 
-    /// Up to `max` ids above `after`, in rising order.
+    /// Up to `max` ids of waiting messages above `after`, in rising order.
     pub fn ids(&self, after: Option<MessageId>, max: usize) -> Vec<MessageId> {
-        self.messages.ids(after, max)
+        self.messages.waiting().ids(after, max)
     }
 
-    /// True if the message is queued.
+    /// True if the message is queued, or in quarantine.
     pub fn contains(&self, id: MessageId) -> bool {
         self.messages.contains(id)
     }
@@ -107,19 +108,20 @@ impl Queue {
         })
     }
 
-    /// Number and size of the queued messages.
+    /// Number and size of the messages with a pending recipient.
     pub fn totals(&self) -> Totals {
-        self.messages.totals()
+        self.messages.waiting().totals()
     }
 
     /// The counters of accepted and settled messages; `None` below [`feature_level::LEDGER`].
     pub fn ledger(&self) -> Option<Ledger> {
-        self.tables.ledger
+        let quarantined = (self.own_count() - self.totals().messages) as u64;
+        self.tables.ledger.map(|ledger| Ledger { quarantined, ..ledger })
     }
 
     /// Number of messages in this node's memory; the others are read on demand.
     pub fn young(&self) -> usize {
-        self.messages.young()
+        self.messages.waiting().young()
     }
 
     /// All routes.
@@ -157,6 +159,24 @@ impl Queue {
         })
     }
 
+    /// Returns the name of the listed mailbox that gets the mail for `mailbox`, or else its own name.
+    pub fn mailbox_name(&self, mailbox: &Mailbox) -> String {
+        let name = mailboxes::name(mailbox.local());
+        let settings = self.route(mailbox.domain()).and_then(|(_, entry)| entry.route.as_ref());
+        let delimiter = settings.map(|settings| settings.subaddress_delimiter).unwrap_or_default();
+        let is_listed =
+            |name: &str| self.mailbox_lists().get(mailbox.domain()).is_some_and(|it| it.has(name));
+        match name.split_once(delimiter.characters()) {
+            Some((user, _)) if !user.is_empty() && !is_listed(&name) && is_listed(user) => user.into(),
+            _ => name,
+        }
+    }
+
+    /// Returns the entries that hold the pieces of an unfinished message, in order.
+    pub fn piece_bodies(&self, id: MessageId) -> Vec<LogIndex> {
+        self.tables.pieces.get(&id).map(|pieces| pieces.bodies().collect()).unwrap_or_default()
+    }
+
     /// Decides whether an attempt passes greylisting: it must follow the first by `delay_ms`.
     pub fn check_greylist(&self, attempt: GreylistKeys, delay_ms: u64) -> GreylistDecision {
         match self.level() < feature_level::GREYLIST {
@@ -190,9 +210,9 @@ impl Queue {
         &self.row_tables.sending
     }
 
-    /// Returns the unsettled recipients by domain.
+    /// Returns the pending recipients by domain.
     pub fn backlog(&self) -> &Backlog {
-        self.messages.backlog()
+        self.messages.waiting().backlog()
     }
 
     /// Returns the audit log.
@@ -207,7 +227,7 @@ impl Queue {
 
     /// Starts the change feed when this node becomes leader.
     pub fn begin_change_feed(&mut self) {
-        self.feed = Some(ChangeFeed::new(&self.messages, self.now()));
+        self.feed = Some(ChangeFeed::new(self.messages.waiting(), self.now()));
         self.opened.clear();
         self.withdrawing.clear();
     }
@@ -249,6 +269,13 @@ impl Queue {
         self.erasing.remove(&body)
     }
 
+    /// Announces a new message, unless nothing of it is to be delivered.
+    pub(crate) fn announce_added(&mut self, message: &Message) {
+        if !message.is_only_quarantined() {
+            self.announce(Change::Added(message.id));
+        }
+    }
+
     pub(crate) fn announce(&mut self, change: Change) {
         if let Some(feed) = &mut self.feed {
             feed.push(change);
@@ -267,12 +294,12 @@ impl Queue {
 
     /// Restarts the scan of the whole queue.
     pub fn restart_scan(&mut self) {
-        self.feed.iter_mut().for_each(|feed| feed.restart_scan(&self.messages, self.tables.now));
+        self.feed.iter_mut().for_each(|feed| feed.restart_scan(self.messages.waiting(), self.tables.now));
     }
 
     /// Returns the scan's next page of up to `max` messages; `None` once the scan is complete.
     pub fn next_scan_page(&mut self, max: usize) -> Option<Page> {
-        self.feed.as_mut()?.next_page(&self.messages, max)
+        self.feed.as_mut()?.next_page(self.messages.waiting(), max)
     }
 
     /// True if a later page of the current scan covers `id`.

@@ -16,7 +16,7 @@ use super::command::Command;
 use super::fleet::{Fingerprint, FleetChange, LeaderNotes};
 use super::ledger::Ledger;
 use super::message::{ClusterTime, Envelope, Message, MessageId};
-use super::message_store::{COPY_ROWS_FROM, MessageRows, MessageStore};
+use super::message_store::{COPY_ROWS_FROM, MessageStore};
 use super::pieces::{PieceRef, Pieces};
 use super::record_change::{ListWrite, RecordsCommand, RouteWrite};
 use super::restore_step::RestoreStep;
@@ -56,11 +56,24 @@ impl Queue {
         }
         self.row_tables.marks.row_added(&message);
         self.row_tables.traffic.count_accepted(&self.tables, &self.row_tables.routes, &message.envelope);
-        self.messages.insert(message);
+        let message = self.messages.insert(message);
         if let Some(ledger) = &mut self.tables.ledger {
             ledger.accepted += 1;
         }
-        self.announce(Change::Added(id));
+        self.announce_added(&message);
+    }
+
+    /// Erases a changed message if nobody is pending or quarantined. Otherwise its keepers hear of it.
+    pub(super) fn finish_or_share(&mut self, message: &Message, erase: &mut Vec<LogIndex>) {
+        if message.unsettled().next().is_none() {
+            self.remove_finished(message, erase);
+            self.tables.recent_ids.insert(message.id, false);
+            return self.announce(Change::Removed(message.id));
+        }
+        self.fleet_notes.push(FleetChange::Changed(message.id));
+        if message.is_only_quarantined() {
+            self.announce(Change::OnlyQuarantined(message.id));
+        }
     }
 
     /// Removes a message and adds its bodies to `erase`.
@@ -208,8 +221,7 @@ impl Queue {
         match self.messages.get(id)? {
             // A later leader may be delivering it, so only the accepting term may withdraw it.
             Some(message) if message.accepted.0 != at.term.0 => return Ok(CommandResult::NotWithdrawn),
-            // A settled recipient shows that delivery has started.
-            Some(message) if message.envelope.recipients.iter().any(|r| r.state.is_settled()) => {
+            Some(message) if message.is_begun() => {
                 return Ok(CommandResult::NotWithdrawn);
             }
             Some(message) => {
@@ -246,7 +258,7 @@ impl Queue {
         for outcome in outcomes {
             let number = outcome.recipient as usize;
             let Some(message) = self.messages.get(outcome.id)? else { continue };
-            if message.envelope.recipients.get(number).is_none_or(|r| r.state.is_settled()) {
+            if !message.envelope.is_pending(outcome.recipient) {
                 continue;
             }
             reported = reported.or(outcome.is_reported(&message.envelope).then_some(message.id));
@@ -268,12 +280,8 @@ impl Queue {
                 &message.envelope,
                 number,
             );
-            if message.unsettled().next().is_none() {
-                self.remove_finished(&message, erase);
-                self.tables.recent_ids.insert(message.id, false);
-                self.announce(Change::Removed(message.id));
-            } else if is_news {
-                self.fleet_notes.push(FleetChange::Changed(message.id));
+            if is_news {
+                self.finish_or_share(&message, erase);
             }
         }
         match dsn {
@@ -438,23 +446,9 @@ fn may_be_newer(command: &[u8]) -> bool {
     command.first().is_some_and(|level| !(feature_level::OLDEST..feature_level::TAGS).contains(level))
 }
 
-/// Returns the rows of a store whose keys begin at `from`: one a chunk, because a row may be large.
-fn chunks_of(
-    store: &MessageStore,
-    from: u128,
-) -> impl Iterator<Item = Result<SnapshotChunk, ReadError>> + use<> {
-    let chunk = move |message: Arc<Message>| {
-        Ok(SnapshotChunk { rows: vec![(from + message.id.0, message.row())], bodies: message.bodies.clone() })
-    };
-    store.all().flat_map(move |messages| {
-        let (messages, failed) = messages.map_or_else(|e| (Vec::new(), Some(Err(e))), |all| (all, None));
-        messages.into_iter().map(chunk).chain(failed)
-    })
-}
-
 impl StateMachine for Queue {
     fn attach(&mut self, rows: Arc<dyn RowSource>) {
-        let store = |from| MessageStore::with_rows(Arc::new(MessageRows { all: rows.clone(), from }));
+        let store = |from| MessageStore::with_rows(&rows, from);
         (self.messages, self.copies) = (store(0), store(COPY_ROWS_FROM));
         self.row_tables = RowTables::default();
         self.rows = Some(rows);
@@ -513,6 +507,7 @@ impl StateMachine for Queue {
             }
             Ok(Command::Records { change }) => self.change_records(at, *change, &mut erase),
             Ok(Command::Hold { recipients, is_held }) => self.hold(recipients, is_held)?,
+            Ok(Command::Quarantine { items, act }) => self.leave_quarantine(items, act, &mut erase)?,
             Ok(Command::Configure { change }) => self.configure(at, change),
             Ok(Command::Fleet { change }) => self.apply_fleet(at, change, &mut erase)?,
             Ok(Command::Settings { step }) => self.settings_step(at, step),
@@ -583,19 +578,17 @@ impl StateMachine for Queue {
     }
 
     fn delta(&mut self) -> Delta {
-        let (rows, gone) = self.messages.delta();
-        let counts = (self.messages.encode_counts(), self.copies.encode_counts());
-        let mut delta = Delta { rows, gone, tables: checkpoint::encode(&self.tables, self.routes(), counts) };
-        let (rows, gone) = self.copies.delta();
-        delta.rows.extend(rows.into_iter().map(|(id, row)| (COPY_ROWS_FROM + id, row)));
-        delta.gone.extend(gone.into_iter().map(|id| COPY_ROWS_FROM + id));
+        let counts = (self.messages.waiting().encode_counts(), self.copies.waiting().encode_counts());
+        let tables = checkpoint::encode(&self.tables, self.routes(), counts);
+        let mut delta = Delta { rows: Vec::new(), gone: Vec::new(), tables };
+        self.messages.delta(0, &mut delta);
+        self.copies.delta(COPY_ROWS_FROM, &mut delta);
         self.row_tables.delta(&mut delta);
         delta
     }
 
     fn checkpointed(&mut self) -> Vec<u128> {
-        let copies = self.copies.checkpointed().into_iter().map(|id| COPY_ROWS_FROM + id);
-        self.messages.checkpointed().into_iter().chain(copies).collect()
+        [self.messages.checkpointed(0), self.copies.checkpointed(COPY_ROWS_FROM)].concat()
     }
 
     fn owners(&self, body: LogIndex, command: Option<&[u8]>) -> Vec<String> {
@@ -646,7 +639,7 @@ impl StateMachine for Queue {
     fn snapshot(&self) -> StateSnapshot {
         let pieces = self.tables.pieces.values().flat_map(Pieces::bodies);
         let pieces = SnapshotChunk { rows: Vec::new(), bodies: pieces.collect() };
-        let rows = chunks_of(&self.messages, 0).chain(chunks_of(&self.copies, COPY_ROWS_FROM));
+        let rows = self.messages.snapshot(0).chain(self.copies.snapshot(COPY_ROWS_FROM));
         let steps = std::iter::once(pieces).chain(self.row_tables.snapshot()).map(Ok).chain(rows);
         StateSnapshot {
             tables: checkpoint::encode(&self.tables, self.routes(), Default::default()),
@@ -655,11 +648,11 @@ impl StateMachine for Queue {
     }
 
     fn loader(&self) -> StateLoader {
-        let (message_rows, copy_rows, all) = (self.messages.rows(), self.copies.rows(), self.rows.clone());
+        let all = self.rows.clone();
         Box::new(move |tables| {
             let Decoded { tables, routes, counts } = checkpoint::decode(tables)?;
-            let messages = MessageStore::load(message_rows, &counts.0)?;
-            let copies = MessageStore::load(copy_rows, &counts.1)?;
+            let messages = MessageStore::load(all.as_ref(), 0, &counts.0)?;
+            let copies = MessageStore::load(all.as_ref(), COPY_ROWS_FROM, &counts.1)?;
             let mut row_tables = RowTables::load(all.as_deref())?;
             if let Some(entries) = routes {
                 row_tables.routes = Routes::without_rows(entries);

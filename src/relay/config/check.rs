@@ -40,6 +40,7 @@ pub(super) fn check(config: &Config) -> Result<(), InvalidSetting> {
     config.panel.check()?;
     config.fleet.check()?;
     let sender = if config.panel.sender.is_empty() { "smtp.postmaster" } else { "panel.sender" };
+    config.filter.check(&config.authentication.domain)?;
     config.authentication.check(&[("smtp.hostname", &smtp.hostname), (sender, config.panel_sender())])?;
     check_networks("panel.private_networks", &config.panel.private_networks)?;
     check_networks("panel.proxy_from", &config.panel.proxy_from)?;

@@ -36,13 +36,17 @@ const PER_NODE: [&str; 26] = [
     "storage.",
 ];
 /// Keys that name a file or an address. Nodes differ in the name, but should agree on having one.
-const PRESENT_OR_NOT: [&str; 9] = [
+const PRESENT_OR_NOT: [&str; 13] = [
     "ca",
+    "clamd",
     "client_cert",
     "client_key",
+    "corpus",
     "credentials",
+    "full",
     "key_file",
     "listen",
+    "local",
     "tls_cert",
     "trust_anchor",
     "users",

@@ -2,7 +2,7 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `node_file`, `sections`, `smtp`, `authentication`, `drill`, `fleet`, `panel`, `pki`, `trace` | `Config`, its sections and their defaults |
+//! | `node_file`, `sections`, `smtp`, `authentication`, `drill`, `filter`, `fleet`, `panel`, `pki`, `trace` | `Config`, its sections and their defaults |
 //! | `load` | reading the file |
 //! | `common` | the settings that nodes compare |
 //! | `template` | the file of a new node |
@@ -17,6 +17,7 @@ pub mod authentication;
 pub mod check;
 pub mod common;
 pub mod drill;
+pub mod filter;
 pub mod fleet;
 pub mod host;
 pub mod installed;

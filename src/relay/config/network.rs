@@ -38,6 +38,19 @@ impl Network {
         (base & !mask == 0).then_some(Network { base, mask, v6 })
     }
 
+    /// Returns the network from which one sender's mail usually comes: the /24, or the /48 in IPv6.
+    pub fn around(address: IpAddr) -> Network {
+        let (base, v6) = bits(address);
+        let mask = u128::MAX << (128 - if v6 { 48 } else { 24 });
+        Network { base: base & mask, mask, v6 }
+    }
+
+    /// Returns the CIDR notation.
+    pub fn cidr(&self) -> String {
+        let (first, length) = self.prefix();
+        format!("{first}/{length}")
+    }
+
     /// Returns the first address and the length of the prefix.
     pub fn prefix(&self) -> (IpAddr, u32) {
         let first = if self.v6 {

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::authentication::AuthenticationSection;
 use super::drill::DrillSection;
+use super::filter::{FilterSection, QuarantineSection};
 use super::fleet::FleetSection;
 use super::panel::PanelSection;
 use super::pki::PkiSection;
@@ -64,6 +65,12 @@ pub struct Config {
     /// SPF, DKIM and DMARC.
     #[serde(default)]
     pub authentication: AuthenticationSection,
+    /// The scanners.
+    #[serde(default)]
+    pub filter: FilterSection,
+    /// The quarantine.
+    #[serde(default)]
+    pub quarantine: QuarantineSection,
     /// The text from which these settings were read.
     #[serde(skip)]
     pub text: String,
@@ -73,7 +80,18 @@ impl Config {
     /// Lists the paths that are set, except the mail log.
     pub fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
         let Config {
-            node, cluster, smtp, admin, delivery, dns, storage, panel, fleet, authentication, ..
+            node,
+            cluster,
+            smtp,
+            admin,
+            delivery,
+            dns,
+            storage,
+            panel,
+            fleet,
+            authentication,
+            filter,
+            ..
         } = self;
         let own = [
             &mut node.data_dir,
@@ -99,6 +117,10 @@ impl Config {
             &mut delivery.client_key,
             &mut storage.key_file,
             &mut authentication.key_file,
+            &mut filter.local,
+            &mut filter.full,
+            &mut filter.clamd,
+            &mut filter.corpus,
         ];
         let optional = optional.into_iter().filter(|path| !path.as_os_str().is_empty());
         let tsig = fleet.dns.iter_mut().map(|dns| &mut dns.key_file);

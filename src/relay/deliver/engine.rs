@@ -277,7 +277,7 @@ impl DeliveryEngine {
     pub fn blocked_for_ms(&self, queue: &Queue, message: &Message) -> Option<u64> {
         let leadership = self.leadership()?;
         let until_ms = |n| wait_reason::blocked_until_ms(&leadership, queue, message, n);
-        Some(message.unsettled().map(until_ms).min()??.saturating_sub(self.context.now_ms()))
+        Some(message.pending().map(until_ms).min()??.saturating_sub(self.context.now_ms()))
     }
 
     /// Describes the waiting mail of the `max` largest domains.

@@ -175,8 +175,8 @@ impl JobBoard {
                 }
                 continue;
             };
-            let unsettled: Vec<u16> = message.unsettled().collect();
-            job.recipients.retain(|n| unsettled.contains(n));
+            let pending: Vec<u16> = message.pending().collect();
+            job.recipients.retain(|n| pending.contains(n));
             self.reroute(leadership, &mut scheduler, &queue, &message, destination, &mut job);
             self.lock_claims().claim_free(job.id, &mut job.recipients);
             if !job.recipients.is_empty() {
@@ -341,7 +341,7 @@ impl JobBoard {
                         self.dsns.forget(id);
                         removed.add(&MailEvent::Removed { id });
                     }
-                    Change::Ceded(id) => {
+                    Change::Ceded(id) | Change::OnlyQuarantined(id) => {
                         lock(&self.held).remove(id);
                         self.dsns.forget(id);
                     }
@@ -402,7 +402,7 @@ impl JobBoard {
             |n: &u16| !self.settler.is_uncommitted(id, *n) && !lock(&self.claimed).contains(&(id, *n));
         // Recipients that were deferred together get the same retry time.
         let (now_ms, random) = (self.context.now_ms(), clock::random());
-        if message.unsettled().any(|n| message.envelope.is_withheld(n) && is_wanted(&n) && is_free(&n)) {
+        if message.pending().any(|n| message.envelope.is_withheld(n) && is_wanted(&n) && is_free(&n)) {
             lock(&self.held).insert(id, message.is_deferred());
         }
         for number in message.deliverable().filter(is_wanted).filter(is_free) {

@@ -194,7 +194,7 @@ impl Sample {
     /// Takes the backlog's sample if it still waits, or else an ordinary recipient of the domain.
     fn of(queue: &Queue, domain: &str, backlog: &DomainBacklog) -> Sample {
         let queued = backlog.sample.and_then(|id| queue.message(id)).and_then(|message| {
-            let number = message.unsettled_at(Some(domain)).find(|n| !message.envelope.is_on_hold(*n))?;
+            let number = message.pending_at(Some(domain)).find(|n| !message.envelope.is_on_hold(*n))?;
             let last_reply = &message.envelope.recipients[number as usize].last_reply;
             Some(Sample {
                 destination: next_hop_of(queue, &message, number).map(|next_hop| next_hop.destination),

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use holdfast_core::queue::Message;
+use holdfast_core::queue::content::Content;
 use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::queue::tables::routes::RouteLimits;
 use holdfast_core::smtp::address::Mailbox;
@@ -167,7 +168,7 @@ impl Worker<'_> {
             if self.limits.messages_per_hour.is_some() {
                 self.leadership.wake.notify_one(); // The next job may need another connection.
             }
-            let job = self.separate_domains(&connection, &message, job);
+            let job = self.separate(&connection, &message, job);
             // Only the first transaction logs the time spent connecting.
             if !self
                 .deliver(next_hop, &mut connection, &message, job, std::mem::take(&mut connect_time))
@@ -235,11 +236,16 @@ impl Worker<'_> {
         }
     }
 
-    /// Requeues the recipients outside the job's first domain, if the host wants that.
-    fn separate_domains(&self, connection: &Connection, message: &Message, job: Job) -> Job {
+    /// Requeues the recipients that get another header field than the first, or whose domain the host wants apart.
+    fn separate(&self, connection: &Connection, message: &Message, job: Job) -> Job {
         let domain = |n: u16| message.envelope.recipients[n as usize].address.domain();
-        let is_in_first = |n: &u16| domain(*n) == domain(job.recipients[0]);
-        if job.recipients.iter().all(is_in_first) || !connection.wants_single_domain() {
+        let first = job.recipients[0];
+        let is_in_first = |n: &u16| {
+            *n == first
+                || Content::is_same_for(message, [first, *n])
+                    && (domain(*n) == domain(first) || !connection.wants_single_domain())
+        };
+        if job.recipients.iter().all(is_in_first) {
             return job;
         }
         let (first, others) = job.recipients.iter().copied().partition(is_in_first);

@@ -94,7 +94,7 @@ impl Comparison<'_> {
 
     async fn compare_page(&mut self, after: Option<MessageId>) -> Option<(Option<MessageId>, usize)> {
         let Comparison { context, tenure, keeper, .. } = *self;
-        let mut ids = lock(&context.queue).ids(after, LIST_PAGE);
+        let mut ids = lock(&context.queue).own_ids(after, LIST_PAGE);
         let until = ids.last().copied().filter(|_| ids.len() == LIST_PAGE);
         let request = Request::List { after, until }.encode(&[]);
         let answer = context.ask((keeper, 0), Service::Sync, request, 3 * CALL_TIMEOUT).await;

@@ -47,14 +47,13 @@ pub(super) fn own_report(context: &FleetContext) -> Option<Report> {
         keepers: BTreeMap::new(),
         notes,
     };
-    let keepers = fleet.keepers();
+    let (keepers, own) = (fleet.keepers(), queue.own_count() as u64);
     drop(queue);
     if let Some(tenure) = tenure {
         let progress = |keeper: &ClusterNumber| (*keeper, tenure.debts(*keeper, |it| it.progress(now)));
         report.keepers = keepers.iter().map(progress).collect();
         let lacking = keepers.iter().filter_map(|keeper| tenure.debts(*keeper, |it| it.lacking(now))).min();
-        report.uncopied =
-            lacking.map_or(report.waiting, |it| report.waiting.min(report.uncopied + it as u64));
+        report.uncopied = lacking.map_or(own, |it| own.min(report.uncopied + it as u64));
     }
     Some(report)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use holdfast_cluster::Fence;
 use holdfast_core::queue::fleet::{Custody, Fingerprint, FleetCommand, FleetTable, Update};
-use holdfast_core::queue::{Message, Queue};
+use holdfast_core::queue::{Message, MessageId, Page, Queue};
 
 use super::context::FleetContext;
 use super::tenure::{Tenure, nonce};
@@ -15,6 +15,9 @@ use crate::sync::lock;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Rows of one page, and so of one command at most.
 const PAGE_ROWS: usize = 1000;
+
+/// Reads a page of one kind of rows.
+type Pages = fn(&Queue, Option<MessageId>, usize) -> Page;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Work {
@@ -59,13 +62,18 @@ impl Work {
 
 /// Does the work that is due, for as long as the task runs.
 pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>) {
-    const OWN: bool = false;
-    const COPIES: bool = true;
+    // Waiting mail is not adopted behind a long quarantine.
+    let walks: [(Work, Pages); 6] = [
+        (Work::Adopt, Queue::waiting_copy_page),
+        (Work::Adopt, Queue::page),
+        (Work::Adopt, Queue::copy_page),
+        (Work::Adopt, Queue::own_page),
+        (Work::Share, Queue::own_page),
+        (Work::Erase, Queue::copy_page),
+    ];
     loop {
-        for (work, store) in
-            [(Work::Adopt, COPIES), (Work::Adopt, OWN), (Work::Share, OWN), (Work::Erase, COPIES)]
-        {
-            walk(&context, &tenure, work, store).await;
+        for (work, pages) in walks {
+            walk(&context, &tenure, work, pages).await;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -80,12 +88,12 @@ fn awaits_heir(context: &FleetContext) -> bool {
 }
 
 /// Walks until the rows end, the work is done, or a commit fails.
-async fn walk(context: &FleetContext, tenure: &Tenure, work: Work, in_copies: bool) -> Option<()> {
+async fn walk(context: &FleetContext, tenure: &Tenure, work: Work, pages: Pages) -> Option<()> {
     let mut after = None;
     loop {
         let page = {
             let queue = Some(lock(&context.queue)).filter(|queue| work.is_due(queue))?;
-            if in_copies { queue.copy_page(after, PAGE_ROWS) } else { queue.page(after, PAGE_ROWS) }
+            pages(&queue, after, PAGE_ROWS)
         };
         after = Some(page.last?);
         let mut rows = holdfast_cluster::blocking(|| page.read()).await.ok()?;

@@ -1,7 +1,10 @@
 //! Makes one request over a connection that the caller has opened.
 
+use std::error::Error;
+
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Body;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -13,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 /// If the connection fails, or the body is longer than `answer_bytes_max`.
 pub async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin,
-    request: Request<Full<Bytes>>,
+    request: Request<impl Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>> + 'static>,
     answer_bytes_max: usize,
 ) -> anyhow::Result<Response<Bytes>> {
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;

@@ -7,8 +7,8 @@ use holdfast_core::queue::message::Envelope;
 use holdfast_core::queue::tables::routes::Protocol;
 
 use super::values::{
-    Act, Address, Decider, Delays, Greeting, HostTls, NoticeKind, Peer, RefusalReason, RefusedEnvelope,
-    Relay, Service, Status,
+    Act, Address, Decider, Delays, FilterResult, Greeting, HostTls, NoticeKind, Peer, RefusalReason,
+    RefusedEnvelope, Relay, Service, Status,
 };
 
 /// One line of the mail log. `id` is a queue id, and `protocol` that of the next hop.
@@ -44,6 +44,10 @@ pub enum MailEvent<'a> {
     MessageIdHeader { id: MessageId, value: &'a str },
     /// A message's sender was checked. `author` is the domain in From; empty if there is not just one.
     Checked { id: MessageId, spf: &'a str, dkim: &'a str, dmarc: &'a str, author: &'a str },
+    /// The filter judged a message for one recipient.
+    Judged { id: MessageId, result: FilterResult<'a> },
+    /// A recipient left the quarantine. `act` is `recovered` or `discarded`, and `by` a person or a rule.
+    LeftQuarantine { id: MessageId, recipient: Address<'a>, act: &'a str, by: &'a str },
     /// A customer sends a message. `key` is the DNS name of the key that signed it, or `none`.
     Outgoing { id: MessageId, customer: &'a str, credential: &'a str, key: &'a str },
     /// A message entered the queue, or an attempt took it up.
@@ -150,9 +154,11 @@ impl<'a> MailEvent<'a> {
             Self::CreatedByPanel { .. }
             | Self::MessageIdHeader { .. }
             | Self::Checked { .. }
+            | Self::Judged { .. }
             | Self::Outgoing { .. } => Service::Cleanup,
             Self::Active { .. }
             | Self::OperatorAct { .. }
+            | Self::LeftQuarantine { .. }
             | Self::RemovalUnconfirmed { .. }
             | Self::Expired { .. }
             | Self::Removed { .. } => Service::Qmgr,
@@ -198,6 +204,8 @@ impl<'a> MailEvent<'a> {
             | Self::CreatedByPanel { id }
             | Self::MessageIdHeader { id, .. }
             | Self::Checked { id, .. }
+            | Self::Judged { id, .. }
+            | Self::LeftQuarantine { id, .. }
             | Self::Outgoing { id, .. }
             | Self::Active { id, .. }
             | Self::Durable { id, .. }

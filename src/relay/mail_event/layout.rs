@@ -61,6 +61,8 @@ kinds! {
     Summary = b'B',
     Checked = b'V',
     Outgoing = b'Y',
+    Judged = b'j',
+    LeftQuarantine = b'q',
     Other = b'Z',
 }
 
@@ -77,6 +79,13 @@ pub(super) enum Key {
     Text,
     /// The domain in From.
     Author = b'A',
+    Action = b'N',
+    /// The one who took a recipient out of the quarantine.
+    By = b'B',
+    Class = b'F',
+    Rules = b'E',
+    Score = b'O',
+    Took = b'T',
     Client = b'c',
     Code = b'k',
     Copies = b'C',
@@ -129,6 +138,12 @@ impl Key {
             Key::Proto => "proto",
             Key::Text => "text",
             Key::Author => "author",
+            Key::Action => "action",
+            Key::By => "by",
+            Key::Class => "class",
+            Key::Rules => "rules",
+            Key::Score => "score",
+            Key::Took => "took",
             Key::Dkim => "dkim",
             Key::Signed => "signed",
             Key::Credential => "credential",

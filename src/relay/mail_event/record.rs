@@ -17,7 +17,7 @@ use holdfast_core::queue::tables::routes::Protocol;
 use super::event::MailEvent;
 use super::layout::{Fields, Key, Kind, MARK};
 use super::old_lines;
-use super::values::{Act, Address, Decider, Delays, Greeting, NoticeKind, Peer, Relay, Status};
+use super::values::{Act, Address, Decider, Delays, FilterResult, Greeting, NoticeKind, Peer, Relay, Status};
 
 /// Length of a queue id.
 const ID_BYTES: usize = 16;
@@ -110,6 +110,13 @@ fn event<'a>(id: MessageId, kind: Kind, fields: &Fields<'a>) -> Option<MailEvent
             dmarc: fields.get(Key::Dmarc)?,
             author: fields.get(Key::Author)?,
         },
+        Kind::Judged => MailEvent::Judged { id, result: filter_result(fields)? },
+        Kind::LeftQuarantine => MailEvent::LeftQuarantine {
+            id,
+            recipient: address(Key::To)?,
+            act: fields.get(Key::Action)?,
+            by: fields.get(Key::By)?,
+        },
         Kind::Active => MailEvent::Active {
             id,
             sender: address(Key::From)?,
@@ -199,5 +206,19 @@ fn delays(fields: &Fields<'_>) -> Option<Delays> {
         // The second part is always 0.
         connect_s: parts.nth(1)?.parse().ok()?,
         transaction_s: parts.next()?.parse().ok()?,
+    })
+}
+
+fn filter_result<'a>(fields: &Fields<'a>) -> Option<FilterResult<'a>> {
+    Some(FilterResult {
+        class: fields.get(Key::Class)?,
+        score: fields.get(Key::Score)?,
+        rules: fields.get(Key::Rules)?,
+        action: fields.get(Key::Action)?,
+        took_s: number(fields, Key::Took)?,
+        sender: fields.get(Key::From)?.into(),
+        recipient: fields.get(Key::To)?.into(),
+        message_id: fields.get(Key::MessageIdHeader)?,
+        size_bytes: number(fields, Key::Size)?,
     })
 }

@@ -9,8 +9,8 @@ use holdfast_core::queue::tables::routes::Protocol;
 use super::event::MailEvent;
 use super::layout::{Key, Kind, Span};
 use super::values::{
-    Address, Decider, Delays, EXPIRY_PREFIX, Greeting, HostTls, OneLine, Peer, Printable, RefusalReason,
-    RefusedEnvelope, TEXT_CHARS_MAX, Word,
+    Act, Address, Decider, Delays, EXPIRY_PREFIX, FilterResult, Greeting, HostTls, OneLine, Peer, Printable,
+    RefusalReason, RefusedEnvelope, TEXT_CHARS_MAX, Word,
 };
 
 const BY_PANEL: &str = "created by the panel";
@@ -33,7 +33,11 @@ impl<'a> Writer<'a> {
         if let Some(id) = event.message() {
             self.field("", Key::Id, id).put(": ");
         }
-        let (_, kind) = match *event {
+        self.wording(event).1
+    }
+
+    fn wording(&mut self, event: &MailEvent<'_>) -> (&mut Self, Option<Kind>) {
+        match *event {
             MailEvent::Connected { client } => (self.show("connect from ", client), None),
             MailEvent::ConnectionLost { client } => (self.show("lost connection from ", client), None),
             MailEvent::Disconnected { client } => (self.show("disconnect from ", client), None),
@@ -115,10 +119,12 @@ impl<'a> Writer<'a> {
                 (self.protocol(protocol).field("", Key::Reply, OneLine(description)), Some(Kind::Paused))
             }
             MailEvent::OperatorAct { recipient, age_s, act, operator, .. } => {
-                self.field("to=<", Key::To, recipient).field(">, relay=", Key::Relay, "none");
-                self.field(", delay=", Key::Delay, age_s).field(", status=", Key::Status, act.word());
-                let name = OneLine(operator);
-                (self.parenthesis(|line| line.field("by ", Key::Operator, name)), Some(Kind::OperatorAct))
+                (self.operator_act(recipient, age_s, act, operator), Some(Kind::OperatorAct))
+            }
+            MailEvent::Judged { result, .. } => (self.judged(result), Some(Kind::Judged)),
+            MailEvent::LeftQuarantine { recipient, act, by, .. } => {
+                self.field("", Key::Action, Word(act)).field(" from quarantine, to=<", Key::To, recipient);
+                (self.field(">, by=", Key::By, printable(by)), Some(Kind::LeftQuarantine))
             }
             MailEvent::RemovalUnconfirmed { id, operator, error } => {
                 self.show("warning: ", id).show(": removal by ", OneLine(operator));
@@ -144,8 +150,29 @@ impl<'a> Writer<'a> {
             }
             MailEvent::LinesDropped { count } => (self.show("warning: ", count).put(" lines dropped"), None),
             MailEvent::Other { text, .. } => (self.show("", OneLine(text)), Some(Kind::Other)),
-        };
-        kind
+        }
+    }
+
+    fn operator_act(&mut self, recipient: Address<'_>, age_s: u64, act: Act, operator: &str) -> &mut Self {
+        self.field("to=<", Key::To, recipient).field(">, relay=", Key::Relay, "none");
+        self.field(", delay=", Key::Delay, age_s).field(", status=", Key::Status, act.word());
+        self.parenthesis(|line| line.field("by ", Key::Operator, OneLine(operator)))
+    }
+
+    fn judged(&mut self, it: FilterResult<'_>) -> &mut Self {
+        self.field("judged, class=", Key::Class, Word(it.class)).field(
+            ", score=",
+            Key::Score,
+            Word(it.score),
+        );
+        self.field(", rules=", Key::Rules, OneLine(it.rules)).field(
+            ", action=",
+            Key::Action,
+            Word(it.action),
+        );
+        self.field(", took=", Key::Took, format_args!("{:.3}", it.took_s));
+        self.field(", from=<", Key::From, it.sender).field(">, to=<", Key::To, it.recipient).put(">, ");
+        self.message_id(it.message_id).field(", size=", Key::Size, it.size_bytes)
     }
 
     fn greeting(&mut self, greeting: Option<Greeting<'_>>) -> &mut Self {

@@ -132,6 +132,21 @@ fn later_examples() -> Vec<MailEvent<'static>> {
         Summary { id, sender: "s@o.example".into(), size_bytes: 422 },
         Checked { id, spf: "softfail", dkim: "pass", dmarc: "pass", author: "o.example" },
         Outgoing { id, customer: "c1", credential: "d2", key: "s._domainkey.o.example" },
+        Judged {
+            id,
+            result: super::values::FilterResult {
+                class: "spam",
+                score: "9.1",
+                rules: "A+B",
+                action: "quarantine",
+                took_s: 0.012,
+                sender: "s@o.example".into(),
+                recipient: "r@d.example".into(),
+                message_id: "<m@o.example>",
+                size_bytes: 422,
+            },
+        },
+        LeftQuarantine { id, recipient: "r@d.example".into(), act: "recovered", by: "r@d.example" },
     ]
 }
 
@@ -154,7 +169,11 @@ fn read(records: &str) -> Vec<MailEvent<'_>> {
 #[test]
 fn every_event_has_its_golden_line_json_and_layout() {
     let examples = [examples(), later_examples()].concat();
-    assert_eq!(GOLDEN.split("\n\n").count(), examples.len());
+    let count = GOLDEN.split("\n\n").count();
+    for (line, json, record) in examples.iter().skip(count).map(render) {
+        println!("To add:\n{line}\n{json}\n{}", record.lines().nth(1).unwrap_or_default());
+    }
+    assert_eq!(count, examples.len());
     for (event, expected) in examples.iter().zip(GOLDEN.split("\n\n")) {
         let (line, json, record) = render(event);
         let json = (event.service() != Service::Trace).then(|| json.to_string());

@@ -325,3 +325,26 @@ pub fn address_for_log(address: impl fmt::Display) -> String {
 pub(crate) fn unbracket(text: &str) -> &str {
     text.strip_prefix('<').and_then(|inner| inner.strip_suffix('>')).unwrap_or(text)
 }
+
+/// The filter's result for one recipient.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct FilterResult<'a> {
+    /// The word of the class.
+    pub class: &'a str,
+    /// The score, or `none`.
+    pub score: &'a str,
+    /// The names of the rules, joined by `+`, or `none`.
+    pub rules: &'a str,
+    /// `deliver`, `quarantine` or `refuse`.
+    pub action: &'a str,
+    /// The time for the scans.
+    pub took_s: f64,
+    /// The envelope sender.
+    pub sender: Address<'a>,
+    /// The recipient.
+    pub recipient: Address<'a>,
+    /// The `Message-ID` header; `<>` without one.
+    pub message_id: &'a str,
+    /// The message's size.
+    pub size_bytes: u64,
+}

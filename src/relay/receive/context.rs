@@ -74,6 +74,8 @@ pub struct ListenerContext {
     /// Queue length from which clients that may not relay are deferred. One of them could otherwise
     /// fill the queue with mail for an unreachable destination.
     pub untrusted_messages_max: usize,
+    /// The setting `[quarantine] max_bytes`.
+    pub quarantine_bytes_max: u64,
     /// DNS block lists for untrusted clients, if any are set.
     pub block_lists: Option<Arc<Dnsbl>>,
     /// The checks of SPF, DKIM and DMARC, if `[authentication] domain` is set.

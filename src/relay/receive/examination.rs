@@ -94,6 +94,11 @@ impl Examination {
 }
 
 impl Examined {
+    /// Returns the refusal by DMARC, which holds for a message that is not filtered.
+    pub(super) fn refusal(&self) -> Option<Reply> {
+        if let Examined::Incoming(inspected) = self { inspected.refusal.clone() } else { None }
+    }
+
     /// Puts the result into `envelope`.
     pub(super) fn mark(&self, envelope: &mut Envelope) {
         match self {

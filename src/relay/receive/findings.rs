@@ -41,6 +41,36 @@ impl Findings {
         }
     }
 
+    /// Returns the author's policy if the message fails DMARC.
+    pub(super) fn failed_policy(&self) -> Option<Policy> {
+        self.dmarc.policy.filter(|_| self.dmarc.verdict == Verdict::Fail)
+    }
+
+    /// True if DMARC passes, or without a policy SPF or DKIM does for the author's domain or one below it.
+    pub(super) fn is_authenticated(&self) -> bool {
+        let by_spf = self.spf.iter().map(|it| (&it.domain, it.verdict));
+        let mut results = by_spf.chain(self.dkim.iter().map(|it| (&it.domain, it.verdict)));
+        let is_aligned = |domain: &str| {
+            format!(".{domain}").to_ascii_lowercase().ends_with(&format!(".{}", self.author()))
+        };
+        match self.dmarc.verdict {
+            Verdict::None => {
+                self.dmarc.domain.is_some()
+                    && results.any(|(domain, verdict)| verdict == Verdict::Pass && is_aligned(domain))
+            }
+            verdict => verdict == Verdict::Pass,
+        }
+    }
+
+    /// Returns the results as `config/filter/holdfast.lua` reads them.
+    pub(super) fn for_scanner(&self) -> String {
+        let [spf, dkim, dmarc] = self.verdicts().map(Verdict::as_str);
+        format!(
+            "spf={spf} dkim={dkim} dmarc={dmarc} policy={}",
+            self.dmarc.policy.map_or("none", Policy::as_str)
+        )
+    }
+
     /// Returns our `Authentication-Results` field.
     pub(super) fn field(&self, identifier: &str) -> Vec<u8> {
         let mut field = Field::new(identifier);

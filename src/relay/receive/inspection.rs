@@ -77,6 +77,7 @@ pub(super) fn action_of(queue: &Queue, domain: &str) -> DmarcAction {
         return DmarcAction::Off;
     };
     match route.dmarc {
+        DmarcAction::Auto if route.filter => DmarcAction::Record,
         DmarcAction::Auto if queue.records().get(Owner::key(name).as_str()).is_some() => DmarcAction::Record,
         DmarcAction::Auto => DmarcAction::Off,
         chosen => chosen,
@@ -111,6 +112,8 @@ pub(super) struct Inspected {
     pub(super) findings: Findings,
     /// Our `Authentication-Results`.
     pub(super) field: Vec<u8>,
+    /// The refusal of a domain that follows DMARC. The filter's judgement takes its place.
+    pub(super) refusal: Option<Reply>,
 }
 
 impl Inspection {
@@ -132,7 +135,7 @@ impl Inspection {
     /// Runs the checks. `client` is `None` if its address is unknown.
     ///
     /// # Errors
-    /// The refusal, with the findings if the checks have run.
+    /// The deferral, with the findings if the checks have run.
     pub(super) async fn finish(
         self,
         client: Option<IpAddr>,
@@ -161,8 +164,8 @@ impl Inspection {
         let dmarc = dmarc::check(&inspector.records.begin(), &author, by_spf, &by_dkim).await;
         let findings = Findings { spf, dkim, dmarc };
         match findings.refusal().filter(|_| follows) {
-            Some(refusal) => Err((refusal, Some(findings))),
-            None => Ok(Inspected { field: findings.field(&inspector.identifier), findings }),
+            Some(deferral) if deferral.code() < 500 => Err((deferral, Some(findings))),
+            refusal => Ok(Inspected { refusal, field: findings.field(&inspector.identifier), findings }),
         }
     }
 }

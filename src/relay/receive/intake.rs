@@ -29,6 +29,9 @@ use holdfast_core::smtp::reply::Reply;
 use super::limits::partial_quota::PartialQuota;
 use super::limits::receive_memory::ReceiveMemory;
 use crate::clock;
+use crate::filter::policy::Room;
+use crate::filter::scanners::Scanners;
+use crate::filter::source::Source;
 use crate::fleet::settings::SharedSettings;
 use crate::fleet::{FirstCopy, Fleet};
 use crate::mail_event::NO_COPIES;
@@ -44,6 +47,8 @@ const ROUTES_FRESH_MAX: Duration = Duration::from_secs(2);
 /// queue's `RECENT_IDS_MS`.
 const STATE_AGE_MAX: Duration = Duration::from_secs(60);
 
+/// Time for this node to get the pieces of a message that it is to scan.
+const PIECES_TIMEOUT: Duration = Duration::from_secs(4);
 /// Time for which a failure to sign stays in the node's status.
 const SIGNING_FAILURE_SHOWN: Duration = Duration::from_secs(300);
 
@@ -79,6 +84,7 @@ pub struct Intake {
     expects_restore: bool,
     /// The last failure to sign a customer's mail, and its time.
     signing_failure: Mutex<Option<(Instant, String)>>,
+    scanners: Arc<Scanners>,
 }
 
 impl Intake {
@@ -108,6 +114,7 @@ impl Intake {
             partial_quota: unfinished,
             expects_restore: false,
             signing_failure: Mutex::default(),
+            scanners: Arc::default(),
         }
     }
 
@@ -147,6 +154,26 @@ impl Intake {
     pub fn signing_failure(&self) -> Option<String> {
         let (at, why) = lock(&self.signing_failure).clone()?;
         (clock::now() < at + SIGNING_FAILURE_SHOWN).then_some(why)
+    }
+
+    /// Returns this node's scanners.
+    pub fn scanners(&self) -> &Arc<Scanners> {
+        &self.scanners
+    }
+
+    /// Returns the bounds on the quarantine, given `[quarantine] max_bytes`.
+    pub fn quarantine_room(&self, max_bytes: u64) -> Room {
+        Room {
+            max_bytes,
+            spare_bytes: self.cluster.free_bytes().saturating_sub(self.reserve_bytes.saturating_mul(2)),
+        }
+    }
+
+    /// Returns an unfinished message of `count` pieces and `size` bytes, once this node has them all.
+    pub(super) async fn stored_pieces(&self, id: MessageId, count: usize, size: u64) -> Option<Source> {
+        self.cluster.read_barrier(PIECES_TIMEOUT).await;
+        let pieces = self.queue().piece_bodies(id);
+        (pieces.len() == count).then(|| Source::Pieces(self.cluster.clone(), pieces, size))
     }
 
     /// Returns a fresh message id.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
-use holdfast_core::queue::message::{Envelope, Extensions, MessageId, Recipient, Submitter, TlsRequest};
+use holdfast_core::queue::message::MessageId;
 use holdfast_core::queue::pieces::PieceRef;
 use holdfast_core::smtp::line_ends::Normalizer;
 use holdfast_core::smtp::reply::Reply;
@@ -23,17 +23,19 @@ use tracing::Instrument;
 use super::accept_log::{add_acknowledgement, add_arrival};
 use super::client::{Client, SessionResult};
 use super::context::ListenerContext;
+use super::envelope::envelope;
 use super::examination::{Examination, Examined};
+use super::filtering::{Filtered, Filtering};
 use super::intake::{AcceptOutcome, Intake, reply};
 use super::limits::pace::{IdleLimit, ReceiveProgress};
 use super::limits::partial_quota::PartialShare;
 use super::limits::receive_memory::STEP_BYTES;
-use super::policy::recipient_policy::RelayRight;
+use super::reject_replies::filter_away;
 use super::smarthost::submission::missing_fields;
 use super::trace::{self, MessageHeader, Trace};
-use super::transaction::{AcceptedRecipient, Transaction};
+use super::transaction::Transaction;
 use crate::clock;
-use crate::config::OutboundTls;
+use crate::filter::source::Source;
 use crate::fleet::FirstCopy;
 
 /// Most message bytes in one log entry. A longer message is cut into pieces.
@@ -300,6 +302,35 @@ impl IncomingMessage {
         result.map_err(|refusal| self.refused = Some(refusal)).ok()
     }
 
+    /// Has the filter judge the message, if its domain wants that. `body` is empty if there are pieces.
+    ///
+    /// # Errors
+    /// The refusal or deferral.
+    async fn filter(
+        &mut self,
+        context: &ListenerContext,
+        client: &mut Client,
+        examined: Option<&Examined>,
+        body: &Bytes,
+    ) -> Result<Option<Box<Filtered>>, Reply> {
+        let id = self.ensure_id(context);
+        let Some(filtering) = Filtering::begin(context, client, &self.transaction, examined)? else {
+            return examined.and_then(Examined::refusal).map_or(Ok(None), Err);
+        };
+        let source = match self.pieces.len() {
+            0 => Source::Whole(body.clone()),
+            count => {
+                Box::pin(self.intake.stored_pieces(id, count, self.size)).await.ok_or_else(filter_away)?
+            }
+        };
+        let filtered = Box::pin(filtering.finish(id, self.client_host.as_deref(), &source)).await?;
+        let Some(refusal) = filtered.refusal.clone() else { return Ok(Some(filtered.into())) };
+        let (message_id, mut batch) = (self.parse_header().message_id, context.log.batch(client.number));
+        filtered.log(context, &mut batch, &self.transaction, (id, &message_id, self.size));
+        batch.write();
+        Err(refusal)
+    }
+
     /// True if the message arrives below the minimum rate.
     pub(crate) fn is_too_slow(&self, limit: IdleLimit) -> bool {
         self.progress.is_too_slow(self.size, limit)
@@ -416,17 +447,25 @@ impl IncomingMessage {
     /// Ends the transaction: submits the message unless it was refused, and logs the result.
     async fn finish(&mut self, context: &ListenerContext, client: &mut Client) -> Option<Reply> {
         let examined = self.end_examination(context, client).await;
-        if let Some(refusal) = self.refused.take() {
-            self.log_refused(context, client, "END-OF-MESSAGE", Some(&refusal)).await;
-            return Some(refusal);
-        }
         // The body outlives this session, and SIZE may have reserved far more than arrived.
         self.buffer.shrink_to_fit();
-        let (id, header) = (self.ensure_id(context), self.parse_header());
-        let body = Bytes::from(std::mem::take(&mut self.buffer));
+        let (header, body) = (self.parse_header(), Bytes::from(std::mem::take(&mut self.buffer)));
+        let filtered = match self.refused.take() {
+            Some(refusal) => Err(refusal),
+            None => self.filter(context, client, examined.as_ref(), &body).await,
+        };
+        let filtered = match filtered {
+            Ok(filtered) => filtered,
+            Err(refusal) => {
+                self.log_refused(context, client, "END-OF-MESSAGE", Some(&refusal)).await;
+                return Some(refusal);
+            }
+        };
+        let id = self.ensure_id(context);
         let pieces = (std::mem::take(&mut self.pieces), self.copy.take());
         let mut envelope = envelope(context, client, &self.transaction, &header, self.eight_bit);
         examined.iter().for_each(|examined| examined.mark(&mut envelope));
+        filtered.iter().for_each(|filtered| filtered.mark(&mut envelope));
         let (arrived_at, began) = (clock::wall(), clock::now());
         let span = tracing::debug_span!("accept", %id);
         let outcome = context.intake.accept(id, envelope, self.size, body, pieces).instrument(span).await;
@@ -448,6 +487,9 @@ impl IncomingMessage {
             let mut batch = context.log.batch(client.number);
             add_arrival(&mut batch, client, &self.transaction, id, &header.message_id, self.size);
             examined.iter().for_each(|examined| batch.add(&examined.event(id)));
+            if let Some(filtered) = filtered {
+                filtered.log(context, &mut batch, &self.transaction, (id, &header.message_id, self.size));
+            }
             batch.happened_at(arrived_at);
             add_acknowledgement(
                 &mut batch,
@@ -598,54 +640,5 @@ impl IncomingMessage {
 impl Drop for IncomingMessage {
     fn drop(&mut self) {
         self.withdraw();
-    }
-}
-
-/// Builds the envelope that is stored with a message.
-fn envelope(
-    context: &ListenerContext,
-    client: &Client,
-    transaction: &Transaction,
-    header: &MessageHeader,
-    eight_bit: bool,
-) -> Envelope {
-    let accepted = &transaction.recipients;
-    let with_dsn = accepted.iter().enumerate().filter(|(_, accepted)| !accepted.dsn.is_empty());
-    let listener_requires_tls = context.outbound_tls == OutboundTls::Require;
-    // REQUIRETLS overrides a `TLS-Required: No` header (RFC 8689 §3).
-    let tls = match transaction.parameters.require_tls {
-        true if listener_requires_tls => TlsRequest::Strict,
-        true => TlsRequest::Required,
-        false if listener_requires_tls => TlsRequest::Encrypted,
-        false if header.waives_tls && context.keeps_extensions() => TlsRequest::Waived,
-        false => TlsRequest::None,
-    };
-    let extensions = Extensions {
-        tls,
-        delay_reported: Default::default(),
-        guarded: false,
-        hold: None,
-        tagged: Default::default(),
-        submitter: context.keeps_submitter().then(|| Submitter {
-            address: transaction.forwarded_for.unwrap_or(client.peer.ip()).to_canonical(),
-            user: transaction.user.clone(),
-        }),
-        utf8_header: transaction.parameters.utf8 && header.is_international,
-        dsn: transaction.parameters.dsn.clone(),
-        recipients: with_dsn.map(|(n, accepted)| (n as u16, accepted.dsn.clone())).collect(),
-    };
-    let recipient = |accepted: &AcceptedRecipient| {
-        Recipient::new(accepted.mailbox.clone(), accepted.right == RelayRight::Anywhere)
-    };
-    Envelope {
-        sender: transaction.sender.clone(),
-        recipients: accepted.iter().map(recipient).collect(),
-        eight_bit,
-        arrival_unix_s: clock::unix_s(),
-        confidential: client.settings.require_tls
-            || context.implicit_tls
-            || transaction.parameters.require_tls
-            || listener_requires_tls,
-        extensions,
     }
 }

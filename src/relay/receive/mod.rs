@@ -16,9 +16,10 @@
 //! | `listener`, `proxy`, `tls` | sockets, the PROXY header, server certificates |
 //! | `connection` | the loop of one connection |
 //! | `session`, `session_policy`, `transaction`, `reject_replies` | the protocol state machine and its output (pure) |
-//! | `message_reader`, `trace` | message data, its pieces, and the `Received` header |
+//! | `message_reader`, `trace`, `envelope` | message data and its pieces; the `Received` header; the envelope |
 //! | `examination` | the choice between checking a message and signing it |
 //! | `inspection`, `findings` | SPF, DKIM and DMARC; their field and their refusals |
+//! | `filtering` | the content filter's part at RCPT and before the 250 |
 //! | `smarthost/` | customers' outgoing mail: logins, rights, signatures, refusals |
 //! | `intake`, `accept_log` | proposals to the cluster; the log lines of a 250 |
 //! | `client`, `client_name` | a connection's stream and its client's identity |
@@ -33,7 +34,9 @@ mod client;
 mod client_name;
 pub mod connection;
 pub mod context;
+mod envelope;
 mod examination;
+mod filtering;
 mod findings;
 pub mod health;
 pub mod inspection;

@@ -5,6 +5,7 @@ use holdfast_core::smtp::command::BadCommand;
 use holdfast_core::smtp::reply::Reply;
 
 use super::policy::recipient_policy::RejectReason;
+use crate::counters::FILTER_REFUSAL;
 use crate::maillog::address_for_log;
 
 /// Answers a rejected recipient.
@@ -31,11 +32,22 @@ pub(crate) fn to_recipient(why: RejectReason, mailbox: &Mailbox) -> Reply {
             "4.7.1",
             &format!("<{}>: Greylisted, come again in some minutes", address_for_log(mailbox)),
         ),
+        RejectReason::SenderBlocked => Reply::new(
+            550,
+            "5.7.1",
+            &format!("{FILTER_REFUSAL} blocked sender for <{}>", address_for_log(mailbox)),
+        ),
+        RejectReason::FilterAway => filter_away(),
         RejectReason::Full => Reply::new(452, "4.3.1", "Error: no room, try again later"),
         RejectReason::RoutesIncomplete => {
             Reply::new(451, "4.3.0", &format!("<{}>: Temporary lookup failure", address_for_log(mailbox)))
         }
     }
+}
+
+/// Defers mail that the filter cannot judge now.
+pub(super) fn filter_away() -> Reply {
+    Reply::new(451, "4.7.1", "Error: the content filter is not available, try again later")
 }
 
 /// Answers DATA or BDAT after all recipients were rejected.

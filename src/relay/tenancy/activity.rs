@@ -50,6 +50,10 @@ pub enum Topic {
     Logins,
     /// Refusals.
     Refusals,
+    /// Acts on quarantined mail, sender lists, and users' own settings.
+    Quarantine,
+    /// Looks into the quarantine, by others than staff.
+    QuarantineLooks,
 }
 
 /// The entries of one topic.
@@ -62,7 +66,7 @@ struct Ring {
 }
 
 /// The rings, in the order of [`Topic`].
-const RINGS: [Ring; 7] = [
+const RINGS: [Ring; 9] = [
     Ring { topic: Topic::Access, name: "change", kind: ActivityKind::Change, entries_max: 2000 },
     Ring { topic: Topic::Domains, name: "domain", kind: ActivityKind::Change, entries_max: 2000 },
     Ring { topic: Topic::Mailboxes, name: "mailbox", kind: ActivityKind::Change, entries_max: 2000 },
@@ -70,15 +74,23 @@ const RINGS: [Ring; 7] = [
     Ring { topic: Topic::Looks, name: "look", kind: ActivityKind::Look, entries_max: 300 },
     Ring { topic: Topic::Logins, name: "login", kind: ActivityKind::Login, entries_max: 300 },
     Ring { topic: Topic::Refusals, name: "refusal", kind: ActivityKind::Refusal, entries_max: 100 },
+    Ring { topic: Topic::Quarantine, name: "quarantine", kind: ActivityKind::Change, entries_max: 3000 },
+    Ring {
+        topic: Topic::QuarantineLooks,
+        name: "quarantine-look",
+        kind: ActivityKind::Look,
+        entries_max: 2000,
+    },
 ];
 /// Most entries that a new one displaces. Concurrent entries can overfill a ring.
-const DISPLACED_MAX: usize = 100;
+const DISPLACED_MAX: usize = 200;
 
 impl Ring {
-    fn of(kind: ActivityKind, actor: &Actor, topic_of_change: Topic) -> &'static Ring {
+    fn of(kind: ActivityKind, actor: &Actor, topic: Topic) -> &'static Ring {
         let topic = match kind {
-            ActivityKind::Change => topic_of_change,
+            ActivityKind::Change => topic,
             ActivityKind::Look if actor.is_staff => Topic::StaffLooks,
+            ActivityKind::Look if topic == Topic::Quarantine => Topic::QuarantineLooks,
             ActivityKind::Look => Topic::Looks,
             ActivityKind::Login => Topic::Logins,
             ActivityKind::Refusal => Topic::Refusals,

@@ -175,7 +175,7 @@ impl Facts {
         };
         let sample = backlog.filter(|_| facts.is_overdue()).and_then(|it| queue.message(it.sample?));
         facts.overdue_reply = sample.and_then(|message| {
-            let mut waiting = message.unsettled().map(|n| &message.envelope.recipients[usize::from(n)]);
+            let mut waiting = message.pending().map(|n| &message.envelope.recipients[usize::from(n)]);
             let tried = waiting.find(|to| to.address.domain() == name && !to.last_reply.is_empty())?;
             Some(evidence::without_addresses(&tried.last_reply))
         });

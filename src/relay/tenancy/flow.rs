@@ -5,10 +5,12 @@
 
 use std::cmp::Reverse;
 
+use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::tables::traffic::{Day, HOURS};
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::domain::Owner;
 use super::domain_status::OVERDUE_S;
 use super::elsewhere::Waiting;
 pub use super::elsewhere::{RECENT_HOURS, recent_deliveries};
@@ -116,6 +118,8 @@ pub struct Flow {
     pub hours: Vec<MailCounts>,
     /// Recipients that wait now.
     pub waiting: u64,
+    /// Recipients in quarantine now.
+    pub quarantined: u64,
     /// Up to 20 domains with waiting mail: those that need attention first, then by recipients.
     pub domains: Vec<WaitingDomain>,
     /// The number of domains that need attention, listed or not.
@@ -136,6 +140,7 @@ impl Default for Flow {
             hours,
             waiting: 0,
             domains: Vec::new(),
+            quarantined: 0,
             domains_needing_attention: 0,
             missing_datacenters: Vec::new(),
             delivered_before_failure: 0,
@@ -148,6 +153,7 @@ impl Flow {
     pub fn of_all_mail(view: &View<'_>) -> Flow {
         let mut flow = Flow { waiting: view.elsewhere().recipients(view.queue()), ..Flow::default() };
         flow.add_day(&view.queue().traffic(None));
+        flow.quarantined = view.queue().quarantine_usage(None).items;
         for name in view.elsewhere().domains(view.queue()) {
             flow.rank(view, name, &view.waiting(name).unwrap_or_default());
         }
@@ -157,6 +163,10 @@ impl Flow {
     /// Adds the mail to one domain. Reads nothing of other domains.
     pub fn add_domain(&mut self, view: &View<'_>, name: &str) {
         self.add_day(&view.queue().traffic(Some(name)));
+        if let Ok(Some(Owner { customer })) = view.peek(&Owner::key(name)) {
+            let holder = Holder { customer: customer.to_string(), domain: name.into() };
+            self.quarantined += view.queue().quarantine_usage(Some(&holder)).items;
+        }
         if let Some(waiting) = view.waiting(name) {
             self.waiting += waiting.recipients;
             self.rank(view, name, &waiting);

@@ -26,6 +26,8 @@
 //! | `egress`, `allow_rules` | our addresses; lines that admit them at a customer's server |
 //! | `dkim_keys` | the keys that sign for a domain |
 //! | `sending` | customers' outgoing mail: credentials, limits, suspensions |
+//! | `filter` | users' rights, sender lists, and people's decisions about quarantined mail |
+//! | `zone` | time zones by name |
 //! | `mail`, `outbox` | the mail that belongs to a change; mail to all administrators |
 
 pub mod activity;
@@ -42,6 +44,7 @@ pub mod egress;
 pub mod elsewhere;
 mod error;
 pub mod evidence;
+pub mod filter;
 pub mod flow;
 mod ids;
 pub mod input;
@@ -76,6 +79,7 @@ mod transaction;
 pub mod unicode;
 mod version;
 mod view;
+pub mod zone;
 
 pub use activity::{Actor, ActorKind, Event};
 pub use error::{FieldError, ServiceError, ServiceResult, sentence};

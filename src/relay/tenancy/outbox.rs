@@ -1,4 +1,4 @@
-//! Pure. Mail to all administrators of a customer.
+//! Pure. Mail to the administrators or quarantine managers of a customer.
 //!
 //! A change can send one mail. These therefore wait as records, and each is sent by the change that
 //! deletes it: once, whichever leader dies.
@@ -20,6 +20,7 @@ use super::view::View;
 
 /// Time after which a mail that could not be queued is given up.
 const KEPT_S: u64 = 86_400;
+const ADMINISTRATORS: [Role; 2] = [Role::CustomerAdmin, Role::DomainAdmin];
 
 #[derive(Serialize, Deserialize)]
 struct Letter {
@@ -38,7 +39,27 @@ pub(super) fn is_open_to_all_staff(view: &View<'_>, to: &Mailbox) -> ServiceResu
     Ok(Customer::find(view, &owner.customer, false)?.is_some())
 }
 
-/// Writes to each administrator of the customer, and of its `domain`, who has accepted the invitation.
+/// Lists the people of `roles` for `domain` who have accepted their invitation, and may be written to.
+fn people(view: &View<'_>, customer: &Customer, domain: &str, roles: &[Role]) -> ServiceResult<Vec<Mailbox>> {
+    let mut all = Vec::new();
+    for person in view.all(&Person::prefix(&Realm::Customer(customer.id.clone())))? {
+        let is_concerned =
+            roles.contains(&person.role) && (!person.role.is_per_domain() || person.domains.contains(domain));
+        let Ok(to) = Mailbox::parse(&person.address) else { continue };
+        if is_concerned && person.is_active() && !(customer.restricted && is_open_to_all_staff(view, &to)?) {
+            all.push(to);
+        }
+    }
+    Ok(all)
+}
+
+/// Lists the quarantine managers of `domain`, or without any its administrators.
+pub fn managers(view: &View<'_>, customer: &Customer, domain: &str) -> ServiceResult<Vec<Mailbox>> {
+    let managers = people(view, customer, domain, &[Role::QuarantineManager])?;
+    if managers.is_empty() { people(view, customer, domain, &ADMINISTRATORS) } else { Ok(managers) }
+}
+
+/// Writes to each administrator of the customer, and of its `domain`.
 pub fn tell_administrators(
     tx: &mut Transaction<'_>,
     customer: &Customer,
@@ -46,19 +67,20 @@ pub fn tell_administrators(
     subject: &str,
     text: &str,
 ) -> ServiceResult<()> {
+    tell(tx, &people(tx, customer, domain, &ADMINISTRATORS)?, subject, text)
+}
+
+/// Writes to each of `recipients`. The text must quote no message, because records are not erased.
+pub fn tell(
+    tx: &mut Transaction<'_>,
+    recipients: &[Mailbox],
+    subject: &str,
+    text: &str,
+) -> ServiceResult<()> {
     let end = tx.now().plus(KEPT_S);
-    for person in tx.all(&Person::prefix(&Realm::Customer(customer.id.clone())))? {
-        let is_concerned = person.role == Role::CustomerAdmin
-            || person.role == Role::DomainAdmin && person.domains.contains(domain);
-        let Ok(to) = Mailbox::parse(&person.address) else { continue };
-        if is_concerned && person.is_active() && !(customer.restricted && is_open_to_all_staff(tx, &to)?) {
-            let key = prefix().key(&format!("{:012}-{}", end.0, tx.new_token()));
-            tx.put_until(
-                &key,
-                &Letter { to: person.address, subject: subject.into(), text: text.into() },
-                end,
-            )?;
-        }
+    for to in recipients {
+        let key = prefix().key(&format!("{:012}-{}", end.0, tx.new_token()));
+        tx.put_until(&key, &Letter { to: to.to_string(), subject: subject.into(), text: text.into() }, end)?;
     }
     Ok(())
 }

@@ -11,6 +11,7 @@
 use super::customer::Customer;
 use super::domain::{Domain, Owner};
 use super::error::{ServiceError, ServiceResult};
+use super::filter::place;
 use super::transaction::Transaction;
 use super::view::View;
 use super::{evidence, mailboxes, relay, sending};
@@ -60,4 +61,5 @@ pub fn release(tx: &mut Transaction<'_>, claim: &Domain) {
     relay::forget(tx, &claim.customer, &claim.name);
     evidence::forget(tx, &claim.name);
     sending::settings::forget(tx, claim);
+    place::forget(tx, claim);
 }

@@ -82,11 +82,6 @@ impl Permission {
         Self::ALL.iter().copied().find(|permission| permission.word() == word)
     }
 
-    /// False for the permissions of quarantine and sender lists, which no operation asks for.
-    pub fn is_offered(self) -> bool {
-        self >= Permission::FilterView
-    }
-
     /// True for the permissions of sending, which a node below that feature level cannot read.
     pub fn is_of_sending(self) -> bool {
         matches!(self, Permission::SendingView | Permission::SendingChange)

@@ -14,6 +14,8 @@ use super::customer_search::CustomerSearch;
 use super::domain::Domain;
 use super::error::ServiceError::{self, NotFound, Unauthenticated};
 use super::error::ServiceResult;
+use super::filter::place::holder_of;
+use super::filter::settings::{RecoverRight, UserRights};
 use super::ids::{CustomerId, Realm};
 use super::input;
 use super::paging::{Page, PageRequest};
@@ -32,6 +34,8 @@ pub enum Credential {
     Key(Key<ApiKey>),
     /// The certificate of the named operator, who sees everything.
     Operator(String),
+    /// The link in a digest to this mailbox of this customer. It stands for one message only.
+    Link(CustomerId, String),
 }
 
 /// A caller and their rights.
@@ -57,6 +61,8 @@ pub struct Principal {
     pub session: Option<Session>,
     /// The API key, if the caller came with one.
     pub key: Option<ApiKey>,
+    /// For a mailbox user, the name of the mailbox, and the right to recover its mail.
+    pub mailbox: Option<(String, RecoverRight)>,
 }
 
 /// A claim that the caller may act on, with its customer.
@@ -95,6 +101,7 @@ impl Principal {
                     Actor { kind: ActorKind::Operator, name: name.clone(), is_staff: true, us_person: true };
                 Self::with_role(view, actor, Realm::Staff, Role::Superuser)
             }
+            Credential::Link(customer, address) => Self::of_mailbox(view, customer, address, false),
             Credential::Session(key) => {
                 let session =
                     view.get(key)?.filter(|it| view.now() < it.expires_at).ok_or(Unauthenticated)?;
@@ -112,7 +119,7 @@ impl Principal {
     pub fn of_subject(view: &View<'_>, subject: &Subject) -> ServiceResult<Principal> {
         match subject {
             Subject::Person(person) => Self::of_person(view, person),
-            Subject::Mailbox { customer, address } => Self::of_mailbox(view, customer, address),
+            Subject::Mailbox { customer, address } => Self::of_mailbox(view, customer, address, true),
         }
     }
 
@@ -132,6 +139,7 @@ impl Principal {
             person: None,
             session: None,
             key: None,
+            mailbox: None,
         })
     }
 
@@ -142,20 +150,32 @@ impl Principal {
         Ok(Principal { domains, person: Some(reference.clone()), ..principal })
     }
 
-    fn of_mailbox(view: &View<'_>, customer: &CustomerId, address: &str) -> ServiceResult<Principal> {
+    fn of_mailbox(
+        view: &View<'_>,
+        customer: &CustomerId,
+        address: &str,
+        is_login: bool,
+    ) -> ServiceResult<Principal> {
         let mailbox = Mailbox::parse_international(address).or(Err(Unauthenticated))?;
         let domain = view.get(&Domain::key(customer, mailbox.domain()))?.ok_or(Unauthenticated)?;
         // Only the listed name counts: a catch-all or `+tag` would give strangers endless addresses.
         let list = view.queue().mailbox_lists().get(mailbox.domain());
         let name = mailboxes::name(mailbox.local());
         let is_listed = !name.is_empty() && list.is_some_and(|list| list.has(&name));
-        if domain.proven_at.is_none() || !domain.mailbox_login || !is_listed {
+        let rights = UserRights::of(view, &holder_of(&domain), domain.mailbox_login, &name)?;
+        if domain.proven_at.is_none() || is_login && !rights.log_in || !is_listed {
             return Err(Unauthenticated);
         }
         let actor =
             Actor { kind: ActorKind::Mailbox, name: address.into(), is_staff: false, us_person: false };
-        let principal = Self::with_role(view, actor, Realm::Customer(customer.clone()), Role::MailboxUser)?;
-        Ok(Principal { domains: Some([domain.name].into()), ..principal })
+        let mut principal =
+            Self::with_role(view, actor, Realm::Customer(customer.clone()), Role::MailboxUser)?;
+        rights.narrow(&mut principal.permissions);
+        Ok(Principal {
+            mailbox: Some((name, rights.recover)),
+            domains: Some([domain.name].into()),
+            ..principal
+        })
     }
 
     fn of_key(view: &View<'_>, key: ApiKey) -> ServiceResult<Principal> {
@@ -203,6 +223,11 @@ impl Principal {
     /// True if the caller's limit to some domains, if any, includes `domain`.
     pub fn covers(&self, domain: &str) -> bool {
         self.domains.as_ref().is_none_or(|domains| domains.contains(domain))
+    }
+
+    /// True if the caller's limits include this mailbox of `domain`, or for `None` the whole domain.
+    pub fn covers_mailbox(&self, domain: &str, mailbox: Option<&str>) -> bool {
+        self.covers(domain) && self.mailbox.as_ref().is_none_or(|(own, _)| Some(own.as_str()) == mailbox)
     }
 
     /// True if the caller has `permission` at a customer that they see.

@@ -13,9 +13,12 @@ pub(super) fn names_any(event: &MailEvent<'_>, names: &[String]) -> bool {
     match event {
         MailEvent::MessageIdHeader { value, .. } => is_named(unbracket(value)),
         MailEvent::Envelope { recipients, .. } => recipients.iter().any(is_recipient),
-        MailEvent::Attempt { recipient, .. } | MailEvent::OperatorAct { recipient, .. } => {
-            is_recipient(recipient)
+        MailEvent::Judged { result, .. } => {
+            is_recipient(&result.recipient) || is_named(unbracket(result.message_id))
         }
+        MailEvent::LeftQuarantine { recipient, .. }
+        | MailEvent::Attempt { recipient, .. }
+        | MailEvent::OperatorAct { recipient, .. } => is_recipient(recipient),
         _ => false,
     }
 }
@@ -58,6 +61,12 @@ pub fn account<'a>(id: MessageId, events: impl IntoIterator<Item = (Time, MailEv
                         *tls = greeting.map(|greeting| greeting.tls.unwrap_or("none").into());
                     }
                 }
+            }
+            // A refused message has no other record.
+            MailEvent::Judged { result, .. } => {
+                (account.sender, account.size) = (Some(result.sender.to_string()), Some(result.size_bytes));
+                account.message_id = (result.message_id != "<>").then(|| result.message_id.into());
+                account.events.push(Event { time, step: step(&event, None) });
             }
             MailEvent::Connection { tls, .. } => connection = Some((time, tls.unwrap_or("none"))),
             _ => {
@@ -137,6 +146,16 @@ fn step(event: &MailEvent<'_>, tls: Option<&str>) -> Step {
         },
         MailEvent::Notice { kind, notice, .. } => {
             Step::Notice { kind: kind.word().into(), id: notice.to_string() }
+        }
+        MailEvent::Judged { result, .. } => Step::Judged {
+            recipient: result.recipient.to_string(),
+            class: result.class.into(),
+            score: result.score.into(),
+            rules: result.rules.into(),
+            action: result.action.into(),
+        },
+        MailEvent::LeftQuarantine { recipient, act, by, .. } => {
+            Step::LeftQuarantine { recipient: recipient.to_string(), action: act.into(), by: by.into() }
         }
         MailEvent::Removed { .. } => Step::Settled,
         MailEvent::Erased { lag_s, .. } => Step::Erased { lag_ms: (lag_s * 1000.0).round() as u64 },

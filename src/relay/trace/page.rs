@@ -60,8 +60,12 @@ fn message(story: &Story) -> Markup {
         && story.copies.iter().all(|copy| copy.state.is_gone());
     let tone = |state| match state {
         Outcome::Delivered => "good",
-        Outcome::Bounced => "bad",
-        Outcome::Waiting | Outcome::Removed | Outcome::Unknown => "warn",
+        Outcome::Bounced | Outcome::Refused => "bad",
+        Outcome::Waiting
+        | Outcome::Removed
+        | Outcome::Quarantined
+        | Outcome::Discarded
+        | Outcome::Unknown => "warn",
     };
     html! {
         article {

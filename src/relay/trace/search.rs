@@ -102,7 +102,12 @@ impl Journal {
             let may_name = || {
                 matches!(
                     record.kind(),
-                    Kind::MessageIdHeader | Kind::Envelope | Kind::Attempt | Kind::OperatorAct
+                    Kind::MessageIdHeader
+                        | Kind::Envelope
+                        | Kind::Attempt
+                        | Kind::OperatorAct
+                        | Kind::Judged
+                        | Kind::LeftQuarantine
                 )
             };
             let found = match query {

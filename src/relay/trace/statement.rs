@@ -143,6 +143,9 @@ pub struct Account {
     pub custody: Custody,
     /// The recipients that are pending in the node's queue.
     pub waiting: Vec<Waiting>,
+    /// The recipients that are in the node's quarantine, each with its class.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub quarantined: Vec<Waiting>,
     /// The node's records, in the order of writing.
     pub events: Vec<Event>,
     /// Journal lines that were left out to bound the answer.
@@ -282,6 +285,28 @@ pub enum Step {
         recipient: String,
         /// The reason given to the sender.
         reason: Option<String>,
+    },
+    /// The filter judged the message for one recipient.
+    Judged {
+        /// The address.
+        recipient: String,
+        /// The class, such as `spam`.
+        class: String,
+        /// The score, or `none`.
+        score: String,
+        /// The names of the rules, joined by `+`, or `none`.
+        rules: String,
+        /// `deliver`, `quarantine` or `refuse`.
+        action: String,
+    },
+    /// A recipient left the quarantine.
+    LeftQuarantine {
+        /// The address.
+        recipient: String,
+        /// `recovered` or `discarded`.
+        action: String,
+        /// The person, key, operator or rule that decided.
+        by: String,
     },
     /// The cluster wrote a DSN about this message.
     Notice {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::receipt::{AbsenceCause, Receipt};
-use super::statement::{Account, Custody, Event, GapCause, Statement, Step, Time};
+use super::statement::{Account, Custody, Event, GapCause, Statement, Step, Time, Waiting};
 
 /// Everything that the answering nodes know of one message.
 #[derive(Debug, Serialize)]
@@ -89,6 +89,12 @@ pub enum Outcome {
     Bounced,
     /// An operator removed the recipient.
     Removed,
+    /// The recipient is in quarantine.
+    Quarantined,
+    /// The recipient was deleted from the quarantine.
+    Discarded,
+    /// The filter refused the message, so it was never accepted.
+    Refused,
     /// No answering node has a record of the outcome.
     #[default]
     Unknown,
@@ -253,7 +259,11 @@ pub(super) fn copies(
 }
 
 fn is_arrival(step: &Step) -> bool {
-    matches!(step, Step::Received { .. } | Step::Created { .. })
+    matches!(step, Step::Received { .. } | Step::Created { .. }) || is_refusal(step)
+}
+
+fn is_refusal(step: &Step) -> bool {
+    matches!(step, Step::Judged { action, .. } if action == "refuse")
 }
 
 /// Orders the steps of one millisecond.
@@ -266,8 +276,13 @@ fn rank(step: &Step) -> u8 {
         | Step::CopyKept { .. }
         | Step::Copied { .. }
         | Step::Adopted { .. }
-        | Step::Ceded { .. } => 0,
-        Step::Attempt { .. } | Step::Operator { .. } | Step::Notice { .. } | Step::Note { .. } => 1,
+        | Step::Ceded { .. }
+        | Step::Judged { .. } => 0,
+        Step::Attempt { .. }
+        | Step::Operator { .. }
+        | Step::Notice { .. }
+        | Step::Note { .. }
+        | Step::LeftQuarantine { .. } => 1,
         Step::Settled | Step::CopyDropped { .. } => 2,
         Step::Erased { .. } => 3,
     }
@@ -312,6 +327,8 @@ fn recipients(accounts: &[(u64, &Account)], events: &[NodeEvent]) -> Vec<Recipie
         "sent" => Outcome::Delivered,
         "bounced" => Outcome::Bounced,
         "removed" => Outcome::Removed,
+        "discarded" => Outcome::Discarded,
+        "refuse" => Outcome::Refused,
         _ => Outcome::Unknown,
     };
     for each in events {
@@ -319,7 +336,10 @@ fn recipients(accounts: &[(u64, &Account)], events: &[NodeEvent]) -> Vec<Recipie
             Step::Attempt { recipient, status, reply, .. } => {
                 decide(all.entry(recipient).or_default(), outcome(status), Some(reply.clone()));
             }
-            Step::Operator { action, by, recipient, .. } => {
+            Step::Judged { recipient, class, action, .. } => {
+                decide(all.entry(recipient).or_default(), outcome(action), Some(format!("as {class}")));
+            }
+            Step::LeftQuarantine { action, by, recipient } | Step::Operator { action, by, recipient, .. } => {
                 decide(all.entry(recipient).or_default(), outcome(action), Some(format!("by {by}")));
             }
             _ => {}
@@ -329,20 +349,25 @@ fn recipients(accounts: &[(u64, &Account)], events: &[NodeEvent]) -> Vec<Recipie
         accounts.iter().copied().partition(|(_, it)| stated(it.custody) == CopyState::Kept);
     let is_any_current = own.iter().any(|(_, account)| !is_stale(account));
     for (_, account) in own.iter().filter(|(_, account)| !is_any_current || !is_stale(account)) {
-        for waiting in &account.waiting {
+        for (state, waiting) in unsettled(account) {
             let recipient = all.entry(&waiting.recipient).or_default();
-            if recipient.state != Outcome::Waiting || recipient.detail.is_none() {
-                decide(recipient, Outcome::Waiting, waiting.reason.clone());
+            if recipient.state != state || recipient.detail.is_none() {
+                decide(recipient, state, waiting.reason.clone());
             }
         }
     }
-    for waiting in kept.iter().flat_map(|(_, account)| &account.waiting) {
+    for (state, waiting) in kept.iter().flat_map(|(_, account)| unsettled(account)) {
         let recipient = all.entry(&waiting.recipient).or_default();
         if recipient.state == Outcome::Unknown {
-            decide(recipient, Outcome::Waiting, waiting.reason.clone());
+            decide(recipient, state, waiting.reason.clone());
         }
     }
     all.into_iter().map(|(address, story)| RecipientStory { address: address.into(), ..story }).collect()
+}
+
+fn unsettled(account: &Account) -> impl Iterator<Item = (Outcome, &Waiting)> {
+    let quarantined = account.quarantined.iter().map(|it| (Outcome::Quarantined, it));
+    account.waiting.iter().map(|it| (Outcome::Waiting, it)).chain(quarantined)
 }
 
 fn is_stale(account: &Account) -> bool {
@@ -354,7 +379,9 @@ pub(super) fn missing_steps(story: &Story) -> Vec<String> {
     let mut missing = Vec::new();
     if story.began().is_none() {
         missing.push("There is no record of the message's arrival.".into());
-    } else if story.time_of(|step| matches!(step, Step::Acknowledged { .. } | Step::Created { .. })).is_none()
+    } else if story
+        .time_of(|step| matches!(step, Step::Acknowledged { .. } | Step::Created { .. }) || is_refusal(step))
+        .is_none()
     {
         missing.push("There is no record of the reply to the client.".into());
     }

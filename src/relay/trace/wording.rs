@@ -96,6 +96,24 @@ pub(super) fn phrase(step: &Step) -> Phrase<'_> {
             ],
             None,
         ),
+        Step::Judged { recipient, class, score, rules, action } => {
+            let title = match &**action {
+                "quarantine" => "quarantined",
+                "refuse" => "refused",
+                _ => "judged",
+            };
+            (
+                title,
+                vec![
+                    format!("as {class} for {recipient}"),
+                    format!("score {score}, rules: {}", rules.replace('+', ", ")),
+                ],
+                None,
+            )
+        }
+        Step::LeftQuarantine { recipient, action, by } => {
+            (&**action, vec![format!("from the quarantine by {by}, for {recipient}")], None)
+        }
         Step::Settled => ("settled", vec!["for all recipients, and taken off the queue".into()], None),
         Step::Erased { lag_ms } => {
             let lag = match lag_ms {
@@ -170,6 +188,9 @@ fn outcome(state: Outcome) -> &'static str {
         Outcome::Waiting => "waiting",
         Outcome::Bounced => "bounced",
         Outcome::Removed => "removed",
+        Outcome::Quarantined => "quarantined",
+        Outcome::Discarded => "discarded",
+        Outcome::Refused => "refused",
         Outcome::Unknown => "outcome unknown",
     }
 }
@@ -179,7 +200,9 @@ pub fn recipient(recipient: &RecipientStory) -> String {
     let word = outcome(recipient.state);
     match (recipient.state, &recipient.detail) {
         (Outcome::Delivered, _) if recipient.hand_offs > 1 => format!("{word} {} times", recipient.hand_offs),
-        (Outcome::Removed, Some(operator)) => format!("{word} {operator}"),
+        (Outcome::Removed | Outcome::Quarantined | Outcome::Discarded | Outcome::Refused, Some(detail)) => {
+            format!("{word} {detail}")
+        }
         (Outcome::Waiting, Some(reason)) => format!("{word} ({reason})"),
         _ => word.into(),
     }

@@ -11,6 +11,7 @@
 //! | `HOLDFAST_FUZZ_INPUT` | replays the input that a failure printed |
 #![expect(clippy::disallowed_methods, reason = "the test reads its environment and writes its corpus")]
 
+mod filter;
 mod link;
 mod readers;
 mod senders;
@@ -92,7 +93,9 @@ readers!(
     http_uploads,
     backups,
     link_frames,
-    sender_checks
+    sender_checks,
+    filtered_mail,
+    scanner_answers
 );
 
 /// Runs one reader, and says how it was.

@@ -41,6 +41,7 @@ use holdfast_relay::trace::statement::{Step, Time};
 use holdfast_relay::trace::verify::{Trust, verify};
 use rustls::pki_types::CertificateDer;
 
+pub(super) use super::filter::{filtered_mail, scanner_answers};
 pub(super) use super::link::link_frames;
 pub(super) use super::senders::sender_checks;
 

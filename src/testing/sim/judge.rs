@@ -23,7 +23,9 @@ pub(super) fn is_ready(world: &World) -> bool {
 /// Whether all nodes serve and no mail is left anywhere.
 pub(super) fn is_settled(world: &World) -> bool {
     let running = world.running();
-    let is_empty = |queue: &Queue| queue.totals().messages + queue.copy_totals().messages == 0;
+    let is_empty = |queue: &Queue| {
+        queue.totals().messages + queue.copy_totals().messages == 0 && queue.quarantine_usage(None).items == 0
+    };
     running.len() == world.nodes.len() && running.values().all(|node| is_empty(&lock(&node.queue)))
 }
 

@@ -106,6 +106,12 @@ pub(super) struct Ledger {
     pub(super) attempts: BTreeMap<u64, Attempt>,
     /// True if the nodes change records.
     pub(super) writes_records: bool,
+    /// True if the nodes accept judged mail.
+    pub(super) judges_mail: bool,
+    /// True if nobody decides about some of it.
+    pub(super) forgets_mail: bool,
+    /// Quarantined recipients, by message, whom nobody has tried to recover.
+    pub(super) undecided: BTreeSet<(u64, String)>,
     /// Customers' outgoing messages, each with its credential. Nodes that start while it is set send some.
     pub(super) outgoing: Option<Vec<(u64, u64)>>,
     /// Messages and recipients, each with the term whose leader has read that it was taken.
@@ -136,6 +142,9 @@ impl Ledger {
             mails: BTreeMap::new(),
             attempts: BTreeMap::new(),
             writes_records: false,
+            judges_mail: false,
+            forgets_mail: false,
+            undecided: BTreeSet::new(),
             outgoing: None,
             known: BTreeSet::new(),
             notices: BTreeMap::new(),
@@ -233,7 +242,7 @@ impl Ledger {
             self.wrong.push(format!("message {number} came altered"));
         }
         for recipient in recipients {
-            if is_refused(recipient) {
+            if is_refused(recipient) || self.undecided.contains(&(number, recipient.clone())) {
                 self.wrong.push(format!("message {number} was taken for {recipient}"));
             }
             match mail.taken.get_mut(recipient) {

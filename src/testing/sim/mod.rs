@@ -4,8 +4,8 @@
 //! | files | job |
 //! | --- | --- |
 //! | `host`, `world`, `chance` | machines, network, time and randomness |
-//! | `relay`, `clients`, `customers`, `record_writers`, `submitters`, `sites` | the processes and their addresses |
-//! | `nemesis`, `schedules`, `handoffs`, `outgoing`, `hold` | random faults and fixed scenarios |
+//! | `relay`, `clients`, `customers`, `record_writers`, `submitters`, `judged_mail`, `sites` | the processes and their addresses |
+//! | `nemesis`, `schedules`, `handoffs`, `outgoing`, `quarantine`, `hold` | random faults and fixed scenarios |
 //! | `mail`, `watch`, `succession`, `judge` | the evidence and its checks |
 //! | `fleet`, `datacenters` | three clusters under the faults of datacenters; their evidence |
 //! | `cost` | the instructions that accepting a message takes |
@@ -21,9 +21,11 @@ mod handoffs;
 mod hold;
 mod host;
 mod judge;
+mod judged_mail;
 mod mail;
 mod nemesis;
 mod outgoing;
+mod quarantine;
 mod record_writers;
 mod relay;
 mod schedules;
@@ -187,6 +189,7 @@ fn p1_whatever_is_broken_no_mail_is_lost() {
     }
     let script = move |world: &mut World| {
         holdfast_relay::sync::lock(&world.ledger).writes_records = true;
+        holdfast_relay::sync::lock(&world.ledger).judges_mail = true;
         nemesis::torment(world, faults)
     };
     match play(seed, script) {

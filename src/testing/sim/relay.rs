@@ -24,7 +24,7 @@ use holdfast_storage::index::sim::SimIndexStore;
 use tokio::sync::mpsc;
 
 use super::mail::Ledger;
-use super::{record_writers, sites, submitters};
+use super::{judged_mail, record_writers, sites, submitters};
 use crate::cli::init;
 use crate::node::tls::peer_tls;
 use crate::node::{MailService, NodeStorage, cluster_settings};
@@ -190,6 +190,7 @@ impl Files {
             if lock(&ledger).outgoing.is_some() {
                 tokio::spawn(submitters::run(cluster.clone(), relay.intake_and_delivery().0, ledger.clone()));
             }
+            tokio::spawn(judged_mail::run(cluster.clone(), relay.intake_and_delivery(), ledger.clone()));
             tokio::spawn(record_writers::run(cluster.clone(), relay.intake_and_delivery(), ledger));
             let (orders, mut given) = mpsc::unbounded_channel();
             {

@@ -170,6 +170,12 @@ impl<K: Columns + Ord, V: Columns> PackedMap<K, V> {
         self.iter_from(after.map_or(Bound::Unbounded, Bound::Excluded))
     }
 
+    /// Lists the items below `key`, in falling order.
+    pub fn before(&self, key: K) -> impl Iterator<Item = (K, V)> + '_ {
+        let runs = self.runs.range(..=key).rev();
+        runs.flat_map(move |(_, run)| (0..run.count(|it| it < key)).rev().map(|n| run.item(n)))
+    }
+
     /// Counts the keys below `key`. The work grows with the pages from `key` on.
     pub fn count_below(&self, key: K) -> usize {
         let Some((bound, run)) = self.run_of(key) else { return 0 };

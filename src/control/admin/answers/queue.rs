@@ -121,6 +121,8 @@ impl QueuedRecipient {
             RecipientState::Failed => "failed",
             RecipientState::Expired => "expired",
             RecipientState::Removed => "removed",
+            RecipientState::Quarantined => "quarantined",
+            RecipientState::Discarded => "discarded",
         };
         QueuedRecipient {
             address: stored.address.to_string(),

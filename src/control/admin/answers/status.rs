@@ -14,7 +14,7 @@ use super::pause::Pause;
 use super::shape::WaitingDomain;
 use crate::operations::cluster_status::{ClusterStatus, MemberStatus};
 use crate::operations::fleet_health::FleetHealth;
-use crate::operations::node_status::{AtRest, NodeActivity, Scrub};
+use crate::operations::node_status::{AtRest, FilterStatus, NodeActivity, Scrub};
 
 /// The role of a member that sent no report.
 const UNREACHABLE: &str = "unreachable";
@@ -117,6 +117,9 @@ pub struct Node {
     pub certificates: Option<Vec<Certificate>>,
     /// Progress of its scrubber.
     pub scrub: Option<Scrub>,
+    /// Its scanners and the quarantine, if the filter is in use.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub filter: Option<FilterStatus>,
     /// State of its log's encryption.
     pub at_rest: Option<AtRest>,
     /// Address of its peer port; `None` only from an early version.
@@ -251,6 +254,7 @@ impl From<&MemberStatus> for Node {
             egress: status.map(|status| status.egress.clone()),
             certificates: status.map(|status| status.certificates.clone()),
             scrub: status.and_then(|status| status.scrub.clone()),
+            filter: status.and_then(|status| status.filter.clone()),
             at_rest: status.and_then(|status| status.at_rest.clone()),
             address: Some(node.member.address.clone()),
             admin: Some(node.member.admin.clone()),

@@ -1,4 +1,4 @@
-//! The rounds of the primary's leader: reached limits, mail to administrators, and DNS records.
+//! The rounds of the primary's leader: reached limits and DNS records.
 //!
 //! | a domain's keys | its records are checked |
 //! | --- | --- |
@@ -17,7 +17,7 @@ use holdfast_relay::tenancy::dkim_keys::{DkimKeys, KeyState};
 use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::kind::Kind;
 use holdfast_relay::tenancy::sending::suspension::Suspension;
-use holdfast_relay::tenancy::{CustomerId, ServiceError, ServiceResult, outbox};
+use holdfast_relay::tenancy::{CustomerId, ServiceError, ServiceResult};
 
 use crate::customers::context::Service;
 
@@ -28,8 +28,6 @@ const RETRY_PAUSE: Duration = Duration::from_secs(600);
 /// Domains that one round looks at, and those that are checked at the same time.
 const ROUND_DOMAINS: usize = 200;
 const CHECKS_AT_ONCE: usize = 8;
-/// Most mails of one round.
-const MAILS_MAX: usize = 100;
 
 /// For each record of keys, its version at the last check and the time of the next.
 type Schedule = BTreeMap<String, (LogIndex, Instant)>;
@@ -65,21 +63,14 @@ impl Service {
     /// Waits for the next round. Returns true if it is this node's.
     async fn next_round(&self) -> bool {
         tokio::time::sleep(POLL_INTERVAL).await;
-        self.settings().offer.is_some()
-            && self.operations.cluster.leading().is_some()
-            && self.operations.shared_settings().check_primary().is_ok()
+        self.settings().offer.is_some() && self.leads_primary()
     }
 
     async fn tell_excesses(&self) -> ServiceResult<()> {
         for (excess, left_s) in self.operations.untold_excesses().await {
             self.commit(|tx| Suspension::begin(tx, &excess, left_s, &self.settings().url)).await?;
         }
-        for _ in 0..MAILS_MAX {
-            if self.read(|view| Ok(outbox::is_empty(view)))? {
-                break;
-            }
-            self.commit(outbox::send_next).await?;
-        }
+
         Ok(())
     }
 

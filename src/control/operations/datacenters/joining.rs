@@ -127,7 +127,7 @@ impl Operations {
         Ok(Candidate {
             cluster_id: self.cluster_id.clone(),
             joined: queue.fleet().map(|table| (table.roster.id, table.own, table.own_member().name.clone())),
-            is_empty: has_no_settings && queue.totals().messages == 0,
+            is_empty: has_no_settings && queue.own_count() == 0,
             allows: (queue.level(), queue.tags().clone()),
             authorities,
             facts,

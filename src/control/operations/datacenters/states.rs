@@ -108,7 +108,7 @@ impl Operations {
     pub async fn drain_cluster(&self, name: &str, dry_run: bool) -> Result<Changed, OperationError> {
         let table = self.table_as(name)?;
         let (own, state) = (table.own, table.standing().state);
-        let waiting = lock(&self.queue).totals().messages as u64;
+        let waiting = lock(&self.queue).own_count() as u64;
         let heir = table.roster.heir_of(own).map(|heir| table.roster.name_of(heir).into());
         let is_living = |keeper: &ClusterNumber| table.roster.standing(*keeper).state != ClusterState::Lost;
         let leaves_one = table.keepers().into_iter().filter(is_living).count() == 1;
@@ -253,7 +253,7 @@ impl Operations {
                 away.absence()
             )));
         }
-        let own_mail = line.waiting.filter(|_| line.is_heard());
+        let own_mail = line.waiting.max(line.uncopied).filter(|_| line.is_heard());
         let left =
             others().filter_map(|other| other.stranded).chain(own_mail).fold(self.rows_of(number), u64::max);
         if left > 0 {

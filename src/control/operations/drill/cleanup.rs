@@ -107,7 +107,7 @@ impl Operations {
                 messages.map_err(|_| OperationError::Incomplete("the queue cannot be read".into()))?;
             for message in &messages {
                 let domains =
-                    message.unsettled().map(|n| message.envelope.recipients[n as usize].address.domain());
+                    message.pending().map(|n| message.envelope.recipients[n as usize].address.domain());
                 for domain in domains.filter(|domain| drill_domain::is_reserved(domain)) {
                     found.entry(domain.into()).or_default().push(message.id);
                 }

@@ -139,7 +139,7 @@ impl Operations {
         let disk = disk.map(|it| (it.f_blocks.saturating_sub(it.f_bfree), it.f_bavail));
         let messages = {
             let queue = lock(&self.queue);
-            queue.totals().messages + queue.copy_totals().messages
+            queue.waiting_rows()
         };
         let (sessions, intake) = (&self.readiness.sessions, &self.readiness.intake);
         let counts = [

@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::customers::domains::{DomainInfo, DomainUpdate};
-use crate::customers::filter::{Filter, FilterUpdate};
+
 use crate::panel::prelude::*;
 
 /// A domain to claim.
@@ -39,8 +39,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.post(all, "Add a domain", claim).describe("The domain has no effect on mail until it is proven.");
     routes.get(one, "Get a domain", get);
     routes.patch(one, "Change a domain", update).if_match();
-    routes.get(&format!("{one}/filter"), "Get the filter settings", filter);
-    routes.patch(&format!("{one}/filter"), "Change the filter settings", update_filter).if_match();
+
     routes.delete(one, "Remove a domain", remove).if_match().describe(
         "Also removes its relay and mailboxes. Gets 409 while mail waits, or while the MX points here.",
     );
@@ -84,13 +83,4 @@ async fn prove(cx: Context, (): (), (): ()) -> ApiResult<Tagged<DomainInfo>> {
 
 async fn assign(cx: Context, (): (), Json(terms): Json<Assignment>) -> ApiResult<Tagged<DomainInfo>> {
     tagged(cx.caller()?.assign_domain(cx.param("customer"), cx.param("domain"), terms.take_over).await?)
-}
-
-async fn filter(cx: Context, (): (), (): ()) -> ApiResult<Tagged<Filter>> {
-    tagged(cx.caller()?.filter(cx.param("customer"), cx.param("domain")).await?)
-}
-
-async fn update_filter(cx: Context, (): (), Json(update): Json<FilterUpdate>) -> ApiResult<Tagged<Filter>> {
-    let (customer, domain) = (cx.param("customer"), cx.param("domain"));
-    tagged(cx.caller()?.update_filter(customer, domain, &update, cx.version().as_ref()).await?)
 }

@@ -1,6 +1,6 @@
 //! The home page of each role, and pages for one's own account, sessions and mailbox.
 
-use holdfast_relay::tenancy::{PageRequest, Role};
+use holdfast_relay::tenancy::{PageRequest, Permission, Role};
 
 use super::activity;
 use super::login::{new_password, new_password_fields};
@@ -21,6 +21,11 @@ pub(super) fn routes(routes: &mut Routes) {
 async fn home(cx: Context) -> PageResult {
     let me = cx.caller()?.principal();
     let path = match (me.role, me.realm.customer()) {
+        (Role::MailboxUser | Role::QuarantineManager, Some(customer))
+            if cx.caller()?.quarantine_overview(customer.as_str()).is_ok_and(|it| !it.domains.is_empty()) =>
+        {
+            format!("/customers/{customer}/quarantine")
+        }
         (Role::MailboxUser, _) => "/mailbox".into(),
         (Role::QuarantineManager, _) => "/account".into(),
         (_, Some(customer)) => format!("/customers/{customer}"),
@@ -110,11 +115,16 @@ async fn mailbox(cx: Context) -> PageResult {
             html! { (ui::badge(Tone::Warn, "Not set up")) " Your administrator has not named a server." }
         }
     };
+    let filtering = match (mailbox.is_filtered, cx.caller()?.principal().has(Permission::QuarantineView)) {
+        (false, _) => "None. We do not scan the content of your mail, and nothing is quarantined.",
+        (true, true) => "We scan your mail. What we keep back is under Quarantine.",
+        (true, false) => "We scan your mail. Ask your administrator if you miss a message.",
+    };
     let facts = vec![
         ("Address", html! { (mailbox.address) }),
         ("Organisation", html! { (mailbox.customer_name) }),
         ("Delivery", delivery),
-        ("Filtering", html! { "None. We do not scan the content of your mail, and nothing is quarantined." }),
+        ("Filtering", html! { (filtering) }),
         ("Storage", html! { "We erase each message once it is delivered." }),
     ];
     Screen::new("Your mailbox", html! { (ui::card("", ui::facts(facts))) (recent_activity(&cx)?) }).ok()

@@ -9,10 +9,11 @@ use crate::panel::prelude::*;
 /// A choice of entries: its part of the query, its label, and its kind or topic.
 type Filter = (&'static str, &'static str, Option<ActivityKind>, Option<Topic>);
 
-const FILTERS: [Filter; 6] = [
+const FILTERS: [Filter; 7] = [
     ("", "All", None, None),
     ("kind=change", "Changes", Some(ActivityKind::Change), None),
     ("topic=access", "Relay, people and keys", None, Some(Topic::Access)),
+    ("topic=quarantine", "Quarantine", None, Some(Topic::Quarantine)),
     ("kind=look", "Looks", Some(ActivityKind::Look), None),
     ("kind=login", "Logins", Some(ActivityKind::Login), None),
     ("kind=refusal", "Refusals", Some(ActivityKind::Refusal), None),
@@ -90,7 +91,11 @@ async fn export(cx: Context) -> PageResult {
 fn reach(topics: &[Reach], is_of_customer: bool) -> Markup {
     let row = |it: &Reach| {
         let label = match it.topic {
-            Topic::Domains | Topic::Mailboxes | Topic::Looks if !is_of_customer => return None,
+            Topic::Domains | Topic::Mailboxes | Topic::Looks | Topic::Quarantine | Topic::QuarantineLooks
+                if !is_of_customer =>
+            {
+                return None;
+            }
             Topic::Access if !is_of_customer => "Changes",
             Topic::Access => "Changes to relay, people and keys",
             Topic::Domains => "Domain settings and test mails",
@@ -99,6 +104,8 @@ fn reach(topics: &[Reach], is_of_customer: bool) -> Markup {
             Topic::Looks => "Other looks",
             Topic::Logins => "Logins",
             Topic::Refusals => "Refusals",
+            Topic::Quarantine => "Acts on the quarantine and on senders",
+            Topic::QuarantineLooks => "Looks into the quarantine",
         };
         let back = it
             .complete_since

@@ -113,7 +113,7 @@ async fn settings(cx: Context) -> PageResult {
             (form.checkbox("mailbox_login", "Mailbox users may log in").hint(
                 "Everybody in the list of mailboxes can ask for a link by mail, and then sees only their own \
                  mailbox. Turning this off locks them out at once."))
-            @if domain.has_relay { (named_settings(&form, caller.checks_senders())) } @else {
+            @if domain.has_relay { (named_settings(&form, caller.checks_senders(), domain.settings.0.filter)) } @else {
                 p.muted { "More settings appear here once the domain has a relay." }
             }
             (ui::actions(ui::submit("Save")))
@@ -138,10 +138,10 @@ async fn settings(cx: Context) -> PageResult {
     Screen::new("Domain settings", body).ok()
 }
 
-fn named_settings(form: &Form, checks_senders: bool) -> Markup {
+fn named_settings(form: &Form, checks_senders: bool, is_filtered: bool) -> Markup {
     html! {
         @for (setting, label) in offered().filter(|(it, _)| checks_senders || it.name != "dmarc") {
-            @let choices = setting.choices();
+            @let choices = Vec::from_iter(setting.choices().into_iter().filter(|(word, _)| is_filtered || word != "quarantine"));
             @if choices.is_empty() {
                 (form.input(setting.name, label).hint(setting.help()))
             } @else {

@@ -128,7 +128,14 @@ impl Queue {
         } else {
             self.copies.remove(&old);
         }
-        self.insert_copy(row.clone().into_message(self.now(), at, old.bodies.clone()));
+        let mut copy = row.clone().into_message(self.now(), at, old.bodies.clone());
+        // A change must neither move a quarantined message in its list, nor make it new for digests.
+        if let Some(custody) =
+            copy.envelope.extensions.tagged.custody.as_mut().filter(|_| old.has_quarantined())
+        {
+            (custody.born_ms, copy.accepted.1) = (old.born().0, old.accepted.1);
+        }
+        self.insert_copy(copy);
         Ok(Verdict::Done)
     }
 

@@ -10,7 +10,7 @@ use super::table::FleetTable;
 use crate::queue::backlog::Backlog;
 use crate::queue::changes::Change;
 use crate::queue::message::{Message, MessageId};
-use crate::queue::message_store::{AllMessages, Page, Totals};
+use crate::queue::message_table::{AllMessages, Page, Totals};
 use crate::queue::state::Queue;
 
 /// The numbers of a cluster's rows, own messages and copies together.
@@ -57,7 +57,37 @@ impl Queue {
 
     /// Returns the copies of those of the messages `ids` that have one.
     pub fn copy_page_of(&self, ids: &[MessageId]) -> Page {
-        self.copies.page_of(ids.iter().copied().filter(|id| self.copies.contains(*id)))
+        self.copies.page_of(ids)
+    }
+
+    /// Returns up to `max` copies after `after` that have a pending recipient.
+    pub fn waiting_copy_page(&self, after: Option<MessageId>, max: usize) -> Page {
+        self.copies.waiting().page(after, max)
+    }
+
+    /// Counts the own messages and the copies that have a pending recipient.
+    pub fn waiting_rows(&self) -> usize {
+        self.totals().messages + self.copies.waiting().totals().messages
+    }
+
+    /// Counts the own messages that have a pending recipient, and are shared.
+    pub fn shared_waiting(&self) -> usize {
+        self.messages.waiting().by_epoch().values().sum()
+    }
+
+    /// Counts the own messages, waiting or quarantined.
+    pub fn own_count(&self) -> usize {
+        self.messages.totals().messages
+    }
+
+    /// Returns up to `max` of their ids above `after`, in rising order.
+    pub fn own_ids(&self, after: Option<MessageId>, max: usize) -> Vec<MessageId> {
+        self.messages.ids(after, max)
+    }
+
+    /// Returns up to `max` of them after `after`.
+    pub fn own_page(&self, after: Option<MessageId>, max: usize) -> Page {
+        self.messages.page(after, max)
     }
 
     /// Returns the number and size of the copies.
@@ -67,7 +97,7 @@ impl Queue {
 
     /// Returns the copies' unsettled recipients by domain.
     pub fn copy_backlog(&self) -> &Backlog {
-        self.copies.backlog()
+        self.copies.waiting().backlog()
     }
 
     /// Returns all copies, to be read in batches.
@@ -77,10 +107,10 @@ impl Queue {
 
     /// Counts the rows by custody.
     pub fn holdings(&self) -> Holdings {
-        let unshared = self.totals().messages - self.messages.by_epoch().values().sum::<usize>();
+        let unshared = self.own_count() - self.messages.by_epoch().map(|(_, count)| count).sum::<usize>();
         let mut holdings = Holdings { unshared, ..Holdings::default() };
         let Some(fleet) = self.fleet() else { return holdings };
-        for (&(home, epoch), count) in self.messages.by_epoch().iter().chain(self.copies.by_epoch()) {
+        for (&(home, epoch), count) in self.messages.by_epoch().chain(self.copies.by_epoch()) {
             *holdings.shared.entry((home, epoch)).or_default() += count;
             if epoch < fleet.roster.standing(home).epoch {
                 *holdings.stranded.entry(home).or_default() += count;

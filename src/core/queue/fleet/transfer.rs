@@ -147,8 +147,8 @@ impl Queue {
         self.tables.recent_ids.remove(&id);
         self.row_tables.marks.mark_adopted(&message, self.tables.now);
         let message = self.messages.insert(message);
+        self.announce_added(&message);
         self.fleet_notes.push(FleetChange::Adopted(message, old.home));
-        self.announce(Change::Added(id));
         Ok(())
     }
 }

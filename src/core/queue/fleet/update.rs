@@ -10,7 +10,7 @@ use holdfast_cluster::LogIndex;
 use holdfast_storage::codec::encode;
 
 use super::custody::Custody;
-use crate::queue::message::{ClusterTime, Envelope, Message, MessageId};
+use crate::queue::message::{ClusterTime, Envelope, Message, MessageId, RecipientState};
 
 /// Time by which a cluster's committed time may lag. A copy is taken as that much younger (P10).
 const TICK_LAG_MS: u64 = 2000;
@@ -82,6 +82,10 @@ impl SharedRow {
         let is_sound = self.id.is_well_formed()
             && self.size < 1 << 40
             && recipients.len() <= usize::from(u16::MAX)
+            && match self.envelope.judgement() {
+                Some(judgement) => judgement.recipients.len() == recipients.len(),
+                None => recipients.iter().all(|it| it.state != RecipientState::Quarantined),
+            }
             && recipients.iter().any(|recipient| !recipient.state.is_settled());
         self.envelope.extensions.tagged.custody.as_deref().copied().filter(|_| is_sound)
     }

@@ -130,7 +130,10 @@ impl Traffic {
             RecipientState::Failed | RecipientState::Expired => {
                 self.change(tables, routes, (envelope, number), |day| day[HOURS - 1].bounced += 1);
             }
-            RecipientState::Pending | RecipientState::Removed => {}
+            RecipientState::Pending
+            | RecipientState::Removed
+            | RecipientState::Quarantined
+            | RecipientState::Discarded => {}
         }
     }
 

@@ -41,8 +41,9 @@ pub(super) async fn send_data(
     read: ReadPiece<'_>,
     connection: &mut Connection,
     message: &Message,
+    recipients: &[u16],
 ) -> Result<BodySent, TransactionError> {
-    let (content, mut encoder) = (Content::of(message), Encoder::default());
+    let (content, mut encoder) = (Content::of(message, recipients), Encoder::default());
     let mut out = Vec::with_capacity(CHUNK_BYTES.min(content.size() as usize) + 256);
     for bytes in content.parts(|index| read_piece(read, message, index)) {
         for part in bytes?.chunks(CHUNK_BYTES) {
@@ -71,9 +72,10 @@ pub(super) async fn send_chunks(
     read: ReadPiece<'_>,
     connection: &mut Connection,
     message: &Message,
+    recipients: &[u16],
     timeout: Duration,
 ) -> Result<BodySent, TransactionError> {
-    let content = Content::of(message);
+    let content = Content::of(message, recipients);
     let knows_bdat = connection.takes_chunks() == Some(true);
     let (mut lengths, mut probe_bytes) = (VecDeque::new(), 0);
     let (mut left, mut rest) = (0, Vec::new());

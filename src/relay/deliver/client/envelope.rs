@@ -127,7 +127,7 @@ pub fn envelope_commands(
     }
     commands.mail = format!("MAIL FROM:<{}>", envelope.sender);
     if offered.size {
-        commands.mail += &format!(" SIZE={}", Content::of(message).size());
+        commands.mail += &format!(" SIZE={}", Content::of(message, recipients).size());
     }
     if offered.eight_bit && envelope.eight_bit {
         commands.mail += " BODY=8BITMIME";

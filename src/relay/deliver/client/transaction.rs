@@ -133,7 +133,7 @@ impl OutboundTransaction<'_> {
         if accepted.is_empty() {
             return self.end_without_message(&envelope).await;
         }
-        let sent = self.send_body(envelope.at_data()).await?;
+        let sent = self.send_body(&accepted, envelope.at_data()).await?;
         let is_in_step = self.connection.has_no_pending_input().await;
         let early_reply = match sent {
             BodySent::AllButTheEnd(end) if is_in_step => return self.complete_message(&end, &accepted).await,
@@ -345,18 +345,22 @@ impl OutboundTransaction<'_> {
     }
 
     /// Sends the message except for its end.
-    async fn send_body(&mut self, data_reply: Option<&ReceivedReply>) -> Result<BodySent, TransactionError> {
+    async fn send_body(
+        &mut self,
+        recipients: &[u16],
+        data_reply: Option<&ReceivedReply>,
+    ) -> Result<BodySent, TransactionError> {
         let TransactionContext { cluster, data_timeout, .. } = *self.context;
         let read = |index| cluster.body(index);
         let sent = match (self.connection.offered.chunking, data_reply) {
-            (true, _) => send_chunks(&read, self.connection, self.message, data_timeout).await,
+            (true, _) => send_chunks(&read, self.connection, self.message, recipients, data_timeout).await,
             (false, None) => {
                 return Err(TransactionError::broken(EnhancedStatus::PROTOCOL_ERROR, "no reply to DATA"));
             }
             (false, Some(reply)) if !is_good(Stage::Data, reply) => {
                 Ok(BodySent::Refused(Stage::Data, reply.clone()))
             }
-            (false, Some(_)) => send_data(&read, self.connection, self.message).await,
+            (false, Some(_)) => send_data(&read, self.connection, self.message, recipients).await,
         };
         match sent {
             Err(TransactionError::Broken(why)) => Ok(BodySent::Lost(why)),

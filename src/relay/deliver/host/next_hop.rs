@@ -226,9 +226,9 @@ pub fn next_hop_of(queue: &Queue, message: &Message, number: u16) -> Option<Next
     Some(target)
 }
 
-/// True if any unsettled recipient is held.
+/// True if any pending recipient is held.
 pub fn is_held(queue: &Queue, message: &Message) -> bool {
-    message.unsettled().any(|n| next_hop_of(queue, message, n).is_none())
+    message.pending().any(|n| next_hop_of(queue, message, n).is_none())
 }
 
 /// True if any recipient's route forbids plaintext, or is on hold and so unknown.
@@ -253,13 +253,13 @@ pub fn needs_guarded_dsn(queue: &Queue, message: &Message) -> bool {
     message.envelope.extensions.guarded || message.envelope.recipients.iter().any(is_guarded)
 }
 
-/// Returns the unsettled recipients whose route is the one called `name`.
-pub fn unsettled_under<'a>(
+/// Returns the pending recipients whose route is the one called `name`.
+pub fn pending_under<'a>(
     queue: &'a Queue,
     message: &'a Message,
     name: &'a str,
 ) -> impl Iterator<Item = u16> + 'a {
-    message.unsettled().filter(move |n| {
+    message.pending().filter(move |n| {
         let domain = message.envelope.recipients[*n as usize].address.domain();
         route_of(queue, &message.envelope, domain).is_some_and(|(found, _)| found == name)
     })
@@ -291,7 +291,7 @@ pub fn is_too_old(
     let routed_at = route_of(queue, &message.envelope, domain).map(|(_, entry)| entry.since);
     let adopted_at = message.custody().and_then(|custody| custody.adopted_ms).map(ClusterTime);
     let since = routed_at.max(released_at).max(adopted_at).max(queue.pauses().resumed_at(domain));
-    is_expired(message.born(), lifetime, now)
+    is_expired(message.waiting_since(number), lifetime, now)
         && !is_held_by_custody(queue, message)
         && routed_hop(queue, &message.envelope, recipient).is_some()
         && !is_held_by_operator(queue, &message.envelope, number)

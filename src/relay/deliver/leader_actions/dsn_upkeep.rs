@@ -1,6 +1,7 @@
 //! Periodic work on DSNs: sends the delay DSNs that are due, and drops excess backscatter.
 
 use holdfast_core::queue::message::ClusterTime;
+use holdfast_core::queue::retry::is_expired;
 use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::queue::{Message, Queue};
 
@@ -39,9 +40,16 @@ pub(crate) async fn send_delay_notices(
             queue.message(id).map(|message| (delayed_recipients(leadership, &queue, &message), message))
         };
         match found {
-            Some((delayed, message)) if !delayed.is_empty() => {
-                let source = AttemptSource::local(NO_SESSION);
-                results.settle_and_notify(&message, delayed, &source, leadership.term).await;
+            Some((mut delayed, message)) if !delayed.is_empty() => {
+                // A recovered recipient has not waited since acceptance.
+                delayed.retain(|it| {
+                    message.envelope.recovered_after_ms(it.recipient).is_none()
+                        || is_expired(message.waiting_since(it.recipient), delay_ms, now)
+                });
+                if !delayed.is_empty() {
+                    let source = AttemptSource::local(NO_SESSION);
+                    results.settle_and_notify(&message, delayed, &source, leadership.term).await;
+                }
             }
             _ => results.dsns().delay_notices().forget(id),
         }

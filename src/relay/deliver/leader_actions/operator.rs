@@ -19,7 +19,7 @@ use holdfast_core::queue::{Message, MessageId};
 use crate::clock;
 use crate::deliver::attempt::NO_SESSION;
 use crate::deliver::context::DeliveryContext;
-use crate::deliver::host::next_hop::unsettled_under;
+use crate::deliver::host::next_hop::pending_under;
 use crate::deliver::job_board::JobBoard;
 use crate::mail_event::{Act, MailEvent};
 use crate::maillog;
@@ -179,7 +179,7 @@ impl OperatorActions {
             let Some(&id) = ids.next() else { break };
             let Some(message) = queue.message(id) else { continue };
             let (free, busy): (Vec<u16>, Vec<u16>) =
-                message.unsettled_at(domain).partition(|n| claims.is_free(id, *n));
+                message.pending_at(domain).partition(|n| claims.is_free(id, *n));
             removal.count(&free, &busy);
             claims.claim(id, &free);
             by.log(&mut lines, &message, &free, Act::Removed);
@@ -199,7 +199,7 @@ impl OperatorActions {
             for id in ids {
                 let queue = lock(&self.context.queue);
                 let Some(message) = queue.message(*id) else { continue };
-                let held: Vec<u16> = unsettled_under(&queue, &message, route).collect();
+                let held: Vec<u16> = pending_under(&queue, &message, route).collect();
                 by.log(&mut lines, &message, &held, Act::Held);
             }
             lines.write();
@@ -234,7 +234,7 @@ impl OperatorActions {
         let select = |id: &MessageId| {
             let message = lock(&self.context.queue).message(*id)?;
             let changes = |n: &u16| message.envelope.is_on_hold(*n) != is_held;
-            let numbers: Vec<u16> = message.unsettled_at(domain).filter(changes).collect();
+            let numbers: Vec<u16> = message.pending_at(domain).filter(changes).collect();
             (!numbers.is_empty()).then_some((message, numbers))
         };
         let selected: Vec<(Arc<Message>, Vec<u16>)> = ids.iter().filter_map(select).collect();
@@ -251,7 +251,7 @@ impl OperatorActions {
             let queue = lock(&self.context.queue);
             let (now, claims) = (queue.message(message.id), self.jobs.lock_claims());
             let waits = |n: &u16| {
-                claims.is_free(message.id, *n) && now.iter().any(|it| it.unsettled().any(|m| m == *n))
+                claims.is_free(message.id, *n) && now.iter().any(|it| it.pending().any(|m| m == *n))
             };
             let (free, busy): (Vec<u16>, Vec<u16>) = numbers.iter().partition(|n| !is_held || waits(n));
             affected.count(&free, &busy);

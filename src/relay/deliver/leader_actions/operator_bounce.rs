@@ -14,7 +14,7 @@ use crate::clock;
 use crate::deliver::attempt::{AttemptResult, AttemptSource, NO_SESSION};
 use crate::deliver::context::DeliveryContext;
 use crate::deliver::diagnostic::{Diagnostic, EnhancedStatus};
-use crate::deliver::host::next_hop::unsettled_under;
+use crate::deliver::host::next_hop::pending_under;
 use crate::deliver::job_board::JobBoard;
 use crate::deliver::leadership::{Leadership, may_deliver};
 use crate::deliver::results::log::log_results;
@@ -91,7 +91,7 @@ impl OperatorBounces {
         loop {
             open.retain(|(id, numbers)| {
                 let message = lock(&self.context.queue).message(*id);
-                message.is_some_and(|message| message.unsettled().any(|n| numbers.contains(&n)))
+                message.is_some_and(|message| message.pending().any(|n| numbers.contains(&n)))
             });
             if open.is_empty() {
                 return Ok(affected);
@@ -117,7 +117,7 @@ impl OperatorBounces {
         let message = queue.mark_opened(id).filter(|message| !queue.is_stranded(message))?;
         let mut claims = self.jobs.lock_claims();
         let (free, busy): (Vec<u16>, Vec<u16>) =
-            message.unsettled_at(domain).partition(|n| claims.is_free(id, *n));
+            message.pending_at(domain).partition(|n| claims.is_free(id, *n));
         claims.claim(id, &free);
         drop(claims);
         affected.count(&free, &busy);
@@ -175,7 +175,7 @@ impl OperatorBounces {
         for &id in ids {
             let Some(message) = queue.message(id) else { continue };
             let free: Vec<u16> =
-                unsettled_under(&queue, &message, route).filter(|n| claims.is_free(id, *n)).collect();
+                pending_under(&queue, &message, route).filter(|n| claims.is_free(id, *n)).collect();
             if !free.is_empty() && queue.mark_opened(id).is_some() {
                 claims.claim(id, &free);
                 claimed.push((message, AttemptResult::for_all(&free, DeliveryStatus::Failed, why)));

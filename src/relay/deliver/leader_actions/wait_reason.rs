@@ -61,7 +61,9 @@ fn hold_text(queue: &Queue, message: &Message, number: u16) -> Option<String> {
         RecipientState::Delivered
         | RecipientState::Failed
         | RecipientState::Expired
-        | RecipientState::Removed => None,
+        | RecipientState::Removed
+        | RecipientState::Quarantined
+        | RecipientState::Discarded => None,
     }
 }
 

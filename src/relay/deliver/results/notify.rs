@@ -107,7 +107,7 @@ impl Notifier {
     fn retry_until(&self, envelope: &Envelope, recipient: u16) -> String {
         let lifetimes = self.context.config.get().settings.lifetimes;
         let lifetime_ms = lifetime_ms(&lock(&self.context.queue), envelope, recipient, lifetimes);
-        clock::rfc5322(envelope.arrival_unix_s.saturating_add(lifetime_ms / 1000))
+        clock::rfc5322(envelope.waiting_since_unix_s(recipient).saturating_add(lifetime_ms / 1000))
     }
 
     /// True if an untrusted client may have caused the DSN, and the backscatter limit applies.
@@ -148,7 +148,10 @@ impl Notifier {
                 matches!(action, DsnAction::Relayed | DsnAction::Delivered)
                     && message.envelope.dsn(n).wants_success()
             }
-            RecipientState::Pending | RecipientState::Removed => false,
+            RecipientState::Pending
+            | RecipientState::Removed
+            | RecipientState::Quarantined
+            | RecipientState::Discarded => false,
         };
         let first = results.first().map_or(0, |result| result.recipient);
         lock(&self.context.queue).takes_mail()

@@ -18,9 +18,11 @@ use holdfast_core::smtp::reply::Reply;
 use super::recipient_policy::{self, DomainFacts, RejectReason, RelayRight};
 use super::return_tags;
 use crate::config::OutboundTls;
+use crate::filter::policy::filtered;
 use crate::fleet::settings::word;
 use crate::receive::client::Client;
 use crate::receive::context::ListenerContext;
+use crate::receive::filtering;
 use crate::receive::inspection::action_of;
 use crate::receive::intake::Intake;
 use crate::receive::session::SessionPolicy;
@@ -129,7 +131,7 @@ impl SessionPolicy for ClientPolicy<'_> {
         if !may_relay && !self.context.intake.is_current() {
             return Err(RejectReason::RoutesIncomplete);
         }
-        let (is_routed, wishes, listing, may_lack) = {
+        let (is_routed, is_filtered, wishes, listing, may_lack) = {
             let queue = self.context.intake.queue();
             // The restore began after MAIL.
             if queue.is_restoring() {
@@ -139,6 +141,7 @@ impl SessionPolicy for ClientPolicy<'_> {
             let route = route.and_then(|(_, entry)| entry.route.as_ref());
             (
                 route.is_some(),
+                route.is_some_and(|route| route.filter),
                 route.map(|route| (route.greylist, route.require_sender_tls)).unwrap_or_default(),
                 return_tags::look_up(sender, mailbox, |to| queue.lookup_mailbox(to)),
                 queue.is_blank() || !word::is_complete(&queue, word),
@@ -150,6 +153,9 @@ impl SessionPolicy for ClientPolicy<'_> {
         if !may_relay {
             self.check_untrusted(sender, mailbox, wishes)?;
             self.check_room()?;
+            if is_filtered {
+                filtering::check_recipient(self.context, sender, mailbox)?;
+            }
         }
         Ok(right)
     }
@@ -161,8 +167,11 @@ impl SessionPolicy for ClientPolicy<'_> {
             .as_ref()
             .filter(|_| !self.is_for_customers())
             .map(|_| self.context.intake.queue());
-        queue
-            .is_none_or(|queue| domains.iter().all(|domain| action_of(&queue, domain) != DmarcAction::Follow))
+        queue.is_none_or(|queue| {
+            domains.iter().all(|domain| {
+                action_of(&queue, domain) != DmarcAction::Follow && filtered(&queue, domain).is_none()
+            })
+        })
     }
 
     fn not_accepting(&self) -> Option<Reply> {

@@ -32,12 +32,22 @@ pub enum RejectReason {
     RoutesIncomplete,
     /// 452 4.3.1: the rest of the queue is reserved for clients that may relay.
     Full,
+    /// 550 5.7.1: its mailbox or its domain has blocked the envelope sender.
+    SenderBlocked,
+    /// 451 4.7.1: its domain lets mail wait while a scanner is down.
+    FilterAway,
 }
 
 impl RejectReason {
     /// True if a later attempt may succeed.
     pub fn is_temporary(&self) -> bool {
-        matches!(self, RejectReason::Greylisted | RejectReason::RoutesIncomplete | RejectReason::Full)
+        matches!(
+            self,
+            RejectReason::Greylisted
+                | RejectReason::RoutesIncomplete
+                | RejectReason::Full
+                | RejectReason::FilterAway
+        )
     }
 }
 

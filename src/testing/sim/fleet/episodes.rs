@@ -146,7 +146,7 @@ fn hold_some(world: &mut World, place: u64) -> Result<Vec<(MessageId, Vec<u16>)>
     let recipients: Vec<(MessageId, Vec<u16>)> = operator::operate(world, place, "queue list", |node| {
         let page = lock(&node.queue).page(None, 10);
         let waiting =
-            page.read().into_iter().map(|it| (it.id, it.unsettled_at(Some(sites::DOMAINS[2])).collect()));
+            page.read().into_iter().map(|it| (it.id, it.pending_at(Some(sites::DOMAINS[2])).collect()));
         let waiting: Vec<(MessageId, Vec<u16>)> = waiting.collect();
         Box::pin(async move { Ok(waiting) })
     })?;
@@ -156,7 +156,7 @@ fn hold_some(world: &mut World, place: u64) -> Result<Vec<(MessageId, Vec<u16>)>
     operator::operate(world, place, "queue list", |node| {
         let (queue, mut held) = (lock(&node.queue), recipients.clone());
         for (id, numbers) in &mut held {
-            numbers.retain(|n| queue.message(*id).is_some_and(|it| it.unsettled().any(|open| open == *n)));
+            numbers.retain(|n| queue.message(*id).is_some_and(|it| it.pending().any(|open| open == *n)));
         }
         held.retain(|(id, numbers)| !numbers.is_empty() && queue.contains(*id));
         Box::pin(async move { Ok(held) })

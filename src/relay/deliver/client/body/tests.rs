@@ -94,10 +94,10 @@ async fn send(pieces: &[String], is_chunked: bool) -> Vec<Vec<u8>> {
     let (connecting, host) = (connect(&listener), tokio::spawn(receive(listener)));
     let mut connection = connecting.await;
     let sent = if is_chunked {
-        send_chunks(&read, &mut connection, &message, PATIENCE).await
+        send_chunks(&read, &mut connection, &message, &[0], PATIENCE).await
     } else {
         assert!(connection.send(b"DATA\r\n").await.is_ok());
-        send_data(&read, &mut connection, &message).await
+        send_data(&read, &mut connection, &message, &[0]).await
     };
     let Ok(BodySent::AllButTheEnd(end)) = sent else { panic!("the content was not sent") };
     assert!(connection.send(&end).await.is_ok());

@@ -1,0 +1,24 @@
+"""On a phone and by keyboard: one user recovers from a digest, another asks, and a manager agrees."""
+
+from harness import FACTS, ORIGIN, ask
+from walk import Keyboard
+
+with Keyboard() as person:
+    person.uses_axe = True
+    person.get(FACTS["ann"])
+    person.see("Results of Monday's samples", axe=True)
+    person.press("Deliver")
+    person.see("Released for delivery", axe=True)
+
+    person.get(FACTS["bob"])
+    person.press("Ask for it")
+    person.see("We have asked for it")
+
+    request = ask("read mail", "manager@people.example", 1)
+    for cookie in FACTS["manager"].split("; "):
+        name, value = cookie.split("=", 1)
+        person.add_cookie({"name": name, "value": value, "secure": True})
+    person.get(next(word for word in request.split() if word.startswith(ORIGIN)))
+    person.see("Its delivery was asked for", axe=True)
+    person.press("Deliver")
+    person.see("The quarantine is empty", axe=True)

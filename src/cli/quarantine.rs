@@ -1,0 +1,169 @@
+//! `holdfast quarantine`: lists, recovers and discards quarantined mail, in a whole fleet.
+
+use anyhow::ensure;
+use clap::{Args, Subcommand};
+use holdfast_control::admin::calls;
+use holdfast_control::admin::client::Target;
+use holdfast_control::customers::quarantine::operator::{Listed, Progress, Selection, Work};
+use holdfast_core::queue::quarantine::QuarantineAct;
+use holdfast_core::text::{Table, counted, or_dash};
+use serde_json::json;
+
+use super::access::Access;
+use super::{parse, print};
+
+#[derive(Subcommand)]
+pub(super) enum QuarantineCommand {
+    /// List quarantined recipients, newest first, without any content
+    List {
+        /// Stop after so many
+        #[arg(long, value_name = "N")]
+        limit: Option<usize>,
+        #[command(flatten)]
+        options: SelectionOptions,
+    },
+    /// Deliver quarantined mail. It is not judged again
+    Recover(ActOptions),
+    /// Erase quarantined mail. No sender is told
+    Discard(ActOptions),
+}
+
+#[derive(Args)]
+pub(super) struct SelectionOptions {
+    /// Ids as `quarantine list` prints them, or queue ids for all their recipients
+    ids: Vec<String>,
+    /// Only mail to this domain
+    #[arg(long, value_name = "DOMAIN")]
+    domain: Option<String>,
+    /// Only mail to this mailbox
+    #[arg(long, value_name = "ADDRESS")]
+    to: Option<String>,
+    /// Only mail with this envelope sender, or from this domain
+    #[arg(long, value_name = "SENDER")]
+    from: Option<String>,
+    /// Only this class, such as spam or virus
+    #[arg(long, value_name = "CLASS")]
+    class: Option<String>,
+    /// Only mail of at least this age, such as 3d
+    #[arg(long, value_name = "AGE", value_parser = parse::span_ms)]
+    older_than: Option<u64>,
+    #[command(flatten)]
+    access: Access,
+}
+
+#[derive(Args)]
+pub(super) struct ActOptions {
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+    /// Only count the recipients
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    options: SelectionOptions,
+}
+
+impl SelectionOptions {
+    fn selection(&self, after: Option<String>) -> Selection {
+        let [domain, to, from, class] = [&self.domain, &self.to, &self.from, &self.class].map(Clone::clone);
+        Selection { ids: self.ids.clone(), domain, to, from, class, older_than_ms: self.older_than, after }
+    }
+
+    /// Sends requests until the work is done, or `each` returns false. Returns the count and the start of all.
+    fn work(
+        &self,
+        work: Work,
+        after: Option<String>,
+        each: &mut dyn FnMut(&Listed) -> bool,
+    ) -> anyhow::Result<Progress> {
+        let mut all = Progress { next: after, ..Progress::default() };
+        loop {
+            let part =
+                self.access.call(Target::Any, &calls::quarantine(work, self.selection(all.next)))?.typed;
+            all = Progress { count: all.count + part.count, start: all.start.or(part.start), ..part };
+            if !all.items.iter().all(&mut *each) || all.next.is_none() {
+                return Ok(all);
+            }
+        }
+    }
+}
+
+pub(super) fn run(command: QuarantineCommand) -> anyhow::Result<()> {
+    match command {
+        QuarantineCommand::List { limit, options } => list(&options, limit.unwrap_or(usize::MAX)),
+        QuarantineCommand::Recover(options) => {
+            // A selection could deliver viruses by the thousand.
+            ensure!(
+                !options.options.ids.is_empty(),
+                "name the ids to recover; `holdfast quarantine list` prints them"
+            );
+            change(&options, QuarantineAct::Recover)
+        }
+        QuarantineCommand::Discard(options) => change(&options, QuarantineAct::Discard),
+    }
+}
+
+fn list(options: &SelectionOptions, limit: usize) -> anyhow::Result<()> {
+    let table = Table::new(2)
+        .left("id", 18)
+        .left("received", 20)
+        .left("class", 11)
+        .right("score", 5)
+        .left("to", 28)
+        .left("from", 0);
+    let mut shown = 0;
+    let all = options.work(Work::List, None, &mut |it| {
+        let score = or_dash(it.score.map(|score| format!("{score:.1}")));
+        let row = table.row(&[
+            &it.id,
+            &it.received_at,
+            &it.class.word(),
+            &score,
+            &it.to,
+            &format!("<{}>", it.from),
+        ]);
+        match (options.access.json, shown) {
+            _ if shown >= limit => return false,
+            (true, _) => println!("{}", json!(it)),
+            (false, 0) => println!("{}\n{row}", table.heading()),
+            (false, _) => println!("{row}"),
+        }
+        shown += 1;
+        true
+    })?;
+    if all.count == 0 && !options.access.json {
+        println!("No such mail is in quarantine.");
+    }
+    Ok(())
+}
+
+fn change(ActOptions { yes, dry_run, options }: &ActOptions, act: QuarantineAct) -> anyhow::Result<()> {
+    ensure!(
+        options.selection(None) != Selection::default(),
+        "name ids, or select with an option; --older-than 0s takes all"
+    );
+    let mut done = options.work(Work::Count, None, &mut |_| true)?;
+    ensure!(
+        done.count > 0 || options.ids.is_empty(),
+        "no such mail is in quarantine; `holdfast trace ID` tells what became of it"
+    );
+    if done.count > 0 && !dry_run {
+        let question = format!("{} will be {}. Go on?", counted(done.count, "recipient"), act.word());
+        ensure!(
+            *yes || !options.ids.is_empty() || print::confirm(&question, false),
+            "nothing was {}; --yes confirms in advance",
+            act.word()
+        );
+        done = options.work(Work::Act(act), done.start, &mut |_| true)?;
+    }
+    match options.access.json {
+        true => println!("{}", json!({ act.word(): done.count, "dry_run": dry_run })),
+        false => println!(
+            "{}{} {}",
+            counted(done.count, "recipient"),
+            if *dry_run { " would be" } else { "" },
+            act.word()
+        ),
+    }
+    Ok(())
+}

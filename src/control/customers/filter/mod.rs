@@ -1,0 +1,12 @@
+//! Customers' choices for the filter.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `settings`, `mailbox` | a domain's settings and its users' rights; one mailbox's exceptions |
+//! | `senders` | allowed and blocked senders |
+//! | `reports` | mail that is reported as spam or as not spam, and its corpus |
+
+pub mod mailbox;
+pub mod reports;
+pub mod senders;
+pub mod settings;

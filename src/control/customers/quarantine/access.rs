@@ -1,0 +1,202 @@
+//! Decides who sees a quarantined item and what they may do with it, and describes it for them.
+//!
+//! | class | a mailbox's user | a quarantine manager | an administrator |
+//! | --- | --- | --- | --- |
+//! | `virus`, `unscannable` | sees nothing | deletes | recovers |
+//! | `spoofed` | must ask | recovers | recovers |
+//! | any other | as the mailbox's rights say | recovers | recovers |
+
+use holdfast_core::queue::quarantine::{Class, ItemId, QuarantineAct, Score};
+use holdfast_core::queue::tables::mailboxes;
+use holdfast_relay::filter::reading::{Heading, one_line};
+use holdfast_relay::tenancy::activity::Topic;
+use holdfast_relay::tenancy::filter::decision::{Decision, Request};
+use holdfast_relay::tenancy::filter::place;
+use holdfast_relay::tenancy::filter::settings::RecoverRight;
+use holdfast_relay::tenancy::{CustomerId, Event, Permission, ServiceResult, Timestamp, View};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::customers::caller::Caller;
+use crate::operations::quarantine::Item;
+
+/// Most characters of an address (RFC 5321 §4.5.3.1).
+const ADDRESS_CHARS_MAX: usize = 320;
+
+/// One recipient of one quarantined message.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct QuarantineItem {
+    /// The id: the queue id, a hyphen, and the recipient's number.
+    pub id: String,
+    /// The recipient.
+    pub to: String,
+    /// The address in From; the envelope sender if From has no clear one.
+    pub from: String,
+    /// The name in From, which anybody can choose.
+    pub from_name: String,
+    /// The envelope sender; empty for the null sender.
+    pub sender: String,
+    /// True if SPF or DKIM passes for the domain in From.
+    pub authenticated: bool,
+    /// The subject, as one line of up to 200 characters.
+    pub subject: String,
+    /// The reason for the quarantine.
+    pub class: Class,
+    /// The score.
+    pub score: Option<f64>,
+    /// The name of any virus, and of the rules that added most.
+    pub rules: Vec<String>,
+    /// The size in bytes.
+    pub size: u64,
+    /// The time of its arrival.
+    pub received_at: Timestamp,
+    /// The time from which it is erased.
+    pub expires_at: Timestamp,
+    /// The time at which somebody asked for its recovery.
+    pub asked_at: Option<Timestamp>,
+    /// The caller's right to recover it.
+    pub recover: RecoverRight,
+    /// The caller's other choices.
+    #[serde(skip)]
+    pub choices: Choices,
+}
+
+/// What a caller can do with an item besides recovering it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Choices {
+    /// Delete it.
+    pub delete: bool,
+    /// Allow its sender.
+    pub allow: bool,
+    /// Block its sender. A forged one is somebody else.
+    pub block: bool,
+    /// Report it.
+    pub report: bool,
+}
+
+/// What a caller finds under an item's id.
+pub enum Found<T> {
+    /// The item.
+    Quarantined(T),
+    /// The decision about it.
+    Decided(Decision),
+    /// Nothing that the caller may know of.
+    Nothing,
+}
+
+/// Words a decision for somebody who comes after it.
+pub fn decided(decision: &Decision) -> String {
+    let act = if decision.act == QuarantineAct::Recover { "recovered" } else { "deleted" };
+    format!("This message was {act} by {} at {}.", decision.by, decision.at)
+}
+
+/// Returns the address in From, or else the envelope sender.
+pub(super) fn from_of(item: &Item, heading: &Heading) -> String {
+    let address = heading.author.as_ref().or(item.row.envelope.sender.0.as_ref());
+    one_line(&address.map(ToString::to_string).unwrap_or_default(), ADDRESS_CHARS_MAX)
+}
+
+/// Describes an act on `item` for the activity, which names no subject because it is not erased.
+pub(super) fn event(customer: &CustomerId, item: &Item, verb: &str) -> Event {
+    let (domain, judged) = (&item.holder().domain, item.judged());
+    let text = format!(
+        "{verb} {} ({}) to {} from <{}>",
+        item.id,
+        judged.class.word(),
+        item.to(),
+        item.row.envelope.sender
+    );
+    Event::customer(customer, text)
+        .in_domain(domain)
+        .about(&mailboxes::address(&judged.mailbox, domain))
+        .under(Topic::Quarantine)
+}
+
+impl Caller {
+    /// True if the caller sees items of `class` at all.
+    pub fn sees_class(&self, class: Class) -> bool {
+        self.principal.mailbox.is_none() || !class.is_dangerous()
+    }
+
+    /// Finds an item of a customer that the caller sees. Checks no permission.
+    pub(super) fn find_item(
+        &self,
+        view: &View<'_>,
+        customer: &CustomerId,
+        id: &str,
+    ) -> ServiceResult<Found<Item>> {
+        let Some(id) = ItemId::parse(id) else { return Ok(Found::Nothing) };
+        if let Some(decision) = view.get(&Decision::key(customer.as_str(), id))? {
+            let is_seen = self.principal.covers_mailbox(&decision.domain, Some(&decision.mailbox));
+            return Ok(if is_seen { Found::Decided(decision) } else { Found::Nothing });
+        }
+        let is_seen = |item: &Item| {
+            item.holder().customer == customer.as_str()
+                && self.principal.covers_mailbox(&item.holder().domain, Some(&item.judged().mailbox))
+                && self.sees_class(item.judged().class)
+        };
+        match Item::find(view.queue(), id).filter(is_seen) {
+            Some(item) if place::is_owned(view, item.holder())? => Ok(Found::Quarantined(item)),
+            _ => Ok(Found::Nothing),
+        }
+    }
+
+    /// Returns the caller's right to recover mail of `class`.
+    pub(super) fn right_to_recover(&self, class: Class) -> RecoverRight {
+        let me = &self.principal;
+        match me.mailbox {
+            _ if !me.has(Permission::QuarantineRecover) => RecoverRight::No,
+            _ if class.is_dangerous() && !me.has(Permission::VirusRecover) => RecoverRight::No,
+            Some(_) if class == Class::Spoofed => RecoverRight::Ask,
+            Some((_, right)) => right,
+            None => RecoverRight::Yes,
+        }
+    }
+
+    /// Describes an item that the caller sees.
+    pub(super) fn describe_item(
+        &self,
+        view: &View<'_>,
+        item: &Item,
+        heading: &Heading,
+    ) -> ServiceResult<QuarantineItem> {
+        let (judgement, class) = (item.judgement(), item.judged().class);
+        let (recover, delete) =
+            (self.right_to_recover(class), self.principal.has(Permission::QuarantineRecover));
+        let lists = delete && self.principal.has(Permission::SendersChange) && heading.author.is_some();
+        let choices = Choices {
+            delete,
+            allow: lists && recover == RecoverRight::Yes && !class.is_dangerous(),
+            block: lists && class != Class::Spoofed,
+            report: delete && !class.is_dangerous() && self.service.takes_reports(view, item.holder())?,
+        };
+        Ok(QuarantineItem {
+            id: item.id.to_string(),
+            to: one_line(&item.to().to_string(), ADDRESS_CHARS_MAX),
+            from: from_of(item, heading),
+            from_name: heading.name.clone(),
+            sender: one_line(&item.row.envelope.sender.to_string(), ADDRESS_CHARS_MAX),
+            authenticated: judgement.is_authenticated,
+            subject: heading.subject.clone(),
+            class,
+            score: judgement.score.map(Score::points),
+            rules: judgement.rules.clone(),
+            size: item.row.size,
+            received_at: item.received_at(),
+            expires_at: item.expires_at,
+            asked_at: view.peek(&Request::key(item.holder(), item.id))?.map(|request| request.at),
+            recover,
+            choices,
+        })
+    }
+
+    /// Reads the headings of `items`, and describes them.
+    pub(super) async fn describe_all(&self, items: Vec<Item>) -> ServiceResult<Vec<QuarantineItem>> {
+        let items = self.service.operations.with_headings(items).await?;
+        // One lock for each, because Raft waits for the queue.
+        items
+            .iter()
+            .map(|(item, heading)| self.service.read(|view| self.describe_item(view, item, heading)))
+            .collect()
+    }
+}

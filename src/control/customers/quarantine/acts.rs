@@ -1,0 +1,287 @@
+//! Recovers and deletes quarantined mail, and passes on a user's request for that.
+//!
+//! One change holds the check of rights, the decisions, any new senders and the activity. Of two
+//! that race for an item, the second finds the first's decision.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_core::queue::quarantine::{ITEMS_MAX, ItemId, QuarantineAct};
+use holdfast_relay::config::network::Network;
+use holdfast_relay::filter::reading::Heading;
+use holdfast_relay::tenancy::activity::ActivityKind;
+use holdfast_relay::tenancy::allowance::{Allowance, Renewal};
+use holdfast_relay::tenancy::filter::decision::{Decision, Request};
+use holdfast_relay::tenancy::filter::senders::{self, SenderAction, SenderEntry};
+use holdfast_relay::tenancy::filter::settings::RecoverRight;
+use holdfast_relay::tenancy::unicode::readable;
+use holdfast_relay::tenancy::{
+    CustomerId, Permission, ServiceError, ServiceResult, Transaction, View, outbox,
+};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::access::{Found, decided, event};
+use crate::customers::caller::Caller;
+use crate::customers::filter::reports::{Label, REPORT_BYTES_MAX};
+use crate::customers::filter::senders::verb;
+use crate::operations::quarantine::Item;
+
+/// The requests of one mailbox, each of which is a mail to its managers.
+const REQUESTS: Allowance =
+    Allowance { purpose: "recovery-requests", uses_max: 30, renewal: Renewal::AllAfter(86_400) };
+
+/// An act with what goes with it.
+#[derive(Clone, Copy)]
+pub struct Choice {
+    /// The act.
+    pub act: QuarantineAct,
+    /// Also allows the sender of recovered mail, or blocks that of deleted mail, for the item's mailbox.
+    pub lists_sender: bool,
+    /// Also reports recovered mail as not spam, or deleted mail as spam. For single items only.
+    pub reports: bool,
+}
+
+impl From<QuarantineAct> for Choice {
+    fn from(act: QuarantineAct) -> Choice {
+        Choice { act, lists_sender: false, reports: false }
+    }
+}
+
+/// The state of an item after an act.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ItemState {
+    /// It is being delivered.
+    Recovered,
+    /// It is being erased.
+    Deleted,
+    /// It stays, because the caller may not recover it.
+    Forbidden,
+    /// It is unknown, or its time is over.
+    NotFound,
+}
+
+/// The result of an act on one item.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+#[schemars(rename = "QuarantineResult")]
+pub struct Acted {
+    /// The item's id.
+    pub id: String,
+    /// Its state.
+    pub state: ItemState,
+    /// True if this request made that so.
+    pub changed: bool,
+    /// What has happened, for people.
+    pub detail: String,
+}
+
+impl From<QuarantineAct> for ItemState {
+    fn from(act: QuarantineAct) -> ItemState {
+        if act == QuarantineAct::Recover { ItemState::Recovered } else { ItemState::Deleted }
+    }
+}
+
+impl Caller {
+    /// Returns the caller's decision about `item`.
+    pub(super) fn decision(&self, view: &View<'_>, item: &Item, act: QuarantineAct) -> (ItemId, Decision) {
+        let (domain, mailbox) = (item.holder().domain.clone(), item.judged().mailbox.clone());
+        (item.id, Decision { act, by: self.principal.actor.name.clone(), at: view.now(), domain, mailbox })
+    }
+
+    /// Acts on one item. Repeating an act changes nothing.
+    ///
+    /// # Errors
+    /// Also if the item is unknown, may not be recovered, or was decided the other way.
+    pub async fn act_on(&self, customer: &str, id: &str, choice: Choice) -> ServiceResult<Acted> {
+        let acted =
+            self.act_on_all(customer, &[id.into()], choice).await?.pop().ok_or(ServiceError::NotFound)?;
+        match acted.state {
+            ItemState::NotFound => Err(ServiceError::NotFound),
+            ItemState::Forbidden => Err(ServiceError::Forbidden(acted.detail)),
+            state if state != choice.act.into() => Err(ServiceError::Refused(acted.detail)),
+            _ => Ok(acted),
+        }
+    }
+
+    /// Acts on up to [`ITEMS_MAX`] items, and tells the result for each.
+    pub async fn act_on_all(
+        &self,
+        customer: &str,
+        ids: &[String],
+        choice: Choice,
+    ) -> ServiceResult<Vec<Acted>> {
+        let authorise = |view: &View<'_>| {
+            let id = self.principal.customer(view, customer, Permission::QuarantineRecover)?.id;
+            if choice.lists_sender {
+                self.principal.require(Permission::SendersChange).map(|()| id)
+            } else {
+                Ok(id)
+            }
+        };
+        let (id, mut items) = (self.read(authorise)?, Vec::new());
+        if !(1..=ITEMS_MAX).contains(&ids.len()) {
+            return Err(ServiceError::invalid("ids", format!("Choose 1 to {ITEMS_MAX} messages.")));
+        }
+        // The content is read first, because it may be erased as soon as the decision counts.
+        for item in ids.iter().filter(|_| choice.lists_sender || choice.reports) {
+            if let Found::Quarantined(item) = self.read(|view| self.find_item(view, &id, item))? {
+                items.push(item);
+            }
+        }
+        let report = match &items[..] {
+            [item] if choice.reports => {
+                self.content_to_report(item).await?.map(|content| (item.holder().clone(), content))
+            }
+            _ => None,
+        };
+        let label = if choice.act == QuarantineAct::Recover { Label::Ham } else { Label::Spam };
+        let headings = self.service.operations.with_headings(items).await?;
+        let headings = BTreeMap::from_iter(headings.into_iter().map(|(item, heading)| (item.id, heading)));
+        let step = |tx: &mut Transaction<'_>| {
+            self.decide(tx, &authorise(tx)?, ids, choice, (&headings, report.as_ref().map(|_| label)))
+        };
+        let mut results = self.commit(step).await?.0;
+        if let Some(acted) = results.iter_mut().find(|acted| acted.changed && choice.reports) {
+            let is_kept = match report {
+                Some((holder, content)) => self.service.keep_report(&holder, label, content).await,
+                None => false,
+            };
+            acted.detail +=
+                if is_kept { " Thank you for the report." } else { " No copy was kept as a report." };
+        }
+        Ok(results)
+    }
+
+    async fn content_to_report(&self, item: &Item) -> ServiceResult<Option<Vec<u8>>> {
+        let fits = item.row.size <= REPORT_BYTES_MAX as u64 && !item.judged().class.is_dangerous();
+        match fits && self.read(|view| self.service.takes_reports(view, item.holder()))? {
+            true => Ok(self.service.operations.content_of(item, REPORT_BYTES_MAX).await.ok()),
+            false => Ok(None),
+        }
+    }
+
+    fn decide(
+        &self,
+        tx: &mut Transaction<'_>,
+        customer: &CustomerId,
+        ids: &[String],
+        choice: Choice,
+        (headings, label): (&BTreeMap<ItemId, Heading>, Option<Label>),
+    ) -> ServiceResult<Vec<Acted>> {
+        let (mut results, mut decisions, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let is_recovery = choice.act == QuarantineAct::Recover;
+        for id in ids.iter().filter(|id| ItemId::parse(id).is_none_or(|id| seen.insert(id))) {
+            let (state, changed, detail) = match self.find_item(tx, customer, id)? {
+                Found::Nothing => {
+                    (ItemState::NotFound, false, "This message is not in the quarantine.".into())
+                }
+                Found::Decided(decision) => (decision.act.into(), false, decided(&decision)),
+                Found::Quarantined(item) => match self.right_to_recover(item.judged().class) {
+                    RecoverRight::No if is_recovery => (
+                        ItemState::Forbidden,
+                        false,
+                        "Only an administrator can recover this message.".into(),
+                    ),
+                    RecoverRight::Ask if is_recovery => {
+                        (ItemState::Forbidden, false, "You have to ask for this message.".into())
+                    }
+                    _ => {
+                        let verb = if is_recovery { "Recovered" } else { "Deleted" };
+                        let verb =
+                            label.map_or(verb.into(), |it| format!("{verb} and reported as {}", it.words()));
+                        self.record(tx, ActivityKind::Change, event(customer, &item, &verb));
+                        decisions.push(self.decision(tx, &item, choice.act));
+                        let mut detail = String::from(if is_recovery {
+                            "The message is on its way."
+                        } else {
+                            "The message is deleted."
+                        });
+                        if let Some(heading) = headings.get(&item.id).filter(|_| choice.lists_sender) {
+                            detail += &self.list_sender(tx, customer, (&item, heading), is_recovery)?;
+                        }
+                        (choice.act.into(), true, detail)
+                    }
+                },
+            };
+            results.push(Acted { id: id.clone(), state, changed, detail });
+        }
+        Decision::save_all(tx, customer.as_str(), &decisions)?;
+        Ok(results)
+    }
+
+    /// Allows or blocks the author of `item` for its mailbox. Returns a further sentence for the result.
+    fn list_sender(
+        &self,
+        tx: &mut Transaction<'_>,
+        customer: &CustomerId,
+        (item, heading): (&Item, &Heading),
+        allows: bool,
+    ) -> ServiceResult<String> {
+        let (choices, holder, mailbox) =
+            (self.describe_item(tx, item, heading)?.choices, item.holder(), &item.judged().mailbox);
+        let (action, is_offered) =
+            if allows { (SenderAction::Allow, choices.allow) } else { (SenderAction::Block, choices.block) };
+        let Some(author) = heading.author.as_ref().filter(|_| is_offered) else {
+            return Ok(" Its sender may be forged, so no list was changed.".into());
+        };
+        let client = item
+            .row
+            .envelope
+            .extensions
+            .submitter
+            .as_ref()
+            .filter(|_| allows && !item.judgement().is_authenticated);
+        let (sender, network) =
+            (senders::spelling(author), client.map(|client| Network::around(client.address).cidr()));
+        let entry = SenderEntry { sender: sender.clone(), action, network, changed_at: tx.now() };
+        match senders::put(tx, holder, Some(mailbox), &[entry]) {
+            // A full list must not keep anybody from their mail.
+            Err(ServiceError::Refused(why)) => return Ok(format!(" Its sender was not added. {why}")),
+            other => other?,
+        }
+        self.record(
+            tx,
+            ActivityKind::Change,
+            event(customer, item, &format!("{} {sender} because of", verb(action))),
+        );
+        let is_overruled =
+            allows && senders::naming(tx, holder, mailbox, author)?.iter().any(SenderEntry::blocks);
+        Ok(match (allows, is_overruled) {
+            (true, true) => " Its sender stays blocked by another entry.".into(),
+            (true, false) => " Its sender is allowed from now on.".into(),
+            (false, _) => " Its sender is blocked from now on.".into(),
+        })
+    }
+
+    /// Asks the domain's quarantine managers to recover an item. Asking again changes nothing.
+    pub async fn ask_for(&self, customer: &str, id: &str) -> ServiceResult<()> {
+        let asked = self.commit(|tx| {
+            let customer = self.principal.customer(tx, customer, Permission::QuarantineRecover)?;
+            let item = match self.find_item(tx, &customer.id, id)? {
+                Found::Quarantined(item) => item,
+                Found::Decided(decision) => return Err(ServiceError::Refused(decided(&decision))),
+                Found::Nothing => return Err(ServiceError::NotFound),
+            };
+            let holder = item.holder();
+            if tx.get(&Request::key(holder, item.id))?.is_some() {
+                return Ok(());
+            }
+            REQUESTS.spend(tx, &format!("{}/{}@{}", customer.id, item.judged().mailbox, holder.domain))?;
+            Request::save(tx, holder, item.id, item.expires_at)?;
+            self.record(tx, ActivityKind::Change, event(&customer.id, &item, "Asked for"));
+            let (name, url) = (readable(&self.principal.actor.name), &self.service.settings().url);
+            let text = format!(
+                "{name} asks you to deliver a message that is in quarantine.\nThe reason: {}.\n\n\
+                 Look at it, and deliver or delete it:\n{url}/customers/{}/quarantine/{}\n\n\
+                 If you do nothing, it is erased at {}.\n",
+                item.judged().class.label().to_lowercase(),
+                customer.id,
+                item.id,
+                item.expires_at,
+            );
+            let managers = outbox::managers(tx, &customer, &holder.domain)?;
+            outbox::tell(tx, &managers, &format!("{name} asks for a quarantined message"), &text)
+        });
+        asked.await.map(drop)
+    }
+}

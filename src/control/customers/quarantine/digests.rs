@@ -1,0 +1,309 @@
+//! The primary's leader sends the digests, and deletes the records of removed domains.
+//!
+//! | new mail of | is named to |
+//! | --- | --- |
+//! | a listed mailbox that may view its quarantine | that mailbox |
+//! | any other recipient; a message that broke a scanner | the quarantine managers, or else the administrators |
+//! | the classes `virus` and `blocked` | nobody |
+//!
+//! A round reads its mail anew at each leader, and goes on after the last reader in its cursor.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use holdfast_core::queue::quarantine::{Class, Entry, Holder, ItemId};
+use holdfast_core::queue::tables::mailboxes;
+use holdfast_core::smtp::address::Mailbox;
+use holdfast_relay::clock;
+use holdfast_relay::filter::reading::Heading;
+use holdfast_relay::tenancy::customer::Customer;
+use holdfast_relay::tenancy::domain::Domain;
+use holdfast_relay::tenancy::filter::digest::{Cursor, Mark, Reader, Round};
+use holdfast_relay::tenancy::filter::settings::{DomainFilter, Exceptions, UserRights};
+use holdfast_relay::tenancy::filter::{link, place};
+use holdfast_relay::tenancy::mail::Mail;
+use holdfast_relay::tenancy::zone::Zone;
+use holdfast_relay::tenancy::{CustomerId, ServiceError, ServiceResult, Timestamp, View, outbox};
+
+use super::digest_text::Digest;
+use crate::customers::context::Service;
+use crate::operations::quarantine::{Item, Walk};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Time between the moments at which an hour can begin in some zone.
+const QUARTER_S: u64 = 900;
+/// Seconds after which digests that failed are tried again.
+const RETRY_S: u64 = 10;
+/// Most messages that one digest lists.
+const LINES_MAX: usize = 50;
+const DOMAINS_AT_ONCE: usize = 8;
+/// Rows that are read in one step.
+const ROWS_PER_STEP: usize = 500;
+
+/// The new mail of one reader.
+#[derive(Clone, Default)]
+struct News {
+    count: usize,
+    newest: Vec<ItemId>,
+}
+
+/// The digests of one domain.
+struct Digests<'a> {
+    service: &'a Service,
+    holder: &'a Holder,
+    customer: CustomerId,
+    settings: DomainFilter,
+    zone: Zone,
+    /// The name of this cluster's log in marks.
+    cluster: String,
+}
+
+impl Service {
+    /// Does that work whenever this node leads the primary. Never ends.
+    pub async fn watch_quarantine(self: Arc<Self>) {
+        // For each holder, the time of its next look, and the orders at its last.
+        let mut schedule: BTreeMap<Holder, (u64, u64)> = BTreeMap::new();
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let (now_s, leads) = (clock::unix_s(), self.leads_primary());
+            schedule.retain(|_, (due_s, _)| leads && (now_s + 1..=now_s + QUARTER_S).contains(due_s));
+            if !leads {
+                continue;
+            }
+            let with_orders = |holder: Holder| {
+                Some((self.read(|view| Cursor::of_domain(view, &holder)).ok()?.orders, holder))
+            };
+            let mut due = Vec::from_iter(self.operations.holders(None).into_iter().filter_map(with_orders));
+            due.retain(|(orders, holder)| schedule.get(holder).is_none_or(|(_, seen)| seen != orders));
+            let service = &*self;
+            let send = |(orders, holder): (u64, Holder)| async move {
+                let sent = Box::pin(service.send_digests(&holder)).await;
+                let sent = sent.inspect_err(|why| tracing::warn!("the digests of a domain are late: {why}"));
+                (
+                    holder,
+                    (
+                        sent.map_or(clock::unix_s() + RETRY_S, |()| (now_s + 1).next_multiple_of(QUARTER_S)),
+                        orders,
+                    ),
+                )
+            };
+            schedule.extend(
+                stream::iter(due).map(send).buffer_unordered(DOMAINS_AT_ONCE).collect::<Vec<_>>().await,
+            );
+            for holder in self.read(|view| Ok(place::removed(view))).unwrap_or_default() {
+                // The next round repeats a step that fails.
+                drop(
+                    self.commit(|tx| Ok(place::is_removed(tx, &holder) && place::delete_some(tx, &holder)))
+                        .await,
+                );
+            }
+        }
+    }
+
+    async fn send_digests(&self, holder: &Holder) -> ServiceResult<()> {
+        let Some(customer) = CustomerId::parse(&holder.customer) else { return Ok(()) };
+        self.operations.read_barrier().await?;
+        if !self.read(|view| place::is_owned(view, holder))? {
+            return Ok(());
+        }
+        let (settings, number) = self.read(|view| {
+            Ok((DomainFilter::load(view, holder)?, view.queue().fleet().map_or(0, |it| it.own)))
+        })?;
+        let (zone, cluster) = (
+            Zone::named(&settings.digest_zone).unwrap_or_default(),
+            format!("{}/{number}", self.operations.cluster_id),
+        );
+        let digests = Digests { service: self, holder, customer, settings, zone, cluster };
+        digests.split_off_restored().await?;
+        // A round that an earlier leader began may be followed by one that is due.
+        while digests.run(None).await? {}
+        for name in self.read(|view| Ok(view.names(&Cursor::prefix(holder))))? {
+            let mailbox =
+                self.read(|view| view.get(&Cursor::prefix(holder).key(&name)))?.and_then(|it| it.mailbox);
+            while mailbox.is_some() && digests.run(mailbox.as_deref()).await? {}
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+}
+
+impl Digests<'_> {
+    /// Gives cursors to the mailboxes with their own hours if the domain has never had a round. No backup has any.
+    async fn split_off_restored(&self) -> ServiceResult<()> {
+        let (Digests { service, holder, .. }, list) = (self, Exceptions::prefix(self.holder));
+        if service.read(|view| Cursor::of_domain(view, holder))?.checked_at > Timestamp(0) {
+            return Ok(());
+        }
+        for name in service.read(|view| Ok(view.names(&list)))? {
+            let own = service
+                .read(|view| view.get(&list.key(&name)))?
+                .filter(|it| it.filter.digest_hours.is_some());
+            if let Some(own) = own {
+                service.commit(|tx| Cursor::split_off(tx, holder, &own.name)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes or finishes the round of a mailbox's cursor, or of the domain's. Returns false if none is due.
+    async fn run(&self, mailbox: Option<&str>) -> ServiceResult<bool> {
+        let Digests { service, holder, .. } = *self;
+        let (mut cursor, orders, own_hours, now) = service.read(|view| {
+            let own = mailbox.map(|name| Exceptions::load(view, holder, name)).transpose()?;
+            let cursor = view.get(&Cursor::key(holder, mailbox))?.unwrap_or_default();
+            Ok((
+                cursor,
+                Cursor::of_domain(view, holder)?.orders,
+                own.and_then(|it| it.digest_hours),
+                view.now(),
+            ))
+        })?;
+        let stroke = self.zone.last_stroke(own_hours.as_ref().unwrap_or(&self.settings.digest_hours), now);
+        // A check in the future was made by a wrong clock.
+        let stroke =
+            stroke.filter(|stroke| *stroke > cursor.checked_at || cursor.checked_at > now.plus(QUARTER_S));
+        let is_ordered = orders != cursor.orders_seen && own_hours.is_none_or(|hours| !hours.is_empty());
+        if cursor.round.is_none() && !is_ordered && stroke.is_none() {
+            return Ok(false);
+        }
+        let mut next = cursor.clone();
+        let Round { until, served } = cursor.round.clone().unwrap_or_else(|| {
+            (next.checked_at, next.orders_seen) = (now, orders);
+            let index = *service.operations.cluster.applied().borrow();
+            Round { until: Mark { cluster: self.cluster.clone(), index, at: now }, served: None }
+        });
+        let (plan, first_arrival) = self.plan(&cursor, &until).await?;
+        // Mail that came after the hour waits for the next.
+        if cursor.round.is_some() || is_ordered || first_arrival < stroke {
+            for (reader, news) in plan.iter().filter(|(reader, _)| Some(*reader) > served.as_ref()) {
+                next.round = Some(Round { until: until.clone(), served: Some(reader.clone()) });
+                self.advance(&mut cursor, &next, Some((reader, news))).await?;
+            }
+            (next.since, next.round) = (until, None);
+        }
+        self.advance(&mut cursor, &next, None).await.map(|()| true)
+    }
+
+    /// Returns the rights of a listed mailbox that may view its quarantine.
+    fn viewer(&self, view: &View<'_>, name: &str) -> ServiceResult<Option<UserRights>> {
+        let is_listed =
+            view.queue().mailbox_lists().get(&self.holder.domain).is_some_and(|list| list.has(name));
+        let log_in =
+            view.peek(&Domain::key(&self.customer, &self.holder.domain))?.is_some_and(|it| it.mailbox_login);
+        Ok(Some(UserRights::of(view, self.holder, log_in, name)?)
+            .filter(|it| it.view && is_listed && !name.is_empty()))
+    }
+
+    /// Sorts the mail between a cursor and `until` by reader. Also returns when the first of it came.
+    async fn plan(
+        &self,
+        cursor: &Cursor,
+        until: &Mark,
+    ) -> ServiceResult<(BTreeMap<Reader, News>, Option<Timestamp>)> {
+        let (Digests { service, holder, cluster, .. }, since) = (self, &cursor.since);
+        let keep = |entry: &Entry| {
+            !matches!(entry.class, Class::Virus | Class::Blocked)
+                && (since.cluster != *cluster || entry.stored_at.0 >= since.index)
+        };
+        let (mut plan, mut unseen, mut first) = (BTreeMap::<Reader, News>::new(), News::default(), None);
+        let mut walk = Walk::new(vec![(*holder).clone()], cursor.mailbox.clone());
+        while walk.before.is_some() {
+            let items = service.operations.next_items(&mut walk, ROWS_PER_STEP, &keep).await?;
+            for item in
+                items.iter().filter(|it| !since.covers(cluster, &it.row) && until.covers(cluster, &it.row))
+            {
+                let (name, reader) = (&item.judged().mailbox, Reader::Mailbox(item.judged().mailbox.clone()));
+                let is_seen = !item.judged().class.is_dangerous()
+                    && (plan.contains_key(&reader)
+                        || service.read(|view| self.viewer(view, name))?.is_some());
+                let news = if is_seen { plan.entry(reader).or_default() } else { &mut unseen };
+                news.count += 1;
+                news.newest.extend((news.count <= LINES_MAX).then_some(item.id));
+                first = first.into_iter().chain([item.received_at()]).min();
+            }
+        }
+        if cursor.mailbox.is_none() && unseen.count > 0 {
+            let managers = service.read(|view| {
+                outbox::managers(
+                    view,
+                    &Customer::load(view, &self.customer)?.ok_or(ServiceError::NotFound)?,
+                    &holder.domain,
+                )
+            })?;
+            plan.extend(managers.iter().map(|to| (Reader::Manager(to.to_string()), unseen.clone())));
+        }
+        Ok((plan, first))
+    }
+
+    /// Moves `cursor` to `next` in one change with the digest of a reader, unless another node has moved it.
+    async fn advance(
+        &self,
+        cursor: &mut Cursor,
+        next: &Cursor,
+        to: Option<(&Reader, &News)>,
+    ) -> ServiceResult<()> {
+        let (Digests { service, holder, .. }, news) =
+            (self, to.map(|(_, news)| news.clone()).unwrap_or_default());
+        let items = service.read(|view| {
+            Ok(Vec::from_iter(news.newest.iter().filter_map(|id| Item::find(view.queue(), *id))))
+        })?;
+        let count = news.count - (news.newest.len() - items.len());
+        let items = service.operations.with_headings(items).await?;
+        let moved = service.commit(|tx| {
+            let stored = tx.get(&Cursor::key(holder, cursor.mailbox.as_deref()))?.unwrap_or_default();
+            if stored != (Cursor { orders: stored.orders, ..cursor.clone() }) || !place::is_owned(tx, holder)?
+            {
+                return Err(ServiceError::Changed);
+            }
+            if let Some((reader, _)) = to.filter(|_| count > 0) {
+                self.mail(tx, cursor, reader, count, &items)?.into_iter().for_each(|mail| tx.send(mail));
+            }
+            Cursor { orders: stored.orders, ..next.clone() }.save(tx, holder)
+        });
+        moved.await?;
+        cursor.clone_from(next);
+        Ok(())
+    }
+
+    /// Writes a digest; `None` if the reader has lost the right to it, or is served by another cursor.
+    fn mail(
+        &self,
+        view: &View<'_>,
+        cursor: &Cursor,
+        reader: &Reader,
+        count: usize,
+        items: &[(Item, Heading)],
+    ) -> ServiceResult<Option<Mail>> {
+        let (Digests { holder, zone, customer, .. }, url) = (self, &self.service.settings().url);
+        let (address, list_url) = match reader {
+            Reader::Mailbox(name) => {
+                let is_elsewhere =
+                    cursor.mailbox.is_none() && view.get(&Cursor::key(holder, Some(name)))?.is_some();
+                let Some(rights) = self.viewer(view, name)?.filter(|_| !is_elsewhere) else {
+                    return Ok(None);
+                };
+                (mailboxes::address(name, &holder.domain), rights.log_in.then(|| format!("{url}/login/link")))
+            }
+            Reader::Manager(address) => {
+                (address.clone(), Some(format!("{url}/customers/{customer}/quarantine")))
+            }
+        };
+        let Ok(to) = Mailbox::parse_international(&address) else { return Ok(None) };
+        // Senders and subjects never leave the customer's own domains.
+        let is_inside =
+            place::is_owned(view, &Holder { customer: customer.to_string(), domain: to.domain().into() })?;
+        let (is_for_manager, mut lines) = (matches!(reader, Reader::Manager(_)), Vec::new());
+        for line @ (item, _) in items.iter().filter(|_| is_inside) {
+            lines.push(match is_for_manager {
+                true => (line, format!("{url}/customers/{customer}/quarantine/{}", item.id)),
+                false => (line, format!("{url}/q/{}", link::token(view, customer.as_str(), item.id)?)),
+            });
+        }
+        let (about, days) =
+            (if is_for_manager { &holder.domain } else { &address }, view.queue().quarantine_days(holder).0);
+        let digest = Digest { about, is_for_manager, count, lines, days, zone, list_url };
+        Ok(Some(Mail { subject: digest.subject(), text: digest.text(), to }))
+    }
+}

@@ -1,0 +1,76 @@
+//! A digest's link: the rights of a mailbox's user, for one message.
+//!
+//! Opening it shows what the digest did, and writes nothing, so a link scanner changes nothing.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use holdfast_core::queue::tables::mailboxes;
+use holdfast_relay::tenancy::filter::decision::Decision;
+use holdfast_relay::tenancy::filter::link;
+use holdfast_relay::tenancy::session::Subject;
+use holdfast_relay::tenancy::{Credential, CustomerId, Permission, Principal, ServiceError, ServiceResult};
+
+use super::access::{Found, QuarantineItem};
+use super::acts::{Acted, Choice};
+use crate::customers::caller::Caller;
+use crate::customers::context::Service;
+use crate::operations::quarantine::Item;
+
+/// An opened link whose message is still in quarantine.
+pub struct Link {
+    /// The item.
+    pub item: QuarantineItem,
+    /// True if the mailbox's user can also log in.
+    pub may_log_in: bool,
+    caller: Caller,
+    customer: CustomerId,
+}
+
+impl Service {
+    /// Opens a link. It finds nothing once the message is erased, or its mailbox has lost the right to it.
+    ///
+    /// # Errors
+    /// Not found if the token is cut or altered.
+    pub async fn open_link(self: &Arc<Self>, token: &str, client: IpAddr) -> ServiceResult<Found<Link>> {
+        self.catch_up().await?;
+        let (customer, id) = self.read(|view| link::read(view, token))?;
+        let find = || {
+            self.read(|view| {
+                Ok((view.get(&Decision::key(customer.as_str(), id))?, Item::find(view.queue(), id)))
+            })
+        };
+        let address = match find()? {
+            (Some(decision), _) => return Ok(Found::Decided(decision)),
+            (None, Some(item)) => mailboxes::address(&item.judged().mailbox, &item.holder().domain),
+            (None, None) => return Ok(Found::Nothing),
+        };
+        let caller = match self.caller(Credential::Link(customer.clone(), address.clone()), Some(client)) {
+            Ok(caller) if caller.principal.has(Permission::QuarantineView) => caller,
+            Ok(_) | Err(ServiceError::Unauthenticated) => return Ok(Found::Nothing),
+            Err(error) => return Err(error),
+        };
+        let Found::Quarantined(item) =
+            self.read(|view| caller.find_item(view, &customer, &id.to_string()))?
+        else {
+            return Ok(find()?.0.map_or(Found::Nothing, Found::Decided));
+        };
+        let subject = Subject::Mailbox { customer: customer.clone(), address };
+        let may_log_in = self.read(|view| Principal::of_subject(view, &subject)).is_ok();
+        let item = caller.describe_all(vec![item]).await?.pop();
+        Ok(item
+            .map_or(Found::Nothing, |item| Found::Quarantined(Link { item, may_log_in, caller, customer })))
+    }
+}
+
+impl Link {
+    /// Recovers or deletes the message.
+    pub async fn act(&self, choice: Choice) -> ServiceResult<Acted> {
+        self.caller.act_on(self.customer.as_str(), &self.item.id, choice).await
+    }
+
+    /// Asks the quarantine managers for it.
+    pub async fn ask(&self) -> ServiceResult<()> {
+        self.caller.ask_for(self.customer.as_str(), &self.item.id).await
+    }
+}

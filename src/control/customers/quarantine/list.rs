@@ -1,0 +1,274 @@
+//! Searches a customer's quarantine, and reads one message of it.
+//!
+//! The index serves domain, mailbox and class. A search by sender or subject reads messages, so one
+//! request stops after some of them, and its page names where the next goes on.
+
+use std::collections::BTreeSet;
+
+use holdfast_cluster::BODY_BYTES_MAX;
+use holdfast_core::queue::quarantine::{Class, Entry, Holder, ITEMS_MAX, ItemId, Position};
+use holdfast_core::smtp::address::Mailbox;
+use holdfast_relay::filter::policy::filtered;
+use holdfast_relay::filter::reading::{READ_BYTES_MAX, Reading};
+use holdfast_relay::tenancy::activity::Topic;
+use holdfast_relay::tenancy::domain::Domain;
+use holdfast_relay::tenancy::filter::decision::Request;
+use holdfast_relay::tenancy::filter::place;
+use holdfast_relay::tenancy::paging::{SCAN_MAX, cursor};
+use holdfast_relay::tenancy::{
+    CustomerId, Event, Page, PageRequest, Permission, ServiceError, ServiceResult, View, input, pasted,
+};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::access::{Found, QuarantineItem, event};
+use crate::customers::caller::Caller;
+use crate::operations::quarantine::{Item, Walk};
+
+/// Most steps of a walk in one request.
+const STEPS_MAX: usize = 250;
+/// Bytes of messages after which a request reads no more.
+const READ_BYTES_PER_REQUEST: u64 = 64 << 20;
+
+/// A search in the quarantine.
+#[derive(Clone, Default, Deserialize, JsonSchema)]
+pub struct QuarantineQuery {
+    /// Only this domain.
+    pub domain: Option<String>,
+    /// Only this mailbox, by its whole address.
+    pub to: Option<String>,
+    /// Text in the sender's address or name.
+    pub from: Option<String>,
+    /// Only this class, such as `spam` or `virus`.
+    pub class: Option<String>,
+    /// Only mail whose recovery somebody has asked for.
+    #[serde(default)]
+    pub asked: bool,
+    /// Text in the subject, the sender, the recipient or the id.
+    pub q: Option<String>,
+    /// The `next` of the previous page.
+    pub after: Option<String>,
+    /// Most items to return; 100 by default.
+    #[schemars(range(min = 1, max = 500))]
+    pub limit: Option<usize>,
+}
+
+/// What surrounds a caller's list.
+pub struct Overview {
+    /// The caller's domains that are filtered or have any quarantine.
+    pub domains: Vec<String>,
+    /// The open requests in them; 0 for a mailbox user.
+    pub requests: usize,
+}
+
+fn given(value: &Option<String>) -> Option<&str> {
+    value.as_deref().map(str::trim).filter(|text| !text.is_empty())
+}
+
+/// Reads the word of a class that can be quarantined.
+pub(super) fn parse_class(word: &str) -> ServiceResult<Class> {
+    Class::parse(&word.to_lowercase()).filter(|class| class.is_adverse()).ok_or_else(|| {
+        let words = Class::ALL.iter().filter(|class| class.is_adverse()).map(|class| class.word());
+        ServiceError::invalid(
+            "class",
+            format!("Choose one of the classes {}.", Vec::from_iter(words).join(", ")),
+        )
+    })
+}
+
+/// Reads the address of a mailbox.
+pub(super) fn parse_to(typed: &str) -> ServiceResult<Mailbox> {
+    let fault =
+        |_| ServiceError::invalid("to", "Enter the recipient's whole address, such as sales@example.org.");
+    Mailbox::parse_international(&pasted::address(typed)).map_err(fault)
+}
+
+/// Returns the cursor of the page that goes on below `position`.
+pub(super) fn next_below(position: Position) -> String {
+    cursor(&format!("{}/{}", position.born_ms, position.item))
+}
+
+/// Reads such a cursor.
+pub(super) fn start_of(after: Option<String>) -> ServiceResult<Position> {
+    let Some(text) = PageRequest { after, ..PageRequest::default() }.position()? else {
+        return Ok(Position::NEWEST);
+    };
+    let read = |(born_ms, item): (&str, &str)| {
+        Some(Position { born_ms: born_ms.parse().ok()?, item: ItemId::parse(item)? })
+    };
+    text.split_once('/')
+        .and_then(read)
+        .ok_or_else(|| ServiceError::invalid("after", "Use the `next` of the previous page."))
+}
+
+fn requested(view: &View<'_>, holders: &[Holder]) -> BTreeSet<ItemId> {
+    let names = holders.iter().flat_map(|holder| view.names(&Request::prefix(holder)));
+    names.filter_map(|name| ItemId::parse(&name)).filter(|item| view.queue().has_row(item.message)).collect()
+}
+
+impl QuarantineQuery {
+    fn matches(&self, item: &QuarantineItem) -> bool {
+        let has = |wanted: &Option<String>, texts: &[&String]| {
+            let wanted = given(wanted).map(str::to_lowercase);
+            let spellings = wanted.iter().flat_map(|it| [it.into(), pasted::address(it)]);
+            wanted.is_none()
+                || spellings
+                    .filter(|it| !it.is_empty())
+                    .any(|it| texts.iter().any(|text| text.to_lowercase().contains(&*it)))
+        };
+        let QuarantineItem { from, from_name, sender, subject, to, id, .. } = item;
+        has(&self.from, &[from, from_name, sender])
+            && has(&self.q, &[from, from_name, sender, subject, to, id])
+    }
+}
+
+impl Caller {
+    fn visible_holders(&self, view: &View<'_>, customer: &CustomerId) -> Vec<Holder> {
+        let mut holders = view.queue().holders_of(customer.as_str());
+        holders.retain(|holder| {
+            self.principal.covers(&holder.domain) && place::is_owned(view, holder) == Ok(true)
+        });
+        holders
+    }
+
+    /// Begins the walk over all that `query` can match and the caller sees, and describes that look.
+    fn walk_for(
+        &self,
+        view: &View<'_>,
+        customer: &str,
+        query: &QuarantineQuery,
+    ) -> ServiceResult<(Walk, Event)> {
+        let customer = self.principal.customer(view, customer, Permission::QuarantineView)?.id;
+        let domain = given(&query.domain).map(|typed| input::domain("domain", typed)).transpose()?;
+        let to = given(&query.to).map(parse_to).transpose()?;
+        let mut holders = self.visible_holders(view, &customer);
+        holders.retain(|it| {
+            [domain.as_deref(), to.as_ref().map(Mailbox::domain)]
+                .iter()
+                .flatten()
+                .all(|name| it.domain == *name)
+        });
+        let own = self.principal.mailbox.as_ref().map(|(name, _)| name.clone());
+        let mailbox =
+            to.as_ref().filter(|_| !holders.is_empty()).map(|to| view.queue().mailbox_name(to)).or(own);
+        holders.retain(|holder| self.principal.covers_mailbox(&holder.domain, mailbox.as_deref()));
+        let of = to.map(|to| format!(" of {to}")).unwrap_or_default();
+        let look =
+            Event::customer(&customer, format!("Looked at the quarantine{of}")).under(Topic::Quarantine);
+        let look = if let [only] = &holders[..] { look.in_domain(&only.domain) } else { look };
+        Ok((Walk { holders, mailbox, before: Some(start_of(query.after.clone())?) }, look))
+    }
+
+    /// Returns a page of the quarantine, newest first.
+    pub async fn quarantine(
+        &self,
+        customer: &str,
+        query: &QuarantineQuery,
+    ) -> ServiceResult<Page<QuarantineItem>> {
+        let (mut walk, look) = self.read(|view| self.walk_for(view, customer, query))?;
+        let limit = PageRequest { limit: query.limit, ..PageRequest::default() }.limit()?;
+        let class = given(&query.class).map(parse_class).transpose()?;
+        let asked = self.read(|view| Ok(query.asked.then(|| requested(view, &walk.holders))))?;
+        self.look(look).await?;
+        let is_search = given(&query.from).or(given(&query.q)).is_some();
+        let _turn = if is_search { Some(self.service.heavy_work.lock().await) } else { None };
+        let keep = |entry: &Entry| {
+            self.sees_class(entry.class)
+                && class.is_none_or(|class| class == entry.class)
+                && asked.as_ref().is_none_or(|asked| asked.contains(&entry.position.item))
+        };
+        let (mut page, mut last, mut read, mut read_bytes) = (Vec::new(), None, 0, 0);
+        for _ in 0..STEPS_MAX {
+            if walk.before.is_none() || read >= SCAN_MAX || read_bytes >= READ_BYTES_PER_REQUEST {
+                break;
+            }
+            let items = self
+                .service
+                .operations
+                .next_items(&mut walk, if is_search { ITEMS_MAX } else { limit + 1 }, &keep)
+                .await?;
+            read += items.len();
+            read_bytes += items.iter().map(|item| item.row.size.min(BODY_BYTES_MAX as u64)).sum::<u64>();
+            let positions = Vec::from_iter(items.iter().map(Item::position));
+            for (item, position) in self.describe_all(items).await?.into_iter().zip(positions) {
+                if !query.matches(&item) {
+                    continue;
+                }
+                if page.len() == limit {
+                    return Ok(Page { items: page, next: last.map(next_below) });
+                }
+                page.push(item);
+                last = Some(position);
+            }
+        }
+        Ok(Page { items: page, next: walk.before.map(next_below) })
+    }
+
+    /// Returns what surrounds the caller's list.
+    pub fn quarantine_overview(&self, customer: &str) -> ServiceResult<Overview> {
+        self.read(|view| {
+            let customer = self.principal.customer(view, customer, Permission::QuarantineView)?.id;
+            let (holders, mut domains) =
+                (self.visible_holders(view, &customer), view.names(&Domain::prefix(&customer)));
+            domains.retain(|name| {
+                let holder = Holder { customer: customer.to_string(), domain: name.clone() };
+                let is_own = self.principal.covers(name)
+                    && view
+                        .peek(&Domain::key(&customer, name))
+                        .is_ok_and(|it| it.is_some_and(|it| it.proven_at.is_some()));
+                is_own && (filtered(view.queue(), name).is_some() || holders.binary_search(&holder).is_ok())
+            });
+            let requests = if self.principal.mailbox.is_none() { requested(view, &holders).len() } else { 0 };
+            Ok(Overview { domains, requests })
+        })
+    }
+
+    /// Returns those of the items `ids` that the caller sees.
+    pub async fn quarantined_items(
+        &self,
+        customer: &str,
+        ids: &[String],
+    ) -> ServiceResult<Vec<QuarantineItem>> {
+        let (_, look) = self.read(|view| self.walk_for(view, customer, &QuarantineQuery::default()))?;
+        self.look(look).await?;
+        let (customer, mut items) = (self.visible_customer(customer)?.id, Vec::new());
+        for id in ids.iter().take(ITEMS_MAX) {
+            if let Found::Quarantined(item) = self.read(|view| self.find_item(view, &customer, id))? {
+                items.push(item);
+            }
+        }
+        self.describe_all(items).await
+    }
+
+    /// Returns one item, with its text if `reads` is set.
+    pub async fn quarantined(
+        &self,
+        customer: &str,
+        id: &str,
+        reads: bool,
+    ) -> ServiceResult<Found<(QuarantineItem, Option<Reading>)>> {
+        let (permission, verb) = if reads {
+            (Permission::QuarantineRead, "Read")
+        } else {
+            (Permission::QuarantineView, "Looked at")
+        };
+        let customer = self.read(|view| self.principal.customer(view, customer, permission))?.id;
+        let item = match self.read(|view| self.find_item(view, &customer, id))? {
+            Found::Quarantined(item) => item,
+            Found::Decided(decision) => return Ok(Found::Decided(decision)),
+            Found::Nothing => return Ok(Found::Nothing),
+        };
+        self.required_look(event(&customer, &item, verb)).await?;
+        let mut reading = None;
+        if reads {
+            let content = self.service.operations.content_of(&item, READ_BYTES_MAX).await?;
+            reading =
+                Some(holdfast_cluster::blocking(move || Reading::of(&content)).await.unwrap_or_default());
+        }
+        Ok(self
+            .describe_all(vec![item])
+            .await?
+            .pop()
+            .map_or(Found::Nothing, |item| Found::Quarantined((item, reading))))
+    }
+}

@@ -1,0 +1,18 @@
+//! How people get at quarantined mail.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `access` | who sees an item, and who may recover it |
+//! | `list` | searching, and reading one message |
+//! | `acts` | recovering, deleting, and asking |
+//! | `link` | the same through a digest's link |
+//! | `operator` | the same for operators, in all domains |
+//! | `digests`, `digest_text` | when a digest is due and whom it tells of what; its wording |
+
+pub mod access;
+pub mod acts;
+mod digest_text;
+mod digests;
+pub mod link;
+pub mod list;
+pub mod operator;

@@ -1,0 +1,215 @@
+//! Operators' work on the quarantine of all domains. They see no content.
+//!
+//! Their acts are decisions like anybody's, so one command covers a whole fleet.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use holdfast_core::queue::MessageId;
+use holdfast_core::queue::quarantine::{
+    Class, Entry, Holder, ITEMS_MAX, ItemId, Position, QuarantineAct, Score,
+};
+use holdfast_core::text::counted;
+use holdfast_relay::clock;
+use holdfast_relay::maillog::address_for_log;
+use holdfast_relay::tenancy::activity::{ActivityKind, Topic};
+use holdfast_relay::tenancy::filter::decision::Decision;
+use holdfast_relay::tenancy::filter::place;
+use holdfast_relay::tenancy::{
+    CustomerId, Event, ServiceError, ServiceResult, Timestamp, Transaction, input,
+};
+use serde::{Deserialize, Serialize};
+
+use super::access::event;
+use super::list::{next_below, parse_class, parse_to, start_of};
+use crate::customers::caller::Caller;
+use crate::operations::quarantine::{Item, Walk};
+
+/// Time after which a request ends, and names where the next goes on.
+const REQUEST_TIME: Duration = Duration::from_secs(10);
+/// Items after which a request for a list does.
+const LISTED_MAX: usize = 400;
+/// Pause while the homes catch up with the decisions.
+const BACKLOG_PAUSE: Duration = Duration::from_millis(200);
+
+/// Some quarantined recipients. Each field that is set narrows them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Selection {
+    /// Ids of items, or of whole messages.
+    pub ids: Vec<String>,
+    /// The recipients' domain.
+    pub domain: Option<String>,
+    /// The address of their mailbox.
+    pub to: Option<String>,
+    /// The envelope sender, or its domain.
+    pub from: Option<String>,
+    /// The word of their class.
+    pub class: Option<String>,
+    /// Their least age.
+    pub older_than_ms: Option<u64>,
+    /// The `start` or `next` of an earlier answer.
+    pub after: Option<String>,
+}
+
+/// What is done with a selection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Work {
+    /// It is listed.
+    List,
+    /// It is counted.
+    Count,
+    /// It is recovered or discarded.
+    Act(QuarantineAct),
+}
+
+/// A quarantined recipient, as an operator sees it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(
+    missing_docs,
+    reason = "the fields are those of `QuarantineItem`, with the envelope sender in `from`"
+)]
+pub struct Listed {
+    pub id: String,
+    pub to: String,
+    pub from: String,
+    pub class: Class,
+    pub score: Option<f64>,
+    pub rules: Vec<String>,
+    pub size: u64,
+    pub received_at: Timestamp,
+    pub expires_at: Timestamp,
+}
+
+/// The part of the work that one request did.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Progress {
+    /// The listed items, newest first.
+    pub items: Vec<Listed>,
+    /// The number of items.
+    pub count: u64,
+    /// The `after` at which the same items begin again, without any mail that came since.
+    pub start: Option<String>,
+    /// The `after` of the next request; `None` if the work is done.
+    pub next: Option<String>,
+}
+
+fn listed(item: &Item) -> Listed {
+    Listed {
+        id: item.id.to_string(),
+        to: address_for_log(item.to()),
+        from: address_for_log(&item.row.envelope.sender),
+        class: item.judged().class,
+        score: item.judgement().score.map(Score::points),
+        rules: item.judgement().rules.clone(),
+        size: item.row.size,
+        received_at: item.received_at(),
+        expires_at: item.expires_at,
+    }
+}
+
+/// Reads the id of an item, or of a message for all its items.
+fn parse_id(typed: &str) -> ServiceResult<(MessageId, Option<u16>)> {
+    let item = ItemId::parse(typed).map(|item| (item.message, Some(item.recipient)));
+    let fault =
+        || ServiceError::Refused(format!("{typed:?} is no id; `holdfast quarantine list` prints them"));
+    item.or(MessageId::parse(typed).map(|id| (id, None))).ok_or_else(fault)
+}
+
+impl Caller {
+    /// Does some of `work`. Needs a marked superuser, as which an operator acts.
+    pub async fn work_on_quarantine(&self, selection: &Selection, work: Work) -> ServiceResult<Progress> {
+        self.may_assign_domains().then_some(()).ok_or(ServiceError::NotFound)?;
+        let (operations, deadline) = (&self.service.operations, clock::after(REQUEST_TIME));
+        let ids = selection.ids.iter().map(|id| parse_id(id)).collect::<ServiceResult<BTreeSet<_>>>()?;
+        let (to, class) = (
+            selection.to.as_deref().map(parse_to).transpose()?,
+            selection.class.as_deref().map(parse_class).transpose()?,
+        );
+        let domain = selection.domain.as_deref().map(|typed| input::domain("domain", typed)).transpose()?;
+        let domains = Vec::from_iter(domain.as_deref().into_iter().chain(to.as_ref().map(|to| to.domain())));
+        let mut holders = operations.holders(domains.first().copied());
+        holders.retain(|holder| self.read(|view| Ok(place::is_removed(view, holder))) == Ok(false));
+        let (mailbox, now) =
+            self.read(|view| Ok((to.as_ref().map(|to| view.queue().mailbox_name(to)), view.queue().now())))?;
+        let young = selection.older_than_ms.map_or(Position::NEWEST, |ms| Position {
+            born_ms: now.0.saturating_sub(ms),
+            ..Position::OLDEST
+        });
+        let mut walk = Walk { holders, mailbox, before: Some(start_of(selection.after.clone())?.min(young)) };
+        let keep = |entry: &Entry| {
+            let ItemId { message, recipient } = entry.position.item;
+            let is_named =
+                ids.is_empty() || [None, Some(recipient)].iter().any(|it| ids.contains(&(message, *it)));
+            is_named && class.is_none_or(|class| class == entry.class)
+        };
+        let is_wanted = |item: &Item| {
+            let sender = &item.row.envelope.sender;
+            let names = [&*sender.to_string(), sender.0.as_ref().map_or("", |it| it.domain())];
+            let from = selection.from.as_ref().map(|from| from.trim_matches(['<', '>', '@']));
+            domains.iter().all(|it| item.to().domain() == *it)
+                && from.is_none_or(|from| names.iter().any(|it| it.eq_ignore_ascii_case(from)))
+        };
+        let mut progress = Progress::default();
+        while walk.before.is_some() && clock::now() < deadline && progress.items.len() < LISTED_MAX {
+            let mut by_holder: BTreeMap<Holder, Vec<Item>> = BTreeMap::new();
+            for item in
+                operations.next_items(&mut walk, ITEMS_MAX, &keep).await?.into_iter().filter(is_wanted)
+            {
+                progress.start.get_or_insert_with(|| {
+                    next_below(Position { born_ms: item.position().born_ms + 1, ..Position::OLDEST })
+                });
+                progress.items.extend((work == Work::List).then(|| listed(&item)));
+                by_holder.entry(item.holder().clone()).or_default().push(item);
+            }
+            for (holder, items) in by_holder {
+                progress.count += self.work_on(&holder, &items, work).await? as u64;
+            }
+        }
+        Ok(Progress { next: walk.before.map(next_below), ..progress })
+    }
+
+    async fn work_on(&self, holder: &Holder, items: &[Item], work: Work) -> ServiceResult<usize> {
+        let deadline = clock::after(REQUEST_TIME);
+        match (work, CustomerId::parse(&holder.customer)) {
+            (Work::Act(act), _) => loop {
+                match self.commit(|tx| self.decide_all(tx, holder, items, act)).await {
+                    Err(ServiceError::TooMany(_)) if clock::now() < deadline => tokio::time::sleep(BACKLOG_PAUSE).await,
+                    Err(ServiceError::TooMany(_)) => return Err(ServiceError::Refused("earlier decisions are not carried out yet; see `holdfast status`, and in a fleet `holdfast fleet status`".into())),
+                    result => return Ok(result?.0),
+                }
+            },
+            (Work::List, Some(customer)) => {
+                let look = Event::customer(&customer, "Looked at the envelopes in the quarantine");
+                self.look(look.in_domain(&holder.domain)).await.map(|()| items.len())
+            }
+            (Work::List | Work::Count, _) => Ok(items.len()),
+        }
+    }
+
+    fn decide_all(
+        &self,
+        tx: &mut Transaction<'_>,
+        holder: &Holder,
+        items: &[Item],
+        act: QuarantineAct,
+    ) -> ServiceResult<usize> {
+        let open = Vec::from_iter(items.iter().filter(|item| Item::find(tx.queue(), item.id).is_some()));
+        let decisions = Vec::from_iter(open.iter().map(|item| self.decision(tx, item, act)));
+        Decision::save_all(tx, &holder.customer, &decisions)?;
+        let verb = if act == QuarantineAct::Recover { "Recovered" } else { "Deleted" };
+        let event = CustomerId::parse(&holder.customer).and_then(|customer| match open[..] {
+            [] => None,
+            [only] => Some(event(&customer, only, verb)),
+            _ => Some(Event::customer(
+                &customer,
+                format!("{verb} {}", counted(open.len(), "quarantined message")),
+            )),
+        });
+        event.into_iter().for_each(|it| {
+            self.record(tx, ActivityKind::Change, it.in_domain(&holder.domain).under(Topic::Quarantine))
+        });
+        Ok(open.len())
+    }
+}

@@ -1,0 +1,185 @@
+//! Pure. The quarantined recipients of one store, by holder and by mailbox, ordered by age.
+//!
+//! Each node derives it from its rows, so it has no stored form, and no command reads it.
+
+use std::collections::BTreeMap;
+use std::ops::{Add, Bound};
+
+use holdfast_cluster::LogIndex;
+use holdfast_storage::packed::PackedMap;
+use serde::{Deserialize, Serialize};
+
+use super::act::ItemId;
+use super::judgement::{Class, Holder};
+use crate::queue::message::{Message, MessageId, RecipientState};
+
+/// Least bytes that a message counts, so that a bound on bytes also bounds memory.
+const CHARGE_BYTES_MIN: u64 = 16 << 10;
+/// Bytes that each recipient counts towards that minimum.
+const RECIPIENT_BYTES: u64 = 8 << 10;
+
+/// Returns the bytes that a message counts against the quarantine's bounds.
+pub fn charge(size: u64, recipients: usize) -> u64 {
+    size.max(CHARGE_BYTES_MIN).max(recipients as u64 * RECIPIENT_BYTES)
+}
+
+/// The size of a quarantine.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Usage {
+    /// Quarantined recipients.
+    pub items: u64,
+    /// The sum of [`charge`] over their messages.
+    pub bytes: u64,
+}
+
+impl Add for Usage {
+    type Output = Usage;
+
+    fn add(self, other: Usage) -> Usage {
+        Usage { items: self.items + other.items, bytes: self.bytes + other.bytes }
+    }
+}
+
+/// The place of an item in a list, from the oldest up.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Position {
+    /// The time of its acceptance, in this cluster's time.
+    pub born_ms: u64,
+    /// The item.
+    pub item: ItemId,
+}
+
+holdfast_storage::columns!(Position { born_ms: u64, item: ItemId });
+
+impl Position {
+    /// The place before all items.
+    pub const OLDEST: Position =
+        Position { born_ms: 0, item: ItemId { message: MessageId(0), recipient: 0 } };
+    /// The place after all items.
+    pub const NEWEST: Position = Position { born_ms: u64::MAX, ..Position::OLDEST };
+}
+
+/// What is known of an item without its row.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Entry {
+    /// Its place.
+    pub position: Position,
+    /// Its class.
+    pub class: Class,
+    /// The entry that brought the message into this cluster.
+    pub stored_at: LogIndex,
+}
+
+/// A holder's number, and the hash of a mailbox or 0.
+type ListId = (u64, u32);
+type Lists = PackedMap<(ListId, Position), (u16, LogIndex)>;
+
+/// The index.
+#[derive(Default)]
+pub(crate) struct QuarantineIndex {
+    /// The number and usage of each holder that has anything.
+    holders: BTreeMap<Holder, (u64, Usage)>,
+    last_number: u64,
+    by_holder: Lists,
+    by_mailbox: Lists,
+    total: Usage,
+}
+
+fn entry(((_, position), (class, stored_at)): ((ListId, Position), (u16, LogIndex))) -> Entry {
+    Entry { position, class: Class::ALL[usize::from(class)], stored_at }
+}
+
+impl QuarantineIndex {
+    /// Lists the quarantined recipients of `message`: all, or the `only` one.
+    pub(crate) fn add(&mut self, message: &Message, only: Option<usize>) {
+        self.update(message, only, true);
+    }
+
+    /// Undoes [`QuarantineIndex::add`].
+    pub(crate) fn remove(&mut self, message: &Message, only: Option<usize>) {
+        self.update(message, only, false);
+    }
+
+    fn update(&mut self, message: &Message, only: Option<usize>, is_added: bool) {
+        let Some(judgement) = message.envelope.judgement().filter(|_| message.has_quarantined()) else {
+            return;
+        };
+        let (number, usage) = self.holders.entry(judgement.holder.clone()).or_insert_with(|| {
+            self.last_number += 1;
+            (self.last_number, Usage::default())
+        });
+        let (recipients, mut items) = (&message.envelope.recipients, 0);
+        for (n, (recipient, judged)) in recipients.iter().zip(&judgement.recipients).enumerate() {
+            if recipient.state != RecipientState::Quarantined || only.is_some_and(|only| only != n) {
+                continue;
+            }
+            let item = ItemId { message: message.id, recipient: n as u16 };
+            let position = Position { born_ms: message.born().0, item };
+            let mailbox = crc32fast::hash(judged.mailbox.as_bytes());
+            for (lists, hash) in [(&mut self.by_holder, 0), (&mut self.by_mailbox, mailbox)] {
+                let key = ((*number, hash), position);
+                match is_added {
+                    true => lists.insert(key, (judged.class as u16, message.accepted.1)),
+                    false => lists.remove(&key),
+                };
+            }
+            items += 1;
+        }
+        let bytes = charge(message.size, recipients.len());
+        for sum in [&mut *usage, &mut self.total] {
+            *sum = match is_added {
+                true => *sum + Usage { items, bytes },
+                false => Usage { items: sum.items - items, bytes: sum.bytes - bytes },
+            };
+        }
+        if *usage == Usage::default() {
+            self.holders.remove(&judgement.holder);
+        }
+    }
+
+    pub(crate) fn usage(&self, holder: Option<&Holder>) -> Usage {
+        holder.map_or(self.total, |holder| self.holders.get(holder).map(|it| it.1).unwrap_or_default())
+    }
+
+    /// Lists the holders after `after`.
+    pub(crate) fn holders(&self, after: &Holder) -> impl Iterator<Item = &Holder> + use<'_> {
+        self.holders.range((Bound::Excluded(after), Bound::Unbounded)).map(|(holder, _)| holder)
+    }
+
+    /// Returns 0, which no holder has, for one without items.
+    fn number_of(&self, holder: &Holder) -> u64 {
+        self.holders.get(holder).map_or(0, |(number, _)| *number)
+    }
+
+    /// Lists the items below `before`, newest first. A mailbox's list has all whose names hash alike.
+    pub(crate) fn newest(
+        &self,
+        holder: &Holder,
+        mailbox: Option<&str>,
+        before: Position,
+    ) -> impl Iterator<Item = Entry> + use<'_> {
+        let list = (self.number_of(holder), mailbox.map_or(0, |name| crc32fast::hash(name.as_bytes())));
+        let lists = if mailbox.is_some() { &self.by_mailbox } else { &self.by_holder };
+        lists.before((list, before)).take_while(move |(key, _)| key.0 == list).map(entry)
+    }
+
+    /// Lists the items above `after`, oldest first.
+    pub(crate) fn oldest(&self, holder: &Holder, after: Position) -> impl Iterator<Item = Entry> + use<'_> {
+        let list = (self.number_of(holder), 0);
+        self.by_holder.after(Some((list, after))).take_while(move |(key, _)| key.0 == list).map(entry)
+    }
+
+    /// Asserts that the index is that of `messages`, the whole store.
+    #[cfg(any(test, feature = "sim"))]
+    pub(crate) fn check(&self, messages: &[Message]) {
+        let mut rebuilt = QuarantineIndex::default();
+        messages.iter().for_each(|message| rebuilt.add(message, None));
+        let content = |index: &QuarantineIndex| {
+            let list =
+                |it: &Holder| (index.usage(Some(it)), Vec::from_iter(index.oldest(it, Position::OLDEST)));
+            let lists = Vec::from_iter(index.holders.keys().map(|it| (it.clone(), list(it))));
+            (lists, index.total, index.by_holder.len(), index.by_mailbox.len())
+        };
+        assert_eq!(content(self), content(&rebuilt));
+    }
+}

@@ -1,0 +1,168 @@
+//! Pure. The filter's judgement of a message, and the header field that tells it at hand-off.
+//!
+//! It holds no content, because rows are not erased. The order of variants and fields is part of
+//! the format.
+
+use std::fmt;
+
+use bincode::{Decode, Encode};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Most names of rules that are stored.
+pub const RULES_MAX: usize = 15;
+
+/// A spam score in tenths of a point.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Encode, Decode)]
+pub struct Score(pub i16);
+
+impl Score {
+    /// Rounds `points`. A value beyond the range becomes the nearest within it.
+    pub fn of(points: f64) -> Score {
+        Score((points * 10.0).round() as i16)
+    }
+
+    /// Returns it in points.
+    pub fn points(self) -> f64 {
+        f64::from(self.0) / 10.0
+    }
+}
+
+impl fmt::Display for Score {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:.1}", self.points())
+    }
+}
+
+macro_rules! classes {
+    ($($name:ident $word:literal $label:literal,)*) => {
+        /// What the filter takes a message for.
+        #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize, JsonSchema)]
+        #[schemars(rename = "FilterClass")]
+        pub enum Class {
+            $(#[doc = $label] #[serde(rename = $word)] $name,)*
+        }
+
+        impl Class {
+            /// All classes, in the order of their variants.
+            pub const ALL: &[Class] = &[$(Class::$name),*];
+
+            /// Returns its word in the header, the log and the API.
+            pub fn word(self) -> &'static str {
+                [$($word),*][self as usize]
+            }
+
+            /// Returns its name for people.
+            pub fn label(self) -> &'static str {
+                [$($label),*][self as usize]
+            }
+        }
+    };
+}
+
+classes! {
+    Clean "clean" "Clean",
+    Allowed "allowed" "Allowed sender",
+    Unchecked "unchecked" "Unchecked",
+    Spam "spam" "Spam",
+    Spoofed "spoofed" "Forged sender",
+    Banned "banned" "Risky attachment",
+    BadHeader "bad-header" "Faulty header",
+    BadMime "bad-mime" "Faulty structure",
+    Blocked "blocked" "Blocked sender",
+    Virus "virus" "Virus",
+    Unscannable "unscannable" "Unscannable",
+}
+
+impl Class {
+    /// Reads a [`Class::word`].
+    pub fn parse(word: &str) -> Option<Class> {
+        Class::ALL.iter().copied().find(|class| class.word() == word)
+    }
+
+    /// True if the filter has something against the message.
+    pub fn is_adverse(self) -> bool {
+        !matches!(self, Class::Clean | Class::Allowed | Class::Unchecked)
+    }
+
+    /// True if only administrators may recover the message.
+    pub fn is_dangerous(self) -> bool {
+        matches!(self, Class::Virus | Class::Unscannable)
+    }
+}
+
+/// The reason why the scanners have not seen all of a message.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
+pub enum Unchecked {
+    /// A part is encrypted.
+    Encrypted,
+    /// A scanner gave no answer.
+    FilterAway,
+    /// The message breaks a scanner, or exceeds its limits.
+    Unscannable,
+}
+
+impl Unchecked {
+    /// Returns its words in the header.
+    pub fn words(self) -> &'static str {
+        match self {
+            Unchecked::Encrypted => "encrypted",
+            Unchecked::FilterAway => "filter away",
+            Unchecked::Unscannable => "unscannable",
+        }
+    }
+}
+
+/// The party whose quarantine has a message. A domain's next owner is another holder.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Encode, Decode)]
+pub struct Holder {
+    /// The id of the domain's owner at acceptance; empty for a domain of the operators.
+    pub customer: String,
+    /// The domain; for the operators' domains, the name of their route.
+    pub domain: String,
+}
+
+/// The judgement for one recipient.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct Judged {
+    /// The class.
+    pub class: Class,
+    /// The name of its mailbox in the domain's list, without any subaddress.
+    pub mailbox: String,
+    /// The message's age at its recovery. An age holds in every cluster's time.
+    pub recovered_after_ms: Option<u64>,
+}
+
+/// The judgement of a message.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
+pub struct Judgement {
+    /// The party whose settings decided.
+    pub holder: Holder,
+    /// The score; `None` if rspamd gave none.
+    pub score: Option<Score>,
+    /// The names of the rules that added most, after that of any virus.
+    pub rules: Vec<String>,
+    /// Set if the scanners have not seen all of it.
+    pub unchecked: Option<Unchecked>,
+    /// False if the domain wants no `UNCHECKED` on encrypted mail.
+    pub marks_encrypted: bool,
+    /// True if SPF or DKIM passes for the domain in From.
+    pub is_authenticated: bool,
+    /// One item for each recipient of the envelope.
+    pub recipients: Vec<Judged>,
+}
+
+impl Judgement {
+    /// Returns the field that message `id` gets for a recipient.
+    pub fn field(&self, recipient: u16, id: impl fmt::Display) -> Option<String> {
+        let judged = self.recipients.get(usize::from(recipient))?;
+        let scored = |word: &str| self.score.map_or(word.into(), |score| format!("{word}; score={score}"));
+        let result = match (judged.class, self.unchecked) {
+            _ if judged.recovered_after_ms.is_some() => scored("recovered"),
+            (Class::Unchecked, Some(Unchecked::Encrypted)) if !self.marks_encrypted => return None,
+            (Class::Unchecked, Some(reason)) => format!("UNCHECKED; reason={}", reason.words()),
+            (class, _) => scored(class.word()),
+        };
+        Some(format!("X-Holdfast-Filter: {result}; id={id}\r\n"))
+    }
+}

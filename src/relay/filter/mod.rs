@@ -1,0 +1,24 @@
+//! The content filter: asks the scanners, judges their findings, and keeps the quarantine.
+//!
+//! It knows no SMTP session. `receive/filtering.rs` calls it between a message's end and its 250.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `judge` | from findings and settings to each recipient's class and action |
+//! | `policy` | those settings, and the room in the quarantine, as the queue has them |
+//! | `scanners`, `slots` | this node's scanners, their health and time limits; the bound on scans at once |
+//! | `rspamd`, `clamd`, `source` | the two protocols; the bytes that they send |
+//! | `encrypted` | recognises S/MIME and PGP |
+//! | `reading` | a stranger's message as plain text |
+//! | `upkeep` | the leader carries out decisions, and erases what is too old |
+
+pub mod clamd;
+pub mod encrypted;
+pub mod judge;
+pub mod policy;
+pub mod reading;
+pub mod rspamd;
+pub mod scanners;
+mod slots;
+pub mod source;
+pub mod upkeep;

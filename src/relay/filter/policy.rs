@@ -1,0 +1,121 @@
+//! Pure. Reads what a domain and its mailboxes want of the filter, and the room in its quarantine.
+
+use std::net::IpAddr;
+
+use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::options::Profile;
+use holdfast_core::queue::{DomainSettings, Queue};
+use holdfast_core::smtp::address::Mailbox;
+
+use super::judge::Wishes;
+use crate::tenancy::filter::senders::{self, SenderEntry};
+use crate::tenancy::filter::settings::Exceptions;
+use crate::tenancy::{ServiceResult, View, ownership};
+
+/// A domain's share of the quarantine, and what each of its mailboxes adds.
+const SHARE_BYTES: (u64, u64) = (1 << 30, 10 << 20);
+
+/// Returns the name and the settings of a domain's route, if the domain is filtered.
+pub fn filtered<'a>(queue: &'a Queue, domain: &str) -> Option<(&'a str, &'a DomainSettings)> {
+    let (name, entry) = queue.route(domain).filter(|(name, _)| *name != "*")?;
+    Some((name, entry.route.as_ref().filter(|route| route.filter)?))
+}
+
+/// Returns the bytes that a holder's quarantine may have by its mailboxes.
+pub fn share_bytes(queue: &Queue, holder: &Holder) -> u64 {
+    let mailboxes = queue.mailbox_lists().get(&holder.domain).map_or(0, |list| list.len());
+    SHARE_BYTES.0 + SHARE_BYTES.1 * mailboxes as u64
+}
+
+/// The bounds on all quarantined mail of a node.
+#[derive(Clone, Copy, Debug)]
+pub struct Room {
+    /// The setting `[quarantine] max_bytes`.
+    pub max_bytes: u64,
+    /// The free bytes of the disk beyond twice its reserve.
+    pub spare_bytes: u64,
+}
+
+impl Room {
+    /// Returns the bound on the sum, of which `used_bytes` are taken. The queue keeps half of the disk's room.
+    pub fn bound_bytes(self, used_bytes: u64) -> u64 {
+        self.max_bytes.min(self.spare_bytes.saturating_add(used_bytes) / 2)
+    }
+
+    /// True if the holder may have `bytes` more: within its share, and half of what the others leave.
+    pub fn takes(self, queue: &Queue, holder: &Holder, bytes: u64) -> bool {
+        let [own, all] = [Some(holder), None].map(|holder| queue.quarantine_usage(holder).bytes);
+        own + bytes <= share_bytes(queue, holder).min(self.bound_bytes(all).saturating_sub(all - own) / 2)
+    }
+}
+
+/// The sender of a message, as sender lists see it.
+#[derive(Default)]
+pub(crate) struct Origin<'a> {
+    pub(crate) sender: Option<&'a Mailbox>,
+    /// The address in From.
+    pub(crate) author: Option<&'a Mailbox>,
+    pub(crate) is_authenticated: bool,
+    pub(crate) client: Option<IpAddr>,
+}
+
+/// A filtered domain.
+pub(crate) struct DomainPolicy {
+    pub(crate) holder: Holder,
+    pub(crate) settings: DomainSettings,
+}
+
+impl DomainPolicy {
+    /// Reads it; `None` if the domain is not filtered. A restricted customer always gets `local`.
+    pub(crate) fn of(view: &View<'_>, domain: &str) -> ServiceResult<Option<DomainPolicy>> {
+        let Some((name, settings)) = filtered(view.queue(), domain) else { return Ok(None) };
+        let (owner, mut settings) = (ownership::owner(view, domain)?, settings.clone());
+        if owner.as_ref().is_some_and(|owner| owner.restricted) {
+            settings.filter_profile = Profile::Local;
+        }
+        // Strangers can invent subdomains, so those of one route have one share.
+        let holder = match owner {
+            Some(owner) => Holder { customer: owner.id.to_string(), domain: domain.into() },
+            None => Holder { customer: String::new(), domain: name.into() },
+        };
+        Ok(Some(DomainPolicy { holder, settings }))
+    }
+
+    /// Reads the settings of `recipient` for a message of `origin`.
+    pub(crate) fn wishes(
+        &self,
+        view: &View<'_>,
+        recipient: &Mailbox,
+        origin: &Origin<'_>,
+    ) -> ServiceResult<Wishes> {
+        let mailbox = view.queue().mailbox_name(recipient);
+        let naming = |address: Option<&Mailbox>| {
+            address.map_or(Ok(Vec::new()), |address| senders::naming(view, &self.holder, &mailbox, address))
+        };
+        let (of_sender, of_author) = (naming(origin.sender)?, naming(origin.author)?);
+        let own = Exceptions::load(view, &self.holder, &mailbox)?;
+        Ok(Wishes {
+            is_blocked: of_sender.iter().chain(&of_author).any(SenderEntry::blocks),
+            is_allowed: of_author.iter().any(|entry| entry.allows(origin.is_authenticated, origin.client)),
+            quarantine_at: own.quarantine_at.unwrap_or(self.settings.quarantine_at).0,
+            refuse_at: own.refuse_at.unwrap_or(self.settings.refuse_at).0,
+            mailbox,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_share_the_setting_and_the_disk_each_bound_a_domain() {
+        for (max_bytes, spare_bytes, most) in
+            [(u64::MAX, u64::MAX, 1 << 30), (1000, u64::MAX, 500), (u64::MAX, 1000, 250)]
+        {
+            let takes =
+                |bytes| Room { max_bytes, spare_bytes }.takes(&Queue::default(), &Holder::default(), bytes);
+            assert_eq!([most, most + 1].map(takes), [true, false]);
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! Pure. A stranger's message as plain text: one line each for author and subject, and its parts.
+//!
+//! `mail-parser` decodes fields and single parts. The walk over the parts is ours, so that its
+//! depth and its work have bounds.
+
+use holdfast_authentication::author::{self, Author};
+use holdfast_authentication::header::{self, Header};
+use holdfast_core::smtp::address::Mailbox;
+use mail_parser::decoders::html::html_to_text;
+use mail_parser::{MessageParser, MimeHeaders, PartType};
+use memchr::memmem;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::tenancy::input::is_unprintable;
+
+/// Bytes of a message that are read.
+pub const READ_BYTES_MAX: usize = 1 << 20;
+/// Bytes of a header field that are decoded.
+const FIELD_BYTES_MAX: usize = 4000;
+/// Most characters of a subject, a name or a link.
+const LINE_CHARS_MAX: usize = 200;
+const TEXT_CHARS_MAX: usize = 50_000;
+const DEPTH_MAX: usize = 8;
+/// Most parts, and most links.
+const ITEMS_MAX: usize = 100;
+/// Most accents on one letter. More reach into other lines.
+const MARKS_MAX: usize = 3;
+
+/// Returns the characters of `text` that can neither hide, reorder nor cover others.
+fn visible(text: &str) -> impl Iterator<Item = char> {
+    let mut marks = 0;
+    text.chars().filter(move |c| {
+        if !c.is_whitespace() && is_unprintable(*c) || matches!(c, '\u{61c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2060}' | '\u{feff}') {
+            return false;
+        }
+        let is_mark = matches!(c, '\u{300}'..='\u{36f}' | '\u{1ab0}'..='\u{1aff}' | '\u{1dc0}'..='\u{1dff}' | '\u{20d0}'..='\u{20ff}');
+        marks = if is_mark { marks + 1 } else { 0 };
+        marks <= MARKS_MAX
+    })
+}
+
+/// Returns `text` as one line of at most `chars_max` characters.
+pub fn one_line(text: &str, chars_max: usize) -> String {
+    let line = Vec::from_iter(String::from_iter(visible(text)).split_whitespace()).join(" ");
+    match line.chars().count() > chars_max {
+        true => line.chars().take(chars_max - 1).chain(['…']).collect(),
+        false => line,
+    }
+}
+
+/// Splits an entity into its header fields and its body.
+fn split(entity: &[u8]) -> (&[u8], &[u8]) {
+    header::end(entity).map_or((entity, &[]), |end| (&entity[..end.fields_bytes], &entity[end.body_offset..]))
+}
+
+/// Returns a header with only the first field of each of `names`, each cut to its bound.
+fn only(header: &Header<'_>, names: &[&str]) -> Vec<u8> {
+    let field = |name: &&str| {
+        let value =
+            header.values(name).next()?.iter().take(FIELD_BYTES_MAX).filter(|it| !b"\r\n".contains(it));
+        Some([name.as_bytes(), b":", &Vec::from_iter(value.copied()), b"\r\n"].concat())
+    };
+    names.iter().filter_map(field).flatten().chain(*b"MIME-Version: 1.0\r\n\r\n").collect()
+}
+
+/// Returns the address in From, if all mail programs agree on it. `start` is the message's first piece.
+pub fn author(start: &[u8]) -> Option<Mailbox> {
+    match author::find(Header::parse(split(start).0).values("From")) {
+        Author::One { address, .. } => Mailbox::parse_international(&address).ok(),
+        Author::None | Author::Several => None,
+    }
+}
+
+/// True if a file begins with a mail header, also after the `From ` line of an mbox.
+pub fn is_mail(file: &[u8]) -> bool {
+    let mut fields = file
+        .split(|byte| *byte == b'\n')
+        .take_while(|line| !line.trim_ascii().is_empty() && !line.contains(&0));
+    fields.any(|line| line.get(..5).is_some_and(|name| name.eq_ignore_ascii_case(b"From:")))
+}
+
+/// What lists and digests show of a message.
+#[derive(Clone, Debug, Default)]
+pub struct Heading {
+    /// The address in From.
+    pub author: Option<Mailbox>,
+    /// The name before it.
+    pub name: String,
+    /// The subject.
+    pub subject: String,
+}
+
+impl Heading {
+    /// Reads it from a message's first piece.
+    pub fn of(start: &[u8]) -> Heading {
+        let fields = only(&Header::parse(split(start).0), &["From", "Subject"]);
+        let parsed = MessageParser::new().parse_headers(&fields);
+        let name = parsed.as_ref().and_then(|it| it.from()?.first()?.name());
+        let [name, subject] = [name, parsed.as_ref().and_then(|it| it.subject())]
+            .map(|it| one_line(it.unwrap_or_default(), LINE_CHARS_MAX));
+        Heading { author: author(start), name, subject }
+    }
+}
+
+/// The content of a message, as text only.
+#[derive(Clone, Debug, Default, Serialize, JsonSchema)]
+#[schemars(rename = "MessageText")]
+pub struct Reading {
+    /// The text. HTML is reduced to its words.
+    pub text: String,
+    /// The targets of the links in its HTML.
+    pub links: Vec<String>,
+    /// The names of its attachments.
+    pub attachments: Vec<String>,
+    /// True if the message goes on beyond what is shown.
+    pub is_cut: bool,
+    #[serde(skip)]
+    parts: usize,
+}
+
+impl Reading {
+    /// Reads the first [`READ_BYTES_MAX`] of a message.
+    pub fn of(message: &[u8]) -> Reading {
+        let mut reading = Reading { is_cut: message.len() > READ_BYTES_MAX, ..Reading::default() };
+        let all = reading.walk(&message[..message.len().min(READ_BYTES_MAX)], 0);
+        let chars = visible(all.trim()).filter(|c| *c != '\r');
+        let mut chars = chars.map(|c| if c != '\n' && c.is_whitespace() { ' ' } else { c });
+        for line in String::from_iter(chars.by_ref().take(TEXT_CHARS_MAX)).lines().map(str::trim_end) {
+            if !line.is_empty() || !reading.text.ends_with("\n\n") {
+                reading.text.extend([line, "\n"]);
+            }
+        }
+        reading.is_cut |= chars.next().is_some();
+        reading
+    }
+
+    /// Returns the text of an entity, and notes its links and attachments.
+    fn walk(&mut self, entity: &[u8], depth: usize) -> String {
+        self.parts += 1;
+        if depth > DEPTH_MAX || self.parts > ITEMS_MAX {
+            self.is_cut = true;
+            return String::new();
+        }
+        let (fields, body) = split(entity);
+        let fields = only(
+            &Header::parse(fields),
+            &["Content-Type", "Content-Disposition", "Content-Transfer-Encoding"],
+        );
+        let Some(parsed) = MessageParser::new().parse_headers(&fields) else { return String::new() };
+        let (kind, name) = (parsed.content_type(), parsed.attachment_name());
+        let (main, sub) = kind.map_or(("text", "plain"), |it| (it.ctype(), it.subtype().unwrap_or_default()));
+        match (main, kind.and_then(|it| it.attribute("boundary")), name) {
+            ("multipart", Some(boundary), _) => {
+                let texts = parts(body, boundary).into_iter().map(|part| self.walk(part, depth + 1));
+                let mut texts = Vec::from_iter(texts.filter(|text| !text.trim().is_empty()));
+                // Mail programs show the last alternative, which need not say what the first does.
+                if sub == "alternative" { texts.pop().unwrap_or_default() } else { texts.join("\n\n") }
+            }
+            ("text", _, None) => self.decode(&[&fields, body].concat()),
+            _ => {
+                self.attachments.push(one_line(name.unwrap_or(&format!("({main}/{sub})")), LINE_CHARS_MAX));
+                String::new()
+            }
+        }
+    }
+
+    fn decode(&mut self, part: &[u8]) -> String {
+        match MessageParser::new()
+            .parse(part)
+            .and_then(|parsed| parsed.parts.into_iter().next())
+            .map(|it| it.body)
+        {
+            Some(PartType::Text(text)) => text.into(),
+            Some(PartType::Html(html)) => {
+                self.add_links(&html);
+                html_to_text(&html)
+            }
+            _ => String::new(),
+        }
+    }
+
+    fn add_links(&mut self, html: &str) {
+        for (at, name) in html.to_ascii_lowercase().match_indices("href").take(10 * ITEMS_MAX) {
+            let Some(value) = html[at + name.len()..].trim_start().strip_prefix('=') else { continue };
+            let target = value.trim_start_matches([' ', '"', '\'']).chars().take(LINE_CHARS_MAX + 1);
+            let target = String::from_iter(target.take_while(|c| !c.is_whitespace() && !"\"'>".contains(*c)));
+            let target = one_line(&target.replace("&amp;", "&"), LINE_CHARS_MAX);
+            if !target.is_empty() && self.links.len() < ITEMS_MAX && !self.links.contains(&target) {
+                self.links.push(target);
+            }
+        }
+    }
+}
+
+/// Cuts a multipart body at its boundary (RFC 2046 §5.1.1). The last part may lack its end.
+fn parts<'a>(body: &'a [u8], boundary: &str) -> Vec<&'a [u8]> {
+    let (delimiter, mut parts, mut start) = (format!("--{boundary}"), Vec::new(), None);
+    for at in memmem::find_iter(body, &delimiter).filter(|at| *at == 0 || body[at - 1] == b'\n') {
+        let rest = &body[at + delimiter.len()..];
+        let line = &rest[..memchr::memchr(b'\n', rest).map_or(rest.len(), |end| end + 1)];
+        if matches!(line.trim_ascii(), b"" | b"--") && parts.len() <= ITEMS_MAX {
+            parts.extend(start.and_then(|start| body.get(start..at)));
+            start = line.trim_ascii().is_empty().then_some(at + delimiter.len() + line.len());
+        }
+    }
+    parts.extend(start.map(|start| &body[start..]));
+    parts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hostile_subject_is_one_short_line() {
+        let subject = |value: &str| Heading::of(format!("Subject: {value}\r\n\r\nx").as_bytes()).subject;
+        assert_eq!(subject("=?utf-8?q?a=0D=0Ab=E2=80=AEc=E2=80=A8=1B[2J?=\r\n\t<b>"), "a bc [2J <b>");
+        assert_eq!(subject("=?iso-8859-1?q?Gr=FC=DFe?="), "Grüße");
+        assert_eq!(subject(&"long ".repeat(2000)).chars().count(), LINE_CHARS_MAX);
+        assert_eq!(subject(&format!("a{}", "\u{301}".repeat(90))).chars().count(), 1 + MARKS_MAX);
+    }
+
+    #[test]
+    fn a_message_is_its_last_alternative_its_links_and_the_names_of_its_files() {
+        let message = "From: =?utf-8?q?Lab_=C3=96st?= <Desk@Lab.example>\nContent-Type: multipart/mixed; boundary=a\n\n\
+            --a\nContent-Type: multipart/alternative; boundary=ab\n\n--ab\n\nHarmless\n\
+            --ab\nContent-Type: text/html\nContent-Transfer-Encoding: quoted-printable\n\n\
+            <script>x()</script><p>Pay <A HREF=3D'https://x.example/?a&amp;b'>now</a>\n--ab--\n\
+            --a\nContent-Type: application/pdf; name=\"bill\u{202e}fdp.exe\"\n\nMZ\n--a--\n";
+        let message = message.replace('\n', "\r\n").into_bytes();
+        let (Reading { text, links, attachments, .. }, heading) =
+            (Reading::of(&message), Heading::of(&message));
+        assert_eq!(
+            [text, links.concat(), attachments.concat()],
+            ["Pay now\n", "https://x.example/?a&b", "billfdp.exe"]
+        );
+        assert_eq!([heading.name, heading.author.unwrap().to_string()], ["Lab Öst", "Desk@lab.example"]);
+    }
+
+    #[test]
+    fn nesting_has_a_bound() {
+        let level = |n| format!("Content-Type: multipart/mixed; boundary={n}\r\n\r\n--{n}\r\n");
+        assert!(Reading::of(String::from_iter((0..15_000).map(level)).as_bytes()).is_cut);
+        let enclosed = "Content-Type: message/rfc822\r\n\r\n".repeat(30_000);
+        assert_eq!(Reading::of(enclosed.as_bytes()).attachments, ["(message/rfc822)"]);
+    }
+}

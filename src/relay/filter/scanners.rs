@@ -1,0 +1,256 @@
+//! This node's scanners: their health, and one message's scans within one time limit.
+//!
+//! | a scanner | its part of the result |
+//! | --- | --- |
+//! | failed its last probe | away, without a try |
+//! | is silent for 15 s, talks nonsense, or takes no connection | away |
+//! | breaks off | tried once more |
+//! | breaks off twice, and passes a probe | the message is unscannable |
+//! | had less than its time, because the scan waited for a slot | none: the node is busy |
+//!
+//! Probes run only while some domain is filtered, so the scanners of a pass-through get no byte.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use futures_util::future::{BoxFuture, join_all};
+use holdfast_core::queue::Queue;
+use holdfast_core::queue::quarantine::options::Profile;
+use holdfast_core::text::short_duration;
+use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout, timeout_at};
+
+use super::judge::{Answer, Scans};
+use super::slots::Slots;
+use super::source::{ScanError, Source};
+use super::{clamd, encrypted, rspamd};
+use crate::clock;
+use crate::config::filter::{FilterSection, Scanner};
+use crate::config::network::Network;
+use crate::reloadable::Reloadable;
+use crate::sync::lock;
+
+/// Time for all scans of a message, the wait for a slot included.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(15);
+/// Longest wait for a slot after which a timeout is still the scanner's fault.
+const SHORT_WAIT: Duration = Duration::from_secs(1);
+/// Time for a probe. No less than a scan has, or load alone would make a scanner count as away.
+pub const PROBE_TIMEOUT: Duration = SCAN_TIMEOUT;
+/// Pause between the probes of a scanner that has failed, and of one that works.
+const PROBE_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(10)];
+/// Failed scans in a row from which a scanner is a problem, although it passes its probes.
+const FAILURES_SHOWN_FROM: u32 = 3;
+/// Age of the virus signatures from which they are a problem. New ones are published daily.
+pub const SIGNATURES_AGE_MAX_S: u64 = 3 * 86_400;
+
+/// What is known of a scanner. The field names are part of the peer protocol.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Health {
+    /// The reason why it failed its last probe.
+    pub why_down: Option<String>,
+    /// Scans of mail that have failed in a row.
+    pub failures: u32,
+    /// The reason for the last of them.
+    pub last_failure: Option<String>,
+    /// The time at which clamd's official signatures were published.
+    pub signatures_unix_s: Option<u64>,
+}
+
+impl Health {
+    /// Returns why mail gets no result from it.
+    pub fn fault(&self) -> Option<&str> {
+        self.why_down
+            .as_deref()
+            .or(self.last_failure.as_deref().filter(|_| self.failures >= FAILURES_SHOWN_FROM))
+    }
+
+    /// Returns what an operator must mend.
+    pub fn problem(&self, scanner: Scanner) -> Option<String> {
+        if let Some(why) = self.fault() {
+            return Some(format!(
+                "its scanner `{}` {why}; see `systemctl status {}`",
+                scanner.word(),
+                scanner.unit()
+            ));
+        }
+        let age_s = Some(clock::unix_s().saturating_sub(self.signatures_unix_s?))
+            .filter(|it| *it > SIGNATURES_AGE_MAX_S)?;
+        Some(format!(
+            "its virus signatures are {} old; see `systemctl status clamav-freshclam`",
+            short_duration(age_s)
+        ))
+    }
+}
+
+/// One message's order for scans.
+pub(crate) struct Order<'a> {
+    pub(crate) profile: Profile,
+    pub(crate) domain: &'a str,
+    pub(crate) client: Option<IpAddr>,
+    pub(crate) facts: rspamd::Facts,
+    pub(crate) source: &'a Source,
+}
+
+/// The scanners. They outlast a reload.
+#[derive(Default)]
+pub struct Scanners {
+    sockets: Reloadable<FilterSection>,
+    /// Those that a filtered domain needs, once they have been tried.
+    health: Mutex<BTreeMap<Scanner, Health>>,
+    slots: Slots,
+}
+
+impl Scanners {
+    /// Sets their sockets.
+    pub fn configure(&self, section: &FilterSection) {
+        self.sockets.set(section.clone());
+    }
+
+    /// Returns the section of the node file that is in effect.
+    pub fn section(&self) -> Arc<FilterSection> {
+        self.sockets.get()
+    }
+
+    /// Returns the health of the scanners in use.
+    pub fn health(&self) -> BTreeMap<Scanner, Health> {
+        lock(&self.health).clone()
+    }
+
+    fn needed(&self, profile: Profile) -> [Option<Scanner>; 2] {
+        let sockets = self.section();
+        [sockets.scorer(profile), sockets.socket(Scanner::Clamd).map(|_| Scanner::Clamd)]
+    }
+
+    fn is_down(&self, scanner: Scanner) -> bool {
+        lock(&self.health).get(&scanner).is_some_and(|health| health.why_down.is_some())
+    }
+
+    /// True if a scanner that `profile` needs is known to be down.
+    pub(crate) fn is_away(&self, profile: Profile) -> bool {
+        self.needed(profile).into_iter().flatten().any(|scanner| self.is_down(scanner))
+    }
+
+    /// Scans a message. Returns `None` if the node is too busy, or cannot read the message.
+    pub(crate) async fn scan(&self, order: Order<'_>) -> Option<Scans> {
+        let (began, network) = (clock::now(), order.client.map(|client| Network::around(client).cidr()));
+        let _slot = timeout(SCAN_TIMEOUT, self.slots.take(order.domain, network.as_deref())).await.ok()?;
+        let limit = (began + SCAN_TIMEOUT, clock::now() > began + SHORT_WAIT);
+        let mut detector = encrypted::Detector::default();
+        for part in order.source.parts() {
+            detector.update(&part.ok()?);
+            tokio::task::yield_now().await;
+        }
+        let ([scorer, antivirus], sockets) = (self.needed(order.profile), self.section());
+        let (Order { facts, source, .. }, sockets) = (&order, &*sockets);
+        let (spam, virus) = tokio::join!(
+            self.ask(scorer, sockets, limit, |socket| Box::pin(rspamd::scan(socket, facts, source))),
+            self.ask(antivirus, sockets, limit, |socket| Box::pin(clamd::scan(socket, source))),
+        );
+        Some(Scans { spam: spam?, virus: virus?, is_encrypted: detector.finish() })
+    }
+
+    async fn ask<'a, T>(
+        &self,
+        scanner: Option<Scanner>,
+        sockets: &'a FilterSection,
+        (deadline, has_waited): (Instant, bool),
+        scan: impl Fn(&'a Path) -> BoxFuture<'a, Result<T, ScanError>>,
+    ) -> Option<Answer<T>> {
+        let Some(scanner) = scanner else { return Some(Answer::NotAsked) };
+        let Some(socket) = sockets.socket(scanner).filter(|_| !self.is_down(scanner)) else {
+            return Some(Answer::Away);
+        };
+        let tries = async {
+            match scan(socket).await {
+                Err(ScanError::BrokeOff(_)) => {}
+                first => return first.map(Answer::Result),
+            }
+            match scan(socket).await {
+                Err(ScanError::BrokeOff(_)) => probe(scanner, socket).await.map(|_| Answer::Unscannable),
+                second => second.map(Answer::Result),
+            }
+        };
+        let result = match timeout_at(deadline.into(), tries).await {
+            Err(_) if has_waited => return None,
+            result => result.unwrap_or(Err(ScanError::Silent)),
+        };
+        let mut all = lock(&self.health);
+        let health = all.entry(scanner).or_default();
+        health.last_failure = match &result {
+            Ok(Answer::Unscannable) => Some("breaks off on mail".into()),
+            result => result.as_ref().err().map(ToString::to_string),
+        };
+        health.failures = health.last_failure.as_ref().map_or(0, |_| health.failures.saturating_add(1));
+        Some(result.unwrap_or(Answer::Away))
+    }
+
+    /// Probes the scanners that filtered domains need, for as long as the node runs.
+    pub async fn watch(self: Arc<Self>, queue: Arc<Mutex<Queue>>) {
+        join_all(Scanner::ALL.map(|scanner| self.watch_one(scanner, &queue))).await;
+    }
+
+    async fn watch_one(&self, scanner: Scanner, queue: &Mutex<Queue>) {
+        let mut due = clock::now();
+        loop {
+            sleep(PROBE_PAUSES[0]).await;
+            let is_well =
+                lock(&self.health).get(&scanner).is_some_and(|it| it.why_down.is_none() && it.failures == 0);
+            if is_well && clock::now() < due {
+                continue;
+            }
+            if !self.is_in_use(scanner, queue) {
+                lock(&self.health).remove(&scanner);
+                continue;
+            }
+            let result = match self.section().socket(scanner) {
+                Some(socket) => {
+                    timeout(PROBE_TIMEOUT, probe(scanner, socket)).await.unwrap_or(Err(ScanError::Silent))
+                }
+                None => Err(ScanError::Nonsense("is missing in [filter], although a domain is filtered")),
+            };
+            due = clock::after(PROBE_PAUSES[1]);
+            self.note_probe(scanner, result);
+        }
+    }
+
+    fn is_in_use(&self, scanner: Scanner, queue: &Mutex<Queue>) -> bool {
+        // A restricted customer gets `local`, whatever its domain says.
+        let needs = [Profile::Local, Profile::Full].map(|it| self.needed(it).contains(&Some(scanner)));
+        let stands_by = scanner == Scanner::Local && self.section().socket(scanner).is_some();
+        needs.contains(&true) && {
+            let queue = lock(queue);
+            let mut routes = queue.routes().values().filter_map(|entry| entry.route.as_ref());
+            routes.any(|route| route.filter && (stands_by || needs[route.filter_profile as usize]))
+        }
+    }
+
+    fn note_probe(&self, scanner: Scanner, result: Result<Option<u64>, ScanError>) {
+        let mut all = lock(&self.health);
+        let (health, scanner) = (all.entry(scanner).or_default(), scanner.word());
+        match (result, health.why_down.is_some()) {
+            (Ok(signatures_unix_s), true) => {
+                tracing::info!(scanner, "filter: a scanner works again");
+                *health = Health { signatures_unix_s, ..Health::default() };
+            }
+            (Ok(signatures_unix_s), false) => health.signatures_unix_s = signatures_unix_s,
+            (Err(why), was_down) => {
+                if !was_down {
+                    tracing::warn!(scanner, %why, "filter: a scanner is down");
+                }
+                health.why_down = Some(why.to_string());
+            }
+        }
+    }
+}
+
+/// Probes a scanner. Returns the time of clamd's signatures.
+async fn probe(scanner: Scanner, socket: &Path) -> Result<Option<u64>, ScanError> {
+    match scanner {
+        Scanner::Local | Scanner::Full => rspamd::probe(socket).await.map(|()| None),
+        Scanner::Clamd => clamd::probe(socket).await.map(|signatures| signatures.published_unix_s),
+    }
+}

@@ -1,0 +1,17 @@
+//! Pure. The records behind the filter and its quarantine. None holds any content of a message.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `place` | the keys of a domain's records, their quotas, and their removal |
+//! | `settings` | digests, users' rights and consent for a domain; a mailbox's exceptions |
+//! | `senders` | allowed and blocked senders |
+//! | `decision` | people's decisions and requests about quarantined mail |
+//! | `link` | the signed links in digests |
+//! | `digest` | how far each digest has come |
+
+pub mod decision;
+pub mod digest;
+pub mod link;
+pub mod place;
+pub mod senders;
+pub mod settings;

@@ -1,0 +1,233 @@
+//! Pure. The filter's settings that concern people: a domain's, and the exceptions of one mailbox.
+//!
+//! Those that decide about all of a domain's mail are part of its `DomainSettings`.
+
+use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::options::{QuarantineAt, RefuseAt};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::place::{self, segment};
+use crate::tenancy::customer::Customer;
+use crate::tenancy::error::{ServiceError, ServiceResult};
+use crate::tenancy::ids::CustomerId;
+use crate::tenancy::kind::Kind;
+use crate::tenancy::permission::{Permission, Permissions};
+use crate::tenancy::record::{Key, Prefix};
+use crate::tenancy::transaction::Transaction;
+use crate::tenancy::view::View;
+
+/// Most mailboxes with exceptions that one customer has.
+pub(super) const EXCEPTIONS_MAX: usize = 10_000;
+
+/// A mailbox user's right to recover mail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum RecoverRight {
+    /// None.
+    No,
+    /// The user can ask the quarantine managers.
+    Ask,
+    /// The user recovers mail.
+    Yes,
+}
+
+/// What a mailbox user may do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct UserRights {
+    /// Log in by a mailed link.
+    pub log_in: bool,
+    /// See sender and subject of quarantined mail, in digests too.
+    pub view: bool,
+    /// Read its text.
+    pub read: bool,
+    /// Recover and delete it.
+    pub recover: RecoverRight,
+    /// Allow and block senders.
+    pub senders: bool,
+    /// Set the mailbox's own thresholds.
+    pub thresholds: bool,
+}
+
+/// Some of a mailbox user's rights.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SomeRights {
+    /// Log in by a mailed link.
+    pub log_in: Option<bool>,
+    /// See sender and subject of quarantined mail, in digests too.
+    pub view: Option<bool>,
+    /// Read its text.
+    pub read: Option<bool>,
+    /// Recover and delete it.
+    pub recover: Option<RecoverRight>,
+    /// Allow and block senders.
+    pub senders: Option<bool>,
+    /// Set the mailbox's own thresholds.
+    pub thresholds: Option<bool>,
+}
+
+impl UserRights {
+    /// Returns these rights with those that `some` names.
+    pub fn with(self, some: SomeRights) -> UserRights {
+        UserRights {
+            log_in: some.log_in.unwrap_or(self.log_in),
+            view: some.view.unwrap_or(self.view),
+            read: some.read.unwrap_or(self.read),
+            recover: some.recover.unwrap_or(self.recover),
+            senders: some.senders.unwrap_or(self.senders),
+            thresholds: some.thresholds.unwrap_or(self.thresholds),
+        }
+    }
+
+    /// Reads the rights of a mailbox. `log_in` is its domain's `mailbox_login`.
+    pub fn of(view: &View<'_>, holder: &Holder, log_in: bool, mailbox: &str) -> ServiceResult<UserRights> {
+        Ok(DomainFilter::load(view, holder)?
+            .rights(log_in)
+            .with(Exceptions::load(view, holder, mailbox)?.rights))
+    }
+
+    /// Takes from `permissions` what these rights do not grant.
+    pub fn narrow(self, permissions: &mut Permissions) {
+        permissions.retain(|permission| match permission {
+            Permission::QuarantineView => self.view,
+            Permission::QuarantineRead => self.view && self.read,
+            Permission::QuarantineRecover => self.view && self.recover != RecoverRight::No,
+            Permission::SendersChange => self.senders,
+            Permission::MailboxFilterChange => self.thresholds,
+            _ => true,
+        });
+    }
+}
+
+/// A domain's digests, its users' rights, and its consent to reports.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DomainFilter {
+    /// The hours at which digests are sent, in rising order.
+    pub digest_hours: Vec<u8>,
+    /// The name of their time zone.
+    pub digest_zone: String,
+    /// True if reported mail may be kept for improving the rules.
+    pub share_reports: bool,
+    users: SomeRights,
+}
+
+impl Default for DomainFilter {
+    fn default() -> DomainFilter {
+        DomainFilter {
+            digest_hours: vec![8],
+            digest_zone: "UTC".into(),
+            share_reports: false,
+            users: SomeRights::default(),
+        }
+    }
+}
+
+impl DomainFilter {
+    /// Returns the key.
+    pub fn key(holder: &Holder) -> Key<DomainFilter> {
+        place::prefix(Kind::Filter, holder).key(&segment(None))
+    }
+
+    /// Reads it.
+    pub fn load(view: &View<'_>, holder: &Holder) -> ServiceResult<DomainFilter> {
+        Ok(view.get(&Self::key(holder))?.unwrap_or_default())
+    }
+
+    /// Returns the rights of a mailbox without exceptions. The domain's claim holds `log_in`.
+    pub fn rights(&self, log_in: bool) -> UserRights {
+        UserRights {
+            log_in,
+            view: true,
+            read: true,
+            recover: RecoverRight::Yes,
+            senders: true,
+            thresholds: true,
+        }
+        .with(self.users)
+    }
+
+    /// Sets those rights, except `log_in`.
+    pub fn set_rights(&mut self, rights: UserRights) {
+        let [view, read, senders, thresholds] =
+            [rights.view, rights.read, rights.senders, rights.thresholds].map(Some);
+        self.users =
+            SomeRights { log_in: None, view, read, recover: Some(rights.recover), senders, thresholds };
+    }
+
+    /// True if the holder's reported mail may lie in a corpus now.
+    pub fn consents(view: &View<'_>, holder: &Holder) -> ServiceResult<bool> {
+        let Some(customer) = CustomerId::parse(&holder.customer) else { return Ok(false) };
+        let is_open = Customer::find(view, &customer, false)?.is_some();
+        Ok(is_open && place::is_owned(view, holder)? && Self::load(view, holder)?.share_reports)
+    }
+}
+
+/// The settings in which a mailbox differs from its domain. Null stands for the domain's.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "MailboxFilter")]
+pub struct Exceptions {
+    /// What its user may do.
+    #[serde(default)]
+    pub rights: SomeRights,
+    /// The score from which its mail is quarantined.
+    pub quarantine_at: Option<QuarantineAt>,
+    /// The score from which its mail is refused.
+    pub refuse_at: Option<RefuseAt>,
+    /// The hours of its digests, from 0 to 23, in the domain's zone. Empty for no digests.
+    pub digest_hours: Option<Vec<u8>>,
+}
+
+/// A mailbox that has exceptions.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct MailboxWithExceptions {
+    /// The part of its address before the @.
+    pub name: String,
+    /// The exceptions.
+    pub filter: Exceptions,
+}
+
+impl Exceptions {
+    /// Returns the list of a domain's mailboxes that have any.
+    pub fn prefix(holder: &Holder) -> Prefix<MailboxWithExceptions> {
+        place::prefix(Kind::Mailbox, holder)
+    }
+
+    /// Reads those of a mailbox.
+    pub fn load(view: &View<'_>, holder: &Holder, mailbox: &str) -> ServiceResult<Exceptions> {
+        Ok(view
+            .get(&Self::prefix(holder).key(&segment(Some(mailbox))))?
+            .map(|it| it.filter)
+            .unwrap_or_default())
+    }
+
+    /// Writes them, or deletes the record if there are none.
+    pub fn save(&self, tx: &mut Transaction<'_>, holder: &Holder, mailbox: &str) -> ServiceResult<()> {
+        let key = Self::prefix(holder).key(&segment(Some(mailbox)));
+        if *self == Exceptions::default() {
+            tx.delete(&key);
+            return Ok(());
+        }
+        let more = usize::from(tx.get(&key)?.is_none());
+        place::check_quota(
+            tx,
+            Kind::Mailbox,
+            holder,
+            (more, EXCEPTIONS_MAX),
+            "mailboxes with their own settings",
+        )?;
+        tx.put(&key, &MailboxWithExceptions { name: mailbox.into(), filter: self.clone() })
+    }
+}
+
+/// Checks and sorts the hours of digests.
+pub fn digest_hours(hours: &[u8]) -> ServiceResult<Vec<u8>> {
+    match hours.iter().all(|hour| *hour < 24) {
+        true => Ok((0..24).filter(|hour| hours.contains(hour)).collect()),
+        false => {
+            Err(ServiceError::invalid("digest_hours", "Enter whole hours from 0 to 23, such as 8, 12, 16."))
+        }
+    }
+}

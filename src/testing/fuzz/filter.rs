@@ -1,0 +1,49 @@
+//! The fuzz targets for the filter: strangers' messages, and the scanners' answers about them.
+
+use holdfast_relay::filter::encrypted::Detector;
+use holdfast_relay::filter::reading::{Heading, Reading};
+use holdfast_relay::filter::{clamd, rspamd};
+
+/// Whatever a message has, people get short lines of visible text. Its pieces do not change the result.
+pub(super) fn filtered_mail(input: &[u8]) -> u64 {
+    let [whole, in_pieces] = [input.len().max(1), 3].map(|size| {
+        let mut detector = Detector::default();
+        input.chunks(size).for_each(|piece| detector.update(piece));
+        detector.finish()
+    });
+    assert_eq!(whole, in_pieces);
+    let (heading, reading) = (Heading::of(input), Reading::of(input));
+    let is_hostile =
+        |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    for line in
+        [&heading.name, &heading.subject].into_iter().chain(&reading.links).chain(&reading.attachments)
+    {
+        assert!(line.chars().count() <= 200 && !line.contains(is_hostile), "{line:?}");
+    }
+    assert!(!reading.text.replace('\n', "").contains(is_hostile));
+    let sizes = [
+        heading.name.len() / 8,
+        heading.subject.len() / 8,
+        reading.text.len() / 16,
+        reading.links.len(),
+        reading.attachments.len(),
+    ];
+    sizes.iter().fold(u64::from(whole), |all, size| all * 4 + (*size).min(3) as u64)
+}
+
+/// Only clamd's exact word counts as clean, and no name can break a reply or a log line.
+pub(super) fn scanner_answers(input: &[u8]) -> u64 {
+    let finding = clamd::parse(&String::from_utf8_lossy(input));
+    assert_eq!(finding == Ok(clamd::Finding::Clean), input == b"stream: OK");
+    let mut names =
+        Vec::from_iter(rspamd::parse(input).unwrap_or_default().rules.into_iter().map(|rule| rule.name));
+    if let Ok(clamd::Finding::Virus(name)) = &finding {
+        names.push(name.clone());
+    }
+    assert!(
+        names
+            .iter()
+            .all(|name| name.len() <= 48 && name.bytes().all(|it| it.is_ascii_graphic() && it != b','))
+    );
+    2 * names.concat().len() as u64 + u64::from(finding.is_ok())
+}

@@ -1,0 +1,132 @@
+//! Judged mail with mixed recipients, and the people who decide about it some seconds later.
+//!
+//! A recipient's name tells its fate. The ledger lists only those who must get the message.
+
+use std::sync::{Arc, Mutex};
+
+use holdfast_cluster::{Bytes, Cluster, LogIndex};
+use holdfast_control::operations::records::{RecordChange, RecordWrite, commit};
+use holdfast_core::queue::Queue;
+use holdfast_core::queue::message::{Envelope, Extensions, Recipient, RecipientState};
+use holdfast_core::queue::quarantine::{Class, Holder, Judged, Judgement, Position, QuarantineAct};
+use holdfast_core::smtp::address::{Mailbox, ReversePath};
+use holdfast_relay::clock;
+use holdfast_relay::deliver::engine::DeliveryEngine;
+use holdfast_relay::receive::intake::{AcceptOutcome, Intake};
+use holdfast_relay::sync::lock;
+use holdfast_relay::tenancy::Timestamp;
+use holdfast_relay::tenancy::filter::decision::Decision;
+use tokio::time::sleep;
+
+use super::chance::Chance;
+use super::mail::{Ledger, Told, is_long, octets_of};
+use super::sites::DOMAINS;
+
+/// The recipients of a message. Nobody decides about `forgotten`.
+const MIXES: [&[&str]; 6] = [
+    &["wanted"],
+    &["junk"],
+    &["clean", "wanted"],
+    &["junk", "clean"],
+    &["wanted", "junk", "clean"],
+    &["wanted", "forgotten"],
+];
+
+fn holder() -> Holder {
+    Holder { customer: String::new(), domain: DOMAINS[1].into() }
+}
+
+fn address(name: &str) -> String {
+    format!("{name}@{}", DOMAINS[1])
+}
+
+fn envelope(number: u64, names: &[&str]) -> Envelope {
+    let (mut judgement, mut recipients) =
+        (Judgement { holder: holder(), ..Judgement::default() }, Vec::new());
+    for name in names {
+        let (class, state) = if *name == "clean" {
+            (Class::Clean, RecipientState::Pending)
+        } else {
+            (Class::Spam, RecipientState::Quarantined)
+        };
+        judgement.recipients.push(Judged { class, mailbox: name.to_string(), recovered_after_ms: None });
+        recipients
+            .push(Recipient { state, ..Recipient::new(Mailbox::parse(&address(name)).unwrap(), false) });
+    }
+    let mut extensions = Extensions::default();
+    extensions.tagged.judgement = Some(judgement.into());
+    let sender = ReversePath(Mailbox::parse(&format!("s{number}@senders.test")).ok());
+    Envelope {
+        sender,
+        recipients,
+        eight_bit: false,
+        arrival_unix_s: clock::unix_s(),
+        confidential: false,
+        extensions,
+    }
+}
+
+async fn accept(intake: &Intake, ledger: &Mutex<Ledger>, names: &[&str]) {
+    let due = names.iter().filter(|name| matches!(**name, "clean" | "wanted")).map(|name| address(name));
+    let number = lock(ledger).send(&Vec::from_iter(due));
+    if is_long(number) {
+        return lock(ledger).answered(number, Told::Refused);
+    }
+    lock(ledger).undecided.insert((number, address("wanted")));
+    let told = match intake.accept_whole(envelope(number, names), Bytes::from(octets_of(number))).await {
+        AcceptOutcome::Accepted(..) => Told::Accepted,
+        AcceptOutcome::Unknown => Told::Nothing,
+        _ => Told::Refused,
+    };
+    lock(ledger).answered(number, told);
+}
+
+/// Decides about one in `odds` of the items that have no decision yet.
+fn decide(queue: &Queue, ledger: &Mutex<Ledger>, chance: &mut Chance, odds: u64) -> RecordChange {
+    let mut change = RecordChange::default();
+    for (mailbox, act) in [("wanted", QuarantineAct::Recover), ("junk", QuarantineAct::Discard)] {
+        let items = queue
+            .newest_quarantined(&[holder()], Some(mailbox), Position::NEWEST, 1000)
+            .into_iter()
+            .map(|it| it.position.item);
+        for item in items.filter(|it| chance.below(odds) == 0 && !Decision::exists(queue, "", *it)).take(20) {
+            let Some(row) = queue.quarantined_row(item) else { continue };
+            let number = row.envelope.sender.0.as_ref().unwrap().local()[1..].parse().unwrap();
+            lock(ledger).undecided.remove(&(number, address(mailbox)));
+            let decision = Decision {
+                act,
+                by: "a user".into(),
+                at: Timestamp(0),
+                domain: holder().domain,
+                mailbox: mailbox.into(),
+            };
+            let key = Decision::key("", item).as_str().to_string();
+            change.seen.push((key.clone(), LogIndex(0)));
+            change.writes.push(RecordWrite { key, value: serde_json::to_vec(&decision).ok(), ttl_ms: None });
+        }
+    }
+    change
+}
+
+/// Runs one node's filter and people, who are idle unless [`Ledger::judges_mail`] is set.
+pub(super) async fn run(
+    cluster: Cluster,
+    (intake, delivery): (Arc<Intake>, Arc<DeliveryEngine>),
+    ledger: Arc<Mutex<Ledger>>,
+) {
+    let mut chance = Chance(cluster.id() << 40 | cluster.starts());
+    loop {
+        sleep(chance.ms(200, 1000)).await;
+        let Ledger { judges_mail, forgets_mail, is_over, .. } = *lock(&ledger);
+        if !judges_mail || !intake.is_current() || intake.queue().routes().is_empty() {
+            continue;
+        }
+        if !is_over {
+            accept(&intake, &ledger, MIXES[chance.below(5 + u64::from(forgets_mail)) as usize]).await;
+        }
+        let change = decide(&intake.queue(), &ledger, &mut chance, if is_over { 1 } else { 50 });
+        if !change.writes.is_empty() {
+            drop(commit(&cluster, &intake, &delivery, change).await);
+        }
+    }
+}
