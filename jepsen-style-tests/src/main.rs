@@ -47,6 +47,10 @@ enum Command {
     Compare(bench::compare::Options),
     /// Measure the checks of senders, and signing beside Postfix with OpenDKIM; needs root
     Authentication(bench::authentication::Options),
+    /// Measure the filter beside Postfix with the same rspamd, and a flood; needs root
+    Filter(bench::filter::Options),
+    /// Fill a quarantine, and measure what its size costs
+    Quarantine(bench::quarantine::Options),
     /// Fill a queue step by step, and measure at each step what its length costs
     Scale(bench::scale::Options),
     /// Measure a fleet of nine nodes against its targets; needs namespaces and tap devices
@@ -169,11 +173,24 @@ fn main() -> ExitCode {
             one(&options, workload, &nemeses, &dir).report()
         }
         Command::Soak(soak) => soak.until_broken(),
-        Command::Compare(_) | Command::Authentication(_) | Command::Scale(_) if !build() => {
+        Command::Compare(_)
+        | Command::Authentication(_)
+        | Command::Filter(_)
+        | Command::Quarantine(_)
+        | Command::Scale(_)
+            if !build() =>
+        {
             usage("the program could not be built")
         }
         Command::Compare(options) => {
             bench::compare::run(&options).map_or_else(|why| usage(&why), |()| ExitCode::SUCCESS)
+        }
+        Command::Filter(options) => {
+            bench::filter::run(&options).map_or_else(|why| usage(&why), |()| ExitCode::SUCCESS)
+        }
+        Command::Quarantine(options) => {
+            bench::quarantine::run(&options);
+            ExitCode::SUCCESS
         }
         Command::Authentication(options) => {
             bench::authentication::run(&options).map_or_else(|why| usage(&why), |()| ExitCode::SUCCESS)

@@ -1,24 +1,18 @@
 //! Measures by turns what checking and signing cost. Every relayed message must show their result.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::meter::{cpu_seconds, figure, hardware, median};
+use super::turns::{Case, SENDER, at_mx, plain_cluster, take_turns, with_default_storage};
+use crate::panel::Panel;
 use crate::panel::smarthost::{Submitter, letter};
-use crate::panel::{PATIENCE, Panel};
 use crate::peers::milter::Milter;
 use crate::peers::postfix::Postfix;
-use crate::run::customer::Customer;
-use crate::run::nodes::{Nodes, binary};
+use crate::run::nodes::binary;
 use crate::run::sender::Client;
-use crate::tools::{free_port, programs, wait_for};
-
-const CONNECTIONS: u64 = 48;
-const SENDER: &str = "ann@acme.example";
+use crate::tools::{free_port, programs};
 
 /// The options of `authentication`.
 #[derive(clap::Args)]
@@ -32,67 +26,6 @@ pub struct Options {
     /// Messages of 4 KiB on each connection in a turn; a quarter of that if they get signed
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u64).range(4..=1000))]
     messages: u64,
-}
-
-/// One system under one load.
-#[derive(Clone, Copy)]
-struct Case<'a> {
-    title: &'static str,
-    /// Opens a connection to the node with this id.
-    connect: &'a dyn Fn(u64) -> Submitter,
-    nodes: Option<&'a Nodes>,
-    message: &'a str,
-    count: u64,
-    /// Text that each relayed message must contain.
-    proof: &'static str,
-}
-
-impl Case<'_> {
-    /// Returns the messages in a second, and the nodes' microseconds of CPU for one.
-    fn turn(self, sink: &Customer) -> [f64; 2] {
-        let Case { message, count, .. } = self;
-        let pids = Vec::from_iter((1..=3).filter_map(|id| self.nodes?.pid(id)));
-        let clients = Vec::from_iter((0..CONNECTIONS).map(|n| (self.connect)(1 + n % 3)));
-        let (began, cpu, all) = (Instant::now(), cpu_seconds(&pids), (count * CONNECTIONS) as usize);
-        std::thread::scope(|scope| {
-            for mut client in clients {
-                scope.spawn(move || {
-                    (0..count)
-                        .for_each(|_| drop(client.send(SENDER, "bob@test.example", message).expect("a 250")))
-                });
-            }
-        });
-        wait_for("the deliveries", PATIENCE, || sink.count() >= all);
-        // Erasing and indexing count too.
-        std::thread::sleep(Duration::from_secs(2));
-        let (cpu, taken) = (self.nodes.map_or(f64::NAN, |_| cpu_seconds(&pids) - cpu), sink.drain());
-        assert!(
-            taken.iter().all(|(_, it)| String::from_utf8_lossy(&it.octets).contains(self.proof)),
-            "{}",
-            self.title
-        );
-        [all as f64 / (taken[all - 1].0 - began).as_secs_f64(), cpu * 1e6 / all as f64]
-    }
-}
-
-fn at_mx(nodes: &Nodes, id: u64) -> Submitter {
-    Submitter(Client::connect(id, &nodes.smtp(id)).expect("a running node"))
-}
-
-fn with_default_storage(_: u64, text: String) -> String {
-    text.replace(
-        "young_horizon = \"500ms\"\nsegment_bytes = \"8MiB\"\nreserve_bytes = \"16MiB\"",
-        "reserve_bytes = \"256MiB\"",
-    )
-}
-
-fn plain_cluster(program: PathBuf, sink: &Customer) -> Nodes {
-    let mut nodes = Nodes::prepare(with_default_storage);
-    nodes.use_program(program);
-    (1..=3).for_each(|id| nodes.start(id));
-    nodes.wait_healthy();
-    nodes.route("test.example", sink.address());
-    nodes
 }
 
 fn signing_postfix(dir: &Path, sink_port: u16) -> Option<(Postfix, Milter)> {
@@ -173,18 +106,6 @@ pub fn run(options: &Options) -> Result<(), String> {
             ..signing
         },
     ];
-    let mut turns = BTreeMap::<_, Vec<_>>::new();
-    for case in (0..=options.runs).flat_map(|_| &cases[usize::from(earlier.is_none())..]) {
-        let figures = case.turn(sink);
-        eprintln!("{}: {}", case.title, figures.map(figure).join(" "));
-        turns.entry(case.title).or_default().push(figures);
-    }
-    println!("| | Messages/s | CPU µs for one |\n| --- | --- | --- |");
-    for (title, turns) in turns {
-        let medians =
-            [0, 1].map(|column| figure(median(&Vec::from_iter(turns[1..].iter().map(|it| it[column])))));
-        println!("| {title} | {} |", medians.join(" | "));
-    }
-    println!("\nMedians of {} turns on {}, which all processes share.", options.runs, hardware());
+    take_turns(&cases[usize::from(earlier.is_none())..], options.runs, sink);
     Ok(())
 }

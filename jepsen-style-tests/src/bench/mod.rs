@@ -3,8 +3,8 @@
 //! | file | content |
 //! | --- | --- |
 //! | `compare`, `plot` | Holdfast beside other systems, by turns |
-//! | `authentication` | the cost of checking and of signing |
-//! | `scale` | the cost of a long queue |
+//! | `authentication`, `filter`, `turns` | the cost of checking and signing; of scanning; their method |
+//! | `scale`, `quarantine` | the cost of a long queue; of a full quarantine |
 //! | `cluster`, `load` | three nodes in a given directory; the load generator |
 //! | `stores` | NATS and etcd, with their clients |
 //! | `disk`, `meter` | a file system with a journal; processor time, memory and medians |
@@ -13,8 +13,11 @@ pub mod authentication;
 mod cluster;
 pub mod compare;
 mod disk;
+pub mod filter;
 pub(crate) mod load;
 mod meter;
 mod plot;
+pub mod quarantine;
 pub mod scale;
 mod stores;
+mod turns;

@@ -4,8 +4,10 @@ use std::net::SocketAddr;
 use std::sync::OnceLock;
 
 use super::cluster::{PEOPLE, Panel};
+use super::filter::{STAND_IN, section};
 use super::http::{Endpoint, ORIGIN};
 use super::smarthost;
+use crate::peers::odd_scanner::OddScanner;
 use crate::peers::zone_server::ZoneServer;
 use crate::run::customer::Customer;
 use crate::run::nodes::Nodes;
@@ -23,6 +25,15 @@ impl Panel {
     pub fn start_archived_smarthost(nodes: Nodes, dns: ZoneServer) -> Panel {
         secret(&nodes.dir().join(smarthost::KEY_FILE), smarthost::WRAPPING_KEY);
         Panel::start_archived_with(nodes, dns, smarthost::node_file)
+    }
+
+    /// As [`Panel::start_archived_smarthost`], with a stand-in for rspamd.
+    pub fn start_archived_filter(nodes: Nodes, dns: ZoneServer) -> Panel {
+        secret(&nodes.dir().join(smarthost::KEY_FILE), smarthost::WRAPPING_KEY);
+        OddScanner::start(&nodes.dir().join(STAND_IN), None);
+        Panel::start_archived_with(nodes, dns, |text| {
+            smarthost::node_file(text) + &section(STAND_IN.as_ref(), "".as_ref())
+        })
     }
 
     fn start_archived_with(mut nodes: Nodes, dns: ZoneServer, edit: fn(&str) -> String) -> Panel {

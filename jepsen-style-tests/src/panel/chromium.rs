@@ -67,6 +67,9 @@ fn answer(panel: &mut Panel, words: &[&str]) -> Value {
         ["publish", name, kind, ref values @ ..] => panel.dns.set(name, kind, values),
         ["kill", node] => panel.nodes.kill(id(node)),
         ["read mail", address] => return json!(panel.wait_mail(address, 0).body),
+        ["read mail", address, index] => {
+            return json!(panel.wait_mail(address, index.parse().expect("a number")).body);
+        }
         ["send mail", node, address] => {
             let mut client =
                 Client::connect(id(node), &panel.nodes.smtp(id(node))).expect("the node listens");

@@ -18,6 +18,7 @@ mod archived;
 mod browser;
 mod chromium;
 mod cluster;
+pub mod filter;
 mod form;
 pub mod html;
 mod http;

@@ -169,8 +169,8 @@ impl Submitter {
     }
 
     fn send_once(&mut self, sender: &str, to: &str, message: &str) -> Result<String, String> {
-        let envelope =
-            ["RSET\r\n".into(), format!("MAIL FROM:<{sender}>\r\n"), format!("RCPT TO:<{to}>\r\n")];
+        let mut envelope = vec!["RSET\r\n".into(), format!("MAIL FROM:<{sender}>\r\n")];
+        envelope.extend(to.split(", ").map(|to| format!("RCPT TO:<{to}>\r\n")));
         let data = match self.0.chunk.map(|bytes| message.split_at(bytes.min(message.len()))) {
             Some((first, last)) => {
                 [format!("BDAT {}\r\n{first}", first.len()), format!("BDAT {} LAST\r\n{last}", last.len())]

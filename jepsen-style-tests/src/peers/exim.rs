@@ -28,7 +28,7 @@ impl Exim {
             let at = dir.display();
             format!(
                 "begin routers\n\
-                 out:\n  driver = manualroute\n  domains = via.example\n  route_list = * {host}::{relay_port}\n  self = send\n  transport = out\n\
+                 out:\n  driver = manualroute\n  domains = via.example : *.via.example\n  route_list = * {host}::{relay_port}\n  self = send\n  transport = out\n\
                  here:\n  driver = accept\n  domains = test.example\n  transport = here\n\
                  begin transports\n\
                  out:\n  driver = smtp\n  hosts_try_chunking = *\n  hosts_avoid_tls = *\n\

@@ -35,6 +35,8 @@ read  | "config_export" |
 read  | "peer_view" |
 read  | "route_survey" |
 read  | "dkim_show" |
+read  | "quarantine","work":"list","selection":{"ids":[]} |
+queue | "quarantine","work":{"act":"discard"},"selection":{"ids":[],"to":"r@a.example"} | quarantine discard --to *@a.example
 read  | "sending","action":"list" |
 read  | "sending","action":"limits","customer":"a.example","update":{} |
 read  | "node","action":"settings" |

@@ -9,6 +9,7 @@ mod drain;
 mod drills;
 mod file_modes;
 mod file_systems;
+mod filter;
 mod fleet;
 mod front_door;
 mod hostile_clients;

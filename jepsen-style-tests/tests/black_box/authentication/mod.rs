@@ -26,14 +26,14 @@ else:
 ";
 
 /// dkimpy, as signer and judge.
-struct Dkimpy(PathBuf);
+pub(crate) struct Dkimpy(PathBuf);
 
 impl Dkimpy {
-    fn find() -> Option<Dkimpy> {
+    pub(crate) fn find() -> Option<Dkimpy> {
         unpacked("dkimpy", "HOLDFAST_PYTHON", "python/bin/python").map(Dkimpy)
     }
 
-    fn run(&self, arguments: [&str; 3], message: &[u8]) -> Vec<u8> {
+    pub(crate) fn run(&self, arguments: [&str; 3], message: &[u8]) -> Vec<u8> {
         let mut command = Command::new(&self.0);
         let command = command.args(["-c", DKIMPY]).args(arguments).stdin(Stdio::piped());
         let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
@@ -44,13 +44,13 @@ impl Dkimpy {
     }
 
     /// True if the first signature of `message` verifies with the TXT record `value` at `name`.
-    fn accepts(&self, (name, value): &(String, String), message: &[u8]) -> bool {
+    pub(crate) fn accepts(&self, (name, value): &(String, String), message: &[u8]) -> bool {
         self.run(["verify", name, value], message) == b"True\n"
     }
 }
 
 /// Makes a stranger's DKIM key. Returns its file and the text of its record.
-fn new_key(panel: &Panel) -> Option<(String, String)> {
+pub(crate) fn new_key(panel: &Panel) -> Option<(String, String)> {
     let script = format!(
         "{0} genrsa -traditional -out dkim.key 2048 && {0} rsa -in dkim.key -pubout -outform DER | {0} base64 -A",
         program("openssl")?.display()
@@ -81,14 +81,14 @@ fn send(panel: &Panel, from: &str, to: &str, message: &[u8], chunked: bool) -> u
 }
 
 /// Waits for the only mail to the local part `to`, and returns it.
-fn arrived(panel: &Panel, to: &str) -> String {
+pub(crate) fn arrived(panel: &Panel, to: &str) -> String {
     let find = || panel.server.taken().into_iter().find(|taken| taken.recipient == to);
     wait_for(&format!("mail to {to}"), PATIENCE, || find().is_some());
     String::from_utf8(find().unwrap().octets).unwrap()
 }
 
 /// Runs a command, and returns all that it printed.
-fn said(panel: &Panel, words: &str) -> String {
+pub(crate) fn said(panel: &Panel, words: &str) -> String {
     let output = panel.nodes.ask(&Vec::from_iter(words.split(' ')));
     String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
 }

@@ -124,9 +124,13 @@ fn first_day(generator: &str) {
     if !network::is_own() {
         return;
     }
-    let mut panel = Panel::start_smarthost();
+    let mut panel = Panel::start_with_every_feature(&|_, text| text);
     let sender = panel.customer("Acme", "acme.example");
-    let ids = panel.furnish_sending(&sender).into_iter().chain([("customer", sender.id)]);
+    let ids = panel
+        .furnish_sending(&sender)
+        .into_iter()
+        .chain(panel.furnish_filter(&sender))
+        .chain([("customer", sender.id)]);
     let setup = json!({
         "sender": serde_json::Value::from_iter(ids),
         "generator": generator,

@@ -5,6 +5,7 @@ use std::process::{Child, Command};
 
 use jepsen_style_tests::machines::network;
 use jepsen_style_tests::panel::PATIENCE;
+use jepsen_style_tests::peers::scanners::program_folder;
 use jepsen_style_tests::run::nodes::binary;
 use jepsen_style_tests::tools::{program, signal, wait_for};
 use serde_json::Value;
@@ -37,6 +38,8 @@ fn the_demo_leaves_a_panel_to_click_through_until_ctrl_c() {
     let (log, jar) = (dir.path().join("output"), dir.path().join("cookies"));
     let (file, mut command) = (std::fs::File::create(&log).unwrap(), Command::new(binary()));
     command.args(["demo", "--messages", "30", "--keep-running", "--json"]).env("TMPDIR", dir.path());
+    let Some(scanners) = program_folder() else { return };
+    command.env("PATH", format!("{}:{}", scanners.display(), std::env::var("PATH").unwrap()));
     let mut demo =
         Demo(command.stdout(file.try_clone().unwrap()).stderr(file).process_group(0).spawn().unwrap());
     let printed = || std::fs::read_to_string(&log).unwrap();
@@ -88,7 +91,24 @@ fn the_demo_leaves_a_panel_to_click_through_until_ctrl_c() {
         assert!(!open("/").contains("Example Clinic"));
     }
     post("/login/link", "/login/link", "&address=office@clinic.example");
-    wait_for("the mailed link", PATIENCE, || printed().contains("mail to <office@clinic.example>: https://"));
+    assert!(tour["quarantined"] == 6 && tour["missing_scanners"][0].is_null(), "{tour}");
+    let mailed = |part: &str| {
+        let find = || {
+            printed().lines().find_map(|line| {
+                Some(
+                    line.strip_prefix("mail to <office@clinic.example>: https://")?
+                        .split_once(part)?
+                        .1
+                        .to_string(),
+                )
+            })
+        };
+        wait_for("a mailed link", PATIENCE, || find().is_some());
+        format!("{part}{}", find().unwrap())
+    };
+    mailed("/link/");
+    post(&mailed("/q/"), &mailed("/q/"), "&act=deliver");
+    wait_for("the recovered mail", PATIENCE, || printed().contains("delivered from the quarantine"));
 
     assert!(demo.signal("INT"));
     wait_for("the demo's end", PATIENCE, || demo.0.try_wait().unwrap().is_some());

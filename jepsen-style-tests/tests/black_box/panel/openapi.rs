@@ -33,12 +33,17 @@ fn schemathesis_gets_no_answer_that_the_description_lacks() {
     if !network::is_own() {
         return;
     }
-    let panel = Panel::start_smarthost();
+    let panel = Panel::start_with_every_feature(&|_, text| text);
     let customers = ["examples.example", "generated.example"].map(|domain| {
         let tenant = panel.customer("Acme", domain);
-        panel.administrator(&tenant);
-        let ids = panel.furnish_sending(&tenant);
-        Value::from_iter(ids.into_iter().chain([("customer", tenant.id), ("domain", domain.into())]))
+        let ids = panel.furnish_filter(&tenant);
+        let administrator = panel.key(&panel.administrator(&tenant), &[]);
+        administrator
+            .patch(&format!("{}/filter", tenant.domain_path), json!({ "share_reports": true }))
+            .assert_ok();
+        let spare = ["recover", "delete"].map(|act| (act, panel.quarantine(&format!("info@{domain}"), act)));
+        let ids = ids.into_iter().chain(spare).chain(panel.furnish_sending(&tenant));
+        Value::from_iter(ids.chain([("customer", tenant.id), ("domain", domain.into())]))
     });
     let setup = json!({
         "url": format!("https://{}", panel.endpoint.address(panel.nodes.wait_leader())),

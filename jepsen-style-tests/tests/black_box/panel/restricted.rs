@@ -68,7 +68,7 @@ fn in_both(worlds: &[World; 2], crawl: &(dyn Fn(&World) -> Crawler + Sync)) -> [
 
 impl World {
     fn start() -> World {
-        let mut panel = Panel::start_smarthost();
+        let mut panel = Panel::start_with_every_feature(&|_, text| text);
         panel.nodes.stop(1);
         panel.nodes.set_log_filter("holdfast=info,holdfast::customers=debug");
         panel.nodes.start(1);
@@ -103,7 +103,7 @@ impl World {
         assert!(client.transact("report", &[to], &message("report", 2000)).id.is_some(), "{to}");
     }
 
-    /// Adds people, a key, a list, a suspended sender, and mail that was delivered, bounced or still waits.
+    /// Adds people, a key, a list, a suspended sender, and mail that was delivered, bounced, quarantined or still waits.
     fn add_restricted_customer(&self) -> Target {
         let panel = &self.panel;
         let tenant = panel.restricted_customer(NAME, DOMAIN);
@@ -140,6 +140,8 @@ impl World {
         let mut items = vec![first("people"), first("keys"), test.assert_ok().string("/id"), "design".into()];
         items.extend(panel.furnish_sending(&tenant).map(|(_, id)| id));
         panel.wait_mail(ADMINISTRATOR, 1);
+        let [(_, quarantined), _] = panel.furnish_filter(&tenant);
+        items.push(quarantined);
         Target { customer: tenant.id, domain: DOMAIN.into(), items }
     }
 
@@ -163,6 +165,10 @@ impl World {
                     .iter()
                     .flat_map(|query| [format!("{list}?{query}"), format!("/api/v1{list}?{query}")]),
             );
+        }
+        for query in [format!("domain={DOMAIN}"), format!("to=info@{DOMAIN}"), "q=Results".into()] {
+            searches
+                .extend(["", "/api/v1"].map(|base| format!("{base}{}/quarantine?{query}", self.clinic.path)));
         }
         self.reuse_hidden_names(&mut crawler);
         crawler.write_all(hidden);
@@ -198,6 +204,8 @@ impl World {
             (format!("{base}/people"), json!({ "address": ADMINISTRATOR, "role": "customer_admin" })),
             ("/staff/people".into(), json!({ "address": ADMINISTRATOR, "role": "support" })),
             (format!("{claim}/proof"), Value::Null),
+            (format!("{claim}/filter/digests"), Value::Null),
+            (format!("{claim}/senders"), json!({ "sender": "far.example", "action": "block" })),
             (format!("{claim}/dkim"), Value::Null),
             (
                 format!("{base}/credentials"),

@@ -66,7 +66,11 @@ fn check_keys(world: &World, maker: &Caller, scope: &str) {
         serde_json::from_value(maker.get("/api/v1/me").json()["permissions"].take()).unwrap();
     let (rows, mut keys, mut faults) = (rows(), Vec::new(), Vec::new());
     for permission in &all {
-        assert!(rows.iter().any(|row| row.key == *permission), "{permission} opens no route");
+        // `filter::rights` tries the one permission that depends on the message.
+        assert!(
+            permission == "virus_recover" || rows.iter().any(|row| row.key == *permission),
+            "{permission} opens no route"
+        );
         let key = |name: &str, permissions: Vec<&String>| {
             let terms = json!({ "permissions": permissions });
             maker.with_key(&world.panel, scope, &format!("{name} {permission}"), terms)
@@ -76,10 +80,16 @@ fn check_keys(world: &World, maker: &Caller, scope: &str) {
     }
     for row in rows.iter().filter(|row| row.is_api()) {
         let (needed, may) = (row.key.trim_end_matches('+'), row.allows(maker.column));
-        assert!(!may || needed == "any" || all.iter().any(|it| it == needed), "no key has {needed}");
+        assert!(
+            !may || needed == "any" || needed.split('|').all(|it| all.contains(&it.into())),
+            "no key has {needed}"
+        );
         let mut cases = Vec::new();
         for (permission, with_only, with_all_but) in &keys {
-            cases.push((with_only, may && (row.key == *permission || needed == "any")));
+            cases.push((
+                with_only,
+                may && (row.key.split('|').any(|it| it == *permission) || needed == "any"),
+            ));
             cases.extend((needed == *permission).then_some((with_all_but, false)));
         }
         faults.extend(check(world, row, cases));

@@ -97,6 +97,7 @@ impl Row {
             (true, json) => serde_json::from_str(&json).unwrap(),
             (false, form) => form.split('&').filter_map(|pair| pair.split_once('=')).collect(),
         };
-        Call { method: self.method.clone(), path: fill(&self.pattern), body }
+        // The settings of a mailbox are those of the caller M.
+        Call { method: self.method.clone(), path: fill(&self.pattern.replace("{mailbox}/", "info/")), body }
     }
 }

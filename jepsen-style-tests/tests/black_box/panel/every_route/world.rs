@@ -24,7 +24,7 @@ pub struct World {
 impl World {
     /// Starts a cluster with the callers of these columns. `A` must come before `Q` and `D`.
     pub fn start(columns: &str) -> World {
-        let panel = Panel::start_smarthost_with(&|id, text| {
+        let panel = Panel::start_with_every_feature(&|id, text| {
             text.replace("[delivery]\n", &format!("[delivery]\npublic_addresses = [\"192.0.2.{id}\"]\n"))
         });
         let tenant = panel.customer("Acme", "acme.example");
@@ -42,6 +42,8 @@ impl World {
         let world = World { panel, tenant, callers, own, staff, key_maker };
         let administrator = world.panel.api_with(&world.caller('A').key);
         administrator.patch(&world.tenant.path, json!({ "support_access_days": 1 })).assert_ok();
+        let consent = json!({ "share_reports": true, "users": { "read": true, "thresholds": true } });
+        administrator.patch(&format!("{}/filter", world.tenant.domain_path), consent).assert_ok();
         world
     }
 
@@ -78,6 +80,19 @@ impl World {
                 panel.api().post(&format!("{}/domains", tenant.path), json!({ "name": domain })).assert_ok();
                 vec![("domain", domain)]
             }
+            "item" => vec![("item", panel.quarantine(&format!("info@{}", tenant.domain), "Spare"))],
+            "sender" => {
+                for list in ["senders", "mailboxes/info/senders"] {
+                    panel
+                        .api()
+                        .post(
+                            &format!("{}/{list}", tenant.domain_path),
+                            json!({ "sender": domain, "action": "block" }),
+                        )
+                        .assert_ok();
+                }
+                vec![("sender", domain)]
+            }
             "credential" => {
                 vec![("credential", panel.credential(tenant, json!({ "domains": [tenant.domain] })).user)]
             }
@@ -112,7 +127,7 @@ impl World {
     }
 }
 
-/// Gives a customer a relay, mailboxes, a test mail, a person and a key.
+/// Gives a customer a relay, mailboxes, a quarantine, a test mail, a person and a key.
 pub fn furnish(panel: &Panel, tenant: &Tenant) -> Values {
     let (api, path) = (panel.api(), &tenant.domain_path);
     let (relay, mailbox) =
@@ -120,7 +135,11 @@ pub fn furnish(panel: &Panel, tenant: &Tenant) -> Values {
     api.put(&format!("{path}/route"), json!({ "hosts": [relay], "tls": "opportunistic" })).assert_ok();
     api.patch(path, json!({ "mailbox_login": true })).assert_ok();
     set_list(panel, tenant);
+    let [item, token] = panel.furnish_filter(tenant);
     Values::from([
+        item,
+        token,
+        ("sender", "pest.example".into()),
         ("customer", tenant.id.clone()),
         ("domain", tenant.domain.clone()),
         ("mail", api.post(&format!("{path}/route/test-mail"), json!({ "to": mailbox })).string("/id")),

@@ -98,7 +98,10 @@ impl Crawler {
 }
 
 fn fill(pattern: &str, target: &Target) -> Vec<String> {
-    let path = pattern.replace("{customer}", &target.customer).replace("{domain}", &target.domain);
+    let path = pattern
+        .replace("{customer}", &target.customer)
+        .replace("{domain}", &target.domain)
+        .replace("{mailbox}/", "info/");
     match (path.split_once('{'), path.split_once('}')) {
         (Some((before, _)), Some((_, after))) => {
             target.items.iter().map(|it| format!("{before}{it}{after}")).collect()

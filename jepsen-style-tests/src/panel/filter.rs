@@ -1,0 +1,98 @@
+//! A panel whose customers' mail is filtered, and mail for it.
+
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use super::cluster::Panel;
+use super::mail::Mail;
+use super::setup::Tenant;
+use super::smarthost::Submitter;
+use crate::peers::odd_scanner::{OddScanner, SUSPICIOUS};
+use crate::run::sender::Client;
+
+/// The first level with a filter.
+pub const FEATURE_LEVEL: u64 = 17;
+/// The author of [`letter`].
+pub const STRANGER: &str = "lab@far.example";
+/// The socket of a stand-in for rspamd, beside the node files.
+pub const STAND_IN: &str = "scanner";
+
+/// Returns the `[filter]` of a node file. An empty path leaves a scanner out.
+pub fn section(rspamd: &Path, clamd: &Path) -> String {
+    format!("\n[filter]\nlocal = {rspamd:?}\nclamd = {clamd:?}\ncorpus = \"corpus\"\n")
+}
+
+/// Returns a message in which rspamd finds no fault, with a body of this type.
+pub fn letter_of(to: &str, subject: &str, kind: &str, body: &str) -> String {
+    format!(
+        "From: Example Laboratory <{STRANGER}>\r\nTo: {to}\r\nDate: Mon, 28 Dec 2026 10:00:00 +0000\r\nSubject: {subject}\r\n\
+         Message-ID: <results@mail.far.example>\r\nMIME-Version: 1.0\r\nContent-Type: {kind}\r\n\r\n{body}\r\n"
+    )
+}
+
+/// Returns such a message of plain text.
+pub fn letter(to: &str, subject: &str, text: &str) -> String {
+    letter_of(to, subject, "text/plain", text)
+}
+
+impl Panel {
+    /// Starts a smarthost whose filter needs no installed scanner.
+    pub fn start_with_every_feature(edit: &dyn Fn(u64, String) -> String) -> Panel {
+        let panel = Panel::start_smarthost_with(&|id, text| {
+            edit(id, text + &section(STAND_IN.as_ref(), "".as_ref()))
+        });
+        OddScanner::start(&panel.nodes.dir().join(STAND_IN), None);
+        panel.nodes.wait_level(FEATURE_LEVEL);
+        panel
+    }
+
+    /// Relays a customer's domain to [`Panel::server`], and adds to its mailboxes.
+    pub fn relay_mailboxes(&self, tenant: &Tenant, names: &[&str]) {
+        let (path, relay) = (&tenant.domain_path, format!("relay.example:{}", self.server_port()));
+        self.api()
+            .put(&format!("{path}/route"), json!({ "hosts": [relay], "tls": "opportunistic" }))
+            .assert_ok();
+        self.api().post(&format!("{path}/mailboxes?force=true"), json!({ "addresses": names })).assert_ok();
+    }
+
+    /// Changes the filter of a customer's domain.
+    pub fn set_filter(&self, tenant: &Tenant, settings: Value) {
+        self.api().patch(&format!("{}/filter", tenant.domain_path), settings).assert_ok();
+    }
+
+    /// Turns the filter on. Digests go only when they are ordered, so the time of day does not matter.
+    pub fn turn_filter_on(&self, tenant: &Tenant) {
+        self.set_filter(tenant, json!({ "on": true, "digest_hours": [] }));
+    }
+
+    /// Connects to the public port of a node.
+    pub fn stranger(&self, node: u64) -> Submitter {
+        Submitter(Client::connect(node, &self.nodes.smtp(node)).expect("the node listens"))
+    }
+
+    /// Sends a suspicious message, and returns the id of its item.
+    pub fn quarantine(&self, to: &str, subject: &str) -> String {
+        self.stranger(1).send(STRANGER, to, &letter(to, subject, SUSPICIOUS)).expect("a 250") + "-0"
+    }
+
+    /// Orders a customer's digests, and returns the next one for `address`.
+    pub fn digest(&self, tenant: &Tenant, address: &str) -> Mail {
+        let first = self.mails(address).len();
+        self.api().post(&format!("{}/filter/digests", tenant.domain_path), Value::Null).assert_ok();
+        let mut mails = (first..first + 100).map(|index| self.wait_mail(address, index));
+        mails.find(|mail| mail.header.contains("Subject: Quarantine")).expect("a digest")
+    }
+
+    /// Gives the mailbox `info` a quarantined message and a digest. Returns ids by their placeholders in routes.
+    pub fn furnish_filter(&self, tenant: &Tenant) -> [(&'static str, String); 2] {
+        let info = format!("info@{}", tenant.domain);
+        self.relay_mailboxes(tenant, &["info"]);
+        self.turn_filter_on(tenant);
+        let item = self.quarantine(&info, "Results <script>alert(1)</script>");
+        [
+            ("item", item),
+            ("token", self.digest(tenant, &info).link().rsplit('/').next().unwrap_or_default().into()),
+        ]
+    }
+}
