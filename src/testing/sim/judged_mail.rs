@@ -82,7 +82,7 @@ async fn accept(intake: &Intake, ledger: &Mutex<Ledger>, names: &[&str]) {
 }
 
 /// Decides about one in `odds` of the items that have no decision yet.
-fn decide(queue: &Queue, ledger: &Mutex<Ledger>, chance: &mut Chance, odds: u64) -> RecordChange {
+fn some_decisions(queue: &Queue, ledger: &Mutex<Ledger>, chance: &mut Chance, odds: u64) -> RecordChange {
     let mut change = RecordChange::default();
     for (mailbox, act) in [("wanted", QuarantineAct::Recover), ("junk", QuarantineAct::Discard)] {
         let items = queue
@@ -124,7 +124,7 @@ pub(super) async fn run(
         if !is_over {
             accept(&intake, &ledger, MIXES[chance.below(5 + u64::from(forgets_mail)) as usize]).await;
         }
-        let change = decide(&intake.queue(), &ledger, &mut chance, if is_over { 1 } else { 50 });
+        let change = some_decisions(&intake.queue(), &ledger, &mut chance, if is_over { 1 } else { 50 });
         if !change.writes.is_empty() {
             drop(commit(&cluster, &intake, &delivery, change).await);
         }
