@@ -13,8 +13,9 @@ use rustix::process::{Pid, Signal, kill_process_group};
 
 use super::steps::say;
 
-/// The command that installs both on Debian and Ubuntu.
-pub(super) const INSTALL: &str = "sudo apt install --no-install-recommends rspamd clamav-daemon";
+/// The commands that install both on Debian and Ubuntu, without the distribution's own daemons.
+pub(super) const INSTALL: &str = "sudo systemctl mask rspamd clamav-daemon clamav-daemon.socket\n  \
+    sudo apt install --no-install-recommends rspamd clamav-daemon";
 const START_TIMEOUT: Duration = Duration::from_secs(150);
 const RSPAMD_FILES: [(&str, &str); 3] = [
     ("rspamd.conf", include_str!("../../config/filter/rspamd.conf")),

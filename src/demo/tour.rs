@@ -183,7 +183,7 @@ impl Tour<'_> {
         println!("  API key   {api_key}\n  SMTP      {smtp}\n  commands  export HOLDFAST_CONFIG={config}\n");
         if quarantined > 0 {
             println!(
-                "Example Clinic has {} in its quarantine. The links of its digests appear below.\n",
+                "Example Clinic has {} in its quarantine. The first link of each digest appears below.\n",
                 counted(quarantined, "message")
             );
         }

@@ -205,5 +205,5 @@ async fn link(cx: Context) -> PageResult {
 
 async fn redeem(cx: Context) -> PageResult {
     let cookie = cx.service().redeem_link(cx.param("token"), cx.client()).await.map_err(dead_login_link)?;
-    Reply::redirect("/mailbox").session(cookie).ok()
+    Reply::redirect("/").session(cookie).ok()
 }

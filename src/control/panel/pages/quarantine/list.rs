@@ -108,7 +108,7 @@ fn search(cx: &Context, caller: &Caller, overview: &Overview) -> Markup {
 fn summary(caller: &Caller, item: &QuarantineItem, title: Markup) -> Markup {
     html! { div {
         p.line { strong { (title) } }
-        p.line { (sender(item)) }
+        p { (sender(item)) }
         p.small.muted {
             (class_badge(item.class)) " "
             @if item.asked_at.is_some() { (ui::badge(Tone::Info, "Asked for")) " " }

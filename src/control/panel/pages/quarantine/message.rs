@@ -90,7 +90,7 @@ pub(super) fn card(cx: &Context, item: &QuarantineItem) -> Markup {
         }
         p.small.muted {
             @if choices.allow || choices.block { "Allowing or blocking counts for this sender's further mail to this mailbox. " }
-            "It came " (ui::ago(item.received_at.0)) ", and is erased on " (ui::date(item.expires_at.0)) "."
+            "The message came " (ui::ago(item.received_at.0)) ", and is erased on " (ui::date(item.expires_at.0)) "."
         }
     };
     ui::card("", body)
