@@ -4,6 +4,7 @@ The client is generated from the node's description. Every request is built from
 every answer is read into them. After the day, each operation that reads is called once.
 """
 
+import builtins
 import importlib
 import json
 import re
@@ -56,7 +57,9 @@ class OpenapiPythonClient:
                  "--output-path", "generated", "--meta", "none", "--config", "generator.yml")
 
     def function(self, name):
-        return importlib.import_module(f"generated.api.{area(name)}.{name}").sync_detailed
+        # The generator renames a package that would hide a builtin of Python.
+        package = area(name) + "_" * hasattr(builtins, area(name))
+        return importlib.import_module(f"generated.api.{package}.{name}").sync_detailed
 
     def send(self, key, name, body, arguments):
         function, context = self.function(name), ssl.create_default_context(cafile=AUTHORITY)

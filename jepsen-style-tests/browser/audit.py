@@ -14,7 +14,7 @@ fields.forEach(field => field.value = value);
 fields[0].form.submit();
 """
 # Optional codes are left out: a form ignores them unless it needs one.
-TEXT_FIELDS = "main form[method=post] :is(input[required], textarea)"
+TEXT_FIELDS = "main form[method=post] :is(input[required]:not([type=file]), textarea)"
 # No field accepts it, and it offers no place to break a line.
 MISTAKE = "@@" + "W" * 300
 

@@ -133,6 +133,11 @@ impl Exim {
         assert!(child.wait().is_ok_and(|status| status.success()), "Exim does not take it: {}", self.log());
     }
 
+    /// Has it try its deferred mail once more. [`Exim::start`] gives it no queue runner.
+    pub fn run_queue(&self) {
+        run(within(self.dir.path(), &self.binary).arg("-qff"));
+    }
+
     /// Its log: `<=` is what came in, `=>` what went out, and `K` says that it was in chunks.
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.dir.path().join("mainlog")).unwrap_or_default()

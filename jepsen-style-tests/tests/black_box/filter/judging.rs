@@ -136,6 +136,10 @@ fn no_scanner_gets_a_byte_of_a_pass_through_from_postfix_or_exim() {
             .send(STRANGER, &to, &letter("all@via.example", "Plans", &text))
             .unwrap();
         assert!(arrived(panel, name).contains("X-Holdfast-Filter: clean"));
+        wait_for("the second transaction", PATIENCE, || {
+            exim.run_queue();
+            !panel.mails(&format!("secret-{name}")).is_empty()
+        });
         assert!(!arrived(panel, &format!("secret-{name}")).contains("X-Holdfast-Filter"));
         assert!(
             taps.iter()
