@@ -8,7 +8,7 @@ with Keyboard() as person:
     person.get(FACTS["ann"])
     person.see("Results of Monday's samples", axe=True)
     person.press("Deliver")
-    person.see("Released for delivery", axe=True)
+    person.see("On its way", axe=True)
 
     person.get(FACTS["bob"])
     person.press("Ask for it")

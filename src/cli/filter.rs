@@ -17,6 +17,8 @@ use crate::rules::fit::{self, Change, Changes, Rates, reaches};
 const NAMED_MAX: usize = 10;
 /// Fewest messages of each label to which scores are fitted.
 const FITTED_MIN: usize = 20;
+/// Fewest of each label for a fit without a warning.
+const TRUSTED_MIN: usize = 1000;
 const INSTALLED_SCORES: &str = "/etc/holdfast/filter/scores.conf";
 
 #[derive(Subcommand)]
@@ -192,6 +194,11 @@ fn rescore(socket: &Path, out: &Path, present: &str, options: &CorpusOptions) ->
         old.ham,
         old.spam
     );
+    if old.ham.min(old.spam) < TRUSTED_MIN {
+        eprintln!(
+            "holdfast: warning: scores from fewer than {TRUSTED_MIN} of each kind suit this corpus alone; try them on other ham"
+        );
+    }
     let changes = fit::fit(&mail, threshold);
     let written = std::fs::File::create_new(out)
         .and_then(|mut file| file.write_all(scores_file(present, &changes, old).as_bytes()));

@@ -314,8 +314,8 @@ fn wait_for_copies(primary: &Access, name: &str) -> anyhow::Result<(FleetStatus,
         // A change of leader fails one look.
         let status = ask(primary, &calls::fleet_status()).map(|item| item.typed).unwrap_or_default();
         let line = status.cluster(name).cloned().unwrap_or_default();
-        let (copies, needed) =
-            (line.copies.unwrap_or(0), status.others(name).filter_map(|it| it.waiting).sum());
+        let needed = status.others(name).flat_map(|it| [it.waiting, it.quarantined]).flatten().sum();
+        let copies = line.copies.unwrap_or(0);
         let keeps_up =
             |keeper: &KeeperLine| keeper.name == name && keeper.behind_ms.is_some_and(|ms| ms <= LAG_MS_MAX);
         let is_current = line.is_working()

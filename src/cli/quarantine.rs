@@ -1,5 +1,7 @@
 //! `holdfast quarantine`: lists, recovers and discards quarantined mail, in a whole fleet.
 
+use std::io::IsTerminal;
+
 use anyhow::ensure;
 use clap::{Args, Subcommand};
 use holdfast_control::admin::calls;
@@ -97,6 +99,7 @@ pub(super) fn run(command: QuarantineCommand) -> anyhow::Result<()> {
                 !options.options.ids.is_empty(),
                 "name the ids to recover; `holdfast quarantine list` prints them"
             );
+            warn_of_danger(&options)?;
             change(&options, QuarantineAct::Recover)
         }
         QuarantineCommand::Discard(options) => change(&options, QuarantineAct::Discard),
@@ -134,6 +137,26 @@ fn list(options: &SelectionOptions, limit: usize) -> anyhow::Result<()> {
     if all.count == 0 && !options.access.json {
         println!("No such mail is in quarantine.");
     }
+    Ok(())
+}
+
+/// Names each virus among the mail to recover. At a terminal it then asks.
+fn warn_of_danger(ActOptions { yes, dry_run, options }: &ActOptions) -> anyhow::Result<()> {
+    let mut is_safe = true;
+    options.work(Work::List, None, &mut |it| {
+        if it.class.is_dangerous() {
+            eprintln!(
+                "holdfast: warning: {} to {} may do harm: its class is {}",
+                it.id,
+                it.to,
+                it.class.word()
+            );
+            is_safe = false;
+        }
+        true
+    })?;
+    let asks = !is_safe && !yes && !dry_run && std::io::stdin().is_terminal();
+    ensure!(!asks || print::confirm("Deliver it anyway?", false), "nothing was recovered");
     Ok(())
 }
 

@@ -84,7 +84,9 @@ pub(super) struct VerifyOptions {
 }
 
 fn query(text: &str) -> Result<String, String> {
-    Query::parse(text).map(|_| text.trim().into())
+    // Older nodes know no id of a quarantined recipient.
+    Query::parse(text)
+        .map(|query| if let Query::Id(id) = query { id.to_string() } else { text.trim().into() })
 }
 
 fn since(text: &str) -> Result<Time, &'static str> {

@@ -2,6 +2,7 @@
 //!
 //! The fit is a logistic regression on the distance from the threshold. Each score is pulled
 //! towards its old value, so a rule that rarely matches hardly moves. Scores keep their sign.
+//! A rule that is common in ham never rises: it would shift all mail.
 
 use std::collections::BTreeMap;
 
@@ -17,6 +18,8 @@ const PULL: f64 = 0.3;
 const ROUNDS: usize = 100;
 /// Fewest matches of a rule whose score is changed.
 const MATCHES_MIN: usize = 5;
+/// Largest share of the ham that a rule may match and still rise.
+const HAM_SHARE_MAX: f64 = 0.05;
 
 /// A message's result, and whether it is spam.
 pub(crate) type Labelled<'a> = (&'a Scored, bool);
@@ -47,8 +50,9 @@ pub(crate) fn fit(mail: &[Labelled<'_>], threshold: f64) -> Changes {
     }
     rules.retain(|_, (_, matches)| matches.len() >= MATCHES_MIN);
     let mut points = Vec::from_iter(mail.iter().map(|(scored, _)| scored.points));
+    let common_from = HAM_SHARE_MAX * mail.iter().filter(|(_, is_spam)| !is_spam).count() as f64;
     for _ in 0..ROUNDS {
-        for (Change { old, new, .. }, matches) in rules.values_mut() {
+        for (Change { old, new, matches: [in_ham, _] }, matches) in rules.values_mut() {
             let (mut slope, mut curvature) = (PULL * (*new - *old), PULL);
             for (n, factor) in matches.iter() {
                 let (chance, is_spam) = (1.0 / (1.0 + ((threshold - points[*n]) / SCALE).exp()), mail[*n].1);
@@ -58,7 +62,8 @@ pub(crate) fn fit(mail: &[Labelled<'_>], threshold: f64) -> Changes {
             }
             let (bound, stepped) =
                 (threshold.max(old.abs()).copysign(*old), *new - (slope / curvature).clamp(-0.5, 0.5));
-            let step = stepped.clamp(bound.min(0.0), bound.max(0.0)) - *new;
+            let highest = if *in_ham as f64 > common_from { *old } else { bound.max(0.0) };
+            let step = stepped.clamp(bound.min(0.0), highest) - *new;
             *new += step;
             matches.iter().for_each(|(n, factor)| points[*n] += step * factor);
         }
@@ -127,15 +132,26 @@ mod tests {
 
     use super::*;
 
+    fn scored(rules: &[(&str, f64)]) -> Scored {
+        let rule =
+            |(name, points): &(&str, f64)| Rule { name: name.to_string(), points: *points, weight: *points };
+        Scored { points: rules.iter().map(|it| it.1).sum(), rules: rules.iter().map(rule).collect() }
+    }
+
+    #[test]
+    fn a_rule_that_is_common_in_ham_never_rises() {
+        let [ham, spam] =
+            [&[("ALL", 0.1), ("GOOD", -1.0)][..], &[("ALL", 0.1), ("GOOD", -1.0), ("TELLING", 1.0)]]
+                .map(scored);
+        let changes = fit(&[vec![(&ham, false); 100], vec![(&spam, true); 100]].concat(), 7.0);
+        assert_eq!(
+            Vec::from_iter(changes.iter().filter(|(_, it)| it.new > it.old).map(|it| &**it.0)),
+            ["TELLING"]
+        );
+    }
+
     #[test]
     fn a_telling_rule_gains_a_misleading_one_loses_and_a_rare_one_stays() {
-        let scored = |rules: &[(&str, f64)]| Scored {
-            points: rules.iter().map(|it| it.1).sum(),
-            rules: rules
-                .iter()
-                .map(|(name, points)| Rule { name: name.to_string(), points: *points, weight: *points })
-                .collect(),
-        };
         let kinds = [
             scored(&[("TELLING", 1.0), ("ALSO", 1.0)]),
             scored(&[("MISLEADING", 8.0)]),

@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::machines::cgroup::Group;
 use crate::machines::hosts::Hosts;
 use crate::scratch::Scratch;
-use crate::tools::{LANES, is_installed, lane, runs_as_root, signal, wait_for, waited};
+use crate::tools::{LANES, is_installed, lane, program, runs_as_root, signal, wait_for, waited};
 
 /// Connections that wait, and what an operator does, take no longer than this on a machine that is busy with something else.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -548,6 +548,21 @@ impl Nodes {
     pub(crate) fn is_paused(&self, id: u64) -> bool {
         let stat = self.pid(id).and_then(|pid| std::fs::read_to_string(format!("/proc/{pid}/stat")).ok());
         stat.is_some_and(|stat| stat.rsplit(") ").next().is_some_and(|rest| rest.starts_with('T')))
+    }
+
+    /// Fetches a node's metrics; `None` without curl.
+    pub fn metrics(&self, id: u64) -> Option<String> {
+        let (mut curl, status) = (Command::new(program("curl")?), self.status().expect("a node answers"));
+        let admin = status["nodes"][id as usize - 1]["admin"].as_str().expect("an address");
+        curl.current_dir(self.dir().join("pki")).args([
+            "--silent",
+            "--cacert",
+            "ca.crt",
+            "--cert",
+            "operator.pem",
+        ]);
+        let output = curl.arg(format!("https://{admin}/metrics")).output().expect("curl starts");
+        Some(String::from_utf8_lossy(&output.stdout).into())
     }
 
     /// Counts the messages in the queue. Waits while the status is stale, because it may count too few.

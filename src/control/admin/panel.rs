@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use holdfast_core::queue::named_setting::text_of;
 use holdfast_core::queue::tables::mailboxes::ListChange;
 use holdfast_relay::import::address;
 use holdfast_relay::tenancy::activity::Topic;
@@ -12,6 +13,7 @@ use super::api::Request;
 use crate::customers::Service;
 use crate::operations::error::OperationError;
 use crate::operations::selector::Selector;
+use crate::operations::settings_patch::SettingsPatch;
 
 /// Invites a member of staff in the name of `operator`.
 pub(super) async fn invite(
@@ -63,9 +65,8 @@ pub(super) fn activity_of(request: &Request) -> Vec<(String, String, Topic)> {
         selector.to_domain.iter().flat_map(|domain| under(Topic::Domains, domain, &text)).collect()
     };
     match request {
-        Request::RouteUpdate { domain, .. } | Request::RouteSet { domain, .. } => {
-            one(domain, "Changed the relay")
-        }
+        Request::RouteUpdate { domain, options } => one(domain, &words_of(options)),
+        Request::RouteSet { domain, .. } => one(domain, "Changed the relay"),
         Request::RouteRemove { domain, .. } => one(domain, "Removed the relay"),
         Request::RoutePause { domain, because } => one(domain, pause(because)),
         Request::MailboxChange { domain, change: ListChange::Drop, .. } => {
@@ -78,6 +79,18 @@ pub(super) fn activity_of(request: &Request) -> Vec<(String, String, Topic)> {
             change.pauses.iter().flat_map(|(domain, because)| one(domain, pause(because))).collect()
         }
         _ => Vec::new(),
+    }
+}
+
+/// Words a change of a domain's settings. Those beside the relay are named with their new values.
+fn words_of(patch: &SettingsPatch) -> String {
+    let named =
+        Vec::from_iter(patch.named.iter().map(|(name, value)| format!("{name} to {}", text_of(value))));
+    let keeps_relay = *patch == SettingsPatch { named: patch.named.clone(), ..SettingsPatch::default() };
+    match (named.is_empty(), keeps_relay) {
+        (true, _) => "Changed the relay".into(),
+        (false, true) => format!("Set {}", named.join(", ")),
+        (false, false) => format!("Changed the relay, and set {}", named.join(", ")),
     }
 }
 

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use holdfast_cluster::placement::is_placed;
 use holdfast_cluster::{ClusterReport, RECOVERING};
+use holdfast_relay::config::filter::Scanner;
 use holdfast_relay::deliver::reach::Stranded;
 use holdfast_relay::receive::not_accepting::NotAccepting;
 use holdfast_relay::tenancy::Timestamp;
@@ -174,6 +175,15 @@ impl<'a> Members<'a> {
         at_leader
             .or((!self.can_store(&|_| true)).then_some(NotAccepting::NoPlacement))
             .or(is_closed.then_some(NotAccepting::NoNodeAccepts))
+    }
+
+    /// True if some members accept mail, and on each of them one of `scanners` gives no results.
+    pub(super) fn all_lack_one_of(&self, scanners: &[Option<Scanner>]) -> bool {
+        let lacks = |member: &MemberStatus| {
+            let mut known = member.status.iter().flat_map(|it| &it.filter).flat_map(|it| &it.scanners);
+            known.any(|(scanner, health)| scanners.contains(&Some(*scanner)) && health.fault().is_some())
+        };
+        self.all.iter().filter(|it| it.is_accepting()).map(lacks).reduce(|a, b| a && b).unwrap_or(false)
     }
 
     /// Returns the verdict and its findings, the gravest first. `flow` is `None` without a quorum.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use holdfast_relay::tenancy::api_key::ApiKey;
 use holdfast_relay::tenancy::customer::Customer;
 use holdfast_relay::tenancy::domain::{self, Domain};
-use holdfast_relay::tenancy::domain_status::MailState;
+use holdfast_relay::tenancy::domain_status::{Faults, MailState};
 use holdfast_relay::tenancy::invitation::{self, Invitee};
 use holdfast_relay::tenancy::person::Person;
 use holdfast_relay::tenancy::sending;
@@ -137,14 +137,14 @@ impl Caller {
     pub fn customers(&self, request: &PageRequest) -> ServiceResult<Page<CustomerSummary>> {
         self.principal.require(Permission::CustomersView)?;
         let page = self.read(|view| self.principal.customers(view, request))?;
-        let (mut items, is_interrupted) = (Vec::new(), self.is_interrupted());
+        let (mut items, faults) = (Vec::new(), self.service.faults());
         for customer in &page.items {
             // One lock for each customer, because Raft waits for the queue.
             let (customer, mut domains) = self.read(|view| {
                 Ok((CustomerInfo::new(view, customer), view.names(&Domain::prefix(&customer.id))))
             })?;
             let (domain_count, status) =
-                (domains.len(), self.gravest_status(&customer.id, &domains, is_interrupted)?);
+                (domains.len(), self.gravest_status(&customer.id, &domains, faults)?);
             let matches = request.matcher();
             domains.sort_by_cached_key(|name| !matches(name));
             domains.truncate(DOMAINS_SHOWN);
@@ -157,13 +157,13 @@ impl Caller {
         &self,
         customer: &CustomerId,
         domains: &[String],
-        is_interrupted: bool,
+        faults: Faults,
     ) -> ServiceResult<Option<GravestStatus>> {
         let mut gravest: Option<GravestStatus> = None;
         for name in domains {
             let status = self.read(|view| {
                 let claim = view.get(&Domain::key(customer, name))?;
-                claim.map(|claim| self.status_of(view, &claim, is_interrupted)).transpose()
+                claim.map(|claim| self.status_of(view, &claim, faults)).transpose()
             })?;
             if let Some(status) =
                 status.filter(|it| gravest.as_ref().is_none_or(|other| it.state > other.state))

@@ -1,32 +1,41 @@
 //! A domain's status as one caller may see it, with the state of the cluster added.
 
+use holdfast_core::queue::quarantine::options::Profile;
+use holdfast_relay::config::filter::Scanner;
 use holdfast_relay::tenancy::domain::Domain;
-use holdfast_relay::tenancy::domain_status::DomainStatus;
+use holdfast_relay::tenancy::domain_status::{DomainStatus, Faults};
 use holdfast_relay::tenancy::{Permission, ServiceResult, View};
 
 use super::caller::Caller;
 use super::cluster_health::Members;
+use super::context::Service;
 
-impl Caller {
-    /// True if the cluster accepts no mail, by the last poll of its members, and no other does.
+impl Service {
+    /// Returns the cluster's faults by the last poll of its members.
     ///
     /// Callers may hold the queue's lock, so this must not take it.
-    pub(super) fn is_interrupted(&self) -> bool {
-        let (report, leader) = (self.service.last_report.get(), self.service.operations.cluster.leader());
+    pub(super) fn faults(&self) -> Faults {
+        let (report, leader) = (self.last_report.get(), self.operations.cluster.leader());
         // This request has reached a leader, so a poll from before its election is outdated.
         let current = Option::as_ref(&report).filter(|report| leader.is_some() && report.leader == leader);
-        current.is_some_and(|report| Members::of(report).refusal().is_some())
-            && !*self.service.is_mail_taken_elsewhere.get()
+        let Some(members) = current.map(Members::of) else { return Faults::default() };
+        let needed = |profile| [self.filter_section().scorer(profile), Some(Scanner::Clamd)];
+        Faults {
+            accepts_no_mail: members.refusal().is_some() && !*self.is_mail_taken_elsewhere.get(),
+            lacks_scanner: [Profile::Local, Profile::Full].map(|it| members.all_lack_one_of(&needed(it))),
+        }
     }
+}
 
-    /// Returns the status of a claim. `is_interrupted` is [`Caller::is_interrupted`].
+impl Caller {
+    /// Returns the status of a claim.
     pub(super) fn status_of(
         &self,
         view: &View<'_>,
         claim: &Domain,
-        is_interrupted: bool,
+        faults: Faults,
     ) -> ServiceResult<DomainStatus> {
-        let status = DomainStatus::of(view, claim, is_interrupted)?;
+        let status = DomainStatus::of(view, claim, faults)?;
         // A reply may name the relay's hosts.
         Ok(DomainStatus {
             reply: status.reply.filter(|_| self.principal.has(Permission::RouteView)),

@@ -92,7 +92,7 @@ pub struct DomainUpdate {
 impl Caller {
     /// Describes a claim.
     pub(super) fn domain_info(&self, view: &View<'_>, claim: &Domain) -> ServiceResult<DomainInfo> {
-        Ok(DomainInfo::of(view, claim, self.status_of(view, claim, self.is_interrupted())?))
+        Ok(DomainInfo::of(view, claim, self.status_of(view, claim, self.service.faults())?))
     }
 
     fn versioned_info(&self, view: &View<'_>, claim: &Domain) -> ServiceResult<Versioned<DomainInfo>> {
@@ -108,12 +108,12 @@ impl Caller {
             let page = view.page(&Domain::prefix(&id), request, &keep)?;
             Ok((id, page))
         })?;
-        let is_interrupted = self.is_interrupted();
+        let faults = self.service.faults();
         // One lock for each domain, because Raft waits for the queue.
         let describe = |listed: &Domain| {
             self.read(|view| {
                 let Some(claim) = view.get(&Domain::key(&id, &listed.name))? else { return Ok(None) };
-                Ok(Some(DomainInfo::of(view, &claim, self.status_of(view, &claim, is_interrupted)?)))
+                Ok(Some(DomainInfo::of(view, &claim, self.status_of(view, &claim, faults)?)))
             })
         };
         let items =

@@ -242,7 +242,7 @@ impl Caller {
             hosts: route.iter().flat_map(|route| &route.hosts).map(relay_host::text).collect(),
             tls: route.and_then(|route| RelayTls::parse(route.tls.word())).unwrap_or(RelayTls::Verify),
             set_by_operator: route.is_some_and(|route| !route.guarded),
-            status: self.status_of(view, &access.domain, self.is_interrupted())?,
+            status: self.status_of(view, &access.domain, self.service.faults())?,
             check: check.map(RelayReport::of),
         };
         Ok(Versioned { value, version: route_version(view, route)? })

@@ -10,8 +10,10 @@ use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::command::Command;
 use holdfast_core::queue::drill_domain;
 use holdfast_core::queue::feature_level;
+use holdfast_core::queue::quarantine::options::Profile;
 use holdfast_core::queue::tables::routes::{RouteChange, TlsMin, TlsPolicy};
 use holdfast_relay::clock;
+use holdfast_relay::config::filter::Scanner;
 pub use holdfast_relay::config::host::ascii_name;
 use holdfast_relay::deliver::host::next_hop::pending_under;
 use holdfast_relay::deliver::leader_actions::operator::Actor;
@@ -108,6 +110,8 @@ pub enum RouteNote {
     LoginUnused(String),
     /// The route asks for a client certificate, and this node has none.
     NoClientCertificate,
+    /// The route asks for the profile `full`, and this node has no such scanner.
+    NoFullScanner,
     /// TLS 1.3 is the minimum, and TLS is opportunistic.
     TlsMinOpportunistic,
     /// TLS 1.3 is the minimum, and TLS is off.
@@ -134,6 +138,9 @@ impl fmt::Display for RouteNote {
             }
             Self::LoginUnused(warning) => warning,
             Self::NoClientCertificate => "mail waits until [delivery] client_cert and client_key are set",
+            Self::NoFullScanner => {
+                "mail is scanned with the profile `local` until [filter] full names a scanner"
+            }
             Self::TlsMinOpportunistic => {
                 "--tls-min 1.3 counts only on port 465 and where DANE, MTA-STS or a message needs TLS: \
                  otherwise an older version is used rather than none; --tls require insists on it"
@@ -267,6 +274,9 @@ impl Operations {
         let lacks_certificate =
             route.client_certificate && self.delivery.config().tls_with_certificate.is_none();
         let mut notes = Vec::from_iter(lacks_certificate.then_some(RouteNote::NoClientCertificate));
+        let scorer = self.readiness.intake.scanners().section().scorer(route.filter_profile);
+        let falls_back = route.filter_profile == Profile::Full && scorer == Some(Scanner::Local);
+        notes.extend(falls_back.then_some(RouteNote::NoFullScanner));
         if !route.guarded && !route.hosts.is_empty() && !self.has_login(route) {
             let is_near = |host: &Option<String>| {
                 domain == "*" || route.hosts.iter().any(|(name, _)| Some(name) == host.as_ref())

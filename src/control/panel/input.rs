@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fmt::Write;
 
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::error::Category;
 
 use super::failure::Failure;
@@ -59,8 +59,16 @@ pub fn json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure> {
     let damaged = || Failure::malformed("The body is UTF-16, but damaged or cut short. Send it as UTF-8.");
     let bytes = without_mark(bytes).ok_or_else(damaged)?;
     let mut reader = serde_json::Deserializer::from_slice(&bytes);
-    let value = serde_path_to_error::deserialize(&mut reader)
-        .map_err(|error| json_failure(&error.path().to_string(), error.inner()))?;
+    let value = serde_path_to_error::deserialize(&mut reader).map_err(|error| {
+        let path = error.path().to_string();
+        // serde_json takes any other value in the place of an enum for a fault of syntax.
+        match error.inner().is_syntax() && serde_json::from_slice::<IgnoredAny>(&bytes).is_ok() {
+            true => {
+                Failure::invalid(path.trim_start_matches('.'), "Write one of this field's words, in quotes.")
+            }
+            false => json_failure(&path, error.inner()),
+        }
+    })?;
     reader.end().map_err(|error| json_failure("", &error))?;
     Ok(value)
 }
@@ -90,8 +98,24 @@ fn invalid_value(path: &str, message: &str) -> Failure {
     let short = |text: &str| text.chars().take(MESSAGE_CHARS_MAX).collect::<String>();
     match message.strip_prefix("missing field `").and_then(|rest| rest.strip_suffix('`')) {
         Some(name) => Failure::invalid(format!("{path}.{name}").trim_start_matches('.'), "This is required."),
-        None => Failure::invalid(&short(path), format!("This cannot be read: {}.", short(message))),
+        None => Failure::invalid(&short(path), format!("This cannot be read: {}.", short(&plain(message)))),
     }
+}
+
+/// Replaces the name of a Rust type at the end of a parser's message.
+fn plain(message: &str) -> String {
+    let Some((found, wanted)) = message.rsplit_once(", expected ") else { return message.into() };
+    let wanted = match wanted {
+        "f32" | "f64" => "a number",
+        "u8" => "a whole number from 0 to 255",
+        "u16" => "a whole number from 0 to 65535",
+        "u32" | "u64" | "usize" => "a whole number from 0",
+        "i32" | "i64" => "a whole number",
+        "a sequence" => "a list",
+        other if other.starts_with("struct ") => "an object",
+        other => other,
+    };
+    format!("{found}, expected {wanted}")
 }
 
 /// Finds a cookie in a `Cookie` header (RFC 6265 §4.2). Other cookies may hold any bytes.
@@ -142,6 +166,22 @@ mod tests {
         assert!(local_path("/customers?q=a").is_some());
         for target in ["", "//a.test", "/\\a.test", "/\t/a.test", "https://a.test", "/a\r\nb: c"] {
             assert_eq!(local_path(target), None, "{target:?}");
+        }
+    }
+
+    #[test]
+    fn a_value_of_the_wrong_type_is_named_in_plain_words() {
+        #[derive(Debug, serde::Deserialize)]
+        enum Word {
+            Yes,
+        }
+        type Body<T> = std::collections::BTreeMap<String, T>;
+        let body = br#"{"field": true}"#;
+        let failures =
+            [json::<Body<Word>>(body).err(), json::<Body<f64>>(body).err(), json::<Body<u8>>(body).err()];
+        for (failure, words) in failures.iter().zip(["in quotes", "a number", "0 to 255"]) {
+            let text = format!("{failure:?}");
+            assert!(text.contains("field") && text.contains(words) && !text.contains("valid JSON"), "{text}");
         }
     }
 

@@ -96,16 +96,16 @@ pub enum Delimiter {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DmarcAction {
-    /// Default: a customer's domain records the results
+    /// Default: record the results for a customer's domain, and check nothing for others
     #[default]
     Auto,
     /// Check nothing
     Off,
     /// Record the results, and pass all mail on
     Record,
-    /// Also refuse mail that fails, if its author's domain asks for that
+    /// Refuse or quarantine forged mail, as its author's domain asks
     Follow,
-    /// Quarantine such mail instead; needs the filter
+    /// Quarantine forged mail, and never refuse it; needs the filter
     Quarantine,
 }
 

@@ -125,6 +125,7 @@ pub(super) enum Key {
     Status = b'z',
     Tls = b'e',
     To = b't',
+    Unchecked = b'H',
     User = b'u',
 }
 
@@ -170,6 +171,7 @@ impl Key {
             Key::Size => "size",
             Key::Status => "status",
             Key::To => "to",
+            Key::Unchecked => "unchecked",
             Key::User => "sasl_username",
             Key::Expiry
             | Key::Lmtp

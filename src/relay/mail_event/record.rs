@@ -220,5 +220,6 @@ fn filter_result<'a>(fields: &Fields<'a>) -> Option<FilterResult<'a>> {
         recipient: fields.get(Key::To)?.into(),
         message_id: fields.get(Key::MessageIdHeader)?,
         size_bytes: number(fields, Key::Size)?,
+        unchecked: fields.get(Key::Unchecked),
     })
 }

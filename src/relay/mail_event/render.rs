@@ -172,7 +172,8 @@ impl<'a> Writer<'a> {
         );
         self.field(", took=", Key::Took, format_args!("{:.3}", it.took_s));
         self.field(", from=<", Key::From, it.sender).field(">, to=<", Key::To, it.recipient).put(">, ");
-        self.message_id(it.message_id).field(", size=", Key::Size, it.size_bytes)
+        self.message_id(it.message_id).field(", size=", Key::Size, it.size_bytes);
+        self.optional(", unchecked=", Key::Unchecked, it.unchecked.map(OneLine))
     }
 
     fn greeting(&mut self, greeting: Option<Greeting<'_>>) -> &mut Self {

@@ -144,6 +144,7 @@ fn later_examples() -> Vec<MailEvent<'static>> {
                 recipient: "r@d.example".into(),
                 message_id: "<m@o.example>",
                 size_bytes: 422,
+                unchecked: None,
             },
         },
         LeftQuarantine { id, recipient: "r@d.example".into(), act: "recovered", by: "r@d.example" },

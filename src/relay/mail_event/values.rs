@@ -347,4 +347,6 @@ pub struct FilterResult<'a> {
     pub message_id: &'a str,
     /// The message's size.
     pub size_bytes: u64,
+    /// The reason why the scanners have not seen all of it.
+    pub unchecked: Option<&'a str>,
 }

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use holdfast_core::queue::MessageId;
 use holdfast_core::queue::message::{Envelope, RecipientState};
 use holdfast_core::queue::quarantine::options::IfAway;
-use holdfast_core::queue::quarantine::{Class, Judged, Judgement, charge};
+use holdfast_core::queue::quarantine::{Class, Judged, Judgement, Unchecked, charge};
 use holdfast_core::smtp::address::{Mailbox, ReversePath};
 use holdfast_core::smtp::reply::Reply;
 
@@ -249,7 +249,7 @@ impl Filtered {
         transaction: &Transaction,
         (id, message_id, size_bytes): (MessageId, &str, u64),
     ) {
-        let Judgement { score, rules, recipients, .. } = &self.judgement;
+        let Judgement { score, rules, recipients, unchecked, .. } = &self.judgement;
         let score = &score.map_or("none".into(), |score| score.to_string());
         let rules = &if rules.is_empty() { "none".into() } else { rules.join("+") };
         for ((to, judged), action) in transaction.recipients.iter().zip(recipients).zip(&self.actions) {
@@ -265,6 +265,7 @@ impl Filtered {
                 recipient,
                 message_id,
                 size_bytes,
+                unchecked: unchecked.map(Unchecked::words),
             };
             batch.add(&MailEvent::Judged { id, result });
             context.counters.judgements.with_label_values(&[class, action]).inc();

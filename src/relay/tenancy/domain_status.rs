@@ -6,13 +6,14 @@
 //! | --- | --- |
 //! | no proof, or no relay | `setup` |
 //! | an operator's pause or hold | `paused` |
-//! | the cluster accepts no mail | `interrupted` |
+//! | the cluster accepts no mail, or the domain waits for a scanner that works on no node | `interrupted` |
 //! | the last attempt failed, but its mail no longer waits | `setup` |
 //! | the newer of the last attempt and the last check failed | by the failure |
 //! | mail has waited too long, or still waits after a repair | `delayed` |
 //! | a delivery, or a good check | `ok` |
 //! | none | `setup` |
 
+use holdfast_core::queue::quarantine::options::IfAway;
 use holdfast_core::text::thousands;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -60,6 +61,15 @@ pub enum MailState {
     Rejecting,
 }
 
+/// The service's own faults, by the last poll of its nodes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Faults {
+    /// True if the cluster accepts no mail.
+    pub accepts_no_mail: bool,
+    /// For each profile of the filter, true if every node that accepts mail lacks one of its scanners.
+    pub lacks_scanner: [bool; 2],
+}
+
 /// Whether a domain's mail arrives, by the newest evidence.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct DomainStatus {
@@ -84,17 +94,20 @@ pub struct DomainStatus {
 }
 
 impl DomainStatus {
-    /// Returns the status of a claim. `is_interrupted` says that the cluster accepts no mail.
+    /// Returns the status of a claim.
     ///
     /// A claim without proof reads nothing, because the domain may be another customer's.
-    pub fn of(view: &View<'_>, claim: &Domain, is_interrupted: bool) -> ServiceResult<DomainStatus> {
+    pub fn of(view: &View<'_>, claim: &Domain, faults: Faults) -> ServiceResult<DomainStatus> {
         if claim.proven_at.is_none() {
             return Ok(Self::new(MailState::Setup, "Needs proof", "The domain is not proven yet."));
         }
-        if view.queue().route(&claim.name).is_none_or(|(name, _)| name == "*") {
+        let Some((_, entry)) = view.queue().route(&claim.name).filter(|(name, _)| *name != "*") else {
             return Ok(Self::new(MailState::Setup, "Needs a relay", "No mail server is named yet."));
-        }
-        Ok(judge(&Facts { is_interrupted, ..Facts::read(view, &claim.name)? }))
+        };
+        let unscanned =
+            entry.route.as_ref().filter(|it| it.filter && faults.lacks_scanner[it.filter_profile as usize]);
+        let (is_interrupted, scanner_away) = (faults.accepts_no_mail, unscanned.map(|it| it.if_away));
+        Ok(judge(&Facts { is_interrupted, scanner_away, ..Facts::read(view, &claim.name)? }))
     }
 
     fn new(state: MailState, label: &'static str, detail: impl Into<String>) -> DomainStatus {
@@ -135,13 +148,15 @@ pub fn alarms(view: &View<'_>) -> Vec<(String, MailState)> {
 }
 
 /// Everything from which the status of a routed domain follows. All of it but the time and
-/// `is_interrupted` is replicated.
+/// the [`Faults`] is replicated.
 #[derive(Clone, Default)]
 struct Facts {
     now: Timestamp,
     is_held: bool,
     is_paused: bool,
     is_interrupted: bool,
+    /// The domain's choice, while a scanner that it needs is away.
+    scanner_away: Option<IfAway>,
     waiting: u64,
     /// True if certainly no mail waits. Under a wide route, or among too many domains, it is not counted.
     is_drained: bool,
@@ -201,7 +216,7 @@ fn judge(facts: &Facts) -> DomainStatus {
         .check
         .as_ref()
         .is_some_and(|check| server.agrees_with_check || check.good && server.state == MailState::Ok);
-    let status = match (on_our_side(facts), facts.oldest_at) {
+    let mut status = match (on_our_side(facts), facts.oldest_at) {
         (Some(ours), _) => ours,
         (None, Some(oldest)) if !server.is_trouble() && facts.is_overdue() => match facts.is_tried {
             true => DomainStatus {
@@ -212,6 +227,9 @@ fn judge(facts: &Facts) -> DomainStatus {
         },
         (None, _) => server,
     };
+    if facts.scanner_away == Some(IfAway::Pass) {
+        status.detail += " Our filter is out of order, so mail passes marked UNCHECKED, as you chose.";
+    }
     DomainStatus { waiting: facts.waiting, agrees_with_check, ..status }
 }
 
@@ -227,6 +245,14 @@ fn on_our_side(facts: &Facts) -> Option<DomainStatus> {
         let detail = "We accept no new mail at the moment, because of a fault on our side. Senders keep \
                       their mail and try again.";
         Some(DomainStatus::new(MailState::Interrupted, "Fault on our side", detail))
+    } else if facts.scanner_away == Some(IfAway::Wait) {
+        let detail = "Our filter is out of order, so we put off new mail for this domain. Senders keep their \
+                      mail and try again.";
+        let remedy = Some("To get it unchecked meanwhile, let mail pass under Filter.".into());
+        Some(DomainStatus {
+            remedy,
+            ..DomainStatus::new(MailState::Interrupted, "Fault on our side", detail)
+        })
     } else if facts.on_hold > 0 && facts.on_hold == facts.waiting {
         paused("Our operators hold the mail that waits for this domain. New mail is not affected.")
     } else {
@@ -361,6 +387,7 @@ mod tests {
                     "pause" => facts.is_paused = true,
                     "hold" => facts.on_hold = facts.waiting,
                     "full" => facts.is_interrupted = true,
+                    "unscanned" => facts.scanner_away = Some(IfAway::Wait),
                     "drained" => facts.is_drained = true,
                     _ => panic!("unknown event {event}"),
                 }
@@ -399,6 +426,7 @@ mod tests {
             ("unreachable waits pause", Paused, false),
             ("delivered waits hold 20min", Paused, false),
             ("delivered full", Interrupted, false),
+            ("delivered unscanned", Interrupted, false),
         ] {
             let status = judge(&after(events));
             assert_eq!((status.state, status.agrees_with_check), (state, shows_check), "{events}");

@@ -66,7 +66,13 @@ pub fn account<'a>(id: MessageId, events: impl IntoIterator<Item = (Time, MailEv
             MailEvent::Judged { result, .. } => {
                 (account.sender, account.size) = (Some(result.sender.to_string()), Some(result.size_bytes));
                 account.message_id = (result.message_id != "<>").then(|| result.message_id.into());
-                account.events.push(Event { time, step: step(&event, None) });
+                // A note, because older command lines would drop a new field from what is signed.
+                let note =
+                    result.unchecked.map(|why| Step::Note { text: format!("not wholly scanned: {why}") });
+                let note = note.filter(|note| account.events.iter().all(|known| known.step != *note));
+                account
+                    .events
+                    .extend(note.into_iter().chain([step(&event, None)]).map(|step| Event { time, step }));
             }
             MailEvent::Connection { tls, .. } => connection = Some((time, tls.unwrap_or("none"))),
             _ => {

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_core::queue::MessageId;
+use holdfast_core::queue::quarantine::ItemId;
 use holdfast_core::smtp::address::Mailbox;
 use memchr::memmem;
 
@@ -40,7 +41,7 @@ impl Query {
     /// A description of the expected forms.
     pub fn parse(text: &str) -> Result<Query, String> {
         let text = text.trim();
-        if let Some(id) = MessageId::parse(text) {
+        if let Some(id) = MessageId::parse(text).or(ItemId::parse(text).map(|item| item.message)) {
             return Ok(Query::Id(id));
         }
         let name = unbracket(text);

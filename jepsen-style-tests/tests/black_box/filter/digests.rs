@@ -59,8 +59,8 @@ fn a_crawler_changes_nothing_and_a_double_click_delivers_once() {
         });
         browser.open(&pages[page].path).text()
     };
-    assert_has(&press(0, ["deliver"; 3]), &["Released for delivery"]);
-    let is_recovered = press(1, ["deliver", "delete", "delete"]).contains("Released for delivery");
+    assert_has(&press(0, ["deliver"; 3]), &["On its way"]);
+    let is_recovered = press(1, ["deliver", "delete", "delete"]).contains("On its way");
     browser.submit(pages[2].form("Deliver and allow")).assert_text("allowed from now on");
     site.expect(&letter(ANN, "Next", SUSPICIOUS), "allowed");
     browser.submit(pages[3].form("Delete and block")).assert_text("blocked from now on");

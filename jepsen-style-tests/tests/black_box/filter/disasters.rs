@@ -173,6 +173,11 @@ fn p1_quarantine_links_and_digests_outlive_the_primary_datacenter() {
     assert_has(&panel.wait_mail(ANN, 2).header, &["Told from la", "X-Holdfast-Filter: recovered", &id]);
     assert_eq!(fleet.run("lv", "quarantine list --json").lines().count(), 2);
     assert_eq!([ANN, BOB].map(|to| panel.mails(to).len()), [3, 1]);
+
+    fleet.run("lv", "fleet remove la");
+    fleet.rebuild("la");
+    fleet.wait_status("lv", "lv", |line| line["waiting"] == 0 && line["quarantined"] == 2);
+    assert_has(&fleet.run("lv", "fleet add la"), &["2 of 2 copies"]);
 }
 
 /// `examples/keep_filter.rs` has written the archive.

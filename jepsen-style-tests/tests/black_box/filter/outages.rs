@@ -2,7 +2,7 @@
 
 use jepsen_style_tests::panel::PATIENCE;
 use jepsen_style_tests::panel::filter::letter;
-use jepsen_style_tests::peers::odd_scanner::{GTUBE, http};
+use jepsen_style_tests::peers::odd_scanner::{GTUBE, SUSPICIOUS, http};
 use jepsen_style_tests::peers::scanners::Daemon;
 use jepsen_style_tests::tools::wait_for;
 use serde_json::json;
@@ -33,14 +33,30 @@ fn outage(name: &str, scanner: fn(&mut Site) -> &mut Daemon) {
     wait_status(&site, "3 of 6 scanners work");
     assert!(!site.panel.nodes.ask(&["status", "--check"]).status.success());
     assert_has(&said(&site.panel, "doctor"), &[&format!("the scanner `{name}` at "), "cannot be reached"]);
+    let status = |site: &Site| site.panel.api().get(&site.acme.domain_path).json()["status"].to_string();
+    wait_for("the domain's status", PATIENCE, || status(&site).contains("interrupted"));
+    let Some(metrics) = site.panel.nodes.metrics(1) else { return };
+    assert_has(&metrics, &[&format!("holdfast_scanner_up{{scanner=\"{name}\"}} 0")]);
     site.send_at(1, "through@itar.example", &clean).unwrap();
     arrived(&site.panel, "through");
     site.set(json!({ "if_away": "pass" }));
     site.expect(&clean, AWAY);
-    match name {
-        "local" => site.expect(&virus(), "quarantined as virus"),
-        _ => site.expect(&letter(ANN, "Buy", GTUBE), "550"),
+    assert_has(&status(&site), &["mail passes marked UNCHECKED"]);
+    let (kept, warning) = match name {
+        "local" => (virus(), "may do harm: its class is virus"),
+        _ => (letter(ANN, "Offer", SUSPICIOUS), ""),
+    };
+    if name == "clamd" {
+        site.expect(&letter(ANN, "Buy", GTUBE), "550");
     }
+    let (first, item) = (site.panel.mails(ANN).len(), site.send_at(1, ANN, &kept).unwrap() + "-0");
+    assert_eq!(site.quarantine(&format!("/{item}")).json()["unchecked"], "filter away");
+    assert_has(&said(&site.panel, &format!("trace {item}")), &["not wholly scanned: filter away"]);
+    assert_has(
+        &said(&site.panel, &format!("quarantine recover {item}")),
+        &[warning, "1 recipient recovered"],
+    );
+    assert_has(&site.panel.wait_mail(ANN, first).header, &["X-Holdfast-Filter: recovered", AWAY]);
     scanner(&mut site).restart();
     wait_status(&site, "6 of 6 scanners work");
     site.expect(&clean, "clean");

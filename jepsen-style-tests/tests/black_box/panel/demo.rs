@@ -31,6 +31,17 @@ impl Drop for Demo {
 
 #[test]
 fn the_demo_leaves_a_panel_to_click_through_until_ctrl_c() {
+    if let Some(scanners) = program_folder() {
+        visit(Some(scanners));
+    }
+}
+
+#[test]
+fn the_demo_names_the_scanners_that_it_lacks() {
+    visit(None);
+}
+
+fn visit(scanners: Option<std::path::PathBuf>) {
     if program("curl").is_none() || !network::is_own() {
         return;
     }
@@ -38,8 +49,9 @@ fn the_demo_leaves_a_panel_to_click_through_until_ctrl_c() {
     let (log, jar) = (dir.path().join("output"), dir.path().join("cookies"));
     let (file, mut command) = (std::fs::File::create(&log).unwrap(), Command::new(binary()));
     command.args(["demo", "--messages", "30", "--keep-running", "--json"]).env("TMPDIR", dir.path());
-    let Some(scanners) = program_folder() else { return };
-    command.env("PATH", format!("{}:{}", scanners.display(), std::env::var("PATH").unwrap()));
+    if let Some(scanners) = &scanners {
+        command.env("PATH", format!("{}:{}", scanners.display(), std::env::var("PATH").unwrap()));
+    }
     let mut demo =
         Demo(command.stdout(file.try_clone().unwrap()).stderr(file).process_group(0).spawn().unwrap());
     let printed = || std::fs::read_to_string(&log).unwrap();
@@ -91,7 +103,8 @@ fn the_demo_leaves_a_panel_to_click_through_until_ctrl_c() {
         assert!(!open("/").contains("Example Clinic"));
     }
     post("/login/link", "/login/link", "&address=office@clinic.example");
-    assert!(tour["quarantined"] == 6 && tour["missing_scanners"][0].is_null(), "{tour}");
+    assert_eq!(tour["quarantined"] == 6, scanners.is_some(), "{tour}");
+    assert_eq!(tour["missing_scanners"][0].is_null(), scanners.is_some(), "{tour}");
     let mailed = |part: &str| {
         let find = || {
             printed().lines().find_map(|line| {
@@ -107,8 +120,10 @@ fn the_demo_leaves_a_panel_to_click_through_until_ctrl_c() {
         format!("{part}{}", find().unwrap())
     };
     mailed("/link/");
-    post(&mailed("/q/"), &mailed("/q/"), "&act=deliver");
-    wait_for("the recovered mail", PATIENCE, || printed().contains("delivered from the quarantine"));
+    if scanners.is_some() {
+        post(&mailed("/q/"), &mailed("/q/"), "&act=deliver");
+        wait_for("the recovered mail", PATIENCE, || printed().contains("delivered from the quarantine"));
+    }
 
     assert!(demo.signal("INT"));
     wait_for("the demo's end", PATIENCE, || demo.0.try_wait().unwrap().is_some());

@@ -6,10 +6,11 @@
 //! | `spoofed` | must ask | recovers | recovers |
 //! | any other | as the mailbox's rights say | recovers | recovers |
 
-use holdfast_core::queue::quarantine::{Class, ItemId, QuarantineAct, Score};
+use holdfast_core::queue::quarantine::{Class, ItemId, QuarantineAct, Score, Unchecked};
 use holdfast_core::queue::tables::mailboxes;
 use holdfast_relay::filter::reading::{Heading, one_line};
 use holdfast_relay::tenancy::activity::Topic;
+use holdfast_relay::tenancy::domain::Owner;
 use holdfast_relay::tenancy::filter::decision::{Decision, Request};
 use holdfast_relay::tenancy::filter::place;
 use holdfast_relay::tenancy::filter::settings::RecoverRight;
@@ -46,6 +47,8 @@ pub struct QuarantineItem {
     pub score: Option<f64>,
     /// The name of any virus, and of the rules that added most.
     pub rules: Vec<String>,
+    /// The reason why the scanners have not seen all of it: `encrypted`, `filter away` or `unscannable`.
+    pub unchecked: Option<&'static str>,
     /// The size in bytes.
     pub size: u64,
     /// The time of its arrival.
@@ -68,7 +71,7 @@ pub struct Choices {
     pub delete: bool,
     /// Allow its sender.
     pub allow: bool,
-    /// Block its sender. A forged one is somebody else.
+    /// Block its sender, unless that may be a forged colleague or is known to be forged.
     pub block: bool,
     /// Report it.
     pub report: bool,
@@ -88,6 +91,14 @@ pub enum Found<T> {
 pub fn decided(decision: &Decision) -> String {
     let act = if decision.act == QuarantineAct::Recover { "recovered" } else { "deleted" };
     format!("This message was {act} by {} at {}.", decision.by, decision.at)
+}
+
+/// Returns a decision as the mailbox's user reads it. A link gets forwarded, so it names nobody else.
+pub(super) fn for_user(decision: Decision) -> Decision {
+    match decision.by == mailboxes::address(&decision.mailbox, &decision.domain) {
+        true => decision,
+        false => Decision { by: "somebody who looks after your mail".into(), ..decision },
+    }
 }
 
 /// Returns the address in From, or else the envelope sender.
@@ -128,6 +139,7 @@ impl Caller {
         let Some(id) = ItemId::parse(id) else { return Ok(Found::Nothing) };
         if let Some(decision) = view.get(&Decision::key(customer.as_str(), id))? {
             let is_seen = self.principal.covers_mailbox(&decision.domain, Some(&decision.mailbox));
+            let decision = if self.principal.mailbox.is_some() { for_user(decision) } else { decision };
             return Ok(if is_seen { Found::Decided(decision) } else { Found::Nothing });
         }
         let is_seen = |item: &Item| {
@@ -164,10 +176,13 @@ impl Caller {
         let (recover, delete) =
             (self.right_to_recover(class), self.principal.has(Permission::QuarantineRecover));
         let lists = delete && self.principal.has(Permission::SendersChange) && heading.author.is_some();
+        let owner =
+            heading.author.as_ref().map(|author| view.peek(&Owner::key(author.domain()))).transpose()?;
+        let is_colleague = owner.flatten().is_some_and(|it| it.customer.as_str() == item.holder().customer);
         let choices = Choices {
             delete,
             allow: lists && recover == RecoverRight::Yes && !class.is_dangerous(),
-            block: lists && class != Class::Spoofed,
+            block: lists && class != Class::Spoofed && (judgement.is_authenticated || !is_colleague),
             report: delete && !class.is_dangerous() && self.service.takes_reports(view, item.holder())?,
         };
         Ok(QuarantineItem {
@@ -181,6 +196,7 @@ impl Caller {
             class,
             score: judgement.score.map(Score::points),
             rules: judgement.rules.clone(),
+            unchecked: judgement.unchecked.map(Unchecked::words),
             size: item.row.size,
             received_at: item.received_at(),
             expires_at: item.expires_at,

@@ -11,7 +11,7 @@ use holdfast_relay::tenancy::filter::link;
 use holdfast_relay::tenancy::session::Subject;
 use holdfast_relay::tenancy::{Credential, CustomerId, Permission, Principal, ServiceError, ServiceResult};
 
-use super::access::{Found, QuarantineItem};
+use super::access::{Found, QuarantineItem, for_user};
 use super::acts::{Acted, Choice};
 use crate::customers::caller::Caller;
 use crate::customers::context::Service;
@@ -37,7 +37,10 @@ impl Service {
         let (customer, id) = self.read(|view| link::read(view, token))?;
         let find = || {
             self.read(|view| {
-                Ok((view.get(&Decision::key(customer.as_str(), id))?, Item::find(view.queue(), id)))
+                Ok((
+                    view.get(&Decision::key(customer.as_str(), id))?.map(for_user),
+                    Item::find(view.queue(), id),
+                ))
             })
         };
         let address = match find()? {

@@ -33,6 +33,8 @@ pub struct ClusterFacts {
     pub public: BTreeSet<IpAddr>,
     /// The connections that the nodes have refused in the last minute.
     pub refusals: BTreeSet<String>,
+    /// The cluster's own messages that are only in quarantine.
+    pub quarantined: u64,
 }
 
 impl ClusterFacts {

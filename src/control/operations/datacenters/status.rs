@@ -72,6 +72,8 @@ pub struct ClusterLine {
     pub waiting: Option<u64>,
     /// Those of them that lack a copy.
     pub uncopied: Option<u64>,
+    /// Its further messages, which are only in quarantine.
+    pub quarantined: Option<u64>,
     /// The copies that it keeps for others.
     pub copies: Option<u64>,
     /// Its rows of closed epochs, which wait for their heir.

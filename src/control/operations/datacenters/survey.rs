@@ -160,6 +160,7 @@ fn add_report(line: &mut ClusterLine, roster: &Roster, report: &Report, facts: C
     (line.leader, line.alone) = (report.leader, report.is_alone);
     (line.waiting, line.uncopied) = (Some(report.waiting), Some(report.uncopied));
     (line.copies, line.stranded) = (Some(report.copies), Some(report.stranded));
+    line.quarantined = Some(facts.quarantined);
     line.why_no_copies.clone_from(&report.why_no_copies);
     // A keeper of which the report says nothing has not been compared.
     let keepers = roster.present().filter(|(number, it)| *number != line.number && it.is_keeper());

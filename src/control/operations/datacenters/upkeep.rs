@@ -58,7 +58,9 @@ impl Operations {
     /// Asks all members for their status, and sums it up.
     pub(super) async fn cluster_facts(&self) -> ClusterFacts {
         let report = self.cluster.report().await;
-        ClusterFacts::of(report.nodes.keys().map(|id| (*id, NodeStatus::of_member(&report, *id))).collect())
+        let members = report.nodes.keys().map(|id| (*id, NodeStatus::of_member(&report, *id))).collect();
+        let quarantined = lock(&self.queue).ledger().map_or(0, |ledger| ledger.quarantined);
+        ClusterFacts { quarantined, ..ClusterFacts::of(members) }
     }
 
     /// Returns a copy of this cluster's view of its fleet.

@@ -157,12 +157,14 @@ impl Judgement {
     pub fn field(&self, recipient: u16, id: impl fmt::Display) -> Option<String> {
         let judged = self.recipients.get(usize::from(recipient))?;
         let scored = |word: &str| self.score.map_or(word.into(), |score| format!("{word}; score={score}"));
-        let result = match (judged.class, self.unchecked) {
-            _ if judged.recovered_after_ms.is_some() => scored("recovered"),
-            (Class::Unchecked, Some(Unchecked::Encrypted)) if !self.marks_encrypted => return None,
-            (Class::Unchecked, Some(reason)) => format!("UNCHECKED; reason={}", reason.words()),
-            (class, _) => scored(class.word()),
+        let verdict = match judged.class {
+            _ if judged.recovered_after_ms.is_some() => Some(scored("recovered")),
+            Class::Unchecked => None,
+            class => Some(scored(class.word())),
         };
+        let reason = self.unchecked.filter(|reason| self.marks_encrypted || *reason != Unchecked::Encrypted);
+        let mark = reason.map(|reason| format!("UNCHECKED; reason={}", reason.words()));
+        let result = verdict.into_iter().chain(mark).reduce(|verdict, mark| format!("{verdict}; {mark}"))?;
         Some(format!("X-Holdfast-Filter: {result}; id={id}\r\n"))
     }
 }

@@ -169,6 +169,10 @@ fn only_the_mark_of_encryption_can_be_turned_off() {
         field(Class::Unchecked, Some(Unchecked::FilterAway), false, None),
         "UNCHECKED; reason=filter away"
     );
+    for (class, recovered) in Class::ALL.iter().flat_map(|class| [(*class, None), (*class, Some(0))]) {
+        let field = field(class, Some(Unchecked::FilterAway), false, recovered);
+        assert!(field.ends_with("UNCHECKED; reason=filter away"), "{field}");
+    }
 }
 
 #[test]

@@ -54,13 +54,14 @@ async fn show(cx: Context) -> PageResult {
             (ui::card("Add senders", form.post(html! {
                 (form.textarea("sender", "Addresses or domains").hint("One on each line. A domain includes its subdomains.").rows(3))
                 @if me.mailbox.is_none() {
-                    (form.input("network", "Network").optional().hint("Only for an allowed sender without SPF and DKIM, such as a scanner: `192.0.2.0/24`."))
+                    (form.input("network", "Network").optional().hint("Leave it empty, unless you allow a device that has neither SPF nor DKIM. Then name its network: `192.0.2.0/24`."))
                 }
                 (ui::actions(html! { (ui::submit_as("action", "allow", "Allow")) (ui::submit_as("action", "block", "Block")) }))
                 p.small.muted {
-                    "A block beats an allowance. An allowance counts only for mail that provably comes from that sender, and never for a virus. "
-                    "If their mail is still kept back, press \"Deliver and allow\" on it. The lists count while the filter is on."
+                    "Blocked mail is refused, even if the sender is also allowed. Allowed mail skips the spam check "
+                    "if we can confirm its sender; viruses are still stopped."
                 }
+                p.small.muted { "Is an allowed sender still kept back? Open that message and press \"Deliver and allow\"." }
             })))
         }
     };

@@ -111,6 +111,7 @@ fn summary(caller: &Caller, item: &QuarantineItem, title: Markup) -> Markup {
         p { (sender(item)) }
         p.small.muted {
             (class_badge(item.class)) " "
+            @if item.unchecked.is_some() && !item.class.is_dangerous() { (ui::badge(Tone::Warn, "Unchecked")) " " }
             @if item.asked_at.is_some() { (ui::badge(Tone::Info, "Asked for")) " " }
             (ui::ago(item.received_at.0))
             @if caller.principal().mailbox.is_none() { ", to " bdi { (item.to) } }
@@ -206,9 +207,9 @@ fn review(cx: &Context, mut items: Vec<QuarantineItem>, act: QuarantineAct) -> P
 /// Words the results of a bulk act.
 fn tally(results: &[Acted]) -> String {
     let kinds = [
-        (ItemState::Recovered, true, "Released for delivery"),
+        (ItemState::Recovered, true, "On the way"),
         (ItemState::Deleted, true, "Deleted"),
-        (ItemState::Recovered, false, "Released before"),
+        (ItemState::Recovered, false, "Recovered before"),
         (ItemState::Deleted, false, "Deleted before"),
         (ItemState::Forbidden, false, "Not yours to deliver"),
         (ItemState::NotFound, false, "No longer there"),

@@ -77,6 +77,9 @@ pub(super) fn card(cx: &Context, item: &QuarantineItem) -> Markup {
         h2.subject { (subject(item)) }
         p { (class_badge(item.class)) " " (reason(item.class)) }
         (ui::facts(vec![("From", from), ("To", html! { bdi { (item.to) } })]))
+        @if item.unchecked.is_some() && !item.class.is_dangerous() {
+            (ui::callout(Tone::Warn, html! { "Our scanners could not check all of it. Take care with its attachments and links." }))
+        }
         @if let Some(at) = item.asked_at { (ui::callout(Tone::Info, html! { "Its delivery was asked for " (ui::ago(at.0)) "." })) }
         @if item.recover == RecoverRight::No { p { "Only an administrator can have it delivered." } }
         @if choices.delete {
@@ -90,6 +93,7 @@ pub(super) fn card(cx: &Context, item: &QuarantineItem) -> Markup {
         }
         p.small.muted {
             @if choices.allow || choices.block { "Allowing or blocking counts for this sender's further mail to this mailbox. " }
+            @if choices.block && !item.authenticated { "If the address is forged, blocking also stops its real owner. " }
             "The message came " (ui::ago(item.received_at.0)) ", and is erased on " (ui::date(item.expires_at.0)) "."
         }
     };
@@ -114,11 +118,9 @@ pub(super) fn posted_choice(cx: &Context) -> Result<Option<Choice>, Failure> {
 /// Returns the page of a message about which somebody has decided.
 pub(super) fn outcome(decision: &Decision, next_step: Markup) -> Screen {
     let (title, verb, sequel) = match decision.act {
-        QuarantineAct::Recover => (
-            "Released for delivery",
-            "released",
-            "It arrives within moments, or as soon as your mail server is back.",
-        ),
+        QuarantineAct::Recover => {
+            ("On its way", "recovered", "It arrives within moments, or as soon as your mail server is back.")
+        }
         QuarantineAct::Discard => (
             "Deleted",
             "deleted",
