@@ -324,6 +324,7 @@ impl StartingNode {
             has_checked_bodies: AtomicBool::new(false),
             read_index: Mutex::default(),
             status_extension: OnceLock::new(),
+            answerer: OnceLock::new(),
             reserve_bytes,
             backpressure: Arc::default(),
         };

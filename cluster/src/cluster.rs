@@ -1,11 +1,12 @@
 //! The [`Cluster`] handle: shared state and simple queries. Its other methods are in `proposal`,
-//! `membership`, `removal`, `leadership`, `hand_over`, `status` and `read_index_task`.
+//! `membership`, `removal`, `leadership`, `hand_over`, `status`, `question` and `read_index_task`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
 use holdfast_storage::disk::Disk;
 use holdfast_storage::encryption::KeyId;
 use holdfast_storage::{Bytes, Log, LogIndex, ReadError, Rows, ScrubReport, SpaceReport, Term};
@@ -73,6 +74,8 @@ pub(crate) struct ClusterShared {
     pub(crate) read_index: Mutex<ReadIndex>,
     /// Source of the upper layers' status.
     pub(crate) status_extension: OnceLock<StatusExtension>,
+    /// Answers the upper layers' questions.
+    pub(crate) answerer: OnceLock<Answerer>,
     /// Disk space reserved for draining the queue.
     pub(crate) reserve_bytes: u64,
     /// Limit on proposals while this node's disk lags.
@@ -96,6 +99,9 @@ impl ClusterShared {
 
 /// See [`Cluster::set_status_extension`].
 pub(crate) type StatusExtension = Box<dyn Fn(&Cluster) -> Vec<u8> + Send + Sync>;
+
+/// Answers a question. Its future is polled on the consensus thread, so it must work elsewhere.
+pub type Answerer = Box<dyn Fn(Bytes) -> BoxFuture<'static, Bytes> + Send + Sync>;
 
 /// See [`Cluster::placement_watch`].
 pub struct PlacementWatch(watch::Receiver<PlacedIndex>);

@@ -211,6 +211,22 @@ groups:
           summary: "A quarantine has no room, so suspicious mail is refused."
           runbook: src/docs/alerts.md#holdfastquarantinefull
 
+      - alert: HoldfastTraceShortened
+        expr: holdfast_trace_shortened_to_seconds > 0 and holdfast_trace_shortened_to_seconds < 7 * 86400
+        for: 1h
+        labels: { severity: ticket }
+        annotations:
+          summary: "The journal of {{ $labels.instance }} reaches back less than a week."
+          runbook: src/docs/alerts.md#holdfasttraceshortened
+
+      - alert: HoldfastCountsFull
+        expr: max by (cluster) (holdfast_counts_full) > 0
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }} has no room for customers' daily counts."
+          runbook: src/docs/alerts.md#holdfastcountsfull
+
       - alert: HoldfastSettingsDiffer
         expr: max by (cluster) (holdfast_settings_checksum) != min by (cluster) (holdfast_settings_checksum)
         for: 1h

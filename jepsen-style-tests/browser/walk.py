@@ -40,8 +40,10 @@ class Mouse(PanelBrowser):
         element.click()
 
     def press(self, text):
-        """Uses the link or button with this text."""
+        """Uses the link or button with this text. On a phone it may be in the menu."""
         element = self.find_element("xpath", f'(//a|//button)[normalize-space()="{text}"]')
+        if not element.is_displayed():
+            self.activate(self.find_element("css selector", "[popovertarget]"), Keys.ENTER)
         with self.loading():
             self.activate(element, Keys.ENTER)
 

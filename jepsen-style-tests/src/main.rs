@@ -49,6 +49,8 @@ enum Command {
     Authentication(bench::authentication::Options),
     /// Measure the filter beside Postfix with the same rspamd, and a flood; needs root
     Filter(bench::filter::Options),
+    /// Fill the journals, and measure a customer's searches
+    Log(bench::log::Options),
     /// Fill a quarantine, and measure what its size costs
     Quarantine(bench::quarantine::Options),
     /// Fill a queue step by step, and measure at each step what its length costs
@@ -176,6 +178,7 @@ fn main() -> ExitCode {
         Command::Compare(_)
         | Command::Authentication(_)
         | Command::Filter(_)
+        | Command::Log(_)
         | Command::Quarantine(_)
         | Command::Scale(_)
             if !build() =>
@@ -187,6 +190,9 @@ fn main() -> ExitCode {
         }
         Command::Filter(options) => {
             bench::filter::run(&options).map_or_else(|why| usage(&why), |()| ExitCode::SUCCESS)
+        }
+        Command::Log(options) => {
+            bench::log::run(&options).map_or_else(|why| usage(&why), |()| ExitCode::SUCCESS)
         }
         Command::Quarantine(options) => {
             bench::quarantine::run(&options);

@@ -30,6 +30,7 @@ mod bundle;
 mod config_file;
 mod config_plan;
 mod copies;
+mod customer;
 mod dkim;
 mod drill;
 mod export;
@@ -165,6 +166,9 @@ enum Command {
     /// Manage the key that signs the service's own mail
     #[command(subcommand)]
     Dkim(dkim::DkimCommand),
+    /// Suspend and resume customers, and print their usage
+    #[command(subcommand)]
+    Customer(customer::CustomerCommand),
     /// Approve networks, resume senders and set limits for customers' outgoing mail
     #[command(subcommand)]
     Sending(sending::SendingCommand),
@@ -306,6 +310,7 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Node(command) => members::run_node(command)?,
         Command::Fleet(command) => return fleet::run(command),
         Command::Dkim(command) => dkim::run(command)?,
+        Command::Customer(command) => customer::run(command)?,
         Command::Sending(command) => sending::run(command)?,
         Command::Quarantine(command) => quarantine::run(command)?,
         Command::Filter(command) => filter::run(command)?,

@@ -25,6 +25,9 @@ pub(super) enum QueueCommand {
         access: FleetAccess,
         #[command(flatten)]
         selection: MessageSelection,
+        /// Messages for which this recipient is pending
+        #[arg(long, value_name = "ADDRESS")]
+        to: Option<String>,
     },
     /// Show one message, with the time of its next attempt
     Show {
@@ -64,7 +67,7 @@ pub(super) enum QueueCommand {
 /// Runs a `queue` subcommand.
 pub(super) fn run(command: QueueCommand) -> anyhow::Result<()> {
     match command {
-        QueueCommand::List { selection, access } => queue_list::list(&selection, &access),
+        QueueCommand::List { selection, to, access } => queue_list::list(&selection, to, &access),
         QueueCommand::Show { id, access } => queue_list::show(id, &access),
         QueueCommand::Shape { limit, access } => print_shape(limit, &access),
         QueueCommand::Retry(options) => change(&QueueAction::Retry, &options),

@@ -24,13 +24,13 @@ const BUFFER_MESSAGES: usize = 256;
 
 type Listed = Item<QueuedMessage>;
 
-pub(super) fn list(selection: &MessageSelection, access: &Access) -> anyhow::Result<()> {
+pub(super) fn list(selection: &MessageSelection, to: Option<String>, access: &Access) -> anyhow::Result<()> {
     let (selectors, reach, mut count) = (selection.selectors()?, Reach::open(access)?, 0);
-    let mut named = None;
+    let (mut named, to) = (None, Selector { to, ..Selector::default() }.normalized()?.to);
     for selector in selectors {
         let limit = selector.limit.map(|limit| limit - count);
         named.clone_from(&selector.id);
-        each(&reach, &Selector { limit, ..selector }, &mut |item| {
+        each(&reach, &Selector { limit, to: to.clone(), ..selector }, &mut |item| {
             count += 1;
             access.show(&item, print_message);
             if print::STDOUT_CLOSED.load(Ordering::Relaxed) {

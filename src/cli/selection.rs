@@ -91,6 +91,7 @@ impl MessageSelection {
             id: typed.first().filter(|_| !is_list).cloned(),
             ids: is_list.then_some(typed),
             to_domain: self.to_domain.clone(),
+            to: None,
             from: self.from.clone(),
             client: self.client.clone(),
             user: self.user.clone(),

@@ -16,6 +16,7 @@ use holdfast_relay::maillog::diagnostics;
 use holdfast_relay::tls::certificate;
 use holdfast_relay::tls::cluster_ca::RETIRED_FILE;
 use holdfast_relay::trace::receipt::{AbsenceCause, Receipt};
+use holdfast_relay::trace::refusal::Refusal;
 use holdfast_relay::trace::search::{MESSAGES_MAX, Query};
 use holdfast_relay::trace::statement::{Statement, Time};
 use holdfast_relay::trace::story::Story;
@@ -42,8 +43,8 @@ pub(super) enum TraceCommand {
 
 #[derive(Args)]
 pub(super) struct TraceOptions {
-    /// A queue id, a Message-ID or a recipient's address
-    #[arg(value_name = "ID|MESSAGE-ID|RECIPIENT", value_parser = query)]
+    /// A queue id, a Message-ID, or the address or domain of a sender or recipient
+    #[arg(value_name = "ID|MESSAGE-ID|ADDRESS|DOMAIN", value_parser = query)]
     query: String,
     /// Only messages that were active since then: an age such as 12h, a date (UTC) or an RFC 3339 time
     #[arg(long, value_parser = since)]
@@ -123,7 +124,8 @@ fn trace(options: TraceOptions) -> anyhow::Result<()> {
     let search = Search { query, since, limit: limit.into(), sign: !files.is_empty() };
     let clients = Clients::open(&access)?;
     let others = Vec::from_iter(&clients.others);
-    let Gathered { receipt, failures, fleet } = block_on(Box::pin(gather(&clients.own, &others, search)))?;
+    let Gathered { receipt, refusals, failures, fleet } =
+        block_on(Box::pin(gather(&clients.own, &others, search)))?;
     for Failure { datacenter, absent, error } in failures {
         let place = datacenter.map(|name| format!("{name}: ")).unwrap_or_default();
         match absent.cause {
@@ -138,17 +140,23 @@ fn trace(options: TraceOptions) -> anyhow::Result<()> {
         Some(fleet) => clients.note_unasked(&fleet),
         None => note_outsider(clients.own.cluster_id(), others.len()),
     }
-    present(&receipt, &files, access.json)
+    present(&receipt, &refusals, &files, access.json)
 }
 
 /// Prints a trace and writes its receipts.
-fn present(receipt: &Receipt, files: &[PathBuf], json: bool) -> anyhow::Result<()> {
+fn present(receipt: &Receipt, refusals: &[Refusal], files: &[PathBuf], json: bool) -> anyhow::Result<()> {
     let (inquiry, stories) = (&receipt.inquiry, stories::of(receipt));
-    match json {
-        true => println!("{}", to_json(receipt, &stories)),
-        false => print_stories(receipt, &stories),
+    if json {
+        let mut trace = to_json(receipt, &stories);
+        print::add_keys(&mut trace, json!({ "refusals": refusals }));
+        println!("{trace}");
+    } else {
+        print_refusals(refusals, !stories.is_empty());
+        print_stories(receipt, &stories);
     }
-    if stories.is_empty() {
+    if stories.is_empty() && !refusals.is_empty() {
+        ensure!(files.is_empty(), "no message was accepted, and a refusal has no receipt");
+    } else if stories.is_empty() {
         let since = inquiry.since.map(|time| format!(" since {time}")).unwrap_or_default();
         let absent = match inquiry.absent.is_empty() && inquiry.clusters.iter().all(|it| it.absent.is_empty())
         {
@@ -293,13 +301,22 @@ fn print_stories(receipt: &Receipt, stories: &[Story]) {
         }
         print_story(story);
     }
-    let is_search = matches!(Query::parse(&receipt.inquiry.query), Ok(Query::Names(_)));
+    let is_search = matches!(Query::parse(&receipt.inquiry.query), Ok(Query::Names(_) | Query::Domain(_)));
     let mut limits = stories::search_limits(receipt);
     limits.retain(|limit| stories.last().is_none_or(|last| is_search && !last.missing.contains(limit)));
     if receipt.inquiry.more {
         limits.push("More messages may match: raise --limit, or narrow the search with --since.".into());
     }
     print_list(if stories.is_empty() { "Limits of the search" } else { "\nLimits of the search" }, &limits);
+}
+
+fn print_refusals(refusals: &[Refusal], more_follows: bool) {
+    for Refusal { time, client, sender, recipient, reply, .. } in refusals {
+        println!("refused {time}  from <{sender}> to <{recipient}>, client {client}\n  \"{reply}\"");
+    }
+    if more_follows && !refusals.is_empty() {
+        println!("\n{}", "-".repeat(80));
+    }
 }
 
 fn print_story(story: &Story) {

@@ -241,6 +241,7 @@ impl JoinedNode<'_> {
             commit: COMMIT,
             facts,
         });
+        operations.serve_journal();
         let admin_listener = admin_server::bind(config.admin.listen).await.map_err(anyhow::Error::msg)?;
         let admin_tls = Arc::new(Reloadable::new(tls::admin_tls(&config)?));
         // Comes first, so that operators also wait for a new cluster's feature level.

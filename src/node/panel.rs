@@ -1,10 +1,12 @@
 //! Starts the service and the panel's listener from the node file, and reloads their settings.
 
+use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context;
 use holdfast_control::admin::forwarded;
+use holdfast_control::customers::logo::Logo;
 use holdfast_control::customers::sending_offer::SendingOffer;
 use holdfast_control::customers::{Service, ServiceSettings};
 use holdfast_control::operations::Operations;
@@ -16,6 +18,7 @@ use holdfast_relay::config::{Config, parse_networks};
 use holdfast_relay::receive::limits::sessions::SessionLimits;
 use holdfast_relay::receive::tls;
 use holdfast_relay::reloadable::Reloadable;
+use holdfast_relay::tenancy::site::{PRODUCT, Site};
 
 /// The reloadable settings of the panel.
 pub(super) struct PanelSettings {
@@ -33,7 +36,12 @@ impl PanelSettings {
         let tls = tls::acceptor(&certificates(config), false, TlsMin::Tls12).context("[panel]")?;
         let tls = tls.context("[panel] has no certificate")?;
         let service = ServiceSettings {
-            url: config.panel_url().unwrap_or_default(),
+            site: Site {
+                url: config.panel_url().unwrap_or_default(),
+                name: Some(config.panel.name.trim()).filter(|it| !it.is_empty()).unwrap_or(PRODUCT).into(),
+                support: config.panel.support.trim().into(),
+            },
+            logo: config.panel.logo.as_deref().map(read_logo).transpose()?,
             sender: Mailbox::parse(config.panel_sender()).ok().context("[panel] sender is not an address")?,
             mx: config.panel.mx.clone(),
             max_message_bytes: config.smtp.max_message_bytes.0,
@@ -42,6 +50,16 @@ impl PanelSettings {
         let listener = ListenerSettings { tls, proxy_from: parse_networks(&config.panel.proxy_from) };
         Ok(PanelSettings { service, listener })
     }
+}
+
+#[expect(clippy::disallowed_methods, reason = "reads the file that the operator named")]
+fn read_logo(path: &Path) -> anyhow::Result<Logo> {
+    let mut bytes = Vec::new();
+    let read = std::fs::File::open(path)
+        .and_then(|file| file.take(Logo::BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
+    read.map_err(anyhow::Error::from)
+        .and_then(|_| Logo::new(bytes).map_err(anyhow::Error::msg))
+        .with_context(|| format!("[panel] logo = {}", path.display()))
 }
 
 /// Returns the certificate of `[panel]`, or else those of `[smtp]`, or else that of `[admin]`.
@@ -63,6 +81,7 @@ fn serve_clusters(operations: &Arc<Operations>, service: Arc<Service>, handlers:
             match topic {
                 Topic::Admin => forwarded::answer(&operations, &service, call).await,
                 Topic::Panel => handlers.answer(call).await,
+                Topic::Journals => operations.answer_about_journals(call).await,
                 Topic::Mail => operations.answer_about_mail(call).await,
             }
         })
@@ -96,6 +115,10 @@ impl Panel {
         tokio::spawn(service.clone().empty_outbox());
         tokio::spawn(service.clone().watch_quarantine());
         tokio::spawn(service.clone().watch_corpus());
+        tokio::spawn(service.clone().collect_counts());
+        tokio::spawn(service.clone().watch_outages());
+        tokio::spawn(service.clone().call_webhooks());
+        tokio::spawn(service.clone().end_pauses());
         serve_clusters(&operations, service.clone(), handlers);
         Ok(Panel { service, listener })
     }

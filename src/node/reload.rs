@@ -37,7 +37,7 @@ use super::signals::{SignalAction, Signals};
 use super::tls;
 
 /// Prefixes of the settings that a reload applies. All others wait for the next start.
-const RELOADABLE: [&str; 48] = [
+const RELOADABLE: [&str; 51] = [
     "admin.ca",
     "admin.cert",
     "admin.key",
@@ -53,11 +53,14 @@ const RELOADABLE: [&str; 48] = [
     "quarantine.",
     "log.",
     "panel.extra_ports",
+    "panel.logo",
     "panel.mx",
+    "panel.name",
     "panel.private_networks",
     "panel.proxy_from",
     "panel.sender",
     "panel.smarthost",
+    "panel.support",
     "panel.tls_",
     "panel.url",
     "pki.",

@@ -22,11 +22,12 @@ const QUEUE_BOUNDS_S: [f64; 11] =
 
 /// The label of a refusal, by reply code and enhanced status. The first matching row counts; an
 /// empty list or status matches all.
-const REFUSAL_REASONS: [(&str, &[u16], &str); 16] = [
+const REFUSAL_REASONS: [(&str, &[u16], &str); 17] = [
     ("unknown_mailbox", &[], "5.1.1"),
     ("relay_denied", &[550], "5.7.1"),
     ("block_list", &[554], "5.7.1"),
     ("greylisted", &[450], "4.7.1"),
+    ("suspended", &[450], "4.2.1"),
     ("filter_away", &[451], "4.7.1"),
     ("unavailable", &[451], ""),
     ("no_room", &[], "4.3.1"),
@@ -171,14 +172,9 @@ impl Counters {
         self.refusals.with_label_values(&[reply.map_or(OUTCOME_UNKNOWN, refusal_reason)]).inc();
     }
 
-    /// Counts a refusal at a listener for customers, where `x.7.1` is no greylisting or block list.
+    /// Counts a refusal at a listener for customers.
     pub(crate) fn count_refusal_of_customer(&self, reply: Option<&Reply>) {
-        match reply.is_some_and(|reply| {
-            reply.status().ends_with(".7.1") && !refusal_reason(reply).starts_with(FILTER)
-        }) {
-            true => self.refusals.with_label_values(&[SENDING]).inc(),
-            false => self.count_refusal(reply),
-        }
+        self.refusals.with_label_values(&[reply.map_or(OUTCOME_UNKNOWN, refusal_reason_of_customer)]).inc();
     }
 
     /// Counts the reason why a customer's mail or login was refused.
@@ -238,7 +234,14 @@ fn actions_of(class: Class) -> &'static [&'static str] {
     if class.is_adverse() { &["deliver", "quarantine", "refuse"] } else { &["deliver"] }
 }
 
-fn refusal_reason(reply: &Reply) -> &'static str {
+/// Returns the label at a listener for customers, where `x.7.1` is no greylisting or block list.
+pub(crate) fn refusal_reason_of_customer(reply: &Reply) -> &'static str {
+    let reason = refusal_reason(reply);
+    if reply.status().ends_with(".7.1") && !reason.starts_with(FILTER) { SENDING } else { reason }
+}
+
+/// Returns the label of a refusal.
+pub(crate) fn refusal_reason(reply: &Reply) -> &'static str {
     if reply.text().strip_prefix("5.7.1 ").is_some_and(|text| text.starts_with(FILTER_REFUSAL)) {
         return FILTER;
     }

@@ -2,7 +2,7 @@
 //!
 //! | request | member | unconfirmed | outsider | fenced |
 //! | --- | --- | --- | --- | --- |
-//! | `Propose`, `Body`, `Digest`, `ReadIndex` | yes | no | no | no |
+//! | `Propose`, `Body`, `Digest`, `ReadIndex`, `Question` | yes | no | no | no |
 //! | appends, votes, snapshots, `TransferLeader`, `Prepare` | yes | yes | no | no |
 //! | `Past`, `Members`, `Seen`, `Status` | yes | yes | yes | no |
 //! | `Standing` | yes | yes | yes | yes |
@@ -52,6 +52,7 @@ impl PeerAccess {
             PeerRequest::Propose { .. }
             | PeerRequest::Body(_)
             | PeerRequest::Digest(_)
+            | PeerRequest::Question
             | PeerRequest::ReadIndex => self == PeerAccess::Member,
             PeerRequest::PreVote(_)
             | PeerRequest::Vote(_)
@@ -106,6 +107,7 @@ mod tests {
             (PeerRequest::Body(LogIndex(7)), members),
             (PeerRequest::Digest(LogIndex(7)), members),
             (PeerRequest::ReadIndex, members),
+            (PeerRequest::Question, members),
             (PeerRequest::PreVote(candidacy.clone()), leaders),
             (PeerRequest::Vote(candidacy), leaders),
             (PeerRequest::SnapshotPart { last: None, number: 0 }, leaders),

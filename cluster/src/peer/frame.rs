@@ -115,6 +115,8 @@ pub(crate) enum PeerRequest {
     Standing {
         last: Option<Term>,
     },
+    /// A question of the layers above follows. See [`crate::question`].
+    Question,
 }
 
 impl PeerRequest {

@@ -84,6 +84,7 @@ pub(super) async fn respond(cluster: &Cluster, request: PeerRequest, raw: Bytes,
         }
         (PeerRequest::Status, Some(_)) => (PeerResponse::Status, encode(&cluster.own_report()).into()),
         (PeerRequest::Seen, Some(raft)) => plain(PeerResponse::Seen(repair::peer_view(cluster, raft, from))),
+        (PeerRequest::Question, Some(_)) => Box::pin(cluster.answer(raw)).await,
         (PeerRequest::ReadIndex, Some(_)) => plain(PeerResponse::Applied(cluster.applied_as_leader())),
     }
 }

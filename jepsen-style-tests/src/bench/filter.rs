@@ -92,6 +92,14 @@ pub fn run(options: &Options) -> Result<(), String> {
     let both = filtering(&section(rspamd.socket(), clamd.socket()), &doors[1], Some(sink.address()));
     let (plain, earlier) =
         (plain_cluster(binary(), sink), options.before.clone().map(|it| plain_cluster(it, sink)));
+    let owned = Panel::start_with(&with_default_storage);
+    owned.dns.set_ttl(3600);
+    let tenant = owned.customer("Test", "test.example");
+    owned.nodes.route("test.example", sink.address());
+    owned
+        .api()
+        .post(&format!("{}/mailboxes", tenant.domain_path), serde_json::json!({ "addresses": ["bob"] }))
+        .assert_ok();
     let settings = format!(
         "relayhost = [127.0.0.1]:{}\nin_flow_delay = 0\nsmtpd_milters = inet:127.0.0.1:{milter}\nmilter_default_action = tempfail\n",
         scoring.server_port()
@@ -126,6 +134,12 @@ pub fn run(options: &Options) -> Result<(), String> {
             ..off
         },
         off,
+        Case {
+            title: "Off, a customer's domain",
+            connect: &|id| owned.stranger(id),
+            nodes: Some(&owned.nodes),
+            ..off
+        },
         on,
         Case { title: "rspamd and clamd", connect: &|id| both.stranger(id), nodes: Some(&both.nodes), ..on },
         Case {

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `compare`, `plot` | Holdfast beside other systems, by turns |
 //! | `authentication`, `filter`, `turns` | the cost of checking and signing; of scanning; their method |
-//! | `scale`, `quarantine` | the cost of a long queue; of a full quarantine |
+//! | `scale`, `quarantine`, `log` | the cost of a long queue; of a full quarantine; of full journals |
 //! | `cluster`, `load` | three nodes in a given directory; the load generator |
 //! | `stores` | NATS and etcd, with their clients |
 //! | `disk`, `meter` | a file system with a journal; processor time, memory and medians |
@@ -15,6 +15,7 @@ pub mod compare;
 mod disk;
 pub mod filter;
 pub(crate) mod load;
+pub mod log;
 mod meter;
 mod plot;
 pub mod quarantine;

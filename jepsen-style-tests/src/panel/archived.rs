@@ -54,6 +54,14 @@ impl Panel {
         }
         nodes.wait_accepting();
         nodes.wait_level(10);
-        Panel { nodes, dns, server, endpoint, superuser: OnceLock::new(), api: OnceLock::new() }
+        Panel {
+            nodes,
+            dns,
+            server,
+            outside: None,
+            endpoint,
+            superuser: OnceLock::new(),
+            api: OnceLock::new(),
+        }
     }
 }

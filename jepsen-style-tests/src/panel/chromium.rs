@@ -66,6 +66,8 @@ fn answer(panel: &mut Panel, words: &[&str]) -> Value {
     match *words {
         ["publish", name, kind, ref values @ ..] => panel.dns.set(name, kind, values),
         ["kill", node] => panel.nodes.kill(id(node)),
+        ["mend server"] => panel.server.set_refusal("GREETING", None),
+        ["break server", reply] => panel.server.set_refusal("GREETING", Some(reply)),
         ["read mail", address] => return json!(panel.wait_mail(address, 0).body),
         ["read mail", address, index] => {
             return json!(panel.wait_mail(address, index.parse().expect("a number")).body);

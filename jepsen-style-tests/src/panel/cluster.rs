@@ -18,6 +18,8 @@ use crate::tools::{free_port, wait_for};
 pub const PEOPLE: &str = "people.example";
 /// How long to wait for anything on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);
+/// The first level with the log, notices and counts.
+pub const ACCOUNTS_LEVEL: u64 = 18;
 const FEATURE_LEVEL: u64 = 10;
 
 /// A running cluster with the panel.
@@ -28,6 +30,8 @@ pub struct Panel {
     pub dns: ZoneServer,
     /// The mail server of all customers, allowed by `private_networks` and `extra_ports`.
     pub server: Customer,
+    /// A further mail server, whose mail [`Panel::mails`] also finds.
+    pub outside: Option<Customer>,
     /// Node 1, for requests without cookies or key.
     pub endpoint: Endpoint,
     pub(super) superuser: OnceLock<Person>,
@@ -72,7 +76,11 @@ impl Panel {
     /// The mail that has arrived for an address, oldest first. Only its local part is compared.
     pub fn mails(&self, address: &str) -> Vec<Mail> {
         let local = address.split('@').next().unwrap_or_default();
-        let taken = self.server.taken().into_iter().filter(|taken| taken.recipient == local);
+        let taken = [&self.server]
+            .into_iter()
+            .chain(&self.outside)
+            .flat_map(Customer::taken)
+            .filter(|taken| taken.recipient == local);
         taken.map(|taken| Mail::parse(&taken.octets)).collect()
     }
 
@@ -116,7 +124,15 @@ impl Surroundings {
     /// The panel of `nodes`, whose files come from [`Surroundings::node_file`].
     pub(crate) fn around(self, nodes: Nodes) -> Panel {
         let Surroundings { dns, server, endpoint } = self;
-        Panel { nodes, dns, server, endpoint, superuser: OnceLock::new(), api: OnceLock::new() }
+        Panel {
+            nodes,
+            dns,
+            server,
+            outside: None,
+            endpoint,
+            superuser: OnceLock::new(),
+            api: OnceLock::new(),
+        }
     }
 }
 

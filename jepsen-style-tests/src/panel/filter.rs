@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::cluster::Panel;
+use super::cluster::{ACCOUNTS_LEVEL, Panel};
 use super::mail::Mail;
 use super::setup::Tenant;
 use super::smarthost::Submitter;
@@ -43,7 +43,7 @@ impl Panel {
             edit(id, text + &section(STAND_IN.as_ref(), "".as_ref()))
         });
         OddScanner::start(&panel.nodes.dir().join(STAND_IN), None);
-        panel.nodes.wait_level(FEATURE_LEVEL);
+        panel.nodes.wait_level(ACCOUNTS_LEVEL);
         panel
     }
 
@@ -69,6 +69,17 @@ impl Panel {
     /// Connects to the public port of a node.
     pub fn stranger(&self, node: u64) -> Submitter {
         Submitter(Client::connect(node, &self.nodes.smtp(node)).expect("the node listens"))
+    }
+
+    /// Has a node refuse `guessN` at a domain that has a list of mailboxes, for each of `numbers`.
+    pub fn refuse(&self, node: u64, domain: &str, numbers: std::ops::Range<u64>) {
+        // A session ends at its twentieth error.
+        for first in numbers.clone().step_by(15) {
+            let (Submitter(mut client), batch) = (self.stranger(node), first..numbers.end.min(first + 15));
+            let lines = String::from_iter(batch.clone().map(|n| format!("RCPT TO:<guess{n}@{domain}>\r\n")));
+            assert_eq!(client.say(&format!("MAIL FROM:<{STRANGER}>\r\n{lines}")).ok(), Some(250));
+            batch.for_each(|_| assert_eq!(client.reply().ok(), Some(550)));
+        }
     }
 
     /// Sends a suspicious message, and returns the id of its item.

@@ -201,6 +201,12 @@ impl Response {
         found.unwrap_or_else(|| panic!("no #{id} in {self}")).text()
     }
 
+    /// The codes on the page of new recovery codes.
+    pub fn recovery_codes(&self) -> Vec<String> {
+        let digits = Vec::from_iter(self.text_of("recovery-codes").chars().filter(char::is_ascii_digit));
+        digits.chunks(16).map(String::from_iter).collect()
+    }
+
     /// Text and target of every link.
     pub fn links(&self) -> Vec<(String, String)> {
         let own = self.path.split('?').next().unwrap_or_default();

@@ -31,6 +31,13 @@ impl Person {
         Person { address: address.into(), scope: scope.into(), totp, browser }
     }
 
+    /// Creates recovery codes, which uses one code of the second factor.
+    pub fn recovery_codes(&self) -> Vec<String> {
+        let form = self.browser.open("/account/recovery-codes").form_with("current_code");
+        let form = form.set("current_password", PASSWORD).set("current_code", &self.totp.next_code());
+        self.browser.submit(form).recovery_codes()
+    }
+
     /// Logs in with another browser, and returns the page that follows.
     pub fn log_in(&self, browser: &Browser) -> Response {
         let form = browser.open("/login").form_with("password").set("address", &self.address);

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::api::Api;
 use super::browser::Browser;
-use super::cluster::{PEOPLE, Panel};
+use super::cluster::{ACCOUNTS_LEVEL, PEOPLE, Panel};
 use super::http::Response;
 use super::person::Person;
 
@@ -82,6 +82,16 @@ impl Panel {
     pub fn restricted_customer(&self, name: &str, domain: &str) -> Tenant {
         let tenant = self.unproven_customer(name, domain, true);
         self.prove(&tenant.domain_path);
+        tenant
+    }
+
+    /// A new customer whose proven domain has these mailboxes at [`Panel::server`].
+    pub fn relayed_customer(&self, name: &str, domain: &str, mailboxes: &[&str]) -> Tenant {
+        self.nodes.wait_level(ACCOUNTS_LEVEL);
+        let tenant = self.customer(name, domain);
+        self.relay_mailboxes(&tenant, mailboxes);
+        // Records get no owner in the moment in which their domain gets one.
+        std::thread::sleep(std::time::Duration::from_millis(300));
         tenant
     }
 

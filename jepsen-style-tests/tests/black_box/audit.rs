@@ -39,6 +39,7 @@ read  | "quarantine","work":"list","selection":{"ids":[]} |
 queue | "quarantine","work":{"act":"discard"},"selection":{"ids":[],"to":"r@a.example"} | quarantine discard --to *@a.example
 read  | "sending","action":"list" |
 read  | "sending","action":"limits","customer":"a.example","update":{} |
+read  | "customer","action":"usage" |
 read  | "node","action":"settings" |
 read  | "audit","action":"list","since_unix_ms":0,"records":true |
 read  | "audit","action":"revoked" |
@@ -81,6 +82,7 @@ admin | "cluster_transfer","to":9 | cluster transfer --to 9
 admin | "panel_invite","address":"oncall@a.example","superuser":true,"us_person":true | panel invite oncall@a.example --superuser --us-person
 admin | "dkim_new" | dkim new
 admin | "dkim_revoke","selector":"old" | dkim revoke old
+admin | "customer","action":"suspend","customer":"a.example","suspends":true | customer suspend a.example
 admin | "sending","action":"approve","id":"none" | sending approve none
 admin | "sending","action":"resume","id":"none" | sending resume none
 admin | "sending","action":"limits","customer":"a.example","update":{"customer_per_day":0} | sending limits a.example --customer-per-day 0

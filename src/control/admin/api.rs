@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::audit::AuditRequest;
 use super::backup::BackupRequest;
 use super::config::ConfigRequest;
+use super::customer::CustomerRequest;
 use super::drill::DrillRequest;
 use super::fleet::FleetRequest;
 use super::node::NodeRequest;
@@ -152,6 +153,8 @@ pub enum Request {
         /// The next leader; by default the node with the longest log.
         to: Option<u64>,
     },
+    /// Concerns customers' accounts.
+    Customer(CustomerRequest),
     /// Concerns customers' outgoing mail.
     Sending(SendingRequest),
     /// Lists, recovers or discards quarantined mail.

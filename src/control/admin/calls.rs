@@ -30,6 +30,7 @@ use super::api::Request;
 use super::audit::AuditRequest;
 use super::backup::BackupRequest;
 use super::config::{ConfigItem, ConfigRequest};
+use super::customer::{CustomerRequest, Standing};
 use super::drill::{DrillAction, DrillRequest};
 use super::fleet::{FleetRequest, TimersSet};
 use super::node::NodeRequest;
@@ -37,6 +38,7 @@ use super::quarantine::QuarantineRequest;
 use super::sending::{Case, Cases, SendingRequest};
 use crate::customers::quarantine::operator::{Progress, Selection, Work};
 use crate::customers::sending::suspensions::LimitsUpdate;
+use crate::customers::usage::Usage;
 use crate::operations::cluster_status::PeerView;
 use crate::operations::datacenters::joining::{Candidate, Place};
 use crate::operations::datacenters::states::{Changed, Timer};
@@ -292,6 +294,16 @@ pub fn node_settings() -> Call<NodeSettings> {
 /// Ends a node's drain.
 pub fn node_resume() -> Call<Resumed> {
     call(Request::NodeResume)
+}
+
+/// Suspends a customer, or lifts that.
+pub fn customer_suspend(customer: String, suspends: bool) -> Call<Standing> {
+    call(Request::Customer(CustomerRequest::Suspend { customer, suspends }))
+}
+
+/// Lists all customers' usage in a month.
+pub fn customer_usage(month: Option<String>) -> Call<Vec<Usage>> {
+    call(Request::Customer(CustomerRequest::Usage { month }))
 }
 
 /// Lists the reached limits on sending, and the networks that await approval.

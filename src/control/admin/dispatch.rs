@@ -155,6 +155,7 @@ async fn carry_out(
         }
         Request::NodeDrain { force } => json!(drain(operations, force, items).await?),
         Request::NodeResume => operations.resume().map(|()| json!(Resumed { resumed: own_id }))?,
+        Request::Customer(it) => Box::pin(super::customer::answer(service, &operator.name, &it)).await?,
         Request::Sending(it) => Box::pin(super::sending::answer(service, &operator.name, &it)).await?,
         Request::Quarantine(it) => json!(Box::pin(it.answer(service, &operator.name, act)).await?),
         Request::DkimShow => json!(Box::pin(operations.service_keys()).await?),

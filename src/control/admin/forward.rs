@@ -57,6 +57,7 @@ pub(super) fn is_for_primary(request: &Request) -> bool {
             | ConfigExport
             | ConfigApply(_)
             | PanelInvite { .. }
+            | Request::Customer(_)
             | Request::Sending(_)
             | Request::Quarantine(_)
             | Request::DkimNew

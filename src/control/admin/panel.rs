@@ -23,7 +23,7 @@ pub(super) async fn invite(
     superuser: bool,
     us_person: bool,
 ) -> Result<StaffInvitation, OperationError> {
-    if service.settings().url.is_empty() {
+    if service.settings().site.url.is_empty() {
         let remedy =
             "the node that answered has no panel: set `listen` in [panel] of its node file, and restart it";
         return Err(OperationError::Refused(remedy.into()));

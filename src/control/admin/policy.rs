@@ -116,6 +116,7 @@ pub(super) fn change_of(request: &Request) -> Option<Change> {
         Request::NodeDrain { .. } => (Admin, Node, format!("node drain{}", options(""))),
         Request::NodeResume => (Admin, Node, "node resume".into()),
         Request::Quarantine(request) => (Queue, Quorum, request.recorded_as()?),
+        Request::Customer(request) => (Admin, Quorum, request.recorded_as()?),
         Request::Sending(request) => (Admin, Quorum, request.recorded_as()?),
         Request::DkimNew => (Admin, Quorum, "dkim new".into()),
         Request::DkimRevoke { selector } => {

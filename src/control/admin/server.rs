@@ -159,6 +159,7 @@ fn metrics_response(operations: &Operations, operator: Option<&Operator>, reques
         _ => metrics::answer(request, || {
             sample(operations).text()
                 + &backup::gauge(operations)
+                + &metrics::customers::text(operations)
                 + &metrics::fleet::text(operations)
                 + &operations.delivery.counters().text()
         }),

@@ -11,6 +11,7 @@ use futures_util::future::join_all;
 use holdfast_relay::clock;
 use holdfast_relay::trace::outline::Outline;
 use holdfast_relay::trace::receipt::{AbsenceCause, Absent, AskedCluster, Inquiry, Receipt};
+use holdfast_relay::trace::refusal::Refusal;
 use holdfast_relay::trace::statement::Time;
 use serde_json::Value;
 
@@ -24,7 +25,7 @@ type Addresses = BTreeMap<u64, String>;
 
 /// The parameters of a trace.
 pub struct Search {
-    /// A queue id, Message-ID or recipient.
+    /// A queue id, Message-ID, address or domain.
     pub query: String,
     /// The beginning of the searched period.
     pub since: Option<Time>,
@@ -38,6 +39,8 @@ pub struct Search {
 pub struct Gathered {
     /// The answers.
     pub receipt: Receipt,
+    /// The newest refusals that match, oldest first. No receipt covers them.
+    pub refusals: Vec<Refusal>,
     /// The members that made no statement.
     pub failures: Vec<Failure>,
     /// The fleet, if the cluster is in one.
@@ -71,7 +74,10 @@ pub async fn gather(own: &AdminClient, others: &[&AdminClient], search: Search) 
     let fleet = keep_one_fleet(&mut clusters);
     let ids: BTreeSet<&String> = clusters.iter().flat_map(|nodes| &nodes.ids).collect();
     let surplus = ids.len().saturating_sub(limit);
-    inquiry.more = surplus > 0 || clusters.iter().any(|nodes| nodes.more);
+    let mut refusals = Vec::from_iter(clusters.iter().flat_map(|nodes| nodes.refusals.iter().cloned()));
+    refusals.sort();
+    let older = refusals.drain(..refusals.len().saturating_sub(limit)).count();
+    inquiry.more = surplus + older > 0 || clusters.iter().any(|nodes| nodes.more);
     inquiry.ids = ids.into_iter().skip(surplus).cloned().collect();
     while clusters.iter().any(|nodes| !nodes.answering.is_empty()) {
         let asked: Vec<AskedCluster> = clusters.iter_mut().map(Nodes::asked).collect();
@@ -87,7 +93,7 @@ pub async fn gather(own: &AdminClient, others: &[&AdminClient], search: Search) 
         if items.len() == expected {
             let answers = serde_json::from_value(items.into()).context(UNREADABLE)?;
             let receipt = Receipt { format: inquiry.format().into(), inquiry, answers };
-            return Ok(Gathered { receipt, failures: failures(clusters), fleet });
+            return Ok(Gathered { receipt, refusals, failures: failures(clusters), fleet });
         }
     }
     // A refusal says more than a failed connection.
@@ -145,14 +151,15 @@ struct Nodes<'a> {
     errors: BTreeMap<u64, anyhow::Error>,
     members: Addresses,
     ids: BTreeSet<String>,
+    refusals: Vec<Refusal>,
     more: bool,
     fleet: Option<Outline>,
 }
 
 impl<'a> Nodes<'a> {
     fn new(client: &'a AdminClient) -> Nodes<'a> {
-        let (answering, errors, members, ids) = Default::default();
-        Nodes { client, name: None, answering, errors, members, ids, more: false, fleet: None }
+        let (answering, errors, members, ids, refusals) = Default::default();
+        Nodes { client, name: None, answering, errors, members, ids, refusals, more: false, fleet: None }
     }
 
     /// Sends the request `find` to the known nodes, and to all members that they name.
@@ -163,6 +170,7 @@ impl<'a> Nodes<'a> {
             for item in self.ask(next, find).await {
                 let matches: Matches = serde_json::from_value(item).context(UNREADABLE)?;
                 self.ids.extend(matches.ids);
+                self.refusals.extend(matches.refusals);
                 self.more |= matches.more;
                 self.members.extend(matches.members);
                 if let Some(fleet) = matches.fleet {

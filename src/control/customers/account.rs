@@ -8,6 +8,7 @@ use holdfast_relay::tenancy::activity::ActivityKind;
 use holdfast_relay::tenancy::person::Person;
 use holdfast_relay::tenancy::session::{self, Session, Subject};
 use holdfast_relay::tenancy::throttle::Pair;
+use holdfast_relay::tenancy::zone::Zone;
 use holdfast_relay::tenancy::{
     CustomerId, KeyId, Page, PageRequest, Permission, Permissions, Role, ServiceError, ServiceResult,
     Timestamp, View,
@@ -129,6 +130,17 @@ impl Caller {
             Ok(((), own_event(&self.principal, "Changed the password")))
         });
         changed.await.inspect(|()| self.service.logins.refund(guess))
+    }
+
+    /// Sets the time zone in which the caller's pages show times.
+    pub async fn set_zone(&self, typed: &str) -> ServiceResult<()> {
+        let set = self.commit(|tx| {
+            let person = self.own_person(tx)?;
+            let zone = Zone::named(typed)
+                .ok_or_else(|| ServiceError::invalid("zone", "Choose a zone from the list."))?;
+            Person { zone: Some(zone.name().into()), ..person }.save(tx)
+        });
+        set.await.map(drop)
     }
 
     /// Lists the sessions of the caller, or of a key's maker, newest first.

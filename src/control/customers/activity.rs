@@ -175,7 +175,7 @@ fn csv_row(entry: &Activity) -> String {
 /// Quotes a cell, and puts an apostrophe before each sign that could begin a formula.
 ///
 /// That includes signs after a semicolon, where spreadsheets of many locales begin a new cell.
-fn csv_cell(text: &str) -> String {
+pub(super) fn csv_cell(text: &str) -> String {
     let (mut cell, mut at_start) = (String::new(), true);
     for c in text.chars() {
         if at_start && "=+-@＝＋－＠".contains(c) {

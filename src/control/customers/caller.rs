@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use holdfast_relay::tenancy::activity::{self, ActivityKind};
-use holdfast_relay::tenancy::api_key::ApiKey;
+use holdfast_relay::tenancy::api_key::{ApiKey, KeyUse};
 use holdfast_relay::tenancy::customer::Customer;
 use holdfast_relay::tenancy::domain::Owner;
 use holdfast_relay::tenancy::session::Session;
@@ -56,7 +56,29 @@ impl Service {
             caller.record_refusal("a request from outside the key's networks").await;
             return Err(ServiceError::Forbidden(format!("This key may not be used from {client}.")));
         }
+        self.note_use(key, client);
         Ok(caller)
+    }
+
+    /// Writes the use of a key, unless a recent one is noted. The request does not wait for that.
+    fn note_use(self: &Arc<Self>, key: ApiKey, client: IpAddr) {
+        let is_due = move |view: &View<'_>, key: &ApiKey| {
+            Ok(view.peek(&key.use_key())?.is_none_or(|last| last.at.plus(KeyUse::PRECISION_S) <= view.now()))
+        };
+        if self.read(|view| is_due(view, &key)) == Ok(true) {
+            let service = self.clone();
+            let note = async move {
+                let noted = service.commit(|tx| {
+                    match is_due(tx, &key)? && tx.get(&ApiKey::key(&key.realm, &key.id))?.is_some() {
+                        true => tx.put(&key.use_key(), &KeyUse { at: tx.now(), client }),
+                        false => Ok(()),
+                    }
+                });
+                // The next request tries again.
+                drop(noted.await);
+            };
+            self.logins.in_background(client, Box::pin(note));
+        }
     }
 
     /// Returns the operator `name`, whom the operators' port has authorised, as a marked superuser.

@@ -11,9 +11,11 @@ use holdfast_relay::config::filter::FilterSection;
 use holdfast_relay::reloadable::Reloadable;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tenancy::elsewhere::Elsewhere;
+use holdfast_relay::tenancy::site::Site;
 use holdfast_relay::tenancy::{Effects, ServiceError, ServiceResult, Transaction, View, sentence};
 
 use super::login_limits::LoginLimits;
+use super::logo::Logo;
 use super::sending_offer::SendingOffer;
 use crate::operations::context::Operations;
 use crate::operations::error::OperationError;
@@ -38,8 +40,10 @@ const ELSEWHERE_AGE_MAX: Duration = Duration::from_secs(1);
 /// The settings of the service, from `[panel]`.
 #[derive(Clone, Debug)]
 pub struct ServiceSettings {
-    /// The start of links, without a final slash.
-    pub url: String,
+    /// The service's address, name and support contact.
+    pub site: Site,
+    /// Its logo.
+    pub logo: Option<Logo>,
     /// The sender of the service's mail.
     pub sender: Mailbox,
     /// The names that customers publish as MX; empty for the nodes' own names.
@@ -156,7 +160,7 @@ impl Service {
                     sender: self.settings().sender.clone(),
                     recipient: mail.to,
                     subject: mail.subject,
-                    body: mail.text,
+                    body: self.settings().site.signed(mail.text),
                 });
                 match self
                     .operations
@@ -186,6 +190,12 @@ impl Service {
         step(&mut tx)?;
         Ok(tx.finish())
     }
+}
+
+/// Refuses while the cluster's feature level is below `level`, because an older node would misread the change.
+pub(super) fn require_level(view: &View<'_>, level: u8) -> ServiceResult<()> {
+    let refusal = || ServiceError::Unavailable("The service is being upgraded. Try again later.".into());
+    (view.queue().level() >= level).then_some(()).ok_or_else(refusal)
 }
 
 impl From<OperationError> for ServiceError {

@@ -2,22 +2,27 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_core::queue::feature_level;
 use holdfast_relay::tenancy::api_key::ApiKey;
 use holdfast_relay::tenancy::customer::Customer;
 use holdfast_relay::tenancy::domain::{self, Domain};
 use holdfast_relay::tenancy::domain_status::{Faults, MailState};
 use holdfast_relay::tenancy::invitation::{self, Invitee};
+use holdfast_relay::tenancy::notices::contacts::{self, Contacts};
+use holdfast_relay::tenancy::notices::notice::Notice;
 use holdfast_relay::tenancy::person::Person;
 use holdfast_relay::tenancy::sending;
 use holdfast_relay::tenancy::sending::credential::SendingCredential;
+use holdfast_relay::tenancy::suspension::Suspended;
 use holdfast_relay::tenancy::{
     CustomerId, Event, Page, PageRequest, Permission, Realm, Role, ServiceError, ServiceResult, Timestamp,
-    Transaction, Version, Versioned, View, activity, input,
+    Transaction, Version, Versioned, View, activity, counts, input,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::caller::Caller;
+use super::context::require_level;
 
 /// Longest consent to support, in days.
 const SUPPORT_DAYS_MAX: u32 = 30;
@@ -54,6 +59,8 @@ pub struct CustomerChange {
     /// Days from now for which support may read the activity; 0 ends it. Staff cannot grant it.
     #[schemars(range(max = 30))]
     pub support_access_days: Option<u32>,
+    /// True to take no mail for or from the customer. Its waiting mail is kept. Needs `customers_manage`.
+    pub suspended: Option<bool>,
 }
 
 /// A customer's settings.
@@ -69,6 +76,9 @@ pub struct CustomerInfo {
     pub support_access_until: Option<Timestamp>,
     /// The time of creation.
     pub created_at: Timestamp,
+    /// The time since which the customer is suspended; absent if it is not.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub suspended_since: Option<Timestamp>,
 }
 
 impl CustomerInfo {
@@ -81,6 +91,7 @@ impl CustomerInfo {
                 .support_access_until
                 .filter(|_| customer.admits_support(view.now())),
             created_at: customer.created_at,
+            suspended_since: view.get(&Suspended::key(&customer.id)).ok().flatten().map(|it| it.since),
         }
     }
 
@@ -99,6 +110,8 @@ pub struct CustomerSummary {
     pub domains: Vec<String>,
     /// The number of its domains.
     pub domain_count: usize,
+    /// The addresses in the lists of its proven domains.
+    pub mailbox_count: usize,
     /// The gravest status among its domains; null without a domain.
     pub status: Option<GravestStatus>,
 }
@@ -143,26 +156,29 @@ impl Caller {
             let (customer, mut domains) = self.read(|view| {
                 Ok((CustomerInfo::new(view, customer), view.names(&Domain::prefix(&customer.id))))
             })?;
-            let (domain_count, status) =
-                (domains.len(), self.gravest_status(&customer.id, &domains, faults)?);
+            let (domain_count, (status, mailbox_count)) =
+                (domains.len(), self.survey(&customer.id, &domains, faults)?);
             let matches = request.matcher();
             domains.sort_by_cached_key(|name| !matches(name));
             domains.truncate(DOMAINS_SHOWN);
-            items.push(CustomerSummary { customer, domains, domain_count, status });
+            items.push(CustomerSummary { customer, domains, domain_count, mailbox_count, status });
         }
         Ok(Page { items, next: page.next })
     }
 
-    fn gravest_status(
+    /// Returns the gravest status among a customer's domains, and the number of their mailboxes.
+    fn survey(
         &self,
         customer: &CustomerId,
         domains: &[String],
         faults: Faults,
-    ) -> ServiceResult<Option<GravestStatus>> {
-        let mut gravest: Option<GravestStatus> = None;
+    ) -> ServiceResult<(Option<GravestStatus>, usize)> {
+        let (mut gravest, mut mailboxes) = (None::<GravestStatus>, 0);
         for name in domains {
             let status = self.read(|view| {
                 let claim = view.get(&Domain::key(customer, name))?;
+                mailboxes +=
+                    claim.as_ref().and_then(|it| it.proven_at).map_or(0, |_| counts::mailboxes(view, name));
                 claim.map(|claim| self.status_of(view, &claim, faults)).transpose()
             })?;
             if let Some(status) =
@@ -172,7 +188,7 @@ impl Caller {
                     Some(GravestStatus { domain: name.clone(), state: status.state, label: status.label });
             }
         }
-        Ok(gravest)
+        Ok((gravest, mailboxes))
     }
 
     /// True if the caller may restrict customers, and lift that.
@@ -218,7 +234,7 @@ impl Caller {
                 us_person: false,
             };
             let invited = invitation::invite(tx, "administrator", invitee)?;
-            let mailed = invited.send(tx, &settings.url)?;
+            let mailed = invited.send(tx, &settings.site)?;
             let administrator = invited.person.address.clone();
             let kind = if new.restricted { "restricted customer" } else { "customer" };
             let text = format!("Created the {kind} \"{name}\" with {domain}, and invited {administrator}");
@@ -226,7 +242,7 @@ impl Caller {
                 customer: CustomerInfo::new(tx, &customer),
                 domain,
                 administrator,
-                link: invited.link(&settings.url),
+                link: invited.link(&settings.site.url),
                 mailed,
                 link_expires_at: invited.expires_at,
             };
@@ -279,9 +295,39 @@ impl Caller {
             for text in differences(&old, &new) {
                 self.record(tx, activity::ActivityKind::Change, Event::customer(&new.id, text));
             }
+            change.suspended.map_or(Ok(()), |suspends| self.suspend(tx, &new, suspends))?;
             CustomerInfo::versioned(tx, &new)
         });
         Ok(changed.await?.0)
+    }
+
+    /// Suspends a customer, or lifts that.
+    pub async fn set_suspended(&self, id: &str, suspends: bool) -> ServiceResult<CustomerInfo> {
+        let set = self.commit(|tx| {
+            let customer = self.principal.customer(tx, id, Permission::CustomersManage)?;
+            self.suspend(tx, &customer, suspends).map(|()| CustomerInfo::new(tx, &customer))
+        });
+        Ok(set.await?.0)
+    }
+
+    fn suspend(&self, tx: &mut Transaction<'_>, customer: &Customer, suspends: bool) -> ServiceResult<()> {
+        let (key, settings) = (Suspended::key(&customer.id), self.service.settings());
+        if tx.get(&key)?.is_some() == suspends {
+            return Ok(());
+        }
+        self.principal
+            .require(Permission::CustomersManage)
+            .and(require_level(tx, feature_level::ACCOUNTS))?;
+        let text = if suspends {
+            tx.put(&key, &Suspended { since: tx.now() })?;
+            "Suspended the customer"
+        } else {
+            tx.delete(&key);
+            "Lifted the suspension of the customer"
+        };
+        self.record(tx, activity::ActivityKind::Change, Event::customer(&customer.id, text));
+        let contacts = tx.get(&Contacts::key(&customer.id))?.filter(|it| !it.is_empty());
+        contacts.map_or(Ok(()), |it| Notice::Suspension(suspends).send(tx, customer, &it, &settings.site))
     }
 
     fn changed_customer(
@@ -329,6 +375,9 @@ impl Caller {
             tx.guard(&ApiKey::prefix(&realm));
             tx.all(&ApiKey::prefix(&realm))?.iter().for_each(|key| key.delete(tx));
             sending::settings::erase(tx, &customer.id)?;
+            contacts::erase(tx, &customer.id);
+            counts::erase(tx, &customer.id);
+            tx.delete(&Suspended::key(&customer.id));
             activity::erase(tx, &customer.id);
             customer.delete(tx);
             // Only marked staff can remove a restricted customer, and only they read this entry then.
@@ -360,7 +409,7 @@ fn differences(old: &Customer, new: &Customer) -> Vec<String> {
     texts
 }
 
-/// Ends the links that unmarked staff may have seen, and the keys and logins that they made.
+/// Ends the links that unmarked staff may have seen, and the keys, logins and contacts that they made.
 fn shut_out_unmarked_staff(tx: &mut Transaction<'_>, customer: &CustomerId) -> ServiceResult<()> {
     let realm = Realm::Customer(customer.clone());
     tx.guard(&Person::prefix(&realm));
@@ -373,6 +422,9 @@ fn shut_out_unmarked_staff(tx: &mut Transaction<'_>, customer: &CustomerId) -> S
         if !tx.get(&key.maker.key())?.is_some_and(|maker| maker.us_person) {
             key.delete(tx);
         }
+    }
+    if tx.get(&Contacts::key(customer))?.is_some_and(|it| it.is_by_unmarked_staff) {
+        contacts::erase(tx, customer);
     }
     SendingCredential::delete_all(tx, customer, |it| it.is_by_unmarked_staff && it.secret_hash.is_some())
 }

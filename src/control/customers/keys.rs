@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use holdfast_core::queue::feature_level;
 use holdfast_relay::config::parse_networks;
-use holdfast_relay::tenancy::api_key::{ApiKey, KEYS_MAX};
+use holdfast_relay::tenancy::api_key::{ApiKey, KEYS_MAX, KeyUse};
 use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::{
     Credential, Event, KeyId, Page, PageRequest, Permission, Permissions, Principal, Realm, Role,
@@ -17,6 +17,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::caller::Caller;
+use super::context::require_level;
 
 /// The lifetime of a key unless its maker names an end.
 pub const DAYS_DEFAULT: u64 = 90;
@@ -39,6 +40,17 @@ pub enum KeyState {
     Disabled,
 }
 
+/// The one to whom a key belongs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum KeyOwner {
+    /// Its maker. It ends if their account is reset or removed.
+    #[default]
+    Maker,
+    /// The customer. It outlasts its maker's account, and cannot manage people or keys.
+    Customer,
+}
+
 /// An API key, without its secret.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[schemars(rename = "Key")]
@@ -49,7 +61,11 @@ pub struct KeyInfo {
     pub name: String,
     /// The address of the person who made the key; null if they were removed.
     pub maker: Option<String>,
-    /// The permissions. Each counts only while the maker has it too.
+    /// The one to whom it belongs.
+    pub owner: KeyOwner,
+    /// Its last use; null if it has none.
+    pub last_use: Option<KeyUse>,
+    /// The permissions. In a maker's key, each counts only while the maker has it too.
     pub permissions: Permissions,
     /// The domains to which the key is limited; empty for all.
     pub domains: BTreeSet<String>,
@@ -79,6 +95,9 @@ pub struct NewKey {
     /// The addresses or networks, in CIDR notation, from which the key works; empty for all.
     #[serde(default)]
     pub networks: Vec<String>,
+    /// The one to whom it belongs. Only a customer's administrator, in the panel, can choose `customer`.
+    #[serde(default)]
+    pub owner: KeyOwner,
     /// The end of the key: in 90 days by default, in 1825 at most.
     pub expires_at: Option<Timestamp>,
 }
@@ -156,6 +175,16 @@ impl Caller {
                 networks.as_ref().err(),
                 end.as_ref().err(),
             ])?;
+            let is_customers = new.owner == KeyOwner::Customer;
+            if is_customers && !self.may_make_customers_key() {
+                return Err(ServiceError::invalid(
+                    "owner",
+                    "Only the customer's own administrator, logged in to the panel, can make such a key.",
+                ));
+            }
+            if is_customers {
+                require_level(tx, feature_level::ACCOUNTS)?;
+            }
             tx.reserve(&ApiKey::prefix(&realm), KEYS_MAX, "keys")?;
             let (maker, token) = (self.own_person(tx)?, tx.new_token());
             let key = ApiKey {
@@ -165,6 +194,7 @@ impl Caller {
                 secret_hash: secret::hash(&token),
                 maker: maker.reference(),
                 maker_epoch: maker.key_epoch,
+                is_customers,
                 permissions: permissions?,
                 domains: domains?,
                 networks: networks?,
@@ -180,6 +210,11 @@ impl Caller {
             Ok((CreatedKey { secret: key.token(&token), key: info(tx, key)? }, event))
         })
         .await
+    }
+
+    /// True if the caller can make a key that outlasts their account. A key or staff could so outlast their rights.
+    pub fn may_make_customers_key(&self) -> bool {
+        self.principal.session.is_some() && !self.principal.actor.is_staff
     }
 
     /// Deletes a key, which stops working at once.
@@ -231,6 +266,9 @@ impl Caller {
             if !fits(view, permission, realm) {
                 return invalid(format!("{name} is not available for this key. Leave it out."));
             }
+            if new.owner == KeyOwner::Customer && permission.grants_access() {
+                return invalid(format!("{name} is for a key that belongs to a person. Leave it out."));
+            }
             if permission.needs_all_domains() && !new.domains.is_empty() {
                 return invalid(format!(
                     "{name} cannot be limited to some domains. Leave it out, or clear the domains."
@@ -245,6 +283,7 @@ impl Caller {
 /// True if a key in `realm` has a use for `permission`, and all nodes can read it.
 fn fits(view: &View<'_>, permission: Permission, realm: &Realm) -> bool {
     (!permission.is_of_sending() || view.queue().level() >= feature_level::SENDING)
+        && (permission != Permission::LogsView || view.queue().level() >= feature_level::ACCOUNTS)
         && (*realm == Realm::Staff || Role::CustomerAdmin.permissions().contains(&permission))
 }
 
@@ -287,6 +326,20 @@ fn info(view: &View<'_>, key: ApiKey) -> ServiceResult<KeyInfo> {
         Err(_) => KeyState::Disabled,
     };
     let maker = view.get(&key.maker.key())?.map(|maker| maker.address);
+    let (last_use, owner) =
+        (view.peek(&key.use_key())?, if key.is_customers { KeyOwner::Customer } else { KeyOwner::Maker });
     let ApiKey { id, name, permissions, domains, networks, created_at, expires_at, .. } = key;
-    Ok(KeyInfo { id, name, maker, permissions, domains, networks, state, created_at, expires_at })
+    Ok(KeyInfo {
+        id,
+        name,
+        maker,
+        owner,
+        last_use,
+        permissions,
+        domains,
+        networks,
+        state,
+        created_at,
+        expires_at,
+    })
 }

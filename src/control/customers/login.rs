@@ -8,9 +8,11 @@ use std::sync::Arc;
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::tenancy::activity::{self, ActivityKind};
 use holdfast_relay::tenancy::person::{Person, PersonRef};
+use holdfast_relay::tenancy::recovery_codes::Factor;
 use holdfast_relay::tenancy::session::{self, Subject};
 use holdfast_relay::tenancy::throttle::Pair;
 use holdfast_relay::tenancy::totp::TotpKey;
+use holdfast_relay::tenancy::zone::Zone;
 use holdfast_relay::tenancy::{
     Event, Principal, Role, ServiceError, ServiceResult, Transaction, View, input, invitation, lapsed_logins,
     login_link, password, pasted, secret,
@@ -69,26 +71,24 @@ impl Service {
     }
 
     /// Sets password and second factor `key`, which `code` proves. Returns a session cookie.
+    ///
+    /// `zone` is the browser's time zone, if it has named one.
     pub async fn accept_invitation(
         &self,
         token: &str,
         new: NewPassword<'_>,
-        key: &str,
-        code: &str,
+        (key, code): (&str, &str),
+        zone: &str,
         client: IpAddr,
     ) -> ServiceResult<String> {
         let address = self.invitation(token, "").await?.address;
-        let step = self.read(|view| {
-            let step = TotpKey::parse(key).and_then(|key| key.verify(code, view.now().0, 0));
-            let fault =
-                "This code does not match. Add the key on this page to your app, and enter its current code.";
-            step.ok_or_else(|| ServiceError::invalid("code", fault))
-        });
+        let step = self.read(|view| proven_step(view, key, code));
         ServiceError::check_all(&[new.check(&address).as_ref().err(), step.as_ref().err()])?;
         let (totp_step, hash) = (step?, self.hash_password(&address, new.password, client, None).await?);
         let accepted = self.commit(|tx| {
             let (password_hash, totp_secret) = (Some(hash.clone()), Some(key.into()));
             let mut person = Person { password_hash, totp_secret, totp_step, ..invitation::find(tx, token)? };
+            person.zone = person.zone.or(Zone::named(zone).map(|zone| zone.name().into()));
             invitation::end(tx, &mut person);
             person.save(tx)?;
             let event = Event::new(&person.realm, "Accepted the invitation").about(&address);
@@ -98,30 +98,34 @@ impl Service {
         Ok(accepted.await?.0)
     }
 
-    /// Checks password and code, which also select the account. Returns a session cookie.
+    /// Checks password and code, which also select the account. Returns a session cookie, and the kind of code.
     pub async fn log_in(
         self: &Arc<Self>,
         address: &str,
         password: &str,
         code: &str,
         client: IpAddr,
-    ) -> ServiceResult<String> {
+    ) -> ServiceResult<(String, Factor)> {
         let address = input::address("address", address)?;
         self.catch_up().await?;
         let guess = Pair::new(&address, client);
         let hash = self.hash_password(&address, password, client, Some(guess)).await?;
         let session = self.commit(|tx| {
             for mut person in accounts(tx, &address, &hash)? {
-                if person.spend_code(tx, code)? {
-                    return begin_session(tx, &person.subject(), client);
+                let Some(factor) = person.spend_any_code(tx, code)? else { continue };
+                if factor == Factor::RecoveryCode {
+                    let event = Event::new(&person.realm, "Used a recovery code").about(&address);
+                    activity::record(tx, ActivityKind::Change, &person.actor(), Some(client), event);
+                    self.tell_person(tx, &person, "A recovery code was used", Some(client))?;
                 }
+                return Ok((begin_session(tx, &person.subject(), client)?, factor));
             }
             Err(ServiceError::Unauthenticated)
         });
         match session.await {
-            Ok((cookie, _)) => {
+            Ok((session, _)) => {
                 self.logins.refund(guess);
-                Ok(cookie)
+                Ok(session)
             }
             Err(ServiceError::Unauthenticated) => {
                 tracing::info!("panel login refused client={client} address={address:?}");
@@ -169,7 +173,7 @@ impl Service {
         self.catch_up().await?;
         let (service, settings) = (self.clone(), self.settings());
         let send = async move {
-            let sent = service.commit(|tx| login_link::send(tx, &mailbox, &settings.url)).await;
+            let sent = service.commit(|tx| login_link::send(tx, &mailbox, &settings.site)).await;
             if let Err(error @ (ServiceError::Unavailable(_) | ServiceError::Refused(_))) = sent {
                 tracing::warn!("a login link was not sent: {error}");
             }
@@ -202,6 +206,13 @@ impl Service {
         });
         Ok(redeemed.await?.0)
     }
+}
+
+/// Returns the time step of `code`, if it proves that an app has the new `key`.
+pub(super) fn proven_step(view: &View<'_>, key: &str, code: &str) -> ServiceResult<u64> {
+    let step = TotpKey::parse(key).and_then(|key| key.verify(code, view.now().0, 0));
+    let fault = "This code does not match. Add the key on this page to your app, and enter its current code.";
+    step.ok_or_else(|| ServiceError::invalid("code", fault))
 }
 
 /// True if `hash` is that of the person's password.

@@ -8,6 +8,7 @@
 //! | `context`, `caller` | reading and committing; authentication and the recording of activity |
 //! | `customer`, `activity` | customers and their settings; reading the activity |
 //! | `login`, `account`, `people`, `keys` | getting in; one's own account; people and API keys |
+//! | `recovery` | recovery codes, a new second factor, a forgotten password |
 //! | `login_limits` | bounds on guesses, hashes and requests for links |
 //! | `domains`, `start`, `mailboxes` | claims and proofs; the five steps; lists of mailboxes |
 //! | `domain_dns`, `domain_settings` | lookups of a domain's TXT and MX records; its named settings |
@@ -16,6 +17,10 @@
 //! | `filter/` | the filter's settings, users' rights, sender lists, reports |
 //! | `quarantine/` | lists, acts, links and digests |
 //! | `sending/` | outgoing mail: DKIM keys, DNS checks, credentials, limits, suspensions |
+//! | `logs/`, `waiting` | what became of a message; what waits, and the customer's pause |
+//! | `counts`, `usage` | a domain's mail over time; a customer's by month |
+//! | `notices/` | contacts, and the tasks that tell them |
+//! | `logo` | the service's logo |
 //! | `outbox` | mail to several administrators |
 //! | `sending_offer` | the node file's part in that |
 //! | `cluster`, `cluster_health`, `egress` | the cluster at a glance; its verdict; our addresses |
@@ -27,6 +32,7 @@ mod caller;
 pub mod cluster;
 pub mod cluster_health;
 mod context;
+pub mod counts;
 pub mod customer;
 pub mod datacenters;
 mod domain_dns;
@@ -39,16 +45,22 @@ mod health;
 pub mod keys;
 pub mod login;
 mod login_limits;
+pub mod logo;
+pub mod logs;
 pub mod mailboxes;
+pub mod notices;
 mod outbox;
 pub mod people;
 pub mod quarantine;
+pub mod recovery;
 pub mod relay;
 pub mod relay_check;
 pub mod sending;
 pub mod sending_offer;
 pub mod start;
 pub mod test_mail;
+pub mod usage;
+pub mod waiting;
 
 pub use caller::Caller;
 pub use context::{Service, ServiceSettings};

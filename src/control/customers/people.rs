@@ -264,8 +264,9 @@ impl Caller {
                 self.spend_own_code(tx, code)?;
             }
             let verb = if person.is_active() { "Reset the account of" } else { "Sent a new invitation to" };
+            let reset_by = person.is_active().then(|| self.principal.actor.name.clone());
             let (event, invited) = (event(&person, verb, ""), roster::reset(tx, person, by_outsider)?);
-            Ok((self.mail_invitation(tx, invited)?, event))
+            Ok((self.mail_invitation(tx, Invited { reset_by, ..invited })?, event))
         })
         .await
     }
@@ -345,12 +346,12 @@ impl Caller {
 
     fn mail_invitation(&self, tx: &mut Transaction<'_>, invited: Invited) -> ServiceResult<IssuedInvitation> {
         INVITATIONS.spend(tx, &invited.person.realm.to_string())?;
-        let mailed = invited.send(tx, &self.service.settings().url)?;
+        let mailed = invited.send(tx, &self.service.settings().site)?;
         Ok(IssuedInvitation { mailed, ..self.issued(tx, invited) })
     }
 
     fn issued(&self, view: &View<'_>, invited: Invited) -> IssuedInvitation {
-        let link = invited.link(&self.service.settings().url);
+        let link = invited.link(&self.service.settings().site.url);
         IssuedInvitation {
             person: PersonInfo::of(invited.person, view),
             link,

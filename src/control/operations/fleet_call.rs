@@ -48,6 +48,8 @@ pub enum Topic {
     Panel,
     /// A question about a cluster's mail, from the primary.
     Mail,
+    /// A question for the journals of all its nodes, from the primary.
+    Journals,
 }
 
 /// A call or an answer.

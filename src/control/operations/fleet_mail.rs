@@ -40,6 +40,8 @@ pub(super) enum MailCall {
     UnderRoutes(Vec<String>),
     /// Asks for the count of the mail that waits for a customer's domain.
     OfDomain(String),
+    /// Asks for a part of the list of that mail.
+    ListOfDomain { domain: String, after: Option<String>, limit: usize },
     /// Asks for 1 if mail waits that was accepted for an earlier route of the domain, and else for 0.
     OfEarlierRoute(String),
     /// Logs the mail of a held route as held by the operator. Asks for its count.

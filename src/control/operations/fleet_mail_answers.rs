@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_core::queue::MessageId;
 use holdfast_core::queue::tables::traffic::Day;
 use holdfast_relay::clock;
 use holdfast_relay::deliver::leader_actions::operator::Actor;
@@ -30,7 +31,11 @@ impl Operations {
         let call: MailCall = parcel.head()?;
         if !matches!(
             call,
-            MailCall::Waiting | MailCall::Traffic(_) | MailCall::Excesses | MailCall::Usage { .. }
+            MailCall::Waiting
+                | MailCall::ListOfDomain { .. }
+                | MailCall::Traffic(_)
+                | MailCall::Excesses
+                | MailCall::Usage { .. }
         ) {
             let head = codec::decode("position", &parcel.body).map_err(|why| why.to_string())?;
             if !self.shared_settings().reach(head, FOLLOW_TIMEOUT).await {
@@ -48,6 +53,11 @@ impl Operations {
             MailCall::Traffic(domains) => {
                 let day = self.own_traffic(domains).await.map(|it| [it.accepted, it.delivered, it.bounced]);
                 return Ok(Parcel::new(&day, Bytes::new()));
+            }
+            MailCall::ListOfDomain { domain, after, limit } => {
+                let part =
+                    self.waiting_here(&domain, after.as_deref().and_then(MessageId::parse), limit).await;
+                return Ok(Parcel::new(&part, Bytes::new()));
             }
             MailCall::Excesses => return Ok(Parcel::new(&self.untold_excesses_here(), Bytes::new())),
             MailCall::Usage { customer, credentials } => {

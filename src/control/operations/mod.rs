@@ -47,6 +47,8 @@ pub mod fleet_health;
 pub(crate) mod fleet_hosts;
 mod fleet_mail;
 mod fleet_mail_answers;
+mod journal_answers;
+pub mod journals;
 pub mod mailboxes;
 pub mod members;
 pub mod node_file_facts;
@@ -69,5 +71,6 @@ pub mod steering;
 mod stranded;
 pub mod succession;
 pub mod trace;
+pub mod waiting;
 
 pub use context::{Operations, Sink};

@@ -77,6 +77,16 @@ impl<'a> QueuePages<'a> {
         QueuePages { domain: name.into(), ..QueuePages::new(queue) }
     }
 
+    /// Begins the scan above the message `after`.
+    pub(super) fn above(self, after: Option<MessageId>) -> QueuePages<'a> {
+        QueuePages { after, ..self }
+    }
+
+    /// Returns the last message that was scanned.
+    pub(super) fn last(&self) -> Option<MessageId> {
+        self.after
+    }
+
     /// Scans all copies of other clusters' messages.
     pub(super) fn of_copies(queue: &'a Mutex<Queue>) -> QueuePages<'a> {
         QueuePages { of_copies: true, ..QueuePages::new(queue) }

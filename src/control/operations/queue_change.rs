@@ -188,6 +188,9 @@ impl Operations {
         if selector.copies_of.is_some() {
             return Err(OperationError::Invalid("a copy changes only with its message, at its home".into()));
         }
+        if selector.to.is_some() {
+            return Err(OperationError::Invalid("a recipient selects for lists only".into()));
+        }
         if selector.is_empty() {
             return Err(OperationError::Invalid(
                 "say which messages: an id, --to-domain, --from, another selector from --help, or --all"

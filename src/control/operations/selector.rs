@@ -22,6 +22,9 @@ pub struct Selector {
     pub ids: Option<Vec<String>>,
     /// A recipient in this domain is still pending.
     pub to_domain: Option<String>,
+    /// This recipient, in any case, is still pending. For lists only.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub to: Option<String>,
     /// The sender is this address, in any case, or is at `@domain`.
     pub from: Option<String>,
     /// The client has this address, or is in this network.
@@ -70,6 +73,7 @@ impl Selector {
             id: each(&self.id, parse_id)?,
             ids: ids.transpose().map_err(OperationError::Invalid)?,
             to_domain: each(&self.to_domain, parse_domain)?,
+            to: each(&self.to, parse_recipient)?,
             from: each(&self.from, parse_sender)?,
             client: each(&self.client, parse_client)?,
             user: each(&self.user, |name| Ok(address::trim(name).into()))?,
@@ -96,7 +100,8 @@ impl Selector {
 
     /// Returns a domain that each match of a normalized selector has in its sender or a recipient.
     pub(super) fn domain(&self) -> Option<&str> {
-        self.to_domain.as_deref().or_else(|| self.from.as_deref()?.strip_prefix('@'))
+        let of_recipient = || Some(self.to.as_deref()?.rsplit_once('@')?.1);
+        self.to_domain.as_deref().or_else(of_recipient).or_else(|| self.from.as_deref()?.strip_prefix('@'))
     }
 
     /// Tests the conditions of a normalized selector, except for its ids and its limit.
@@ -110,6 +115,7 @@ impl Selector {
                 queue.is_stranded(message)
                     || home_of(queue, message).is_some_and(|home| homes.contains(&home))
             })
+            && self.to.as_ref().is_none_or(|to| message.pending().any(|number| is_to(message, number, to)))
             && self.from.as_ref().is_none_or(|from| is_from(message, from))
             && self.client.as_ref().is_none_or(|network| is_in(network) == Some(true))
             && self.user.as_ref().is_none_or(|user| is_user(user) == Some(true))
@@ -120,6 +126,10 @@ impl Selector {
             && self.up_to.as_ref().is_none_or(|last| Some(message.id) <= MessageId::parse(last))
             && self.state.as_ref().is_none_or(|state| MessageState::of(queue, message).word() == state)
     }
+}
+
+fn is_to(message: &Message, number: u16, to: &str) -> bool {
+    message.envelope.recipients[usize::from(number)].address.to_string().to_lowercase() == to.to_lowercase()
 }
 
 fn is_from(message: &Message, from: &str) -> bool {
@@ -159,6 +169,12 @@ fn parse_client(text: &str) -> Result<String, String> {
 fn parse_id(text: &str) -> Result<String, String> {
     let id = MessageId::parse(address::trim(text).trim_end_matches(':')).map(|id| id.to_string());
     id.ok_or_else(|| format!("{text}: no such message; an id has 16 letters and digits, as in `queue list`"))
+}
+
+fn parse_recipient(text: &str) -> Result<String, String> {
+    let recipient = Mailbox::parse_international(address::bare(text)).map(|to| to.to_string());
+    recipient
+        .map_err(|_| format!("`{text}` is no recipient; write it like name@example.org, or use --to-domain"))
 }
 
 fn parse_sender(text: &str) -> Result<String, String> {

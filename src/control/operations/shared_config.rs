@@ -16,6 +16,7 @@ use holdfast_core::queue::{Command, Queue, RouteEntry, drill_domain, feature_lev
 use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tenancy::domain::Owner;
+use holdfast_relay::tenancy::pause::BY_CUSTOMER;
 
 use super::audit_recorder::changes::{self, RouteState};
 use super::context::{Operations, postmaster_of};
@@ -85,7 +86,10 @@ impl Operations {
         let (mut routes, mut lists) = (queue.routes().clone(), queue.mailbox_lists().clone());
         routes.retain(|name, _| foreign(&queue, name).is_none());
         lists.retain(|domain, _| foreign(&queue, domain).is_none());
-        Ok(SharedConfig { routes, lists, pauses: queue.pauses().running().clone() })
+        // A customer's pause has an end, which no file can say.
+        let mut pauses = queue.pauses().running().clone();
+        pauses.retain(|_, pause| pause.by != BY_CUSTOMER);
+        Ok(SharedConfig { routes, lists, pauses })
     }
 
     /// Commits `change` in one log entry, or only checks it if `dry_run` is set.

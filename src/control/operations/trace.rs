@@ -1,29 +1,39 @@
 //! Searches this node's trace journal and queue, and states what they hold.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
-use holdfast_core::queue::{Message, MessageId};
+use holdfast_core::queue::message::RecipientState;
+use holdfast_core::queue::{Message, MessageId, Queue};
+use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::clock;
 use holdfast_relay::maillog::{address_for_log, sanitize};
 use holdfast_relay::sync::lock;
+use holdfast_relay::tenancy::View;
+use holdfast_relay::tenancy::domain::Owner;
 use holdfast_relay::trace::account::without_fleet;
 use holdfast_relay::trace::outline::Outline;
 use holdfast_relay::trace::receipt::{Answer, Inquiry};
-use holdfast_relay::trace::search::{MESSAGES_MAX, Query, keep_newest};
-use holdfast_relay::trace::statement::{Account, Custody, GapCause, Statement, Time, Waiting};
+use holdfast_relay::trace::refusal::Refusal;
+use holdfast_relay::trace::scope::{Scope, Sight};
+use holdfast_relay::trace::search::{MESSAGES_MAX, Matching, Query, keep_newest};
+use holdfast_relay::trace::statement::{Account, Coverage, Custody, GapCause, Statement, Time, Waiting};
 use serde::{Deserialize, Serialize};
 
 use super::context::Operations;
 use super::error::OperationError;
+use super::journals::Purpose;
 use super::queue::QueuePages;
 use super::selector::home_of;
+use super::waiting::last_reply;
 
 /// Longest search of the queue for a recipient.
 const QUEUE_SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest wait for the queue to be current, and again for pending erasures.
 const CUSTODY_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same for a customer, whose search has little time.
+const CUSTOMER_CUSTODY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Pause between two looks at the membership.
 const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -40,6 +50,9 @@ pub struct Matches {
     /// The cluster's fleet, if it is in one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fleet: Option<Outline>,
+    /// The newest matching refusals.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub refusals: Vec<Refusal>,
 }
 
 impl Operations {
@@ -61,7 +74,7 @@ impl Operations {
         drop(holdfast_cluster::blocking(note).await);
     }
 
-    fn outline(&self) -> Option<Outline> {
+    pub(super) fn outline(&self) -> Option<Outline> {
         lock(&self.queue).fleet().map(Outline::of)
     }
 
@@ -77,21 +90,24 @@ impl Operations {
     ) -> Result<Matches, OperationError> {
         let query = Query::parse(query).map_err(OperationError::Invalid)?;
         let limit = limit.min(MESSAGES_MAX);
-        let (mut ids, mut more) = match query {
-            Query::Id(id) if since.is_none() || lock(&self.queue).has_row(id) => ([id].into(), false),
+        let (mut ids, refusals, mut more) = match query {
+            Query::Id(id) if since.is_none() || lock(&self.queue).has_row(id) => {
+                ([id].into(), [].into(), false)
+            }
             _ => {
                 let (journal, query) = (self.journal.clone(), query.clone());
                 let search = move || journal.find(&query, since.unwrap_or_default(), limit + 1);
-                let (ids, coverage) = holdfast_cluster::blocking(search).await.map_err(interrupted)?;
-                (ids, coverage.gaps.iter().any(|gap| gap.cause == GapCause::NotSearched))
+                let Matching { ids, refusals, coverage } =
+                    holdfast_cluster::blocking(search).await.map_err(interrupted)?;
+                (ids, refusals, coverage.gaps.iter().any(|gap| gap.cause == GapCause::NotSearched))
             }
         };
         // Waiting mail is found even if its records have expired or their node is away.
-        if let Query::Names(names) = &query
+        if !matches!(query, Query::Id(_))
             && self.cluster.leader().is_none_or(|leader| leader == self.cluster.id())
         {
             for pages in [QueuePages::new(&self.queue), QueuePages::of_copies(&self.queue)] {
-                more |= !find_queued(pages, names, &mut ids, limit + 1).await;
+                more |= !find_queued(pages, &query, &mut ids, limit + 1).await;
             }
         }
         if let Query::Names(names) = &query {
@@ -101,7 +117,8 @@ impl Operations {
                 .for_each(|id| keep_newest(&mut ids, id, limit + 1));
         }
         Ok(Matches {
-            more: more || ids.len() > limit,
+            more: more || ids.len().max(refusals.len()) > limit,
+            refusals: refusals.into_iter().rev().take(limit).collect(),
             ids: ids.iter().rev().take(limit).map(MessageId::to_string).collect(),
             members: self.cluster.members().into_iter().map(|(id, member)| (id, member.admin)).collect(),
             fleet: self.outline(),
@@ -114,23 +131,48 @@ impl Operations {
     /// If `inquiry` is malformed, or the node's certificate cannot sign.
     pub async fn state_traces(&self, inquiry: Inquiry, sign: bool) -> Result<Answer, OperationError> {
         Query::parse(&inquiry.query).map_err(OperationError::Invalid)?;
-        let ids: Option<BTreeSet<_>> = inquiry.ids.iter().map(|id| MessageId::parse(id)).collect();
-        let Some(ids) = ids.filter(|ids| ids.len() <= MESSAGES_MAX) else {
-            return Err(OperationError::Invalid(format!("a trace takes up to {MESSAGES_MAX} queue ids")));
-        };
-        // The journal is read last, so that it has the records of all that has left the queue.
-        let asked = clock::now();
-        let is_current = wait_until(&|| self.cluster.complete_as_of() >= Some(asked)).await;
-        let queued: Vec<_> = ids.iter().map(|id| self.queued_account(*id)).collect();
-        let is_erased =
-            queued.iter().all(Option::is_some) || wait_until(&|| self.cluster.erase_backlog() == 0).await;
-        let (node, members) = (self.cluster.id(), self.cluster.members());
+        if inquiry.scope.is_some() {
+            return Err(OperationError::Invalid("a customer's statement is made for the panel alone".into()));
+        }
+        let (ids, journal) = (ids_of(&inquiry)?, self.journal.clone());
+        let queued = self.queued_accounts(&ids, None, true).await;
+        let read = holdfast_cluster::blocking(move || journal.accounts(&ids)).await.map_err(interrupted)?;
+        self.state(inquiry, read, queued, sign).await
+    }
+
+    /// States what the customer of `inquiry` may know of its messages. The search waits for its `turn`.
+    pub(super) async fn state_within<T>(
+        &self,
+        inquiry: Inquiry,
+        purpose: Purpose,
+        (since, deadline): (Time, Instant),
+        turn: impl Future<Output = Result<T, OperationError>>,
+    ) -> Result<Answer, OperationError> {
+        let (ids, scope) = (ids_of(&inquiry)?, inquiry.scope.clone().unwrap_or_default());
+        let queued = self.queued_accounts(&ids, Some(&scope), purpose != Purpose::List).await;
+        let (_turn, journal, queue) = (turn.await?, self.journal.clone(), self.queue.clone());
+        let read =
+            move || within(&scope, &queue, |sight| journal.accounts_within(sight, &ids, since, deadline));
+        let read = holdfast_cluster::blocking(read).await.map_err(interrupted)?;
+        self.state(inquiry, read, queued, purpose == Purpose::Receipt).await
+    }
+
+    /// Returns what the queue knows of each of `ids`. It is read before the journal, which then has
+    /// the records of all that has left the queue.
+    async fn queued_accounts(
+        &self,
+        ids: &BTreeSet<MessageId>,
+        scope: Option<&Scope>,
+        awaits_erasure: bool,
+    ) -> Vec<Account> {
+        let (asked, timeout) = (clock::now(), scope.map_or(CUSTODY_TIMEOUT, |_| CUSTOMER_CUSTODY_TIMEOUT));
+        let is_current = wait_until(timeout, &|| self.cluster.complete_as_of() >= Some(asked)).await;
+        let queued: Vec<_> = ids.iter().map(|id| self.queued_account(*id, scope)).collect();
+        let is_erased = queued.iter().all(Option::is_some)
+            || awaits_erasure && wait_until(timeout, &|| self.cluster.erase_backlog() == 0).await;
         self.note_members().await;
-        let journal = self.journal.clone();
-        let (mut messages, coverage) =
-            holdfast_cluster::blocking(move || journal.accounts(&ids)).await.map_err(interrupted)?;
-        for (account, queued) in messages.iter_mut().zip(queued) {
-            account.custody = match (queued.as_ref().map(|queued| queued.custody), is_current) {
+        let with_custody = |queued: Option<Account>| {
+            let custody = match (queued.as_ref().map(|queued| queued.custody), is_current) {
                 (Some(custody), true) => custody,
                 (Some(Custody::Queued), false) => Custody::QueuedStale,
                 (Some(Custody::Kept), false) => Custody::KeptStale,
@@ -138,27 +180,30 @@ impl Operations {
                 (None, true) => Custody::NotQueued,
                 (_, false) => Custody::Unknown,
             };
-            if let Some(Account {
-                sender: sender @ Some(_), size, recipients, waiting, quarantined, ..
-            }) = queued
-            {
+            Account { custody, ..queued.unwrap_or_default() }
+        };
+        queued.into_iter().map(with_custody).collect()
+    }
+
+    /// Joins the accounts of the journal and of the queue.
+    async fn state(
+        &self,
+        inquiry: Inquiry,
+        (mut messages, coverage): (Vec<Account>, Coverage),
+        queued: Vec<Account>,
+        sign: bool,
+    ) -> Result<Answer, OperationError> {
+        for (account, queued) in messages.iter_mut().zip(queued) {
+            account.custody = queued.custody;
+            if let Account { sender: sender @ Some(_), size, recipients, waiting, quarantined, .. } = queued {
                 (account.sender, account.size) = (sender, size);
-                (account.recipients, account.waiting, account.quarantined) =
-                    (recipients, waiting, quarantined);
+                (account.waiting, account.quarantined) = (waiting, quarantined);
+                // For a customer the queue names only the unsettled recipients.
+                account.recipients.retain(|known| inquiry.scope.is_some() && !recipients.contains(known));
+                account.recipients.extend(recipients);
             }
         }
-        let placement = members.get(&node).map(|member| &member.placement);
-        let mut statement = Statement {
-            cluster: self.cluster_id.clone(),
-            node,
-            power: placement.map(|own| own.power.clone()).unwrap_or_default(),
-            network: placement.map(|own| own.network.clone()).unwrap_or_default(),
-            members: members.keys().copied().collect(),
-            made_at: clock::wall().into(),
-            coverage,
-            messages,
-            fleet: self.outline(),
-        };
+        let mut statement = self.own_statement(coverage, messages);
         if !inquiry.is_of_fleet() {
             without_fleet(&mut statement);
         }
@@ -170,8 +215,24 @@ impl Operations {
         signed.map_err(interrupted)?.map_err(|e| OperationError::Refused(format!("cannot sign: {e:#}")))
     }
 
+    pub(super) fn own_statement(&self, coverage: Coverage, messages: Vec<Account>) -> Statement {
+        let (node, members) = (self.cluster.id(), self.cluster.members());
+        let placement = members.get(&node).map(|member| &member.placement);
+        Statement {
+            cluster: self.cluster_id.clone(),
+            node,
+            power: placement.map(|own| own.power.clone()).unwrap_or_default(),
+            network: placement.map(|own| own.network.clone()).unwrap_or_default(),
+            members: members.keys().copied().collect(),
+            made_at: clock::wall().into(),
+            coverage,
+            messages,
+            fleet: self.outline(),
+        }
+    }
+
     /// Returns the envelope and pending recipients of `id`, if the queue has the message or a copy.
-    fn queued_account(&self, id: MessageId) -> Option<Account> {
+    fn queued_account(&self, id: MessageId, scope: Option<&Scope>) -> Option<Account> {
         let queue = lock(&self.queue);
         let custody = match queue.has_row(id) {
             true if queue.contains(id) => Custody::Queued,
@@ -189,40 +250,82 @@ impl Operations {
         let recipients: Vec<String> = addresses(&message).collect();
         let waiting = |number: u16| Waiting {
             recipient: recipients[usize::from(number)].clone(),
-            reason: self
-                .why_it_waits(&queue, &message, number, is_copy)
-                .or(by_copy.clone())
-                .as_deref()
-                .map(sanitize),
+            reason: match scope {
+                Some(_) => last_reply(&queue, &message, number),
+                None => self
+                    .why_it_waits(&queue, &message, number, is_copy)
+                    .or(by_copy.clone())
+                    .as_deref()
+                    .map(sanitize),
+            },
         };
         let quarantined = |number: u16| Waiting {
             recipient: recipients[usize::from(number)].clone(),
             reason: message.envelope.judged(number).map(|it| format!("as {}", it.class.word())),
         };
+        let is_seen = |number: &u16| scope.is_none_or(|scope| is_within(scope, &queue, &message, *number));
+        let waiting = Vec::from_iter(message.pending().filter(is_seen).map(waiting));
+        let quarantined = Vec::from_iter(message.quarantined().filter(is_seen).map(quarantined));
+        let unsettled = waiting.iter().chain(&quarantined).map(|it| it.recipient.clone());
         Some(Account {
             sender: Some(address_for_log(&message.envelope.sender)),
             size: Some(message.size),
-            waiting: message.pending().map(waiting).collect(),
-            quarantined: message.quarantined().map(quarantined).collect(),
-            recipients,
+            recipients: if scope.is_some() { unsettled.collect() } else { recipients },
+            waiting,
+            quarantined,
             custody,
             ..Account::default()
         })
     }
 }
 
-/// Adds the rows for one of `names` to `ids`. Returns false if time ran out.
+fn ids_of(inquiry: &Inquiry) -> Result<BTreeSet<MessageId>, OperationError> {
+    let ids: Option<BTreeSet<_>> = inquiry.ids.iter().map(|id| MessageId::parse(id)).collect();
+    ids.filter(|ids| ids.len() <= MESSAGES_MAX)
+        .ok_or_else(|| OperationError::Invalid(format!("a trace takes up to {MESSAGES_MAX} queue ids")))
+}
+
+fn mailbox_of(queue: &Queue, address: &str) -> Option<String> {
+    Some(queue.mailbox_name(&Mailbox::parse_international(address).ok()?))
+}
+
+/// Runs `read` with the sight of `scope`.
+pub(super) fn within<T>(scope: &Scope, queue: &Mutex<Queue>, read: impl FnOnce(Sight<'_>) -> T) -> T {
+    read(Sight { scope, mailbox_of: &|address| mailbox_of(&lock(queue), address) })
+}
+
+/// True if an unsettled recipient is within `scope`. Waiting mail is its domain's present owner's.
+fn is_within(scope: &Scope, queue: &Queue, message: &Message, number: u16) -> bool {
+    let (sight, envelope) =
+        (Sight { scope, mailbox_of: &|address| mailbox_of(queue, address) }, &message.envelope);
+    if let Some(outgoing) = envelope.outgoing() {
+        return sight.covers(&outgoing.account.customer, (*outgoing.account.sender).into());
+    }
+    let recipient = &envelope.recipients[usize::from(number)];
+    let owner = match &envelope.extensions.tagged.judgement {
+        Some(judgement) if recipient.state == RecipientState::Quarantined => {
+            Some(judgement.holder.customer.clone())
+        }
+        _ => {
+            let owner = View::new(queue, clock::wall()).peek(&Owner::key(recipient.address.domain()));
+            owner.ok().flatten().map(|it| it.customer.to_string())
+        }
+    };
+    owner.is_some_and(|owner| sight.covers(&owner, (&recipient.address).into()))
+}
+
+/// Adds the rows that match `query` to `ids`. Returns false if time ran out.
 async fn find_queued(
     mut pages: QueuePages<'_>,
-    names: &[String],
+    query: &Query,
     ids: &mut BTreeSet<MessageId>,
     limit: usize,
 ) -> bool {
     let deadline = clock::after(QUEUE_SEARCH_TIMEOUT);
     while let Some(messages) = pages.next().await {
         for message in messages {
-            if addresses(&message).any(|address| names.iter().any(|name| name.eq_ignore_ascii_case(&address)))
-            {
+            let sender = address_for_log(&message.envelope.sender);
+            if addresses(&message).chain([sender]).any(|address| query.matches_address(&address)) {
                 keep_newest(ids, message.id, limit);
             }
         }
@@ -238,9 +341,9 @@ fn addresses(message: &Message) -> impl Iterator<Item = String> {
     message.envelope.recipients.iter().map(|recipient| address_for_log(&recipient.address))
 }
 
-/// Waits up to `CUSTODY_TIMEOUT` for `condition`. Returns whether it held.
-async fn wait_until(condition: &(dyn Fn() -> bool + Sync)) -> bool {
-    let deadline = clock::after(CUSTODY_TIMEOUT);
+/// Waits up to `timeout` for `condition`. Returns whether it held.
+async fn wait_until(timeout: Duration, condition: &(dyn Fn() -> bool + Sync)) -> bool {
+    let deadline = clock::after(timeout);
     while !condition() {
         if clock::now() > deadline {
             return false;
@@ -250,6 +353,6 @@ async fn wait_until(condition: &(dyn Fn() -> bool + Sync)) -> bool {
     true
 }
 
-fn interrupted(error: std::io::Error) -> OperationError {
+pub(super) fn interrupted(error: std::io::Error) -> OperationError {
     OperationError::Incomplete(format!("the trace was interrupted: {error}"))
 }

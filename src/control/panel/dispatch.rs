@@ -33,7 +33,7 @@ use super::payload::write_json;
 use super::refusal_log::RefusalLog;
 use super::response::{add_header, build, secure};
 use super::routes::{Handler, Route};
-use super::{cookies, frame, table};
+use super::{cookies, frame, table, ui};
 use crate::customers::{Caller, Service};
 
 /// Longest run of a handler. After it the client gets 503.
@@ -104,7 +104,10 @@ impl Dispatcher {
         };
         let cx = Context(Arc::new(RequestParts { forms: Arc::new(forms), ..parts }));
         let outcome = match admitted {
-            Ok(route) => guarded(Box::pin(run(route, &cx))).await,
+            Ok(route) => {
+                let zone = cx.caller().map(Caller::zone).unwrap_or_default();
+                guarded(Box::pin(ui::ZONE.scope(zone, run(route, &cx)))).await
+            }
             Err(failure) => Err(failure),
         };
         let (mut response, failure) = match outcome {
@@ -226,7 +229,7 @@ impl Dispatcher {
             return parts.header("sec-fetch-site") == "same-origin";
         }
         let is_host = origin.strip_prefix("https://").is_some_and(|host| host == parts.header("host"));
-        is_host || origin.eq_ignore_ascii_case(&self.service.settings().url)
+        is_host || origin.eq_ignore_ascii_case(&self.service.settings().site.url)
     }
 
     async fn by_session(&self, parts: &RequestParts, needs_quorum: bool) -> Result<Caller, ServiceError> {

@@ -3,12 +3,8 @@
 use holdfast_relay::tenancy::flow::{Flow, MailCounts, WaitingDomain};
 use maud::{Markup, html};
 
+use super::chart::{self, Chart};
 use super::ui;
-
-/// Pixels from the plot's top to its baseline. Widths are percentages, so text never shrinks.
-const BASELINE: u64 = 140;
-/// Pixels of the tallest possible bar.
-const BAR_HEIGHT_MAX: u64 = 120;
 
 /// Renders the mail of one domain.
 pub(super) fn domain_card(flow: &Flow) -> Markup {
@@ -40,82 +36,38 @@ pub(super) fn last_day(flow: &Flow) -> Markup {
         }
         @if accepted + delivered > 0 {
             (plot(flow))
-            p { span.legend.series-2 { "Accepted" } " " span.legend.series-1 { "Delivered" } }
             (ui::details("Figures by hour", table(flow)))
         }
     }
 }
 
-/// Returns the top of the scale: a round number from `peak` up, whose half is whole.
-fn scale_top(peak: u64) -> u64 {
-    let unit = 10_u64.pow(peak.max(1).ilog10());
-    peak.max(1).next_multiple_of(unit).next_multiple_of(2)
-}
-
-fn hour_name(hours_ago: usize) -> String {
-    if hours_ago == 0 { "This hour".into() } else { format!("{hours_ago} h ago") }
+/// Lists each hour with the counts that `pick` takes from it.
+fn hours(flow: &Flow, pick: fn(&MailCounts) -> Vec<u64>) -> Vec<(String, Vec<u64>)> {
+    let name =
+        |hours_ago: usize| if hours_ago == 0 { "This hour".into() } else { format!("{hours_ago} h ago") };
+    (0..flow.hours.len()).rev().map(name).zip(flow.hours.iter().map(pick)).collect()
 }
 
 fn plot(flow: &Flow) -> Markup {
     let peak = flow.hours.iter().map(|hour| hour.accepted.max(hour.delivered)).max().unwrap_or(0);
-    let (top, hours) = (scale_top(peak), flow.hours.len());
-    let height = |count: u64| (count * BAR_HEIGHT_MAX).div_ceil(top);
-    let percent = |slots: f64| format!("{:.2}%", 100.0 * slots / hours as f64);
     let summary = format!(
         "Recipients per hour over the last 24 hours: {} accepted and {} delivered in all, at most {} in one hour",
         ui::number(flow.last_day.accepted),
         ui::number(flow.last_day.delivered),
         ui::number(peak),
     );
-    html! {
-        svg.plot height=(BASELINE + 22) role="img" aria-label=(summary) {
-            @for y in [top, top / 2].map(|count| BASELINE - height(count)) {
-                line.grid x1="0" x2="100%" y1=(y) y2=(y) {}
-            }
-            text x="0" y=(BASELINE - BAR_HEIGHT_MAX - 6) { (ui::number(top)) " recipients an hour" }
-            @for (at, hour) in flow.hours.iter().enumerate() {
-                @for (series, offset, count) in [("series-2", 0.1, hour.accepted), ("series-1", 0.52, hour.delivered)] {
-                    @if count > 0 {
-                        rect.bar.(series) x=(percent(at as f64 + offset)) width=(percent(0.38))
-                            y=(BASELINE - height(count)) height=(height(count)) {
-                            title { (hour_name(hours - 1 - at)) ": " (ui::number(count)) }
-                        }
-                    }
-                }
-            }
-            line.axis x1="0" x2="100%" y1=(BASELINE) y2=(BASELINE) {}
-            @for (x, anchor, label) in [("0", "start", "24 h ago"), ("50%", "middle", "12 h ago"), ("100%", "end", "now")] {
-                text x=(x) y=(BASELINE + 18) text-anchor=(anchor) { (label) }
-            }
-        }
-    }
+    let chart = Chart {
+        summary,
+        unit: "recipients an hour",
+        series: &[("series-2", "Accepted"), ("series-1", "Delivered")],
+        periods: hours(flow, |hour| vec![hour.accepted, hour.delivered]),
+        axis: ["24 h ago", "12 h ago", "now"].map(String::from),
+        is_stacked: false,
+    };
+    chart.render()
 }
 
 fn table(flow: &Flow) -> Markup {
-    html! {
-        table.figures {
-            caption.visually-hidden { "Recipients by hour" }
-            thead { tr {
-                th scope="col" { "Hour" }
-                @for name in ["Accepted", "Delivered", "Bounced"] { th.number scope="col" { (name) } }
-            } }
-            tbody { @for (hours_ago, hour) in flow.hours.iter().rev().enumerate() { tr {
-                th scope="row" { (hour_name(hours_ago)) }
-                @for count in [hour.accepted, hour.delivered, hour.bounced] { td.number { (ui::number(count)) } }
-            } } }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_scale_is_round_and_holds_the_peak() {
-        assert_eq!(
-            [0, 1, 3, 9, 10, 11, 250, 1_200_001].map(scale_top),
-            [2, 2, 4, 10, 10, 20, 300, 2_000_000]
-        );
-    }
+    let hours = hours(flow, |hour| vec![hour.accepted, hour.delivered, hour.bounced]);
+    chart::table("Recipients by hour", "Hour", &["Accepted", "Delivered", "Bounced"], &hours)
 }

@@ -90,7 +90,11 @@ fn show(cx: &Context, mut screen: Screen, own_notice: Option<String>) -> Respons
     };
     let (status, prefix) =
         forms.rejection.get().map_or((200, ""), |failure| (failure.kind.status(), "Error: "));
-    let mut response = response::build(status, HTML, document(cx, &Navigation::of(cx), &screen, prefix));
+    let mut response =
+        response::build(status, HTML, document(cx, &Navigation::of(cx, screen.tab), &screen, prefix));
+    if has_values(&screen) {
+        response::allow_script(&mut response, assets::SCRIPT);
+    }
     if left_notice.is_some() {
         cookies::set(&mut response, cookies::NOTICE, "");
     }
@@ -100,11 +104,19 @@ fn show(cx: &Context, mut screen: Screen, own_notice: Option<String>) -> Respons
     response
 }
 
+/// True if the page has a value to copy. Users' text has its quotes escaped, so it cannot say that.
+fn has_values(screen: &Screen) -> bool {
+    screen.body.0.contains("class=\"copy\"")
+}
+
 fn is_refreshing(cx: &Context) -> bool {
     cx.query("refresh") != "off"
 }
 
 fn document(cx: &Context, navigation: &Navigation, screen: &Screen, title_prefix: &str) -> String {
+    let settings = cx.service().settings();
+    let (site, logo) =
+        (&settings.site, settings.logo.as_ref().map(|logo| format!("/logo?v={}", logo.version)));
     let page = html! {
         (DOCTYPE)
         html lang="en" {
@@ -116,39 +128,56 @@ fn document(cx: &Context, navigation: &Navigation, screen: &Screen, title_prefix
                 title {
                     (title_prefix) (screen.title)
                     @if let Some(place) = navigation.crumbs.last() { " · " (place.label) }
-                    " · Holdfast"
+                    " · " (site.name)
                 }
                 link rel="stylesheet" href=(assets::STYLESHEET.href());
-                link rel="icon" href=(assets::ICON.href());
+                link rel="icon" href=(logo.clone().unwrap_or_else(|| assets::ICON.href()));
             }
             body {
-                (header(cx, navigation))
+                (header(cx, navigation, &site.name, logo))
                 main.within.narrow[screen.is_narrow] id="main" { (heading(cx, screen)) (screen.body) }
                 footer { div.within {
                     span { @if let Ok(caller) = cx.caller() {
                         (caller.principal().actor.name) " · " (caller.principal().role.label())
                     } }
+                    (support(&site.support))
+                    a href="/help" { "Help" }
                     a href="/api" { "API reference" }
                 } }
+                @if has_values(screen) { (assets::script()) }
             }
         }
     };
     readable_page(page.0)
 }
 
-fn header(cx: &Context, navigation: &Navigation) -> Markup {
+/// Renders the support contact, as a link if it is an address or a URL.
+fn support(contact: &str) -> Markup {
+    let is_word = !contact.contains(' ');
+    html! {
+        @if is_word && contact.starts_with("https://") { a href=(contact) { "Support" } }
+        @else if is_word && contact.contains('@') { a href={ "mailto:" (contact) } { "Support: " (contact) } }
+        @else if !contact.is_empty() { div { "Support: " (contact) } }
+    }
+}
+
+fn header(cx: &Context, navigation: &Navigation, name: &str, logo: Option<String>) -> Markup {
     let Navigation { sections, crumbs, tabs, is_restricted } = navigation;
     html! {
         header {
             a.skip href="#main" { "Skip to the content" }
             div.bar { div.within {
-                a.brand href="/" { img src=(assets::ICON.href()) alt="" width="30" height="30"; "Holdfast" }
+                a.brand href="/" { img src=(logo.unwrap_or_else(|| assets::ICON.href())) alt="" height="30"; span { (name) } }
                 @if cx.caller().is_ok() {
-                    nav.sections aria-label="Main" { (list(sections)) }
-                    nav.own aria-label="Account" { ul {
-                        li { a href="/account" aria-current=[(cx.path() == "/account").then_some("true")] { "Account" } }
-                        li { (cx.form("/logout").button("Log out")) }
-                    } }
+                    // On a wide screen the style sheet shows the menu in the bar.
+                    button.menu-button type="button" popovertarget="menu" { "Menu" }
+                    div #menu popover {
+                        nav.sections aria-label="Main" { (list(sections)) }
+                        nav.own aria-label="Account" { ul {
+                            li { a href="/account" aria-current=[cx.path().starts_with("/account").then_some("true")] { "Account" } }
+                            li { (cx.form("/logout").button("Log out")) }
+                        } }
+                    }
                 }
             } }
             @if !crumbs.is_empty() || !tabs.is_empty() {

@@ -18,6 +18,7 @@
 mod api;
 mod assets;
 pub mod body;
+mod chart;
 mod context;
 mod cookies;
 mod dispatch;
@@ -27,6 +28,7 @@ mod form;
 mod forward;
 mod frame;
 pub mod input;
+mod manual;
 mod navigation;
 mod openapi;
 mod pace;

@@ -2,8 +2,8 @@
 
 use holdfast_relay::tenancy::Permission::{
     self, ActivityView, ClusterView, CustomersView, DomainChange, DomainView, FilterView, KeysManage,
-    MailboxFilterChange, MailboxesView, PeopleManage, QuarantineView, RouteView, SendersChange, SendingView,
-    SettingsView,
+    LogsView, MailboxFilterChange, MailboxesView, PeopleManage, QuarantineView, RouteView, SendersChange,
+    SendingView, SettingsView,
 };
 use holdfast_relay::tenancy::Role;
 
@@ -14,9 +14,10 @@ use crate::customers::Caller;
 /// A label, a path below some base, and the permission that the page needs.
 type Entry = (&'static str, &'static str, Permission);
 
-const SERVICE: [Entry; 3] = [
+const SERVICE: [Entry; 4] = [
     ("Cluster", "/cluster", ClusterView),
     ("Customers", "/customers", CustomersView),
+    ("Usage", "/usage", CustomersView),
     ("Staff", "/staff/people", PeopleManage),
 ];
 const STAFF: [Entry; 3] = [
@@ -24,16 +25,20 @@ const STAFF: [Entry; 3] = [
     ("API keys", "/keys", KeysManage),
     ("Activity", "/activity", ActivityView),
 ];
-const CUSTOMER: [Entry; 6] = [
+const CUSTOMER: [Entry; 8] = [
     ("Domains", "/domains", DomainView),
+    ("Log", "/logs", LogsView),
     ("Quarantine", "/quarantine", QuarantineView),
+    ("Notices", "/notices", SettingsView),
     ("People", "/people", PeopleManage),
     ("API keys", "/keys", KeysManage),
     ("Activity", "/activity", ActivityView),
     ("Settings", "/settings", SettingsView),
 ];
-const DOMAIN: [Entry; 8] = [
-    ("Start", "", DomainView),
+const DOMAIN: [Entry; 10] = [
+    ("Overview", "/overview", DomainView),
+    ("Waiting mail", "/queue", DomainView),
+    ("Start", "/start", DomainView),
     ("Relay", "/relay", RouteView),
     ("Test mail", "/test-mail", RouteView),
     ("Mailboxes", "/mailboxes", MailboxesView),
@@ -68,7 +73,7 @@ impl Navigation {
     }
 
     /// Returns the links for a page that the caller may see.
-    pub(super) fn of(cx: &Context) -> Navigation {
+    pub(super) fn of(cx: &Context, tab: Option<&str>) -> Navigation {
         let mut navigation = Navigation::menu(cx);
         let Ok(caller) = cx.caller() else { return navigation };
         let is_staff_page = cx.path().starts_with("/staff/") && caller.principal().has(PeopleManage);
@@ -78,7 +83,10 @@ impl Navigation {
             navigation.add_place(caller, cx.param("customer"), cx.param("domain"));
         }
         mark_current(&mut navigation.sections, if is_staff_page { "/staff/people" } else { cx.path() });
-        mark_current(&mut navigation.tabs, cx.path());
+        match tab {
+            Some(label) => navigation.tabs.iter_mut().for_each(|link| link.is_current = link.label == label),
+            None => mark_current(&mut navigation.tabs, cx.path()),
+        }
         navigation
     }
 

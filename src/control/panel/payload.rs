@@ -150,6 +150,21 @@ impl<T: Serialize + JsonSchema> Success for Tagged<T> {
     }
 }
 
+/// JSON whose bytes count, because they are signed.
+pub(super) struct Verbatim(pub(super) String);
+
+impl Success for Verbatim {
+    const STATUS: u16 = 200;
+
+    fn write(self) -> Response {
+        response::build(Self::STATUS, JSON, self.0)
+    }
+
+    fn describe(generator: &mut SchemaGenerator) -> Value {
+        <Json<serde_json::Map<String, Value>> as Success>::describe(generator)
+    }
+}
+
 impl Success for Csv {
     fn write(self) -> Response {
         response::build(Self::STATUS, "text/csv; charset=utf-8", self.0)

@@ -15,12 +15,21 @@ pub struct Screen {
     pub(super) actions: Option<Markup>,
     pub(super) is_narrow: bool,
     pub(super) refresh_s: Option<u64>,
+    pub(super) tab: Option<&'static str>,
 }
 
 impl Screen {
     /// Starts a page with this heading.
     pub fn new(title: impl Into<String>, body: Markup) -> Screen {
-        Screen { title: title.into(), body, lead: None, actions: None, is_narrow: false, refresh_s: None }
+        Screen {
+            title: title.into(),
+            body,
+            lead: None,
+            actions: None,
+            is_narrow: false,
+            refresh_s: None,
+            tab: None,
+        }
     }
 
     /// Adds a sentence below the heading.
@@ -36,6 +45,11 @@ impl Screen {
     /// Centres the page in a narrow column.
     pub fn narrow(self) -> Screen {
         Screen { is_narrow: true, ..self }
+    }
+
+    /// Names the page's tab, where its path does not tell.
+    pub fn tab(self, label: &'static str) -> Screen {
+        Screen { tab: Some(label), ..self }
     }
 
     /// Reloads the page at this interval, until the user stops it.

@@ -1,15 +1,15 @@
 //! Builds HTTP responses, and adds the security headers that all of them carry.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use axum::body::Body;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
+use data_encoding::BASE64;
+
+const POLICY: &str = "default-src 'none'; style-src 'self'; img-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'";
 
 const SECURITY_HEADERS: [(&str, &str); 9] = [
-    (
-        "content-security-policy",
-        "default-src 'none'; style-src 'self'; img-src 'self'; form-action 'self'; frame-ancestors 'none'; \
-         base-uri 'none'",
-    ),
+    ("content-security-policy", POLICY),
     ("strict-transport-security", "max-age=31536000"),
     ("cache-control", "no-store"),
     // Under `no-referrer` browsers would post forms with `Origin: null`.
@@ -39,6 +39,12 @@ pub(super) fn add_header(response: &mut Response, name: &'static str, value: &st
     if let Ok(value) = HeaderValue::from_str(value) {
         response.headers_mut().append(name, value);
     }
+}
+
+/// Lets the page run `script`, and no other.
+pub(super) fn allow_script(response: &mut Response, script: &str) {
+    let hash = BASE64.encode(digest(&SHA256, script.as_bytes()).as_ref());
+    add_header(response, "content-security-policy", &format!("{POLICY}; script-src 'sha256-{hash}'"));
 }
 
 /// Adds each security header that the response lacks.

@@ -207,7 +207,7 @@ impl Server {
     /// Answers with an error. A redirect would hide that the client sends its key in the clear.
     async fn answer_plain_http(&self, mut stream: BufReader<Stream>, client: IpAddr) {
         self.refuse(client, "plain HTTP");
-        let text = format!("This port takes HTTPS only. Open {}/\n", self.service.settings().url);
+        let text = format!("This port takes HTTPS only. Open {}/\n", self.service.settings().site.url);
         let head = "HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\nconnection: close";
         let answer = format!("{head}\r\ncontent-length: {}\r\n\r\n{text}", text.len());
         drop(timeout(WRITE_TIMEOUT, stream.write_all(answer.as_bytes())).await);

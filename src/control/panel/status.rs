@@ -24,9 +24,14 @@ pub(super) fn badge(state: MailState, label: &str) -> Markup {
 
 /// Renders the whole status.
 pub(super) fn callout(status: &DomainStatus) -> Markup {
+    callout_with(status, html! {})
+}
+
+/// Renders the whole status, and `actions` below it.
+pub(super) fn callout_with(status: &DomainStatus, actions: Markup) -> Markup {
     let body = html! {
         h2 id="domain-status" { (status.label) }
-        p { (status.detail) }
+        p { (ui::with_times(&status.detail)) }
         @if let Some(reply) = &status.reply {
             // Our own diagnostics begin with an enhanced status code.
             p {
@@ -41,6 +46,7 @@ pub(super) fn callout(status: &DomainStatus) -> Markup {
                 @if status.waiting > 0 { "Recipients waiting: " (ui::number(status.waiting)) "." }
             }
         }
+        (actions)
     };
     ui::callout(tone(status.state), body)
 }

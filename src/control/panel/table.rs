@@ -4,6 +4,7 @@ use std::future::ready;
 
 use bytes::Bytes;
 
+use super::context::Context;
 use super::reply::Screen;
 use super::response::{self, JSON, TEXT};
 use super::routes::{Handler, Routes};
@@ -22,6 +23,11 @@ pub(super) fn routes() -> Routes {
             Handler::Plain(Box::new(move |cx| Box::pin(ready(Ok(asset.respond(cx.query("v"))))))),
         );
     }
+    let logo = |cx: Context| match &cx.service().settings().logo {
+        Some(logo) => assets::logo(logo, cx.query("v")),
+        None => assets::ICON.respond(""),
+    };
+    routes.add("GET", "/logo", Handler::Plain(Box::new(move |cx| Box::pin(ready(Ok(logo(cx)))))));
     add_health(&mut routes);
     add_description(&mut routes);
     // Tests compare this list with their table of permissions.

@@ -1,9 +1,18 @@
 //! Components of pages. Each escapes the text that it is given, and none needs a script.
 
-use chrono::{DateTime, Utc};
 pub use holdfast_core::text::{duration_in_words as duration, thousands as number};
 use holdfast_relay::clock;
+use holdfast_relay::tenancy::Timestamp;
+use holdfast_relay::tenancy::zone::Zone;
 use maud::{Markup, html};
+
+/// The one format of times.
+const TIME: &str = "%-d %b %Y, %H:%M %Z";
+
+tokio::task_local! {
+    /// The time zone of the person who reads the page.
+    pub(super) static ZONE: Zone;
+}
 
 /// The colour of a state. Text always carries the meaning too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,9 +123,14 @@ pub fn steps(steps: Vec<Step>) -> Markup {
     }
 }
 
-/// Renders text that one click selects whole.
+/// Renders text that one click selects whole. The panel's script adds a button that copies it.
 pub fn copy(label: &str, text: &str) -> Markup {
     html! { figure.copy { figcaption { (label) } pre { code { (text) } } } }
+}
+
+/// Renders such a value within a line.
+pub fn value(text: &str) -> Markup {
+    html! { code.copy { (text) } }
 }
 
 /// Renders a part that opens on request.
@@ -164,14 +178,43 @@ pub fn actions(buttons: Markup) -> Markup {
     html! { div.actions { (buttons) } }
 }
 
-/// Renders a date and time in UTC.
+/// Formats a time in the reader's zone. `%Z` is that zone's abbreviation.
+pub fn local(unix_s: u64, format: &str) -> String {
+    let within = |zone: &Zone| {
+        let time = Timestamp(unix_s);
+        zone.local(time).format(&format.replace("%Z", zone.abbreviation(time))).to_string()
+    };
+    ZONE.try_with(within).unwrap_or_else(|_| within(&Zone::default()))
+}
+
+/// Renders a date and time.
 pub fn time(unix_s: u64) -> Markup {
-    dated(unix_s, &utc(unix_s).format("%-d %b %Y, %H:%M UTC").to_string())
+    dated(unix_s, &local(unix_s, TIME))
+}
+
+/// Renders a date and time with seconds.
+pub fn moment(unix_s: u64) -> Markup {
+    dated(unix_s, &local(unix_s, &TIME.replace("%M", "%M:%S")))
+}
+
+/// Renders our own text, with its times as [`time`] does.
+pub fn with_times(text: &str) -> Markup {
+    let parse = |before: &str, length: usize| {
+        let (rest, time) = before.split_at_checked(before.len().checked_sub(length)?)?;
+        let seconds = if length == "2027-01-31 14:05".len() { ":00" } else { "" };
+        Some((rest.len(), Timestamp::try_from(format!("{}{seconds}Z", time.replace(' ', "T"))).ok()?))
+    };
+    html! { @for part in text.split_inclusive(" UTC") {
+        @match part.strip_suffix(" UTC").and_then(|before| parse(before, 16).or(parse(before, 19))) {
+            Some((end, at)) => { (&part[..end]) (time(at.0)) }
+            None => (part),
+        }
+    } }
 }
 
 /// Renders a date.
 pub fn date(unix_s: u64) -> Markup {
-    dated(unix_s, &utc(unix_s).format("%-d %b %Y").to_string())
+    dated(unix_s, &local(unix_s, "%-d %b %Y"))
 }
 
 /// Renders a time by its distance from now.
@@ -182,26 +225,22 @@ pub fn ago(unix_s: u64) -> Markup {
         seconds if unix_s > now => format!("in {}", duration(seconds)),
         seconds => format!("{} ago", duration(seconds)),
     };
-    dated(unix_s, &text)
+    html! { time datetime=(Timestamp(unix_s).rfc3339()) title=(local(unix_s, TIME)) { (text) } }
 }
 
 /// Renders text in which backticks enclose code.
 pub fn prose(text: &str) -> Markup {
     html! {
-        @if text.matches('`').count() % 2 == 1 { (text) } @else {
+        @if text.matches('`').count() % 2 == 1 { (with_times(text)) } @else {
             @for (at, part) in text.split('`').enumerate() {
-                @if at % 2 == 1 { code { (part) } } @else { (part) }
+                @if at % 2 == 1 { code { (part) } } @else { (with_times(part)) }
             }
         }
     }
 }
 
-fn utc(unix_s: u64) -> DateTime<Utc> {
-    i64::try_from(unix_s).ok().and_then(|s| DateTime::from_timestamp(s, 0)).unwrap_or_default()
-}
-
 fn dated(unix_s: u64, text: &str) -> Markup {
-    html! { time datetime=(utc(unix_s).format("%FT%TZ").to_string()) { (text) } }
+    html! { time datetime=(Timestamp(unix_s).rfc3339()) { (text) } }
 }
 
 #[cfg(test)]
@@ -211,6 +250,13 @@ mod tests {
     #[test]
     fn times_and_prose_are_marked_up() {
         assert_eq!(time(86_460).0, "<time datetime=\"1970-01-02T00:01:00Z\">2 Jan 1970, 00:01 UTC</time>");
+        let text = "since 1970-01-02 00:01 UTC, é UTC and 1970-07-02 00:01:59 UTC.";
+        let shown = ZONE.sync_scope(Zone::named("America/Chicago").unwrap(), || with_times(text)).0;
+        assert!(
+            shown.contains(">1 Jan 1970, 18:01 CST</time>, é UTC and <")
+                && shown.ends_with("19:01 CDT</time>."),
+            "{shown}"
+        );
         assert_eq!(prose("`<b>` & co").0, "<code>&lt;b&gt;</code> &amp; co");
     }
 }

@@ -36,7 +36,7 @@ const PER_NODE: [&str; 26] = [
     "storage.",
 ];
 /// Keys that name a file or an address. Nodes differ in the name, but should agree on having one.
-const PRESENT_OR_NOT: [&str; 13] = [
+const PRESENT_OR_NOT: [&str; 14] = [
     "ca",
     "clamd",
     "client_cert",
@@ -47,6 +47,7 @@ const PRESENT_OR_NOT: [&str; 13] = [
     "key_file",
     "listen",
     "local",
+    "logo",
     "tls_cert",
     "trust_anchor",
     "users",

@@ -14,6 +14,12 @@ pub struct PanelSection {
     pub listen: Option<SocketAddr>,
     /// Start of the links in mails; `Config::panel_url` applies the default.
     pub url: String,
+    /// The service's name on pages and in mails. Empty: Holdfast.
+    pub name: String,
+    /// A PNG or SVG file that pages show beside the name.
+    pub logo: Option<PathBuf>,
+    /// The way to reach support: an address, an https URL, or a line of text.
+    pub support: String,
     /// The panel's own certificate chain.
     pub tls_cert: Option<PathBuf>,
     /// The key of `tls_cert`.
@@ -41,6 +47,9 @@ impl Default for PanelSection {
         PanelSection {
             listen: None,
             url: String::new(),
+            name: String::new(),
+            logo: None,
+            support: String::new(),
             tls_cert: None,
             tls_key: None,
             sender: String::new(),
@@ -67,6 +76,12 @@ impl PanelSection {
         }
         if !self.url.is_empty() && !is_origin(&self.url) {
             return invalid("panel.url", "must be https://HOST or https://HOST:PORT, without a path");
+        }
+        for (key, text, chars_max) in [("panel.name", &self.name, 40), ("panel.support", &self.support, 200)]
+        {
+            if text.chars().count() > chars_max || text.contains(char::is_control) {
+                return invalid(key, &format!("must be one line of up to {chars_max} characters"));
+            }
         }
         if self.tls_cert.is_some() != self.tls_key.is_some() {
             return invalid("panel.tls_cert", "tls_cert and tls_key go together");
@@ -125,6 +140,7 @@ mod tests {
             ("url = 'https://example.org/panel'", Some("panel.url")),
             ("url = 'https://example.org:99999'", Some("panel.url")),
             ("tls_key = 'panel.key'", Some("panel.tls_cert")),
+            ("name = \"Two\\nlines\"", Some("panel.name")),
             ("sender = 'panel'", Some("panel.sender")),
             ("mx = ['[192.0.2.1]']", Some("panel.mx")),
             ("extra_ports = [2526]", Some("panel.extra_ports")),

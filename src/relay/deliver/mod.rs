@@ -16,6 +16,7 @@
 //! | file | responsibility |
 //! | --- | --- |
 //! | `engine.rs` | builds the parts; the interface to the rest of the node |
+//! | `webhook.rs` | calls a customer's webhook |
 //! | `shape.rs` | what waits for whom, and why |
 //! | `leader_loop.rs` | one term's loop: follows the queue, starts workers, advances cluster time |
 //! | `worker.rs` | one connection and the jobs sent over it |
@@ -51,4 +52,5 @@ pub mod reach;
 pub(crate) mod results;
 pub mod shape;
 pub mod tls;
+mod webhook;
 mod worker;

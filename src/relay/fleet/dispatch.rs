@@ -43,10 +43,12 @@ pub(super) fn dispatch(context: &FleetContext, tenure: &Tenure) -> bool {
             FleetChange::Stored(copy) => tenure.stored(copy.custody.home, |feed| feed.push(copy)),
             FleetChange::Ceded(id, heir) => batch.add(&MailEvent::Ceded { id, to: roster.name_of(heir) }),
             FleetChange::Adopted(message, from) => {
+                batch.sent_by(message.envelope.outgoing());
                 batch.add(&MailEvent::Adopted { id: message.id, from: roster.name_of(from) });
                 MailEvent::describing(message.id, &message.envelope, message.size)
                     .iter()
                     .for_each(|it| batch.add(it));
+                batch.sent_by(None);
             }
             FleetChange::Accepted(_) | FleetChange::Changed(_) | FleetChange::Settled(..) => {}
         }

@@ -123,6 +123,7 @@ async fn store_copy(
     if let Some(receipt) = receipt.filter(|_| is_new && verdict == Verdict::Done) {
         let (from, nodes) = (context.name_of(custody.home), receipt.nodes().map(|(node, _)| node).collect());
         let mut batch = context.log.batch(0);
+        batch.sent_by(row.envelope.outgoing());
         batch.add(&MailEvent::CopyKept { id, from: &from, nodes });
         MailEvent::describing(id, &row.envelope, row.size).iter().for_each(|event| batch.add(event));
         batch.write();

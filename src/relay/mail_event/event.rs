@@ -36,6 +36,17 @@ pub enum MailEvent<'a> {
         command: Option<&'a str>,
     },
 
+    /// A refusal as it concerns one recipient, for the journal alone. `reason` is its label in the metrics.
+    RefusedRecipient {
+        client: Peer<'a>,
+        sender: Address<'a>,
+        recipient: Address<'a>,
+        message_id: Option<&'a str>,
+        reason: &'a str,
+        code: u16,
+        text: &'a str,
+    },
+
     /// A client finished sending a message. XFORWARD names the `original_client`.
     Received { id: MessageId, client: Peer<'a>, user: Option<&'a str>, original_client: Option<IpAddr> },
     /// The panel wrote a message.
@@ -180,13 +191,58 @@ impl<'a> MailEvent<'a> {
             | Self::Ceded { .. }
             | Self::LinesDropped { .. } => Service::Cluster,
             Self::Erased { .. } => Service::Erase,
-            Self::Envelope { .. } | Self::Summary { .. } | Self::Connection { .. } | Self::Other { .. } => {
-                Service::Trace
-            }
+            Self::Envelope { .. }
+            | Self::Summary { .. }
+            | Self::Connection { .. }
+            | Self::RefusedRecipient { .. }
+            | Self::Other { .. } => Service::Trace,
         }
     }
 
-    /// Returns the message on whose way the event is a step. The journal keeps exactly these events.
+    /// True if the journal keeps the event among the refusals, where no flood displaces a message.
+    pub fn is_refusal(&self) -> bool {
+        matches!(
+            self,
+            Self::RefusedRecipient { .. }
+                | Self::Judged { result: FilterResult { action: "refuse", .. }, .. }
+        )
+    }
+
+    /// Lists the recipients that a journaled event names.
+    pub fn recipients(&self) -> &[Address<'a>] {
+        match self {
+            Self::Envelope { recipients, .. } => recipients,
+            Self::Judged { result: FilterResult { recipient, .. }, .. }
+            | Self::RefusedRecipient { recipient, .. }
+            | Self::LeftQuarantine { recipient, .. }
+            | Self::Attempt { recipient, .. }
+            | Self::OperatorAct { recipient, .. } => std::slice::from_ref(recipient),
+            _ => &[],
+        }
+    }
+
+    /// Returns the sender that a journaled event names.
+    pub fn sender(&self) -> Option<Address<'a>> {
+        match *self {
+            Self::Active { sender, .. }
+            | Self::Summary { sender, .. }
+            | Self::RefusedRecipient { sender, .. }
+            | Self::Judged { result: FilterResult { sender, .. }, .. } => Some(sender),
+            _ => None,
+        }
+    }
+
+    /// Returns the `Message-ID` header that the event names.
+    pub fn message_id(&self) -> Option<&'a str> {
+        match *self {
+            Self::MessageIdHeader { value, .. } => Some(value),
+            Self::Judged { result, .. } => Some(result.message_id),
+            Self::RefusedRecipient { message_id, .. } => message_id,
+            _ => None,
+        }
+    }
+
+    /// Returns the message on whose way the event is a step. The journal keeps these events.
     pub fn message(&self) -> Option<MessageId> {
         match self {
             Self::Connected { .. }
@@ -196,6 +252,7 @@ impl<'a> MailEvent<'a> {
             | Self::ClientTls { .. }
             | Self::LoginFailed { .. }
             | Self::Refused { .. }
+            | Self::RefusedRecipient { .. }
             | Self::HostSkipped { .. }
             | Self::HostConnected { .. }
             | Self::LinesDropped { .. }

@@ -24,6 +24,12 @@ macro_rules! kinds {
         }
 
         impl Kind {
+            /// True if events of this kind name recipients.
+            pub(crate) fn names_recipients(self) -> bool {
+                use Kind::{Attempt, Envelope, Judged, LeftQuarantine, OperatorAct, RefusedRecipient};
+                matches!(self, Envelope | Attempt | OperatorAct | Judged | LeftQuarantine | RefusedRecipient)
+            }
+
             /// Returns the kind that `layout` names; `Other` for one of a later version.
             pub(super) fn of(layout: &str) -> Kind {
                 match layout.as_bytes().get(1) {
@@ -63,6 +69,7 @@ kinds! {
     Outgoing = b'Y',
     Judged = b'j',
     LeftQuarantine = b'q',
+    RefusedRecipient = b'r',
     Other = b'Z',
 }
 

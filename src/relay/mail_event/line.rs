@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use super::event::MailEvent;
 use super::layout::{self, Key, Kind, Span};
+use super::owners::Owners;
 use super::render::Writer;
 use super::values::Service;
 
@@ -18,11 +19,15 @@ pub struct Lines {
     text: String,
     spans: Vec<Span>,
     entries: Vec<Entry>,
+    /// The place in `text` of the owners of the lines that follow.
+    owners: Range<usize>,
 }
 
 struct Entry {
     service: Service,
     kind: Option<Kind>,
+    is_refusal: bool,
+    owners: Range<usize>,
     text: Range<usize>,
     spans: Range<usize>,
 }
@@ -38,7 +43,15 @@ impl Lines {
         let (text, spans) = (self.text.len(), self.spans.len());
         let kind = Writer::new(&mut self.text, &mut self.spans).event(event);
         let (text, spans) = (text..self.text.len(), spans..self.spans.len());
-        self.entries.push(Entry { service: event.service(), kind, text, spans });
+        let (is_refusal, owners) = (event.is_refusal(), self.owners.clone());
+        self.entries.push(Entry { service: event.service(), kind, is_refusal, owners, text, spans });
+    }
+
+    /// Says which customer sends the mail of the lines that follow, and as which address.
+    pub fn set_sender(&mut self, sender: Option<(&str, &str)>) {
+        let start = self.text.len();
+        self.text.extend(sender.map(|(customer, address)| Owners::line_of_sender(customer, address)));
+        self.owners = start..self.text.len();
     }
 
     /// Lists the lines in their order.
@@ -47,6 +60,8 @@ impl Lines {
             service: entry.service,
             text: &self.text[entry.text.clone()],
             kind: entry.kind,
+            is_refusal: entry.is_refusal,
+            owners: &self.text[entry.owners.clone()],
             spans: &self.spans[entry.spans.clone()],
         })
     }
@@ -60,6 +75,9 @@ pub struct Line<'a> {
     /// The line in Postfix's format, without time, host and service. It has no line break.
     pub text: &'a str,
     kind: Option<Kind>,
+    /// See [`MailEvent::is_refusal`].
+    pub(crate) is_refusal: bool,
+    owners: &'a str,
     spans: &'a [Span],
 }
 
@@ -87,6 +105,6 @@ impl<'a> Line<'a> {
         let Some(kind) = self.kind else { return };
         out.extend([stamp, " ", self.text, "\n"]);
         layout::write(kind, self.spans, out);
-        out.push('\n');
+        out.extend(["\n", self.owners]);
     }
 }

@@ -9,6 +9,7 @@
 //! | `render` | the wording of each event, in Postfix's format |
 //! | `line`, `layout` | rendered lines and their JSON; the names of fields and kinds |
 //! | `record` | a line as the trace journal keeps it, and the way back to its event |
+//! | `owners` | the customers whose mail a record is about |
 //! | `old_lines` | the only parser of log lines, for records that have no layout |
 //!
 //! A new event needs a variant, its wording in `render` and an example in `tests`. The journal
@@ -18,6 +19,7 @@ mod event;
 mod layout;
 mod line;
 mod old_lines;
+mod owners;
 mod record;
 mod render;
 mod values;
@@ -28,6 +30,7 @@ mod tests;
 pub use self::event::MailEvent;
 pub(crate) use self::layout::Kind;
 pub use self::line::{Line, Lines};
+pub use self::owners::Owners;
 pub use self::record::Record;
 pub(crate) use self::record::record_end;
 pub use self::values::{

@@ -1,4 +1,4 @@
-//! Pure. A mail event as the trace journal keeps it: its line, and below it the line's layout.
+//! Pure. A mail event as the trace journal keeps it: its line, its layout, and any owners.
 //!
 //! ```text
 //! 1798000000000 000001YG81002000: erased, lag=0.1
@@ -7,7 +7,7 @@
 //!
 //! The layout leads back to the event without a look at the wording. Versions without layouts pass
 //! over a line that begins with no time, so a downgraded node still reads every record. Their own
-//! records have no layout, and go through `old_lines`.
+//! records have no layout, and go through `old_lines`. `owners` gives the form of the third line.
 
 use std::str::FromStr;
 
@@ -17,10 +17,13 @@ use holdfast_core::queue::tables::routes::Protocol;
 use super::event::MailEvent;
 use super::layout::{Fields, Key, Kind, MARK};
 use super::old_lines;
+use super::owners::{self, Owners};
 use super::values::{Act, Address, Decider, Delays, FilterResult, Greeting, NoticeKind, Peer, Relay, Status};
 
 /// Length of a queue id.
 const ID_BYTES: usize = 16;
+/// Most bytes by which [`record_end`] goes on to keep one message's records together.
+const RUN_BYTES_MAX: usize = 1 << 20;
 
 /// A stored event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,17 +34,34 @@ pub struct Record<'a> {
     pub line: &'a str,
     /// The line's layout; `None` in a record of an older version.
     pub layout: Option<&'a str>,
+    /// The customers whose mail it is about.
+    pub owners: Owners<'a>,
 }
 
 impl<'a> Record<'a> {
+    /// Lists the records of `batch`, each with its text.
+    pub fn all(mut batch: &'a str) -> impl Iterator<Item = (Record<'a>, &'a str)> {
+        std::iter::from_fn(move || {
+            loop {
+                let before = batch;
+                let first = take_line(&mut batch, None)?;
+                let layout = take_line(&mut batch, Some(MARK));
+                let owners = Owners(take_line(&mut batch, Some(owners::MARK)).unwrap_or_default());
+                if let Some((Ok(unix_ms), line)) =
+                    first.split_once(' ').map(|(time, line)| (time.parse(), line))
+                {
+                    return Some((
+                        Record { unix_ms, line, layout, owners },
+                        &before[..before.len() - batch.len()],
+                    ));
+                }
+            }
+        })
+    }
+
     /// Lists the records of `batch`, last first.
     pub fn last_first(batch: &'a str) -> impl Iterator<Item = Record<'a>> {
-        let mut below = None;
-        batch.lines().rev().filter_map(move |text| {
-            let layout = std::mem::replace(&mut below, is_layout(text.as_bytes()).then_some(text));
-            let (time, line) = text.split_once(' ')?;
-            Some(Record { unix_ms: time.parse().ok()?, line, layout })
-        })
+        Vec::from_iter(Record::all(batch).map(|(record, _)| record)).into_iter().rev()
     }
 
     /// Returns the queue id as it is written. Far cheaper than [`Record::event`].
@@ -59,6 +79,9 @@ impl<'a> Record<'a> {
 
     /// Returns the event, with its text and numbers as the line spells them.
     pub fn event(&self) -> Option<MailEvent<'a>> {
+        if self.kind() == Kind::RefusedRecipient {
+            return refused_recipient(&Fields::cut(self.line, self.layout?)?);
+        }
         let (id, text, kind) = (MessageId::parse(self.id()?)?, self.text()?, self.kind());
         let fields = match self.layout {
             Some(layout) => Fields::cut(self.line, layout),
@@ -72,15 +95,42 @@ impl<'a> Record<'a> {
     }
 }
 
-fn is_layout(line: &[u8]) -> bool {
-    line.first() == Some(&MARK)
+/// Takes the first line off `text`, unless it lacks the `mark` that is asked for.
+fn take_line<'a>(text: &mut &'a str, mark: Option<u8>) -> Option<&'a str> {
+    text.bytes().next().filter(|first| mark.is_none_or(|mark| mark == *first))?;
+    let (line, rest) =
+        memchr::memchr(b'\n', text.as_bytes()).map_or((*text, ""), |end| (&text[..end], &text[end + 1..]));
+    *text = rest;
+    Some(line)
 }
 
-/// Returns the end of the record that holds byte `at` of `records`, or their length.
+/// Returns the end of the record that holds byte `at` of `records`, and of those of its message that follow it.
 pub(crate) fn record_end(records: &str, at: usize) -> usize {
-    let rest = records.as_bytes().get(at..).unwrap_or_default();
-    let end = memchr::memchr_iter(b'\n', rest).find(|end| !is_layout(&rest[end + 1..]));
-    end.map_or(records.len(), |end| at + end + 1)
+    if records.len() <= at {
+        return records.len();
+    }
+    let (mut end, mut last) = (0, None);
+    for (record, text) in Record::all(records) {
+        let goes_on =
+            record.kind() != Kind::RefusedRecipient && record.id() == last && end <= at + RUN_BYTES_MAX;
+        if end > at && !goes_on {
+            return end;
+        }
+        (end, last) = (text.as_ptr().addr() - records.as_ptr().addr() + text.len(), record.id());
+    }
+    records.len()
+}
+
+fn refused_recipient<'a>(fields: &Fields<'a>) -> Option<MailEvent<'a>> {
+    Some(MailEvent::RefusedRecipient {
+        client: Peer::parse(fields.get(Key::Client)?)?,
+        sender: fields.get(Key::From)?.into(),
+        recipient: fields.get(Key::To)?.into(),
+        message_id: fields.get(Key::MessageIdHeader),
+        reason: fields.get(Key::Class)?,
+        code: number(fields, Key::Code)?,
+        text: fields.get(Key::Reply)?,
+    })
 }
 
 /// Builds the event of `kind`. Returns `None` if a field is missing or malformed.
@@ -186,7 +236,7 @@ fn event<'a>(id: MessageId, kind: Kind, fields: &Fields<'a>) -> Option<MailEvent
         Kind::NoticeWithheld => MailEvent::NoticeWithheld { id },
         Kind::Removed => MailEvent::Removed { id },
         Kind::Erased => MailEvent::Erased { id, lag_s: number(fields, Key::Lag)? },
-        Kind::Other => return None,
+        Kind::RefusedRecipient | Kind::Other => return None,
     })
 }
 

@@ -56,6 +56,10 @@ impl<'a> Writer<'a> {
                 self.field("", Key::Id, "NOQUEUE").show(": reject: ", OneLine(stage)).show(" from ", client);
                 (self.refusal(reason, envelope, command), None)
             }
+            MailEvent::RefusedRecipient { client, sender, recipient, message_id, reason, code, text } => {
+                self.refused_recipient(client, [sender, recipient], message_id, (reason, code));
+                (self.field(" ", Key::Reply, printable(text)), Some(Kind::RefusedRecipient))
+            }
             MailEvent::Received { client, user, original_client, .. } => {
                 let original = original_client.map(|address| Peer::new(None, address));
                 self.field("client=", Key::Client, client);
@@ -151,6 +155,19 @@ impl<'a> Writer<'a> {
             MailEvent::LinesDropped { count } => (self.show("warning: ", count).put(" lines dropped"), None),
             MailEvent::Other { text, .. } => (self.show("", OneLine(text)), Some(Kind::Other)),
         }
+    }
+
+    fn refused_recipient(
+        &mut self,
+        client: Peer<'_>,
+        [from, to]: [Address<'_>; 2],
+        message_id: Option<&str>,
+        (reason, code): (&str, u16),
+    ) {
+        self.field("NOQUEUE: refused, client=", Key::Client, client);
+        self.field(", from=<", Key::From, from).field(">, to=<", Key::To, to).put(">");
+        self.optional(", message-id=", Key::MessageIdHeader, message_id.map(printable));
+        self.field(", reason=", Key::Class, Word(reason)).field(", reply=", Key::Code, code);
     }
 
     fn operator_act(&mut self, recipient: Address<'_>, age_s: u64, act: Act, operator: &str) -> &mut Self {

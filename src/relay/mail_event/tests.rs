@@ -148,6 +148,15 @@ fn later_examples() -> Vec<MailEvent<'static>> {
             },
         },
         LeftQuarantine { id, recipient: "r@d.example".into(), act: "recovered", by: "r@d.example" },
+        RefusedRecipient {
+            client: client(),
+            sender: "s@o.example".into(),
+            recipient: "r@d.example".into(),
+            message_id: Some("<m@o.example>"),
+            reason: "unknown_mailbox",
+            code: 550,
+            text: "5.1.1 No such mailbox",
+        },
     ]
 }
 

@@ -19,6 +19,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
+use holdfast_core::queue::outgoing::Outgoing;
 
 use self::sink::Style;
 use self::spool::{Output, Spool};
@@ -139,6 +140,16 @@ impl Batch<'_> {
         self.lines.push(event);
     }
 
+    /// Says which customer sends the mail of the events that follow. It alone owns their records.
+    pub fn sent_by(&mut self, outgoing: Option<&Outgoing>) {
+        self.lines.set_sender(outgoing.map(|it| (&*it.account.customer, &*it.account.sender)));
+    }
+
+    /// Says that the events that follow are of refused outgoing mail. `customer` is empty if unknown.
+    pub fn attempted_by(&mut self, customer: &str, sender: &str) {
+        self.lines.set_sender(Some((customer, sender)));
+    }
+
     /// Gives all events added so far the time `time`, instead of that of the write.
     pub fn happened_at(&mut self, time: DateTime<Utc>) {
         self.earlier = Some((time, self.lines.iter().len()));
@@ -166,7 +177,7 @@ impl Batch<'_> {
         let parts = [(then, 0..early), (now, early..count)].into_iter().filter(|(_, part)| !part.is_empty());
         let parts = parts.map(|(time, part)| (time, self.lines.iter().take(part.end).skip(part.start)));
         if let Some(journal) = &self.log.journal {
-            parts.clone().for_each(|(time, lines)| journal.add(time.into(), lines));
+            journal.add_all(parts.clone().map(|(time, lines)| (time.into(), lines)));
         }
         let style = lock(&self.log.style);
         self.log

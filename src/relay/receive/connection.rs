@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use holdfast_cluster::net::Stream;
+use holdfast_core::smtp::address::Mailbox;
 use holdfast_core::smtp::auth::Credentials;
 use holdfast_core::smtp::line::{self, Line};
 use holdfast_core::smtp::reply::Reply;
@@ -28,6 +29,7 @@ use super::limits::sessions::SessionSlot;
 use super::message_reader::{ChunkOutcome, IncomingMessage};
 use super::policy::client_policy::ClientPolicy;
 use super::refused_command::{CredentialLines, RefusedCommand};
+use super::refused_mail::RefusedMail;
 use super::session::{ERRORS_MAX, Session, SessionAction};
 use super::transaction::Transaction;
 use crate::clock;
@@ -490,5 +492,9 @@ impl<'a> SessionLoop<'a> {
         let envelope =
             self.client.refused_envelope(from.map(Into::into), to.map(Into::into), self.session.helo());
         self.client.log_refusal(self.context, stage, Some(reply), Some(envelope), text.as_deref()).await;
+        if stage == "RCPT" && self.session.is_within_message() {
+            let refused = RefusedMail { sender: &sender, user: self.session.user(), message_id: None };
+            refused.journal(self.context, &self.client, Mailbox::parse_international(&address).iter(), reply);
+        }
     }
 }

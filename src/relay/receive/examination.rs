@@ -107,6 +107,11 @@ impl Examined {
         }
     }
 
+    /// Returns the mark of a customer's outgoing mail.
+    pub(super) fn outgoing(&self) -> Option<&Outgoing> {
+        if let Examined::Outgoing(submitted) = self { Some(&submitted.outgoing) } else { None }
+    }
+
     /// Returns the line of the mail log.
     pub(super) fn event(&self, id: MessageId) -> MailEvent<'_> {
         match self {

@@ -30,6 +30,7 @@ use super::intake::{AcceptOutcome, Intake, reply};
 use super::limits::pace::{IdleLimit, ReceiveProgress};
 use super::limits::partial_quota::PartialShare;
 use super::limits::receive_memory::STEP_BYTES;
+use super::refused_mail::RefusedMail;
 use super::reject_replies::filter_away;
 use super::smarthost::submission::missing_fields;
 use super::trace::{self, MessageHeader, Trace};
@@ -326,6 +327,7 @@ impl IncomingMessage {
         let filtered = Box::pin(filtering.finish(id, self.client_host.as_deref(), &source)).await?;
         let Some(refusal) = filtered.refusal.clone() else { return Ok(Some(filtered.into())) };
         let (message_id, mut batch) = (self.parse_header().message_id, context.log.batch(client.number));
+        batch.sent_by(examined.and_then(Examined::outgoing));
         filtered.log(context, &mut batch, &self.transaction, (id, &message_id, self.size));
         batch.write();
         Err(refusal)
@@ -485,6 +487,7 @@ impl IncomingMessage {
             counters.accepted_bytes.inc_by(self.size);
             // The leader may have delivered it by now, and log summaries need the arrival first.
             let mut batch = context.log.batch(client.number);
+            batch.sent_by(examined.as_ref().and_then(Examined::outgoing));
             add_arrival(&mut batch, client, &self.transaction, id, &header.message_id, self.size);
             examined.iter().for_each(|examined| batch.add(&examined.event(id)));
             if let Some(filtered) = filtered {
@@ -634,6 +637,13 @@ impl IncomingMessage {
         let Transaction { sender, helo, .. } = &self.transaction;
         let envelope = client.refused_envelope(Some(sender.into()), None, &helo.0);
         client.log_refusal(context, stage, reply, Some(envelope), None).await;
+        let Transaction { sender, recipients, user, .. } = &self.transaction;
+        let (sender, user, message_id) =
+            (&sender.to_string(), user.as_deref(), self.header.as_ref().map(|it| &*it.message_id));
+        let refused = RefusedMail { sender, user, message_id };
+        reply.inspect(|reply| {
+            refused.journal(context, client, recipients.iter().map(|to| &to.mailbox), reply)
+        });
     }
 }
 

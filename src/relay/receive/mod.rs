@@ -48,6 +48,7 @@ pub mod not_accepting;
 pub mod policy;
 pub mod proxy;
 pub mod refused_command;
+mod refused_mail;
 mod reject_replies;
 pub mod session;
 mod session_policy;

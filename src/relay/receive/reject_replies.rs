@@ -37,6 +37,11 @@ pub(crate) fn to_recipient(why: RejectReason, mailbox: &Mailbox) -> Reply {
             "5.7.1",
             &format!("{FILTER_REFUSAL} blocked sender for <{}>", address_for_log(mailbox)),
         ),
+        RejectReason::Suspended => Reply::new(
+            450,
+            "4.2.1",
+            &format!("<{}>: Mail for this domain is suspended", address_for_log(mailbox)),
+        ),
         RejectReason::FilterAway => filter_away(),
         RejectReason::Full => Reply::new(452, "4.3.1", "Error: no room, try again later"),
         RejectReason::RoutesIncomplete => {

@@ -182,6 +182,11 @@ impl Session {
         self.user = Some(name);
     }
 
+    /// The user who has logged in.
+    pub fn user(&self) -> Option<&str> {
+        self.user.as_deref()
+    }
+
     /// Whether a user has logged in.
     pub fn has_user(&self) -> bool {
         self.user.is_some()

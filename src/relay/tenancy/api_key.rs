@@ -1,8 +1,11 @@
-//! Pure. API keys, written `hf_ID_SECRET`. A key never exceeds the present rights of its maker.
+//! Pure. API keys, written `hf_ID_SECRET`. A key belongs to its maker, or to its customer.
+//!
+//! A person's key never exceeds that person's present rights, and ends with their account.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::error::ServiceResult;
@@ -35,6 +38,9 @@ pub struct ApiKey {
     pub maker: PersonRef,
     /// The maker's `key_epoch` at that time.
     pub maker_epoch: u64,
+    /// True if it belongs to the customer, and outlasts its maker's account.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_customers: bool,
     /// The permissions.
     pub permissions: Permissions,
     /// The domains to which the key is limited; empty for all.
@@ -47,7 +53,26 @@ pub struct ApiKey {
     pub created_at: Timestamp,
 }
 
+/// The last use of a key. It is a record of its own, so that writing it conflicts with no request.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct KeyUse {
+    /// The time, to within ten minutes.
+    pub at: Timestamp,
+    /// The address from which the request came.
+    pub client: IpAddr,
+}
+
+impl KeyUse {
+    /// Time after which a further use is written.
+    pub const PRECISION_S: u64 = 600;
+}
+
 impl ApiKey {
+    /// Returns the key of its last use.
+    pub fn use_key(&self) -> Key<KeyUse> {
+        Key::new(Kind::KeyUse, &format!("{}/{}", self.realm, self.id))
+    }
+
     /// Returns the list of a realm's keys, by id.
     pub fn prefix(realm: &Realm) -> Prefix<ApiKey> {
         Prefix::new(Kind::ApiKey, &format!("{realm}/"))
@@ -92,6 +117,7 @@ impl ApiKey {
 
     /// Deletes the key and its index entry.
     pub fn delete(&self, tx: &mut Transaction<'_>) {
+        tx.delete(&self.use_key());
         tx.delete(&Self::realm_key(&self.secret_hash));
         tx.delete(&Self::key(&self.realm, &self.id));
     }

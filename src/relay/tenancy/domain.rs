@@ -3,6 +3,7 @@
 //! Any customer may claim any domain, so a claim reveals nothing about other customers. Only the
 //! owner, who has proven the claim, reads or changes the domain's route and mailboxes.
 
+use holdfast_core::queue::Queue;
 use serde::{Deserialize, Serialize};
 
 use super::error::{ServiceError, ServiceResult, sentence};
@@ -62,6 +63,16 @@ pub struct Owner {
 }
 
 impl Owner {
+    /// Returns the list of all owners, by domain.
+    pub fn prefix() -> Prefix<Owner> {
+        Prefix::new(Kind::Owner, "")
+    }
+
+    /// True if any domain has an owner.
+    pub fn exists(queue: &Queue) -> bool {
+        queue.records().range(Self::prefix().as_str(), None).next().is_some()
+    }
+
     /// Returns the key of a domain's owner.
     pub fn key(name: &str) -> Key<Owner> {
         Key::new(Kind::Owner, name)

@@ -5,7 +5,7 @@
 //! | evidence | state |
 //! | --- | --- |
 //! | no proof, or no relay | `setup` |
-//! | an operator's pause or hold | `paused` |
+//! | a suspension, a pause or a hold | `paused` |
 //! | the cluster accepts no mail, or the domain waits for a scanner that works on no node | `interrupted` |
 //! | the last attempt failed, but its mail no longer waits | `setup` |
 //! | the newer of the last attempt and the last check failed | by the failure |
@@ -25,6 +25,7 @@ use super::relay::{RelayCheck, own_route, route_version};
 use super::relay_advice::{UNKNOWN_POSTMASTER, explain};
 use super::timestamp::Timestamp;
 use super::view::View;
+use super::{pause, suspension};
 
 /// Wait after which mail needs attention although its server answers.
 pub(super) const OVERDUE_S: u64 = 15 * 60;
@@ -35,6 +36,9 @@ const ALARMS_MAX: usize = 200;
 
 /// The explanation for a domain whose route was removed with its mail held.
 pub const HELD: &str = "Mail for this domain is on hold, and new mail is refused. Ask support to release it.";
+/// The explanation for a suspended customer.
+pub const SUSPENDED: &str = "Your account is suspended, so we take no new mail. Senders try again for some days. \
+                             Mail that we already have is still delivered, and does not expire. Ask support.";
 const CONTENT_REMEDY: &str = "Your server accepts the recipient, then rejects the message. Check its filters and \
                               its size limit. Afterwards send a test mail, because a check sends no message.";
 const WAITS: &str = "Mail waits with us, and we keep trying.";
@@ -49,7 +53,7 @@ pub enum MailState {
     Setup,
     /// Mail waits although the server answers.
     Delayed,
-    /// Our operators have paused or hold the mail.
+    /// The mail is paused or held, or the customer is suspended.
     Paused,
     /// The service accepts no new mail. The fault is ours.
     Interrupted,
@@ -154,6 +158,9 @@ struct Facts {
     now: Timestamp,
     is_held: bool,
     is_paused: bool,
+    /// The end of the pause, if it is the customer's own.
+    own_pause_until: Option<Timestamp>,
+    is_suspended: bool,
     is_interrupted: bool,
     /// The domain's choice, while a scanner that it needs is away.
     scanner_away: Option<IfAway>,
@@ -181,6 +188,8 @@ impl Facts {
             now: view.now(),
             is_held: queue.route(name).is_some_and(|(_, entry)| entry.route.is_none()),
             is_paused: queue.pause_covering(name).is_some(),
+            own_pause_until: if pause::is_running(queue, name) { pause::end(view, name)? } else { None },
+            is_suspended: suspension::covers(queue, name),
             waiting: waiting.recipients,
             is_drained: !name.starts_with(['.', '*']) && view.is_drained(name),
             on_hold: waiting.on_hold,
@@ -235,8 +244,13 @@ fn judge(facts: &Facts) -> DomainStatus {
 
 fn on_our_side(facts: &Facts) -> Option<DomainStatus> {
     let paused = |detail: &str| Some(DomainStatus::new(MailState::Paused, "Paused by us", detail));
-    if facts.is_held {
+    if facts.is_suspended {
+        Some(DomainStatus::new(MailState::Paused, "Suspended", SUSPENDED))
+    } else if facts.is_held {
         paused(HELD)
+    } else if let Some(until) = facts.own_pause_until {
+        let detail = format!("You have paused delivery until {until}. Your mail waits with us meanwhile.");
+        Some(DomainStatus::new(MailState::Paused, "Paused by you", detail))
     } else if facts.is_paused {
         paused(
             "Our operators have paused delivery to this domain. Its mail waits with us until they resume it.",

@@ -98,7 +98,8 @@ pub struct Announcement {
 }
 
 impl PlannedAddress {
-    fn prefix() -> Prefix<PlannedAddress> {
+    /// Returns the list of all plans.
+    pub fn prefix() -> Prefix<PlannedAddress> {
         Prefix::new(Kind::Egress, "planned/")
     }
 

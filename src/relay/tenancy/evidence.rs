@@ -246,10 +246,14 @@ pub fn alarmed(queue: &Queue) -> impl Iterator<Item = &str> {
     queue.records().range(ALARMS, None).map(|(key, _)| &key[ALARMS.len()..])
 }
 
+/// True if [`alarmed`] lists `name`.
+pub fn has_alarm(queue: &Queue, name: &str) -> bool {
+    queue.records().get(alarm_key(name).as_str()).is_some()
+}
+
 /// True if the server of `domain` refused us altogether at the last attempt.
 pub fn is_refused(view: &View<'_>, domain: &str) -> bool {
-    let has_alarm = |watch: &Watch<'_>| view.queue().records().get(alarm_key(watch.name).as_str()).is_some();
-    let watch = Watch::of(view.queue(), domain).filter(has_alarm);
+    let watch = Watch::of(view.queue(), domain).filter(|watch| has_alarm(view.queue(), watch.name));
     watch.and_then(|watch| watch.evidence(view).ok()).is_some_and(|it| it.outcome == Some(Outcome::Refused))
 }
 

@@ -15,6 +15,7 @@ use super::domain_status::OVERDUE_S;
 use super::elsewhere::Waiting;
 pub use super::elsewhere::{RECENT_HOURS, recent_deliveries};
 use super::evidence::is_refused;
+use super::pause;
 use super::timestamp::Timestamp;
 use super::view::View;
 
@@ -40,7 +41,7 @@ pub enum WaitReason {
     Queued,
     /// The route was removed, and its mail is kept.
     Held,
-    /// An operator has paused delivery, or holds all of the mail.
+    /// Delivery is paused, or an operator holds all of the mail.
     Paused,
     /// The server replied with a temporary error.
     Deferred,
@@ -76,7 +77,7 @@ impl WaitReason {
         match self {
             WaitReason::Queued => "Waits for its turn",
             WaitReason::Held => "Held until a relay is set",
-            WaitReason::Paused => "Paused by our operators",
+            WaitReason::Paused => "Delivery is paused",
             WaitReason::Deferred => "The server asks us to try later",
             WaitReason::Refused => "The server refuses all mail",
             WaitReason::Unreachable => "The server cannot be reached",
@@ -234,7 +235,9 @@ impl Flow {
             self.delivered_before_failure += waiting.delivered;
         }
         // Some notices to strangers' domains always wait, and must not raise an alarm.
-        let needs_attention = route.is_some() && (fails || view.now() >= oldest_at.plus(OVERDUE_S));
+        let needs_attention = route.is_some()
+            && !pause::is_running(view.queue(), name)
+            && (fails || view.now() >= oldest_at.plus(OVERDUE_S));
         self.domains_needing_attention += u64::from(needs_attention);
         let rank = (Reverse((needs_attention, waiting.recipients)), name);
         let at = self

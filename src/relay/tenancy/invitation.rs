@@ -16,6 +16,7 @@ use super::permission::Role;
 use super::person::{OpenInvitation, PEOPLE_MAX, Person, PersonRef};
 use super::record::Key;
 use super::secret;
+use super::site::Site;
 use super::timestamp::Timestamp;
 use super::transaction::Transaction;
 use super::view::View;
@@ -46,6 +47,8 @@ pub struct Invited {
     pub token: String,
     /// The end of the link.
     pub expires_at: Timestamp,
+    /// The one who has reset the account, if it was in use.
+    pub reset_by: Option<String>,
 }
 
 impl Invited {
@@ -58,18 +61,33 @@ impl Invited {
     ///
     /// An unmarked superuser can redirect the mail of unrestricted customers. A link that leads to a
     /// restricted customer therefore never goes to their domains.
-    pub fn send(&self, tx: &mut Transaction<'_>, url: &str) -> ServiceResult<bool> {
+    pub fn send(&self, tx: &mut Transaction<'_>, Site { url, name, .. }: &Site) -> ServiceResult<bool> {
         let (organisation, is_restricted) = match self.person.realm.customer() {
             Some(id) => {
                 Customer::load(tx, id)?.map(|it| (it.name, it.restricted)).ok_or(ServiceError::NotFound)?
             }
             None => ("Staff".into(), self.person.us_person),
         };
+        let (subject, news, unexpected) = match &self.reset_by {
+            None => (
+                format!("Your invitation to the {name} control panel"),
+                format!("You are invited to the control panel of the {name} mail relay."),
+                "If you did not expect this invitation, ignore it.",
+            ),
+            Some(by) => (
+                format!("Your account at {name} was reset"),
+                format!(
+                    "{by} has reset your account at {name}. Your password, second factor, recovery codes, \
+                     sessions and personal API keys no longer work."
+                ),
+                "If you did not ask for this, tell your organisation and our support.",
+            ),
+        };
         let text = format!(
-            "You are invited to the control panel of the Holdfast mail relay.\n\n\
+            "{news}\n\n\
              Account: {organisation}\nRole:    {}\n\n\
              Open this link to choose a password and set up an authenticator app:\n\n{}\n\n\
-             The link works once, until {}.\nIf you did not expect this invitation, ignore it.\n",
+             The link works once, until {}.\n{unexpected}\n",
             self.person.role.label(),
             self.link(url),
             self.expires_at,
@@ -79,7 +97,7 @@ impl Invited {
         if is_restricted && is_open_to_all_staff(tx, &to)? {
             return Ok(false);
         }
-        tx.send(Mail { to, subject: "Your invitation to the Holdfast control panel".into(), text });
+        tx.send(Mail { to, subject, text });
         Ok(true)
     }
 }
@@ -106,6 +124,8 @@ pub fn invite(tx: &mut Transaction<'_>, field: &str, invitee: Invitee) -> Servic
         password_hash: None,
         totp_secret: None,
         totp_step: 0,
+        recovery_codes: Vec::new(),
+        zone: None,
         key_epoch: 0,
         invitation: None,
         created_at: tx.now(),
@@ -122,7 +142,7 @@ pub fn renew(tx: &mut Transaction<'_>, mut person: Person) -> ServiceResult<Invi
     tx.put_until(&key(&token_hash), &person.reference(), expires_at)?;
     person.invitation = Some(OpenInvitation { token_hash, expires_at });
     person.save(tx)?;
-    Ok(Invited { person, token, expires_at })
+    Ok(Invited { person, token, expires_at, reset_by: None })
 }
 
 /// Ends the open invitation of `person`. The caller saves or deletes the person.

@@ -1,7 +1,7 @@
 //! Pure. The kinds of records, and whether each is backed up. A kind is the first segment of a key.
 //!
-//! Counts, sessions and whatever describes queued mail are left out. A restored session or login
-//! link could be one that has ended since.
+//! Limits' counters, sessions and whatever describes queued mail are left out. A restored session
+//! or login link could be one that has ended since.
 
 /// Defines `Kind` from lines of `Variant "segment" saved`, or `unsaved`. No other word compiles.
 macro_rules! kinds {
@@ -39,6 +39,9 @@ kinds! {
     Allowance "allowance" unsaved,
     ApiKey "key" saved,
     Backup "backup" unsaved,
+    Contacts "contacts" saved,
+    Counts "counts" saved,
+    CountsSerial "counts-serial" unsaved,
     Credential "credential" saved,
     CredentialIndex "credential-index" saved,
     Customer "customer" saved,
@@ -59,12 +62,17 @@ kinds! {
     Invitation "invitation" saved,
     InvitationBounce "invitation-bounce" saved,
     KeyRealm "key-realm" saved,
+    KeyUse "key-use" saved,
     ListChange "list-change" unsaved,
     LoginLink "login-link" unsaved,
     Mailbox "mailbox" saved,
+    Outage "outage" unsaved,
     Outbox "outbox" unsaved,
     Owner "owner" saved,
+    PasswordLink "password-link" unsaved,
+    Pause "pause" saved,
     Person "person" saved,
+    PlansTold "plans-told" saved,
     RelayAllowance "relay-allowance" unsaved,
     RelayCheck "relay-check" saved,
     Request "request" unsaved,
@@ -76,7 +84,10 @@ kinds! {
     SendingRemoval "sending-removal" unsaved,
     SentForms "sent-forms" unsaved,
     Session "session" unsaved,
+    Suspended "suspended" saved,
     Suspension "suspension" saved,
     TestMail "test-mail" unsaved,
     TestMailWay "test-mail-way" unsaved,
+    Webhook "webhook" unsaved,
+    WebhookResult "webhook-result" unsaved,
 }

@@ -14,6 +14,7 @@ use super::principal::Principal;
 use super::record::Key;
 use super::secret;
 use super::session::Subject;
+use super::site::Site;
 use super::timestamp::Timestamp;
 use super::transaction::Transaction;
 use super::unicode::readable;
@@ -38,7 +39,7 @@ fn key(token: &str) -> Key<LoginLink> {
 }
 
 /// Mails a link if `mailbox` may log in. The result must not reach the one who asked.
-pub fn send(tx: &mut Transaction<'_>, mailbox: &Mailbox, url: &str) -> ServiceResult<()> {
+pub fn send(tx: &mut Transaction<'_>, mailbox: &Mailbox, Site { url, name, .. }: &Site) -> ServiceResult<()> {
     let customer = tx.get(&Owner::key(mailbox.domain()))?.ok_or(NotFound)?.customer;
     let address = mailboxes::address(&mailboxes::name(mailbox.local()), mailbox.domain());
     let subject = Subject::Mailbox { customer: customer.clone(), address: address.clone() };
@@ -49,13 +50,13 @@ pub fn send(tx: &mut Transaction<'_>, mailbox: &Mailbox, url: &str) -> ServiceRe
     tx.put_until(&key(&token), &LoginLink { subject, expires_at }, expires_at)?;
     let shown = readable(&address);
     let text = format!(
-        "Open this link to log in to Holdfast as {shown}:\n\n{url}/link/{token}\n\n\
+        "Open this link to log in to {name} as {shown}:\n\n{url}/link/{token}\n\n\
          The link works once, for {LINK_MINUTES} minutes. Do not pass it on.\n\
          If you did not ask for it, ignore this message.\n"
     );
     // The typed spelling could be another mailbox at the customer's server.
     let to = Mailbox::parse_international(&address).or(Err(NotFound))?;
-    tx.send(Mail { to, subject: "Your link to log in to Holdfast".into(), text });
+    tx.send(Mail { to, subject: format!("Your link to log in to {name}"), text });
     Ok(())
 }
 

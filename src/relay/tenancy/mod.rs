@@ -15,7 +15,7 @@
 //! | `ownership`, `dns_checks` | who gets a domain; its TXT and MX records |
 //! | `mailboxes` | the plan for a change to a mailbox list |
 //! | `roster` | changes to people; the last administrator stays |
-//! | `password`, `totp`, `login_link` | proofs of identity |
+//! | `password`, `totp`, `recovery_codes`, `login_link`, `password_link` | proofs of identity |
 //! | `lapsed_logins`, `sent_forms` | logins that must not come back; forms that must not count twice |
 //! | `throttle`, `allowance` | bounds on guesses and on mail |
 //! | `activity` | the record of changes, looks, logins and refusals |
@@ -27,6 +27,10 @@
 //! | `dkim_keys` | the keys that sign for a domain |
 //! | `sending` | customers' outgoing mail: credentials, limits, suspensions |
 //! | `filter` | users' rights, sender lists, and people's decisions about quarantined mail |
+//! | `counts` | a domain's mail by hour and by day |
+//! | `notices` | who is told of an outage, and when |
+//! | `pause`, `suspension` | a customer's pause of a domain; our suspension of a customer |
+//! | `site` | the service's name and address, as people see them |
 //! | `zone` | time zones by name |
 //! | `mail`, `outbox` | the mail that belongs to a change; mail to all administrators |
 
@@ -34,6 +38,7 @@ pub mod activity;
 pub mod allow_rules;
 pub mod allowance;
 pub mod api_key;
+pub mod counts;
 pub mod customer;
 mod customer_search;
 pub mod dkim_keys;
@@ -54,15 +59,19 @@ pub mod lapsed_logins;
 pub mod login_link;
 pub mod mail;
 pub mod mailboxes;
+pub mod notices;
 pub mod outbox;
 pub mod ownership;
 pub mod paging;
 pub mod password;
+pub mod password_link;
 pub mod pasted;
+pub mod pause;
 mod permission;
 pub mod person;
 mod principal;
 mod record;
+pub mod recovery_codes;
 pub mod relay;
 pub mod relay_advice;
 pub mod relay_host;
@@ -71,6 +80,8 @@ pub mod secret;
 pub mod sending;
 pub mod sent_forms;
 pub mod session;
+pub mod site;
+pub mod suspension;
 pub mod test_mail;
 pub mod throttle;
 mod timestamp;

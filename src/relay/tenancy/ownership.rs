@@ -14,7 +14,7 @@ use super::error::{ServiceError, ServiceResult};
 use super::filter::place;
 use super::transaction::Transaction;
 use super::view::View;
-use super::{evidence, mailboxes, relay, sending};
+use super::{evidence, mailboxes, pause, relay, sending};
 
 /// Returns the refusal of a correct proof. It does not say who holds the domain.
 pub fn needs_assignment(name: &str) -> ServiceError {
@@ -62,4 +62,5 @@ pub fn release(tx: &mut Transaction<'_>, claim: &Domain) {
     evidence::forget(tx, &claim.name);
     sending::settings::forget(tx, claim);
     place::forget(tx, claim);
+    pause::forget(tx, &claim.name);
 }

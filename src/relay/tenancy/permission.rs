@@ -46,6 +46,7 @@ matrix! {
     MailboxFilterChange  "mailbox_filter_change"  [Y N Y Y N Y] "Change a mailbox's filter settings",
     FilterView           "filter_view"            [N N Y Y Y Y] "View a domain's filter settings",
     FilterChange         "filter_change"          [N N Y Y N Y] "Change a domain's filter settings",
+    LogsView             "logs_view"              [Y N Y Y C Y] "Search the log, and list waiting mail",
     DomainView           "domain_view"            [N N Y Y Y Y] "View domains and their checks",
     DomainChange         "domain_change"          [N N Y Y N Y] "Prove domains and change their settings",
     DomainsManage        "domains_manage"         [N N N Y N Y] "Add and remove domains",
@@ -92,6 +93,11 @@ impl Permission {
     /// The set is fixed, so that a new permission takes no right from an existing key.
     pub fn guards_roles(self) -> bool {
         self >= Permission::DomainView && !self.is_of_sending()
+    }
+
+    /// True for the permissions with which a key could give its holder new access.
+    pub fn grants_access(self) -> bool {
+        matches!(self, Permission::PeopleManage | Permission::KeysManage)
     }
 
     /// True if the permission reaches beyond single domains. A limit to some domains removes it.

@@ -75,6 +75,12 @@ pub struct Person {
     pub totp_secret: Option<String>,
     /// The time step of the last code that was used.
     pub totp_step: u64,
+    /// The hashes of the unused recovery codes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub recovery_codes: Vec<String>,
+    /// The name of the time zone in which pages show times; `None` for UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
     /// Rises to end all keys that the person has made.
     pub key_epoch: u64,
     /// The open invitation.

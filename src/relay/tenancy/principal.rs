@@ -15,7 +15,7 @@ use super::domain::Domain;
 use super::error::ServiceError::{self, NotFound, Unauthenticated};
 use super::error::ServiceResult;
 use super::filter::place::holder_of;
-use super::filter::settings::{RecoverRight, UserRights};
+use super::filter::settings::{DomainFilter, RecoverRight, UserRights};
 use super::ids::{CustomerId, Realm};
 use super::input;
 use super::paging::{Page, PageRequest};
@@ -61,6 +61,8 @@ pub struct Principal {
     pub session: Option<Session>,
     /// The API key, if the caller came with one.
     pub key: Option<ApiKey>,
+    /// The name of the person's time zone.
+    pub zone: Option<String>,
     /// For a mailbox user, the name of the mailbox, and the right to recover its mail.
     pub mailbox: Option<(String, RecoverRight)>,
 }
@@ -139,6 +141,7 @@ impl Principal {
             person: None,
             session: None,
             key: None,
+            zone: None,
             mailbox: None,
         })
     }
@@ -147,7 +150,7 @@ impl Principal {
         let person = view.get(&reference.key())?.ok_or(Unauthenticated)?;
         let principal = Self::with_role(view, person.actor(), person.realm, person.role)?;
         let domains = person.role.is_per_domain().then_some(person.domains);
-        Ok(Principal { domains, person: Some(reference.clone()), ..principal })
+        Ok(Principal { domains, person: Some(reference.clone()), zone: person.zone, ..principal })
     }
 
     fn of_mailbox(
@@ -173,12 +176,16 @@ impl Principal {
         rights.narrow(&mut principal.permissions);
         Ok(Principal {
             mailbox: Some((name, rights.recover)),
+            zone: Some(DomainFilter::load(view, &holder_of(&domain))?.digest_zone),
             domains: Some([domain.name].into()),
             ..principal
         })
     }
 
     fn of_key(view: &View<'_>, key: ApiKey) -> ServiceResult<Principal> {
+        if key.is_customers {
+            return Self::of_customers_key(view, key);
+        }
         view.get(&key.maker.key())?.filter(|it| it.key_epoch == key.maker_epoch).ok_or(Unauthenticated)?;
         let maker = Self::of_person(view, &key.maker)?;
         let mut role = maker.role;
@@ -201,6 +208,16 @@ impl Principal {
         principal.permissions = &(&maker.permissions & &key.permissions) & &ceiling;
         principal.permissions.retain(|permission| domains.is_none() || !permission.needs_all_domains());
         Ok(Principal { domains, person: maker.person, key: Some(key), ..principal })
+    }
+
+    /// Reads the rights of a key that depends on no person.
+    fn of_customers_key(view: &View<'_>, key: ApiKey) -> ServiceResult<Principal> {
+        let name = format!("key \"{}\"", key.name);
+        let actor = Actor { kind: ActorKind::Key, name, is_staff: false, us_person: false };
+        let mut principal = Self::with_role(view, actor, key.realm.clone(), Role::CustomerAdmin)?;
+        principal.permissions = &principal.permissions & &key.permissions;
+        principal.domains = Some(key.domains.clone()).filter(|domains| !domains.is_empty());
+        Ok(Principal { key: Some(key), ..principal })
     }
 
     /// True if the caller acts as staff.
@@ -237,7 +254,9 @@ impl Principal {
 
     fn require_at(&self, view: &View<'_>, customer: &Customer, permission: Permission) -> ServiceResult<()> {
         self.require(permission)?;
-        let refusal = if !self.role.needs_consent(permission) {
+        let refusal = if permission == Permission::LogsView && self.actor.is_staff && !self.actor.us_person {
+            "Staff must be marked as US persons to see who writes to a customer."
+        } else if !self.role.needs_consent(permission) {
             return Ok(());
         } else if permission == Permission::ActivityView && !self.us_person {
             "Support staff must be marked as US persons to read a customer's activity."

@@ -101,7 +101,10 @@ pub fn end_keys(tx: &mut Transaction<'_>, person: &mut Person) -> ServiceResult<
     person.key_epoch += 1;
     let keys = ApiKey::prefix(&person.realm);
     tx.guard(&keys);
-    tx.all(&keys)?.iter().filter(|key| key.maker.id == person.id).for_each(|key| key.delete(tx));
+    tx.all(&keys)?
+        .iter()
+        .filter(|key| key.maker.id == person.id && !key.is_customers)
+        .for_each(|key| key.delete(tx));
     Ok(())
 }
 
@@ -114,6 +117,7 @@ pub fn reset(tx: &mut Transaction<'_>, mut person: Person, by_outsider: bool) ->
     }
     session::end_all(tx, &person.subject(), None);
     end_keys(tx, &mut person)?;
+    person.recovery_codes.clear();
     invitation::renew(tx, Person { password_hash: None, totp_secret: None, totp_step: 0, ..person })
 }
 

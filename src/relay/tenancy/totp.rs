@@ -23,14 +23,15 @@ impl TotpKey {
     }
 
     /// Returns the `otpauth` URI for a QR code. `account` becomes the entry's name in the app.
-    pub fn uri(&self, account: &str) -> String {
+    pub fn uri(&self, issuer: &str, account: &str) -> String {
         let encode = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._@".contains(&byte) {
             true => char::from(byte).to_string(),
             false => format!("%{byte:02X}"),
         };
         // Apps split the label at a colon, even an encoded one.
-        let account: String = account.replace(':', " ").bytes().map(encode).collect();
-        format!("otpauth://totp/Holdfast:{account}?secret={}&issuer=Holdfast", self.base32())
+        let [issuer, account] =
+            [issuer, account].map(|it| String::from_iter(it.replace(':', " ").bytes().map(encode)));
+        format!("otpauth://totp/{issuer}:{account}?secret={}&issuer={issuer}", self.base32())
     }
 
     /// Returns the code that an app shows at `unix_s`.
@@ -84,7 +85,7 @@ mod tests {
     #[test]
     fn an_account_name_cannot_add_parameters_to_the_uri() {
         assert_eq!(
-            KEY.uri("a?secret=b@example.org"),
+            KEY.uri("Holdfast", "a?secret=b@example.org"),
             "otpauth://totp/Holdfast:a%3Fsecret%3Db@example.org\
              ?secret=GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ&issuer=Holdfast"
         );

@@ -4,24 +4,7 @@ use holdfast_core::queue::MessageId;
 
 use super::statement::{Account, Custody, Event, GapCause, Statement, Step, Time};
 use super::wording::phrase;
-use crate::mail_event::{Address, Decider, EXPIRY_PREFIX, Lines, MailEvent, Peer, Status, unbracket};
-
-/// True if `event` names a recipient or Message-ID among `names`, in any case.
-pub(super) fn names_any(event: &MailEvent<'_>, names: &[String]) -> bool {
-    let is_named = |found: &str| names.iter().any(|name| name.eq_ignore_ascii_case(found));
-    let is_recipient = |address: &Address<'_>| is_named(&address.to_string());
-    match event {
-        MailEvent::MessageIdHeader { value, .. } => is_named(unbracket(value)),
-        MailEvent::Envelope { recipients, .. } => recipients.iter().any(is_recipient),
-        MailEvent::Judged { result, .. } => {
-            is_recipient(&result.recipient) || is_named(unbracket(result.message_id))
-        }
-        MailEvent::LeftQuarantine { recipient, .. }
-        | MailEvent::Attempt { recipient, .. }
-        | MailEvent::OperatorAct { recipient, .. } => is_recipient(recipient),
-        _ => false,
-    }
-}
+use crate::mail_event::{Address, Decider, EXPIRY_PREFIX, Lines, MailEvent, Peer, Status};
 
 /// True for the events that every deferred attempt repeats.
 pub(super) fn is_repeated(event: &MailEvent<'_>) -> bool {

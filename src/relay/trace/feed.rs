@@ -6,16 +6,27 @@ use std::time::Instant;
 
 use super::statement::Time;
 use crate::clock;
-use crate::mail_event::Line;
+use crate::mail_event::{Line, Record};
 use crate::output_state::{BLOCKED_AFTER, OutputState};
 use crate::sync::lock;
 
-/// Most bytes that wait for the journal's thread.
+/// Most bytes of one part that wait for the journal's thread.
 const BUFFER_BYTES_MAX: usize = 8 << 20;
+
+/// A part of the journal. Each has its own buffer and files, so refusals displace no message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Part {
+    Messages,
+    Refusals,
+}
+
+impl Part {
+    pub(super) const ALL: [Part; 2] = [Part::Messages, Part::Refusals];
+}
 
 /// Lines on their way to the journal.
 #[derive(Default)]
-pub struct Feed(Mutex<Pending>);
+pub struct Feed(Mutex<[Pending; 2]>);
 
 #[derive(Default)]
 struct Pending {
@@ -32,45 +43,54 @@ struct Pending {
 impl Feed {
     /// Adds those of `lines` that the journal keeps.
     pub fn add<'a>(&self, time: Time, lines: impl Iterator<Item = Line<'a>>) {
-        let mut lines = lines.filter(Line::is_journaled).peekable();
-        if lines.peek().is_none() {
-            return;
-        }
-        let (stamp, mut pending) = (time.0.to_string(), lock(&self.0));
-        for line in lines {
-            if pending.dropped_from.is_some() || pending.records.len() + line.text.len() > BUFFER_BYTES_MAX {
-                pending.dropped_from.get_or_insert(time);
-                pending.dropped_lines += 1;
-                continue;
+        self.add_all([(time, lines)].into_iter());
+    }
+
+    /// Adds lines of several times. They stay together, which a search relies on.
+    pub fn add_all<'a>(&self, groups: impl Iterator<Item = (Time, impl Iterator<Item = Line<'a>>)>) {
+        let mut parts = None;
+        for (time, lines) in groups {
+            let mut stamp = None;
+            for line in lines.filter(Line::is_journaled) {
+                let pending = &mut parts.get_or_insert_with(|| lock(&self.0))[usize::from(line.is_refusal)];
+                if pending.dropped_from.is_some()
+                    || pending.records.len() + line.text.len() > BUFFER_BYTES_MAX
+                {
+                    pending.dropped_from.get_or_insert(time);
+                    pending.dropped_lines += 1;
+                    continue;
+                }
+                line.write_record(stamp.get_or_insert_with(|| time.0.to_string()), &mut pending.records);
             }
-            line.write_record(&stamp, &mut pending.records);
         }
     }
 
     /// Replaces `records` with the waiting ones. Returns the time from which lines were dropped.
-    pub(super) fn take(&self, records: &mut String) -> Option<Time> {
+    pub(super) fn take(&self, part: Part, records: &mut String) -> Option<Time> {
         records.clear();
-        let mut pending = lock(&self.0);
+        let pending = &mut lock(&self.0)[part as usize];
         std::mem::swap(records, &mut pending.records);
         pending.writing_since = Some(clock::now());
         pending.dropped_from.take()
     }
 
     /// Notes how writing the `records` of the last [`Feed::take`] has ended.
-    pub(super) fn finish(&self, records: &str, result: std::io::Result<()>) {
-        // A record is its line, and a second line with its layout.
-        let lost = if result.is_err() { records.lines().count() as u64 / 2 } else { 0 };
-        let mut pending = lock(&self.0);
+    pub(super) fn finish(&self, part: Part, records: &str, result: std::io::Result<()>) {
+        let lost = if result.is_err() { Record::all(records).count() as u64 } else { 0 };
+        let pending = &mut lock(&self.0)[part as usize];
         pending.dropped_lines += lost;
         (pending.writing_since, pending.failure) = (None, result.err().map(|error| error.to_string()));
     }
 
     /// Describes the journal without touching its files.
     pub fn state(&self) -> OutputState {
-        let pending = lock(&self.0);
-        let writing_for = pending.writing_since.map(|since| clock::now().duration_since(since));
-        let blocked = writing_for.filter(|time| *time >= BLOCKED_AFTER).map(OutputState::blocked_for);
-        let failed = pending.failure.as_ref().map(|why| format!("cannot be written: {why}"));
-        OutputState { dropped_lines: pending.dropped_lines, problem: blocked.or(failed) }
+        let parts = lock(&self.0);
+        let problem = |pending: &Pending| {
+            let writing_for = pending.writing_since.map(|since| clock::now().duration_since(since));
+            let blocked = writing_for.filter(|time| *time >= BLOCKED_AFTER).map(OutputState::blocked_for);
+            blocked.or(pending.failure.as_ref().map(|why| format!("cannot be written: {why}")))
+        };
+        let dropped_lines = parts.iter().map(|pending| pending.dropped_lines).sum();
+        OutputState { dropped_lines, problem: parts.iter().find_map(problem) }
     }
 }

@@ -113,6 +113,8 @@ pub(super) struct Files {
     /// `[storage] reserve_bytes`. Writing stops a quarter above it.
     pub(super) reserve_bytes: u64,
     disk_bytes: u64,
+    /// These files get one of this many parts of the journal's size.
+    pub(super) size_parts: u64,
     /// Oldest first.
     pub(super) list: VecDeque<JournalFile>,
     /// The last of `list`, while it is appended to.
@@ -160,6 +162,7 @@ impl Files {
             retention,
             reserve_bytes,
             disk_bytes: disk_bytes.filter(|bytes| *bytes > 0).unwrap_or(u64::MAX),
+            size_parts: 1,
             list: list.into(),
             open: None,
             unwritten_gaps: gap.into_iter().collect(),
@@ -183,7 +186,16 @@ impl Files {
     }
 
     fn bytes_max(&self) -> u64 {
-        self.retention.max_bytes.0.min(self.disk_bytes / DISK_PARTS)
+        self.retention.max_bytes.0.min(self.disk_bytes / DISK_PARTS) / self.size_parts
+    }
+
+    /// Returns the age of the oldest file, if the files are full before that reaches the retention.
+    pub(super) fn shortened_to_ms(&self, now: Time) -> Option<u64> {
+        let bytes: u64 = self.list.iter().map(|file| file.bytes).sum();
+        let is_full = bytes >= self.bytes_max() - 2 * self.bytes_max() / RETENTION_PARTS;
+        let oldest =
+            self.list.front().filter(|it| is_full && it.number > 1 && it.begun > self.horizon(now))?;
+        Some(now.0.saturating_sub(oldest.begun.0))
     }
 
     /// Writes a batch, which may be empty, and applies the retention. A failure leaves a gap.

@@ -3,49 +3,83 @@
 //! A killed process loses the last `WRITE_INTERVAL` of records, and a power cut the last seconds.
 //! Both leave a gap that every later statement reports.
 
+use std::ops::ControlFlow;
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use holdfast_storage::Keyring;
 
-use super::feed::Feed;
+use super::attribution::{Ownership, attribute};
+use super::feed::{Feed, Part};
 use super::files::Files;
 use super::frame::Content;
 use super::statement::{Coverage, Gap, GapCause, Time};
+use super::tally::Tally;
 use crate::clock;
 use crate::config::trace::TraceSection;
-use crate::mail_event::Record;
 use crate::sync::lock;
 
 /// Pause between two batches.
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
-/// Longest search. It ends before the operator's command gives up on the node.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(40);
 /// Number of gaps at which a search reads no further file.
 const GAPS_MAX: usize = 1000;
+/// The refusals get a further one of this many parts of the journal's size.
+const REFUSAL_PARTS: u64 = 4;
 
 /// The trace journal of one node.
 pub struct Journal {
     feed: Arc<Feed>,
-    /// The files, and the buffer that alternates with the feed's.
-    writer: Mutex<(Files, String)>,
+    writer: Mutex<Writer>,
     /// Waits for the next batch, because a reload must not wait for a blocked disk.
     new_retention: Mutex<Option<TraceSection>>,
-    /// Held during a search, so that searches take one core and one file's memory in all.
-    searching: Mutex<()>,
+    /// Held during an operator's search, so that these take one core and one file's memory in all.
+    pub(super) searching: Mutex<()>,
+    /// Held during a customer's search, so that no operator waits for one.
+    pub customers_turn: tokio::sync::Mutex<()>,
+    /// Customers' mail that is not in the replicated counts yet.
+    pub tally: Mutex<Tally>,
+    /// See [`Journal::shortened_to_s`].
+    shortened_to_s: AtomicU64,
+}
+
+struct Writer {
+    /// The files of each part, and the buffer that alternates with the feed's.
+    parts: [(Files, String); 2],
+    ownership: Option<Box<dyn Ownership>>,
+}
+
+/// The bounds of a scan.
+#[derive(Clone, Copy)]
+pub(super) struct Window {
+    pub(super) since: Time,
+    /// The newest time that is wanted.
+    pub(super) until: Time,
+    pub(super) deadline: Instant,
 }
 
 impl Journal {
     /// Opens the journal in `data_dir`, which the caller has locked. Files that lack the active
     /// at-rest key are encrypted with it first.
     pub fn open(data_dir: &Path, keys: Keyring, retention: TraceSection, reserve_bytes: u64) -> Journal {
-        let files = Files::open(data_dir.join("trace"), keys, retention, reserve_bytes, clock::wall().into());
+        let open = |dir: &str, parts| {
+            let (dir, now) = (data_dir.join(dir), clock::wall().into());
+            let mut files = Files::open(dir, keys.clone(), retention.clone(), reserve_bytes, now);
+            files.size_parts = parts;
+            (files, String::new())
+        };
         Journal {
             feed: Arc::default(),
-            writer: Mutex::new((files, String::new())),
+            writer: Mutex::new(Writer {
+                parts: [open("trace", 1), open("refusals", REFUSAL_PARTS)],
+                ownership: None,
+            }),
             new_retention: Mutex::default(),
             searching: Mutex::default(),
+            customers_turn: tokio::sync::Mutex::default(),
+            tally: Mutex::default(),
+            shortened_to_s: AtomicU64::new(u64::MAX),
         }
     }
 
@@ -69,54 +103,68 @@ impl Journal {
         self.feed.clone()
     }
 
+    /// Gives all later records their owners. Blocks.
+    pub fn set_ownership(&self, ownership: Box<dyn Ownership>) {
+        lock(&self.writer).ownership = Some(ownership);
+    }
+
     /// Changes the retention, from the next batch on.
     pub fn set_retention(&self, retention: TraceSection) {
         *lock(&self.new_retention) = Some(retention);
     }
 
+    /// Returns how far back the records of messages reach, if their size limit cuts that short.
+    pub fn shortened_to_s(&self) -> Option<u64> {
+        Some(self.shortened_to_s.load(Ordering::Relaxed)).filter(|seconds| *seconds < u64::MAX)
+    }
+
     /// Records which nodes have left since the last call, also across a restart. Blocks.
     pub fn note_members(&self, members: Vec<u64>) {
-        lock(&self.writer).0.note_members(members, clock::wall().into());
+        lock(&self.writer).parts[Part::Messages as usize].0.note_members(members, clock::wall().into());
     }
 
     /// Records which clusters have left the fleet since the last call, also across a restart. Blocks.
     pub fn note_clusters(&self, clusters: Vec<u64>) {
-        lock(&self.writer).0.note_clusters(clusters, clock::wall().into());
+        lock(&self.writer).parts[Part::Messages as usize].0.note_clusters(clusters, clock::wall().into());
     }
 
     /// Writes the waiting lines.
     pub(super) fn flush(&self) {
-        let (files, records) = &mut *lock(&self.writer);
-        let now = clock::wall().into();
-        if let Some(from) = self.feed.take(records) {
-            files.note_gap(Gap { from, to: now, cause: GapCause::Overload });
+        let Writer { parts, ownership } = &mut *lock(&self.writer);
+        let (now, retention) = (clock::wall().into(), lock(&self.new_retention).take());
+        let mut ownership = ownership.as_mut().and_then(|it| it.begin_batch().then_some(it));
+        for (part, (files, records)) in Part::ALL.into_iter().zip(&mut *parts) {
+            if let Some(from) = self.feed.take(part, records) {
+                files.note_gap(Gap { from, to: now, cause: GapCause::Overload });
+            }
+            if let Some(ownership) = ownership.as_mut().filter(|_| !records.is_empty()) {
+                *records = attribute(records, &***ownership, &mut lock(&self.tally));
+            }
+            retention.iter().for_each(|new| files.retention = new.clone());
+            files.append(records, now);
+            self.feed.finish(part, records, files.failure.take().map_or(Ok(()), Err));
         }
-        if let Some(retention) = lock(&self.new_retention).take() {
-            files.retention = retention;
-        }
-        files.append(records, now);
-        self.feed.finish(records, files.failure.take().map_or(Ok(()), Err));
+        let reach_ms = parts[Part::Messages as usize].0.shortened_to_ms(now);
+        self.shortened_to_s.store(reach_ms.map_or(u64::MAX, |ms| ms / 1000), Ordering::Relaxed);
     }
 
     /// Writes and syncs the waiting lines before an orderly exit.
     pub fn close(&self) {
         self.flush();
-        lock(&self.writer).0.close(clock::wall().into());
+        lock(&self.writer).parts.iter_mut().for_each(|(files, _)| files.close(clock::wall().into()));
     }
 
-    /// Passes each record from `since` on to `each`, newest first. Skips the batches that
-    /// `may_match` rejects. Blocks while it reads.
+    /// Passes the batches that may have records within `window` to `each`, newest first, each with
+    /// the time of its writing. Blocks while it reads.
     pub(super) fn scan(
         &self,
-        since: Time,
-        may_match: &dyn Fn(&str) -> bool,
-        each: &mut dyn FnMut(Record<'_>),
+        part: Part,
+        Window { since, until, deadline }: Window,
+        each: &mut dyn FnMut(Time, &str) -> ControlFlow<()>,
     ) -> Coverage {
-        let deadline = clock::after(SEARCH_TIMEOUT);
-        let _searching = lock(&self.searching);
         self.flush();
         let now = clock::wall().into();
-        let (list, keys, horizon, mut gaps) = match &lock(&self.writer).0 {
+        let (list, keys, horizon, mut gaps) = match &lock(&self.writer).parts[part as usize].0 {
             files if !files.is_on() => return Coverage::default(),
             files => {
                 (files.list.clone(), files.keys.clone(), files.horizon(now), files.unwritten_gaps.clone())
@@ -124,10 +172,10 @@ impl Journal {
         };
         let from = list.iter().map(|file| file.begun).min().unwrap_or(now).max(horizon);
         let since = since.max(horizon);
-        for (at, file) in list.iter().enumerate().rev() {
+        'files: for (at, file) in list.iter().enumerate().rev() {
             let next = list.get(at + 1);
             let to = next.map_or(now, |next| next.begun).max(file.written);
-            if to < since {
+            if to < since || file.begun > until {
                 continue;
             }
             if clock::now() > deadline || gaps.len() >= GAPS_MAX {
@@ -141,10 +189,8 @@ impl Journal {
             for content in file.read(&keys, to).unwrap_or_else(unreadable).iter().rev() {
                 match content {
                     Content::Gap(gap) => gaps.push(*gap),
-                    Content::Records(_, batch) if may_match(batch) => {
-                        Record::last_first(batch)
-                            .filter(|record| record.unix_ms >= since.0)
-                            .for_each(&mut *each);
+                    Content::Records(time, batch) if *time >= since && each(*time, batch).is_break() => {
+                        break 'files;
                     }
                     Content::Records(..) => {}
                 }
@@ -156,7 +202,7 @@ impl Journal {
 }
 
 /// Sorts gaps, and joins those of one cause that touch.
-fn joined(mut gaps: Vec<Gap>) -> Vec<Gap> {
+pub(super) fn joined(mut gaps: Vec<Gap>) -> Vec<Gap> {
     gaps.sort_by_key(|gap| gap.from);
     gaps.dedup_by(|later, earlier| {
         let touches = later.cause == earlier.cause && later.from <= earlier.to;

@@ -8,25 +8,33 @@
 //! | `feed` | the buffer between the mail log and the journal |
 //! | `journal` | the journal's thread, and reading beside it |
 //! | `files`, `frame` | retention, gaps and key changes; the bytes on disk |
-//! | `search`, `account` | queries; from mail events to a message's steps |
+//! | `attribution`, `tally` | the owners of new records; counts of their mail |
+//! | `query`, `search`, `account` | queries; from mail events to a message's steps |
+//! | `scope`, `listing`, `refusal` | what a customer sees; a node's part of its list |
 //! | `statement` | a node's answer, as it is sent and signed |
 //! | `story`, `wording` | merging one cluster's statements, and putting the result into words |
 //! | `stories`, `outline` | a receipt's stories, also across a fleet; that fleet's clusters |
 //! | `receipt`, `page`, `signature`, `verify` | receipts as JSON and HTML, and their checks |
 
 pub mod account;
+pub mod attribution;
 pub mod feed;
 mod files;
 mod frame;
 pub mod journal;
+pub mod listing;
 pub mod outline;
 pub mod page;
+mod query;
 pub mod receipt;
+pub mod refusal;
+pub mod scope;
 pub mod search;
 pub mod signature;
 pub mod statement;
 pub mod stories;
 pub mod story;
+pub mod tally;
 pub mod verify;
 pub mod wording;
 

@@ -29,6 +29,7 @@ pub fn render(receipt: &Receipt) -> String {
             "Issued " (issued)
             @if !inquiry.is_of_fleet() { " by cluster " b { (cluster) } }
             ". Signed by " (wording::answering(inquiry)) "."
+            @if let Some(scope) = &inquiry.scope { br; "It names only the mail of customer " code { (scope.customer) } "." }
             @if is_search {
                 br;
                 (stories.len()) @if stories.len() == 1 { " message" } @else { " messages" }

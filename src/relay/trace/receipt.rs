@@ -6,6 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::scope::Scope;
 use super::statement::{Statement, Time};
 
 /// The value of [`Receipt::format`] outside a fleet.
@@ -48,7 +49,7 @@ impl Receipt {
     }
 }
 
-/// The question that the operator's command put to each node.
+/// The question that an operator's command, or the panel, put to each node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inquiry {
     /// The queue id, Message-ID or recipient.
@@ -68,6 +69,9 @@ pub struct Inquiry {
     /// The clusters of a fleet that were asked.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub clusters: Vec<AskedCluster>,
+    /// The customer who asked, and sees only its own recipients.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scope: Option<Scope>,
 }
 
 impl Inquiry {

@@ -5,7 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Serialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 use super::receipt::{AbsenceCause, Receipt};
 use super::statement::{Account, Custody, Event, GapCause, Statement, Step, Time, Waiting};
@@ -78,8 +79,9 @@ pub struct RecipientStory {
 }
 
 /// The state of a recipient.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "LogOutcome")]
 pub enum Outcome {
     /// A host took the message.
     Delivered,
@@ -93,7 +95,7 @@ pub enum Outcome {
     Quarantined,
     /// The recipient was deleted from the quarantine.
     Discarded,
-    /// The filter refused the message, so it was never accepted.
+    /// The message was refused, so it was never accepted.
     Refused,
     /// No answering node has a record of the outcome.
     #[default]
@@ -202,7 +204,7 @@ impl Story {
     }
 
     /// Returns the time of the message's arrival, if that is on record.
-    pub(super) fn began(&self) -> Option<Time> {
+    pub fn began(&self) -> Option<Time> {
         self.time_of(is_arrival)
     }
 

@@ -60,7 +60,9 @@ pub(super) fn phrase(step: &Step) -> Phrase<'_> {
         Step::Created { about } if about.is_empty() => ("created", vec!["by the panel".into()], None),
         Step::Created { about } => ("created", vec![format!("as a notice about message {about}")], None),
         Step::Durable { nodes: holders, power, network, index, copies } => {
-            let line = format!("at {} (power {power}, network {network}), log index {index}", nodes(holders));
+            // A customer's statement has no index.
+            let index = if *index == 0 { String::new() } else { format!(", log index {index}") };
+            let line = format!("at {} (power {power}, network {network}){index}", nodes(holders));
             let copy = copies.as_deref().map(|keeper| match keeper {
                 NO_COPIES => "and in no other datacenter".into(),
                 COPIES_NOT_NEEDED => "and settled before another datacenter had all of it".into(),

@@ -485,7 +485,9 @@ pub(super) fn traces(input: &[u8]) -> u64 {
     let text = String::from_utf8_lossy(input);
     let step = |text: &str, layout: Option<&str>| {
         let line = &format!("{ID}: {text}");
-        let event = Record { unix_ms: 0, line, layout }.event().expect("the line has an id");
+        let event = Record { unix_ms: 0, line, layout, owners: Default::default() }
+            .event()
+            .expect("the line has an id");
         account(ID, [(Time(0), event)]).events.pop().map(|event| event.step)
     };
     let quoted = step(&format!("to=<a@x>, relay=h[::1]:25, dsn=4.0.0, status=deferred ({text})"), None);

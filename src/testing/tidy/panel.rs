@@ -16,6 +16,8 @@ const OUT_OF_BOUNDS: [&str; 8] = [
 ];
 /// Ways to rights without credentials, and to unescaped HTML.
 const FORBIDDEN_WORDS: [&str; 3] = ["operator_caller", "holdfast_cluster::Cluster", "PreEscaped"];
+/// Files that embed texts from this repository in pages, and may leave those unescaped.
+const OWN_TEXTS: [&str; 2] = ["src/control/panel/assets.rs", "src/control/panel/manual.rs"];
 
 fn offenders(sources: &Sources) -> Vec<String> {
     let (tree, mut offenders) = (ModuleTree::read(sources, "src", TestCode::Excluded), Vec::new());
@@ -28,7 +30,8 @@ fn offenders(sources: &Sources) -> Vec<String> {
         }
     }
     for (file, text) in sources.iter().filter(|(file, _)| file.starts_with("src/control/panel/")) {
-        offenders.extend(super::forbidden(file, text, &FORBIDDEN_WORDS));
+        let words = if OWN_TEXTS.contains(&&**file) { &FORBIDDEN_WORDS[..2] } else { &FORBIDDEN_WORDS };
+        offenders.extend(super::forbidden(file, text, words));
     }
     offenders
 }

@@ -9,6 +9,8 @@ use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::wait_for;
 use serde_json::{Value, json};
 
+use super::overview::wait_figure;
+
 const NAME: &str = "Falcon Works";
 const DOMAIN: &str = "falcon.example";
 const ADMINISTRATOR: &str = "admin.falcon.example@people.example";
@@ -43,6 +45,7 @@ fn a_restricted_customer_is_absent_for_unmarked_staff() {
     for path in [
         "/customers",
         "/cluster",
+        "/usage",
         "/staff/activity?kind=change",
         &format!("/customers/{}/people", hidden.customer),
     ] {
@@ -89,6 +92,7 @@ impl World {
         world.relay(world.panel.api(), &world.clinic.domain_path, "relay.example");
         world.send("desk@clinic.example");
         world.panel.nodes.wait_drained(PATIENCE);
+        wait_figure(world.panel.api(), &world.clinic.domain_path, "/total/delivered", 1);
         world
     }
 
@@ -141,7 +145,12 @@ impl World {
         items.extend(panel.furnish_sending(&tenant).map(|(_, id)| id));
         panel.wait_mail(ADMINISTRATOR, 1);
         let [(_, quarantined), _] = panel.furnish_filter(&tenant);
-        items.push(quarantined);
+        items.extend([quarantined.trim_end_matches("-0").into(), quarantined]);
+        let contacts = json!({ "addresses": ["oncall.falcon@people.example"] });
+        key.patch(&format!("{}/notices", tenant.path), contacts).assert_ok();
+        key.post(&format!("{stalled}/queue/pause"), json!({ "hours": 4 })).assert_ok();
+        assert!(panel.stranger(1).send_as("a@far.example", &format!("nobody@{DOMAIN}")).is_err());
+        wait_figure(&key, &tenant.domain_path, "/total/refused", 1);
         Target { customer: tenant.id, domain: DOMAIN.into(), items }
     }
 
@@ -169,6 +178,9 @@ impl World {
         for query in [format!("domain={DOMAIN}"), format!("to=info@{DOMAIN}"), "q=Results".into()] {
             searches
                 .extend(["", "/api/v1"].map(|base| format!("{base}{}/quarantine?{query}", self.clinic.path)));
+        }
+        for query in [format!("domain={DOMAIN}"), format!("q={DOMAIN}")] {
+            searches.extend(["", "/api/v1"].map(|base| format!("{base}{}/logs?{query}", self.clinic.path)));
         }
         self.reuse_hidden_names(&mut crawler);
         crawler.write_all(hidden);

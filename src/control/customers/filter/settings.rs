@@ -156,8 +156,7 @@ impl Stored {
 
 /// Refuses while an older node would ignore the filter's records.
 pub(super) fn require_level(view: &View<'_>) -> ServiceResult<()> {
-    let refusal = || ServiceError::Unavailable("The service is being upgraded. Try again later.".into());
-    (view.queue().level() >= feature_level::FILTER).then_some(()).ok_or_else(refusal)
+    crate::customers::context::require_level(view, feature_level::FILTER)
 }
 
 /// Words each field in which two objects differ, for the activity.

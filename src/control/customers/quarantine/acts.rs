@@ -269,7 +269,7 @@ impl Caller {
             REQUESTS.spend(tx, &format!("{}/{}@{}", customer.id, item.judged().mailbox, holder.domain))?;
             Request::save(tx, holder, item.id, item.expires_at)?;
             self.record(tx, ActivityKind::Change, event(&customer.id, &item, "Asked for"));
-            let (name, url) = (readable(&self.principal.actor.name), &self.service.settings().url);
+            let (name, url) = (readable(&self.principal.actor.name), &self.service.settings().site.url);
             let text = format!(
                 "{name} asks you to deliver a message that is in quarantine.\nThe reason: {}.\n\n\
                  Look at it, and deliver or delete it:\n{url}/customers/{}/quarantine/{}\n\n\

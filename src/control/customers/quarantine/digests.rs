@@ -276,7 +276,7 @@ impl Digests<'_> {
         count: usize,
         items: &[(Item, Heading)],
     ) -> ServiceResult<Option<Mail>> {
-        let (Digests { holder, zone, customer, .. }, url) = (self, &self.service.settings().url);
+        let (Digests { holder, zone, customer, .. }, url) = (self, &self.service.settings().site.url);
         let (address, list_url) = match reader {
             Reader::Mailbox(name) => {
                 let is_elsewhere =

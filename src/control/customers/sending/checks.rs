@@ -124,7 +124,7 @@ impl Service {
         };
         text += &format!(
             "See the present state:\n\n{}/customers/{}/domains/{name}/sending\n",
-            self.settings().url,
+            self.settings().site.url,
             customer.id
         );
         outbox::tell_administrators(tx, &customer, name, &subject, &text)

@@ -68,7 +68,7 @@ impl Service {
 
     async fn tell_excesses(&self) -> ServiceResult<()> {
         for (excess, left_s) in self.operations.untold_excesses().await {
-            self.commit(|tx| Suspension::begin(tx, &excess, left_s, &self.settings().url)).await?;
+            self.commit(|tx| Suspension::begin(tx, &excess, left_s, &self.settings().site.url)).await?;
         }
 
         Ok(())

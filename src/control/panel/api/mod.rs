@@ -8,13 +8,17 @@ mod domains;
 mod egress;
 mod filter;
 mod keys;
+mod logs;
 mod mailboxes;
+mod notices;
 mod people;
 mod quarantine;
 mod relay;
 mod sending;
 mod start;
 mod test_mail;
+mod usage;
+mod waiting;
 
 use super::routes::Routes;
 
@@ -31,6 +35,13 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.tag = "Relay";
     relay::routes(routes);
     test_mail::routes(routes);
+    routes.tag = "Log";
+    logs::routes(routes);
+    waiting::routes(routes);
+    routes.tag = "Notices";
+    notices::routes(routes);
+    routes.tag = "Usage";
+    usage::routes(routes);
     routes.tag = "Mailboxes";
     mailboxes::routes(routes);
     routes.tag = "Filter";

@@ -1,5 +1,9 @@
 //! The home page of each role, and pages for one's own account, sessions and mailbox.
 
+use std::collections::BTreeSet;
+
+use holdfast_core::text::counted;
+use holdfast_relay::tenancy::zone::Zone;
 use holdfast_relay::tenancy::{PageRequest, Permission, Role};
 
 use super::activity;
@@ -14,6 +18,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.page("/", home);
     routes.page("/account", account);
     routes.form("/account/password", change_password);
+    routes.form("/account/zone", set_zone);
     routes.form("/account/sessions/end", end_sessions);
     routes.page("/mailbox", mailbox);
 }
@@ -51,10 +56,42 @@ async fn account(cx: Context) -> PageResult {
     let body = html! {
         (ui::card("", ui::facts(facts)))
         (sessions(&cx)?)
-        @if me.role != Role::MailboxUser { (ui::card("Password", form.post(password))) }
+        @if me.role != Role::MailboxUser {
+            (ui::grid(html! { (ui::card("Second factor", second_factor(&cx)?)) (ui::card("Time zone", zone_form(&cx)?)) }))
+            (ui::card("Password", form.post(password)))
+        }
         (recent_activity(&cx)?)
     };
     Screen::new("Your account", body).ok()
+}
+
+fn second_factor(cx: &Context) -> Result<Markup, Failure> {
+    Ok(html! {
+        @match cx.caller()?.recovery_codes_left()? {
+            0 => p { (ui::badge(Tone::Warn, "No recovery codes")) " If you lose your phone, somebody must reset your account." },
+            left => p { "You have " (counted(left, "unused recovery code")) "." },
+        }
+        (ui::actions(html! {
+            (ui::link_button("/account/recovery-codes", "Create recovery codes"))
+            (ui::link_button("/account/second-factor", "Change second factor"))
+        }))
+    })
+}
+
+fn zone_form(cx: &Context) -> Result<Markup, Failure> {
+    let own = cx.caller()?.zone().name();
+    let names = BTreeSet::from_iter(Zone::names().into_iter().chain(["UTC", own]));
+    let choices = Vec::from_iter(names.into_iter().map(|name| (name, name.replace('_', " "))));
+    let form = cx.form("/account/zone").with("zone", own);
+    Ok(form.post(html! { (form.select("zone", "Show times in", &choices)) (ui::actions(ui::submit_as("save", "zone", "Save the zone"))) }))
+}
+
+async fn set_zone(cx: Context) -> PageResult {
+    match cx.caller()?.set_zone(cx.field("zone")).await {
+        Ok(()) => return Reply::redirect("/account").notice("Pages now show times in that zone.").ok(),
+        Err(error) => cx.reject(error)?,
+    }
+    account(cx).await
 }
 
 fn sessions(cx: &Context) -> Result<Markup, Failure> {

@@ -138,6 +138,6 @@ fn row(entry: &Activity) -> Vec<Markup> {
         }
         @if let Some(client) = entry.client { div.muted { "from " (client.to_string()) } }
     };
-    let what = html! { (entry.text) @if let Some(domain) = &entry.domain { div.muted { (domain) } } };
+    let what = html! { (ui::with_times(&entry.text)) @if let Some(domain) = &entry.domain { div.muted { (domain) } } };
     vec![ui::time(entry.at.0), kind, who, what]
 }

@@ -19,6 +19,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.page("/customers/{customer}/settings", settings);
     routes.form("/customers/{customer}/settings", save);
     routes.form("/customers/{customer}/settings/support", set_support_access);
+    routes.form("/customers/{customer}/settings/suspension", suspend);
     routes.page("/customers/{customer}/settings/remove", removal_form);
     routes.form("/customers/{customer}/settings/remove", remove);
 }
@@ -29,7 +30,7 @@ async fn list(cx: Context) -> PageResult {
     let body = html! {
         (cx.search("Name, domain, address or id"))
         @if !page.items.is_empty() {
-            (ui::table("Customers", &["Name", "Domains", "Since", "State"], page.items.iter().map(row).collect()))
+            (ui::table("Customers", &["Name", "Domains", "#Mailboxes", "Since", "State"], page.items.iter().map(row).collect()))
         } @else if page.next.is_some() {
             (ui::empty("Nothing found so far", html! { "The next page searches further customers." }))
         } @else if request.q.is_some() {
@@ -47,20 +48,20 @@ async fn list(cx: Context) -> PageResult {
 }
 
 fn row(summary: &CustomerSummary) -> Vec<Markup> {
-    let CustomerSummary { customer, domains, domain_count, status: gravest } = summary;
+    let CustomerSummary { customer, domains, domain_count, mailbox_count, status: gravest } = summary;
     let name = html! {
         a href=(format!("/customers/{}/domains", customer.id)) { (customer.name) }
         @if customer.restricted { " " (ui::badge(Tone::Warn, "Restricted")) }
     };
     let more = domain_count - domains.len();
     let domains = html! { (domains.join(", ")) @if more > 0 { span.muted { " and " (more) " more" } } };
-    let state = html! { @if let Some(gravest) = gravest {
+    let state = html! { @if customer.suspended_since.is_some() { (ui::badge(Tone::Warn, "Suspended")) } @else if let Some(gravest) = gravest {
         (status::badge(gravest.state, gravest.label))
         @if *domain_count > 1 && gravest.state != MailState::Ok {
             " " a.small href={ "/customers/" (customer.id) "/domains/" (gravest.domain) } { (gravest.domain) }
         }
     } };
-    vec![name, domains, ui::date(customer.created_at.0), state]
+    vec![name, domains, html! { (ui::number(*mailbox_count as u64)) }, ui::date(customer.created_at.0), state]
 }
 
 async fn new_form(cx: Context) -> PageResult {
@@ -122,8 +123,9 @@ async fn settings(cx: Context) -> PageResult {
     let form = form.with("name", &customer.name).with_flag("restricted", customer.restricted);
     let general = html! {
         (ui::facts(vec![
-            ("Id for the API", html! { code { (id) } }),
+            ("Id for the API", ui::value(id)),
             ("Customer since", ui::date(customer.created_at.0)),
+            ("Usage", html! { a href=(settings_path(&cx, "/usage")) { "Mailboxes and mail by month" } }),
             ("Visible to", html! { @if customer.restricted { "Our staff who are US persons" } @else { "All our staff" } }),
         ]))
         @if may_change {
@@ -140,6 +142,7 @@ async fn settings(cx: Context) -> PageResult {
         (ui::card("Organisation", general))
         (ui::card("Access for support", support))
         @if caller.may(id, Permission::CustomersManage) {
+            (ui::card("Suspension", suspension(&cx, &customer)))
             (ui::card("Removal", html! {
                 p { "Erases the customer with its people, keys and activity." }
                 (ui::actions(ui::link_button(&settings_path(&cx, "/remove"), "Remove customer…")))
@@ -147,6 +150,32 @@ async fn settings(cx: Context) -> PageResult {
         }
     };
     Screen::new("Settings", body).ok()
+}
+
+fn suspension(cx: &Context, customer: &CustomerInfo) -> Markup {
+    let form = cx.form(&settings_path(cx, "/suspension"));
+    html! {
+        p {
+            "We take no mail for or from a suspended customer; senders are told to try again. Its waiting mail "
+            "is still delivered, and does not expire. Its people can log in."
+        }
+        @if let Some(since) = customer.suspended_since {
+            p { (ui::badge(Tone::Warn, "Suspended")) " since " (ui::time(since.0)) }
+            (form.post(ui::submit_as("suspended", "", "Lift the suspension")))
+        } @else {
+            (ui::details("Suspend…", form.post(html! { (ui::hidden("suspended", "1")) (ui::submit_danger("Suspend the customer")) })))
+        }
+    }
+}
+
+async fn suspend(cx: Context) -> PageResult {
+    let suspends = cx.checked("suspended");
+    let notice = if suspends { "The customer is suspended." } else { "The suspension is lifted." };
+    match cx.caller()?.set_suspended(cx.param("customer"), suspends).await {
+        Ok(_) => return Reply::redirect(settings_path(&cx, "")).notice(notice).ok(),
+        Err(error) => cx.reject(error)?,
+    }
+    settings(cx).await
 }
 
 /// Renders the consent to support. `version` is given if the caller may change it.
@@ -160,7 +189,7 @@ fn support_access(
     let spans = [("1", "1 day"), ("7", "7 days"), ("30", "30 days")];
     html! {
         p {
-            "Support staff see domains, relays and mailboxes, and change nothing. They read the activity only "
+            "Support staff see domains, relays and mailboxes, and change nothing. They read the activity and the log only "
             "if they are US persons, and only while the customer's administrator allows it."
         }
         @if let Some(until) = customer.support_access_until {
@@ -187,7 +216,7 @@ async fn save(cx: Context) -> PageResult {
         false => "The settings were saved.",
     };
     let change =
-        CustomerChange { name: Some(cx.field("name").into()), restricted, support_access_days: None };
+        CustomerChange { name: Some(cx.field("name").into()), restricted, ..CustomerChange::default() };
     apply(cx, change, notice).await
 }
 

@@ -10,7 +10,7 @@ use crate::panel::form::Form;
 use crate::panel::prelude::*;
 use crate::panel::status;
 
-/// The route of a domain's Start page, below which its other pages are.
+/// The route of a domain's home page, below which its other pages are.
 pub(super) const DOMAIN: &str = "/customers/{customer}/domains/{domain}";
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -43,7 +43,7 @@ fn list_path(cx: &Context) -> String {
     format!("/customers/{}/domains", encode(cx.param("customer")))
 }
 
-/// Leads to the Start page of a customer's only domain, or else to the list.
+/// Leads to the home page of a customer's only domain, or else to the list.
 async fn home(cx: Context) -> PageResult {
     let page = cx.caller()?.domains(cx.param("customer"), &PageRequest::default()).await?;
     match &page.items[..] {

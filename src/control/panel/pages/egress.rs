@@ -52,11 +52,11 @@ fn is_private(address: &IpAddr) -> bool {
 fn table(cx: &Context, egress: &Egress, may_plan: bool) -> Markup {
     let active = egress.addresses.iter().map(|it| {
         let since = html! { "Since " (ui::date(it.since.0)) };
-        vec![html! { code { (it.address.to_string()) } }, ui::badge(Tone::Good, "In use"), since, html! {}]
+        vec![ui::value(&it.address.to_string()), ui::badge(Tone::Good, "In use"), since, html! {}]
     });
     let planned = egress.planned.iter().map(|it| {
         vec![
-            html! { code { (it.address.to_string()) } },
+            ui::value(&it.address.to_string()),
             ui::badge(Tone::Info, "Planned"),
             html! { "From " (ui::date(it.from.0)) div.muted.small { "Announced " (ui::date(it.announced_at.0)) } },
             html! { @if may_plan { (cx.form(&format!("/addresses/{}/withdraw", it.address)).button("Withdraw")) } },

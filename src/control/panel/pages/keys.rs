@@ -3,7 +3,7 @@
 use holdfast_relay::clock;
 use holdfast_relay::tenancy::{Permission, Timestamp};
 
-use crate::customers::keys::{CreatedKey, DAYS_DEFAULT, DAYS_MAX, KeyInfo, KeyState, NewKey};
+use crate::customers::keys::{CreatedKey, DAYS_DEFAULT, DAYS_MAX, KeyInfo, KeyOwner, KeyState, NewKey};
 use crate::panel::failure::Kind;
 use crate::panel::prelude::*;
 use crate::panel::realm::{BASES, customer, path};
@@ -31,6 +31,18 @@ fn maker(key: &KeyInfo) -> Markup {
     html! { (key.maker.as_deref().unwrap_or("A removed person")) }
 }
 
+fn owner(key: &KeyInfo) -> Markup {
+    if key.owner == KeyOwner::Customer {
+        html! { "The organisation" }
+    } else {
+        maker(key)
+    }
+}
+
+fn last_use(key: &KeyInfo) -> Markup {
+    html! { @if let Some(last) = &key.last_use { (ui::ago(last.at.0)) } @else { span.muted { "None on record" } } }
+}
+
 /// Renders a limit, which is none if it is empty.
 pub(super) fn limit(items: &[String]) -> Markup {
     html! { @if items.is_empty() { "All" } @else { (items.join(", ")) } }
@@ -41,6 +53,11 @@ fn facts(key: &KeyInfo) -> Markup {
         ("State", state(key)),
         ("Begins with", html! { code { "hf_" (key.id.as_str()) } }),
         ("Made by", html! { (maker(key)) " on " (ui::date(key.created_at.0)) }),
+        ("Belongs to", owner(key)),
+        (
+            "Last use",
+            html! { (last_use(key)) @if let Some(last) = &key.last_use { ", from " (last.client.to_string()) } },
+        ),
         ("Ends", ui::time(key.expires_at.0)),
         ("Domains", limit(&Vec::from_iter(key.domains.clone()))),
         ("Networks", limit(&key.networks)),
@@ -57,8 +74,9 @@ async fn list(cx: Context) -> PageResult {
         let link = html! { a href=(path(&cx, &format!("keys/{}", key.id))) { (key.name) } };
         vec![
             link,
-            maker(key),
+            owner(key),
             limit(&Vec::from_iter(key.domains.clone())),
+            last_use(key),
             ui::date(key.expires_at.0),
             state(key),
         ]
@@ -69,7 +87,7 @@ async fn list(cx: Context) -> PageResult {
                 "Create one for each program, so that you can revoke them separately."
             }))
         } @else {
-            (ui::table("API keys", &["Name", "Made by", "Domains", "Ends", "State"],
+            (ui::table("API keys", &["Name", "Belongs to", "Domains", "Last use", "Ends", "State"],
                 page.items.iter().map(row).collect()))
         }
         (cx.pager(page.next.as_deref()))
@@ -89,9 +107,16 @@ async fn key_form(cx: Context) -> PageResult {
     let permissions: Vec<_> = grantable.permissions.iter().map(|it| (it.word(), it.label())).collect();
     let domains: Vec<_> = grantable.domains.iter().map(|name| (name, name)).collect();
     let access = [("all", "Everything that I may do"), ("chosen", "Only the permissions ticked below")];
-    let form = cx.form(cx.path()).once().with("access", "chosen").with("days", DAYS_DEFAULT);
+    let form =
+        cx.form(cx.path()).once().with("access", "chosen").with("owner", "maker").with("days", DAYS_DEFAULT);
     let fields = html! {
         (form.input("name", "Name").autocomplete("off").hint("The program that will use the key."))
+        @if cx.caller()?.may_make_customers_key() {
+            (form.radios("owner", "Belongs to", &[
+                ("maker", "Me: it ends if my account is reset or removed"),
+                ("customer", "The organisation: it goes on working then, and cannot manage people or keys"),
+            ]))
+        }
         (form.radios("access", "Access", &access))
         (form.checkboxes("permissions", "Permissions", &permissions))
         @if customer(&cx).is_some() {
@@ -106,15 +131,19 @@ async fn key_form(cx: Context) -> PageResult {
         (form.input("days", "Days until the key ends").numeric())
         (ui::actions(html! { (ui::submit("Create key")) (ui::link_button(&path(&cx, "keys"), "Cancel")) }))
     };
-    let lead = "A key never has more rights than you. It ends if your account is removed or reset.";
+    let lead = "A new key never has more rights than you.";
     Screen::new("Create an API key", ui::card("", form.post(fields))).lead(lead).ok()
 }
 
 fn posted_key(cx: &Context) -> Result<NewKey, Failure> {
     let grantable = cx.caller()?.grantable(customer(cx), Permission::KeysManage)?.permissions;
     let domains = cx.words("domains");
+    let owner = if cx.field("owner") == "customer" { KeyOwner::Customer } else { KeyOwner::Maker };
+    let fits = |it: &Permission| {
+        (domains.is_empty() || !it.needs_all_domains()) && (owner == KeyOwner::Maker || !it.grants_access())
+    };
     let permissions = match cx.field("access") {
-        "all" => grantable.into_iter().filter(|it| domains.is_empty() || !it.needs_all_domains()).collect(),
+        "all" => grantable.into_iter().filter(fits).collect(),
         _ => cx.words("permissions").iter().filter_map(|word| Permission::parse(word)).collect(),
     };
     let Ok(days @ 1..=DAYS_MAX) = cx.field("days").parse::<u64>() else {
@@ -126,6 +155,7 @@ fn posted_key(cx: &Context) -> Result<NewKey, Failure> {
         permissions,
         domains,
         networks: cx.words("networks"),
+        owner,
         expires_at,
     })
 }
@@ -146,7 +176,8 @@ async fn create(cx: Context) -> PageResult {
 }
 
 fn show_secret(cx: &Context, created: &CreatedKey) -> PageResult {
-    let example = format!("curl -H \"Authorization: Bearer $KEY\" {}/api/v1/me", cx.service().settings().url);
+    let example =
+        format!("curl -H \"Authorization: Bearer $KEY\" {}/api/v1/me", cx.service().settings().site.url);
     let secret = html! {
         figure.copy { figcaption { (created.key.name) } pre { code #api-key { (created.secret) } } }
         (ui::copy("Try it", &example))

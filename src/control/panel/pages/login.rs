@@ -4,6 +4,7 @@
 
 use holdfast_relay::tenancy::login_link::LINK_MINUTES;
 use holdfast_relay::tenancy::password::CHARS_MIN;
+use holdfast_relay::tenancy::recovery_codes::Factor;
 use holdfast_relay::tenancy::totp::TotpKey;
 use holdfast_relay::tenancy::unicode::readable;
 use qrcodegen::{QrCode, QrCodeEcc};
@@ -43,6 +44,26 @@ pub(super) fn new_password_fields(form: &Form, address: &str) -> Markup {
     }
 }
 
+/// Renders the key of a new second factor, and the field for its first code.
+pub(super) fn new_factor_fields(
+    cx: &Context,
+    form: &Form,
+    key: &TotpKey,
+    address: &str,
+    customer: Option<&str>,
+) -> Markup {
+    // Some apps overwrite an entry of the same name, and an address may have several accounts.
+    let account = format!("{address} ({:.40})", customer.unwrap_or("staff"));
+    html! {
+        p { "Scan this with an authenticator app. You will need a code from it each time you log in." }
+        (qr_code(&key.uri(&cx.service().settings().site.name, &readable(&account))))
+        p { "Or enter this key in the app:" br; code.copy #totp-key {
+            @for (at, digit) in key.base32().chars().enumerate() { @if at > 0 && at % 4 == 0 { " " } (digit) }
+        } }
+        (code_field(form, "Code").hint("The six digits that the app shows now."))
+    }
+}
+
 pub(super) fn new_password(cx: &Context) -> NewPassword<'_> {
     NewPassword { password: cx.raw_field("password"), password_again: cx.raw_field("password_again") }
 }
@@ -53,13 +74,14 @@ async fn login(cx: Context) -> PageResult {
         (ui::hidden("next", &cx.next_path()))
         (form.email("address", "Email address").autocomplete("username"))
         (form.password("password", "Password").autocomplete("current-password"))
-        (code_field(&form, "Code").hint("The six digits from your authenticator app."))
+        (code_field(&form, "Code").hint("The six digits from your authenticator app, or a recovery code."))
         (ui::actions(ui::submit("Log in")))
     };
-    let help = html! { p {
-        "Another administrator of your organisation can reset your account under People. "
-        "If you are the only one, ask support."
-    } };
+    let help = html! {
+        p { strong { "Password: " } a href="/login/forgot" { "choose a new one" } " with a link by email and your code." }
+        p { strong { "Phone: " } "enter one of your recovery codes as the code." }
+        p { "Without those, another administrator can reset your account under People. If you are the only one, ask support." }
+    };
     let body = html! {
         (ui::card("", form.post(fields)))
         (ui::details("Lost your password or phone?", help))
@@ -74,7 +96,12 @@ async fn log_in(cx: Context) -> PageResult {
         .log_in(cx.field("address"), cx.raw_field("password"), cx.field("code"), cx.client())
         .await
     {
-        Ok(cookie) => return Reply::redirect(cx.next_path()).session(cookie).ok(),
+        Ok((cookie, Factor::App)) => return Reply::redirect(cx.next_path()).session(cookie).ok(),
+        Ok((cookie, Factor::RecoveryCode)) => {
+            let notice =
+                "That recovery code is used up. If your phone is lost, change your second factor now.";
+            return Reply::redirect("/account").session(cookie).notice(notice).ok();
+        }
         Err(error) => cx.reject(error)?,
     }
     login(cx).await
@@ -87,7 +114,7 @@ async fn log_out(cx: Context) -> PageResult {
 }
 
 /// Adds a remedy to the failure of a link. A wrong, a used and an expired link are alike.
-fn dead_link(error: ServiceError, remedy: &str) -> Failure {
+pub(super) fn dead_link(error: ServiceError, remedy: &str) -> Failure {
     match error {
         ServiceError::NotFound => Failure::new(
             Kind::NotFound,
@@ -110,18 +137,11 @@ async fn invitation(cx: Context) -> PageResult {
         cx.service().invitation(cx.param("token"), cx.browser_secret()).await.map_err(dead_invitation)?;
     // A rejected form keeps its key, which the app has already scanned.
     let key = TotpKey::parse(cx.field("key")).unwrap_or(invitation.key);
-    // Some apps overwrite an entry of the same name, and an address may have several accounts.
-    let account =
-        format!("{} ({:.40})", invitation.address, invitation.customer_name.as_deref().unwrap_or("staff"));
-    let (form, uri) = (cx.form(cx.path()), key.uri(&readable(&account)));
+    let form = cx.form(cx.path());
     let second_factor = html! {
-        p { "Scan this with an authenticator app. You will need a code from it each time you log in." }
-        (qr_code(&uri))
-        p { "Or enter this key in the app:" br; code #totp-key {
-            @for (at, digit) in key.base32().chars().enumerate() { @if at > 0 && at % 4 == 0 { " " } (digit) }
-        } }
+        (new_factor_fields(&cx, &form, &key, &invitation.address, invitation.customer_name.as_deref()))
         (ui::hidden("key", &key.base32()))
-        (code_field(&form, "Code").hint("The six digits that the app shows now."))
+        (ui::hidden("zone", ""))
     };
     let body = form.post(html! {
         (ui::card("1. Choose a password", new_password_fields(&form, &invitation.address)))
@@ -139,8 +159,17 @@ async fn invitation(cx: Context) -> PageResult {
 
 async fn accept(cx: Context) -> PageResult {
     let (token, key, code) = (cx.param("token"), cx.field("key"), cx.field("code"));
-    match cx.service().accept_invitation(token, new_password(&cx), key, code, cx.client()).await {
-        Ok(cookie) => return Reply::redirect("/").session(cookie).notice("Your account is ready.").ok(),
+    match cx
+        .service()
+        .accept_invitation(token, new_password(&cx), (key, code), cx.field("zone"), cx.client())
+        .await
+    {
+        Ok(cookie) => return Reply::redirect("/")
+            .session(cookie)
+            .notice(
+                "Your account is ready. Create recovery codes under Account, in case you lose your phone.",
+            )
+            .ok(),
         Err(error) => cx.reject(dead_invitation(error))?,
     }
     invitation(cx).await

@@ -7,23 +7,36 @@ mod customers;
 mod domains;
 mod egress;
 mod filter;
+mod help;
 mod keys;
 mod login;
+mod logs;
 mod mailboxes;
+mod notices;
+mod overview;
 mod people;
 mod quarantine;
+mod recovery;
 mod relay;
 mod sending;
 mod start;
 mod test_mail;
+mod usage;
+mod waiting;
 
 use super::routes::Routes;
 
 pub(super) fn routes(routes: &mut Routes) {
     account::routes(routes);
     login::routes(routes);
+    recovery::routes(routes);
     customers::routes(routes);
+    usage::routes(routes);
+    notices::routes(routes);
+    logs::routes(routes);
     domains::routes(routes);
+    overview::routes(routes);
+    waiting::routes(routes);
     start::routes(routes);
     relay::routes(routes);
     test_mail::routes(routes);
@@ -36,4 +49,5 @@ pub(super) fn routes(routes: &mut Routes) {
     activity::routes(routes);
     egress::routes(routes);
     cluster::routes(routes);
+    help::routes(routes);
 }

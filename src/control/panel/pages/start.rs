@@ -14,20 +14,18 @@ use crate::panel::{flow, status};
 const REFRESH_S: u64 = 30;
 
 pub(super) fn routes(routes: &mut Routes) {
-    routes.page(DOMAIN, start);
+    routes.page(&format!("{DOMAIN}/start"), start);
     routes.form(&format!("{DOMAIN}/proof"), prove);
     routes.form(&format!("{DOMAIN}/lockdown"), confirm_lockdown);
 }
 
-async fn start(cx: Context) -> PageResult {
+pub(super) async fn start(cx: Context) -> PageResult {
     let (customer, name) = place(&cx);
     let Versioned { value: checks, version } = cx.caller()?.domain_checks(customer, name).await?;
     let traffic = match checks.domain.has_relay {
         true => Some(flow::domain_card(&cx.caller()?.domain_traffic(customer, name).await?)),
         false => None,
     };
-    // The figures come first once the setup is done.
-    let (above, below_steps) = if checks.done == 5 { (traffic, None) } else { (None, traffic) };
     let mail = &checks.domain.status;
     let steps = vec![
         step("Prove that the domain is yours", &checks.proof, proof(&cx, &checks)),
@@ -43,15 +41,16 @@ async fn start(cx: Context) -> PageResult {
     let body = html! {
         @if checks.domain.has_relay || mail.is_trouble() { (status::callout(mail)) }
         @for warning in &checks.warnings { (ui::callout(Tone::Bad, html! { p { (warning) } })) }
-        (above.unwrap_or_default()) (ui::steps(steps)) (below_steps.unwrap_or_default())
+        (ui::steps(steps)) (traffic.unwrap_or_default())
     };
     let name = &checks.domain.display_name;
-    let screen = Screen::new("Start", body).lead(match checks.done {
+    let screen = Screen::new("Start", body).tab("Start").lead(match checks.done {
         5 => format!("All five steps are done. Mail for {name} flows through us."),
         done => format!("{done} of 5 steps done for {name}."),
     });
     let awaited = if checks.domain.proven { &checks.mx } else { &checks.proof };
-    let waits = matches!(awaited.state, StepState::Open | StepState::Problem) && cx.path() == below(&cx, "");
+    let is_page = ["", "/start"].iter().any(|page| cx.path() == below(&cx, page));
+    let waits = matches!(awaited.state, StepState::Open | StepState::Problem) && is_page;
     if waits { screen.refresh(REFRESH_S).ok() } else { screen.ok() }
 }
 
@@ -168,7 +167,7 @@ fn mx(cx: &Context, checks: &DomainChecks) -> Markup {
         }
         @for record in &checks.mx_records { (ui::copy("Mail server", &record.value)) }
         (ui::details("For a zone file", zone_file))
-        (ui::actions(ui::link_button(&below(cx, ""), "Check again")))
+        (ui::actions(ui::link_button(&below(cx, "/start"), "Check again")))
     }
 }
 
@@ -205,7 +204,7 @@ async fn confirm_lockdown(cx: Context) -> PageResult {
     let (customer, name) = place(&cx);
     let update = DomainUpdate { locked_down: Some(cx.checked("locked_down")), ..DomainUpdate::default() };
     match cx.caller()?.update_domain(customer, name, &update, cx.version().as_ref()).await {
-        Ok(_) => return Reply::redirect(below(&cx, "")).notice("Step 5 is updated.").ok(),
+        Ok(_) => return Reply::redirect(below(&cx, "/start")).notice("Step 5 is updated.").ok(),
         Err(error) => cx.reject(error)?,
     }
     start(cx).await

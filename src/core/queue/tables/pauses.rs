@@ -59,11 +59,16 @@ impl Pauses {
         names_matching(domain).filter_map(|name| self.resumed.get(name).copied()).max()
     }
 
+    /// Counts the names that are paused, or were lately.
+    pub fn size(&self) -> usize {
+        self.running.len() + self.resumed.len()
+    }
+
     /// True if `changes` keep the table within [`PAUSES_MAX`]. Resuming always does.
     pub(crate) fn has_room(&self, changes: &BTreeMap<String, Option<RoutePause>>) -> bool {
         let is_known = |name: &str| self.running.contains_key(name) || self.resumed.contains_key(name);
         let new = changes.iter().filter(|(name, pause)| pause.is_some() && !is_known(name)).count();
-        self.running.len() + self.resumed.len() + new <= PAUSES_MAX
+        self.size() + new <= PAUSES_MAX
     }
 
     /// Starts, rewords or ends a pause. Returns true if it starts or ends.

@@ -22,6 +22,7 @@ use holdfast_core::text::hex;
 use crate::limit_share::LimitShare;
 use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId, append_limits};
 use crate::tenancy::domain::Owner;
+use crate::tenancy::suspension;
 
 /// Marks the destinations to which the guard applies.
 const GUARDED_LABEL: &str = "/guarded";
@@ -196,7 +197,7 @@ fn is_held_by_custody(queue: &Queue, message: &Message) -> bool {
 }
 
 /// True if `queue hold` or `route pause` holds the recipient.
-fn is_held_by_operator(queue: &Queue, envelope: &Envelope, number: u16) -> bool {
+pub fn is_held_by_operator(queue: &Queue, envelope: &Envelope, number: u16) -> bool {
     let domain = envelope.recipients[number as usize].address.domain();
     envelope.is_withheld(number) || queue.pause_covering(domain).is_some()
 }
@@ -292,6 +293,7 @@ pub fn is_too_old(
     let adopted_at = message.custody().and_then(|custody| custody.adopted_ms).map(ClusterTime);
     let since = routed_at.max(released_at).max(adopted_at).max(queue.pauses().resumed_at(domain));
     is_expired(message.waiting_since(number), lifetime, now)
+        && !suspension::covers(queue, domain)
         && !is_held_by_custody(queue, message)
         && routed_hop(queue, &message.envelope, recipient).is_some()
         && !is_held_by_operator(queue, &message.envelope, number)

@@ -83,6 +83,7 @@ impl Actor {
     /// Adds this operator's `act` on the recipients `numbers` to `lines`.
     fn log(&self, lines: &mut maillog::Batch<'_>, message: &Message, numbers: &[u16], act: Act) {
         let age_s = clock::unix_s().saturating_sub(message.envelope.arrival_unix_s);
+        lines.sent_by(message.envelope.outgoing());
         for number in numbers {
             let recipient = (&message.envelope.recipients[usize::from(*number)].address).into();
             lines.add(&MailEvent::OperatorAct {

@@ -25,6 +25,7 @@ pub(crate) fn log_results(
     let queued_s = (age_s - connect_s - transaction_s).max(0.0);
     let delays = Delays { total_s: queued_s + connect_s + transaction_s, queued_s, connect_s, transaction_s };
     let mut batch = log.batch(source.session);
+    batch.sent_by(envelope.outgoing());
     batch.add(&MailEvent::Active {
         id,
         sender: (&envelope.sender).into(),

@@ -27,6 +27,7 @@ use crate::receive::inspection::action_of;
 use crate::receive::intake::Intake;
 use crate::receive::session::SessionPolicy;
 use crate::tenancy::sending::denial::Denial;
+use crate::tenancy::suspension;
 
 /// Answers a session's policy questions from the listener's settings and the queue's tables.
 pub(crate) struct ClientPolicy<'a> {
@@ -136,6 +137,9 @@ impl SessionPolicy for ClientPolicy<'_> {
             // The restore began after MAIL.
             if queue.is_restoring() {
                 return Err(RejectReason::RoutesIncomplete);
+            }
+            if suspension::covers(&queue, mailbox.domain()) {
+                return Err(RejectReason::Suspended);
             }
             let route = queue.route(mailbox.domain()).filter(|(name, _)| *name != "*");
             let route = route.and_then(|(_, entry)| entry.route.as_ref());

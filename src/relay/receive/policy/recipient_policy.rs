@@ -36,6 +36,8 @@ pub enum RejectReason {
     SenderBlocked,
     /// 451 4.7.1: its domain lets mail wait while a scanner is down.
     FilterAway,
+    /// 450 4.2.1: its customer is suspended.
+    Suspended,
 }
 
 impl RejectReason {
@@ -47,6 +49,7 @@ impl RejectReason {
                 | RejectReason::RoutesIncomplete
                 | RejectReason::Full
                 | RejectReason::FilterAway
+                | RejectReason::Suspended
         )
     }
 }

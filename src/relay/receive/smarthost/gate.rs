@@ -95,6 +95,13 @@ impl Smarthost {
         self.decide(applicant, sender, room)
     }
 
+    /// Returns the customer whose credential the applicant has for `sender`, or the empty string.
+    pub(crate) fn customer_of(&self, applicant: Applicant<'_>, sender: &str) -> String {
+        let queue = self.intake.queue();
+        let found = applicant.credential(&View::new(&queue, clock::wall()), Some(domain_of(sender)));
+        found.map(|credential| credential.customer.to_string()).unwrap_or_default()
+    }
+
     /// Runs `rule` with the rights of the applicant's credential, and notes a refusal.
     pub(super) fn decide<T>(
         &self,
@@ -117,10 +124,9 @@ impl Smarthost {
         });
         result.map_err(|denial| {
             // A cluster that lost its disks has neither routes nor proven domains.
-            let has_owners = || queue.records().range(Owner::key("").as_str(), None).next().is_some();
             let is_complete = Intake::is_recent(complete)
                 && word::is_complete(&queue, word)
-                && (!queue.is_blank() || credential.is_ok() || has_owners());
+                && (!queue.is_blank() || credential.is_ok() || Owner::exists(&queue));
             let rests_on_absence =
                 matches!(denial, Denial::Unknown | Denial::ForeignSender | Denial::ForeignAuthor);
             let denial = if rests_on_absence && !is_complete { Denial::Unsure } else { denial };

@@ -90,7 +90,7 @@ impl UserRights {
     /// Takes from `permissions` what these rights do not grant.
     pub fn narrow(self, permissions: &mut Permissions) {
         permissions.retain(|permission| match permission {
-            Permission::QuarantineView => self.view,
+            Permission::QuarantineView | Permission::LogsView => self.view,
             Permission::QuarantineRead => self.view && self.read,
             Permission::QuarantineRecover => self.view && self.recover != RecoverRight::No,
             Permission::SendersChange => self.senders,

@@ -171,7 +171,7 @@ fn with_mailboxes() -> Bench {
 /// Asks for a link, and returns the token in the mail.
 fn mailed_token(bench: &mut Bench, number: u32) -> Option<String> {
     let mailbox = Mailbox::parse(&format!("{number}@example.org")).unwrap();
-    let effects = bench.prepare(|tx| login_link::send(tx, &mailbox, "")).1;
+    let effects = bench.prepare(|tx| login_link::send(tx, &mailbox, &Default::default())).1;
     let token = effects.mail.as_ref()?.text.lines().find_map(|line| line.strip_prefix("/link/"))?.to_owned();
     bench.commit(effects).then_some(token)
 }

@@ -23,6 +23,7 @@ use crate::config::Cloud;
 use crate::limit_share::LimitShare;
 use crate::tenancy::dkim_keys::{DkimKey, DkimKeys, KeyState};
 use crate::tenancy::domain::Owner;
+use crate::tenancy::suspension::Suspended;
 use crate::tenancy::view::View;
 
 /// Most credentials that are read to find a client's, because the queue is locked meanwhile.
@@ -121,6 +122,9 @@ impl Rights<'_> {
             return Err(Denial::ForeignSender);
         }
         let (SendingCredential { customer, id, .. }, queue) = (self.credential, self.view.queue());
+        if self.view.peek(&Suspended::key(customer))?.is_some() {
+            return Err(Denial::Stopped);
+        }
         let mut account = Account {
             customer: customer.to_string(),
             credential: id.to_string(),

@@ -13,7 +13,7 @@ use crate::mail_event::{Lines, Record};
 use crate::trace::files::Files;
 use crate::trace::frame::{Codec, Content};
 use crate::trace::journal::Journal;
-use crate::trace::search::Query;
+use crate::trace::search::{Matching, Query};
 use crate::trace::statement::{Gap, GapCause, Step, Time};
 
 fn keyring(keys: &[u8]) -> Keyring {
@@ -27,7 +27,8 @@ fn open(dir: &Path, keys: &[u8]) -> Journal {
 /// Journals the event that older versions word as `text`.
 fn log(journal: &Journal, id: u128, text: &str) {
     let (line, mut lines) = (format!("{}: {text}", MessageId(id)), Lines::default());
-    lines.push(&Record { unix_ms: 0, line: &line, layout: None }.event().unwrap());
+    lines
+        .push(&Record { unix_ms: 0, line: &line, layout: None, owners: Default::default() }.event().unwrap());
     journal.feed().add(clock::wall().into(), lines.iter());
 }
 
@@ -36,7 +37,7 @@ fn receive(journal: &Journal, id: u128) {
 }
 
 fn find(journal: &Journal, query: &str) -> (Vec<u128>, Vec<GapCause>) {
-    let (ids, coverage) = journal.find(&Query::parse(query).unwrap(), Time(0), 100);
+    let Matching { ids, coverage, .. } = journal.find(&Query::parse(query).unwrap(), Time(0), 100);
     (ids.iter().map(|id| id.0).collect(), coverage.gaps.iter().map(|gap| gap.cause).collect())
 }
 

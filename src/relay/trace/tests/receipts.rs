@@ -28,9 +28,12 @@ fn receipt(nodes: &[(&[&str], Custody)]) -> Receipt {
     let members: Vec<u64> = (1..=nodes.len() as u64).collect();
     let answer = |(node, (texts, custody)): (u64, &(&[&str], Custody))| {
         let lines: Vec<_> = texts.iter().map(|text| format!("{ID}: {text}")).collect();
-        let events = lines
-            .iter()
-            .map(|line| (Time(100), Record { unix_ms: 100, line, layout: None }.event().unwrap()));
+        let events = lines.iter().map(|line| {
+            (
+                Time(100),
+                Record { unix_ms: 100, line, layout: None, owners: Default::default() }.event().unwrap(),
+            )
+        });
         let mut account = Account { custody: *custody, ..account(MessageId::parse(ID).unwrap(), events) };
         if matches!(custody, Custody::Queued | Custody::QueuedStale) {
             account.waiting.push(Waiting { recipient: "a@x".into(), reason: None });

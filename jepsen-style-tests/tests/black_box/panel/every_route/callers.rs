@@ -1,5 +1,7 @@
 //! The callers of the permission table, and how each sends a request.
 
+use std::sync::{Arc, Mutex};
+
 use jepsen_style_tests::panel::{Browser, Endpoint, ORIGIN, Panel, Person, Request, Response, Tenant};
 use serde_json::{Value, json};
 
@@ -14,6 +16,8 @@ pub struct Caller {
     pub cookies: String,
     /// The API key, or nothing.
     pub key: String,
+    /// Unused recovery codes, of a person.
+    codes: Arc<Mutex<Vec<String>>>,
     form_token: String,
     endpoint: Endpoint,
 }
@@ -38,13 +42,22 @@ impl Caller {
         if let Some(role) = role {
             demote(panel, tenant, &person, role);
         }
-        Caller { key, ..Caller::of_browser(panel, column, &person.browser) }
+        let codes = Arc::new(Mutex::new(person.recovery_codes()));
+        Caller { key, codes, ..Caller::of_browser(panel, column, &person.browser) }
     }
 
     fn of_browser(panel: &Panel, column: char, browser: &Browser) -> Caller {
         let form_token = browser.open("/login").form("").value("form_token").unwrap().into();
         let (cookies, endpoint) = (browser.cookies(), panel.endpoint.clone());
-        Caller { column, name: column.into(), cookies, key: String::new(), form_token, endpoint }
+        Caller {
+            column,
+            name: column.into(),
+            cookies,
+            key: String::new(),
+            codes: Arc::default(),
+            form_token,
+            endpoint,
+        }
     }
 
     /// The same person with a new key, made at `scope` with these terms.
@@ -52,6 +65,11 @@ impl Caller {
         terms["name"] = name.into();
         let key = panel.api_with(&self.key).post(&format!("{scope}/keys"), terms).string("/secret");
         Caller { name: format!("{} with {name}", self.name), key, ..self.clone() }
+    }
+
+    /// Takes one of the recovery codes.
+    pub fn proof(&self) -> String {
+        self.codes.lock().unwrap().pop().unwrap_or_default()
     }
 
     pub fn get(&self, path: &str) -> Response {
@@ -74,7 +92,11 @@ impl Caller {
         // A new network each time keeps the limits on guesses and log lines out of the way.
         let (mut endpoint, [.., high, low]) = (self.endpoint.clone(), unique().to_be_bytes());
         endpoint.source = [127, high, low, 1].into();
-        endpoint.send(request)
+        let response = endpoint.send(request);
+        if response.body.contains("id=\"recovery-codes\"") {
+            *self.codes.lock().unwrap() = response.recovery_codes();
+        }
+        response
     }
 
     /// The fields of a form, with the hidden ones.

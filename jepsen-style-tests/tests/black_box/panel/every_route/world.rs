@@ -69,7 +69,20 @@ impl World {
         let domain = format!("{name}.example");
         let token = |link: String| ("token", link.rsplit('/').next().unwrap().to_string());
         values.extend(match row.uses_up.as_str() {
-            "" | "list" => vec![],
+            "" | "list" | "delivery" => vec![],
+            "proof" => vec![("proof", caller.proof())],
+            "factor" => {
+                let key = caller.get("/account/second-factor").text_of("totp-key");
+                vec![("proof", caller.proof()), ("code", Totp::new(&key).next_code())]
+            }
+            "forgotten" => {
+                let person = panel.person(tenant, &name, "customer_admin", &[]);
+                let browser = panel.browser().from(&format!("127.254.{}.1", unique() % 256));
+                browser.submit(
+                    browser.open("/login/forgot").form_with("address").set("address", &person.address),
+                );
+                vec![token(panel.wait_mail(&person.address, 1).link()), ("code", person.totp.next_code())]
+            }
             "person" => vec![("person", invite(panel, realm).string("/person/id"))],
             "key" => vec![("key", new_key(&self.key_maker, realm))],
             "ip" => vec![("ip", new_ip(panel, &self.own["date"]))],
@@ -111,8 +124,14 @@ impl World {
         values
     }
 
-    /// Puts the list of mailboxes back if the row has used it up.
+    /// Puts the list of mailboxes back, or resumes the delivery, if the row has used that up.
     pub fn restore(&self, row: &Row) {
+        if row.uses_up == "delivery" {
+            self.panel
+                .api()
+                .post(&format!("{}/queue/resume", self.tenant.domain_path), json!(null))
+                .assert_ok();
+        }
         if row.uses_up == "list" {
             set_list(&self.panel, &self.tenant);
         }
@@ -136,7 +155,11 @@ pub fn furnish(panel: &Panel, tenant: &Tenant) -> Values {
     api.patch(path, json!({ "mailbox_login": true })).assert_ok();
     set_list(panel, tenant);
     let [item, token] = panel.furnish_filter(tenant);
+    api.patch(&format!("{}/notices", tenant.path), json!({ "addresses": ["oncall@people.example"] }))
+        .assert_ok();
     Values::from([
+        ("message", item.1.trim_end_matches("-0").into()),
+        ("topic", "log".into()),
         item,
         token,
         ("sender", "pest.example".into()),

@@ -5,6 +5,8 @@ mod fields;
 mod mailbox;
 mod senders;
 
+pub(super) use senders::entries;
+
 use crate::panel::routes::Routes;
 
 pub(super) fn routes(routes: &mut Routes) {

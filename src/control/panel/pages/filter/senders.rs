@@ -22,8 +22,11 @@ fn path(cx: &Context) -> &str {
 
 async fn show(cx: Context) -> PageResult {
     let (page, me) = (cx.caller()?.senders(place(&cx), &cx.page_request()).await?, cx.caller()?.principal());
-    let (may_change, is_search, form) =
-        (may(&cx, Permission::SendersChange), !cx.query("q").is_empty(), cx.form(path(&cx)));
+    let (may_change, is_search, form) = (
+        may(&cx, Permission::SendersChange),
+        !cx.query("q").is_empty(),
+        cx.form(path(&cx)).with("sender", cx.query("sender")),
+    );
     let entry = |entry: &SenderEntry| {
         html! { li {
             span {
@@ -70,7 +73,7 @@ async fn show(cx: Context) -> PageResult {
 }
 
 /// Cuts pasted text into senders. Within a name, as in `Lee, Ann <ann@example.org>`, a comma separates nothing.
-fn entries(text: &str) -> Vec<&str> {
+pub(in crate::panel::pages) fn entries(text: &str) -> Vec<&str> {
     let lines = text.split(['\n', '\r', ';']).flat_map(|line| match line.contains('<') {
         true => Vec::from_iter(line.split('<').skip(1).filter_map(|rest| rest.split('>').next())),
         false => Vec::from_iter(line.split([',', ' ', '\t'])),

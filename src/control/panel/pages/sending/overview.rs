@@ -131,7 +131,7 @@ fn server(cx: &Context, sending: &Sending) -> Markup {
     let button = if sending.credentials.is_empty() { ui::primary_link } else { ui::link_button };
     html! {
         p {
-            "Your server sends to " code { (sending.smarthost.host) } ", port " (server_lines::ports(&sending.smarthost))
+            "Your server sends to " (ui::value(&sending.smarthost.host)) ", port " (server_lines::ports(&sending.smarthost))
             ". Each credential's page has lines to copy for Exchange, Postfix and Google."
         }
         @if !sending.credentials.is_empty() { (ui::table("Credentials", &headings, sending.credentials.iter().map(row).collect())) }

@@ -1,0 +1,48 @@
+"""On a phone and by keyboard: an outage, from its notice to the all-clear."""
+
+from harness import FACTS, ORIGIN, ask
+from selenium.webdriver import Keys
+from walk import Keyboard
+
+ONCALL = "oncall@people.example"
+
+with Keyboard() as person:
+    person.uses_axe = True
+    person.get(ORIGIN + "/login")
+    for cookie in FACTS["cookies"].split("; "):
+        name, value = cookie.split("=", 1)
+        person.add_cookie({"name": name, "value": value, "secure": True})
+    person.get(ORIGIN)
+    assert person.find_element("css selector", "header").size["height"] < 70, "the menu takes one line"
+    person.press("Notices")
+    person.see("Nobody is told of an outage yet", axe=True)
+    person.fill("Addresses", ONCALL)
+    person.fill("Minutes", "1")
+    person.press("Save")
+    person.see("Your contacts are saved", axe=True)
+
+    ask("break server", "554 5.7.1 Client host rejected")
+    assert ask("send mail", 1, "reception@clinic.example")
+    person.get(next(word for word in ask("read mail", ONCALL).split() if word.startswith(ORIGIN)))
+    person.see("Client host rejected", axe=True)
+    link = person.find_element("link text", "See what waits")
+    assert link.location["y"] < 700, "what waits is on the first screen"
+    person.press("See what waits")
+    person.see("Expires on", axe=True)
+
+    person.press("Deliver now")
+    person.see("We are trying your server now")
+    ask("mend server")
+    all_clear = ask("read mail", ONCALL, 1)
+    person.get(next(word for word in all_clear.split() if word.startswith(ORIGIN)))
+    person.see("The last 24 hours", axe=True)
+    assert "See what waits" not in person.text()
+
+    person.press("Log")
+    person.see("Delivered", axe=True)
+    person.press("reception@clinic.example")
+    person.see("Erased on nodes", axe=True)
+    person.execute_cdp_cmd("Browser.grantPermissions", {"permissions": ["clipboardReadWrite", "clipboardSanitizedWrite"]})
+    person.activate(person.find_elements("css selector", "button.copier")[-1], Keys.ENTER)
+    person.wait_for("the copy", lambda: "Copied" in person.text())
+    assert person.current_url.endswith(person.execute_script("return navigator.clipboard.readText()"))

@@ -1,0 +1,91 @@
+//! Fills the journals with mail and refusals, and measures what a customer's search then takes.
+
+use std::time::Instant;
+
+use super::load::Load;
+use super::meter::{figure, hardware, median, wait_idle};
+use super::turns::with_default_storage;
+use crate::panel::filter::STRANGER;
+use crate::panel::{PATIENCE, Panel};
+use crate::tools::wait_for;
+
+/// The options of `log`.
+#[derive(clap::Args)]
+pub struct Options {
+    /// Messages for one customer; a million fill a journal of the default size
+    #[arg(long, default_value_t = 1_000_000)]
+    messages: u64,
+    /// Refusals, all at one node
+    #[arg(long, default_value_t = 1_000_000)]
+    refusals: u64,
+}
+
+/// Follows a search to its first item or its end. Returns the seconds, and whether it has found any.
+fn search(panel: &Panel, customer: &str, query: &str) -> (f64, bool) {
+    let (began, mut after) = (Instant::now(), String::new());
+    loop {
+        let page = panel.api().get(&format!("{customer}/logs?limit=50&q={query}{after}")).assert_ok().json();
+        match page["next"].as_str().filter(|_| page["items"][0].is_null()) {
+            Some(next) => after = format!("&after={next}"),
+            None => return (began.elapsed().as_secs_f64(), !page["items"][0].is_null()),
+        }
+    }
+}
+
+/// Runs the load, and prints the table.
+///
+/// # Errors
+/// If the load did not get through.
+pub fn run(options: &Options) -> Result<(), String> {
+    let panel = Panel::start_with(&|id, text| {
+        with_default_storage(id, text).replace(&format!("node-{id}.maillog"), "/dev/null")
+    });
+    panel.dns.set_ttl(3600);
+    let quiet = panel.relayed_customer("Quiet", "quiet.example", &["ann", "new0", "new1", "new2"]);
+    let busy = panel.relayed_customer("Busy", "busy.example", &["ann"]);
+    panel.api().delete(&format!("{}/mailboxes", busy.domain_path)).assert_ok();
+    let id = panel.stranger(1).send_as(STRANGER, "ann@quiet.example")?;
+    std::thread::scope(|scope| {
+        for n in 0..4 {
+            let (panel, part) = (&panel, options.refusals / 4);
+            scope.spawn(move || panel.refuse(1, "quiet.example", n * part..(n + 1) * part));
+        }
+    });
+    panel.api().get(&format!("{}/logs/{id}", quiet.path)).assert_text("\"received\"");
+    println!("The first message has outlasted {} refusals.\n", options.refusals);
+
+    let all = [1, 2, 3].map(|id| panel.nodes.smtp(id)).join(",");
+    for _ in 0..options.messages.div_ceil(50_000) {
+        Load::start(&all, "--domain busy.example --connections 96 --messages 50000")?.report()?;
+        panel.nodes.wait_drained(PATIENCE);
+        panel.server.drain();
+    }
+    wait_idle(&Vec::from_iter((1..=3).filter_map(|id| panel.nodes.pid(id))));
+    println!("| Search | Seconds |\n| --- | --- |");
+    for (title, customer, query) in [
+        ("The newest 50 lines", &busy, ""),
+        ("In vain, for the customer with all the mail", &busy, "nobody@far.example"),
+        ("In vain, for another customer", &quiet, "nobody@far.example"),
+    ] {
+        println!(
+            "| {title} | {} |",
+            figure(median(&[query; 3].map(|it| search(&panel, &customer.path, it).0)))
+        );
+    }
+    for (title, local) in [("A new message shows after", "new"), ("A new refusal shows after", "typo")] {
+        let seconds = [0, 1, 2].map(|n| {
+            let (to, began) = (format!("{local}{n}@quiet.example"), Instant::now());
+            drop(panel.stranger(n + 1).send_as(STRANGER, &to));
+            wait_for(title, PATIENCE, || search(&panel, &quiet.path, &to).1);
+            began.elapsed().as_secs_f64()
+        });
+        println!("| {title} | {} |", figure(median(&seconds)));
+    }
+    let sizes = [1, 2, 3].map(|id| {
+        let files = ["trace", "refusals"].into_iter().flat_map(|it| panel.nodes.data(id).join(it).read_dir());
+        let bytes: u64 = files.flatten().flatten().flat_map(|file| file.metadata()).map(|it| it.len()).sum();
+        (bytes >> 20).to_string()
+    });
+    println!("\nMedians of 3, with journals of {} MiB, on {}.", sizes.join(", "), hardware());
+    Ok(())
+}

@@ -1,0 +1,74 @@
+//! Commands for customers' accounts.
+
+use clap::Subcommand;
+use holdfast_control::admin::calls;
+use holdfast_control::admin::client::Target;
+use holdfast_control::customers::usage::Usage;
+use holdfast_core::text::thousands;
+
+use super::access::Access;
+
+#[derive(Subcommand)]
+pub(super) enum CustomerCommand {
+    /// Defer all new mail from and to a customer. Its waiting mail is still delivered, and does not expire
+    Suspend {
+        /// The customer's id, or one of its proven domains
+        customer: String,
+        #[command(flatten)]
+        access: Access,
+    },
+    /// Lift a customer's suspension
+    Resume {
+        /// The customer's id, or one of its proven domains
+        customer: String,
+        #[command(flatten)]
+        access: Access,
+    },
+    /// Print each customer's usage in a month, for billing
+    Usage {
+        /// The month in UTC, such as 2027-01; by default the running one
+        #[arg(long)]
+        month: Option<String>,
+        /// Print a file for spreadsheets
+        #[arg(long, conflicts_with = "json")]
+        csv: bool,
+        #[command(flatten)]
+        access: Access,
+    },
+}
+
+pub(super) fn run(command: CustomerCommand) -> anyhow::Result<()> {
+    match command {
+        CustomerCommand::Suspend { customer, access } => suspend(customer, true, &access),
+        CustomerCommand::Resume { customer, access } => suspend(customer, false, &access),
+        CustomerCommand::Usage { month, csv, access } => {
+            access.show(&access.call(Target::Any, &calls::customer_usage(month))?, |all| match csv {
+                true => print!("{}", Usage::csv(all)),
+                false => print_usage(all),
+            });
+            Ok(())
+        }
+    }
+}
+
+fn suspend(customer: String, suspends: bool, access: &Access) -> anyhow::Result<()> {
+    let standing = access.call(Target::Any, &calls::customer_suspend(customer, suspends))?;
+    access.show(&standing, |it| match it.suspended_since {
+        Some(since) => println!(
+            "{} is suspended since {since}: its new mail is deferred.\n  to resume:  holdfast customer resume {}",
+            it.name, it.customer
+        ),
+        None => println!("{} is not suspended: its mail is accepted.", it.name),
+    });
+    Ok(())
+}
+
+fn print_usage(all: &[Usage]) {
+    let Some(first) = all.first() else { return println!("There was no customer in that month.") };
+    let row = |cells: [String; 7], name: &str| {
+        println!("{}  {name}", cells.map(|cell| format!("{cell:>11}")).join(" "));
+    };
+    println!("Usage in {} (UTC). Mail is counted in recipients.", first.month);
+    row(Usage::FIGURES.map(String::from), "customer");
+    all.iter().for_each(|it| row(it.figures().map(thousands), &it.name));
+}

@@ -1,0 +1,25 @@
+//! The gauges of customers' notices, suspensions, counts and log.
+
+use holdfast_relay::clock;
+use holdfast_relay::sync::lock;
+use holdfast_relay::tenancy::notices::outage::Outage;
+use holdfast_relay::tenancy::notices::webhook;
+use holdfast_relay::tenancy::{View, counts, suspension};
+
+use super::Gauges;
+use crate::operations::Operations;
+
+/// Returns the gauges in the exposition format.
+pub(in crate::admin) fn text(operations: &Operations) -> String {
+    let (mut out, queue) = (Gauges::default(), lock(&operations.queue));
+    let view = View::new(&queue, clock::wall());
+    out.one("customer_outages", "Outages of which customers were told.", Outage::count(&view) as u64);
+    let calls = webhook::waiting(&queue).count();
+    out.one("webhook_calls_waiting", "Calls that customers' webhooks have not taken.", calls as u64);
+    out.one("customers_suspended", "Suspended customers.", suspension::count(&queue) as u64);
+    let help = "Whether the records have no room for new daily counts.";
+    out.one("counts_full", help, (!counts::has_room(&view)).into());
+    let help = "How far back the journal reaches, if its size limit cuts that short; otherwise 0.";
+    out.one("trace_shortened_to_seconds", help, operations.journal.shortened_to_s().map_or(0, |s| s.max(1)));
+    out.0
+}

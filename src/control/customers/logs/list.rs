@@ -1,0 +1,350 @@
+//! Searches a customer's mail and refusals, newest first.
+//!
+//! A round has two steps. Each node names its newest matches; then all nodes state what they know
+//! of those messages, because one takes a message and another delivers it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use data_encoding::BASE64URL_NOPAD;
+use holdfast_core::queue::MessageId;
+use holdfast_relay::clock;
+use holdfast_relay::tenancy::counts::DAY_S;
+use holdfast_relay::tenancy::zone::Zone;
+use holdfast_relay::tenancy::{ServiceError, ServiceResult, Timestamp};
+use holdfast_relay::trace::listing::{Listed, Place, Wanted};
+use holdfast_relay::trace::receipt::{Answer, Inquiry, Receipt};
+use holdfast_relay::trace::refusal::Refusal;
+use holdfast_relay::trace::scope::Scope;
+use holdfast_relay::trace::search::Query;
+use holdfast_relay::trace::statement::{Step, Time};
+use holdfast_relay::trace::stories;
+use holdfast_relay::trace::story::{Outcome, RecipientStory, Story};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::customers::caller::Caller;
+use crate::operations::journals::{Answers, Purpose, Question};
+
+const LIMIT_DEFAULT: usize = 100;
+const LIMIT_MAX: usize = 1000;
+/// Fewest and most places of one round.
+const PLACES: (usize, usize) = (20, 300);
+/// Time after which no further round begins.
+const ROUNDS_TIME: Duration = Duration::from_secs(2);
+/// Longest time from a message's first record to its place, and from its place to the writing of its record.
+const SLACK_MS: u64 = 600_000;
+/// A time after all mail, which JSON can still spell.
+const END_OF_TIME: Time = Time(1 << 47);
+
+/// A search of the log. All parts that are given must match.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
+pub struct LogQuery {
+    /// A recipient, a sender, a domain, a part of an address, a Message-ID or a queue id.
+    pub q: Option<String>,
+    /// One of the customer's domains.
+    pub domain: Option<String>,
+    /// `delivered`, `waiting`, `quarantined`, `refused`, `bounced`, `discarded` or `removed`.
+    pub outcome: Option<String>,
+    /// The earliest arrival: a day such as `2027-01-31`, or a time.
+    pub from: Option<String>,
+    /// The latest arrival, in the same forms. A day counts to its end.
+    pub to: Option<String>,
+    /// The `next` of the previous page.
+    pub after: Option<String>,
+    /// Most items to return; 100 by default. A message's recipients stay on one page.
+    #[schemars(range(min = 1, max = 1000))]
+    pub limit: Option<usize>,
+}
+
+/// One recipient of a message, or one refusal.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct LogItem {
+    /// The queue id; null for a refusal.
+    pub id: Option<String>,
+    /// The time of the arrival, or of the refusal.
+    pub time: Timestamp,
+    /// The envelope sender; empty for the null sender.
+    pub from: String,
+    /// The recipient.
+    pub to: String,
+    /// What became of it.
+    pub outcome: Outcome,
+    /// The deciding reply, the reason for waiting, or the class in the quarantine.
+    pub detail: Option<String>,
+    /// The `Message-ID` header.
+    pub message_id: Option<String>,
+    /// For a refusal, its reason, such as `unknown_mailbox`.
+    pub reason: Option<String>,
+    /// For a refusal, the client's name and address.
+    pub client: Option<String>,
+}
+
+/// A page of the log.
+#[derive(Clone, Debug, Default, Serialize, JsonSchema)]
+pub struct LogPage {
+    /// The items, newest first.
+    pub items: Vec<LogItem>,
+    /// The `after` of the next page; null on the last. Follow it even from an empty page.
+    pub next: Option<String>,
+    /// The nodes, datacenters and periods whose records are missing.
+    pub gaps: Vec<String>,
+    /// The time from which every node that answered has its records of messages.
+    pub complete_since: Option<Timestamp>,
+    /// The same for refusals.
+    pub refusals_since: Option<Timestamp>,
+}
+
+/// Where a search goes on.
+#[derive(Clone, Serialize, Deserialize)]
+struct Cursor {
+    before: Place,
+    /// True once a node has run out of time. The records above `before` are then not read again.
+    is_slow: bool,
+}
+
+/// Reads a day in `zone`, or a time. With `is_end`, returns the first moment after it.
+fn parse_time(field: &str, typed: &str, zone: &Zone, is_end: bool) -> ServiceResult<Time> {
+    let time = match Timestamp::try_from(format!("{}T00:00:00Z", typed.trim())) {
+        Ok(day) => {
+            let midnight = day.plus(if is_end { DAY_S } else { 0 });
+            midnight.0.saturating_add_signed(-i64::from(zone.local(midnight).offset().local_minus_utc()))
+        }
+        Err(_) => {
+            let fault = || {
+                ServiceError::invalid(
+                    field,
+                    "Write a day such as 2027-01-31, or a time such as 2027-01-31T14:05:00Z.",
+                )
+            };
+            Timestamp::try_from(typed.trim().to_string()).map_err(|_| fault())?.0 + u64::from(is_end)
+        }
+    };
+    Ok(Time(time * 1000))
+}
+
+impl LogQuery {
+    /// Returns the first round's question, and the size of the page.
+    fn wanted(&self, zone: &Zone) -> ServiceResult<(Wanted, usize)> {
+        let query = self.q.as_deref().unwrap_or_default().trim();
+        if !query.is_empty() && Query::parse_leniently(query).is_none() {
+            return Err(ServiceError::invalid(
+                "q",
+                "Enter one address, domain, Message-ID or queue id. We keep no subjects.",
+            ));
+        }
+        let outcome = self.outcome.as_ref().map(|word| {
+            let outcome = serde_json::from_value(word.trim().to_lowercase().into())
+                .ok()
+                .filter(|it| *it != Outcome::Unknown);
+            outcome.ok_or_else(|| {
+                ServiceError::invalid(
+                    "outcome",
+                    "Choose delivered, waiting, quarantined, refused, bounced, discarded or removed.",
+                )
+            })
+        });
+        let since = self
+            .from
+            .as_ref()
+            .map(|typed| parse_time("from", typed, zone, false))
+            .transpose()?
+            .unwrap_or_default();
+        let end = self.to.as_ref().map(|typed| parse_time("to", typed, zone, true)).transpose()?;
+        let limit = Some(self.limit.unwrap_or(LIMIT_DEFAULT)).filter(|limit| (1..=LIMIT_MAX).contains(limit));
+        let limit =
+            limit.ok_or_else(|| ServiceError::invalid("limit", format!("Choose 1 to {LIMIT_MAX}.")))?;
+        let before = Place { time: end.unwrap_or(END_OF_TIME), name: String::new() };
+        let mut wanted =
+            Wanted { query: query.into(), outcome: outcome.transpose()?, since, before, ..Wanted::default() };
+        if let Some(after) = &self.after {
+            let cursor = BASE64URL_NOPAD
+                .decode(after.as_bytes())
+                .ok()
+                .and_then(|json| serde_json::from_slice(&json).ok());
+            go_on(
+                &mut wanted,
+                cursor.ok_or_else(|| {
+                    ServiceError::invalid("after", "Pass `next` of the previous page unchanged.")
+                })?,
+            );
+        }
+        Ok((wanted, limit))
+    }
+}
+
+fn go_on(wanted: &mut Wanted, Cursor { before, is_slow }: Cursor) {
+    (wanted.read_above, wanted.before) = (is_slow.then_some(Time(before.time.0 + SLACK_MS)), before);
+}
+
+fn timestamp(time: Time) -> Timestamp {
+    Timestamp(time.0 / 1000)
+}
+
+impl From<Refusal> for LogItem {
+    fn from(Refusal { time, client, sender, recipient, message_id, reason, reply }: Refusal) -> LogItem {
+        LogItem {
+            id: None,
+            time: timestamp(time),
+            from: sender,
+            to: recipient,
+            outcome: Outcome::Refused,
+            detail: Some(reply),
+            message_id: message_id.filter(|id| id != "<>"),
+            reason: Some(reason),
+            client: Some(client),
+        }
+    }
+}
+
+/// Returns the time at which the receiving node lists a message, if it has answered.
+fn arrival(story: &Story) -> Option<Time> {
+    let is_it = |step: &Step| {
+        matches!(step, Step::Acknowledged { .. }) || *step == Step::Created { about: String::new() }
+    };
+    story.events.iter().find(|it| is_it(&it.event.step)).map(|it| it.event.time)
+}
+
+/// Lists the recipients of `story` that are wanted.
+fn items_of(story: Story, time: Time, wanted: &Wanted) -> Vec<LogItem> {
+    let (id, sender, header) =
+        (MessageId::parse(&story.id), story.sender.as_deref(), story.message_id.as_deref());
+    let query =
+        Query::parse_leniently(&wanted.query).filter(|query| !query.matches_message(id, sender, header));
+    let recipients =
+        story.recipients.iter().filter(|to| wanted.outcome.is_none_or(|outcome| outcome == to.state));
+    let recipients =
+        recipients.filter(|to| query.as_ref().is_none_or(|query| query.matches_address(&to.address)));
+    let item = |to: &RecipientStory| LogItem {
+        id: Some(story.id.clone()),
+        time: timestamp(arrival(&story).unwrap_or(time)),
+        from: sender.unwrap_or_default().into(),
+        to: to.address.clone(),
+        outcome: to.state,
+        detail: to.detail.clone(),
+        message_id: story.message_id.clone(),
+        reason: None,
+        client: None,
+    };
+    recipients.map(item).collect()
+}
+
+impl LogPage {
+    /// Adds what is missing in `receipt` from `since` on. The journals' beginnings are told once, as a time.
+    fn note_gaps(&mut self, mut receipt: Receipt, since: Time) {
+        for from in receipt.answers.iter_mut().filter_map(|it| it.statement.coverage.from.as_mut()) {
+            self.complete_since = self.complete_since.max(Some(timestamp(std::mem::take(from))));
+        }
+        receipt.inquiry.since = Some(since);
+        for gap in stories::search_limits(&receipt) {
+            if !self.gaps.contains(&gap) {
+                self.gaps.push(gap);
+            }
+        }
+    }
+}
+
+impl Caller {
+    /// Searches the log. Days in `query` are those of the caller's time zone.
+    pub async fn logs(&self, customer: &str, query: &LogQuery) -> ServiceResult<LogPage> {
+        let text = query
+            .q
+            .as_ref()
+            .map_or("Looked at the log".into(), |q| format!("Searched the log for {:.200}", q.trim()));
+        let (scope, look) = self.log_scope(customer, query.domain.as_deref(), &text)?;
+        let (mut wanted, limit) = query.wanted(&self.zone())?;
+        self.look(look).await?;
+        let (deadline, mut page) = (clock::after(ROUNDS_TIME), LogPage::default());
+        loop {
+            wanted.limit = (2 * (limit - page.items.len())).clamp(PLACES.0, PLACES.1);
+            let (found, mut cursor) = self.search_round(&scope, &wanted, &mut page).await;
+            let (mut is_full, mut shown) = (false, wanted.before.clone());
+            for (place, items) in found.into_iter().rev() {
+                is_full = !page.items.is_empty() && page.items.len() + items.len() > limit;
+                if is_full {
+                    cursor = Some(Cursor { before: shown, is_slow: cursor.is_some_and(|it| it.is_slow) });
+                    break;
+                }
+                shown = place;
+                page.items.extend(items);
+            }
+            match cursor {
+                Some(cursor) if !is_full && page.items.len() < limit && clock::now() < deadline => {
+                    go_on(&mut wanted, cursor)
+                }
+                _ => {
+                    let encode =
+                        |cursor| BASE64URL_NOPAD.encode(serde_json::json!(cursor).to_string().as_bytes());
+                    return Ok(LogPage { next: cursor.map(encode), ..page });
+                }
+            }
+        }
+    }
+
+    /// Returns the items of one round by their places, and where the next goes on.
+    async fn search_round(
+        &self,
+        scope: &Scope,
+        wanted: &Wanted,
+        page: &mut LogPage,
+    ) -> (BTreeMap<Place, Vec<LogItem>>, Option<Cursor>) {
+        let question = Question::List(scope.clone(), wanted.clone());
+        let Answers { clusters, items } =
+            self.service.operations.ask_journals::<(Listed, Answer)>(&question, &[]).await;
+        let (lists, statements): (Vec<_>, _) = items.into_iter().unzip();
+        page.refusals_since = lists.iter().filter_map(|it| it.refusals_from.map(timestamp)).max();
+        let is_slow = wanted.read_above.is_some() || lists.iter().any(|it| it.is_slow);
+        let mut floor = lists.iter().filter_map(|it| it.floor.clone()).max();
+        let mut places = BTreeMap::from_iter(lists.into_iter().flat_map(|it| it.places));
+        if places.len() > wanted.limit {
+            floor = floor.max(places.keys().nth_back(wanted.limit - 1).cloned());
+        }
+        let lowest = floor.clone().unwrap_or(Place { time: wanted.since, name: String::new() });
+        let (mut found, mut messages) = (BTreeMap::new(), BTreeMap::new());
+        for (place, refusal) in places.split_off(&lowest) {
+            match refusal {
+                Some(refusal) => found.extend([(place, vec![refusal.into()])]),
+                None => _ = messages.entry(place.name).or_insert(place.time),
+            }
+        }
+        if let Some(oldest) = messages.values().min() {
+            let (ids, since) = (messages.keys().cloned().collect(), Time(oldest.0.saturating_sub(SLACK_MS)));
+            let receipt = self.statements(scope, ids, since, Purpose::List, &clusters).await.0;
+            let listed = BTreeSet::from_iter(page.items.iter().filter_map(|item| item.id.as_ref()));
+            for story in stories::of(&receipt).into_iter().filter(|story| !listed.contains(&story.id)) {
+                // Other nodes only reckon the arrival, so its own place decides on which page a message is.
+                let time =
+                    arrival(&story).filter(|_| wanted.outcome.is_none()).or(messages.get(&story.id).copied());
+                let place = Place { time: time.unwrap_or_default(), name: story.id.clone() };
+                if lowest <= place && place < wanted.before {
+                    found.insert(place.clone(), items_of(story, place.time, wanted));
+                }
+            }
+            page.note_gaps(receipt, lowest.time);
+        }
+        page.note_gaps(Answers { clusters, items: statements }.into_receipt(Inquiry::default()), lowest.time);
+        found.retain(|_, items| !items.is_empty());
+        (found, floor.map(|before| Cursor { before, is_slow }))
+    }
+
+    /// Returns the zone in which the caller reads times.
+    pub fn zone(&self) -> Zone {
+        self.principal.zone.as_deref().and_then(Zone::named).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_day_is_that_of_the_reader() {
+        let time = |typed, is_end| {
+            parse_time("", typed, &Zone::named("America/Chicago").unwrap(), is_end).map(String::from)
+        };
+        assert_eq!(time("2027-01-31", false).unwrap(), "2027-01-31T06:00:00.000Z");
+        assert_eq!(time("2027-07-31", true).unwrap(), "2027-08-01T05:00:00.000Z");
+        assert_eq!(time("2027-01-31T14:05:00+01:00", true).unwrap(), "2027-01-31T13:05:01.000Z");
+        assert!(time("31.01.2027", false).is_err());
+    }
+}

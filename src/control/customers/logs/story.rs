@@ -1,0 +1,150 @@
+//! One message's way as its customer sees it, and the signed receipt.
+
+use holdfast_core::queue::MessageId;
+use holdfast_relay::tenancy::{ServiceError, ServiceResult, Timestamp};
+use holdfast_relay::trace::receipt::{AskedCluster, Receipt};
+use holdfast_relay::trace::scope::Scope;
+use holdfast_relay::trace::search::Query;
+use holdfast_relay::trace::statement::{Step, Time};
+use holdfast_relay::trace::story::{Outcome, Story};
+use holdfast_relay::trace::{stories, wording};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::customers::caller::Caller;
+use crate::operations::journals::Purpose;
+
+/// Rounds of signing. Each signature covers the list of nodes, so one that fails makes all void.
+const SIGNING_ROUNDS_MAX: usize = 3;
+
+/// What became of a message.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct LogStory {
+    /// The queue id.
+    pub id: String,
+    /// The `Message-ID` header.
+    pub message_id: Option<String>,
+    /// The envelope sender; empty for the null sender.
+    pub from: Option<String>,
+    /// The size in bytes.
+    pub size: Option<u64>,
+    /// The recipients that the caller may see.
+    pub recipients: Vec<LogRecipient>,
+    /// The steps, oldest first.
+    pub steps: Vec<LogStep>,
+    /// The state of our copies, in a sentence.
+    pub copies: String,
+    /// The time of the last erasure, once no node has a copy.
+    pub erased_at: Option<Timestamp>,
+    /// What the story may lack.
+    pub gaps: Vec<String>,
+}
+
+/// The outcome for one recipient.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct LogRecipient {
+    /// The address.
+    pub to: String,
+    /// What became of it.
+    pub outcome: Outcome,
+    /// The deciding reply, the reason for waiting, or the class in the quarantine.
+    pub detail: Option<String>,
+}
+
+/// One step.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct LogStep {
+    /// The time on the node's clock.
+    pub time: Timestamp,
+    /// The node's datacenter, if there are several.
+    pub datacenter: Option<String>,
+    /// The node.
+    pub node: u64,
+    /// The kind of step, such as `received` or `handed off`.
+    pub step: String,
+    /// The particulars, with host and TLS.
+    pub text: String,
+    /// The SMTP reply, word for word.
+    pub reply: Option<String>,
+    /// True for a step among our own nodes.
+    #[serde(skip)]
+    pub is_internal: bool,
+}
+
+impl From<&Story> for LogStory {
+    fn from(story: &Story) -> LogStory {
+        let seconds = |time: Time| Timestamp(time.0 / 1000);
+        let steps = wording::timeline(story).into_iter().map(|(it, phrase)| LogStep {
+            time: seconds(it.event.time),
+            datacenter: it.datacenter.clone(),
+            node: it.node,
+            step: phrase.title.into(),
+            text: phrase.lines.join(", "),
+            reply: phrase.quote.map(String::from),
+            is_internal: it.event.step.other_cluster().is_some()
+                || matches!(it.event.step, Step::Durable { .. } | Step::Settled | Step::Erased { .. }),
+        });
+        let erasures = story.events.iter().filter(|it| matches!(it.event.step, Step::Erased { .. }));
+        let is_gone = story.copies.iter().all(|it| it.state.is_gone())
+            && story.datacenters.iter().all(|it| it.state.is_gone());
+        let recipients = story.recipients.iter();
+        LogStory {
+            id: story.id.clone(),
+            message_id: story.message_id.clone(),
+            from: story.sender.clone(),
+            size: story.size,
+            recipients: recipients
+                .map(|it| LogRecipient {
+                    to: it.address.clone(),
+                    outcome: it.state,
+                    detail: it.detail.clone(),
+                })
+                .collect(),
+            steps: steps.collect(),
+            copies: wording::copies(story),
+            erased_at: erasures.map(|it| seconds(it.event.time)).max().filter(|_| is_gone),
+            gaps: story.missing.clone(),
+        }
+    }
+}
+
+impl Caller {
+    /// Finds a message that has a recipient within the caller's scope. Any other is not found.
+    async fn find_story(
+        &self,
+        customer: &str,
+        typed: &str,
+        verb: &str,
+    ) -> ServiceResult<(Story, Scope, Vec<AskedCluster>)> {
+        let id = if let Ok(Query::Id(id)) = Query::parse(typed) { Some(id) } else { None };
+        let (scope, look) =
+            self.log_scope(customer, None, &format!("{verb} message {}", id.unwrap_or(MessageId(0))))?;
+        let ids = vec![id.ok_or(ServiceError::NotFound)?.to_string()];
+        let (receipt, clusters) = self.statements(&scope, ids, Time(0), Purpose::Story, &[]).await;
+        let story = stories::of(&receipt)
+            .pop()
+            .filter(|story| !story.recipients.is_empty())
+            .ok_or(ServiceError::NotFound)?;
+        self.look(look).await?;
+        Ok((story, scope, clusters))
+    }
+
+    /// Tells what became of a message.
+    pub async fn log_story(&self, customer: &str, id: &str) -> ServiceResult<LogStory> {
+        Ok((&self.find_story(customer, id, "Looked at the way of").await?.0).into())
+    }
+
+    /// Returns a receipt that all answering nodes have signed.
+    pub async fn log_receipt(&self, customer: &str, id: &str) -> ServiceResult<Receipt> {
+        let (story, scope, mut expected) = self.find_story(customer, id, "Downloaded the receipt of").await?;
+        for _ in 0..SIGNING_ROUNDS_MAX {
+            let (receipt, clusters) =
+                self.statements(&scope, vec![story.id.clone()], Time(0), Purpose::Receipt, &expected).await;
+            if clusters == expected && stories::of(&receipt).iter().any(|it| !it.recipients.is_empty()) {
+                return Ok(receipt);
+            }
+            expected = clusters;
+        }
+        Err(ServiceError::Unavailable("Our nodes could not sign the receipt. Try again shortly.".into()))
+    }
+}

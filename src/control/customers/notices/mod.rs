@@ -1,0 +1,9 @@
+//! A customer's contacts, and the tasks that tell them of outages.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `contacts` | reading and changing them; a test |
+//! | `watch` | the primary's leader looks for outages, and calls webhooks |
+
+pub mod contacts;
+mod watch;

@@ -1,0 +1,106 @@
+//! The primary's leader looks for outages and plans to tell of, and calls the webhooks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_relay::cause::plain;
+use holdfast_relay::tenancy::customer::Customer;
+use holdfast_relay::tenancy::notices::contacts::Contacts;
+use holdfast_relay::tenancy::notices::outage::{self, Sighting, Surroundings};
+use holdfast_relay::tenancy::notices::{notice, webhook};
+use holdfast_relay::tenancy::{CustomerId, ServiceResult};
+use tokio::task::JoinHandle;
+
+use crate::customers::context::Service;
+
+/// Pause between two looks at all customers with contacts.
+const WATCH_INTERVAL: Duration = Duration::from_secs(2);
+const CALL_INTERVAL: Duration = Duration::from_millis(500);
+/// Most calls at once. Each customer has at most one.
+const CALLS_MAX: usize = 64;
+
+impl Service {
+    /// Sends the notices that are due, whenever this node leads the primary. Never ends.
+    pub async fn watch_outages(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(WATCH_INTERVAL).await;
+            let customers = self
+                .leads_primary()
+                .then(|| self.read(|view| Ok(view.names(&Contacts::prefix()))).ok())
+                .flatten();
+            let Some(customers) = customers.filter(|all| !all.is_empty()) else { continue };
+            if self.catch_up().await.is_err() {
+                continue;
+            }
+            for id in customers.iter().filter_map(|id| CustomerId::parse(id)) {
+                if let Err(why) = self.look_after(&id).await {
+                    tracing::debug!("a customer's notices wait for the next round: {why}");
+                }
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    async fn look_after(&self, id: &CustomerId) -> ServiceResult<()> {
+        let Some(contacts) = self.read(|view| view.peek(&Contacts::key(id)))?.filter(|it| !it.is_empty())
+        else {
+            return Ok(());
+        };
+        let (settings, lifetime_s) =
+            (self.settings(), self.operations.delivery.config().settings.lifetimes.mail / 1000);
+        let (around, mut sightings) = (Surroundings { faults: self.faults(), lifetime_s }, Vec::new());
+        for name in self.read(|view| outage::suspects(view, id, around.faults))? {
+            // One lock for each domain, because Raft waits for the queue.
+            sightings.extend(self.read(|view| Sighting::of(view, id, &name, contacts.wait_s(), around))?);
+        }
+        let followed = self.commit(|tx| {
+            let Some((customer, contacts)) = Customer::load(tx, id)?.zip(tx.get(&Contacts::key(id))?) else {
+                return Ok(());
+            };
+            outage::follow(tx, (&customer, &contacts), &sightings, &settings.site)?;
+            notice::tell_of_plans(tx, &customer, &contacts, &settings.site)
+        });
+        followed.await.map(drop)
+    }
+
+    /// Makes the calls that are due, whenever this node leads the primary. Never ends.
+    pub async fn call_webhooks(self: Arc<Self>) {
+        let mut running = BTreeMap::<CustomerId, JoinHandle<()>>::new();
+        loop {
+            tokio::time::sleep(CALL_INTERVAL).await;
+            running.retain(|_, task| !task.is_finished());
+            let waiting = || {
+                self.read(|view| {
+                    Ok(BTreeSet::from_iter(webhook::waiting(view.queue()).filter_map(CustomerId::parse)))
+                })
+            };
+            for id in self.leads_primary().then(waiting).and_then(Result::ok).unwrap_or_default() {
+                if running.len() < CALLS_MAX
+                    && !running.contains_key(&id)
+                    && let Ok(Some(call)) = self.read(|view| webhook::due(view, &id))
+                {
+                    running.insert(id.clone(), tokio::spawn(self.clone().call_webhook(id, call)));
+                }
+            }
+        }
+    }
+
+    async fn call_webhook(self: Arc<Self>, id: CustomerId, call: webhook::Call) {
+        let Ok(contacts) = self.read(|view| view.peek(&Contacts::key(&id))) else { return };
+        let failure = match contacts.and_then(|it| it.webhook) {
+            Some(hook) => self
+                .operations
+                .delivery
+                .call_webhook(&hook, &call)
+                .await
+                .err()
+                .map(|why| plain(format!("{why:#}"))),
+            None => None,
+        };
+        if let Err(why) = self.commit(|tx| webhook::note_result(tx, &id, &call.id, failure.as_deref())).await
+        {
+            tracing::debug!("a webhook's call will be repeated: {why}");
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! Customers' usage by month, for billing.
+
+use holdfast_relay::tenancy::counts::{self, Counts, DAY_S, KEPT_DAYS, Measure, Month};
+use holdfast_relay::tenancy::customer::Customer;
+use holdfast_relay::tenancy::domain::Domain;
+use holdfast_relay::tenancy::{
+    CustomerId, Event, Page, PageRequest, Permission, Realm, ServiceError, ServiceResult, Timestamp, View,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+use super::activity::csv_cell;
+use super::caller::Caller;
+
+/// The month, and the part of the customers.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
+pub struct UsageQuery {
+    /// The UTC month, such as `2027-01`; the running one by default.
+    pub month: Option<String>,
+    /// The `next` of the previous page.
+    pub after: Option<String>,
+    /// Most items to return; 100 by default.
+    #[schemars(range(min = 1, max = 500))]
+    pub limit: Option<usize>,
+}
+
+/// One customer's usage in one UTC month. Mail is counted in recipients.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "MonthlyUsage")]
+pub struct Usage {
+    /// The month.
+    pub month: String,
+    /// The customer's id.
+    pub customer: CustomerId,
+    /// Its name.
+    pub name: String,
+    /// The proven domains that it had at any time in the month.
+    pub domains: usize,
+    /// The sum of each domain's largest number of listed mailboxes.
+    pub mailboxes: usize,
+    /// Accepted from senders.
+    pub received: u64,
+    /// Taken by its servers.
+    pub delivered: u64,
+    /// Put in quarantine.
+    pub quarantined: u64,
+    /// Refused.
+    pub refused: u64,
+    /// Sent by it through us.
+    pub sent: u64,
+}
+
+impl Usage {
+    fn of(view: &View<'_>, customer: &Customer, month: &str) -> ServiceResult<Usage> {
+        let (prefix, mut total, mut mailboxes) =
+            (Month::prefix(&customer.id, month), Counts::default(), BTreeMap::new());
+        for name in view.names(&prefix) {
+            let counted = view.peek(&prefix.key(&name))?.unwrap_or_default();
+            total.add_all(&counted.total());
+            mailboxes.insert(name, counted.mailboxes);
+        }
+        if month == Month::name(view.now()) {
+            for claim in
+                view.all(&Domain::prefix(&customer.id))?.into_iter().filter(|it| it.proven_at.is_some())
+            {
+                let (now, most) =
+                    (counts::mailboxes(view, &claim.name), mailboxes.entry(claim.name).or_default());
+                *most = now.max(*most);
+            }
+        }
+        Ok(Usage {
+            month: month.into(),
+            customer: customer.id.clone(),
+            name: customer.name.clone(),
+            domains: mailboxes.len(),
+            mailboxes: mailboxes.values().sum(),
+            received: total.get(Measure::Received),
+            delivered: total.get(Measure::Delivered),
+            quarantined: total.get(Measure::Quarantined),
+            refused: total.refused(),
+            sent: total.get(Measure::Sent),
+        })
+    }
+
+    /// The names of [`Usage::figures`].
+    pub const FIGURES: [&str; 7] =
+        ["domains", "mailboxes", "received", "delivered", "quarantined", "refused", "sent"];
+
+    /// Returns its figures.
+    pub fn figures(&self) -> [u64; 7] {
+        [
+            self.domains as u64,
+            self.mailboxes as u64,
+            self.received,
+            self.delivered,
+            self.quarantined,
+            self.refused,
+            self.sent,
+        ]
+    }
+
+    /// Writes a file for spreadsheets.
+    pub fn csv(all: &[Usage]) -> String {
+        let row = |it: &Usage| {
+            let figures = it.figures().map(|figure| figure.to_string()).join(",");
+            format!("{},{},{},{figures}\r\n", it.month, it.customer, csv_cell(&it.name))
+        };
+        format!(
+            "\u{feff}month,customer,name,{}\r\n{}",
+            Usage::FIGURES.join(","),
+            String::from_iter(all.iter().map(row))
+        )
+    }
+}
+
+/// Lists the months that are kept, newest first.
+pub fn months(now: Timestamp) -> Vec<String> {
+    let mut names =
+        Vec::from_iter((0..=KEPT_DAYS).map(|day| Month::name(Timestamp(now.0.saturating_sub(day * DAY_S)))));
+    names.dedup();
+    names
+}
+
+impl Caller {
+    /// Lists a customer's usage, newest month first.
+    pub async fn customer_usage(&self, customer: &str) -> ServiceResult<Page<Usage>> {
+        let (customer, now) = self.read(|view| {
+            Ok((self.principal.customer(view, customer, Permission::SettingsView)?, view.now()))
+        })?;
+        self.look(Event::customer(&customer.id, "Looked at the usage")).await?;
+        let months = months(now).into_iter().filter(|month| *month >= Month::name(customer.created_at));
+        // One lock for each month, because Raft waits for the queue.
+        let items = months
+            .map(|month| self.read(|view| Usage::of(view, &customer, &month)))
+            .collect::<ServiceResult<_>>()?;
+        Ok(Page { items, next: None })
+    }
+
+    /// Lists one month's usage of the customers that the caller sees.
+    pub async fn usage(&self, query: &UsageQuery) -> ServiceResult<Page<Usage>> {
+        self.principal.require(Permission::CustomersView)?;
+        let request = PageRequest { after: query.after.clone(), limit: query.limit, q: None };
+        let (page, months) =
+            self.read(|view| Ok((self.principal.customers(view, &request)?, months(view.now()))))?;
+        let month = query.month.as_deref().map_or(&*months[0], str::trim);
+        if !months.iter().any(|kept| kept == month) {
+            return Err(ServiceError::invalid(
+                "month",
+                format!("Choose a month from {} to {}.", months[months.len() - 1], months[0]),
+            ));
+        }
+        self.look(Event::new(&Realm::Staff, "Looked at the customers' usage")).await?;
+        let customers = page.items.iter().filter(|customer| *Month::name(customer.created_at) <= *month);
+        let items = customers
+            .map(|customer| self.read(|view| Usage::of(view, customer, month)))
+            .collect::<ServiceResult<_>>()?;
+        Ok(Page { items, next: page.next })
+    }
+
+    /// Returns all pages of [`Caller::usage`].
+    pub async fn all_usage(&self, month: Option<String>) -> ServiceResult<Vec<Usage>> {
+        let (mut query, mut all) = (UsageQuery { month, ..UsageQuery::default() }, Vec::new());
+        loop {
+            let page = self.usage(&query).await?;
+            all.extend(page.items);
+            let Some(next) = page.next else { return Ok(all) };
+            query.after = Some(next);
+        }
+    }
+}

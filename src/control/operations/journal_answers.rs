@@ -1,0 +1,96 @@
+//! Answers other nodes' questions to this node's journal, and tells the journal who owns a domain.
+
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use holdfast_core::queue::Queue;
+use holdfast_relay::clock;
+use holdfast_relay::sync::lock;
+use holdfast_relay::tenancy::View;
+use holdfast_relay::tenancy::domain::Owner;
+use holdfast_relay::trace::attribution::Ownership;
+use holdfast_relay::trace::receipt::Answer;
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
+use super::context::Operations;
+use super::error::OperationError;
+use super::journals::{Question, SEARCH_TIME};
+use super::trace::within;
+
+/// The owners in this node's records.
+struct RecordedOwners {
+    queue: Arc<Mutex<Queue>>,
+    applied: watch::Receiver<u64>,
+    /// The entries that were applied when the batch before this one began, and when this one did.
+    applied_at: [u64; 2],
+}
+
+impl Ownership for RecordedOwners {
+    fn begin_batch(&mut self) -> bool {
+        self.applied_at = [self.applied_at[1], *self.applied.borrow()];
+        Owner::exists(&lock(&self.queue))
+    }
+
+    fn owner(&self, domain: &str) -> Option<String> {
+        let (queue, key) = (lock(&self.queue), Owner::key(domain));
+        // The lines of a batch in which a domain changed hands may be about its last owner's mail.
+        queue.records().get(key.as_str()).filter(|record| record.changed_by.0 < self.applied_at[0])?;
+        Some(View::new(&queue, clock::wall()).peek(&key).ok()??.customer.to_string())
+    }
+}
+
+impl Operations {
+    /// Has the journal mark its records with their owners, and answers questions to it. Precedes all mail.
+    pub fn serve_journal(self: &Arc<Self>) {
+        let applied = self.cluster.applied();
+        let applied_at = [*applied.borrow(); 2];
+        self.journal.set_ownership(Box::new(RecordedOwners {
+            queue: self.queue.clone(),
+            applied,
+            applied_at,
+        }));
+        let (operations, runtime) = (Arc::downgrade(self), tokio::runtime::Handle::current());
+        self.cluster.set_answerer(Box::new(move |question| {
+            let operations = operations.upgrade();
+            let answered = runtime.spawn(async move {
+                let answer = match (operations, serde_json::from_slice(&question)) {
+                    (Some(operations), Ok(question)) => {
+                        operations.answer(question).await.map_err(|why| why.to_string())
+                    }
+                    _ => Err("the question is unknown".into()),
+                };
+                Bytes::from(json!(answer).to_string())
+            });
+            Box::pin(async move { answered.await.unwrap_or_default() })
+        }));
+    }
+
+    async fn answer(&self, question: Question) -> Result<Value, OperationError> {
+        let deadline = clock::after(SEARCH_TIME);
+        let turn = async || {
+            let turn = tokio::time::timeout_at(deadline.into(), self.journal.customers_turn.lock()).await;
+            turn.map_err(|_| OperationError::Unavailable("other searches take too long".into()))
+        };
+        match question {
+            Question::List(scope, wanted) => {
+                let (_turn, journal, queue) = (turn().await?, self.journal.clone(), self.queue.clone());
+                let list = move || {
+                    within(&scope, &queue, |sight| {
+                        journal.list(sight, &wanted, &|id| lock(&queue).contains(id), deadline)
+                    })
+                };
+                let mut listed = holdfast_cluster::blocking(list).await.map_err(super::trace::interrupted)?;
+                let statement = self.own_statement(std::mem::take(&mut listed.coverage), Vec::new());
+                Ok(json!((listed, Answer { statement, ..Answer::default() })))
+            }
+            Question::State { inquiry, since, purpose } => {
+                Ok(json!(self.state_within(inquiry, purpose, (since, deadline), turn()).await?))
+            }
+            Question::Counts(stored) => {
+                let serial = u64::from(clock::random()) << 32 | u64::from(clock::random());
+                Ok(json!(lock(&self.journal.tally).offer(&stored, serial)))
+            }
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! API operations for the log and for a domain's counts.
+
+use crate::customers::counts::{CountsQuery, DomainCounts};
+use crate::customers::logs::list::{LogPage, LogQuery};
+use crate::customers::logs::story::LogStory;
+use crate::panel::payload::Verbatim;
+use crate::panel::prelude::*;
+
+pub(super) fn routes(routes: &mut Routes) {
+    let at = |rest: &str| format!("/api/v1/customers/{{customer}}{rest}");
+    routes.get(&at("/logs"), "Search the log", list).describe(
+        "Messages and refusals, one item for each recipient. `gaps` names what is missing. Days are UTC.",
+    );
+    routes.get(&at("/logs/{message}"), "Get the way of a message", get);
+    routes
+        .get(&at("/logs/{message}/receipt"), "Get the receipt of a message", receipt)
+        .describe("Save it byte for byte: `holdfast receipt verify` checks it.");
+    routes
+        .get(&at("/domains/{domain}/counts"), "Get the counts of a domain", counts)
+        .describe("They lag by some seconds, and are kept for 400 days.");
+}
+
+async fn list(cx: Context, query: LogQuery, (): ()) -> ApiResult<Json<LogPage>> {
+    Ok(Json(cx.caller()?.logs(cx.param("customer"), &query).await?))
+}
+
+async fn get(cx: Context, (): (), (): ()) -> ApiResult<Json<LogStory>> {
+    Ok(Json(cx.caller()?.log_story(cx.param("customer"), cx.param("message")).await?))
+}
+
+async fn receipt(cx: Context, (): (), (): ()) -> ApiResult<Verbatim> {
+    Ok(Verbatim(cx.caller()?.log_receipt(cx.param("customer"), cx.param("message")).await?.to_json()))
+}
+
+async fn counts(cx: Context, query: CountsQuery, (): ()) -> ApiResult<Json<DomainCounts>> {
+    Ok(Json(cx.caller()?.domain_counts(cx.param("customer"), cx.param("domain"), &query).await?))
+}

@@ -1,0 +1,49 @@
+//! Journals a refusal once for each recipient, so that the recipient's customer finds it.
+
+use holdfast_core::smtp::address::Mailbox;
+use holdfast_core::smtp::reply::Reply;
+
+use super::client::Client;
+use super::context::ListenerContext;
+use crate::counters::{refusal_reason, refusal_reason_of_customer};
+use crate::mail_event::MailEvent;
+
+/// The transaction in which recipients were refused.
+pub(super) struct RefusedMail<'a> {
+    pub(super) sender: &'a str,
+    /// The client's login.
+    pub(super) user: Option<&'a str>,
+    /// The `Message-ID` header, if the content was sent.
+    pub(super) message_id: Option<&'a str>,
+}
+
+impl RefusedMail<'_> {
+    pub(super) fn journal<'r>(
+        &self,
+        context: &ListenerContext,
+        client: &Client,
+        recipients: impl Iterator<Item = &'r Mailbox>,
+        reply: &Reply,
+    ) {
+        let (&RefusedMail { sender, user, message_id }, mut batch) = (self, context.log.batch(client.number));
+        let mut reason = refusal_reason(reply);
+        if let Some(smarthost) = &context.smarthost {
+            batch
+                .attempted_by(&smarthost.customer_of(client.applicant(user), sender), &sender.to_lowercase());
+            reason = refusal_reason_of_customer(reply);
+        }
+        let (client, sender, code, text) = (client.name().peer(), sender.into(), reply.code(), reply.text());
+        for recipient in recipients.map(Into::into) {
+            batch.add(&MailEvent::RefusedRecipient {
+                client,
+                sender,
+                recipient,
+                message_id,
+                reason,
+                code,
+                text,
+            });
+        }
+        batch.write();
+    }
+}

@@ -1,0 +1,16 @@
+//! Tells customers of outages and of planned addresses, by mail and by webhook.
+//!
+//! A notice commits with the record that says that it was given, so no leader's death loses or
+//! repeats one. Notices name domains, reasons and counts, and never a recipient.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `contacts` | who is told |
+//! | `outage` | when an outage is told, and when its end |
+//! | `notice` | a notice, its words, and its way to each contact |
+//! | `webhook` | calls that wait, and their signature |
+
+pub mod contacts;
+pub mod notice;
+pub mod outage;
+pub mod webhook;

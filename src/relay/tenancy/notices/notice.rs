@@ -1,0 +1,205 @@
+//! Pure. A notice, its words, and its way to each contact.
+
+use std::collections::BTreeSet;
+use std::fmt::Write;
+use std::net::IpAddr;
+
+use holdfast_core::text::{counted, thousands};
+use serde::Serialize;
+use serde_json::json;
+
+use super::contacts::Contacts;
+use super::webhook;
+use crate::tenancy::activity::{self, ActivityKind, Topic};
+use crate::tenancy::customer::Customer;
+use crate::tenancy::domain_status::{MailState, SUSPENDED};
+use crate::tenancy::egress::PlannedAddress;
+use crate::tenancy::kind::Kind;
+use crate::tenancy::site::Site;
+use crate::tenancy::unicode::readable;
+use crate::tenancy::{Actor, Event, Key, ServiceResult, Timestamp, Transaction, outbox};
+
+/// Most domains that a notice describes.
+const DOMAINS_MAX: usize = 20;
+
+/// The news about an outage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum News {
+    /// It has begun.
+    Began,
+    /// It has lasted another day.
+    Continues,
+    /// Its oldest mail is about to be returned.
+    Expiring,
+    /// It is over.
+    Ended,
+}
+
+/// One domain in a notice of an outage. The field names are those of the webhook.
+#[derive(Clone, Debug, Serialize)]
+pub struct Report {
+    /// The domain.
+    pub domain: String,
+    /// Its state.
+    pub state: MailState,
+    /// The finding.
+    pub detail: String,
+    /// What to do about it.
+    pub remedy: Option<String>,
+    /// The server's last reply, without local parts.
+    pub reply: Option<String>,
+    /// The recipients that wait.
+    pub waiting: u64,
+    /// The time at which the oldest mail is returned to its sender.
+    pub expires_at: Option<Timestamp>,
+}
+
+/// Something that a customer's contacts are told.
+pub enum Notice {
+    /// News of an outage that began at this time.
+    Outage(News, Timestamp, Vec<Report>),
+    /// We will deliver from further addresses.
+    Planned(Vec<PlannedAddress>),
+    /// The customer is suspended, or no longer.
+    Suspension(bool),
+    /// Somebody has asked for a test.
+    Test,
+}
+
+impl Notice {
+    fn kind(&self) -> &'static str {
+        match self {
+            Notice::Outage(News::Began, ..) => "outage.began",
+            Notice::Outage(News::Continues, ..) => "outage.continues",
+            Notice::Outage(News::Expiring, ..) => "outage.expiring",
+            Notice::Outage(News::Ended, ..) => "outage.ended",
+            Notice::Planned(_) => "addresses.planned",
+            Notice::Suspension(true) => "account.suspended",
+            Notice::Suspension(false) => "account.resumed",
+            Notice::Test => "test",
+        }
+    }
+
+    fn subject(&self) -> String {
+        let (news, reports) = match self {
+            Notice::Outage(news, _, reports) => (news, reports),
+            Notice::Planned(_) => return "We will deliver from new addresses".into(),
+            Notice::Suspension(true) => return "Your account is suspended".into(),
+            Notice::Suspension(false) => return "Your account is no longer suspended".into(),
+            Notice::Test => return "Test notice".into(),
+        };
+        let mut names = reports.first().map(|first| readable(&first.domain)).unwrap_or_default().to_string();
+        names.extend(
+            (reports.len() > 1).then(|| format!(" and {}", counted(reports.len() - 1, "other domain"))),
+        );
+        let is_rejected = reports.iter().any(|it| it.state == MailState::Rejecting);
+        match (news, is_rejected) {
+            (News::Began, false) => format!("Mail for {names} is waiting"),
+            (News::Began, true) => format!("Mail for {names} is being rejected"),
+            (News::Continues, false) => format!("Mail for {names} is still waiting"),
+            (News::Continues, true) => format!("Mail for {names} is still being rejected"),
+            (News::Expiring, _) => format!("Mail for {names} will soon be returned to its senders"),
+            (News::Ended, _) => format!("Mail for {names} is flowing again"),
+        }
+    }
+
+    fn text(&self, customer: &Customer, site: &Site) -> String {
+        let base = format!("{}/customers/{}", site.url, customer.id);
+        let mut text = match self {
+            Notice::Outage(news, since, reports) => outage_text(*news, *since, reports, &base),
+            Notice::Planned(planned) => {
+                let lines = planned
+                    .iter()
+                    .map(|it| format!("  {} from {}\n", it.address, it.from.date_time().format("%F")));
+                format!(
+                    "We will also deliver your mail from these addresses:\n\n{}\nIf your server or firewall takes mail \
+                     only from our addresses, add them before that day.\n\nAll our addresses:\n{}/addresses\n",
+                    String::from_iter(lines),
+                    site.url
+                )
+            }
+            Notice::Suspension(true) => format!("{SUSPENDED}\n"),
+            Notice::Suspension(false) => "We take mail for you and from you again.\n".into(),
+            Notice::Test => {
+                "This is a test. We write to this address when your mail does not arrive.\n".into()
+            }
+        };
+        text +=
+            &format!("\nYou get this as a contact of {}. To change that:\n{base}/notices\n", customer.name);
+        text
+    }
+
+    /// Writes to each address and calls the webhook, as part of the change.
+    pub fn send(
+        &self,
+        tx: &mut Transaction<'_>,
+        customer: &Customer,
+        contacts: &Contacts,
+        site: &Site,
+    ) -> ServiceResult<()> {
+        let subject = self.subject();
+        outbox::tell(tx, &contacts.mailboxes(tx, customer)?, &subject, &self.text(customer, site))?;
+        let mut data = json!({ "customer": customer.id, "summary": subject });
+        match self {
+            Notice::Outage(_, since, reports) => {
+                (data["since"], data["domain_count"]) = (json!(since), json!(reports.len()));
+                data["domains"] = json!(reports[..reports.len().min(DOMAINS_MAX)]);
+            }
+            Notice::Planned(planned) => data["addresses"] = json!(planned),
+            Notice::Suspension(_) | Notice::Test => {}
+        }
+        if contacts.webhook.is_some() {
+            let body = json!({ "type": self.kind(), "timestamp": tx.now(), "data": data });
+            webhook::add(tx, &customer.id, body.to_string())?;
+        }
+        let event =
+            Event::customer(&customer.id, format!("Told the contacts: {subject}")).under(Topic::Domains);
+        activity::record(tx, ActivityKind::Change, &Actor::service(), None, event);
+        Ok(())
+    }
+}
+
+fn outage_text(news: News, since: Timestamp, reports: &[Report], base: &str) -> String {
+    let mut text = match news {
+        News::Ended => format!(
+            "Your mail server takes your mail again, and none is overdue.\nThe outage began at {since}.\n"
+        ),
+        _ => format!("Your mail has not been reaching you since {since}.\n"),
+    };
+    for report in reports.iter().take(DOMAINS_MAX) {
+        let mut lines = vec![readable(&report.domain).to_string()];
+        if news != News::Ended {
+            lines.push(report.detail.clone());
+            lines.extend(report.reply.iter().map(|reply| format!("The last attempt: {reply}")));
+            lines.extend(report.remedy.clone());
+            lines.extend(
+                (report.waiting > 0).then(|| format!("Recipients waiting: {}", thousands(report.waiting))),
+            );
+            lines.extend(
+                report.expires_at.map(|at| format!("The oldest mail is returned to its sender at {at}.")),
+            );
+        }
+        writeln!(text, "\n{}\n{base}/domains/{}/overview", lines.join("\n"), report.domain)
+            .expect("a String takes text");
+    }
+    text.extend((reports.len() > DOMAINS_MAX).then(|| format!("\nAll your domains:\n{base}/domains\n")));
+    text
+}
+
+/// Tells a customer of the planned addresses that it has not heard of.
+pub fn tell_of_plans(
+    tx: &mut Transaction<'_>,
+    customer: &Customer,
+    contacts: &Contacts,
+    site: &Site,
+) -> ServiceResult<()> {
+    let key = Key::<BTreeSet<(IpAddr, Timestamp)>>::new(Kind::PlansTold, customer.id.as_str());
+    let (mut planned, told) = (tx.all(&PlannedAddress::prefix())?, tx.get(&key)?.unwrap_or_default());
+    let all = BTreeSet::from_iter(planned.iter().map(|it| (it.address, it.from)));
+    planned.retain(|it| !told.contains(&(it.address, it.from)));
+    if planned.is_empty() {
+        return Ok(());
+    }
+    tx.put(&key, &all)?;
+    Notice::Planned(planned).send(tx, customer, contacts, site)
+}

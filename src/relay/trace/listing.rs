@@ -1,0 +1,184 @@
+//! Lists a customer's newest mail in one node's journal, as that node's part of a page.
+//!
+//! Messages are ordered by their arrival. A node that only delivered a message reckons its arrival
+//! from the delay, so the message is found while the node that took it is away.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::time::Instant;
+
+use holdfast_core::queue::MessageId;
+use serde::{Deserialize, Serialize};
+
+use super::feed::Part;
+use super::journal::{Journal, Window, joined};
+use super::query::{Query, contains};
+use super::refusal::Refusal;
+use super::scope::Sight;
+use super::statement::{Coverage, GapCause, Time};
+use super::story::Outcome;
+use crate::mail_event::{Act, Kind, MailEvent, Record, Status};
+
+/// Longest time between an event and the writing of its record.
+const WRITTEN_WITHIN_MS: u64 = 60_000;
+
+/// A place in the list. Places sort oldest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Place {
+    /// The arrival, or the refusal.
+    pub time: Time,
+    /// The queue id, or a digest of the refusal.
+    pub name: String,
+}
+
+/// The part of the list that is wanted.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Wanted {
+    /// The text of a [`Query`]; empty for all mail.
+    pub query: String,
+    /// The only outcome.
+    pub outcome: Option<Outcome>,
+    /// The oldest time.
+    pub since: Time,
+    /// The place below which the part begins.
+    pub before: Place,
+    /// The time above which an earlier search has read all records, if it ran out of time.
+    pub read_above: Option<Time>,
+    /// Most places.
+    pub limit: usize,
+}
+
+/// One node's newest places.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Listed {
+    /// The places, each with its refusal or else of a message. A message can have several.
+    pub places: Vec<(Place, Option<Refusal>)>,
+    /// The lowest place down to which this is all; `None` if there is nothing older.
+    pub floor: Option<Place>,
+    /// True if the search ran out of time.
+    pub is_slow: bool,
+    /// The time that the journal covers.
+    pub coverage: Coverage,
+    /// The beginning of its refusals.
+    pub refusals_from: Option<Time>,
+}
+
+struct Search<'a> {
+    sight: Sight<'a>,
+    wanted: &'a Wanted,
+    query: Option<Query>,
+    is_queued: &'a dyn Fn(MessageId) -> bool,
+    /// The newest places, and one more that shows that the list goes on.
+    places: BTreeMap<Place, Option<Refusal>>,
+}
+
+impl Search<'_> {
+    fn read(&mut self, written: Time, batch: &str) -> ControlFlow<()> {
+        if self.places.len() > self.wanted.limit
+            && self.places.keys().next().is_some_and(|it| written < it.time)
+        {
+            return ControlFlow::Break(());
+        }
+        let customer = &self.sight.scope.customer;
+        if contains(batch, customer) && self.query.as_ref().is_none_or(|query| query.may_match(batch)) {
+            let records = Vec::from_iter(Record::all(batch).map(|(record, _)| record));
+            let runs = records.chunk_by(|a, b| a.id() == b.id() && a.kind() != Kind::RefusedRecipient);
+            runs.filter(|run| run.iter().any(|it| it.owners.0.contains(customer)))
+                .for_each(|run| self.read_run(run));
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Reads records of one message that were written together, or one refusal.
+    fn read_run(&mut self, run: &[Record<'_>]) {
+        let may_name = |it: &&Record<'_>| {
+            it.kind().names_recipients()
+                || self.query.is_some()
+                    && matches!(it.kind(), Kind::Active | Kind::Summary | Kind::MessageIdHeader)
+        };
+        let events = Vec::from_iter(run.iter().filter(may_name).filter_map(|it| Some((it, it.event()?))));
+        let query =
+            self.query.as_ref().filter(|query| !events.iter().any(|(_, it)| query.matches_message_of(it)));
+        for (record, event) in &events {
+            let own = self.sight.recipients(event, record.owners);
+            let is_match =
+                own.iter().any(|to| query.is_none_or(|query| query.matches_address(&to.to_string())));
+            let Some(place) = is_match.then(|| self.place_of(record, event)).flatten() else { continue };
+            if place.time >= self.wanted.since && place < self.wanted.before {
+                self.places.insert(place, Refusal::of(record, event));
+            }
+            if self.places.len() > self.wanted.limit + 1 {
+                self.places.pop_first();
+            }
+        }
+    }
+
+    /// Returns the place that `event` gives its message, unless it says nothing of the wanted outcome.
+    fn place_of(&self, record: &Record<'_>, event: &MailEvent<'_>) -> Option<Place> {
+        let age_s = match (event, self.wanted.outcome) {
+            (MailEvent::RefusedRecipient { .. }, _) => {
+                let name = format!("~{:08x}", crc32fast::hash(record.line.as_bytes()));
+                return Some(Place { time: Time(record.unix_ms), name });
+            }
+            (MailEvent::Envelope { .. }, None)
+            | (MailEvent::LeftQuarantine { act: "discarded", .. }, Some(Outcome::Discarded)) => 0,
+            (MailEvent::Envelope { id, .. }, Some(Outcome::Waiting | Outcome::Quarantined))
+                if (self.is_queued)(*id) =>
+            {
+                0
+            }
+            (MailEvent::Attempt { delays, .. }, None)
+            | (MailEvent::Attempt { delays, status: Status::Sent, .. }, Some(Outcome::Delivered))
+            | (MailEvent::Attempt { delays, status: Status::Bounced, .. }, Some(Outcome::Bounced)) => {
+                delays.total_s as u64
+            }
+            (MailEvent::OperatorAct { age_s, act: Act::Removed, .. }, Some(Outcome::Removed)) => *age_s,
+            _ => return None,
+        };
+        // Whole seconds give all attempts for a message one place.
+        let time =
+            if age_s == 0 { record.unix_ms } else { (record.unix_ms / 1000).saturating_sub(age_s) * 1000 };
+        Some(Place { time: Time(time), name: event.message()?.to_string() })
+    }
+}
+
+impl Journal {
+    /// Lists the newest places within `sight`. `is_queued` tells if this cluster still has a message. Blocks.
+    pub fn list(
+        &self,
+        sight: Sight<'_>,
+        wanted: &Wanted,
+        is_queued: &dyn Fn(MessageId) -> bool,
+        deadline: Instant,
+    ) -> Listed {
+        let query = Query::parse_leniently(&wanted.query);
+        let mut search = Search { sight, wanted, query, is_queued, places: BTreeMap::new() };
+        let is_refused = wanted.outcome.map(|outcome| outcome == Outcome::Refused);
+        let [refusals, mut coverage] = [Part::Refusals, Part::Messages].map(|part| {
+            let until = match part {
+                // A window that ends at 0 reads no file.
+                _ if is_refused.is_some_and(|is_refused| is_refused != (part == Part::Refusals)) => Time(0),
+                Part::Refusals => Time(wanted.before.time.0.saturating_add(WRITTEN_WITHIN_MS)),
+                Part::Messages => wanted.read_above.unwrap_or(Time(u64::MAX)),
+            };
+            self.scan(part, Window { since: wanted.since, until, deadline }, &mut |time, batch| {
+                search.read(time, batch)
+            })
+        });
+        let unread =
+            |it: &Coverage| it.gaps.iter().find(|gap| gap.cause == GapCause::NotSearched).map(|gap| gap.to);
+        let floor = unread(&coverage).max(unread(&refusals));
+        coverage.gaps.extend(refusals.gaps.into_iter().filter(|gap| gap.cause != GapCause::Crash));
+        coverage.gaps.retain(|gap| gap.cause != GapCause::NotSearched);
+        let mut places = search.places;
+        let is_cut = places.len() > wanted.limit && places.pop_first().is_some();
+        let floor = floor.map(|time| Place { time, name: String::new() }.min(wanted.before.clone()));
+        Listed {
+            floor: floor.clone().max(places.keys().next().filter(|_| is_cut).cloned()),
+            places: places.into_iter().collect(),
+            is_slow: floor.is_some(),
+            coverage: Coverage { gaps: joined(coverage.gaps), ..coverage },
+            refusals_from: refusals.from,
+        }
+    }
+}
