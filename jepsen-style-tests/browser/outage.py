@@ -13,7 +13,7 @@ with Keyboard() as person:
         name, value = cookie.split("=", 1)
         person.add_cookie({"name": name, "value": value, "secure": True})
     person.get(ORIGIN)
-    assert person.find_element("css selector", "header").size["height"] < 70, "the menu takes one line"
+    assert person.find_element("css selector", "header .bar").size["height"] < 70, "the menu takes one line"
     person.press("Notices")
     person.see("Nobody is told of an outage yet", axe=True)
     person.fill("Addresses", ONCALL)

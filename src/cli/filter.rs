@@ -97,7 +97,9 @@ impl CorpusOptions {
         };
         row(format!("ham quarantined at {}", self.quarantine_at), old.ham, |it| it.ham_quarantined);
         row(format!("spam caught at {}", self.quarantine_at), old.spam, |it| it.spam_caught);
-        row("spam caught at 1 % of ham".into(), old.spam, |it| it.spam_caught_at_one_percent);
+        if old.ham >= 100 {
+            row("spam caught at 1 % of ham".into(), old.spam, |it| it.spam_caught_at_one_percent);
+        }
         println!("");
     }
 }

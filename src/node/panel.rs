@@ -41,7 +41,10 @@ impl PanelSettings {
                 name: Some(config.panel.name.trim()).filter(|it| !it.is_empty()).unwrap_or(PRODUCT).into(),
                 support: config.panel.support.trim().into(),
             },
-            logo: config.panel.logo.as_deref().map(read_logo).transpose()?,
+            logo: Some(&*config.panel.logo)
+                .filter(|it| !it.as_os_str().is_empty())
+                .map(read_logo)
+                .transpose()?,
             sender: Mailbox::parse(config.panel_sender()).ok().context("[panel] sender is not an address")?,
             mx: config.panel.mx.clone(),
             max_message_bytes: config.smtp.max_message_bytes.0,

@@ -5,7 +5,7 @@ use std::time::Instant;
 use super::load::Load;
 use super::meter::{figure, hardware, median, wait_idle};
 use super::turns::with_default_storage;
-use crate::panel::filter::STRANGER;
+use crate::panel::filter::{STRANGER, without_rate_limit};
 use crate::panel::{PATIENCE, Panel};
 use crate::tools::wait_for;
 
@@ -38,7 +38,8 @@ fn search(panel: &Panel, customer: &str, query: &str) -> (f64, bool) {
 /// If the load did not get through.
 pub fn run(options: &Options) -> Result<(), String> {
     let panel = Panel::start_with(&|id, text| {
-        with_default_storage(id, text).replace(&format!("node-{id}.maillog"), "/dev/null")
+        with_default_storage(id, without_rate_limit(&text))
+            .replace(&format!("node-{id}.maillog"), "/dev/null")
     });
     panel.dns.set_ttl(3600);
     let quiet = panel.relayed_customer("Quiet", "quiet.example", &["ann", "new0", "new1", "new2"]);

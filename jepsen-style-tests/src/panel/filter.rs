@@ -36,6 +36,11 @@ pub fn letter(to: &str, subject: &str, text: &str) -> String {
     letter_of(to, subject, "text/plain", text)
 }
 
+/// Returns a node file under which one client may be refused as often as a thousand would be.
+pub fn without_rate_limit(text: &str) -> String {
+    text.replacen("[smtp]\n", "[smtp]\nrefusals_per_minute = 0\n", 1)
+}
+
 impl Panel {
     /// Starts a smarthost whose filter needs no installed scanner.
     pub fn start_with_every_feature(edit: &dyn Fn(u64, String) -> String) -> Panel {
@@ -73,9 +78,9 @@ impl Panel {
 
     /// Has a node refuse `guessN` at a domain that has a list of mailboxes, for each of `numbers`.
     pub fn refuse(&self, node: u64, domain: &str, numbers: std::ops::Range<u64>) {
-        // A session ends at its twentieth error.
-        for first in numbers.clone().step_by(15) {
-            let (Submitter(mut client), batch) = (self.stranger(node), first..numbers.end.min(first + 15));
+        // A transaction may name a thousand in vain.
+        for first in numbers.clone().step_by(500) {
+            let (Submitter(mut client), batch) = (self.stranger(node), first..numbers.end.min(first + 500));
             let lines = String::from_iter(batch.clone().map(|n| format!("RCPT TO:<guess{n}@{domain}>\r\n")));
             assert_eq!(client.say(&format!("MAIL FROM:<{STRANGER}>\r\n{lines}")).ok(), Some(250));
             batch.for_each(|_| assert_eq!(client.reply().ok(), Some(550)));

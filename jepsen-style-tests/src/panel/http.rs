@@ -201,6 +201,13 @@ impl Response {
         found.unwrap_or_else(|| panic!("no #{id} in {self}")).text()
     }
 
+    /// Whether the page has a script other than the panel's own.
+    pub fn has_foreign_script(&self) -> bool {
+        const OWN: &str =
+            concat!("<script>", include_str!("../../../src/control/panel/panel.js"), "</script>");
+        html::elements(&self.body.replacen(OWN, "", 1)).any(|it| it.tag == "script")
+    }
+
     /// The codes on the page of new recovery codes.
     pub fn recovery_codes(&self) -> Vec<String> {
         let digits = Vec::from_iter(self.text_of("recovery-codes").chars().filter(char::is_ascii_digit));

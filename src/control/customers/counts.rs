@@ -61,9 +61,11 @@ pub struct MailFigures {
     pub viruses: u64,
     /// Sent by the domain through us.
     pub sent: u64,
-    /// Refused. A sender that tries again counts again.
+    /// Refused for good.
     pub refused: u64,
-    /// The refusals by reason. Reasons without any are left out.
+    /// Told to try again. Each try counts.
+    pub put_off: u64,
+    /// The refusals of both kinds by reason. Reasons without any are left out.
     pub refusals: BTreeMap<String, u64>,
 }
 
@@ -83,6 +85,7 @@ impl MailFigures {
             viruses: counts.get(Measure::Viruses),
             sent: counts.get(Measure::Sent),
             refused: counts.refused(),
+            put_off: counts.put_off(),
             refusals: refusals.filter(|(_, count)| *count > 0).collect(),
         }
     }

@@ -28,6 +28,11 @@ impl Service {
 }
 
 impl Caller {
+    /// True if no node that accepts mail has all scanners of `profile`.
+    pub fn lacks_scanner(&self, profile: Profile) -> bool {
+        self.service.faults().lacks_scanner[profile as usize]
+    }
+
     /// Returns the status of a claim.
     pub(super) fn status_of(
         &self,

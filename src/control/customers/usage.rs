@@ -45,7 +45,7 @@ pub struct Usage {
     pub delivered: u64,
     /// Put in quarantine.
     pub quarantined: u64,
-    /// Refused.
+    /// Refused for good.
     pub refused: u64,
     /// Sent by it through us.
     pub sent: u64,

@@ -197,7 +197,7 @@ pub fn moment(unix_s: u64) -> Markup {
     dated(unix_s, &local(unix_s, &TIME.replace("%M", "%M:%S")))
 }
 
-/// Renders our own text, with its times as [`time`] does.
+/// Renders our own text, with its times in the reader's zone.
 pub fn with_times(text: &str) -> Markup {
     let parse = |before: &str, length: usize| {
         let (rest, time) = before.split_at_checked(before.len().checked_sub(length)?)?;
@@ -206,7 +206,7 @@ pub fn with_times(text: &str) -> Markup {
     };
     html! { @for part in text.split_inclusive(" UTC") {
         @match part.strip_suffix(" UTC").and_then(|before| parse(before, 16).or(parse(before, 19))) {
-            Some((end, at)) => { (&part[..end]) (time(at.0)) }
+            Some((end, at)) => { (&part[..end]) @if at.0 % 60 == 0 { (time(at.0)) } @else { (moment(at.0)) } }
             None => (part),
         }
     } }

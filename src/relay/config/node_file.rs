@@ -103,7 +103,7 @@ impl Config {
             &mut admin.key,
         ];
         let tls = smtp.tls_cert.iter_mut().chain(&mut smtp.tls_key);
-        let tls = tls.chain(&mut panel.tls_cert).chain(&mut panel.tls_key).chain(&mut panel.logo);
+        let tls = tls.chain(&mut panel.tls_cert).chain(&mut panel.tls_key);
         let by_name = smtp.certificate.iter_mut().flat_map(|own| [&mut own.cert, &mut own.key]);
         let listeners = smtp
             .listener
@@ -111,6 +111,7 @@ impl Config {
             .flat_map(|l| l.tls_cert.iter_mut().chain(&mut l.tls_key).chain(&mut l.users));
         let optional = [
             &mut dns.trust_anchor,
+            &mut panel.logo,
             &mut delivery.ca,
             &mut delivery.credentials,
             &mut delivery.client_cert,

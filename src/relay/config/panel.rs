@@ -16,8 +16,8 @@ pub struct PanelSection {
     pub url: String,
     /// The service's name on pages and in mails. Empty: Holdfast.
     pub name: String,
-    /// A PNG or SVG file that pages show beside the name.
-    pub logo: Option<PathBuf>,
+    /// A PNG or SVG file that pages show beside the name. Empty: Holdfast's mark.
+    pub logo: PathBuf,
     /// The way to reach support: an address, an https URL, or a line of text.
     pub support: String,
     /// The panel's own certificate chain.
@@ -48,7 +48,7 @@ impl Default for PanelSection {
             listen: None,
             url: String::new(),
             name: String::new(),
-            logo: None,
+            logo: PathBuf::new(),
             support: String::new(),
             tls_cert: None,
             tls_key: None,

@@ -23,7 +23,7 @@ use super::values::{Act, Address, Decider, Delays, FilterResult, Greeting, Notic
 /// Length of a queue id.
 const ID_BYTES: usize = 16;
 /// Most bytes by which [`record_end`] goes on to keep one message's records together.
-const RUN_BYTES_MAX: usize = 1 << 20;
+const RUN_BYTES_MAX: usize = 128 << 10;
 
 /// A stored event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,8 +79,10 @@ impl<'a> Record<'a> {
 
     /// Returns the event, with its text and numbers as the line spells them.
     pub fn event(&self) -> Option<MailEvent<'a>> {
-        if self.kind() == Kind::RefusedRecipient {
-            return refused_recipient(&Fields::cut(self.line, self.layout?)?);
+        if let Some(layout) = self.layout.filter(|_| self.kind() == Kind::RefusedRecipient)
+            && let Some(refusal) = Fields::cut(self.line, layout).as_ref().and_then(refused_recipient)
+        {
+            return Some(refusal);
         }
         let (id, text, kind) = (MessageId::parse(self.id()?)?, self.text()?, self.kind());
         let fields = match self.layout {
@@ -111,8 +113,10 @@ pub(crate) fn record_end(records: &str, at: usize) -> usize {
     }
     let (mut end, mut last) = (0, None);
     for (record, text) in Record::all(records) {
-        let goes_on =
-            record.kind() != Kind::RefusedRecipient && record.id() == last && end <= at + RUN_BYTES_MAX;
+        let goes_on = record.kind() != Kind::RefusedRecipient
+            && last.is_some()
+            && record.id() == last
+            && end <= at + RUN_BYTES_MAX;
         if end > at && !goes_on {
             return end;
         }

@@ -67,7 +67,7 @@ measures! {
     RefusedByFilter "Refused by the filter",
     Sent "Sent",
     Bounced "Bounced",
-    Greylisted "Greylisted",
+    Greylisted "Put off by greylisting",
     RefusedByList "Sender on a block list",
     RefusedByDmarc "Forged sender",
     Viruses "Viruses",
@@ -91,6 +91,11 @@ impl Measure {
         (Measure::RefusedOtherwise, "other"),
     ];
 
+    /// True for a refusal after which the sender tries again.
+    pub fn is_put_off(self) -> bool {
+        matches!(self, Measure::Greylisted | Measure::PutOff)
+    }
+
     /// Returns the measure of a refusal that has this label in the metrics.
     pub fn of_refusal(reason: &str) -> Measure {
         match Measure::REFUSALS.iter().find(|(_, word)| *word == reason) {
@@ -113,9 +118,14 @@ impl Counts {
         self.0.get(measure as usize).copied().unwrap_or(0)
     }
 
-    /// Returns the refusals for all reasons.
+    /// Sums the refusals for good.
     pub fn refused(&self) -> u64 {
-        Measure::REFUSALS.iter().map(|(measure, _)| self.get(*measure)).sum()
+        Measure::REFUSALS.iter().filter(|(it, _)| !it.is_put_off()).map(|(it, _)| self.get(*it)).sum()
+    }
+
+    /// Sums the refusals after which the sender tries again.
+    pub fn put_off(&self) -> u64 {
+        Measure::REFUSALS.iter().filter(|(it, _)| it.is_put_off()).map(|(it, _)| self.get(*it)).sum()
     }
 
     /// Raises one figure.

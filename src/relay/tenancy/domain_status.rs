@@ -5,7 +5,7 @@
 //! | evidence | state |
 //! | --- | --- |
 //! | no proof, or no relay | `setup` |
-//! | a suspension, a pause or a hold | `paused` |
+//! | a pause, a hold, or a suspension while no mail is in trouble | `paused` |
 //! | the cluster accepts no mail, or the domain waits for a scanner that works on no node | `interrupted` |
 //! | the last attempt failed, but its mail no longer waits | `setup` |
 //! | the newer of the last attempt and the last check failed | by the failure |
@@ -102,6 +102,23 @@ impl DomainStatus {
     ///
     /// A claim without proof reads nothing, because the domain may be another customer's.
     pub fn of(view: &View<'_>, claim: &Domain, faults: Faults) -> ServiceResult<DomainStatus> {
+        let status = Self::of_delivery(view, claim, faults)?;
+        if claim.proven_at.is_none() || !suspension::covers(view.queue(), &claim.name) {
+            return Ok(status);
+        }
+        if status.waiting > 0 && status.state > MailState::Setup && status.state != MailState::Interrupted {
+            let detail = status.detail.clone() + " Your account is also suspended, so we take no new mail.";
+            return Ok(DomainStatus { detail, ..status });
+        }
+        Ok(DomainStatus { waiting: status.waiting, ..Self::new(MailState::Paused, "Suspended", SUSPENDED) })
+    }
+
+    /// As [`DomainStatus::of`], apart from a suspension of the customer, which delivery ignores.
+    pub(super) fn of_delivery(
+        view: &View<'_>,
+        claim: &Domain,
+        faults: Faults,
+    ) -> ServiceResult<DomainStatus> {
         if claim.proven_at.is_none() {
             return Ok(Self::new(MailState::Setup, "Needs proof", "The domain is not proven yet."));
         }
@@ -160,7 +177,6 @@ struct Facts {
     is_paused: bool,
     /// The end of the pause, if it is the customer's own.
     own_pause_until: Option<Timestamp>,
-    is_suspended: bool,
     is_interrupted: bool,
     /// The domain's choice, while a scanner that it needs is away.
     scanner_away: Option<IfAway>,
@@ -189,7 +205,6 @@ impl Facts {
             is_held: queue.route(name).is_some_and(|(_, entry)| entry.route.is_none()),
             is_paused: queue.pause_covering(name).is_some(),
             own_pause_until: if pause::is_running(queue, name) { pause::end(view, name)? } else { None },
-            is_suspended: suspension::covers(queue, name),
             waiting: waiting.recipients,
             is_drained: !name.starts_with(['.', '*']) && view.is_drained(name),
             on_hold: waiting.on_hold,
@@ -244,9 +259,7 @@ fn judge(facts: &Facts) -> DomainStatus {
 
 fn on_our_side(facts: &Facts) -> Option<DomainStatus> {
     let paused = |detail: &str| Some(DomainStatus::new(MailState::Paused, "Paused by us", detail));
-    if facts.is_suspended {
-        Some(DomainStatus::new(MailState::Paused, "Suspended", SUSPENDED))
-    } else if facts.is_held {
+    if facts.is_held {
         paused(HELD)
     } else if let Some(until) = facts.own_pause_until {
         let detail = format!("You have paused delivery until {until}. Your mail waits with us meanwhile.");

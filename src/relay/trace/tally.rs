@@ -120,7 +120,10 @@ impl Tally {
                     adverse.map(|class| if class == Class::Virus { Measure::Viruses } else { Measure::Spam });
                 [kind, (action == "quarantine").then_some(Measure::Quarantined)]
             }
-            MailEvent::RefusedRecipient { reason, .. } => [Some(Measure::of_refusal(reason)), None],
+            MailEvent::RefusedRecipient { reason, code, .. } => match Measure::of_refusal(reason) {
+                measure if code < 500 && !measure.is_put_off() => [Some(Measure::PutOff), None],
+                measure => [Some(measure), None],
+            },
             _ => [None; 2],
         };
         let domain = recipient.domain.unwrap_or_default();

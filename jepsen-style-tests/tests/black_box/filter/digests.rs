@@ -70,7 +70,7 @@ fn a_crawler_changes_nothing_and_a_double_click_delivers_once() {
     panel.nodes.wait_drained(PATIENCE);
     assert_eq!(["Monday's", "Race", "Injected"].map(copies), [1, usize::from(is_recovered), 0]);
     panel.api().delete(&format!("{}/mailboxes/bob?force=true", acme.domain_path)).assert_ok();
-    browser.open(&panel.wait_mail(BOB, 0).link()).assert_text("This link has expired");
+    browser.open(&panel.wait_mail(BOB, 0).link()).assert_text("This link no longer works");
 }
 
 #[test]

@@ -35,6 +35,9 @@ fn outage(name: &str, scanner: fn(&mut Site) -> &mut Daemon) {
     assert_has(&said(&site.panel, "doctor"), &[&format!("the scanner `{name}` at "), "cannot be reached"]);
     let status = |site: &Site| site.panel.api().get(&site.acme.domain_path).json()["status"].to_string();
     wait_for("the domain's status", PATIENCE, || status(&site).contains("interrupted"));
+    let page =
+        |site: &Site| site.panel.superuser().browser.open(&format!("{}/filter", site.acme.domain_path));
+    page(&site).assert_text("One of our scanners is down. We take no new mail");
     let Some(metrics) = site.panel.nodes.metrics(1) else { return };
     assert_has(&metrics, &[&format!("holdfast_scanner_up{{scanner=\"{name}\"}} 0")]);
     site.send_at(1, "through@itar.example", &clean).unwrap();
@@ -42,6 +45,7 @@ fn outage(name: &str, scanner: fn(&mut Site) -> &mut Daemon) {
     site.set(json!({ "if_away": "pass" }));
     site.expect(&clean, AWAY);
     assert_has(&status(&site), &["mail passes marked UNCHECKED"]);
+    page(&site).assert_text("may contain spam, programs or viruses");
     let (kept, warning) = match name {
         "local" => (virus(), "may do harm: its class is virus"),
         _ => (letter(ANN, "Offer", SUSPICIOUS), ""),

@@ -39,7 +39,7 @@ fn one_form_creates_all_or_nothing(panel: &Panel) {
 
     let created = root.submit(form.clone()).assert_text(NAME);
     root.on(2).submit(form).assert_status(409).assert_text("already exists");
-    assert!(!created.body.contains("<script"));
+    assert!(!created.has_foreign_script());
     let (link, mail) = (created.text_of("invitation-link"), panel.wait_mail("first@people.example", 0));
     assert!(mail.link() == link && mail.body.contains(NAME), "{mail:?}");
     assert!(!panel.logs().contains(link.rsplit('/').next().unwrap()));

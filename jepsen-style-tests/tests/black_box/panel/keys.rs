@@ -39,7 +39,7 @@ fn a_key_is_shown_once_limited_and_revoked(panel: &Panel, acme: &Tenant, admin: 
     for text in [&list.body, &page.body, &panel.api().get(&page.path).assert_ok().body, &panel.logs()] {
         assert!(!text.contains(secret));
     }
-    assert!([&rejected, &shown, &list, &page].iter().all(|page| !page.body.contains("<script>")));
+    assert!([&rejected, &shown, &list, &page].iter().all(|page| !page.has_foreign_script()));
     browser.submit(page.form("Revoke key")).assert_text("No keys yet");
     key.get("/me").assert_status(401);
 }

@@ -1,7 +1,7 @@
 //! The log: what a customer finds, and what it never sees.
 
 use jepsen_style_tests::fleet::{Fleet, Setup};
-use jepsen_style_tests::panel::filter::{STRANGER, letter};
+use jepsen_style_tests::panel::filter::{STRANGER, letter, without_rate_limit};
 use jepsen_style_tests::panel::smarthost::Submitter;
 use jepsen_style_tests::panel::{Api, PATIENCE, Panel, Tenant};
 use jepsen_style_tests::run::nodes::holdfast;
@@ -147,11 +147,15 @@ fn outgoing_mail_is_in_the_log_of_its_sender() {
     let login = panel.credential(&acme, json!({ "domains": ["acme.example"] }));
     login.connect(&panel.nodes, 1).send_as("ann@acme.example", "bob@other.example, eve@far.example").unwrap();
     let both = ["bob@other.example delivered", "eve@far.example delivered"];
-    wait_lines(panel.api(), &acme, "q=ann@acme.example", &both);
-    let page = wait_lines(panel.api(), &other, "q=ann@acme.example", &both[..1]);
-    let path = format!("{}/logs/{}/receipt", other.path, page["items"][0]["id"].as_str().unwrap());
-    let receipt = panel.api().get(&path).assert_ok().body;
-    assert!(["eve@", &login.user, &acme.id].iter().all(|it| !receipt.contains(it)), "{receipt}");
+    let page = wait_lines(panel.api(), &acme, "q=ann@acme.example", &both);
+    // The other customer's mail begins when this one arrives at its MX.
+    wait_lines(panel.api(), &other, "", &[]);
+    let id = page["items"][0]["id"].as_str().unwrap();
+    panel.api().get(&format!("{}/logs/{id}", other.path)).assert_status(404);
+    // A forged sender gives its domain's owner no sight.
+    panel.stranger(1).send_as("forged@acme.example", "bob@other.example").unwrap();
+    wait_lines(panel.api(), &other, "q=forged@acme.example", &both[..1]);
+    wait_lines(panel.api(), &acme, "q=forged@acme.example", &[]);
 }
 
 #[test]
@@ -196,8 +200,13 @@ fn pages_have_each_line_once_and_a_node_that_is_away_is_named() {
         found.sort();
         found == sent
     });
+    api.post(&format!("{}/queue/pause", acme.domain_path), json!({ "hours": 1 })).assert_ok();
+    let untried = panel.stranger(3).send_as("late@far.example", "ann@acme.example").unwrap();
     panel.nodes.kill(3);
     panel.nodes.wait_leader();
+    for query in [&format!("q={untried}"), "q=late@far.example", "outcome=waiting"] {
+        wait_lines(&api, &acme, query, &["ann@acme.example waiting"]);
+    }
     assert_has(
         &api.get(&format!("{}/logs", acme.path)).json()["gaps"].to_string().to_lowercase(),
         &["node 3"],
@@ -232,7 +241,7 @@ fn addresses_and_replies_stay_text() {
 
 #[test]
 fn a_flood_of_refusals_evicts_no_message() {
-    let panel = Panel::start_with(&|_, text| text + "[trace]\nmax_bytes = \"1MiB\"\n");
+    let panel = Panel::start_with(&|_, text| without_rate_limit(&text) + "[trace]\nmax_bytes = \"1MiB\"\n");
     let acme = panel.relayed_customer("Acme", "acme.example", &["ann"]);
     let id = send(&panel, 1, "ann@acme.example").unwrap();
     panel.refuse(1, "acme.example", 0..20_000);
@@ -253,7 +262,7 @@ fn a_flood_of_refusals_evicts_no_message() {
 
 #[test]
 fn the_log_the_counts_and_the_waiting_mail_cover_all_datacenters() {
-    let mut fleet = Fleet::start_with(Setup::new(&["la", "lv"]).with_panel());
+    let mut fleet = Fleet::start_with(Setup::new(&["la", "lv", "ny"]).with_panel());
     let acme = fleet.panel().relayed_customer("Acme", "acme.example", &["ann", "bob"]);
     let (api, away) = (fleet.panel().api().clone(), fleet.panel().api().on(fleet.number("lv", 2)));
     fleet.wait_takes("lv", "bob@acme.example");
@@ -280,11 +289,13 @@ fn the_log_the_counts_and_the_waiting_mail_cover_all_datacenters() {
     }
     let receipt = api.get(&format!("{}/logs/{id}/receipt", acme.path)).assert_ok().body;
     assert_has(
-        &verify(&receipt, &[fleet.nodes("la").dir(), fleet.nodes("lv").dir()]),
+        &verify(&receipt, &["la", "lv", "ny"].map(|it| fleet.nodes(it).dir())),
         &["is valid", "for lv"],
     );
 
     fleet.kill("lv");
-    assert_has(&api.get(&format!("{}/logs", acme.path)).json()["gaps"].to_string(), &["lv"]);
+    let gaps = || api.get(&format!("{}/logs", acme.path)).json()["gaps"].to_string();
+    wait_for("the gap", PATIENCE, || gaps().contains("lv"));
+    println!("{}", gaps());
     assert_eq!(api.get(&queue).json()["missing_datacenters"], json!(["lv"]));
 }

@@ -116,6 +116,13 @@ fn a_long_outage_is_told_daily_and_before_mail_expires_but_not_while_paused() {
         set_clocks(&panel, hours);
         wait_notice(&outside, index, subject);
     }
+    panel.api().patch(&acme.path, json!({ "suspended": true })).assert_ok();
+    wait_notice(&outside, 3, "Your account is suspended");
+    panel.server.set_down(false);
+    panel.wait_mail("ann", 0);
+    std::thread::sleep(LOOKS);
+    set_clocks(&panel, 13 * 24 + 6);
+    wait_notice(&outside, 4, "is flowing again");
 }
 
 /// An HTTPS server that appends each call to a file, once `standardwebhooks` has verified it.
@@ -174,8 +181,7 @@ fn a_webhook_passes_the_guard_is_repeated_and_verifies_with_standardwebhooks() {
     panel.dns.set("later.example", "A", &["127.0.0.2"]);
     api.post(&format!("{path}/test"), Value::Null).assert_ok();
     let failure = || api.get(&path).json()["last_call"]["failure"].as_str().unwrap_or_default().to_string();
-    wait_for("the guard", PATIENCE, || failure().contains("127.0.0.2"));
-    assert!(!failure().contains("connect to"), "{}", failure());
+    wait_for("the guard", PATIENCE, || failure().contains("only public addresses"));
 
     panel.dns.set("hooks.example", "A", &["127.0.0.1"]);
     let change = json!({ "webhook": url.replace("later.", "hooks.") });

@@ -54,11 +54,11 @@ fn a_domain_that_is_set_up_opens_on_its_state_and_counts() {
     let home = browser.open(path);
     assert_has(
         &home.text(),
-        &["The last 24 hours", "Received 4", "sales@acme.example 3 times", "25 % with TLS"],
+        &["The last 24 hours", "Received 4", "@acme.example 3 times", "From senders to us 25 %"],
     );
     browser.click(&home, "Month").assert_text("The last 30 days").assert_text("Delivered 2");
     browser.click(&home, "Start").assert_text("of 5 steps");
-    browser.click(&home, "sales@acme.example").assert_text("Add the mailbox");
+    browser.click(&home, "sales").assert_text("Add the mailbox");
 
     panel.server.set_down(true);
     send(&panel, 1, "ann@acme.example").unwrap();
@@ -79,8 +79,10 @@ fn counts_outlive_each_node_and_are_kept_for_400_days() {
     let mut panel = Panel::start();
     restart_with_clocks(&mut panel, library);
     let acme = panel.relayed_customer("Acme", "acme.example", &["ann"]);
-    let terms = json!({ "name": "Long", "permissions": ["domain_view"], "days": 730 });
-    let api = panel.api_with(&panel.api().post("/staff/keys", terms).string("/secret"));
+    let browser = &panel.superuser().browser;
+    let form = browser.open("/staff/keys/new").form_with("access").set("name", "Lasting");
+    let api =
+        panel.api_with(&browser.submit(form.set("access", "all").set("days", "730")).text_of("api-key"));
     for node in 1..=3 {
         send(&panel, node, "ann@acme.example").unwrap();
         wait_figure(&api, &acme.domain_path, "/total/received", node);

@@ -88,7 +88,7 @@ fn searches_take_what_is_pasted(panel: &Panel, shop: &Tenant) {
     }
 }
 
-/// Follows every link. Only `code` may hold an A-label, for DNS editors.
+/// Follows every link but to signed receipts. Only `code` may hold an A-label, for DNS editors.
 fn no_page_shows_an_a_label(panel: &Panel, shop: &Tenant) {
     let (browser, mut paths, mut at) = (&panel.superuser().browser, vec!["/customers".to_string()], 0);
     while let Some(path) = paths.get(at).cloned() {
@@ -99,7 +99,11 @@ fn no_page_shows_an_a_label(panel: &Panel, shop: &Tenant) {
             Response { body: outside.collect(), ..page.clone() }.text().replace(&shop.administrator, "");
         assert!(!page.is_html() || !text.contains("xn--"), "{path}: {text}");
         for (_, link) in page.links() {
-            if link.starts_with(&shop.path) && !link.contains(['?', '#']) && !paths.contains(&link) {
+            if link.starts_with(&shop.path)
+                && !link.contains(['?', '#'])
+                && !link.ends_with("/receipt")
+                && !paths.contains(&link)
+            {
                 paths.push(link);
             }
         }

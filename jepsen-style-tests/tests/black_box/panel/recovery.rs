@@ -46,7 +46,7 @@ fn a_forgotten_password_takes_the_link_and_the_second_factor() {
     let panel = Panel::start();
     let person = panel.administrator(&panel.relayed_customer("Acme", "acme.example", &["ann"]));
     let (browser, address) = (panel.browser(), &person.address);
-    let form = browser.click(&browser.open("/login"), "Forgot").form_with("address");
+    let form = browser.click(&browser.open("/login"), "choose a new one").form_with("address");
     let [unknown, known] =
         ["nobody@people.example", address].map(|it| browser.submit(form.clone().set("address", it)));
     assert_eq!(unknown.assert_text("Check your inbox").body, known.body);

@@ -58,18 +58,30 @@ fn a_suspended_customer_gets_no_new_mail_and_loses_none_that_waits() {
     assert_has(&send(&panel, 1, "bob@acme.example").unwrap_err(), &["450 4.2.1"]);
     assert!(sender.send_as("ann@acme.example", "x@far.example").unwrap_err().starts_with('4'));
     send(&panel, 1, "eve@other.example").unwrap();
-    wait_lines(api, &acme, "q=bob@acme.example", &["bob@acme.example refused"]);
+    assert_eq!(
+        wait_lines(api, &acme, "q=bob@acme.example", &["bob@acme.example refused"])["items"][0]["put_off"],
+        true
+    );
+    assert_eq!(wait_figure(api, &acme.domain_path, "/total/put_off", 1)["total"]["refused"], 0);
     let waiting = api.get(&format!("{}/queue", acme.domain_path)).json();
     assert!(
         waiting["items"][0]["id"].is_string() && waiting["items"][0]["expires_at"].is_null(),
         "{waiting}"
     );
-    person.browser.open(&acme.domain_path).assert_text("suspended");
+    wait_for("the outage", PATIENCE, || api.get(&acme.domain_path).string("/status/state") == "unreachable");
+    person
+        .browser
+        .open(&format!("{}/overview", acme.domain_path))
+        .assert_text("also suspended")
+        .form("Deliver now");
     panel.key(&person, &[]).patch(&acme.path, json!({ "suspended": false })).assert_status(403);
     panel.superuser().browser.open("/customers").assert_text("Acme acme.example 2").assert_text("Suspended");
     panel.nodes.metrics(1).inspect(|text| assert_has(text, &["holdfast_customers_suspended 1\n"]));
     panel.server.set_down(false);
     panel.wait_mail("ann", 0);
+    wait_for("the plain suspension", PATIENCE, || {
+        api.get(&acme.domain_path).string("/status/label") == "Suspended"
+    });
 
     let browser = &panel.superuser().browser;
     browser.submit(browser.open(&format!("{}/settings", acme.path)).form("Lift the suspension")).assert_ok();

@@ -35,7 +35,7 @@ fn a_backup_has_contacts_counts_suspensions_and_recovery_codes() {
     api.get(&notices).assert_text("oncall@people.example");
     assert_has(&send(&panel, 1, "ann@acme.example").unwrap_err(), &["450 4.2.1"]);
     log_in(&panel.browser(), &person.address, PASSWORD, &codes[0]).assert_ok();
-    assert_eq!(wait_figure(&api, &acme.domain_path, "/total/refused", 1)["total"]["delivered"], 1);
+    assert_eq!(wait_figure(&api, &acme.domain_path, "/total/put_off", 1)["total"]["delivered"], 1);
 }
 
 /// `examples/keep_accounts.rs` has written the archive.

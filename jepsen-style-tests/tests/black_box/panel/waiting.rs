@@ -33,7 +33,7 @@ fn waiting_mail_shows_its_reply_and_expiry_and_goes_at_a_press() {
     assert_eq!([first.string("/items/0/id"), second.string("/items/0/id")], ids);
     let listed = said(&panel, "queue list --to BOB@acme.example");
     assert!(listed.contains(&ids[1]) && !listed.contains(&ids[0]), "{listed}");
-    assert_has(&said(&panel, "queue list --to bob"), &["bob", "address"]);
+    assert_has(&said(&panel, "queue list --to bob"), &["`bob` is no recipient"]);
 
     let (page, attempts) =
         (browser.open(&queue), || panel.logs().matches("to=<bob@acme.example>, relay").count());

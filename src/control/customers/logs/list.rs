@@ -7,11 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use data_encoding::BASE64URL_NOPAD;
+use futures_util::future::join_all;
 use holdfast_core::queue::MessageId;
 use holdfast_relay::clock;
 use holdfast_relay::tenancy::counts::DAY_S;
+use holdfast_relay::tenancy::domain::Owner;
 use holdfast_relay::tenancy::zone::Zone;
-use holdfast_relay::tenancy::{ServiceError, ServiceResult, Timestamp};
+use holdfast_relay::tenancy::{Permission, ServiceError, ServiceResult, Timestamp, View};
 use holdfast_relay::trace::listing::{Listed, Place, Wanted};
 use holdfast_relay::trace::receipt::{Answer, Inquiry, Receipt};
 use holdfast_relay::trace::refusal::Refusal;
@@ -25,11 +27,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::customers::caller::Caller;
 use crate::operations::journals::{Answers, Purpose, Question};
+use crate::operations::waiting::WaitingItem;
 
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1000;
 /// Fewest and most places of one round.
 const PLACES: (usize, usize) = (20, 300);
+/// Most domains, and most recipients of each, that a search reads in the queue while a node is away.
+const WAITING_DOMAINS_MAX: usize = 10;
+const WAITING_MAX: usize = 5000;
 /// Time after which no further round begins.
 const ROUNDS_TIME: Duration = Duration::from_secs(2);
 /// Longest time from a message's first record to its place, and from its place to the writing of its record.
@@ -76,6 +82,8 @@ pub struct LogItem {
     pub message_id: Option<String>,
     /// For a refusal, its reason, such as `unknown_mailbox`.
     pub reason: Option<String>,
+    /// True for a refusal after which the sender tries again.
+    pub put_off: bool,
     /// For a refusal, the client's name and address.
     pub client: Option<String>,
 }
@@ -182,7 +190,9 @@ fn timestamp(time: Time) -> Timestamp {
 }
 
 impl From<Refusal> for LogItem {
-    fn from(Refusal { time, client, sender, recipient, message_id, reason, reply }: Refusal) -> LogItem {
+    fn from(refusal: Refusal) -> LogItem {
+        let put_off = refusal.is_temporary();
+        let Refusal { time, client, sender, recipient, message_id, reason, reply } = refusal;
         LogItem {
             id: None,
             time: timestamp(time),
@@ -192,6 +202,7 @@ impl From<Refusal> for LogItem {
             detail: Some(reply),
             message_id: message_id.filter(|id| id != "<>"),
             reason: Some(reason),
+            put_off,
             client: Some(client),
         }
     }
@@ -224,6 +235,7 @@ fn items_of(story: Story, time: Time, wanted: &Wanted) -> Vec<LogItem> {
         detail: to.detail.clone(),
         message_id: story.message_id.clone(),
         reason: None,
+        put_off: false,
         client: None,
     };
     recipients.map(item).collect()
@@ -254,10 +266,12 @@ impl Caller {
         let (scope, look) = self.log_scope(customer, query.domain.as_deref(), &text)?;
         let (mut wanted, limit) = query.wanted(&self.zone())?;
         self.look(look).await?;
+        let created_at =
+            self.read(|view| self.principal.customer(view, customer, Permission::LogsView))?.created_at;
         let (deadline, mut page) = (clock::after(ROUNDS_TIME), LogPage::default());
         loop {
             wanted.limit = (2 * (limit - page.items.len())).clamp(PLACES.0, PLACES.1);
-            let (found, mut cursor) = self.search_round(&scope, &wanted, &mut page).await;
+            let (found, mut cursor) = self.search_round(&scope, &wanted, created_at, &mut page).await;
             let (mut is_full, mut shown) = (false, wanted.before.clone());
             for (place, items) in found.into_iter().rev() {
                 is_full = !page.items.is_empty() && page.items.len() + items.len() > limit;
@@ -286,6 +300,7 @@ impl Caller {
         &self,
         scope: &Scope,
         wanted: &Wanted,
+        created_at: Timestamp,
         page: &mut LogPage,
     ) -> (BTreeMap<Place, Vec<LogItem>>, Option<Cursor>) {
         let question = Question::List(scope.clone(), wanted.clone());
@@ -300,11 +315,20 @@ impl Caller {
             floor = floor.max(places.keys().nth_back(wanted.limit - 1).cloned());
         }
         let lowest = floor.clone().unwrap_or(Place { time: wanted.since, name: String::new() });
+        // A gap from before the customer's time hides nothing of its mail.
+        let gaps_since = lowest.time.max(Time(created_at.0 * 1000));
         let (mut found, mut messages) = (BTreeMap::new(), BTreeMap::new());
         for (place, refusal) in places.split_off(&lowest) {
             match refusal {
                 Some(refusal) => found.extend([(place, vec![refusal.into()])]),
                 None => _ = messages.entry(place.name).or_insert(place.time),
+            }
+        }
+        if clusters.iter().any(|it| it.nodes.is_empty() || !it.absent.is_empty()) {
+            for place in Box::pin(self.waiting_places(scope, &wanted.query)).await {
+                if lowest <= place && place < wanted.before {
+                    messages.entry(place.name).or_insert(place.time);
+                }
             }
         }
         if let Some(oldest) = messages.values().min() {
@@ -320,11 +344,39 @@ impl Caller {
                     found.insert(place.clone(), items_of(story, place.time, wanted));
                 }
             }
-            page.note_gaps(receipt, lowest.time);
+            page.note_gaps(receipt, gaps_since);
         }
-        page.note_gaps(Answers { clusters, items: statements }.into_receipt(Inquiry::default()), lowest.time);
+        page.note_gaps(Answers { clusters, items: statements }.into_receipt(Inquiry::default()), gaps_since);
         found.retain(|_, items| !items.is_empty());
         (found, floor.map(|before| Cursor { before, is_slow }))
+    }
+
+    /// Finds matches in the queue, because mail that was never tried is only in its receiving node's journal.
+    async fn waiting_places(&self, scope: &Scope, query: &str) -> Vec<Place> {
+        let (query, operations) = (Query::parse_leniently(query), &self.service.operations);
+        let mut domains = self.log_domains(&scope.customer).unwrap_or_default();
+        domains.retain(|name| {
+            let is_waited_for = |view: &View<'_>| {
+                let owner = view.peek(&Owner::key(name))?;
+                Ok(owner.is_some_and(|it| it.customer.as_str() == scope.customer)
+                    && view.waiting(name).is_some())
+            };
+            scope.domains.as_ref().is_none_or(|all| all.contains(name))
+                && self.read(is_waited_for) == Ok(true)
+        });
+        let lists = domains
+            .iter()
+            .take(WAITING_DOMAINS_MAX)
+            .map(|name| operations.waiting_for(name, None, WAITING_MAX));
+        let items = join_all(lists).await.into_iter().flat_map(|(part, _)| part.items);
+        let matches = |it: &WaitingItem| {
+            query.as_ref().is_none_or(|query| {
+                query.matches_address(&it.to)
+                    || query.matches_message(MessageId::parse(&it.id), Some(&it.from), None)
+            })
+        };
+        let place = |it: WaitingItem| Place { time: Time(it.received_at.0 * 1000), name: it.id };
+        items.filter(matches).map(place).take(PLACES.1).collect()
     }
 
     /// Returns the zone in which the caller reads times.

@@ -233,6 +233,8 @@ impl Caller {
             .filter(|_| allows && !item.judgement().is_authenticated);
         let (sender, network) =
             (senders::spelling(author), client.map(|client| Network::around(client.address).cidr()));
+        let place =
+            network.as_ref().map(|it| format!(", for mail from the network {it}")).unwrap_or_default();
         let entry = SenderEntry { sender: sender.clone(), action, network, changed_at: tx.now() };
         match senders::put(tx, holder, Some(mailbox), &[entry]) {
             // A full list must not keep anybody from their mail.
@@ -248,7 +250,7 @@ impl Caller {
             allows && senders::naming(tx, holder, mailbox, author)?.iter().any(SenderEntry::blocks);
         Ok(match (allows, is_overruled) {
             (true, true) => " Its sender stays blocked by another entry.".into(),
-            (true, false) => " Its sender is allowed from now on.".into(),
+            (true, false) => format!(" Its sender is allowed from now on{place}."),
             (false, _) => " Its sender is blocked from now on.".into(),
         })
     }

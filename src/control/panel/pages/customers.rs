@@ -199,7 +199,7 @@ fn support_access(
             p { (ui::badge(Tone::Neutral, "Not allowed")) }
             @if let Some(form) = form.as_ref().filter(|_| !is_staff) {
                 (form.post(html! {
-                    (form.select("support_access_days", "Let support read the activity for", &spans))
+                    (form.select("support_access_days", "Let support read the activity and the log for", &spans))
                     (ui::actions(ui::submit("Allow access")))
                 }))
             }

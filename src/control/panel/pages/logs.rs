@@ -62,7 +62,7 @@ async fn list(cx: Context) -> PageResult {
             @else if page.next.is_some() { (ui::empty("Nothing found so far", html! { "The next page searches older mail." })) }
             @else if is_narrowed {
                 (ui::empty("No mail matches", html! {
-                    p { "A message that is not here has not been offered to us. Mailing services often send from another address than the one that you see, so try the recipient." }
+                    p { @if page.gaps.is_empty() { "In the time that the log covers, nobody has offered us such a message. " } "Mailing services often send from another address than the one that you see, so try the recipient." }
                     a href=(cx.path()) { "Show all mail" }
                 }))
             } @else { (ui::empty("No mail yet", html! { "Each message shows here within seconds, also one that we refuse." })) }
@@ -104,10 +104,9 @@ fn search(cx: &Context) -> Result<Markup, Failure> {
 }
 
 fn row(cx: &Context, item: &LogItem) -> Markup {
-    let is_put_off = item.id.is_none() && item.detail.as_ref().is_some_and(|reply| reply.starts_with('4'));
     let to = html! { strong { bdi { (item.to) } } };
     html! { li {
-        span.outcome { @if is_put_off { (ui::badge(Tone::Warn, "Put off")) } @else { (badge(item.outcome)) } }
+        span.outcome { @if item.put_off { (ui::badge(Tone::Warn, "Put off")) } @else { (badge(item.outcome)) } }
         div {
             p {
                 @if let Some(id) = &item.id { a href=(realm::path(cx, &format!("logs/{id}"))) { (to) } } @else { (to) }
@@ -115,7 +114,7 @@ fn row(cx: &Context, item: &LogItem) -> Markup {
             }
             @if let Some(reason) = &item.reason {
                 p.small {
-                    (Measure::of_refusal(reason).label()) ". " @if is_put_off { "The sender was told to try again. " }
+                    (Measure::of_refusal(reason).label()) ". " @if item.put_off { "The sender was told to try again. " }
                     (remedy(cx, item, reason))
                 }
             }
@@ -148,14 +147,15 @@ fn step(step: &LogStep, names_node: bool) -> Markup {
     let (title, tone) = match &*step.step {
         "handed off" => ("Delivered", "good"),
         "acknowledged" => ("Accepted", "info"),
-        "deferred" => ("Put off", "warn"),
-        "note" => ("Checked", "neutral"),
+        "deferred" => ("Delayed", "warn"),
+        "note" if step.text.starts_with("sender checked") => ("Sender checked", "neutral"),
         "quarantined" => ("Quarantined", "warn"),
         word @ ("bounced" | "refused") => (word, "bad"),
         word => (word, "neutral"),
     };
+    let text = step.text.strip_prefix("sender checked, ").unwrap_or(&step.text);
     html! { li.(tone) {
-        p { strong { (title[..1].to_uppercase()) (title[1..]) } " " bdi { (step.text) } }
+        p { strong { (title[..1].to_uppercase()) (title[1..]) } " " bdi { (text) } }
         @if let Some(reply) = &step.reply { p.small { code { (reply) } } }
         p.small.muted {
             (ui::moment(step.time.0))
@@ -187,7 +187,10 @@ async fn show(cx: Context) -> PageResult {
         ol.timeline {
             @for it in story.steps.iter().filter(|it| !it.is_internal) { (step(it, false)) }
             li.(if story.erased_at.is_some() { "good" } else { "neutral" }) {
-                p { strong { @if story.erased_at.is_some() { "Erased" } @else { "Our copies" } } " " span.muted { (story.copies) } }
+                @match story.copies.strip_prefix("Erased").filter(|_| story.erased_at.is_some()) {
+                    Some(places) => p { strong { "Erased" } (places) },
+                    None => p { strong { "Our copies:" } " " (story.copies) },
+                }
                 @if let Some(at) = story.erased_at { p.small.muted { (ui::moment(at.0)) } }
             }
         }

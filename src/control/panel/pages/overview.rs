@@ -63,7 +63,7 @@ async fn overview(cx: Context) -> PageResult {
             (ui::card("Refusals", refusals(&cx, &counts.total)))
             @if may(&cx, Permission::MailboxesView) { (ui::card("Unknown addresses", unknown(&cx, &counts))) }
             (ui::card("Spam", spam(&cx, &counts.total, checks.domain.settings.0.filter)))
-            (ui::card("Encryption", encryption(&counts.total)))
+            (ui::card("Encrypted with TLS", encryption(&counts.total)))
         }))
         @if caller.lacks_contacts(customer) {
             p.muted { "Nobody is told if your mail stops arriving. " a href=(realm::path(&cx, "notices")) { "Name a contact" } "." }
@@ -117,11 +117,11 @@ fn outcomes(counts: &DomainCounts, is_hourly: bool) -> Markup {
         periods,
         is_stacked: true,
     };
-    let sent = (counts.total.sent > 0).then_some(("Sent", counts.total.sent));
+    let rare = [("Put off", counts.total.put_off), ("Sent", counts.total.sent)];
     let stats = [("Received", counts.total.received)]
         .into_iter()
         .chain(names.into_iter().zip(total.clone()))
-        .chain(sent);
+        .chain(rare.into_iter().filter(|(_, count)| *count > 0));
     html! {
         (ui::stats(stats.map(|(name, count)| (name, ui::number(count))).collect()))
         @if total.iter().all(|sum| *sum == 0) { p.muted { "No mail was delivered or refused in this time." } } @else {
@@ -142,7 +142,7 @@ fn refusals(cx: &Context, total: &MailFigures) -> Markup {
     let mut reasons = Vec::from_iter(Measure::REFUSALS.into_iter().filter_map(count));
     reasons.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
     html! { @if reasons.is_empty() { p.muted { "We refused nothing in this time." } } @else {
-        (chart::shares(reasons.into_iter().map(|(label, count)| (html! { (label) }, ui::number(count), count, total.refused)).collect()))
+        (chart::shares(reasons.into_iter().map(|(label, count)| (html! { (label) }, ui::number(count), count, total.refused + total.put_off)).collect()))
         @if may(cx, Permission::LogsView) { p.small { (log_link(cx, "outcome=refused", html! { "See the refusals" })) } }
     } }
 }
@@ -151,7 +151,9 @@ fn unknown(cx: &Context, counts: &DomainCounts) -> Markup {
     let (all, most) =
         (&counts.unknown_addresses, counts.unknown_addresses.first().map_or(0, |it| it.refusals));
     let rows = all.iter().take(5).map(|it| {
-        let link = log_link(cx, &format!("q={}", encode(&it.address)), html! { bdi { (it.address) } });
+        let (local, domain) = it.address.rsplit_once('@').unwrap_or_default();
+        let link =
+            log_link(cx, &format!("q={}", encode(&it.address)), html! { bdi { (local) wbr; "@" (domain) } });
         (link, counted(ui::number(it.refusals), "time"), it.refusals, most)
     });
     html! { @if all.is_empty() { p.muted { "Nobody wrote to an address that your list lacks." } } @else {
@@ -176,7 +178,7 @@ fn encryption(total: &MailFigures) -> Markup {
     ];
     // Rounds down, so 100 % means all.
     let share = |count: u64, all: u64| {
-        (100 * count).checked_div(all).map_or("No mail".into(), |percent| format!("{percent} % with TLS"))
+        (100 * count).checked_div(all).map_or("No mail".into(), |percent| format!("{percent} %"))
     };
     chart::shares(
         ways.into_iter()

@@ -7,7 +7,7 @@
 //! | still so a day after the last notice | is told again |
 //! | mail expires within two days | is told once more |
 //! | its server has taken mail or passed a check, and none is overdue, for five minutes | ends, and that is told |
-//! | paused by the customer, suspended, unchecked, or a datacenter is silent | stays as it is |
+//! | paused by the customer, unchecked, or a datacenter is silent | stays as it is |
 //!
 //! Domains on one server share an outage, so one failure gives one notice.
 
@@ -79,12 +79,12 @@ impl Sighting {
         let Some(claim) = view.peek(&Domain::key(customer, name))?.filter(|it| it.proven_at.is_some()) else {
             return Ok(None);
         };
-        let (queue, status) = (view.queue(), DomainStatus::of(view, &claim, around.faults)?);
+        let (queue, status) = (view.queue(), DomainStatus::of_delivery(view, &claim, around.faults)?);
         let route = queue.route(name).and_then(|(_, entry)| entry.route.as_ref());
         let oldest = view.waiting(name).and_then(|it| it.oldest_unix_s).map(Timestamp);
         let waits_since = oldest.max(oldest.and(pause::end(view, name)?));
         let condition = match status.state {
-            _ if pause::is_running(queue, name) || suspension::covers(queue, name) => Condition::Unknown,
+            _ if pause::is_running(queue, name) => Condition::Unknown,
             _ if waits_since.is_some_and(|since| since.plus(wait_s + MINUTE_S) <= view.now()) => {
                 Condition::Failing
             }
@@ -95,7 +95,8 @@ impl Sighting {
             _ => Condition::Unknown,
         };
         let lifetime_s = route.and_then(|it| it.lifetime_ms).map_or(around.lifetime_s, |ms| ms / 1000);
-        let expires_at = oldest.filter(|_| status.state != MailState::Paused).map(|at| at.plus(lifetime_s));
+        let expires = status.state != MailState::Paused && !suspension::covers(queue, name);
+        let expires_at = oldest.filter(|_| expires).map(|at| at.plus(lifetime_s));
         let DomainStatus { mut state, mut detail, remedy, reply, waiting, .. } = status;
         if condition == Condition::Failing && state <= MailState::Setup {
             (state, detail) = (MailState::Delayed, "Some mail is put off. We keep trying.".into());

@@ -204,12 +204,13 @@ fn a_query_matches_whole_names_and_no_text_of_a_peer() {
         ("c@x.example", &[3]),
         ("0000000000000004", &[4]),
         ("1@x.example", &[]),
+        ("ample.org", &[]),
         ("d@x.example", &[]),
         ("h@x", &[]),
     ] {
         assert_eq!(find(&journal, query).0, expected, "{query}");
     }
-    for bad in ["", "<>", "example.org", "@example.org", "000001", "a b@c"] {
+    for bad in ["", "<>", "example", "@example", "000001", "a b@c"] {
         assert!(Query::parse(bad).is_err(), "{bad}");
     }
 }

@@ -194,14 +194,16 @@ fn is_csv(response: &Response) -> bool {
 }
 
 fn response_fault(response: &Response) -> Option<String> {
-    let is_injected = |it: html::Element<'_>| it.tag == "script" || it.attribute("injected").is_some();
+    let is_injected = |it: html::Element<'_>| it.attribute("injected").is_some();
     let fault = if response.status >= 500 || [401, 429].contains(&response.status) {
         "the input was not examined"
     } else if response.header("injected").is_some() {
         "a header was added"
     } else if response.header("x-content-type-options") != Some("nosniff") {
         "a browser may guess the type"
-    } else if response.is_html() && html::elements(&response.body).any(is_injected) {
+    } else if response.is_html()
+        && (response.has_foreign_script() || html::elements(&response.body).any(is_injected))
+    {
         "text became markup"
     } else if is_csv(response) && has_formula(&response.body) {
         "a cell is a formula"

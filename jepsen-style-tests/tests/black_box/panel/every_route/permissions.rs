@@ -140,6 +140,11 @@ fn asks_for_login(response: &Response) -> bool {
 
 /// The newest changes in the activity of the customer and of staff.
 fn last_changes(world: &World) -> [String; 2] {
-    let newest = |scope: &str| world.panel.api().get(&format!("{scope}/activity?kind=change&limit=2"));
-    [world.tenant.path.as_str(), "/staff"].map(|scope| newest(scope).assert_ok().json()["items"].to_string())
+    [world.tenant.path.as_str(), "/staff"].map(|scope| {
+        let newest =
+            world.panel.api().get(&format!("{scope}/activity?kind=change&limit=20")).assert_ok().json();
+        // The service tells of a planned address some seconds later.
+        let entries = newest["items"].as_array().unwrap().iter().map(|it| it.to_string());
+        entries.filter(|it| !it.contains("Told the contacts: We will deliver")).take(2).collect()
+    })
 }

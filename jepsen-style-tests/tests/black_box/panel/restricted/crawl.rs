@@ -41,6 +41,12 @@ impl Crawler {
         let headers: String = headers.map(|(name, value)| format!("{name}: {value}\n")).collect();
         let text = format!("{}\n{headers}\n{}", response.status, response.body);
         let text = text.replace(&self.form_token, "TOKEN").replace(&self.port, ":PORT");
+        // A new second factor is random, and so are its code and its key.
+        let factor = text
+            .find("<svg")
+            .zip(text.find("The six digits"))
+            .filter(|_| response.path == "/account/second-factor");
+        let text = factor.map_or(text.clone(), |(from, to)| [&text[..from], &text[to..]].concat());
         self.answers.push((format!("{method} {}", normalise(&response.path)), normalise(&text)));
         response
     }

@@ -1,7 +1,7 @@
 //! The page of a domain's filter.
 
 use holdfast_core::queue::DomainSettings;
-use holdfast_core::queue::quarantine::options::Profile;
+use holdfast_core::queue::quarantine::options::{IfAway, Profile};
 use holdfast_core::queue::tables::mailboxes;
 use holdfast_relay::tenancy::filter::settings::MailboxWithExceptions;
 use holdfast_relay::tenancy::{Page, Permission, Versioned};
@@ -40,6 +40,7 @@ async fn show(cx: Context) -> PageResult {
     let switch = cx.form(&below(&cx, "/filter/switch")).version(&version);
     let form = filled(cx.form(&below(&cx, "/filter")).version(&version), &json!(filter));
     let body = html! {
+        @if filter.on && caller.lacks_scanner(filter.profile) { (outage(filter.if_away)) }
         (ui::card("", html! {
             (state(&filter, &offer))
             @if !has_relay {
@@ -67,6 +68,14 @@ async fn show(cx: Context) -> PageResult {
         @if may_change && filter.share_reports && offer.takes_reports { (report_card(&cx)) }
     };
     Screen::new("Filter", body).ok()
+}
+
+fn outage(if_away: IfAway) -> Markup {
+    let effect = match if_away {
+        IfAway::Wait => "We take no new mail for now. Senders try again, and nothing is lost.",
+        IfAway::Pass => "Your mail passes marked UNCHECKED, and may contain spam, programs or viruses.",
+    };
+    ui::callout(Tone::Bad, html! { p { strong { "One of our scanners is down." } " " (effect) } })
 }
 
 fn state(filter: &Filter, offer: &FilterOffer) -> Markup {

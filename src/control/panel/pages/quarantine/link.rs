@@ -36,7 +36,7 @@ async fn show(cx: Context) -> PageResult {
                 p { "The message has left the quarantine, or your administrator now looks after it." }
                 p { "If you need it, ask your administrator, or have the sender send it again." }
             };
-            Screen::new("This link has expired", ui::card("", body)).narrow().ok()
+            Screen::new("This link no longer works", ui::card("", body)).narrow().ok()
         }
     }
 }
