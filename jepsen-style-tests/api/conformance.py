@@ -51,6 +51,8 @@ def example_body(operation, domain):
         "senders": {"sender": "pest.example", "action": "block"},
         "reports": {"label": "spam", "message": "From: a@pest.example\n\nBuy now"},
         "quarantine-acts": {"act": "delete", "ids": ["none"]},
+        "notices": {"addresses": ["oncall@people.example"]},
+        "pause": {"hours": 4},
         "sending": {"require_tls": True},
         "sending-limits": {"customer_per_day": 30000},
         "credentials": {"name": "Scanner"},
@@ -64,6 +66,7 @@ def example_body(operation, domain):
 def order(operation):
     """Sorts writes before reads and parents before children. Deletions come last, children first."""
     method, depth = operation.method.upper(), operation.path.count("/")
+    depth += operation.path.endswith("/retry")  # It needs the pause to be over.
     depth += operation.path.endswith("/filter")  # It needs the route.
     return {"GET": (1, depth), "DELETE": (2, -depth)}.get(method, (0, depth))
 
@@ -85,6 +88,7 @@ class Customer:
 
     def __init__(self, ids):
         self.ids = {**ids, "mailbox": "billing", "ip": "192.0.2.9", "sender": "pest.example"}
+        self.ids["message"] = ids["item"].split("-")[0]
         self.members = {}
 
     def path_parameters(self, operation):

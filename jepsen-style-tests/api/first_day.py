@@ -156,6 +156,7 @@ def first_day(staff):
 
 def read_everything(staff):
     sender = Program(staff.client, staff.key, **SETUP["sender"])
+    sender.ids["message"] = sender.ids["item"].split("-")[0]
     for name, operation in OPERATIONS.items():
         staff.client.function(name)
         if operation["method"] == "get":
@@ -163,7 +164,7 @@ def read_everything(staff):
                 kind, plural = ("key", "keys") if member[2] == "key" else ("person", "people")
                 listing = f"list_{member[1] or ''}{plural}".replace("staff_people", "staff")
                 staff.ids[kind] = staff(listing)["items"][0]["id"]
-            call = sender if re.search("credential|suspension|quarantine", name) else staff
+            call = sender if re.search("credential|suspension|quarantine|message", name) else staff
             assert call(name), name
 
 

@@ -1,7 +1,10 @@
 """On a phone and by keyboard: an outage, from its notice to the all-clear."""
 
-from harness import FACTS, ORIGIN, ask
+import time
+
 from selenium.webdriver import Keys
+
+from harness import FACTS, ORIGIN, ask
 from walk import Keyboard
 
 ONCALL = "oncall@people.example"
@@ -30,9 +33,12 @@ with Keyboard() as person:
     person.press("See what waits")
     person.see("Expires on", axe=True)
 
+    ask("mend server")
     person.press("Deliver now")
     person.see("We are trying your server now")
-    ask("mend server")
+    ask("read mail", "reception@clinic.example")
+    # All must have been well for the chosen minute.
+    time.sleep(50)
     all_clear = ask("read mail", ONCALL, 1)
     person.get(next(word for word in all_clear.split() if word.startswith(ORIGIN)))
     person.see("The last 24 hours", axe=True)

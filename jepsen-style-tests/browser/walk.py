@@ -62,7 +62,7 @@ class Mouse(PanelBrowser):
 
     def copy(self, caption):
         """Returns the values that the page offers to copy under this caption."""
-        return [code.text for code in self.find_elements("xpath", f'//figure[figcaption="{caption}"]//code')]
+        return [code.text for code in self.find_elements("xpath", f'//figure[figcaption/text()="{caption}"]//code')]
 
     def see(self, text, status=200, axe=False):
         """Checks the page. `axe` marks the states that audit.py does not reach."""

@@ -78,9 +78,9 @@ impl Panel {
 
     /// Has a node refuse `guessN` at a domain that has a list of mailboxes, for each of `numbers`.
     pub fn refuse(&self, node: u64, domain: &str, numbers: std::ops::Range<u64>) {
-        // A transaction may name a thousand in vain.
-        for first in numbers.clone().step_by(500) {
-            let (Submitter(mut client), batch) = (self.stranger(node), first..numbers.end.min(first + 500));
+        // A session ends after twenty errors.
+        for first in numbers.clone().step_by(20) {
+            let (Submitter(mut client), batch) = (self.stranger(node), first..numbers.end.min(first + 20));
             let lines = String::from_iter(batch.clone().map(|n| format!("RCPT TO:<guess{n}@{domain}>\r\n")));
             assert_eq!(client.say(&format!("MAIL FROM:<{STRANGER}>\r\n{lines}")).ok(), Some(250));
             batch.for_each(|_| assert_eq!(client.reply().ok(), Some(550)));

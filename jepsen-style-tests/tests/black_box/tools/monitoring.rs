@@ -18,6 +18,14 @@ use super::{NOWHERE, TIMEOUT, run, said, send};
 const CONFIG: &str = include_str!("../../../../config/monitoring/prometheus.yml");
 const ALERTS: &str = include_str!("../../../../config/monitoring/alerts.yml");
 const DASHBOARD: &str = include_str!("../../../../config/monitoring/dashboard.json");
+/// The gauges that a node serves only while a domain is filtered.
+pub(crate) const FILTER_GAUGES: [&str; 5] = [
+    "holdfast_quarantine_bytes",
+    "holdfast_quarantine_max_bytes",
+    "holdfast_quarantine_recipients",
+    "holdfast_scanner_up",
+    "holdfast_virus_signatures_timestamp_seconds",
+];
 const RUNBOOKS: &str = include_str!("../../../../src/docs/alerts.md");
 
 /// A process that ends with the test.
@@ -264,8 +272,9 @@ pub(crate) fn assert_dashboard_and_manual(prometheus: &Prometheus, dashboard: &s
         words.filter(is_wanted).map(family).collect::<BTreeSet<_>>()
     };
     let series = prometheus.query(&format!("last_over_time({{__name__=~'{prefix}.+'}}[5m])"));
-    let served =
+    let mut served =
         BTreeSet::from_iter(series.iter().map(|it| family(it["metric"]["__name__"].as_str().unwrap())));
+    served.extend(FILTER_GAUGES.into_iter().filter(is_wanted));
     assert_eq!(served, names(RUNBOOKS));
     assert!(names(ALERTS).is_subset(&served));
 }

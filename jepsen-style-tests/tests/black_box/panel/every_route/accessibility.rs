@@ -30,7 +30,12 @@ fn audit_routes(of_customer: bool) {
         world.restore(row);
         assert!(response.status < 400, "{response}");
         response.is_html().then(|| {
-            let fields = (row.method == "POST").then(|| caller.fields(&row.call(world.values(row))));
+            // A recovery code works once.
+            let values = || match row.uses_up == "proof" {
+                true => world.fresh_values(row, caller),
+                false => world.values(row).clone(),
+            };
+            let fields = (row.method == "POST").then(|| caller.fields(&row.call(&values())));
             json!({ "route": row.route(), "path": call.path, "cookies": caller.cookies, "fields": fields })
         })
     };

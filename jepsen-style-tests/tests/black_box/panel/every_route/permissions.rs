@@ -120,6 +120,7 @@ fn check(world: &World, row: &Row, cases: Vec<(&Caller, bool)>) -> Vec<String> {
         // A logout leads to the login page too; it has worked if the session is gone.
         let has_worked = match row.pattern.as_str() {
             "/logout" => asks_for_login(&caller.get("/account")),
+            "/password/{token}" if row.method == "POST" => response.status == 303,
             _ => !asks_for_login(&response),
         };
         if response.status >= 400 || !has_worked {
