@@ -51,4 +51,5 @@ with Keyboard() as person:
     person.execute_cdp_cmd("Browser.grantPermissions", {"permissions": ["clipboardReadWrite", "clipboardSanitizedWrite"]})
     person.activate(person.find_elements("css selector", "button.copier")[-1], Keys.ENTER)
     person.wait_for("the copy", lambda: "Copied" in person.text())
-    assert person.current_url.endswith(person.execute_script("return navigator.clipboard.readText()"))
+    copied = person.execute_script("return navigator.clipboard.readText()")
+    assert person.current_url.split("#")[0].endswith("/logs/" + copied), copied

@@ -199,6 +199,8 @@ def come_back(person, key):
     # The invitation may have used the present code. The panel accepts the next one too.
     person.fill("Code", totp(key, steps_ahead=1))
     person.press("Log in")
+    person.see("The last 24 hours", axe=True)
+    person.press("Start")
     person.see("All five steps are done")
 
 
