@@ -98,7 +98,10 @@ pub fn run(options: &Options) -> Result<(), String> {
     owned.nodes.route("test.example", sink.address());
     owned
         .api()
-        .post(&format!("{}/mailboxes", tenant.domain_path), serde_json::json!({ "addresses": ["bob"] }))
+        .post(
+            &format!("{}/mailboxes?force=true", tenant.domain_path),
+            serde_json::json!({ "addresses": ["bob"] }),
+        )
         .assert_ok();
     let settings = format!(
         "relayhost = [127.0.0.1]:{}\nin_flow_delay = 0\nsmtpd_milters = inet:127.0.0.1:{milter}\nmilter_default_action = tempfail\n",

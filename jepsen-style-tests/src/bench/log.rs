@@ -7,13 +7,13 @@ use super::meter::{figure, hardware, median, wait_idle};
 use super::turns::with_default_storage;
 use crate::panel::filter::{STRANGER, without_rate_limit};
 use crate::panel::{PATIENCE, Panel};
-use crate::tools::wait_for;
+use crate::tools::{free_port, wait_for};
 
 /// The options of `log`.
 #[derive(clap::Args)]
 pub struct Options {
-    /// Messages for one customer; a million fill a journal of the default size
-    #[arg(long, default_value_t = 1_000_000)]
+    /// Messages with ten recipients at one customer; the default fills the leader's journal
+    #[arg(long, default_value_t = 300_000)]
     messages: u64,
     /// Refusals, all at one node
     #[arg(long, default_value_t = 1_000_000)]
@@ -56,11 +56,11 @@ pub fn run(options: &Options) -> Result<(), String> {
     println!("The first message has outlasted {} refusals.\n", options.refusals);
 
     let all = [1, 2, 3].map(|id| panel.nodes.smtp(id)).join(",");
-    for _ in 0..options.messages.div_ceil(50_000) {
-        Load::start(&all, "--domain busy.example --connections 96 --messages 50000")?.report()?;
-        panel.nodes.wait_drained(PATIENCE);
-        panel.server.drain();
-    }
+    let (sink, messages) = (format!("127.0.0.1:{}", free_port()), options.messages);
+    panel.nodes.route("busy.example", &sink);
+    let load =
+        format!("--domain busy.example --connections 96 --recipients 10 --messages {messages} --sink {sink}");
+    Load::start(&all, &load)?.report()?;
     wait_idle(&Vec::from_iter((1..=3).filter_map(|id| panel.nodes.pid(id))));
     println!("| Search | Seconds |\n| --- | --- |");
     for (title, customer, query) in [
