@@ -240,6 +240,9 @@ fn a_relay_that_refuses_is_saved_only_when_confirmed_while_mail_waits() {
 
     // A server that is only down stops no change. One that lacks the mailboxes does.
     set(panel, &world.acme, &server(panel), "opportunistic").assert_ok();
+    // A server that relents between a rejection and our probe would bounce that mail.
+    world.expect("unreachable", 10, "cannot be reached");
+    wait_for("the last attempt at the other server", PATIENCE, || world.other.is_idle());
     world.other.set_refusal("RCPT", None);
     for local in ["ann", "bob"] {
         world.other.set_refusal(&format!("RCPT TO:<{local}@"), Some(UNKNOWN));
