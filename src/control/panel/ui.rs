@@ -254,7 +254,7 @@ mod tests {
         let shown = ZONE.sync_scope(Zone::named("America/Chicago").unwrap(), || with_times(text)).0;
         assert!(
             shown.contains(">1 Jan 1970, 18:01 CST</time>, é UTC and <")
-                && shown.ends_with("19:01 CDT</time>."),
+                && shown.ends_with("19:01:59 CDT</time>."),
             "{shown}"
         );
         assert_eq!(prose("`<b>` & co").0, "<code>&lt;b&gt;</code> &amp; co");
