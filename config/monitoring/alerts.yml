@@ -227,6 +227,14 @@ groups:
           summary: "{{ $labels.cluster }} has no room for customers' daily counts."
           runbook: src/docs/alerts.md#holdfastcountsfull
 
+      - alert: HoldfastDirectoriesOverdue
+        expr: max by (cluster) (holdfast_directories_overdue) > 0
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }} is late with customers' directories."
+          runbook: src/docs/alerts.md#holdfastdirectoriesoverdue
+
       - alert: HoldfastSettingsDiffer
         expr: max by (cluster) (holdfast_settings_checksum) != min by (cluster) (holdfast_settings_checksum)
         for: 1h

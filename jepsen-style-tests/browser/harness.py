@@ -65,7 +65,7 @@ class PanelBrowser(Chromium):
 
     def __init__(self):
         self.balancer, self.findings, self.checked = Balancer(), [], 0
-        super().__init__({HOST: self.balancer.address})
+        super().__init__({HOST: self.balancer.address, **FACTS.get("hosts", {})})
 
     def __exit__(self, kind, error, traceback):
         try:

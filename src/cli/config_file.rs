@@ -76,7 +76,14 @@ impl WrittenRoute {
             );
             return Ok(None);
         }
-        ensure!(self.mx == self.to.is_empty(), "give either `to = [\"HOST\"]` or `mx = true`");
+        let is_alias = named
+            .iter()
+            .any(|(name, main)| name == "alias_of" && main.as_str().is_some_and(|it| !it.trim().is_empty()));
+        ensure!(
+            !is_alias || self == WrittenRoute::default() && named.len() == 1,
+            "`alias_of` takes no other key"
+        );
+        ensure!(is_alias || self.mx == self.to.is_empty(), "give either `to = [\"HOST\"]` or `mx = true`");
         let tls = self.tls.map(|word| word.to_ascii_lowercase());
         ensure!(
             tls.as_deref().is_none_or(|word| TlsPolicy::parse(word).is_some()),
@@ -137,7 +144,7 @@ pub(super) fn route_lines(route: Option<&DomainSettings>) -> Vec<String> {
     let number = |max: Option<NonZeroU32>| max.map(|max| Value::from(max.get()));
     let values = [
         ("to", list(route.hosts.iter().map(host).collect())),
-        ("mx", route.hosts.is_empty().then_some(true.into())),
+        ("mx", (route.hosts.is_empty() && route.alias_of.is_none()).then_some(true.into())),
         ("tls", (route.tls != TlsPolicy::default()).then(|| route.tls.word().into())),
         ("tls_min", (route.tls_min == TlsMin::Tls13).then(|| "1.3".into())),
         ("pin", list(route.pins.iter().map(|pin| hex(pin)).collect())),

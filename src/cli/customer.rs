@@ -3,6 +3,7 @@
 use clap::Subcommand;
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::Target;
+use holdfast_control::customers::sso::settings::SingleSignOn;
 use holdfast_control::customers::usage::Usage;
 use holdfast_core::text::thousands;
 
@@ -24,6 +25,16 @@ pub(super) enum CustomerCommand {
         #[command(flatten)]
         access: Access,
     },
+    /// Show a customer's single sign-on
+    Sso {
+        /// The customer's id, or one of its proven domains
+        customer: String,
+        /// Stop requiring it, for a customer whose identity provider is down
+        #[arg(long)]
+        allow_passwords: bool,
+        #[command(flatten)]
+        access: Access,
+    },
     /// Print each customer's usage in a month, for billing
     Usage {
         /// The month in UTC, such as 2027-01; by default the running one
@@ -41,6 +52,11 @@ pub(super) fn run(command: CustomerCommand) -> anyhow::Result<()> {
     match command {
         CustomerCommand::Suspend { customer, access } => suspend(customer, true, &access),
         CustomerCommand::Resume { customer, access } => suspend(customer, false, &access),
+        CustomerCommand::Sso { customer, allow_passwords, access } => {
+            access
+                .show(&access.call(Target::Any, &calls::customer_sso(customer, allow_passwords))?, print_sso);
+            Ok(())
+        }
         CustomerCommand::Usage { month, csv, access } => {
             access.show(&access.call(Target::Any, &calls::customer_usage(month))?, |all| match csv {
                 true => print!("{}", Usage::csv(all)),
@@ -61,6 +77,14 @@ fn suspend(customer: String, suspends: bool, access: &Access) -> anyhow::Result<
         None => println!("{} is not suspended: its mail is accepted.", it.name),
     });
     Ok(())
+}
+
+fn print_sso(sso: &SingleSignOn) {
+    let Some(issuer) = &sso.issuer else { return println!("Single sign-on is off.") };
+    let passwords =
+        sso.password_keeper.as_ref().map_or("allowed".into(), |keeper| format!("only that of {keeper}"));
+    println!("issuer     {issuer}\nlogin at   {}\npasswords  {passwords}", sso.login_url);
+    println!("linked     {} of {} people", sso.linked.len(), sso.linked.len() + sso.unlinked.len());
 }
 
 fn print_usage(all: &[Usage]) {

@@ -31,6 +31,7 @@ mod config_file;
 mod config_plan;
 mod copies;
 mod customer;
+mod directory;
 mod dkim;
 mod drill;
 mod export;
@@ -166,9 +167,12 @@ enum Command {
     /// Manage the key that signs the service's own mail
     #[command(subcommand)]
     Dkim(dkim::DkimCommand),
-    /// Suspend and resume customers, and print their usage
+    /// Suspend and resume customers, and print their usage and single sign-on
     #[command(subcommand)]
     Customer(customer::CustomerCommand),
+    /// List and run the directories that feed customers' mailbox lists
+    #[command(subcommand)]
+    Directory(directory::DirectoryCommand),
     /// Approve networks, resume senders and set limits for customers' outgoing mail
     #[command(subcommand)]
     Sending(sending::SendingCommand),
@@ -311,6 +315,7 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Fleet(command) => return fleet::run(command),
         Command::Dkim(command) => dkim::run(command)?,
         Command::Customer(command) => customer::run(command)?,
+        Command::Directory(command) => directory::run(command)?,
         Command::Sending(command) => sending::run(command)?,
         Command::Quarantine(command) => quarantine::run(command)?,
         Command::Filter(command) => filter::run(command)?,

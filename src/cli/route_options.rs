@@ -18,7 +18,8 @@ impl<T: Args> Args for WithNamed<T> {
         T::augment_args(command).args(DomainSettings::NAMED.iter().map(|setting| {
             let words = Vec::from_iter(setting.choices().into_iter().map(|(word, _)| word)).join(", ");
             let words = if words.is_empty() { words } else { format!(" [possible values: {words}]") };
-            let default = text_of(&setting.default());
+            let default =
+                if setting.default().is_null() { "none".into() } else { text_of(&setting.default()) };
             Arg::new(setting.name)
                 .long(setting.option())
                 .value_name("VALUE")

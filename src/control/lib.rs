@@ -6,6 +6,7 @@
 //! A module may name only the modules listed before it. `src/testing/tidy` enforces this list.
 //!
 //! ```text
+//! directory   the child process that reads a customer's directory
 //! operations  operator actions as typed functions
 //! customers   all that the panel and its API do, with its authorisation
 //! admin       the operators' port
@@ -14,5 +15,6 @@
 
 pub mod admin;
 pub mod customers;
+pub mod directory;
 pub mod operations;
 pub mod panel;

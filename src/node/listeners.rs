@@ -8,6 +8,7 @@ use anyhow::{Context, bail};
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::config::{Config, ListenerSection, ListenerTls, parse_networks};
 use holdfast_relay::counters::Counters;
+use holdfast_relay::deliver::engine::DeliveryEngine;
 use holdfast_relay::dns::reverse::ReverseDns;
 use holdfast_relay::maillog::MailLog;
 use holdfast_relay::own_hosts::OwnHosts;
@@ -18,6 +19,7 @@ use holdfast_relay::receive::limits::admission::AdmissionState;
 use holdfast_relay::receive::limits::client_rates::{ClientRates, PerMinute};
 use holdfast_relay::receive::limits::sessions::SessionLimits;
 use holdfast_relay::receive::not_accepting::Readiness;
+use holdfast_relay::receive::policy::callout::MailboxServers;
 use holdfast_relay::receive::policy::dnsbl::Dnsbl;
 use holdfast_relay::receive::policy::greylist::GreylistPolicy;
 use holdfast_relay::receive::policy::users::Users;
@@ -45,6 +47,7 @@ pub(super) struct ListenerFactory {
     /// Permits for the messages whose checks wait for DNS.
     checks: Arc<Semaphore>,
     refusals: Arc<Refusals>,
+    mailbox_servers: Arc<dyn MailboxServers>,
 }
 
 impl ListenerFactory {
@@ -53,7 +56,7 @@ impl ListenerFactory {
         log: Arc<MailLog>,
         counters: Arc<Counters>,
         readiness: &Readiness,
-        own_hosts: Arc<OwnHosts>,
+        delivery: &DeliveryEngine,
     ) -> ListenerFactory {
         let Readiness { admission, intake, sessions, .. } = readiness.clone();
         let greylist = Arc::new(GreylistPolicy::new(intake.clone()));
@@ -68,7 +71,8 @@ impl ListenerFactory {
             admission: admission.watch(),
             rates: ClientRates::default(),
             greylist,
-            own_hosts,
+            own_hosts: delivery.own_hosts().clone(),
+            mailbox_servers: Arc::new(delivery.callouts().clone()),
             checks: Arc::new(Semaphore::new(CHECKS_MAX)),
             refusals,
         }
@@ -134,6 +138,7 @@ impl ListenerFactory {
             logins: users.is_some() || listener.customers,
         };
         Ok(ListenerContext {
+            mailbox_servers: self.mailbox_servers.clone(),
             tls_required_settings: Arc::new(SessionSettings { require_tls: true, ..settings.clone() }),
             settings: Arc::new(settings),
             relay_networks: parse_networks(&listener.relay_networks),

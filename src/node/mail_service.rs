@@ -124,7 +124,7 @@ impl MailService {
             tokio::spawn(leadership::hand_over_when_removed(cluster.clone(), delivery.clone()));
         let listed = Arc::new(Reloadable::new(Listed::Undecided));
         let readiness = Readiness { admission, intake, from_peers, sessions, listed };
-        let listeners = ListenerFactory::start(log, counters, &readiness, delivery.own_hosts().clone());
+        let listeners = ListenerFactory::start(log, counters, &readiness, &delivery);
         Ok(MailService {
             cluster,
             queue,

@@ -122,6 +122,7 @@ impl Panel {
         tokio::spawn(service.clone().watch_outages());
         tokio::spawn(service.clone().call_webhooks());
         tokio::spawn(service.clone().end_pauses());
+        tokio::spawn(service.clone().sync_directories());
         serve_clusters(&operations, service.clone(), handlers);
         Ok(Panel { service, listener })
     }

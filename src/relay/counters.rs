@@ -22,13 +22,14 @@ const QUEUE_BOUNDS_S: [f64; 11] =
 
 /// The label of a refusal, by reply code and enhanced status. The first matching row counts; an
 /// empty list or status matches all.
-const REFUSAL_REASONS: [(&str, &[u16], &str); 17] = [
+const REFUSAL_REASONS: [(&str, &[u16], &str); 18] = [
     ("unknown_mailbox", &[], "5.1.1"),
     ("relay_denied", &[550], "5.7.1"),
     ("block_list", &[554], "5.7.1"),
     ("greylisted", &[450], "4.7.1"),
     ("suspended", &[450], "4.2.1"),
     ("filter_away", &[451], "4.7.1"),
+    ("unverified", &[451], "4.4.3"),
     ("unavailable", &[451], ""),
     ("no_room", &[], "4.3.1"),
     ("out_of_service", &[], "4.3.2"),
@@ -51,6 +52,8 @@ const FILTER: &str = "filter";
 /// The words that begin such a refusal.
 pub(crate) const FILTER_REFUSAL: &str = "Refused by the content filter:";
 
+/// The labels of a callout's answers, in the order of their type.
+pub(crate) const CALLOUT_ANSWERS: [&str; 4] = ["exists", "unknown", "accepts_all", "none"];
 /// The labels of the checks of a sender.
 const CHECKS: [&str; 3] = ["spf", "dkim", "dmarc"];
 
@@ -66,6 +69,7 @@ pub struct Counters {
     checks: IntCounterVec,
     denials: IntCounterVec,
     pub(crate) judgements: IntCounterVec,
+    pub(crate) callouts: IntCounterVec,
     pub(crate) quarantine_full: IntCounter,
     pub(crate) scan_seconds: Histogram,
     pub(crate) outgoing_messages: IntCounter,
@@ -125,8 +129,14 @@ impl Default for Counters {
                 judgements.with_label_values(&[class.word(), action]);
             }
         }
+        let callouts = options("callouts_total", "Recipients on which their own server's word was needed.");
+        let callouts = register(&registry, IntCounterVec::new(callouts, &["answer"]));
+        for answer in CALLOUT_ANSWERS {
+            callouts.with_label_values(&[answer]);
+        }
         Counters {
             denials,
+            callouts,
             judgements,
             quarantine_full: counter("quarantine_full_total", "Messages for which a quarantine had no room."),
             scan_seconds: histogram(

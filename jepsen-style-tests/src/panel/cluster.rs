@@ -20,6 +20,8 @@ pub const PEOPLE: &str = "people.example";
 pub const PATIENCE: Duration = Duration::from_secs(60);
 /// The first level with the log, notices and counts.
 pub const ACCOUNTS_LEVEL: u64 = 18;
+/// The first level with directories and single sign-on.
+pub const DIRECTORIES_LEVEL: u64 = 19;
 const FEATURE_LEVEL: u64 = 10;
 
 /// A running cluster with the panel.

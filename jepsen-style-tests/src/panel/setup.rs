@@ -7,6 +7,7 @@ use super::browser::Browser;
 use super::cluster::{ACCOUNTS_LEVEL, PEOPLE, Panel};
 use super::http::Response;
 use super::person::Person;
+use crate::peers::graph::{CLIENT, TENANT};
 
 /// A customer of the panel. Its paths serve for pages and for the API.
 #[derive(Clone, Debug)]
@@ -109,6 +110,30 @@ impl Panel {
         self.api().post(&format!("{}/domains", tenant.path), json!({ "name": name })).assert_ok();
         self.prove(&path);
         path
+    }
+
+    /// Adds a directory, and returns its path.
+    pub fn directory(&self, tenant: &Tenant, settings: Value) -> String {
+        let all = format!("{}/directories", tenant.path);
+        format!("{all}/{}", self.api().post(&all, settings).assert_status(201).string("/id"))
+    }
+
+    /// Adds a directory, confirms its preview, and returns its path.
+    pub fn synced_directory(&self, tenant: &Tenant, settings: Value) -> String {
+        let path = self.directory(tenant, settings);
+        for state in ["preview", "ok"] {
+            let run = self.api().post(&format!("{path}/sync?force=true"), Value::Null);
+            assert_eq!(run.json()["state"], state, "{run}");
+        }
+        path
+    }
+
+    /// Adds a directory that no run can reach, for a domain of its own. Returns its id.
+    pub fn idle_directory(&self, tenant: &Tenant, domain: &str) -> String {
+        self.domain(tenant, domain);
+        let settings =
+            json!({ "kind": "microsoft_365", "tenant": TENANT, "client_id": CLIENT, "domains": [domain] });
+        self.directory(tenant, settings).rsplit('/').next().unwrap_or_default().into()
     }
 
     /// The link that was mailed to a customer's first administrator.

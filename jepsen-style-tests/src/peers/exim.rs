@@ -66,6 +66,13 @@ impl Exim {
         })
     }
 
+    /// Starts an instance that accepts only the local parts that match `pattern`.
+    pub fn start_knowing(port: u16, pattern: &str) -> Option<Exim> {
+        Exim::start_with(port, "", &[], &|_| {
+            format!("    local_parts = {pattern}\n  deny message = Unrouteable address\n")
+        })
+    }
+
     /// Starts the daemon with further main `settings` and `words`. `routes` gets its directory.
     fn start_with(
         port: u16,

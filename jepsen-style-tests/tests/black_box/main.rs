@@ -5,6 +5,7 @@ mod authentication;
 mod backup;
 mod certificates;
 mod client_names;
+mod directories;
 mod drain;
 mod drills;
 mod file_modes;

@@ -30,14 +30,17 @@ use super::api::Request;
 use super::audit::AuditRequest;
 use super::backup::BackupRequest;
 use super::config::{ConfigItem, ConfigRequest};
-use super::customer::{CustomerRequest, Standing};
+use super::customer::{CustomerRequest, ListedDirectory, Standing};
 use super::drill::{DrillAction, DrillRequest};
 use super::fleet::{FleetRequest, TimersSet};
 use super::node::NodeRequest;
 use super::quarantine::QuarantineRequest;
 use super::sending::{Case, Cases, SendingRequest};
+use crate::customers::directories::info::DirectoryInfo;
+use crate::customers::directories::manage::SyncTerms;
 use crate::customers::quarantine::operator::{Progress, Selection, Work};
 use crate::customers::sending::suspensions::LimitsUpdate;
+use crate::customers::sso::settings::SingleSignOn;
 use crate::customers::usage::Usage;
 use crate::operations::cluster_status::PeerView;
 use crate::operations::datacenters::joining::{Candidate, Place};
@@ -299,6 +302,22 @@ pub fn node_resume() -> Call<Resumed> {
 /// Suspends a customer, or lifts that.
 pub fn customer_suspend(customer: String, suspends: bool) -> Call<Standing> {
     call(Request::Customer(CustomerRequest::Suspend { customer, suspends }))
+}
+
+/// Reads a customer's single sign-on, after lifting its requirement if `allows_passwords`.
+pub fn customer_sso(customer: String, allows_passwords: bool) -> Call<SingleSignOn> {
+    call(Request::Customer(CustomerRequest::Sso { customer, allows_passwords }))
+}
+
+/// Lists the directories of one customer, or of all.
+pub fn directories(customer: Option<String>) -> Call<Vec<ListedDirectory>> {
+    call(Request::Customer(CustomerRequest::Directories { customer }))
+}
+
+/// Asks for a directory's run.
+pub fn directory_sync(listed: &ListedDirectory, terms: SyncTerms) -> Call<DirectoryInfo> {
+    let (customer, directory) = (listed.customer.clone(), listed.directory.id.to_string());
+    call(Request::Customer(CustomerRequest::Sync { customer, directory, terms }))
 }
 
 /// Lists all customers' usage in a month.

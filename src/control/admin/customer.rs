@@ -6,6 +6,9 @@ use holdfast_relay::tenancy::{ServiceError, ServiceResult, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::customers::directories::info::DirectoryInfo;
+use crate::customers::directories::manage::SyncTerms;
+use crate::customers::sso::settings::SingleSignOnUpdate;
 use crate::customers::{Caller, Service};
 use crate::operations::error::OperationError;
 
@@ -19,6 +22,27 @@ pub enum CustomerRequest {
         customer: String,
         /// False to lift the suspension.
         suspends: bool,
+    },
+    /// Lists the directories of one customer, or of all.
+    Directories {
+        /// The customer's id, or a domain that it owns.
+        customer: Option<String>,
+    },
+    /// Asks for a directory's run.
+    Sync {
+        /// The customer's id.
+        customer: String,
+        /// The directory's id.
+        directory: String,
+        /// The terms.
+        terms: SyncTerms,
+    },
+    /// Reads a customer's single sign-on.
+    Sso {
+        /// The customer's id, or a domain that it owns.
+        customer: String,
+        /// True to let passwords work again first.
+        allows_passwords: bool,
     },
     /// Lists all customers' usage.
     Usage {
@@ -38,11 +62,36 @@ pub struct Standing {
     pub suspended_since: Option<Timestamp>,
 }
 
+/// A directory with its customer.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ListedDirectory {
+    /// The customer's id.
+    pub customer: String,
+    /// The customer's name.
+    pub customer_name: String,
+    /// The directory.
+    #[serde(flatten)]
+    pub directory: DirectoryInfo,
+}
+
 impl CustomerRequest {
     /// Returns its words in the audit log; `None` if it changes nothing.
     pub(super) fn recorded_as(&self) -> Option<String> {
-        let CustomerRequest::Suspend { customer, suspends } = self else { return None };
-        Some(format!("customer {} {}", if *suspends { "suspend" } else { "resume" }, customer.escape_debug()))
+        let (command, customer) = match self {
+            CustomerRequest::Suspend { customer, suspends: true } => ("customer suspend", customer),
+            CustomerRequest::Suspend { customer, .. } => ("customer resume", customer),
+            CustomerRequest::Sync { customer, terms, .. } if terms.force => {
+                ("directory sync --force", customer)
+            }
+            CustomerRequest::Sync { customer, .. } => ("directory sync", customer),
+            CustomerRequest::Sso { customer, allows_passwords: true } => {
+                ("customer sso --allow-passwords", customer)
+            }
+            CustomerRequest::Sso { .. }
+            | CustomerRequest::Directories { .. }
+            | CustomerRequest::Usage { .. } => return None,
+        };
+        Some(format!("{command} {}", customer.escape_debug()))
     }
 }
 
@@ -52,6 +101,39 @@ async fn carry_out(caller: &Caller, request: &CustomerRequest) -> ServiceResult<
             let info = caller.set_suspended(caller.customer_named(customer)?.as_str(), *suspends).await?;
             let (customer, name) = (info.id.to_string(), info.name);
             Ok(json!(Standing { customer, name, suspended_since: info.suspended_since }))
+        }
+        CustomerRequest::Directories { customer } => {
+            let (named, mut all) =
+                (customer.as_ref().map(|it| caller.customer_named(it)).transpose()?, Vec::new());
+            for id in caller
+                .customers_with_directories()?
+                .iter()
+                .filter(|id| named.as_ref().is_none_or(|it| it == *id))
+            {
+                let name = caller.visible_customer(id.as_str())?.name;
+                for mut directory in caller.directories(id.as_str(), &Default::default()).await?.items {
+                    // The list of all customers stays small.
+                    directory.lists.retain(|_| named.is_some());
+                    all.push(ListedDirectory {
+                        customer: id.to_string(),
+                        customer_name: name.clone(),
+                        directory,
+                    });
+                }
+            }
+            Ok(json!(all))
+        }
+        CustomerRequest::Sync { customer, directory, terms } => {
+            Ok(json!(caller.sync_directory((customer, directory), terms).await?))
+        }
+        CustomerRequest::Sso { customer, allows_passwords } => {
+            let id = caller.customer_named(customer)?;
+            let mut sso = caller.sso(id.as_str()).await?;
+            if *allows_passwords && sso.value.required {
+                let update = SingleSignOnUpdate { required: Some(false), ..Default::default() };
+                sso = caller.update_sso(id.as_str(), &update, Some(&sso.version)).await?;
+            }
+            Ok(json!(sso.value))
         }
         CustomerRequest::Usage { month } => Ok(json!(caller.all_usage(month.clone()).await?)),
     }

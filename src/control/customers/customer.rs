@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use holdfast_core::queue::feature_level;
 use holdfast_relay::tenancy::api_key::ApiKey;
 use holdfast_relay::tenancy::customer::Customer;
+use holdfast_relay::tenancy::directory::settings::Directory;
 use holdfast_relay::tenancy::domain::{self, Domain};
 use holdfast_relay::tenancy::domain_status::{Faults, MailState};
 use holdfast_relay::tenancy::invitation::{self, Invitee};
@@ -13,6 +14,7 @@ use holdfast_relay::tenancy::notices::notice::Notice;
 use holdfast_relay::tenancy::person::Person;
 use holdfast_relay::tenancy::sending;
 use holdfast_relay::tenancy::sending::credential::SendingCredential;
+use holdfast_relay::tenancy::sso::settings::Sso;
 use holdfast_relay::tenancy::suspension::Suspended;
 use holdfast_relay::tenancy::{
     CustomerId, Event, Page, PageRequest, Permission, Realm, Role, ServiceError, ServiceResult, Timestamp,
@@ -377,6 +379,8 @@ impl Caller {
             sending::settings::erase(tx, &customer.id)?;
             contacts::erase(tx, &customer.id);
             counts::erase(tx, &customer.id);
+            Directory::erase(tx, &customer.id);
+            Sso::erase(tx, &customer.id)?;
             tx.delete(&Suspended::key(&customer.id));
             activity::erase(tx, &customer.id);
             customer.delete(tx);
@@ -425,6 +429,9 @@ fn shut_out_unmarked_staff(tx: &mut Transaction<'_>, customer: &CustomerId) -> S
     }
     if tx.get(&Contacts::key(customer))?.is_some_and(|it| it.is_by_unmarked_staff) {
         contacts::erase(tx, customer);
+    }
+    if tx.get(&Sso::key(customer))?.is_some_and(|it| it.is_by_unmarked_staff) {
+        Sso::erase(tx, customer)?;
     }
     SendingCredential::delete_all(tx, customer, |it| it.is_by_unmarked_staff && it.secret_hash.is_some())
 }

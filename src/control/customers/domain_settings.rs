@@ -7,7 +7,9 @@ use holdfast_core::queue::named_setting::{NamedSetting, NamedValues, text_of};
 use holdfast_core::queue::record_change::RouteWrite;
 use holdfast_core::queue::tables::routes::RouteChange;
 use holdfast_relay::tenancy::domain::Domain;
-use holdfast_relay::tenancy::{DomainAccess, ServiceError, ServiceResult, Transaction, Version, View};
+use holdfast_relay::tenancy::{
+    DomainAccess, Permission, ServiceError, ServiceResult, Transaction, Version, View, alias, sentence,
+};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value;
@@ -78,19 +80,39 @@ impl SettingsChange {
         }
         Ok(settings)
     }
+}
 
-    /// Adds the change to `tx`. Returns the settings after it, and a sentence for each difference.
-    pub(super) fn write(
+impl Caller {
+    /// Adds `change` to `tx`. Returns the settings after it, and a sentence for each difference.
+    pub(super) fn write_settings(
         &self,
         tx: &mut Transaction<'_>,
         access: &DomainAccess,
+        change: &SettingsChange,
     ) -> ServiceResult<(ShownSettings, Vec<String>)> {
         let ShownSettings(was) = ShownSettings::of(tx, &access.domain);
-        let now = self.applied_to(&was)?;
+        let invalid = |(name, why): alias::Fault| ServiceError::invalid(name, sentence(&why));
+        let mut now = change.applied_to(&was)?;
+        alias::normalize(&mut now).map_err(invalid)?;
         if now == was {
             return Ok((ShownSettings(now), Vec::new()));
         }
+        if now.alias_of != was.alias_of {
+            if (DomainSettings { alias_of: was.alias_of.clone(), ..now.clone() }) != was {
+                return Err(ServiceError::invalid(
+                    "alias_of",
+                    "Change this by itself, without other settings.",
+                ));
+            }
+            let (settings, act) = self.change_alias(tx, access, now)?;
+            return Ok((ShownSettings(settings), vec![act]));
+        }
+        if now.recipient_check != was.recipient_check {
+            self.principal.require(Permission::MailboxesChange)?;
+        }
+        alias::check_control(&access.domain.name, &now).map_err(invalid)?;
         write_route(tx, access, &now)?;
+        let text_of = |value: &Value| if value.is_null() { "none".into() } else { text_of(value) };
         let acts = offered().filter(|(it, _)| it.get(&was) != it.get(&now)).map(|(it, label)| {
             format!("Changed \"{label}\" from {} to {}", text_of(&it.get(&was)), text_of(&it.get(&now)))
         });
@@ -107,6 +129,7 @@ pub(super) fn write_route(
     settings: &DomainSettings,
 ) -> ServiceResult<()> {
     access.require_owner()?;
+    alias::require_own(tx.queue(), &access.domain.name)?;
     if let Some((name, remedy)) = settings.filter_contradiction() {
         return Err(ServiceError::invalid(name, format!("This {remedy}.")));
     }

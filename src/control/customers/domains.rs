@@ -11,7 +11,7 @@ use holdfast_relay::tenancy::domain::{self, Domain};
 use holdfast_relay::tenancy::domain_status::DomainStatus;
 use holdfast_relay::tenancy::{
     DomainAccess, Event, Page, PageRequest, Permission, ServiceError, ServiceResult, Timestamp, Version,
-    Versioned, View, ownership,
+    Versioned, View, alias, ownership,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -54,7 +54,7 @@ impl DomainInfo {
     pub(super) fn of(view: &View<'_>, claim: &Domain, status: DomainStatus) -> DomainInfo {
         let owned = claim.proven_at.map(|_| view.queue());
         let route = owned.and_then(|queue| queue.route(&claim.name));
-        let list = owned.and_then(|queue| queue.mailbox_lists().get(&claim.name));
+        let list = owned.and_then(|queue| queue.list_for(&claim.name));
         DomainInfo {
             name: claim.name.clone(),
             display_name: idna::domain_to_unicode(&claim.name).0,
@@ -203,6 +203,8 @@ impl Caller {
                 return self.versioned_info(tx, &access.domain);
             }
             let name = &access.domain.name;
+            // An alias must have the owner of its main domain.
+            alias::require_own(tx.queue(), name).and(alias::require_unfollowed(tx.queue(), name))?;
             if let Some(owner) = ownership::owner(tx, name)? {
                 let held = format!("{name} belongs to the customer \"{}\"", owner.name);
                 if owner.restricted && !access.customer.restricted {
@@ -246,6 +248,13 @@ impl Caller {
                 self.service.end_lapsed_logins(&access.domain.name).await?;
             }
         }
+        if update.settings.0.contains_key("alias_of") {
+            let access =
+                self.read(|view| self.principal.domain(view, customer, domain, Permission::DomainChange))?;
+            if access.is_owner() {
+                self.service.end_lapsed_logins(&access.domain.name).await?;
+            }
+        }
         let updated = self.commit(|tx| {
             let access = self.principal.domain(tx, customer, domain, Permission::DomainChange)?;
             ShownSettings::of(tx, &access.domain).version(tx, &access.domain)?.check(expected)?;
@@ -266,7 +275,7 @@ impl Caller {
                     false => "Noted that the server takes mail from others too",
                 });
             }
-            let (settings, changes) = update.settings.write(tx, &access)?;
+            let (settings, changes) = self.write_settings(tx, &access, &update.settings)?;
             acts.extend(changes.iter().map(String::as_str));
             if !acts.is_empty() {
                 claim.save(tx)?;
@@ -275,7 +284,14 @@ impl Caller {
                 let topic = if is_routine { Topic::Domains } else { Topic::Access };
                 self.record(tx, ActivityKind::Change, access.event(acts.join(". ")).under(topic));
             }
-            DomainInfo { settings, ..self.domain_info(tx, &claim)? }.with_version(tx, &claim)
+            let mut info = DomainInfo { settings, ..self.domain_info(tx, &claim)? };
+            if info.proven {
+                let list =
+                    tx.queue().mailbox_lists().get(info.settings.0.alias_of.as_ref().unwrap_or(&claim.name));
+                info.mailboxes = list.filter(|list| list.is_enforced).map(MailboxList::len);
+                info.has_relay |= info.settings.0.alias_of.is_some();
+            }
+            info.with_version(tx, &claim)
         });
         Ok(updated.await?.0)
     }
@@ -294,6 +310,9 @@ impl Caller {
             let access = self.principal.domain(view, customer, domain, Permission::DomainsManage)?;
             ShownSettings::of(view, &access.domain).version(view, &access.domain)?.check(expected)?;
             let route = view.queue().routes().get(&access.domain.name).filter(|_| access.is_owner());
+            if access.is_owner() {
+                alias::require_unfollowed(view.queue(), &access.domain.name)?;
+            }
             Ok((access, route.map(|entry| entry.made_by)))
         };
         let (before, route_before) = self.read(authorise)?;

@@ -10,6 +10,8 @@ use holdfast_relay::tenancy::activity::{self, ActivityKind};
 use holdfast_relay::tenancy::person::{Person, PersonRef};
 use holdfast_relay::tenancy::recovery_codes::Factor;
 use holdfast_relay::tenancy::session::{self, Subject};
+use holdfast_relay::tenancy::sso::attempt::Purpose;
+use holdfast_relay::tenancy::sso::settings::Sso;
 use holdfast_relay::tenancy::throttle::Pair;
 use holdfast_relay::tenancy::totp::TotpKey;
 use holdfast_relay::tenancy::zone::Zone;
@@ -30,6 +32,10 @@ pub struct Invitation {
     pub customer_name: Option<String>,
     /// A key for the second factor. Each browser gets its own, so the inviter's link does not reveal it.
     pub key: TotpKey,
+    /// The link to the customer's issuer, if the invitation can be accepted there.
+    pub sso_link: Option<String>,
+    /// False if it can be accepted only there.
+    pub admits_password: bool,
 }
 
 /// A password as its owner typed it, twice.
@@ -61,7 +67,19 @@ impl Service {
             let principal = Principal::of_subject(view, &person.subject()).or(Err(ServiceError::NotFound))?;
             let hash = view.keyed_hash("second factor", format!("{token}/{browser_secret}").as_bytes())?;
             let key = TotpKey(std::array::from_fn(|at| hash[at]));
+            let has_sso = Sso::of(view, &person.realm)?
+                .is_some_and(|it| it.password_keeper.as_ref() != Some(&person.id));
+            let link = |id| {
+                self.link_to_issuer(
+                    view,
+                    &Sso::login_of(view, id)?,
+                    browser_secret,
+                    Purpose::Invitation(person.id.clone()),
+                )
+            };
             Ok(Invitation {
+                sso_link: person.realm.customer().filter(|_| has_sso).map(link).transpose()?,
+                admits_password: Sso::admits_password(view, &person)?,
                 address: person.address,
                 role: person.role,
                 customer_name: principal.customer_name,
@@ -89,6 +107,7 @@ impl Service {
             let (password_hash, totp_secret) = (Some(hash.clone()), Some(key.into()));
             let mut person = Person { password_hash, totp_secret, totp_step, ..invitation::find(tx, token)? };
             person.zone = person.zone.or(Zone::named(zone).map(|zone| zone.name().into()));
+            self.require_password_login(tx, &person)?;
             invitation::end(tx, &mut person);
             person.save(tx)?;
             let event = Event::new(&person.realm, "Accepted the invitation").about(&address);
@@ -113,11 +132,8 @@ impl Service {
         let session = self.commit(|tx| {
             for mut person in accounts(tx, &address, &hash)? {
                 let Some(factor) = person.spend_any_code(tx, code)? else { continue };
-                if factor == Factor::RecoveryCode {
-                    let event = Event::new(&person.realm, "Used a recovery code").about(&address);
-                    activity::record(tx, ActivityKind::Change, &person.actor(), Some(client), event);
-                    self.tell_person(tx, &person, "A recovery code was used", Some(client))?;
-                }
+                self.require_password_login(tx, &person)?;
+                self.note_factor(tx, &person, factor, client)?;
                 return Ok((begin_session(tx, &person.subject(), client)?, factor));
             }
             Err(ServiceError::Unauthenticated)
@@ -139,6 +155,36 @@ impl Service {
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// Records and tells the use of a recovery code.
+    pub(super) fn note_factor(
+        &self,
+        tx: &mut Transaction<'_>,
+        person: &Person,
+        factor: Factor,
+        client: IpAddr,
+    ) -> ServiceResult<()> {
+        if factor == Factor::App {
+            return Ok(());
+        }
+        let event = Event::new(&person.realm, "Used a recovery code").about(&person.address);
+        activity::record(tx, ActivityKind::Change, &person.actor(), Some(client), event);
+        self.tell_person(tx, person, "A recovery code was used", Some(client))
+    }
+
+    /// Refuses a proven person whose organisation requires single sign-on, and names its address.
+    fn require_password_login(&self, view: &View<'_>, person: &Person) -> ServiceResult<()> {
+        let is_admitted = Sso::admits_password(view, person)?;
+        let Some(customer) = person.realm.customer().filter(|_| !is_admitted) else { return Ok(()) };
+        let remedy = match person.identity {
+            Some(_) => format!("Log in at {}", self.sso_url(&Sso::login_of(view, customer)?)),
+            None => {
+                "Use it when you open your invitation. An administrator can send you a new one by a reset."
+                    .into()
+            }
+        };
+        Err(ServiceError::Refused(format!("Your organisation requires single sign-on. {remedy}")))
     }
 
     /// Warns the owner of an account whose password was right. Other failures belong to no account.
@@ -192,7 +238,11 @@ impl Service {
     pub async fn end_lapsed_logins(&self, domain: &str) -> ServiceResult<()> {
         if self.has_owner(domain) {
             self.catch_up().await?;
-            while self.commit(|tx| lapsed_logins::end_some(tx, domain)).await?.1.is_some() {}
+            let mut domains = self.read(|view| Ok(view.queue().aliases_of(domain)))?;
+            domains.push(domain.into());
+            for domain in &domains {
+                while self.commit(|tx| lapsed_logins::end_some(tx, domain)).await?.1.is_some() {}
+            }
         }
         Ok(())
     }

@@ -50,6 +50,7 @@ pub(super) struct LoginLimits {
     hashes: Arc<Semaphore>,
     hash_lines: Lines,
     background_lines: Lines,
+    issuer_lines: Lines,
 }
 
 impl Default for LoginLimits {
@@ -60,6 +61,7 @@ impl Default for LoginLimits {
             hashes: Arc::new(Semaphore::new(HASHES_MAX)),
             hash_lines: Lines::default(),
             background_lines: Lines::default(),
+            issuer_lines: Lines::default(),
         }
     }
 }
@@ -105,6 +107,13 @@ impl LoginLimits {
         });
         let failed = || ServiceError::Unavailable("The password could not be checked. Try again.".into());
         hashed.await.ok().flatten().ok_or_else(failed)
+    }
+
+    /// Runs `call` to an issuer in the turn of the client's network.
+    pub(super) async fn in_turn<T>(&self, client: IpAddr, call: impl Future<Output = T>) -> ServiceResult<T> {
+        let line = self.issuer_lines.join(client).ok_or(BUSY)?;
+        let _turn = timeout(HASH_WAIT, line.lock()).await.or(Err(BUSY))?;
+        Ok(call.await)
     }
 
     /// Runs `work` apart from the request, whose answer must not depend on it. Sheds it under load.

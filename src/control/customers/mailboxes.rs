@@ -8,10 +8,12 @@ use holdfast_core::queue::record_change::ListWrite;
 use holdfast_core::queue::tables::mailboxes::{ListChange, MailboxList, address};
 use holdfast_relay::import::export;
 use holdfast_relay::tenancy::activity::{ActivityKind, Topic};
+use holdfast_relay::tenancy::directory::feed::Feed;
 use holdfast_relay::tenancy::mailboxes::{Edit, Force, LastChange, MailboxPlan, Planned, mailboxes};
 use holdfast_relay::tenancy::paging::cursor;
 use holdfast_relay::tenancy::{
-    DomainAccess, PageRequest, Permission, ServiceError, ServiceResult, Version, Versioned, View,
+    DirectoryId, DomainAccess, PageRequest, Permission, ServiceError, ServiceResult, Version, Versioned,
+    View, alias,
 };
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -44,6 +46,10 @@ pub struct MailboxPage {
     pub incomplete: bool,
     /// The last change, for callers who may view the activity.
     pub last_change: Option<LastChange>,
+    /// The id of the directory that feeds the list.
+    pub directory: Option<DirectoryId>,
+    /// The addresses that the list has whatever that directory says.
+    pub always_accepted: Vec<String>,
 }
 
 /// A domain's list at one moment. Cloning a list copies no names.
@@ -52,6 +58,8 @@ struct CurrentList {
     list: Option<MailboxList>,
     changed_by: LogIndex,
     version: Version,
+    /// The feed, once it is confirmed.
+    feed: Option<Feed>,
     last_change: Option<LastChange>,
 }
 
@@ -64,12 +72,18 @@ impl Caller {
         request: &PageRequest,
     ) -> ServiceResult<Versioned<MailboxPage>> {
         self.look_at_domain(customer, domain, Permission::MailboxesView, "the mailboxes").await?;
-        let CurrentList { access, list, version, last_change, .. } =
+        let CurrentList { access, list, version, last_change, feed, .. } =
             self.read(|view| self.current_list(view, customer, domain, Permission::MailboxesView))?;
         let (after, limit, search) = (request.position()?, request.limit()?, request.address_search());
         let enforced = list.as_ref().is_some_and(|list| list.is_enforced);
         let mut page = MailboxPage {
             items: Vec::new(),
+            always_accepted: feed
+                .iter()
+                .flat_map(|it| &it.always)
+                .map(|name| address(name, &access.domain.name))
+                .collect(),
+            directory: feed.map(|it| it.directory),
             next: None,
             total: list.as_ref().map_or(0, MailboxList::len),
             enforced,
@@ -106,7 +120,7 @@ impl Caller {
     ) -> ServiceResult<Versioned<Planned>> {
         let current =
             self.read(|view| self.current_list(view, customer, domain, Permission::MailboxesChange))?;
-        Ok(Versioned { value: self.plan_edit(&current, edit).await?, version: current.version })
+        Ok(Versioned { value: self.plan_edit(&current, edit).await?.0, version: current.version })
     }
 
     /// Changes the list. A doubtful change needs `force`.
@@ -122,13 +136,13 @@ impl Caller {
             let current =
                 self.read(|view| self.current_list(view, customer, domain, Permission::MailboxesChange))?;
             current.version.check(expected)?;
-            let Planned { plan, entries, .. } = self.plan_edit(&current, edit.clone()).await?;
+            let (Planned { plan, entries, .. }, feed) = self.plan_edit(&current, edit.clone()).await?;
             plan.check_consent(force)?;
             if plan.added_count > 0 {
                 self.service.end_lapsed_logins(&current.access.domain.name).await?;
             }
             // A task of its own finishes the change even if the client hangs up.
-            let stored = tokio::spawn(self.clone().store_entries(current, plan, entries));
+            let stored = tokio::spawn(self.clone().store_entries(current, plan, entries, feed));
             match stored.await.map_err(|_| stopping())? {
                 Err(ServiceError::Changed) => {}
                 result => return result,
@@ -145,9 +159,10 @@ impl Caller {
         expected: Option<&Version>,
     ) -> ServiceResult<()> {
         let dropped = self.commit(|tx| {
-            let CurrentList { access, list, version, .. } =
+            let CurrentList { access, list, version, feed, .. } =
                 self.current_list(tx, customer, domain, Permission::MailboxesChange)?;
             version.check(expected)?;
+            feed.map_or(Ok(()), |feed| Err(feed.refusal()))?;
             let Some(list) = list else { return Ok(()) };
             let domain = access.domain.name.clone();
             tx.change_list(ListWrite { domain, change: ListChange::Drop, only_if: list.changed_by });
@@ -173,10 +188,16 @@ impl Caller {
     ) -> ServiceResult<CurrentList> {
         let access = self.principal.domain(view, customer, domain, permission)?;
         access.require_owner()?;
-        let list = view.queue().mailbox_lists().get(&access.domain.name).cloned();
+        if permission == Permission::MailboxesChange {
+            alias::require_own(view.queue(), &access.domain.name)?;
+        }
+        let list = view.queue().list_for(&access.domain.name).cloned();
         let changed_by = list.as_ref().map_or(LogIndex(0), |list| list.changed_by);
         let version = list_version(view, &access.domain.name, changed_by)?;
         Ok(CurrentList {
+            feed: view
+                .get(&Feed::key(&access.customer.id, &access.domain.name))?
+                .filter(|it| it.is_confirmed),
             last_change: LastChange::load(view, &access.domain)?,
             access,
             list,
@@ -185,17 +206,31 @@ impl Caller {
         })
     }
 
-    async fn plan_edit(&self, current: &CurrentList, edit: Edit) -> ServiceResult<Planned> {
+    /// Plans `edit`, and returns with it the feed that it would leave.
+    async fn plan_edit(&self, current: &CurrentList, edit: Edit) -> ServiceResult<(Planned, Option<Feed>)> {
         let (domain, list) = (current.access.domain.name.clone(), current.list.clone());
         // A plan names existing mailboxes, even if it is never applied.
         self.look(current.access.event("Looked at the mailboxes")).await?;
-        let mut planned = in_background(move || edit.plan(&domain, list.as_ref())).await??;
-        if planned.entries.is_empty() && current.last_change.as_ref().is_some_and(|last| !last.complete) {
-            // One entry clears the mark of an interrupted change.
+        let feed = current.feed.clone();
+        let planning = in_background(move || {
+            let planned = edit.plan(&domain, list.as_ref())?;
+            let is_listed = |name: &str| list.as_ref().is_some_and(|list| list.has(name));
+            feed.map(|it| it.edited(&edit, &planned, &is_listed)).transpose().map(|feed| (planned, feed))
+        });
+        let (mut planned, feed) = planning.await??;
+        if feed != current.feed {
+            planned
+                .plan
+                .notes
+                .push("A directory feeds this list, so this changes its always accepted addresses.".into());
+        }
+        let is_interrupted = current.last_change.as_ref().is_some_and(|last| !last.complete);
+        if planned.entries.is_empty() && (is_interrupted || feed != current.feed) {
+            // One entry clears the mark of an interrupted change, or stores the feed.
             planned.entries.push(vec![ListChange::Enforce]);
         }
         self.read(|view| planned.plan.check_quota(view, &current.access.domain))?;
-        Ok(planned)
+        Ok((planned, feed))
     }
 
     async fn store_entries(
@@ -203,6 +238,7 @@ impl Caller {
         before: CurrentList,
         plan: MailboxPlan,
         entries: Vec<Vec<ListChange>>,
+        feed: Option<Feed>,
     ) -> ServiceResult<Versioned<MailboxPlan>> {
         let (claim, by) = (&before.access.domain, &self.principal.actor.name);
         let mut only_if = before.changed_by;
@@ -210,8 +246,11 @@ impl Caller {
             let stored = self.commit(|tx| {
                 let current =
                     self.current_list(tx, claim.customer.as_str(), &claim.name, Permission::MailboxesChange)?;
-                if current.changed_by != only_if {
+                if current.changed_by != only_if || at == 0 && current.feed != before.feed {
                     return Err(ServiceError::Changed);
+                }
+                if let Some(feed) = &feed {
+                    tx.put(&Feed::key(&claim.customer, &claim.name), feed)?;
                 }
                 let now = tx.now();
                 if current
@@ -276,7 +315,9 @@ fn find_page(
     (names.iter().take(limit).map(|name| address(name, domain)).collect(), next)
 }
 
-async fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> ServiceResult<T> {
+pub(super) async fn in_background<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> ServiceResult<T> {
     let permit = LIST_WORK.acquire().await.map_err(|_| stopping())?;
     let done = holdfast_cluster::blocking(move || {
         let _permit = permit;

@@ -12,6 +12,9 @@
 //! | `login_limits` | bounds on guesses, hashes and requests for links |
 //! | `domains`, `start`, `mailboxes` | claims and proofs; the five steps; lists of mailboxes |
 //! | `domain_dns`, `domain_settings` | lookups of a domain's TXT and MX records; its named settings |
+//! | `domain_alias`, `recipient_check` | a domain that follows another; the test of an asked server |
+//! | `directories/` | lists that follow LDAP or Microsoft 365 |
+//! | `sso/` | single sign-on |
 //! | `domain_status` | a domain's status for one caller |
 //! | `relay`, `relay_check`, `test_mail` | a domain's route and its check; a real test mail |
 //! | `filter/` | the filter's settings, users' rights, sender lists, reports |
@@ -35,6 +38,8 @@ mod context;
 pub mod counts;
 pub mod customer;
 pub mod datacenters;
+pub mod directories;
+mod domain_alias;
 mod domain_dns;
 pub mod domain_settings;
 mod domain_status;
@@ -52,11 +57,13 @@ pub mod notices;
 mod outbox;
 pub mod people;
 pub mod quarantine;
+pub mod recipient_check;
 pub mod recovery;
 pub mod relay;
 pub mod relay_check;
 pub mod sending;
 pub mod sending_offer;
+pub mod sso;
 pub mod start;
 pub mod test_mail;
 pub mod usage;

@@ -289,7 +289,12 @@ impl Caller {
 
     /// True if the caller is staff, and this node stores the keys of second factors unencrypted.
     pub fn stores_readable_secrets(&self) -> bool {
-        self.principal.is_staff() && self.service.operations.cluster.at_rest().0.is_none()
+        self.principal.is_staff() && !self.encrypts_at_rest()
+    }
+
+    /// True if this node encrypts what it stores.
+    pub fn encrypts_at_rest(&self) -> bool {
+        self.service.operations.cluster.at_rest().0.is_some()
     }
 
     /// Refuses unless the caller may create and change accounts with this role and mark.

@@ -129,7 +129,7 @@ impl Caller {
     }
 
     /// Runs `change` on the caller's account once `proof` holds. `words` are those of the activity and the mail.
-    async fn change_proven<T: Send>(
+    pub(super) async fn change_proven<T: Send>(
         &self,
         proof: Proof<'_>,
         words: [&str; 2],
@@ -142,7 +142,8 @@ impl Caller {
         let hash = self.service.hash_password(&address, proof.password, client, Some(guess)).await?;
         let changed = self.change(|tx| {
             let mut person = self.own_person(tx)?;
-            if !has_password(&person, &hash) {
+            // An account without a password has shown its identity at the login.
+            if person.password_hash.is_some() && !has_password(&person, &hash) {
                 return Err(ServiceError::invalid("current_password", "This is not your current password."));
             }
             person.spend_any_code(tx, proof.code)?.ok_or_else(|| wrong_code("current_code"))?;

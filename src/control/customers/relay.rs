@@ -16,7 +16,8 @@ use holdfast_relay::tenancy::domain_status::DomainStatus;
 pub use holdfast_relay::tenancy::domain_status::HELD;
 use holdfast_relay::tenancy::relay::{last_check, own_route, route_version};
 use holdfast_relay::tenancy::{
-    DomainAccess, Permission, ServiceError, ServiceResult, Version, Versioned, View, pasted, relay_host,
+    DomainAccess, Permission, ServiceError, ServiceResult, Version, Versioned, View, alias, pasted,
+    relay_host,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -208,6 +209,7 @@ impl Caller {
         tls: Option<RelayTls>,
         version: Option<&Version>,
     ) -> ServiceResult<DomainSettings> {
+        alias::require_own(view.queue(), name)?;
         let current = own_route(view, name);
         if current.is_none() && view.queue().routes().contains_key(name) {
             return Err(ServiceError::Refused(HELD.into()));

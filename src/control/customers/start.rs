@@ -1,10 +1,12 @@
 //! Checks the five steps of a domain's setup.
 
+use holdfast_core::queue::settings::RecipientCheck;
 use holdfast_relay::tenancy::dns_checks::StepState::{Blocked, Done, Open, Problem};
 use holdfast_relay::tenancy::dns_checks::{DnsRecord, PublishedMx, StepCheck, judge_mx};
 use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::domain_status::MailState;
 use holdfast_relay::tenancy::mailboxes::{LastChange, mailboxes};
+use holdfast_relay::tenancy::relay::own_route;
 use holdfast_relay::tenancy::{Permission, ServiceResult, Versioned, View, allow_rules};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -126,7 +128,15 @@ fn relay_step(domain: &DomainInfo) -> StepCheck {
 
 fn mailboxes_step(view: &View<'_>, claim: &Domain) -> ServiceResult<StepCheck> {
     let is_unfinished = LastChange::load(view, claim)?.is_some_and(|last| !last.complete);
-    Ok(match view.queue().mailbox_lists().get(&claim.name) {
+    let check = own_route(view, &claim.name).map(|it| it.recipient_check).unwrap_or_default();
+    Ok(match view.queue().list_for(&claim.name).filter(|_| check != RecipientCheck::Ask) {
+        None if check != RecipientCheck::List => {
+            StepCheck::new(Done, "We ask your server about each recipient.")
+        }
+        Some(list) if list.is_enforced && check == RecipientCheck::ListThenAsk => StepCheck::new(
+            Done,
+            format!("The list has {}. We ask your server about other addresses.", mailboxes(list.len())),
+        ),
         None => StepCheck::new(
             Open,
             "Give us every address that receives mail, aliases and groups included. Mail to any other \

@@ -1,9 +1,11 @@
 //! Sends a real mail through the queue to a customer's own domain, and shows its way.
 
+use holdfast_core::queue::settings::RecipientCheck;
 use holdfast_core::queue::tables::mailboxes::MailboxLookup;
 use holdfast_relay::tenancy::activity::{ActivityKind, Topic};
 use holdfast_relay::tenancy::mail::Mail;
 use holdfast_relay::tenancy::relay::TEST_MAILS;
+use holdfast_relay::tenancy::relay::own_route;
 use holdfast_relay::tenancy::relay_advice::explain;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -138,7 +140,8 @@ fn recipient(view: &View<'_>, domain: &str, typed: &str) -> ServiceResult<Mailbo
             format!("Enter one address of this domain, such as postmaster@{domain}."),
         ));
     };
-    if view.queue().lookup_mailbox(&to) == MailboxLookup::Missing {
+    let is_by_list = own_route(view, domain).is_none_or(|it| it.recipient_check == RecipientCheck::List);
+    if is_by_list && view.queue().lookup_mailbox(&to) == MailboxLookup::Missing {
         let remedy =
             format!("{to} is not in your list of mailboxes, so we refuse mail for it. Add it first.");
         return Err(ServiceError::invalid("to", remedy));

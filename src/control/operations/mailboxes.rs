@@ -65,6 +65,7 @@ impl Operations {
         only_if: LogIndex,
     ) -> Result<LogIndex, OperationError> {
         let domain = postmaster_of(domain)?.domain().to_string();
+        super::aliases::require_own_list(&lock(&self.queue), &domain)?;
         let too_low = OperationError::LevelTooLow("lists of mailboxes");
         // Checked here too: an older leader would append a command it cannot read, and stop.
         if lock(&self.queue).level() < feature_level::MAILBOXES {

@@ -2,6 +2,7 @@
 //!
 //! | file | content |
 //! | --- | --- |
+//! | `aliases` | operators' changes that touch a domain alias or a directory's list |
 //! | `context`, `error` | the parts of the node that operations use; their error type |
 //! | `routes`, `settings_patch` | list, set and remove routes; the merge and checks of `route set` |
 //! | `route_check`, `route_survey` | try a domain's hosts, or all routes, without sending mail |
@@ -30,6 +31,7 @@
 //! | `pki` | the cluster's certificates |
 //! | `outgoing` | customers' outgoing mail in all clusters: counts, reached limits, removal |
 
+mod aliases;
 pub mod audit;
 pub mod audit_chain;
 pub mod audit_recorder;

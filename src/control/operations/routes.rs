@@ -18,6 +18,7 @@ pub use holdfast_relay::config::host::ascii_name;
 use holdfast_relay::deliver::host::next_hop::pending_under;
 use holdfast_relay::deliver::leader_actions::operator::Actor;
 use holdfast_relay::sync::lock;
+use holdfast_relay::tenancy::alias;
 use serde::{Deserialize, Serialize};
 
 use super::audit_recorder::Act;
@@ -233,6 +234,7 @@ impl Operations {
             return Ok(set);
         }
         let route = update.apply(current).map_err(|why| OperationError::Invalid(why.to_string()))?;
+        let route = super::aliases::complete_one(&lock(&self.queue), domain, route)?;
         self.check_filter(domain, current, &route)?;
         let (only_if, fence) = match &entry {
             Some(entry) => (Some(entry.made_by), Fence::Any),
@@ -329,6 +331,9 @@ impl Operations {
         let entry = lock(&self.queue).routes().get(&domain).cloned();
         let entry =
             entry.ok_or_else(|| OperationError::NotFound(format!("there is no route for {domain}")))?;
+        if let Some(why) = alias::why_needed(&lock(&self.queue), &domain) {
+            return Err(OperationError::Refused(why));
+        }
         // Counting first spares the route an interruption if it is busy, or a datacenter is silent.
         let elsewhere = self.count_elsewhere(MailCall::UnderRoutes(vec![domain.clone()])).await?[0];
         if queued == QueuedMail::Refuse {

@@ -8,6 +8,7 @@ use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::named_setting::NamedValues;
 use holdfast_core::queue::tables::routes::{Protocol, RouteLimits, TlsMin, TlsPolicy};
 use holdfast_relay::config::check::LIFETIME_MAX_MS;
+use holdfast_relay::tenancy::alias;
 use holdfast_relay::tls::certificate::parse_key_digest;
 use serde::{Deserialize, Serialize};
 
@@ -106,6 +107,11 @@ pub enum InvalidRoute {
     /// The update names no hosts, and there are none to keep.
     #[error("a new, held or replaced route needs --to or --mx")]
     NoDestination,
+    /// The update gives an alias a setting of its own.
+    #[error(
+        "an alias has no settings of its own: change those of its main domain, or end it with --alias-of ''"
+    )]
+    Alias,
     /// The route has more pinned keys than allowed.
     #[error("{0} pinned keys: at most {PINS_MAX}")]
     TooManyPins(usize),
@@ -147,7 +153,7 @@ impl SettingsPatch {
         let pins = pins.transpose().map_err(InvalidRoute::Value)?;
         let kept = match current.filter(|_| !self.replace) {
             Some(current) => current.clone(),
-            None if self.hosts.is_some() => DomainSettings::default(),
+            None if self.hosts.is_some() || self.names_main() => DomainSettings::default(),
             None => return Err(InvalidRoute::NoDestination),
         };
         let protocol = self.protocol.unwrap_or(kept.protocol);
@@ -178,6 +184,10 @@ impl SettingsPatch {
             ..kept.clone()
         };
         route.set_named(&self.named).map_err(InvalidRoute::Value)?;
+        alias::normalize(&mut route).map_err(|(name, why)| InvalidRoute::Value(format!("{name}: {why}")))?;
+        if route.alias_of.as_ref().is_some_and(|main| kept.for_alias_of(main) != route) {
+            return Err(InvalidRoute::Alias);
+        }
         route.follow_filter_switch(&kept);
         route.greylist = self.greylist.unwrap_or(route.greylist);
         if let Some((name, remedy)) = route.filter_contradiction() {
@@ -187,6 +197,10 @@ impl SettingsPatch {
         route.guarded &= route.hosts.iter().any(|host| kept.hosts.contains(host));
         self.check(&route)?;
         Ok(route)
+    }
+
+    fn names_main(&self) -> bool {
+        self.named.get("alias_of").and_then(|main| main.as_str()).is_some_and(|main| !main.trim().is_empty())
     }
 
     /// Refuses contradictions. The remedy depends on whether an option was named or kept.

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use holdfast_cluster::{COMMAND_BYTES_MAX, Fence, LogIndex};
+use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::config_change::ConfigChange;
 use holdfast_core::queue::tables::mailboxes::{MAILBOXES_MAX, MailboxList};
@@ -85,6 +86,12 @@ impl Operations {
         let queue = lock(&self.queue);
         let (mut routes, mut lists) = (queue.routes().clone(), queue.mailbox_lists().clone());
         routes.retain(|name, _| foreign(&queue, name).is_none());
+        for entry in routes.values_mut() {
+            // The file says only whom an alias follows.
+            if let Some(main) = entry.alias_of() {
+                entry.route = Some(DomainSettings::default().for_alias_of(main));
+            }
+        }
         lists.retain(|domain, _| foreign(&queue, domain).is_none());
         // A customer's pause has an end, which no file can say.
         let mut pauses = queue.pauses().running().clone();
@@ -96,7 +103,7 @@ impl Operations {
     ///
     /// # Errors
     /// If a name is not the operators', mail waits for a removed route, or the commit fails.
-    pub async fn configure(&self, change: ConfigChange, dry_run: bool) -> Result<(), OperationError> {
+    pub async fn configure(&self, mut change: ConfigChange, dry_run: bool) -> Result<(), OperationError> {
         let is_normal = change
             .routes
             .keys()
@@ -113,6 +120,7 @@ impl Operations {
         if let Some(refusal) = names.find_map(|name| foreign(&lock(&self.queue), name)) {
             return Err(refusal);
         }
+        super::aliases::complete(&lock(&self.queue), &mut change)?;
         self.refuse_if_mail_waits(&change.routes).await?;
         if dry_run { self.configure_command(change).map(drop) } else { self.commit_config(change).await }
     }

@@ -20,6 +20,8 @@ pages! {
     "notices" "Be told of an outage by mail or webhook.",
     "quarantine" "Get a message back, and set up the filter.",
     "mailboxes" "Keep the list of your addresses.",
+    "directories" "Sync that list from Active Directory, LDAP or Microsoft 365.",
+    "single-sign-on" "Log in with your organisation's identity provider.",
     "sending" "Send your own mail through us.",
     "roles" "People, rights, a lost phone, and keys.",
     "api" "Do all this from your own programs.",

@@ -25,8 +25,9 @@ const STAFF: [Entry; 3] = [
     ("API keys", "/keys", KeysManage),
     ("Activity", "/activity", ActivityView),
 ];
-const CUSTOMER: [Entry; 8] = [
+const CUSTOMER: [Entry; 9] = [
     ("Domains", "/domains", DomainView),
+    ("Directories", "/directories", SettingsView),
     ("Log", "/logs", LogsView),
     ("Quarantine", "/quarantine", QuarantineView),
     ("Notices", "/notices", SettingsView),

@@ -26,13 +26,14 @@
 //! | 16 | customers' outgoing mail: its counts, reached limits and refusals |
 //! | 17 | the filter's judgement; quarantined recipients, and their two tables |
 //! | 18 | records that older nodes would misread: suspensions, recovery codes, customers' keys |
+//! | 19 | more such records: directories and single sign-on |
 //!
 //! A new field of a domain's settings or of an envelope needs a tag, and no level.
 
 /// The oldest level that is read, and the level of a cluster that was never raised.
 pub const OLDEST: u8 = 2;
 /// The newest level that this version knows.
-pub const NEWEST: u8 = 18;
+pub const NEWEST: u8 = 19;
 /// The level that routes with pinned keys need.
 pub const PINS: u8 = 3;
 /// The level that envelope extensions and non-ASCII addresses need.
@@ -79,6 +80,8 @@ pub const SENDING: u8 = 16;
 pub const FILTER: u8 = 17;
 /// The level that suspended customers, recovery codes, customers' own keys and `logs_view` need.
 pub const ACCOUNTS: u8 = 18;
+/// The level that directories and single sign-on need.
+pub const DIRECTORIES: u8 = 19;
 
 /// True if this version can read data of `level`.
 pub fn is_known(level: u8) -> bool {

@@ -74,7 +74,28 @@ settings! {
         23 if_away: IfAway => None,
         /// Marks encrypted mail as UNCHECKED in a header field.
         24 unchecked_header: UsuallyOn => None,
+        /// The way in which we find out whether a recipient exists.
+        25 recipient_check: RecipientCheck => Some("Recipient check"),
+        /// An address of the domain that always exists, other than postmaster. The server's refusals
+        /// count only while it accepts this one.
+        26 control_address: Option<String> => Some("Control address"),
+        /// The domain whose relay, mailbox list and settings this one follows. Addresses are not
+        /// rewritten, so the mail server must know both. An empty value ends that.
+        27 alias_of: Option<String> => Some("Alias of"),
     }
+}
+
+/// The way to find out whether a recipient exists. The order of variants is part of the format.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum RecipientCheck {
+    /// Look in the list of mailboxes
+    #[default]
+    List,
+    /// Ask the mail server, and accept the mail if it gives no answer
+    Ask,
+    /// Look in the list, and ask the mail server about addresses that are not in it
+    ListThenAsk,
 }
 
 /// The characters that begin a subaddress (RFC 5233). The order of variants is part of the format.
@@ -163,6 +184,11 @@ impl DomainSettings {
         }
         let is_idle = self.dmarc == DmarcAction::Quarantine && !self.filter;
         is_idle.then_some(("dmarc", "can quarantine only while the filter is on"))
+    }
+
+    /// Returns the settings of an alias of `main`, which has these.
+    pub fn for_alias_of(&self, main: &str) -> DomainSettings {
+        DomainSettings { alias_of: Some(main.into()), ..self.clone() }
     }
 
     /// Changes the named settings that `values` has.

@@ -151,9 +151,25 @@ impl Queue {
         self.row_tables.mailboxes.lists()
     }
 
-    /// Looks a mailbox up in its domain's list.
+    /// Returns the main domain of `domain`, if that is an alias.
+    pub fn alias_of(&self, domain: &str) -> Option<&str> {
+        self.routes().get(domain)?.alias_of()
+    }
+
+    /// Lists the aliases of `main`.
+    pub fn aliases_of(&self, main: &str) -> Vec<String> {
+        self.row_tables.routes.aliases_of(main)
+    }
+
+    /// Returns the list that counts for `domain`: for an alias, that of its main domain.
+    pub fn list_for(&self, domain: &str) -> Option<&MailboxList> {
+        self.mailbox_lists().get(self.alias_of(domain).unwrap_or(domain))
+    }
+
+    /// Looks a mailbox up in the list that counts for its domain.
     pub fn lookup_mailbox(&self, mailbox: &Mailbox) -> MailboxLookup {
-        self.row_tables.mailboxes.lookup(mailbox, || {
+        let domain = self.alias_of(mailbox.domain()).unwrap_or(mailbox.domain());
+        self.row_tables.mailboxes.lookup(domain, mailbox, || {
             let settings = self.route(mailbox.domain()).and_then(|(_, entry)| entry.route.as_ref());
             settings.map(|settings| settings.subaddress_delimiter).unwrap_or_default()
         })
@@ -164,8 +180,7 @@ impl Queue {
         let name = mailboxes::name(mailbox.local());
         let settings = self.route(mailbox.domain()).and_then(|(_, entry)| entry.route.as_ref());
         let delimiter = settings.map(|settings| settings.subaddress_delimiter).unwrap_or_default();
-        let is_listed =
-            |name: &str| self.mailbox_lists().get(mailbox.domain()).is_some_and(|it| it.has(name));
+        let is_listed = |name: &str| self.list_for(mailbox.domain()).is_some_and(|it| it.has(name));
         match name.split_once(delimiter.characters()) {
             Some((user, _)) if !user.is_empty() && !is_listed(&name) && is_listed(user) => user.into(),
             _ => name,

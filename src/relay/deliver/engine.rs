@@ -9,6 +9,7 @@ use holdfast_cluster::{Cluster, ProposeError};
 use holdfast_core::queue::{Message, MessageId, Queue};
 use tokio::sync::watch;
 
+use super::callout::Callouts;
 use super::config::DeliveryConfig;
 use super::context::DeliveryContext;
 use super::host::candidate::{Hosts, ResolveError};
@@ -44,6 +45,7 @@ const MX_SAMPLES_MAX: usize = 8;
 /// Outbound delivery of one node.
 pub struct DeliveryEngine {
     context: Arc<DeliveryContext>,
+    callouts: Callouts,
     jobs: Arc<JobBoard>,
     results: Arc<Results>,
     in_flight: Arc<InFlight>,
@@ -91,6 +93,7 @@ impl DeliveryEngine {
         let results = Arc::new(Results::new(context.clone(), settler, notifier, dsns));
         let in_flight = Arc::new(InFlight::default());
         DeliveryEngine {
+            callouts: Callouts::new(context.clone()),
             workers: Arc::new(Workers::new(
                 context.clone(),
                 jobs.clone(),
@@ -151,6 +154,11 @@ impl DeliveryEngine {
     /// Returns the key for our own mail, or why there is none; `None` if it is not to be signed.
     pub fn signing_key(&self) -> Option<Result<ActiveKey, String>> {
         self.config().signing.as_ref().map(|signing| signing.active(&self.context.queue))
+    }
+
+    /// Returns the client that asks domains' servers about recipients. It works on every node.
+    pub fn callouts(&self) -> &Callouts {
+        &self.callouts
     }
 
     /// Returns the cluster's own names and addresses.

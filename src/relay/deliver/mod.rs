@@ -16,7 +16,8 @@
 //! | file | responsibility |
 //! | --- | --- |
 //! | `engine.rs` | builds the parts; the interface to the rest of the node |
-//! | `webhook.rs` | calls a customer's webhook |
+//! | `webhook.rs` | calls a customer's webhook, or another URL that it has named |
+//! | `callout/` | asks a domain's server about a recipient, on any node |
 //! | `shape.rs` | what waits for whom, and why |
 //! | `leader_loop.rs` | one term's loop: follows the queue, starts workers, advances cluster time |
 //! | `worker.rs` | one connection and the jobs sent over it |
@@ -34,6 +35,7 @@
 //! `tls/report_sender.rs` is a separate task above the engine.
 
 mod attempt;
+pub mod callout;
 pub mod client;
 pub mod config;
 mod connector;

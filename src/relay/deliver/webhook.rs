@@ -1,4 +1,4 @@
-//! Calls a customer's webhook by HTTPS. It passes the guard, and follows no redirect.
+//! Calls a customer's webhook or issuer by HTTPS. It passes the guard, and follows no redirect.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use anyhow::{Context, ensure};
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::header::CONTENT_TYPE;
-use hyper::{Request, Uri};
+use hyper::{Request, Response, Uri};
 
 use super::engine::DeliveryEngine;
 use super::host::guard::{Guard, MAIL_PORTS};
@@ -60,20 +60,33 @@ impl DeliveryEngine {
     /// # Errors
     /// Unless the answer is a 2xx.
     pub async fn call_webhook(&self, webhook: &Webhook, call: &Call) -> anyhow::Result<()> {
-        let (guard, config, unix_s) = (self.guard().await, self.config(), clock::unix_s());
-        let (host, port, path) = parse(&webhook.url, &guard).map_err(anyhow::Error::msg)?;
-        let request = Request::post(path)
+        let unix_s = clock::unix_s();
+        let request = Request::post(&webhook.url)
             .header(CONTENT_TYPE, "application/json")
             .header("webhook-id", &call.id)
             .header("webhook-timestamp", unix_s)
             .header("webhook-signature", signature(&webhook.secret, &call.id, unix_s, &call.body))
             .body(Full::new(Bytes::from(call.body.clone())))?;
-        let (dns, tls) = config.resolver.dns_and_tls();
-        let asked = https::ask((&host, port), request, 0, dns, tls, Some(&guard));
-        let answer =
-            tokio::time::timeout(CALL_TIMEOUT, asked).await.ok().context("no answer within 15 s")??;
+        let answer = self.call_customer(request, 0).await?;
         ensure!(answer.status().is_success(), "it answered {}", answer.status());
         Ok(())
+    }
+
+    /// Makes a request to a whole URL that a customer has named.
+    ///
+    /// # Errors
+    /// If the guard forbids it, or no whole answer of at most `answer_bytes_max` comes in time.
+    pub async fn call_customer(
+        &self,
+        mut request: Request<Full<Bytes>>,
+        answer_bytes_max: usize,
+    ) -> anyhow::Result<Response<Bytes>> {
+        let (guard, config) = (self.guard().await, self.config());
+        let (host, port, path) = parse(&request.uri().to_string(), &guard).map_err(anyhow::Error::msg)?;
+        *request.uri_mut() = path.parse()?;
+        let (dns, tls) = config.resolver.dns_and_tls();
+        let asked = https::ask((&host, port), request, answer_bytes_max, dns, tls, Some(&guard));
+        tokio::time::timeout(CALL_TIMEOUT, asked).await.ok().context("no answer within 15 s")?
     }
 }
 

@@ -27,6 +27,7 @@ use super::limits::pace::{DRAIN_MESSAGE_MAX, POLL_INTERVAL, TIMEOUTS_PER_MESSAGE
 use super::limits::rate_limiter::Throttle;
 use super::limits::sessions::SessionSlot;
 use super::message_reader::{ChunkOutcome, IncomingMessage};
+use super::policy::callout::Answer;
 use super::policy::client_policy::ClientPolicy;
 use super::refused_command::{CredentialLines, RefusedCommand};
 use super::refused_mail::RefusedMail;
@@ -148,7 +149,15 @@ impl<'a> SessionLoop<'a> {
                 self.client.prepare_first_mail(self.context, line).await;
             }
         }
-        let (reply, action) = self.decide(line);
+        let (reply, action) = match self.decide(line, None) {
+            (_, SessionAction::Ask(mailbox)) => {
+                // The reply to an earlier message must not wait for that server.
+                self.flush().await?;
+                let answer = self.context.mailbox_servers.ask(&mailbox).await;
+                self.decide(line, Some(answer))
+            }
+            decided => decided,
+        };
         let has_credentials = self.credential_lines.note(line.bytes(), reply.code());
         // `Client::discard` answers and logs a chunk that is too large to read.
         let is_replaced =
@@ -158,7 +167,7 @@ impl<'a> SessionLoop<'a> {
         }
         let (closes, is_auth) = (action == SessionAction::Close, matches!(action, SessionAction::LogIn(_)));
         let flow = match action {
-            SessionAction::Continue | SessionAction::Close => self.queue_reply(reply),
+            SessionAction::Continue | SessionAction::Close | SessionAction::Ask(_) => self.queue_reply(reply),
             SessionAction::Data(transaction) => self.data(transaction, reply).await?,
             SessionAction::Chunk { transaction, octets, last } => {
                 self.bdat(transaction, octets, last, reply).await?
@@ -181,10 +190,10 @@ impl<'a> SessionLoop<'a> {
     }
 
     /// Passes `line` to the protocol state machine.
-    fn decide(&mut self, line: &Line) -> (Reply, SessionAction) {
+    fn decide(&mut self, line: &Line, answer: Option<Answer>) -> (Reply, SessionAction) {
         let (reply, action) = match line {
             Line::Whole(line) => {
-                let policy = ClientPolicy { context: self.context, client: &self.client };
+                let policy = ClientPolicy { context: self.context, client: &self.client, answer };
                 self.session.line(line, &policy)
             }
             Line::TooLong(line) => self.session.long_line(line),

@@ -18,6 +18,7 @@ use super::limits::admission::AdmissionState;
 use super::limits::client_rates::ClientRates;
 use super::limits::rate_limiter::Throttle;
 use super::limits::sessions::{ClientClass, SessionLimits, SessionSlot};
+use super::policy::callout::MailboxServers;
 use super::policy::dnsbl::Dnsbl;
 use super::policy::greylist::GreylistPolicy;
 use super::policy::users::Users;
@@ -84,6 +85,8 @@ pub struct ListenerContext {
     pub smarthost: Option<Arc<Smarthost>>,
     /// True if our own nodes come as clients, with one customer's mail to another.
     pub expects_members: bool,
+    /// Asks domains' own servers about recipients.
+    pub mailbox_servers: Arc<dyn MailboxServers>,
     /// The greylist and its delay.
     pub greylist: (Arc<GreylistPolicy>, Duration),
     /// Networks exempt from block lists, greylisting and the greet pause.

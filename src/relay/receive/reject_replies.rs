@@ -42,6 +42,11 @@ pub(crate) fn to_recipient(why: RejectReason, mailbox: &Mailbox) -> Reply {
             "4.2.1",
             &format!("<{}>: Mail for this domain is suspended", address_for_log(mailbox)),
         ),
+        RejectReason::Unverified | RejectReason::NotAsked => Reply::new(
+            451,
+            "4.4.3",
+            &format!("<{}>: The mailbox cannot be verified now, try again later", address_for_log(mailbox)),
+        ),
         RejectReason::FilterAway => filter_away(),
         RejectReason::Full => Reply::new(452, "4.3.1", "Error: no room, try again later"),
         RejectReason::RoutesIncomplete => {

@@ -94,6 +94,8 @@ pub enum SessionAction {
     Discard(u64),
     /// Before the reply: verify the credentials, then call [`Session::log_in`] or refuse instead.
     LogIn(Credentials),
+    /// Instead of the reply: ask this mailbox's server, and pass the line again. Nothing has changed.
+    Ask(Mailbox),
     /// Continue as if the named client had connected.
     ApplyXclient(XclientAttributes),
     /// Discard input beyond this line and perform the TLS handshake (RFC 3207 §4.2).
@@ -629,6 +631,9 @@ impl Session {
                 Err(RejectReason::Relaying) if is_ours(&mailbox) => None,
                 Ok(RelayRight::Anywhere) if is_ours(&mailbox) && reaches_postmaster() => None,
                 Ok(right) => Some((mailbox, right)),
+                Err(why @ RejectReason::NotAsked) => {
+                    return (to_recipient(why, &mailbox), SessionAction::Ask(mailbox));
+                }
                 Err(why) => {
                     // One deferred recipient is enough to make the reply to DATA temporary.
                     if !refused.as_ref().is_some_and(RejectReason::is_temporary) {

@@ -229,7 +229,7 @@ impl<'a> Watch<'a> {
 
 /// Returns up to `max` ASCII addresses from a domain's list of mailboxes.
 pub fn listed(queue: &Queue, domain: &str, max: usize) -> Vec<Mailbox> {
-    let names = queue.mailbox_lists().get(domain).into_iter().flat_map(|list| list.names());
+    let names = queue.list_for(domain).into_iter().flat_map(|list| list.names());
     let names = names.filter(|name| !name.is_empty()).take(max);
     names.filter_map(|name| Mailbox::parse(&address(name, domain)).ok()).collect()
 }

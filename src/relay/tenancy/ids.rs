@@ -44,6 +44,7 @@ macro_rules! id {
 
 id!(CustomerId, "The id of a customer.");
 id!(PersonId, "The id of a person.");
+id!(DirectoryId, "The id of a directory.");
 id!(KeyId, "The id of an API key.");
 id!(CredentialId, "The id of a credential for sending.");
 

@@ -17,6 +17,7 @@ use super::person::{OpenInvitation, PEOPLE_MAX, Person, PersonRef};
 use super::record::Key;
 use super::secret;
 use super::site::Site;
+use super::sso::settings::Sso;
 use super::timestamp::Timestamp;
 use super::transaction::Transaction;
 use super::view::View;
@@ -83,10 +84,14 @@ impl Invited {
                 "If you did not ask for this, tell your organisation and our support.",
             ),
         };
+        let task = match Sso::of(tx, &self.person.realm)? {
+            Some(_) => "set up your account",
+            None => "choose a password and set up an authenticator app",
+        };
         let text = format!(
             "{news}\n\n\
              Account: {organisation}\nRole:    {}\n\n\
-             Open this link to choose a password and set up an authenticator app:\n\n{}\n\n\
+             Open this link to {task}:\n\n{}\n\n\
              The link works once, until {}.\n{unexpected}\n",
             self.person.role.label(),
             self.link(url),
@@ -122,6 +127,7 @@ pub fn invite(tx: &mut Transaction<'_>, field: &str, invitee: Invitee) -> Servic
         domains: invitee.domains,
         us_person: invitee.us_person,
         password_hash: None,
+        identity: None,
         totp_secret: None,
         totp_step: 0,
         recovery_codes: Vec::new(),

@@ -270,6 +270,11 @@ impl Edit {
 }
 
 impl Planned {
+    /// Returns all given names.
+    pub(super) fn names(&self) -> &BTreeSet<String> {
+        &self.names
+    }
+
     /// Returns the given addresses, one on each line.
     pub fn address_lines(&self) -> String {
         self.names.iter().map(|name| written(name, &self.domain) + "\n").collect()
@@ -328,7 +333,7 @@ impl MailboxPlan {
 }
 
 /// Joins steps into log entries, so that a change of up to [`CHANGE_MAX`] names is atomic.
-fn pack(steps: Vec<ListChange>) -> Vec<Vec<ListChange>> {
+pub(super) fn pack(steps: Vec<ListChange>) -> Vec<Vec<ListChange>> {
     let size = |step: &ListChange| match step {
         ListChange::Add(names) | ListChange::Remove(names) => names.len(),
         ListChange::Enforce | ListChange::Drop => 0,

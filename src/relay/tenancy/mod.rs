@@ -14,6 +14,9 @@
 //! | `customer_search` | the customers that a search means |
 //! | `ownership`, `dns_checks` | who gets a domain; its TXT and MX records |
 //! | `mailboxes` | the plan for a change to a mailbox list |
+//! | `alias` | domains that follow another |
+//! | `directory` | directories that feed lists; what a reading changes |
+//! | `sso` | single sign-on: issuers, attempts, the checks of a token |
 //! | `roster` | changes to people; the last administrator stays |
 //! | `password`, `totp`, `recovery_codes`, `login_link`, `password_link` | proofs of identity |
 //! | `lapsed_logins`, `sent_forms` | logins that must not come back; forms that must not count twice |
@@ -35,12 +38,14 @@
 //! | `mail`, `outbox` | the mail that belongs to a change; mail to all administrators |
 
 pub mod activity;
+pub mod alias;
 pub mod allow_rules;
 pub mod allowance;
 pub mod api_key;
 pub mod counts;
 pub mod customer;
 mod customer_search;
+pub mod directory;
 pub mod dkim_keys;
 pub mod dns_checks;
 pub mod domain;
@@ -81,6 +86,7 @@ pub mod sending;
 pub mod sent_forms;
 pub mod session;
 pub mod site;
+pub mod sso;
 pub mod suspension;
 pub mod test_mail;
 pub mod throttle;
@@ -94,7 +100,7 @@ pub mod zone;
 
 pub use activity::{Actor, ActorKind, Event};
 pub use error::{FieldError, ServiceError, ServiceResult, sentence};
-pub use ids::{CredentialId, CustomerId, KeyId, PersonId, Realm};
+pub use ids::{CredentialId, CustomerId, DirectoryId, KeyId, PersonId, Realm};
 pub use paging::{Page, PageRequest};
 pub use permission::{Permission, Permissions, Role};
 pub use principal::{Credential, DomainAccess, Principal};

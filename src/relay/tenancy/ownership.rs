@@ -9,6 +9,7 @@
 //! A proof never takes a domain over: brief control of a zone must not yield its waiting mail.
 
 use super::customer::Customer;
+use super::directory::feed::Feed;
 use super::domain::{Domain, Owner};
 use super::error::{ServiceError, ServiceResult};
 use super::filter::place;
@@ -63,4 +64,5 @@ pub fn release(tx: &mut Transaction<'_>, claim: &Domain) {
     sending::settings::forget(tx, claim);
     place::forget(tx, claim);
     pause::forget(tx, &claim.name);
+    Feed::end(tx, &claim.customer, &claim.name);
 }

@@ -52,7 +52,7 @@ pub fn mailbox_of(view: &View<'_>, person: &Person) -> ServiceResult<Option<Mail
 pub fn accounts(view: &View<'_>, address: &str) -> ServiceResult<Vec<Person>> {
     let mut all = Vec::new();
     for reference in view.all(&PersonRef::by_address(address))? {
-        if let Some(person) = view.get(&reference.key())?.filter(Person::is_active)
+        if let Some(person) = view.get(&reference.key())?.filter(|it| it.password_hash.is_some())
             && mailbox_of(view, &person)?.is_some()
         {
             all.push(person);

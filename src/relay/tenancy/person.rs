@@ -1,4 +1,4 @@
-//! Pure. People who log in with a password: staff, and the administrators of customers.
+//! Pure. People with an account: staff, and the administrators of customers.
 //!
 //! An address is unique only within its realm, so an invitation reveals nothing about other realms.
 
@@ -54,6 +54,15 @@ pub struct OpenInvitation {
     pub expires_at: Timestamp,
 }
 
+/// A person as an issuer knows them. Its `email` never counts, because users can often choose that.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Identity {
+    /// The claim `iss`.
+    pub issuer: String,
+    /// The claim `sub`.
+    pub subject: String,
+}
+
 /// An account. It has no `Debug`, because it holds secrets.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Person {
@@ -69,8 +78,11 @@ pub struct Person {
     pub domains: BTreeSet<String>,
     /// True for staff who may see restricted customers.
     pub us_person: bool,
-    /// The password's hash; `None` until the invitation is accepted.
+    /// The password's hash; `None` until the invitation is accepted with one.
     pub password_hash: Option<String>,
+    /// The identity for single sign-on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<Identity>,
     /// The secret of the second factor, in base 32.
     pub totp_secret: Option<String>,
     /// The time step of the last code that was used.

@@ -162,7 +162,7 @@ impl Principal {
         let mailbox = Mailbox::parse_international(address).or(Err(Unauthenticated))?;
         let domain = view.get(&Domain::key(customer, mailbox.domain()))?.ok_or(Unauthenticated)?;
         // Only the listed name counts: a catch-all or `+tag` would give strangers endless addresses.
-        let list = view.queue().mailbox_lists().get(mailbox.domain());
+        let list = view.queue().list_for(mailbox.domain());
         let name = mailboxes::name(mailbox.local());
         let is_listed = !name.is_empty() && list.is_some_and(|list| list.has(&name));
         let rights = UserRights::of(view, &holder_of(&domain), domain.mailbox_login, &name)?;

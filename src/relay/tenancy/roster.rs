@@ -14,6 +14,7 @@ use super::pasted;
 use super::permission::Role;
 use super::person::Person;
 use super::session::{self, Subject};
+use super::sso::settings::Sso;
 use super::totp::TotpKey;
 use super::transaction::Transaction;
 use super::view::View;
@@ -24,7 +25,7 @@ const DOMAINS_MAX: usize = 100;
 impl Person {
     /// True once the person has accepted their invitation and can log in.
     pub fn is_active(&self) -> bool {
-        self.password_hash.is_some()
+        self.password_hash.is_some() || self.identity.is_some()
     }
 
     /// Returns the holder of the person's sessions.
@@ -67,6 +68,12 @@ pub fn check_domains(view: &View<'_>, realm: &Realm, typed: &[String]) -> Servic
 fn require_replacement(view: &View<'_>, person: &Person) -> ServiceResult<()> {
     if !matches!(person.role, Role::CustomerAdmin | Role::Superuser) {
         return Ok(());
+    }
+    if Sso::of(view, &person.realm)?.is_some_and(|sso| sso.password_keeper.as_ref() == Some(&person.id)) {
+        return Err(ServiceError::Refused(format!(
+            "{} keeps the only password that works. Name somebody else under Single sign-on first.",
+            person.address
+        )));
     }
     let replaces = |other: &Person| {
         other.id != person.id && other.role == person.role && (other.is_active() || !person.is_active())
@@ -118,7 +125,10 @@ pub fn reset(tx: &mut Transaction<'_>, mut person: Person, by_outsider: bool) ->
     session::end_all(tx, &person.subject(), None);
     end_keys(tx, &mut person)?;
     person.recovery_codes.clear();
-    invitation::renew(tx, Person { password_hash: None, totp_secret: None, totp_step: 0, ..person })
+    invitation::renew(
+        tx,
+        Person { password_hash: None, identity: None, totp_secret: None, totp_step: 0, ..person },
+    )
 }
 
 /// Removes a person with their sessions, keys and invitation.

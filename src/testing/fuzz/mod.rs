@@ -11,6 +11,7 @@
 //! | `HOLDFAST_FUZZ_INPUT` | replays the input that a failure printed |
 #![expect(clippy::disallowed_methods, reason = "the test reads its environment and writes its corpus")]
 
+mod directories;
 mod filter;
 mod link;
 mod readers;
@@ -94,6 +95,8 @@ readers!(
     backups,
     link_frames,
     sender_checks,
+    directory_values,
+    id_tokens,
     filtered_mail,
     scanner_answers
 );

@@ -41,6 +41,7 @@ use holdfast_relay::trace::statement::{Step, Time};
 use holdfast_relay::trace::verify::{Trust, verify};
 use rustls::pki_types::CertificateDer;
 
+pub(super) use super::directories::{directory_values, id_tokens};
 pub(super) use super::filter::{filtered_mail, scanner_answers};
 pub(super) use super::link::link_frames;
 pub(super) use super::senders::sender_checks;
@@ -159,7 +160,10 @@ pub(super) fn session(input: &[u8]) -> u64 {
                 let skipped = usize::try_from(octets).map_or(rest.len(), |octets| octets.min(rest.len()));
                 drop(rest.split_to(skipped));
             }
-            SessionAction::Continue | SessionAction::Data(_) | SessionAction::ApplyXclient(_) => {}
+            SessionAction::Ask(_)
+            | SessionAction::Continue
+            | SessionAction::Data(_)
+            | SessionAction::ApplyXclient(_) => {}
         }
     }
     came.finish()

@@ -32,7 +32,7 @@ fn offences(text: &str, basic: &[&str]) -> Vec<(usize, String)> {
     let tokens = lex(text);
     let statements = || tokens.split(|token| [";", "{", "}"].contains(&token.text));
     let asked = Vec::from_iter(statements().filter(|it| has(it, &ASKING)).flatten().filter_map(literal));
-    let is_free = |name: &str| name == "holdfast" || basic.contains(&name);
+    let is_free = |name: &str| ["holdfast", "/proc/self/exe"].contains(&name) || basic.contains(&name);
     let mut found = Vec::new();
     for statement in statements() {
         for (at, token) in statement.iter().enumerate() {

@@ -259,8 +259,10 @@ fn a_flapping_datacenter_stays_out_until_it_has_a_healthy_minute() {
     let busiest = (0..=AT_RESOLVER).map(|number| {
         let changes = Vec::from_iter(world.answers(number).into_iter().skip(1).map(|(at, _)| at));
         let minute = |from: &Instant| *from..*from + Duration::from_secs(60);
-        let most =
-            changes.iter().map(|from| changes.iter().filter(|at| minute(from).contains(at)).count()).max();
+        let most = changes
+            .iter()
+            .map(|from| changes.iter().filter(|at| minute(from).contains::<Instant>(at)).count())
+            .max();
         assert!(most <= Some(2), "{} answered {:#?}", server(number), world.answers(number));
         most.unwrap()
     });

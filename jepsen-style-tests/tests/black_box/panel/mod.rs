@@ -17,7 +17,7 @@ mod keys;
 mod log;
 mod login;
 mod mailboxes;
-mod notices;
+pub(crate) mod notices;
 mod openapi;
 mod overview;
 mod pasting;

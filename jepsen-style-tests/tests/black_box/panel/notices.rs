@@ -17,14 +17,14 @@ const ONCALL: &str = "oncall@people.example";
 /// Longer than two looks of the leader, and than it takes to confirm a trouble.
 const LOOKS: Duration = Duration::from_secs(7);
 
-pub(super) fn restart_with_clocks(panel: &mut Panel, library: PathBuf) {
+pub(crate) fn restart_with_clocks(panel: &mut Panel, library: PathBuf) {
     panel.nodes.with_clocks(library);
     panel.nodes.kill_all();
     (1..=3).for_each(|id| panel.nodes.start(id));
     panel.nodes.wait_healthy();
 }
 
-pub(super) fn set_clocks(panel: &Panel, hours: i64) {
+pub(crate) fn set_clocks(panel: &Panel, hours: i64) {
     (1..=3).for_each(|id| panel.nodes.set_clock(id, hours));
 }
 

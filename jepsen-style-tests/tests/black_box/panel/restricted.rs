@@ -5,6 +5,7 @@ mod crawl;
 
 use crawl::{Crawler, Target, differences};
 use jepsen_style_tests::panel::{Api, PATIENCE, Panel, Person, Tenant};
+use jepsen_style_tests::peers::odd_issuer::OddIssuer;
 use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::wait_for;
 use serde_json::{Value, json};
@@ -19,6 +20,7 @@ const ADMINISTRATOR: &str = "admin.falcon.example@people.example";
 struct World {
     panel: Panel,
     clinic: Tenant,
+    issuer: OddIssuer,
     /// Unmarked support and an unmarked superuser.
     staff: [(Person, Api); 2],
 }
@@ -71,7 +73,8 @@ fn in_both(worlds: &[World; 2], crawl: &(dyn Fn(&World) -> Crawler + Sync)) -> [
 
 impl World {
     fn start() -> World {
-        let mut panel = Panel::start_with_every_feature(&|_, text| text);
+        let issuer = OddIssuer::start();
+        let mut panel = Panel::start_with_every_feature(&|_, text| issuer.admitted_in(&text));
         panel.nodes.stop(1);
         panel.nodes.set_log_filter("holdfast=info,holdfast::customers=debug");
         panel.nodes.start(1);
@@ -88,7 +91,7 @@ impl World {
         });
         let support = panel.api().get("/staff/people?q=unmarked-support").string("/items/0/id");
         panel.api().patch(&format!("/staff/people/{support}"), json!({ "role": "support" })).assert_ok();
-        let world = World { panel, clinic, staff };
+        let world = World { panel, clinic, issuer, staff };
         world.relay(world.panel.api(), &world.clinic.domain_path, "relay.example");
         world.send("desk@clinic.example");
         world.panel.nodes.wait_drained(PATIENCE);
@@ -146,6 +149,9 @@ impl World {
         panel.wait_mail(ADMINISTRATOR, 1);
         let [(_, quarantined), _] = panel.furnish_filter(&tenant);
         items.extend([quarantined.trim_end_matches("-0").into(), quarantined]);
+        items.push(panel.idle_directory(&tenant, "synced.example"));
+        key.patch(&format!("{}/sso", tenant.path), self.issuer.settings()).assert_ok();
+        key.patch(&panel.domain(&tenant, "alias.example"), json!({ "alias_of": DOMAIN })).assert_ok();
         let contacts = json!({ "addresses": ["oncall.falcon@people.example"] });
         key.patch(&format!("{}/notices", tenant.path), contacts).assert_ok();
         key.post(&format!("{stalled}/queue/pause"), json!({ "hours": 4 })).assert_ok();

@@ -1,17 +1,22 @@
-//! The gauges of customers' notices, suspensions, counts and log.
+//! The gauges of customers' notices, suspensions, counts, log and directories.
 
 use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
+use holdfast_relay::tenancy::directory::runs::DirectoryState;
+use holdfast_relay::tenancy::directory::settings::Directory;
 use holdfast_relay::tenancy::notices::outage::Outage;
 use holdfast_relay::tenancy::notices::webhook;
 use holdfast_relay::tenancy::{View, counts, suspension};
 
 use super::Gauges;
+use crate::customers::directories::info::standing;
 use crate::operations::Operations;
 
 /// Returns the gauges in the exposition format.
 pub(in crate::admin) fn text(operations: &Operations) -> String {
-    let (mut out, queue) = (Gauges::default(), lock(&operations.queue));
+    let mut out = Gauges::default();
+    directories(operations, &mut out);
+    let queue = lock(&operations.queue);
     let view = View::new(&queue, clock::wall());
     out.one("customer_outages", "Outages of which customers were told.", Outage::count(&view) as u64);
     let calls = webhook::waiting(&queue).count();
@@ -22,4 +27,22 @@ pub(in crate::admin) fn text(operations: &Operations) -> String {
     let help = "How far back the journal reaches, if its size limit cuts that short; otherwise 0.";
     out.one("trace_shortened_to_seconds", help, operations.journal.shortened_to_s().map_or(0, |s| s.max(1)));
     out.0
+}
+
+fn directories(operations: &Operations, out: &mut Gauges) {
+    let names = View::new(&lock(&operations.queue), clock::wall()).names(&Directory::all());
+    // One lock for each, because Raft waits for the queue.
+    let states = Vec::from_iter(names.iter().filter_map(|name| {
+        let queue = lock(&operations.queue);
+        let view = View::new(&queue, clock::wall());
+        Some(standing(&view, &view.get(&Directory::all().key(name)).ok()??).ok()?.0)
+    }));
+    let count = |state| states.iter().filter(|it| **it == state).count() as u64;
+    out.one("directories", "Customers' directories.", states.len() as u64);
+    out.one("directories_failing", "Directories whose last run failed.", count(DirectoryState::Failed));
+    out.one(
+        "directories_overdue",
+        "Directories whose run is over 30 minutes late.",
+        count(DirectoryState::Overdue),
+    );
 }

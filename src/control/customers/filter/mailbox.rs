@@ -84,7 +84,7 @@ impl Caller {
         if !self.principal.covers_mailbox(&holder.domain, mailbox.as_deref()) {
             return Err(ServiceError::NotFound);
         }
-        let list = view.queue().mailbox_lists().get(&holder.domain).filter(|_| access.is_owner());
+        let list = view.queue().list_for(&holder.domain).filter(|_| access.is_owner());
         if let Some((name, list)) = mailbox.as_ref().zip(list)
             && !(list.has(name) || list.has("") || name == "postmaster")
             && Exceptions::load(view, &holder, name)? == Exceptions::default()

@@ -8,6 +8,7 @@ use holdfast_core::queue::settings::DmarcAction;
 use holdfast_core::queue::{DomainSettings, feature_level};
 use holdfast_relay::config::filter::Scanner;
 use holdfast_relay::tenancy::activity::{ActivityKind, Topic};
+use holdfast_relay::tenancy::alias;
 use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::filter::digest::Cursor;
 use holdfast_relay::tenancy::filter::place::holder_of;
@@ -240,6 +241,7 @@ impl Caller {
             }
             if now.people != was.people {
                 access.require_owner().and(require_level(tx))?;
+                alias::require_own(tx.queue(), &now.claim.name)?;
                 tx.put(&DomainFilter::key(&holder_of(&now.claim)), &now.people)?;
             }
             if now.claim != was.claim {

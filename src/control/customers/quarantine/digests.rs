@@ -188,8 +188,7 @@ impl Digests<'_> {
 
     /// Returns the rights of a listed mailbox that may view its quarantine.
     fn viewer(&self, view: &View<'_>, name: &str) -> ServiceResult<Option<UserRights>> {
-        let is_listed =
-            view.queue().mailbox_lists().get(&self.holder.domain).is_some_and(|list| list.has(name));
+        let is_listed = view.queue().list_for(&self.holder.domain).is_some_and(|list| list.has(name));
         let log_in =
             view.peek(&Domain::key(&self.customer, &self.holder.domain))?.is_some_and(|it| it.mailbox_login);
         Ok(Some(UserRights::of(view, self.holder, log_in, name)?)

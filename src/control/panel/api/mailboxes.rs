@@ -10,6 +10,7 @@ use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
 use crate::customers::mailboxes::MailboxPage;
+use crate::customers::recipient_check::ServerTest;
 use crate::panel::prelude::*;
 
 /// Mailboxes of one domain.
@@ -54,6 +55,9 @@ pub(super) fn routes(routes: &mut Routes) {
     let all = "/api/v1/customers/{customer}/domains/{domain}/mailboxes";
     let one = &format!("{all}/{{mailbox}}");
     routes.get(all, "List mailboxes", list);
+    routes
+        .get(&all.replace("mailboxes", "recipient-check"), "Test the recipient check", test)
+        .describe("Asks the domain's server for the control address and an invented one. Sends no mail.");
     routes.put(all, "Replace all mailboxes", replace).upload().if_match().describe(
         "Mail to any other address is refused from then on. A list that would remove over a fifth of the \
          mailboxes gets 409, which names them. A file may be CSV, `.xlsx`, LDIF or a plain list; read the \
@@ -81,6 +85,10 @@ pub(super) fn routes(routes: &mut Routes) {
 async fn list(cx: Context, request: PageRequest, (): ()) -> ApiResult<Tagged<MailboxPage>> {
     let page = cx.caller()?.mailboxes(cx.param("customer"), cx.param("domain"), &request).await?;
     Ok(Tagged(page.version, page.value))
+}
+
+async fn test(cx: Context, (): (), (): ()) -> ApiResult<Json<ServerTest>> {
+    Ok(Json(cx.caller()?.test_recipient_check(cx.param("customer"), cx.param("domain")).await?))
 }
 
 async fn export(cx: Context, (): (), (): ()) -> ApiResult<Csv> {

@@ -57,12 +57,26 @@ async fn account(cx: Context) -> PageResult {
         (ui::card("", ui::facts(facts)))
         (sessions(&cx)?)
         @if me.role != Role::MailboxUser {
-            (ui::grid(html! { (ui::card("Second factor", second_factor(&cx)?)) (ui::card("Time zone", zone_form(&cx)?)) }))
-            (ui::card("Password", form.post(password)))
+            @let logins = cx.caller()?.own_logins()?;
+            @if let Some(url) = &logins.sso_url { (ui::card("Single sign-on", single_sign_on(url, logins.is_linked))) }
+            (ui::grid(html! {
+                @if logins.has_second_factor { (ui::card("Second factor", second_factor(&cx)?)) }
+                (ui::card("Time zone", zone_form(&cx)?))
+            }))
+            @if logins.has_password { (ui::card("Password", form.post(password))) }
         }
         (recent_activity(&cx)?)
     };
     Screen::new("Your account", body).ok()
+}
+
+fn single_sign_on(url: &str, is_linked: bool) -> Markup {
+    html! {
+        @if is_linked { (ui::copy("Your account is linked. Bookmark this address to log in", url)) } @else {
+            p { "Your organisation has single sign-on. Link your account once to use it." }
+            (ui::actions(ui::link_button("/account/sso", "Link your account")))
+        }
+    }
 }
 
 fn second_factor(cx: &Context) -> Result<Markup, Failure> {

@@ -2,6 +2,7 @@
 
 use holdfast_core::queue::named_setting::text_of;
 use holdfast_relay::tenancy::mailboxes::mailboxes;
+use holdfast_relay::tenancy::unicode::readable;
 use holdfast_relay::tenancy::{PageRequest, Permission, Versioned};
 
 use crate::customers::domain_settings::{SettingsChange, offered};
@@ -13,12 +14,16 @@ use crate::panel::status;
 /// The route of a domain's home page, below which its other pages are.
 pub(super) const DOMAIN: &str = "/customers/{customer}/domains/{domain}";
 
+/// The named settings that have forms of their own.
+const SET_APART: [&str; 3] = ["recipient_check", "control_address", "alias_of"];
+
 pub(super) fn routes(routes: &mut Routes) {
     routes.page("/customers/{customer}", home);
     routes.page("/customers/{customer}/domains", list);
     routes.form("/customers/{customer}/domains", claim);
     routes.page(&format!("{DOMAIN}/settings"), settings);
     routes.form(&format!("{DOMAIN}/settings"), save);
+    routes.form(&format!("{DOMAIN}/settings/alias"), save_alias);
     routes.form(&format!("{DOMAIN}/settings/assignment"), assign);
     routes.page(&format!("{DOMAIN}/settings/remove"), ask_to_remove);
     routes.form(&format!("{DOMAIN}/settings/remove"), remove);
@@ -37,6 +42,23 @@ pub(super) fn below(cx: &Context, page: &str) -> String {
 /// True if the caller has `permission` at the request's customer.
 pub(super) fn may(cx: &Context, permission: Permission) -> bool {
     cx.caller().is_ok_and(|caller| caller.may(cx.param("customer"), permission))
+}
+
+/// Says that the domain follows `main`, and links to `page` of that domain.
+pub(super) fn alias_note(cx: &Context, main: &str, page: &str) -> Markup {
+    let link = html! { a href={ (list_path(cx)) "/" (main) (page) } { (readable(main)) } };
+    ui::callout(
+        Tone::Info,
+        html! { "This domain is an alias of " (link) ", and follows its relay, list and settings. Change them there." },
+    )
+}
+
+/// Saves the posted values of these named settings.
+pub(super) async fn save_named(cx: &Context, names: &[&str]) -> Result<(), Failure> {
+    let settings =
+        SettingsChange(names.iter().map(|name| (name.to_string(), cx.field(name).into())).collect());
+    let ((customer, name), update) = (place(cx), DomainUpdate { settings, ..DomainUpdate::default() });
+    Ok(cx.caller()?.update_domain(customer, name, &update, cx.version().as_ref()).await.map(drop)?)
 }
 
 fn list_path(cx: &Context) -> String {
@@ -83,6 +105,7 @@ fn row(path: &str, domain: &DomainInfo) -> Vec<Markup> {
     let name = html! {
         a href={ (path) "/" (domain.name) } { (domain.display_name) }
         @if domain.display_name != domain.name { " " code.muted.small { (domain.name) } }
+        @if let Some(main) = &domain.settings.0.alias_of { " " span.muted.small { "alias of " (readable(main)) } }
     };
     let state = status::badge(domain.status.state, domain.status.label);
     let count = domain.mailboxes.map_or("No list".into(), |count| ui::number(count as u64));
@@ -107,17 +130,28 @@ async fn settings(cx: Context) -> PageResult {
     let form =
         cx.form(&below(&cx, "/settings")).with_flag("mailbox_login", domain.mailbox_login).version(&version);
     let form = offered().fold(form, |form, (it, _)| form.with(it.name, text_of(&it.get(&domain.settings.0))));
+    let main = domain.settings.0.alias_of.as_deref();
+    let alias =
+        cx.form(&below(&cx, "/settings/alias")).version(&version).with("alias_of", main.unwrap_or_default());
     let assignment = cx.form(&below(&cx, "/settings/assignment"));
     let body = html! {
         (ui::card("", form.post(html! {
             (form.checkbox("mailbox_login", "Mailbox users may log in").hint(
                 "Everybody in the list of mailboxes can ask for a link by mail, and then sees only their own \
                  mailbox. Turning this off locks them out at once."))
-            @if domain.has_relay { (named_settings(&form, caller.checks_senders(), domain.settings.0.filter)) } @else {
+            @if let Some(main) = main { (alias_note(&cx, main, "/settings")) }
+            @else if domain.has_relay { (named_settings(&form, caller.checks_senders(), domain.settings.0.filter)) } @else {
                 p.muted { "More settings appear here once the domain has a relay." }
             }
             (ui::actions(ui::submit("Save")))
         })))
+        @if domain.proven {
+            (ui::card("Follow another domain", alias.post(html! {
+                p { "An alias has the relay, the mailboxes and the settings of its main domain. We rewrite no address, so your server must know both." }
+                (alias.input("alias_of", "Main domain").optional().hint("Another of your domains. Leave it empty for no alias."))
+                (ui::actions(ui::submit_as("save", "alias", "Set main domain")))
+            })))
+        }
         @if !domain.proven && caller.may_assign_domains() {
             (ui::card("Assign without proof", assignment.post(html! {
                 p { "Make sure first that " (domain.display_name)
@@ -140,7 +174,7 @@ async fn settings(cx: Context) -> PageResult {
 
 fn named_settings(form: &Form, checks_senders: bool, is_filtered: bool) -> Markup {
     html! {
-        @for (setting, label) in offered().filter(|(it, _)| checks_senders || it.name != "dmarc") {
+        @for (setting, label) in offered().filter(|(it, _)| !SET_APART.contains(&it.name) && (checks_senders || it.name != "dmarc")) {
             @let choices = Vec::from_iter(setting.choices().into_iter().filter(|(word, _)| is_filtered || word != "quarantine"));
             @if choices.is_empty() {
                 (form.input(setting.name, label).hint(setting.help()))
@@ -165,6 +199,23 @@ async fn save(cx: Context) -> PageResult {
     let update = DomainUpdate { mailbox_login, locked_down: None, settings: posted_settings(&cx) };
     match cx.caller()?.update_domain(customer, name, &update, cx.version().as_ref()).await {
         Ok(_) => return Reply::redirect(below(&cx, "/settings")).notice("The settings are saved.").ok(),
+        Err(error) => cx.reject(error)?,
+    }
+    settings(cx).await
+}
+
+async fn save_alias(cx: Context) -> PageResult {
+    match save_named(&cx, &["alias_of"]).await {
+        Ok(()) if cx.field("alias_of").is_empty() => {
+            return Reply::redirect(below(&cx, "/mailboxes"))
+                .notice("The domain is no alias. Check its list.")
+                .ok();
+        }
+        Ok(()) => {
+            return Reply::redirect(below(&cx, "/relay"))
+                .notice("The domain is an alias. Check that your server takes its mail.")
+                .ok();
+        }
         Err(error) => cx.reject(error)?,
     }
     settings(cx).await

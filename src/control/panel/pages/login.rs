@@ -10,6 +10,7 @@ use holdfast_relay::tenancy::unicode::readable;
 use qrcodegen::{QrCode, QrCodeEcc};
 
 use crate::customers::login::NewPassword;
+use crate::customers::sso::login::OwnLogins;
 use crate::panel::failure::Kind;
 use crate::panel::prelude::*;
 
@@ -85,6 +86,7 @@ async fn login(cx: Context) -> PageResult {
     let body = html! {
         (ui::card("", form.post(fields)))
         (ui::details("Lost your password or phone?", help))
+        p { "For single sign-on, open your organisation's own login address." }
         p { "Not an administrator? " a href="/login/link" { "Log in with a link by email" } "." }
     };
     Screen::new("Log in", body).narrow().ok()
@@ -109,7 +111,13 @@ async fn log_in(cx: Context) -> PageResult {
 
 async fn log_out(cx: Context) -> PageResult {
     cx.caller()?.log_out().await?;
-    let login = if cx.caller()?.principal().person.is_some() { "/login" } else { "/login/link" };
+    let login = match cx.caller()?.own_logins() {
+        Ok(OwnLogins { sso_url: Some(url), is_linked: true, .. }) => {
+            url.replacen(&cx.service().settings().site.url, "", 1)
+        }
+        Ok(_) => "/login".into(),
+        Err(_) => "/login/link".into(),
+    };
     Reply::redirect(login).end_session().notice("You are logged out.").ok()
 }
 
@@ -148,6 +156,15 @@ async fn invitation(cx: Context) -> PageResult {
         (ui::card("2. Add a second factor", second_factor))
         (ui::actions(ui::submit("Save and log in")))
     });
+    let body = html! {
+        @if let Some(link) = &invitation.sso_link {
+            (ui::card("", html! {
+                p { "Use the account that you have at your organisation." @if invitation.admits_password { " Or choose a password below." } }
+                (ui::actions(ui::primary_link(link, "Continue with single sign-on")))
+            }))
+        }
+        @if invitation.admits_password { (body) }
+    };
     let place = invitation.customer_name.unwrap_or_else(|| "the staff".into());
     let lead = format!(
         "{} is invited to {place} as {}.",

@@ -2,15 +2,17 @@
 //!
 //! The form of a preview carries the addresses and the list's version, so any node can confirm it.
 
+use holdfast_core::queue::settings::RecipientCheck;
 use holdfast_relay::import::mailbox_list::{ImportOptions, Interface};
 use holdfast_relay::tenancy::mailboxes::{
     CUSTOMER_MAILBOXES_MAX, Edit, Force, MailboxPlan, Mode, Planned, Source, mailboxes,
 };
 use holdfast_relay::tenancy::{PageRequest, Permission, Versioned};
 
-use super::domains::{DOMAIN, below, may, place};
+use super::domains::{DOMAIN, alias_note, below, may, place};
 use crate::customers::mailboxes::MailboxPage;
 use crate::panel::prelude::*;
+use crate::panel::realm;
 
 /// Mailboxes on a page.
 const PAGE_SIZE: usize = 50;
@@ -65,14 +67,24 @@ async fn list(cx: Context) -> PageResult {
     let (may_change, has_list) = (may(&cx, Permission::MailboxesChange), page.enforced || page.incomplete);
     let (customer, name) = place(&cx);
     let domain = cx.caller()?.domain_for(customer, name, Permission::MailboxesView).await?.value;
+    let (main, check) = (&domain.settings.0.alias_of, domain.settings.0.recipient_check);
+    let may_change = may_change && main.is_none();
+    let may_replace = may_change && page.directory.is_none();
     let body = html! {
+        @if let Some(main) = main { (alias_note(&cx, main, "/mailboxes")) }
+        @if let Some(id) = &page.directory {
+            (ui::callout(Tone::Info, html! {
+                "A directory feeds this list. What you add by hand is always accepted. "
+                @if may(&cx, Permission::SettingsView) { a href=(realm::path(&cx, &format!("directories/{id}"))) { "See its last run" } }
+            }))
+        }
         @if page.incomplete {
             (ui::callout(Tone::Warn, html! { p { "An import has not finished. If none is running, import the list again." } }))
         }
         @if has_list {
             (ui::card("", html! {
                 (cx.search("Find a mailbox"))
-                (addresses(&cx, &page.items, may_change))
+                (addresses(&cx, &page, may_change))
                 (cx.pager(page.next.as_deref()))
             }))
             div.muted.small {
@@ -84,7 +96,7 @@ async fn list(cx: Context) -> PageResult {
                         code { "name" (delimiter) "news" }
                     }
                     " counts as " code { "name" } ". "
-                    @if may_change { a href=(below(&cx, "/mailboxes/delete")) { "Delete the whole list…" } }
+                    @if may_replace { a href=(below(&cx, "/mailboxes/delete")) { "Delete the whole list…" } }
                 }
             }
         } @else {
@@ -95,13 +107,19 @@ async fn list(cx: Context) -> PageResult {
         }
     };
     let buttons = html! {
-        @if may_change {
-            (ui::primary_link(&below(&cx, "/mailboxes/import"), "Import a list"))
-            (ui::link_button(&below(&cx, "/mailboxes/add"), "Add by hand"))
-        }
+        @if may_replace { (ui::primary_link(&below(&cx, "/mailboxes/import"), "Import a list")) }
+        @if may_change { (ui::link_button(&below(&cx, "/mailboxes/add"), "Add by hand")) }
+        @if domain.has_relay { (ui::link_button(&below(&cx, "/recipient-check"), "Recipient check")) }
         @if page.total > 0 { (ui::link_button(&below(&cx, "/mailboxes.csv"), "Export CSV")) }
     };
     let lead = match (page.enforced, page.catch_all) {
+        (true, _) if check == RecipientCheck::Ask => {
+            "We ask your server about each recipient, whatever this list says.".into()
+        }
+        (false, _) if check != RecipientCheck::List => "We ask your server about each recipient.".into(),
+        (true, false) if check == RecipientCheck::ListThenAsk => {
+            format!("{}. We ask your server about any other address.", mailboxes(page.total))
+        }
         (false, _) => "Without a list we pass on mail to any address, and your server decides.".into(),
         (true, true) => {
             format!("{}. The catch-all accepts mail to every other address too.", mailboxes(page.total))
@@ -111,14 +129,15 @@ async fn list(cx: Context) -> PageResult {
     Screen::new("Mailboxes", body).lead(lead).actions(buttons).ok()
 }
 
-fn addresses(cx: &Context, items: &[String], may_change: bool) -> Markup {
+fn addresses(cx: &Context, page: &MailboxPage, may_change: bool) -> Markup {
+    let items = &page.items;
     if items.is_empty() {
         return ui::empty("No mailbox found", html! { "The search looks at the part before the @." });
     }
     let list = html! {
         ul.addresses { @for address in items { li {
             span { (address) @if address.starts_with('@') { " " (ui::badge(Tone::Info, "Catch-all")) } }
-            @if may_change {
+            @if may_change && (page.directory.is_none() || page.always_accepted.contains(address)) {
                 button type="submit" name="address" value=(address) aria-label={ "Remove " (address) } { "Remove" }
             }
         } } }
@@ -277,7 +296,7 @@ async fn preview(cx: &Context, edit: Edit) -> PageResult {
     Screen::new("Review the change", body).lead("Nothing changes until you confirm.").ok()
 }
 
-fn changes(title: &str, addresses: &[String], count: usize) -> Markup {
+pub(super) fn changes(title: &str, addresses: &[String], count: usize) -> Markup {
     let (first, rest) = addresses.split_at(addresses.len().min(SHOWN));
     let list =
         |addresses: &[String]| html! { ul.addresses { @for address in addresses { li { (address) } } } };
@@ -288,7 +307,7 @@ fn changes(title: &str, addresses: &[String], count: usize) -> Markup {
                 (list(first))
                 @if !rest.is_empty() {
                     (ui::details(&more(SHOWN), html! { (list(rest)) @if count > addresses.len() { p { (more(addresses.len())) } } }))
-                }
+                } @else if count > first.len() { p { (more(first.len())) } }
             }))
         }
     }

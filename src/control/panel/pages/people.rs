@@ -74,7 +74,10 @@ async fn list(cx: Context) -> PageResult {
     };
     Screen::new("People", body)
         .lead(lead)
-        .actions(ui::primary_link(&path(&cx, "people/new"), "Invite a person"))
+        .actions(html! {
+            (ui::primary_link(&path(&cx, "people/new"), "Invite a person"))
+            @if customer(&cx).is_some() { (ui::link_button(&path(&cx, "sso"), "Single sign-on")) }
+        })
         .ok()
 }
 

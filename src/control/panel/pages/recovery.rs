@@ -17,14 +17,16 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.form("/password/{token}", replace_password).public();
 }
 
-fn proof_fields(form: &Form) -> Markup {
-    html! {
-        (form.password("current_password", "Password").autocomplete("current-password"))
+pub(super) fn proof_fields(cx: &Context, form: &Form) -> Result<Markup, Failure> {
+    Ok(html! {
+        @if cx.caller()?.own_logins()?.has_password {
+            (form.password("current_password", "Password").autocomplete("current-password"))
+        }
         (form.input("current_code", "Present code").numeric().autocomplete("off").hint("A new code from the app that you use now, or a recovery code."))
-    }
+    })
 }
 
-fn proof(cx: &Context) -> Proof<'_> {
+pub(super) fn proof(cx: &Context) -> Proof<'_> {
     Proof { password: cx.raw_field("current_password"), code: cx.field("current_code") }
 }
 
@@ -34,7 +36,7 @@ fn buttons(label: &str) -> Markup {
 
 async fn codes_form(cx: Context) -> PageResult {
     let (left, form) = (cx.caller()?.recovery_codes_left()?, cx.form("/account/recovery-codes"));
-    let fields = html! { @if left > 0 { p { "Your present codes then stop working." } } (proof_fields(&form)) (buttons("Create codes")) };
+    let fields = html! { @if left > 0 { p { "Your present codes then stop working." } } (proof_fields(&cx, &form)?) (buttons("Create codes")) };
     let lead = "Each code lets you log in once without your phone. You still need your password.";
     Screen::new("Create recovery codes", ui::card("", form.post(fields))).lead(lead).narrow().ok()
 }
@@ -58,7 +60,7 @@ async fn factor_form(cx: Context) -> PageResult {
     let (caller, form) = (cx.caller()?, cx.form("/account/second-factor"));
     let (me, key) = (caller.me(), caller.next_second_factor()?);
     let body = form.post(html! {
-        (ui::card("1. Show that it is you", proof_fields(&form)))
+        (ui::card("1. Show that it is you", proof_fields(&cx, &form)?))
         (ui::card("2. Add the new one", new_factor_fields(&cx, &form, &key, &me.name, me.customer_name.as_deref())))
         (buttons("Change second factor"))
     });

@@ -53,9 +53,14 @@ async fn page(cx: Context, is_stopped: bool) -> PageResult {
     let (caller, customer, domain) = (cx.caller()?, cx.param("customer"), cx.param("domain"));
     let Versioned { value: relay, version } = caller.relay(customer, domain).await?;
     let may_change = caller.may(customer, Permission::RouteChange);
+    let main = caller.main_domain(customer, domain, Permission::RouteView)?;
     let held = (relay.state == RelayState::Held).then(|| status::callout(&relay.status));
     let body = held.or_else(|| obstacle(&cx, relay.state)).unwrap_or_else(|| {
-        let settings = if may_change { form(&cx, &relay, &version, is_stopped) } else { facts(&relay) };
+        let settings = match &main {
+            Some(main) => html! { (super::domains::alias_note(&cx, main, "/relay")) (facts(&relay)) },
+            None if may_change => form(&cx, &relay, &version, is_stopped),
+            None => facts(&relay),
+        };
         html! {
             @if relay.state == RelayState::Active && !is_stopped {
                 (status::callout(&relay.status))

@@ -218,8 +218,14 @@ impl Mailboxes {
         &self.lists
     }
 
-    pub(crate) fn lookup(&self, mailbox: &Mailbox, delimiter: impl Fn() -> Delimiter) -> MailboxLookup {
-        match self.lists.get(mailbox.domain()).filter(|list| list.is_enforced) {
+    /// Looks the local part of `mailbox` up in the list of `domain`.
+    pub(crate) fn lookup(
+        &self,
+        domain: &str,
+        mailbox: &Mailbox,
+        delimiter: impl Fn() -> Delimiter,
+    ) -> MailboxLookup {
+        match self.lists.get(domain).filter(|list| list.is_enforced) {
             None => MailboxLookup::None,
             Some(list) if list.accepts(mailbox, delimiter()) => MailboxLookup::Found,
             Some(_) => MailboxLookup::Missing,
@@ -436,7 +442,7 @@ mod tests {
         }
 
         fn says(&self, text: &str) -> MailboxLookup {
-            self.0.lookup(&mailbox(text), Delimiter::default)
+            self.0.lookup(mailbox(text).domain(), &mailbox(text), Delimiter::default)
         }
     }
 

@@ -2,6 +2,9 @@
 //!
 //! From [`feature_level::TAGS`] on, each entry is a checkpoint row. Below it, the small tables
 //! carry them all.
+//!
+//! An alias holds a copy of its main domain's settings, renewed by the entry that changes those. If
+//! the main domain loses its route, the alias keeps the last copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -38,6 +41,13 @@ pub struct RouteEntry {
     pub since: ClusterTime,
     /// Log index of the last change.
     pub made_by: LogIndex,
+}
+
+impl RouteEntry {
+    /// Returns the main domain, if this is the entry of an alias.
+    pub fn alias_of(&self) -> Option<&str> {
+        self.route.as_ref()?.alias_of.as_deref()
+    }
 }
 
 /// A change to a domain's entry in the route table.
@@ -92,6 +102,8 @@ pub(crate) struct Routes {
     entries: RouteEntries,
     /// Names changed or removed since the last checkpoint; `None` while the entries have no rows.
     dirty: Option<BTreeSet<String>>,
+    /// Each main domain with each of its aliases. Derived from `entries`.
+    aliases: BTreeSet<(String, String)>,
 }
 
 fn row(name: &str, entry: &RouteEntry) -> (u128, Vec<u8>) {
@@ -101,7 +113,20 @@ fn row(name: &str, entry: &RouteEntry) -> (u128, Vec<u8>) {
 impl Routes {
     /// Takes the entries that the small tables carried.
     pub(crate) fn without_rows(entries: RouteEntries) -> Routes {
-        Routes { entries, dirty: None }
+        let aliases = entries.iter().filter_map(|(name, it)| Some((it.alias_of()?.into(), name.clone())));
+        Routes { aliases: aliases.collect(), entries, dirty: None }
+    }
+
+    /// Lists the aliases of `main`.
+    pub(crate) fn aliases_of(&self, main: &str) -> Vec<String> {
+        let from_main = self.aliases.range((main.to_string(), String::new())..);
+        from_main.take_while(|(it, _)| it == main).map(|(_, alias)| alias.clone()).collect()
+    }
+
+    /// Returns the settings that an alias of `main` gets, unless `main` has none of its own.
+    fn followed(&self, main: &str) -> Option<DomainSettings> {
+        let own = self.entries.get(main)?.route.as_ref().filter(|it| it.alias_of.is_none())?;
+        Some(own.for_alias_of(main))
     }
 
     pub(crate) fn entries(&self) -> &RouteEntries {
@@ -121,8 +146,24 @@ impl Routes {
         name: String,
         change: RouteChange,
     ) -> bool {
+        let is_changed = self.change_one(at, now, name.clone(), change);
+        for alias in self.aliases_of(&name) {
+            if let Some(route) = self.followed(&name).filter(|_| is_changed) {
+                self.change_one(at, now, alias, RouteChange::Set(route));
+            }
+        }
+        is_changed
+    }
+
+    fn change_one(&mut self, at: LogIndex, now: ClusterTime, name: String, change: RouteChange) -> bool {
+        if let Some(main) = self.entries.get(&name).and_then(RouteEntry::alias_of) {
+            self.aliases.remove(&(main.into(), name.clone()));
+        }
         let route = match change {
-            RouteChange::Set(route) => Some(route),
+            RouteChange::Set(route) => {
+                self.aliases.extend(route.alias_of.clone().map(|main| (main, name.clone())));
+                route.alias_of.as_ref().and_then(|main| self.followed(main)).or(Some(route))
+            }
             RouteChange::Hold => None,
             RouteChange::Remove => {
                 if self.entries.remove(&name).is_some() {
@@ -185,12 +226,41 @@ impl Table for Routes {
             entries.insert(name, entry);
             Ok(())
         })?;
-        Ok(Routes { entries, dirty: Some(BTreeSet::new()) })
+        Ok(Routes { dirty: Some(BTreeSet::new()), ..Routes::without_rows(entries) })
     }
 
     fn describe_row(row: &[u8]) -> Option<String> {
         let (_, name, _): (u8, String, RouteEntry) =
             row.starts_with(&[Self::LEVEL, MARK]).then(|| decode_row("row", row))?.ok()?;
         Some(format!("the settings of {name}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        /// A restore, a replica's copy and `apply` each set routes in their own order.
+        #[test]
+        fn aliases_follow_in_any_order_and_across_restarts(steps in prop::collection::vec((0..4_u8, 0..9_u8, 0..3_u64), 0..40)) {
+            let mut routes = Routes::default();
+            for (name, act, value) in steps {
+                let own = DomainSettings { lifetime_ms: Some(value), ..DomainSettings::default() };
+                let change = match act {
+                    0..4 => RouteChange::Set(own.for_alias_of(&act.to_string())),
+                    4 => RouteChange::Hold,
+                    5 => RouteChange::Remove,
+                    _ => RouteChange::Set(own),
+                };
+                routes.change(LogIndex(1), ClusterTime(0), name.to_string(), change);
+                prop_assert_eq!(&Routes::without_rows(routes.entries.clone()).aliases, &routes.aliases);
+                for (main, alias) in &routes.aliases {
+                    prop_assert!(routes.followed(main).is_none_or(|it| routes.entries[alias].route == Some(it)));
+                }
+            }
+        }
     }
 }

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use holdfast_cluster::Member;
 use tokio::time::timeout;
 
-use super::guard::{Blocked, Guard};
+use super::guard::{Blocked, Guard, MAIL_PORTS};
 use crate::dns::Dns;
 use crate::own_hosts::{Identity, is_local};
 use crate::sync::lock;
@@ -21,6 +21,11 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 pub fn check(guard: &Guard, to: SocketAddr) -> Result<(), Blocked> {
     guard.check(to)?;
     if is_local(to) { guard.clone().with_own(&[to.ip()]).check(to) } else { Ok(()) }
+}
+
+/// Does the same for a server whose port the protocol fixes.
+pub fn check_address(guard: &Guard, address: IpAddr) -> Result<(), Blocked> {
+    check(guard, SocketAddr::new(address, MAIL_PORTS[0]))
 }
 
 /// Adds to `own` the addresses that DNS gives for its names. Behind NAT these are the public ones.

@@ -130,6 +130,11 @@ impl ClientTls {
         Ok(ClientTls { provider, any, web_pki, judge, own })
     }
 
+    /// Returns the operator's authorities and certificates.
+    pub fn listed(&self) -> &[CertificateDer<'static>] {
+        &self.judge.listed
+    }
+
     /// Checks against WebPKI a chain that the handshake accepted unchecked.
     ///
     /// # Errors

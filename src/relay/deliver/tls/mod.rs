@@ -12,7 +12,7 @@
 
 pub mod client;
 pub mod dane;
-pub(crate) mod https;
+pub mod https;
 mod listed;
 pub mod mta_sts;
 pub mod report;

@@ -11,10 +11,12 @@
 //! At a listener for customers nobody may relay. A sender that passes there reaches any domain.
 
 use holdfast_core::queue::settings::DmarcAction;
+use holdfast_core::queue::tables::mailboxes::MailboxLookup;
 use holdfast_core::queue::{drill_domain, feature_level};
 use holdfast_core::smtp::address::{Mailbox, ReversePath};
 use holdfast_core::smtp::reply::Reply;
 
+use super::callout::{Answer, Callout};
 use super::recipient_policy::{self, DomainFacts, RejectReason, RelayRight};
 use super::return_tags;
 use crate::config::OutboundTls;
@@ -33,6 +35,8 @@ use crate::tenancy::suspension;
 pub(crate) struct ClientPolicy<'a> {
     pub(crate) context: &'a ListenerContext,
     pub(crate) client: &'a Client,
+    /// The word of the recipient's server, once it was asked for this command.
+    pub(crate) answer: Option<Answer>,
 }
 
 impl ClientPolicy<'_> {
@@ -132,7 +136,7 @@ impl SessionPolicy for ClientPolicy<'_> {
         if !may_relay && !self.context.intake.is_current() {
             return Err(RejectReason::RoutesIncomplete);
         }
-        let (is_routed, is_filtered, wishes, listing, may_lack) = {
+        let (is_routed, is_filtered, check, wishes, listing, may_lack) = {
             let queue = self.context.intake.queue();
             // The restore began after MAIL.
             if queue.is_restoring() {
@@ -146,11 +150,14 @@ impl SessionPolicy for ClientPolicy<'_> {
             (
                 route.is_some(),
                 route.is_some_and(|route| route.filter),
+                route.map(|route| route.recipient_check).unwrap_or_default(),
                 route.map(|route| (route.greylist, route.require_sender_tls)).unwrap_or_default(),
                 return_tags::look_up(sender, mailbox, |to| queue.lookup_mailbox(to)),
                 queue.is_blank() || !word::is_complete(&queue, word),
             )
         };
+        let callout = Callout::of(check, listing, mailbox);
+        let listing = if callout.is_some() { MailboxLookup::None } else { listing };
         // A blank cluster may have lost its routes with its disks, and one of a fleet may lag.
         let facts = DomainFacts { is_routed, listing, is_complete: !may_lack && Intake::is_recent(complete) };
         let right = recipient_policy::recipient(may_relay, facts)?;
@@ -160,6 +167,9 @@ impl SessionPolicy for ClientPolicy<'_> {
             if is_filtered {
                 filtering::check_recipient(self.context, sender, mailbox)?;
             }
+        }
+        if let Some(callout) = callout {
+            callout.verdict(self.answer.ok_or(RejectReason::NotAsked)?, facts.is_complete)?;
         }
         Ok(right)
     }

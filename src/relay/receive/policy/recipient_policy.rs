@@ -38,6 +38,10 @@ pub enum RejectReason {
     FilterAway,
     /// 450 4.2.1: its customer is suspended.
     Suspended,
+    /// 451 4.4.3: the list lacks it, and its server gives no answer.
+    Unverified,
+    /// No reply yet: its server must be asked, and the command decided again.
+    NotAsked,
 }
 
 impl RejectReason {
@@ -50,6 +54,8 @@ impl RejectReason {
                 | RejectReason::Full
                 | RejectReason::FilterAway
                 | RejectReason::Suspended
+                | RejectReason::Unverified
+                | RejectReason::NotAsked
         )
     }
 }

@@ -25,6 +25,12 @@ pub fn holder_of(claim: &Domain) -> Holder {
     Holder { customer: claim.customer.to_string(), domain: claim.name.clone() }
 }
 
+/// Returns the holder whose settings count: for an alias, that of its main domain.
+pub(super) fn followed(view: &View<'_>, holder: &Holder) -> Holder {
+    let main = view.queue().alias_of(&holder.domain).filter(|_| is_owned(view, holder) == Ok(true));
+    Holder { customer: holder.customer.clone(), domain: main.unwrap_or(&holder.domain).into() }
+}
+
 /// True if the holder's customer owns its domain now.
 pub fn is_owned(view: &View<'_>, holder: &Holder) -> ServiceResult<bool> {
     Ok(view.get(&Owner::key(&holder.domain))?.is_some_and(|owner| owner.customer.as_str() == holder.customer))

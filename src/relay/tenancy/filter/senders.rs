@@ -98,7 +98,7 @@ pub fn put(
     entries.into_iter().try_for_each(|(sender, entry)| tx.put(&list.key(sender), entry))
 }
 
-/// Returns the entries of a mailbox and of its domain that name `address`.
+/// Returns the entries of a mailbox and of its domain that name `address`. An alias adds those of its main domain.
 pub fn naming(
     view: &View<'_>,
     holder: &Holder,
@@ -106,7 +106,8 @@ pub fn naming(
     address: &Mailbox,
 ) -> ServiceResult<Vec<SenderEntry>> {
     let (whole, domain, mut found) = (spelling(address), address.domain(), Vec::new());
-    for list in [list(holder, None), list(holder, Some(mailbox))] {
+    let main = Some(place::followed(view, holder)).filter(|main| main != holder);
+    for list in main.iter().chain([holder]).flat_map(|it| [list(it, None), list(it, Some(mailbox))]) {
         let parents = domain.rmatch_indices('.').take(LABELS_MAX).skip(1).map(|(at, _)| &domain[at + 1..]);
         for name in [&whole, domain].into_iter().chain(parents) {
             found.extend(view.get(&list.key(name))?);

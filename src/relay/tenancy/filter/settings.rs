@@ -132,7 +132,7 @@ impl DomainFilter {
 
     /// Reads it.
     pub fn load(view: &View<'_>, holder: &Holder) -> ServiceResult<DomainFilter> {
-        Ok(view.get(&Self::key(holder))?.unwrap_or_default())
+        Ok(view.get(&Self::key(&place::followed(view, holder)))?.unwrap_or_default())
     }
 
     /// Returns the rights of a mailbox without exceptions. The domain's claim holds `log_in`.
@@ -198,13 +198,14 @@ impl Exceptions {
     /// Reads those of a mailbox.
     pub fn load(view: &View<'_>, holder: &Holder, mailbox: &str) -> ServiceResult<Exceptions> {
         Ok(view
-            .get(&Self::prefix(holder).key(&segment(Some(mailbox))))?
+            .get(&Self::prefix(&place::followed(view, holder)).key(&segment(Some(mailbox))))?
             .map(|it| it.filter)
             .unwrap_or_default())
     }
 
     /// Writes them, or deletes the record if there are none.
     pub fn save(&self, tx: &mut Transaction<'_>, holder: &Holder, mailbox: &str) -> ServiceResult<()> {
+        crate::tenancy::alias::require_own(tx.queue(), &holder.domain)?;
         let key = Self::prefix(holder).key(&segment(Some(mailbox)));
         if *self == Exceptions::default() {
             tx.delete(&key);

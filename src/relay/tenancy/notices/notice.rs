@@ -62,6 +62,8 @@ pub enum Notice {
     Planned(Vec<PlannedAddress>),
     /// The customer is suspended, or no longer.
     Suspension(bool),
+    /// The directory of this name needs a person. The path leads to its page.
+    Directory(String, String),
     /// Somebody has asked for a test.
     Test,
 }
@@ -76,6 +78,7 @@ impl Notice {
             Notice::Planned(_) => "addresses.planned",
             Notice::Suspension(true) => "account.suspended",
             Notice::Suspension(false) => "account.resumed",
+            Notice::Directory(..) => "directory.stopped",
             Notice::Test => "test",
         }
     }
@@ -86,6 +89,7 @@ impl Notice {
             Notice::Planned(_) => return "We will deliver from new addresses".into(),
             Notice::Suspension(true) => return "Your account is suspended".into(),
             Notice::Suspension(false) => return "Your account is no longer suspended".into(),
+            Notice::Directory(name, _) => return format!("The sync of \"{name}\" needs attention"),
             Notice::Test => return "Test notice".into(),
         };
         let mut names = reports.first().map(|first| readable(&first.domain)).unwrap_or_default().to_string();
@@ -118,6 +122,11 @@ impl Notice {
                     site.url
                 )
             }
+            Notice::Directory(_, path) => format!(
+                "Your list of mailboxes no longer follows this directory in full. Mail to listed addresses still \
+                 arrives. The reason is here:\n\n{}{path}\n",
+                site.url
+            ),
             Notice::Suspension(true) => format!("{SUSPENDED}\n"),
             Notice::Suspension(false) => "We take mail for you and from you again.\n".into(),
             Notice::Test => {
@@ -146,6 +155,7 @@ impl Notice {
                 data["domains"] = json!(reports[..reports.len().min(DOMAINS_MAX)]);
             }
             Notice::Planned(planned) => data["addresses"] = json!(planned),
+            Notice::Directory(_, path) => data["url"] = json!(format!("{}{path}", site.url)),
             Notice::Suspension(_) | Notice::Test => {}
         }
         if contacts.webhook.is_some() {

@@ -9,10 +9,21 @@ use super::table::{Row, Values, rows};
 use super::world::{World, furnish};
 
 /// Placeholders that name an object within a customer or staff.
-const OWNED: [&str; 10] =
-    ["domain", "person", "key", "mail", "session", "selector", "credential", "suspension", "item", "message"];
+const OWNED: [&str; 11] = [
+    "directory",
+    "domain",
+    "person",
+    "key",
+    "mail",
+    "session",
+    "selector",
+    "credential",
+    "suspension",
+    "item",
+    "message",
+];
 /// Placeholders for what is public, a secret in itself, or a name within a domain.
-const UNOWNED: [&str; 5] = ["ip", "topic", "token", "mailbox", "sender"];
+const UNOWNED: [&str; 6] = ["login", "ip", "topic", "token", "mailbox", "sender"];
 
 #[test]
 fn the_objects_of_others_are_absent_on_every_route() {

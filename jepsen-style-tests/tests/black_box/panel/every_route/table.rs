@@ -98,6 +98,8 @@ impl Row {
             (false, form) => form.split('&').filter_map(|pair| pair.split_once('=')).collect(),
         };
         // The settings of a mailbox are those of the caller M.
-        Call { method: self.method.clone(), path: fill(&self.pattern.replace("{mailbox}/", "info/")), body }
+        let path =
+            fill(&self.pattern.replace("{mailbox}/", "info/")) + values.get("query").map_or("", |it| it);
+        Call { method: self.method.clone(), path, body }
     }
 }

@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use jepsen_style_tests::panel::{Api, PASSWORD, Panel, Response, Tenant, Totp};
+use jepsen_style_tests::peers::odd_issuer::{CONTINUE, OddIssuer};
 use serde_json::json;
 
 use super::callers::Caller;
@@ -19,13 +20,17 @@ pub struct World {
     pub staff: Values,
     /// An unmarked superuser. Only US persons could revoke the keys of a marked one.
     key_maker: Api,
+    issuer: OddIssuer,
 }
 
 impl World {
     /// Starts a cluster with the callers of these columns. `A` must come before `Q` and `D`.
     pub fn start(columns: &str) -> World {
+        let issuer = OddIssuer::start();
         let panel = Panel::start_with_every_feature(&|id, text| {
-            text.replace("[delivery]\n", &format!("[delivery]\npublic_addresses = [\"192.0.2.{id}\"]\n"))
+            issuer
+                .admitted_in(&text)
+                .replace("[delivery]\n", &format!("[delivery]\npublic_addresses = [\"192.0.2.{id}\"]\n"))
         });
         let tenant = panel.customer("Acme", "acme.example");
         let mut own = furnish(&panel, &tenant);
@@ -35,11 +40,14 @@ impl World {
         own.insert("ip", new_ip(&panel, &own["date"]));
         let key_maker = panel.key(&panel.staff("oncall", &["--superuser"]), &[]);
         own.insert("key", new_key(&key_maker, Some(&tenant)));
+        let login =
+            panel.api().patch(&format!("{}/sso", tenant.path), issuer.settings()).string("/login_url");
+        own.extend([("login", login.rsplit('/').next().unwrap().into()), ("issuer", issuer.url.clone())]);
         let mut staff = own.clone();
         staff.insert("person", invite(&panel, None).string("/person/id"));
         staff.insert("key", new_key(&key_maker, None));
         let callers = columns.chars().map(|column| Caller::create(&panel, &tenant, column)).collect();
-        let world = World { panel, tenant, callers, own, staff, key_maker };
+        let world = World { panel, tenant, callers, own, staff, key_maker, issuer };
         let administrator = world.panel.api_with(&world.caller('A').key);
         administrator.patch(&world.tenant.path, json!({ "support_access_days": 1 })).assert_ok();
         let consent = json!({ "share_reports": true, "users": { "read": true, "thresholds": true } });
@@ -69,7 +77,32 @@ impl World {
         let domain = format!("{name}.example");
         let token = |link: String| ("token", link.rsplit('/').next().unwrap().to_string());
         values.extend(match row.uses_up.as_str() {
-            "" | "list" | "delivery" => vec![],
+            "" | "list" | "delivery" | "sso" => vec![],
+            "directory" => vec![("directory", panel.idle_directory(tenant, &domain))],
+            "unfed" => {
+                let all = format!("{}/directories", tenant.path);
+                for old in panel.api().get(&all).json()["items"]
+                    .as_array()
+                    .unwrap()
+                    .iter()
+                    .filter(|it| it["id"] != self.own["directory"])
+                {
+                    panel.api().delete(&format!("{all}/{}", old["id"].as_str().unwrap())).assert_ok();
+                }
+                panel.domain(tenant, &domain);
+                vec![("fed", domain)]
+            }
+            "attempt" | "return" => {
+                let page = caller.get(&invite(panel, realm).string("/link"));
+                let back = self.issuer.way_back(&page.link(CONTINUE), &name);
+                let query = |url: &str| ("query", url[url.find('?').unwrap()..].to_string());
+                if row.uses_up == "attempt" {
+                    vec![query(&back)]
+                } else {
+                    let page = caller.get(caller.get(&back).header("location").unwrap());
+                    vec![query(&page.path), ("code", Totp::new(&page.text_of("totp-key")).next_code())]
+                }
+            }
             "proof" => vec![("proof", caller.proof())],
             "factor" => {
                 let key = caller.get("/account/second-factor").text_of("totp-key");
@@ -124,13 +157,16 @@ impl World {
         values
     }
 
-    /// Puts the list of mailboxes back, or resumes the delivery, if the row has used that up.
+    /// Puts the list of mailboxes or the issuer back, or resumes the delivery, if the row has used that up.
     pub fn restore(&self, row: &Row) {
         if row.uses_up == "delivery" {
             self.panel
                 .api()
                 .post(&format!("{}/queue/resume", self.tenant.domain_path), json!(null))
                 .assert_ok();
+        }
+        if row.uses_up == "sso" {
+            self.panel.api().patch(&format!("{}/sso", self.tenant.path), self.issuer.settings()).assert_ok();
         }
         if row.uses_up == "list" {
             set_list(&self.panel, &self.tenant);
@@ -160,6 +196,8 @@ pub fn furnish(panel: &Panel, tenant: &Tenant) -> Values {
     Values::from([
         ("message", item.1.trim_end_matches("-0").into()),
         ("topic", "log".into()),
+        ("fed", format!("fed.{}", tenant.domain)),
+        ("directory", panel.idle_directory(tenant, &format!("fed.{}", tenant.domain))),
         item,
         token,
         ("sender", "pest.example".into()),

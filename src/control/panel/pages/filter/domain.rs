@@ -67,7 +67,9 @@ async fn show(cx: Context) -> PageResult {
         }
         @if may_change && filter.share_reports && offer.takes_reports { (report_card(&cx)) }
     };
-    Screen::new("Filter", body).ok()
+    let main = cx.caller()?.main_domain(cx.param("customer"), cx.param("domain"), Permission::FilterView)?;
+    let note = main.map(|main| crate::panel::pages::domains::alias_note(&cx, &main, "/filter"));
+    Screen::new("Filter", note.unwrap_or(body)).ok()
 }
 
 fn outage(if_away: IfAway) -> Markup {

@@ -1,0 +1,77 @@
+//! Directories, aliases and single sign-on outlive a leader, all disks, a datacenter and an upgrade.
+
+use std::io::Read;
+
+use jepsen_style_tests::fleet::{Fleet, Setup};
+use jepsen_style_tests::panel::{DIRECTORIES_LEVEL, PATIENCE, Panel};
+use jepsen_style_tests::peers::odd_directory::OddDirectory;
+use jepsen_style_tests::peers::odd_issuer::OddIssuer;
+use jepsen_style_tests::peers::tls_server::with_port;
+use jepsen_style_tests::tools::wait_for;
+use serde_json::{Value, json};
+
+use super::sso::{pass, set_up};
+use super::{acme, people, reply};
+use crate::authentication::said;
+
+/// Gives a customer all three, and leaves a run hanging. Returns the login address.
+fn furnish(panel: &Panel, server: &OddDirectory, issuer: &OddIssuer) -> String {
+    let acme = acme(panel);
+    panel
+        .api()
+        .patch(&panel.domain(&acme, "alias.example"), json!({ "alias_of": "acme.example" }))
+        .assert_ok();
+    server.set(people(0..20));
+    let (path, login, binds) =
+        (panel.synced_directory(&acme, server.settings()), set_up(panel, &acme, issuer), server.binds());
+    server.set_script(|_, stream| stream.read_exact(&mut [0]));
+    panel.api().post(&format!("{path}/sync?wait=0"), Value::Null).assert_ok();
+    wait_for("the run", PATIENCE, || server.binds() > binds);
+    server.set(people(0..21));
+    login
+}
+
+#[test]
+fn p1_a_run_outlives_its_leader_and_the_settings_outlive_all_disks() {
+    let (server, issuer) = (OddDirectory::start(), OddIssuer::start());
+    let mut panel = Panel::start_with(&|_, text| issuer.admitted_in(&with_port(&text, server.port)));
+    let (login, leader) = (furnish(&panel, &server, &issuer), panel.nodes.wait_leader());
+    panel.nodes.kill(leader);
+    panel.nodes.start(leader);
+    panel.nodes.wait_healthy();
+    wait_for("the repeated run", PATIENCE, || reply(&panel, "p20@alias.example") == 250);
+    let file = panel.nodes.dir().join("all.backup").display().to_string();
+    said(&panel, &format!("backup {file}"));
+    panel.nodes.kill_all();
+    server.set(people(0..22));
+    for id in 1..=3 {
+        std::fs::remove_dir_all(panel.nodes.data(id)).unwrap();
+        panel.nodes.start(id);
+    }
+    panel.nodes.wait_healthy();
+    panel.nodes.wait_level(DIRECTORIES_LEVEL);
+    said(&panel, &format!("restore {file} --yes"));
+    wait_for("the next run", PATIENCE, || reply(&panel, "p21@alias.example") == 250);
+    assert_eq!(reply(&panel, "p22@alias.example"), 550);
+    pass(&issuer, &panel.browser(), &login, "ann").assert_text("ann@people.example");
+}
+
+#[test]
+fn p1_sync_and_login_go_on_after_the_primary_datacenter_burns() {
+    let (server, issuer) = (OddDirectory::start(), std::sync::Arc::new(OddIssuer::start()));
+    let (port, admitted) = (server.port, issuer.clone());
+    let edit = move |_: &str, _, text: String| admitted.admitted_in(&with_port(&text, port));
+    let mut fleet = Fleet::start_with(Setup::new(&["la", "lv"]).with_panel().with_edit(edit));
+    let login = furnish(fleet.panel(), &server, &issuer);
+    let log_in = |fleet: &Fleet| {
+        pass(&issuer, &fleet.panel().browser().on(fleet.number("lv", 1)), &login, "ann")
+            .assert_text("ann@people.example")
+    };
+    log_in(&fleet);
+    fleet.burn("la");
+    fleet.take_over("lv", "la");
+    let replies = || ["p20@alias.example", "p21@alias.example"].map(|to| fleet.recipient_reply("lv", 2, to));
+    wait_for("the heir's run", 2 * PATIENCE, || replies() == [Some(250), Some(550)]);
+    println!("{}", fleet.run("lv", "directory list acme.example"));
+    log_in(&fleet);
+}

@@ -1,0 +1,179 @@
+//! Single sign-on: against an issuer that lies, and a real one in Chromium.
+
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
+
+use jepsen_style_tests::panel::{Browser, Chromium, PASSWORD, Panel, Response, Tenant, Totp};
+use jepsen_style_tests::peers::odd_issuer::{CONTINUE, OddIssuer, SECRET};
+use jepsen_style_tests::peers::tls_server::Certificate;
+use jepsen_style_tests::tools::{program, unpacked};
+use serde_json::json;
+
+use super::acme;
+use crate::authentication::said;
+use crate::filter::assert_has;
+
+/// Goes from `page` to the issuer, and comes back as `subject`.
+pub(super) fn pass(issuer: &OddIssuer, browser: &Browser, page: &str, subject: &str) -> Response {
+    browser.open(&issuer.way_back(&browser.open(page).link(CONTINUE), subject))
+}
+
+/// Sets single sign-on up without our second factor, and has `ann` accept an invitation. Returns the login address.
+pub(super) fn set_up(panel: &Panel, tenant: &Tenant, issuer: &OddIssuer) -> String {
+    let mut settings = issuer.settings();
+    settings["issuer_enforces_second_factor"] = true.into();
+    let login = panel.api().patch(&format!("{}/sso", tenant.path), settings).assert_ok().string("/login_url");
+    let invitation = panel.invite(&tenant.path, "ann", "customer_admin", &[]).string("/link");
+    pass(issuer, &panel.browser(), &invitation, "ann").assert_text("ann@people.example");
+    login
+}
+
+fn start() -> (OddIssuer, Panel, Tenant, String) {
+    let issuer = OddIssuer::start();
+    let panel = Panel::start_with(&|_, text| issuer.admitted_in(&text));
+    let acme = acme(&panel);
+    let login = set_up(&panel, &acme, &issuer);
+    (issuer, panel, acme, login)
+}
+
+fn is_logged_in(browser: &Browser) -> bool {
+    browser.open("/account").path == "/account"
+}
+
+#[test]
+fn a_false_foreign_or_replayed_token_logs_nobody_in() {
+    let (issuer, panel, acme, login) = start();
+    let browser = panel.browser();
+    let link = browser.open(&login).link(CONTINUE);
+    for (name, value, words) in [
+        ("alg", json!("none"), "is not signed"),
+        ("iss", json!("https://far.example"), "another issuer"),
+        ("iss", json!(null), "another issuer"),
+        ("aud", json!("other"), "another client"),
+        ("aud", json!(["panel", "other"]), "another client"),
+        ("azp", json!("other"), "another client"),
+        ("exp", json!(1_700_000_000), "has expired"),
+        ("exp", json!(null), "has expired"),
+        ("nbf", json!(9_000_000_000_u64), "not valid yet"),
+        ("nonce", json!("other"), "another login"),
+        ("nonce", json!(null), "another login"),
+        ("sub", json!(""), "names nobody"),
+        ("sub", json!("eve"), "no account here is linked"),
+    ] {
+        let mut changes = json!({ "sub": "ann", "email": "ann@people.example" });
+        changes[name] = value;
+        browser.open(&issuer.way_back_with(&link, changes)).assert_status(403).assert_text(words);
+    }
+    let (back, other) = (issuer.way_back(&link, "ann"), panel.customer("Other", "other.example"));
+    let other_login =
+        panel.api().patch(&format!("{}/sso", other.path), issuer.settings()).string("/login_url");
+    let invited = panel.api().get(&format!("{}/people?q=admin", acme.path)).string("/items/0/id");
+    for refused in [
+        browser.open(&format!("{back}.more")),
+        browser.open(&format!("{back}&error=access_denied")),
+        browser.open(&issuer.way_back(&link, "eve").replace("login.0", &format!("invitation.{invited}"))),
+        browser.open(&back.replace(&login, &other_login)),
+        browser.open(&back.replace("/callback", "/code")),
+        pass(&issuer, &browser, &other_login, "ann"),
+        pass(&issuer, &browser, &panel.invitation(&acme), "ann"),
+        panel.browser().open(&back),
+    ] {
+        refused.assert_status(403);
+    }
+    assert!(!is_logged_in(&browser));
+    let home = browser.on(2).open(&back).assert_text("ann@people.example");
+    browser.submit(home.form("Log out")).assert_text(CONTINUE);
+    browser.on(3).open(&back).assert_status(403).assert_text("already used");
+    assert!(!is_logged_in(&browser));
+}
+
+#[test]
+fn our_second_factor_stays_and_one_administrator_keeps_a_password() {
+    let (issuer, panel, acme, login) = start();
+    let (api, path) = (panel.api(), format!("{}/sso", acme.path));
+    api.delete(&path).assert_text("No administrator could log in");
+    panel.dns.set("inside.example", "A", &["127.0.0.2"]);
+    for (url, words) in [
+        ("https://inside.example", "only public"),
+        ("http://relay.example", "https URL"),
+        (&format!("{}/other", issuer.url), "calls itself"),
+    ] {
+        api.patch(&path, json!({ "issuer": url })).assert_status(422).assert_text(words);
+    }
+    assert!(
+        !api.patch(&path, json!({ "issuer_enforces_second_factor": false }))
+            .assert_ok()
+            .body
+            .contains(SECRET)
+    );
+    let ann = panel.browser();
+    let page = pass(&issuer, &ann, &login, "ann");
+    ann.submit(page.form_with("code").set("code", &Totp::new(&page.text_of("totp-key")).next_code()))
+        .assert_ok();
+    ann.open("/account").assert_text("Your account is linked");
+
+    let (keeper, [bob, carl]) = (
+        panel.administrator(&acme),
+        ["bob", "carl"].map(|it| panel.person(&acme, it, "customer_admin", &[])),
+    );
+    let codes = bob.recovery_codes();
+    let form = bob.browser.open("/account/sso").form_with("current_code").set("current_code", &codes[0]);
+    bob.browser.submit(form.clone()).assert_status(422);
+    let link = bob.browser.submit(form.set("current_password", PASSWORD)).link(CONTINUE);
+    bob.browser.open(&issuer.way_back(&link, "bob")).assert_text("is linked");
+    let browser = panel.browser();
+    let form = pass(&issuer, &browser, &login, "bob").form_with("code");
+    browser.submit(form.clone().set("code", "12345")).assert_status(422);
+    assert!(!is_logged_in(&browser));
+    browser.submit(form.set("code", &codes[1])).assert_text("bob@people.example");
+
+    api.patch(&path, json!({ "required": true, "password_keeper": "ann@people.example" })).assert_status(422);
+    api.patch(&path, json!({ "required": true, "password_keeper": keeper.address })).assert_ok();
+    assert!(!is_logged_in(&carl.browser));
+    carl.log_in(&panel.browser()).assert_text("requires single sign-on");
+    keeper.log_in(&panel.browser()).assert_ok();
+    keeper.browser.open(&path).assert_text("carl@people.example");
+    let person = |name: &str| {
+        format!(
+            "{}/people/{}",
+            acme.path,
+            api.get(&format!("{}/people?q={name}", acme.path)).string("/items/0/id")
+        )
+    };
+    api.delete(&person("admin")).assert_text("keeps the only password");
+    let invitation = api.post(&format!("{}/reset", person("bob")), json!({})).string("/link");
+    assert!(!panel.browser().open(&invitation).assert_ok().body.contains("password_again"));
+    pass(&issuer, &panel.browser(), &login, "bob").assert_status(403);
+    assert_has(&said(&panel, "customer sso acme.example --allow-passwords"), &["passwords  allowed"]);
+    api.delete(&path).assert_ok();
+    assert!(!is_logged_in(&ann) && panel.browser().open(&login).status == 404);
+}
+
+const PROVIDER: &str = "import Provider from 'oidc-provider'; import https from 'https'; import fs from 'fs';
+    const [cert, key, client_secret, back] = process.argv.slice(1);
+    const provider = new Provider('https://relay.example:8443', { clients: [{ client_id: 'panel', client_secret, redirect_uris: [back] }] });
+    https.createServer({ cert: fs.readFileSync(cert), key: fs.readFileSync(key) }, provider.callback())
+        .listen(8443, '127.0.0.1', () => console.log('ready'));
+    process.stdin.on('end', process.exit).resume();";
+
+#[test]
+fn chromium_logs_in_at_a_real_provider_while_a_node_dies() {
+    let Some((modules, node)) = unpacked("oidc-provider", "HOLDFAST_OIDC", "oidc").zip(program("node"))
+    else {
+        return;
+    };
+    let Some(chromium) = Chromium::find() else { return };
+    let certificate = Certificate::new(&["relay.example"]);
+    let mut panel = Panel::start_with(&|_, text| certificate.trusted_in(&text));
+    let acme = acme(&panel);
+    let mut command = Command::new(node);
+    command.args(["--input-type=module", "-e", PROVIDER]).args(certificate.files());
+    command.args([SECRET, &panel.api().get(&format!("{}/sso", acme.path)).string("/redirect_uri")]);
+    let mut provider =
+        command.current_dir(modules).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    assert!(BufReader::new(provider.stdout.as_mut().unwrap()).lines().any(|line| line.unwrap() == "ready"));
+    let colleague = panel.invite(&acme.path, "ann", "customer_admin", &[]).string("/link");
+    let facts = json!({ "invitation": panel.invitation(&acme), "colleague": colleague, "secret": SECRET, "hosts": { "relay.example": "127.0.0.1" } });
+    chromium.run(&mut panel, "sso.py", facts);
+    provider.wait().unwrap();
+}

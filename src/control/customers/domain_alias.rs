@@ -1,0 +1,99 @@
+//! Makes a customer's domain an alias of another, and ends that.
+
+use holdfast_cluster::LogIndex;
+use holdfast_core::queue::DomainSettings;
+use holdfast_core::queue::record_change::{ListWrite, RouteWrite};
+use holdfast_core::queue::tables::mailboxes::{ListChange, address};
+use holdfast_core::queue::tables::routes::RouteChange;
+use holdfast_relay::tenancy::directory::feed::Feed;
+use holdfast_relay::tenancy::mailboxes::LastChange;
+use holdfast_relay::tenancy::relay::own_route;
+use holdfast_relay::tenancy::{
+    DomainAccess, Permission, ServiceError, ServiceResult, Transaction, alias, sentence,
+};
+
+use super::caller::Caller;
+use super::relay::HELD;
+
+fn invalid(text: impl Into<String>) -> ServiceError {
+    ServiceError::invalid("alias_of", text)
+}
+
+impl Caller {
+    /// Returns the main domain of a proven alias on which the caller has `permission`.
+    pub fn main_domain(
+        &self,
+        customer: &str,
+        domain: &str,
+        permission: Permission,
+    ) -> ServiceResult<Option<String>> {
+        self.read(|view| {
+            let access = self.principal.domain(view, customer, domain, permission)?;
+            Ok(view.queue().alias_of(&access.domain.name).filter(|_| access.is_owner()).map(String::from))
+        })
+    }
+
+    /// Writes the `alias_of` of `wanted`. Returns the new settings, and the words for the activity.
+    pub(super) fn change_alias(
+        &self,
+        tx: &mut Transaction<'_>,
+        access: &DomainAccess,
+        mut wanted: DomainSettings,
+    ) -> ServiceResult<(DomainSettings, String)> {
+        access.require_owner()?;
+        self.principal
+            .require(Permission::RouteChange)
+            .and(self.principal.require(Permission::MailboxesChange))?;
+        let (name, entry) = (&access.domain.name, tx.queue().routes().get(&access.domain.name));
+        if entry.is_some_and(|entry| entry.route.is_none()) {
+            return Err(ServiceError::Refused(HELD.into()));
+        }
+        let act = match wanted.alias_of.clone() {
+            Some(main) => {
+                wanted = self.follow(tx, access, &main)?;
+                format!("Made the domain an alias of {main}")
+            }
+            None => {
+                alias::detach(name, &mut wanted);
+                "Ended the alias. The domain keeps a copy of the relay, and has no list".into()
+            }
+        };
+        let only_if = Some(entry.map_or(LogIndex(0), |entry| entry.made_by));
+        tx.set_route(RouteWrite { domain: name.clone(), change: RouteChange::Set(wanted.clone()), only_if });
+        Ok((wanted, act))
+    }
+
+    fn follow(
+        &self,
+        tx: &mut Transaction<'_>,
+        access: &DomainAccess,
+        main: &str,
+    ) -> ServiceResult<DomainSettings> {
+        let (name, customer, queue) = (&access.domain.name, &access.customer.id, tx.queue());
+        let of_main = self.principal.domain(tx, customer.as_str(), main, Permission::RouteChange).ok();
+        let of_main = of_main
+            .filter(DomainAccess::is_owner)
+            .ok_or_else(|| invalid(format!("{main} is not among your proven domains.")))?;
+        let settings = alias::following(name, !queue.aliases_of(name).is_empty(), main, own_route(tx, main));
+        let settings = settings.map_err(|why| invalid(sentence(&why)))?;
+        if tx.get(&Feed::key(customer, name))?.is_some() {
+            return Err(invalid(format!(
+                "A directory feeds {name}. Take the domain out of that directory first."
+            )));
+        }
+        let (own, followed) = (queue.mailbox_lists().get(name), queue.mailbox_lists().get(main));
+        let is_missing = |it: &&str| !followed.is_some_and(|list| list.has(it) || list.has(""));
+        if let Some(missing) = own.and_then(|list| list.names().find(is_missing)) {
+            return Err(invalid(format!(
+                "The list of {name} has addresses that the list of {main} lacks, such as {}. Add them there, or delete \
+                 this domain's list first.",
+                address(missing, name)
+            )));
+        }
+        let only_if = own.map_or(LogIndex(0), |list| list.changed_by);
+        tx.change_list(ListWrite { domain: name.clone(), change: ListChange::Drop, only_if });
+        tx.delete(&LastChange::key(&access.domain));
+        // Rewriting the claim stops a concurrent change that removes it or makes it an alias.
+        of_main.domain.save(tx).map(|()| settings)
+    }
+}

@@ -1,0 +1,87 @@
+//! Pure. The result of a run for one domain.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::tenancy::kind::Kind;
+use crate::tenancy::{CustomerId, Key};
+
+/// What a run did to one list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ListOutcome {
+    /// The list is as the directory says.
+    Applied,
+    /// Nothing was changed. The counts say what would be.
+    Preview,
+    /// Only the additions were applied. The removals need `force`.
+    RemovalsHeld,
+    /// The directory has no address of this domain, so the list stays.
+    Empty,
+}
+
+/// A run's result for one domain.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ListResult {
+    /// The domain.
+    pub domain: String,
+    /// The outcome.
+    pub outcome: ListOutcome,
+    /// Mailboxes before the run.
+    pub before: usize,
+    /// Addresses that the directory has for the domain.
+    pub found: usize,
+    /// Number of new mailboxes.
+    pub added_count: usize,
+    /// Number of mailboxes that go.
+    pub removed_count: usize,
+    /// The first new addresses.
+    pub added: Vec<String>,
+    /// The first addresses that go.
+    pub removed: Vec<String>,
+    /// True if this is the first list: mail to all other addresses is refused from then on.
+    pub starts_refusing: bool,
+    /// The reason why the removals need `force`.
+    pub needs_force: Option<String>,
+}
+
+/// The stored result of a domain's last whole run, which a person may confirm.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct FeedResult {
+    /// The result.
+    pub shown: ListResult,
+    /// The hash of all names that go.
+    pub(super) removed_hash: String,
+}
+
+impl FeedResult {
+    /// Returns its key.
+    pub fn key(customer: &CustomerId, domain: &str) -> Key<FeedResult> {
+        Key::new(Kind::FeedResult, &format!("{customer}/{domain}"))
+    }
+
+    /// Adds what the run's `first` reading has added, if this is the result of its second.
+    pub fn after(mut self, first: ListResult) -> FeedResult {
+        (self.shown.before, self.shown.starts_refusing) = (first.before, first.starts_refusing);
+        self.shown.added_count += first.added_count;
+        self.shown.added.splice(..0, first.added);
+        self
+    }
+
+    /// Cuts the added and the removed addresses to `bytes_max` each.
+    pub fn shorten(&mut self, bytes_max: usize) {
+        for addresses in [&mut self.shown.added, &mut self.shown.removed] {
+            let mut bytes = 0;
+            addresses.retain(|address| {
+                bytes += address.escape_debug().count().max(address.len()) + 3;
+                bytes <= bytes_max
+            });
+        }
+    }
+
+    /// True if it holds removals back, or finds nobody, where `earlier` did not.
+    pub fn is_news(&self, earlier: Option<&FeedResult>) -> bool {
+        matches!(self.shown.outcome, ListOutcome::RemovalsHeld | ListOutcome::Empty)
+            && earlier.is_none_or(|it| it.shown.outcome != self.shown.outcome)
+    }
+}
